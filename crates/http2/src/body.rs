@@ -11,6 +11,9 @@ use http_body::{Frame, SizeHint};
 
 use crate::wake::Ready;
 
+/// A piece that waits and is shorter than this takes the next one in: each costs memory that the windows do not count.
+const SHORT: usize = 1024;
+
 /// What a client sends with a request, as it arrives. What is not read keeps the client from sending more.
 #[derive(Debug, Default)]
 pub struct Body(Kind);
@@ -112,7 +115,7 @@ pub(crate) struct Inbox {
 
 #[derive(Debug, Default)]
 struct State {
-    chunks: VecDeque<Bytes>,
+    chunks: VecDeque<Vec<u8>>,
     end: Option<End>,
     reader: Option<Waker>,
     /// Bytes that were read since the connection last asked.
@@ -137,13 +140,16 @@ impl Inbox {
     }
 
     /// More has come.
-    pub fn push(&self, bytes: Bytes) {
+    pub fn push(&self, bytes: &[u8]) {
         let mut state = self.lock();
         if state.unread {
             state.read += bytes.len();
             return;
         }
-        state.chunks.push_back(bytes);
+        match state.chunks.back_mut() {
+            Some(last) if last.len() < SHORT => last.extend_from_slice(bytes),
+            _ => state.chunks.push_back(bytes.to_vec()),
+        }
         wake(state);
     }
 
@@ -199,7 +205,7 @@ impl Inbox {
         if worth_it {
             self.stream.wake_by_ref();
         }
-        Poll::Ready(Some(Ok(bytes)))
+        Poll::Ready(Some(Ok(bytes.into())))
     }
 }
 

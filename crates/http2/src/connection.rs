@@ -7,7 +7,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::{Bytes, BytesMut};
 use hashbrown::HashMap;
 use http::Method;
 
@@ -37,6 +36,8 @@ const MAX_LEFT: usize = 1024;
 pub(crate) const TURNS: usize = 128;
 /// and bytes of an answer that cost as much as a call.
 const TURN_BYTES: usize = 4096;
+/// Frames that it reads, and streams that it looks through, before they do.
+const MAX_EFFORT: usize = 2048;
 /// Places for calls that a connection keeps while it has none.
 const KEPT: usize = 64;
 /// Marks the ping that says when a client knows that the connection is going to end.
@@ -71,14 +72,6 @@ enum Life {
     Over,
 }
 
-/// Adds what came to what was there.
-fn joined(before: Bytes, more: &[u8]) -> Bytes {
-    let before = before.try_into_mut();
-    let mut joined = before.unwrap_or_else(|shared| BytesMut::from(&*shared));
-    joined.extend_from_slice(more);
-    joined.freeze()
-}
-
 /// A client's connection.
 pub(crate) struct Connection<S: Service> {
     service: S,
@@ -111,6 +104,12 @@ pub(crate) struct Connection<S: Service> {
     idle_frames: u32,
     /// Frames with data since something was last written, or could have been.
     asked: usize,
+    /// Frames that were read and streams that were looked through since others had their turn.
+    effort: usize,
+    /// A call has begun or ended since then.
+    calls_changed: bool,
+    /// Settings have given all streams more room, and those that wait do not know yet.
+    windows_grew: bool,
     strikes: Strikes,
 }
 
@@ -140,6 +139,9 @@ impl<S: Service> Connection<S> {
             credit: 0,
             idle_frames: 0,
             asked: 0,
+            effort: 0,
+            calls_changed: false,
+            windows_grew: false,
             strikes: Strikes::default(),
         };
         connection.greet();
@@ -190,9 +192,25 @@ impl<S: Service> Connection<S> {
     /// Takes what was read. Calls in it are begun by the next [`Self::run`], so that one that is taken back at once
     /// costs nothing.
     pub fn receive(&mut self, bytes: &[u8]) {
-        if let Err(fault) = self.frames(bytes) {
+        if let Err(fault) = self.frames(bytes).and_then(|()| self.use_grown_windows()) {
             self.end(fault);
         }
+    }
+
+    /// Others on the thread have had their turn.
+    pub const fn begin_turn(&mut self) {
+        (self.effort, self.calls_changed) = (0, false);
+    }
+
+    /// Whether what was read in this turn is enough for one.
+    pub const fn has_read_enough(&self) -> bool {
+        self.effort > MAX_EFFORT
+    }
+
+    /// Whether this turn went to answers that go on, and may do so for long. What the client has to say does not wait for those. It
+    /// does wait for calls that begin and end, or ever more of them would pile up.
+    pub const fn is_streaming(&self) -> bool {
+        !self.calls_changed
     }
 
     /// Everything that could be answered was, and `written` says whether that was anything.
@@ -278,6 +296,7 @@ impl<S: Service> Connection<S> {
             return Err(protocol("headers are interrupted"));
         }
         self.trace.received(head, payload);
+        self.effort += 1;
         match head.kind {
             kind::DATA => self.data(head, payload),
             kind::HEADERS => self.headers(head, payload),
@@ -358,10 +377,9 @@ impl<S: Service> Connection<S> {
         };
         let rest = &data[answered..];
         match &stream.inbox {
-            Some(inbox) if !rest.is_empty() => inbox.push(Bytes::copy_from_slice(rest)),
+            Some(inbox) if !rest.is_empty() => inbox.push(rest),
             Some(_) => {}
-            None if stream.early.is_empty() => stream.early = Bytes::copy_from_slice(data),
-            None => stream.early = joined(std::mem::take(&mut stream.early), data),
+            None => stream.keep_early(data),
         }
         // Nobody reads padding either.
         self.read(place, length - rest.len());
@@ -473,8 +491,7 @@ impl<S: Service> Connection<S> {
             place
         });
         let stream = &mut self.streams[place];
-        let window = self.sender.initial_window;
-        stream.open(id, opening, self.options.stream_window, window);
+        stream.open(id, opening, self.options.stream_window);
         self.places.insert(id, place);
         self.new.push_back((place, id));
         if end_stream {
@@ -572,6 +589,7 @@ impl<S: Service> Connection<S> {
         self.places.remove(&stream.id);
         let unread = stream.close();
         self.free.push(place);
+        self.calls_changed = true;
         self.credit(unread);
     }
 

@@ -30,9 +30,10 @@ const REPEATED: [&str; 4] = [
 pub(crate) struct Encoder {
     kept: Vec<(&'static str, Box<[u8]>)>,
     size: usize,
-    enabled: bool,
-    /// The client's table was made smaller; it has to be told that it is not used any more.
-    forget: bool,
+    /// How large the table is.
+    limit: usize,
+    /// The client has still to be told of that.
+    is_resized: bool,
 }
 
 impl Default for Encoder {
@@ -40,8 +41,8 @@ impl Default for Encoder {
         Self {
             kept: Vec::new(),
             size: 0,
-            enabled: DEFAULT_TABLE >= USED,
-            forget: false,
+            limit: DEFAULT_TABLE,
+            is_resized: false,
         }
     }
 }
@@ -49,9 +50,12 @@ impl Default for Encoder {
 impl Encoder {
     /// The client says how large its table may be.
     pub fn limit_table(&mut self, size: usize) {
-        if size < USED && self.enabled {
-            self.enabled = false;
-            self.forget = true;
+        if size >= self.limit {
+            return;
+        }
+        (self.limit, self.is_resized) = (size, true);
+        if size < USED {
+            self.limit = 0;
             self.kept.clear();
         }
     }
@@ -81,8 +85,8 @@ impl Encoder {
     }
 
     fn begin(&mut self, out: &mut Vec<u8>) {
-        if std::mem::take(&mut self.forget) {
-            out.push(0x20);
+        if std::mem::take(&mut self.is_resized) {
+            integer(self.limit, 0x20, 5, out);
         }
     }
 
@@ -108,7 +112,7 @@ impl Encoder {
             return;
         }
         let size = name.len() + value.len() + OVERHEAD;
-        let room = self.enabled && self.size + size <= USED;
+        let room = self.size + size <= USED.min(self.limit);
         let mut repeated = REPEATED.into_iter();
         let repeated = repeated.find(|known| room && *known == name);
         let (mark, bits) = if repeated.is_some() {
@@ -212,5 +216,21 @@ mod tests {
             );
         }
         assert!(encoder.kept.is_empty());
+    }
+
+    /// nghttp2 ends a connection on which it is not (RFC 9113, section 4.3.1).
+    #[test]
+    fn a_smaller_table_is_confirmed_once() {
+        let mut encoder = Encoder::default();
+        let mut answer = |limit| {
+            let mut block = Vec::new();
+            encoder.limit_table(limit);
+            encoder.headers(StatusCode::OK, &HeaderMap::new(), &mut block);
+            block
+        };
+        assert_eq!(answer(65_536), [0x88]);
+        assert_eq!(answer(2048), [0x3f, 0xe1, 0x0f, 0x88]);
+        assert_eq!(answer(2048), [0x88]);
+        assert_eq!(answer(100), [0x20, 0x88]);
     }
 }

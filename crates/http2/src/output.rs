@@ -122,6 +122,9 @@ impl Output {
             if self.tail.capacity() > KEPT {
                 self.tail = Vec::new();
             }
+        } else if self.written > self.length.max(KEPT) {
+            // The tail of a client that always lags is never empty.
+            self.tail.drain(..std::mem::take(&mut self.written));
         }
     }
 }
@@ -160,6 +163,20 @@ mod tests {
             }
             assert!(written == expected, "steps of {step}");
             assert_eq!(output.len(), 0);
+        }
+    }
+
+    #[test]
+    fn what_was_written_is_not_kept_for_a_client_that_always_lags() {
+        let (mut output, mut written) = (Output::default(), Vec::new());
+        output.frame_around(kind::DATA, 0, 1, vec![0; 100].into());
+        for number in 1..=10_000_usize {
+            output.frame_around(kind::DATA, 0, 1, vec![number as u8; 100].into());
+            take(&mut output, HEAD + 100, &mut written);
+        }
+        assert!(output.tail.capacity() < 4 * KEPT);
+        for (number, frame) in written.chunks(HEAD + 100).enumerate() {
+            assert_eq!(frame[HEAD..], [number as u8; 100]);
         }
     }
 

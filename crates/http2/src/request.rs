@@ -51,6 +51,9 @@ pub(crate) struct Fields {
 
 /// What a field takes in memory beside its bytes.
 const OVERHEAD: usize = 96;
+/// Different names in a request. Who adds to a [`HeaderMap`] that cannot grow panics, and names whose hashes collide bring one
+/// that far from 6,554 on. Below this, everybody can copy a request's headers and add their own.
+const MAX_NAMES: usize = 4096;
 
 /// A request whose headers are complete.
 #[derive(Debug)]
@@ -112,6 +115,8 @@ impl Fields {
         };
         if malformed {
             self.refuse(Refusal::Malformed);
+        } else if self.headers.keys_len() > MAX_NAMES {
+            self.refuse(Refusal::TooLarge);
         }
     }
 

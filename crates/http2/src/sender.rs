@@ -76,6 +76,11 @@ impl Sender {
         self.output.len() > TOO_MUCH
     }
 
+    /// Bytes that may be sent now on a stream with this balance.
+    fn window_for(&self, balance: i64) -> usize {
+        self.window.min(self.initial_window + balance).max(0) as usize
+    }
+
     pub fn window_update(&mut self, stream: u32, more: u32) {
         self.output.frame(kind::WINDOW_UPDATE, 0, stream, |out| {
             out.extend(more.to_be_bytes());
@@ -108,7 +113,7 @@ impl Sender {
         let Phase::Sending(sending) = &mut stream.phase else {
             return 0;
         };
-        let window = self.window.min(stream.send_window).max(0) as usize;
+        let window = self.window_for(stream.send_balance);
         let waits = !sending.rest.is_empty() || !matches!(sending.then, Then::More);
         if waits || window == 0 || self.output.len() >= ENOUGH {
             return 0;
@@ -120,7 +125,7 @@ impl Sender {
         });
         if length > 0 {
             self.window -= length as i64;
-            stream.send_window -= length as i64;
+            stream.send_balance -= length as i64;
             self.answered = true;
             self.trace.sent(kind::DATA, 0, stream.id);
         }
@@ -178,9 +183,9 @@ impl Sender {
                         self.crowd(stream, place);
                         return false;
                     }
-                    let window = self.window.min(stream.send_window).max(0) as usize;
+                    let window = self.window_for(stream.send_balance);
                     if window == 0 {
-                        let alone = stream.send_window > 0;
+                        let alone = self.initial_window + stream.send_balance > 0;
                         if alone && !std::mem::replace(&mut stream.starved, true) {
                             self.starved.push_back(place);
                         }
@@ -190,7 +195,7 @@ impl Sender {
                     let piece = sending.rest.split_to(length);
                     let end = sending.rest.is_empty() && matches!(sending.then, Then::End);
                     self.window -= length as i64;
-                    stream.send_window -= length as i64;
+                    stream.send_balance -= length as i64;
                     turn = turn.saturating_sub(length);
                     self.answered = true;
                     let flags = if end { flag::END_STREAM } else { 0 };

@@ -125,6 +125,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> Future for Serving<I
             return this.farewell(cx);
         }
         this.connection.ready().set_task(cx.waker());
+        this.connection.begin_turn();
         if this.rung.reset() {
             this.timers()?;
         }
@@ -139,14 +140,18 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> Future for Serving<I
                 this.farewell = Some(Box::pin(sleep(FAREWELL)));
                 return this.farewell(cx);
             }
-            if more {
-                // Others on this thread have work, too.
-                cx.waker().wake_by_ref();
-                return Poll::Pending;
-            }
-            let read = !this.connection.is_over() && !this.connection.sender.is_full();
+            let is_spent = more || this.connection.has_read_enough();
+            let read = !this.connection.is_over()
+                && !this.connection.sender.is_full()
+                && !this.connection.has_read_enough()
+                && (!more || this.connection.is_streaming());
             match this.read(cx, read)? {
                 Poll::Ready(0) => return Poll::Ready(Ok(())),
+                _ if is_spent => {
+                    // Others on this thread have work, too.
+                    cx.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
                 Poll::Ready(_) => woken = true,
                 // What was written may have made room for more.
                 Poll::Pending if written => woken = false,

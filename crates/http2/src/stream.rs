@@ -3,13 +3,16 @@
 use std::sync::Arc;
 use std::task::Waker;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue};
 
 use crate::Service;
 use crate::body::Inbox;
 use crate::held::Held;
 use crate::wake::{Alarm, Ready};
+
+/// The memory of a request that is no longer than this serves the next one in its place.
+const REUSED: usize = 512;
 
 /// A place in a connection's list, and the call that has it.
 pub(crate) struct Stream<S: Service> {
@@ -22,7 +25,7 @@ pub(crate) struct Stream<S: Service> {
     /// The client may send more of its request.
     pub remote_open: bool,
     /// What came of the request before it was looked at.
-    pub early: Bytes,
+    early: BytesMut,
     /// Where the rest goes.
     pub inbox: Option<Arc<Inbox>>,
     /// What the headers take.
@@ -33,8 +36,8 @@ pub(crate) struct Stream<S: Service> {
     pub credit: usize,
     /// Bytes that the client may still send.
     pub receive_window: i64,
-    /// Bytes that the client takes.
-    pub send_window: i64,
+    /// Bytes that the client takes, less what it takes of a new stream: when it changes that, it does so for all.
+    pub send_balance: i64,
     /// The client wants headers only.
     pub head_only: bool,
     /// The place stands in the queue of those that wait for room. As the next one, this survives the call.
@@ -88,13 +91,13 @@ impl<S: Service> Stream<S> {
             waker: Waker::from(Arc::clone(&alarm)),
             alarm,
             remote_open: false,
-            early: Bytes::new(),
+            early: BytesMut::new(),
             inbox: None,
             held: Held::default(),
             unread: 0,
             credit: 0,
             receive_window: 0,
-            send_window: 0,
+            send_balance: 0,
             head_only: false,
             crowded: false,
             starved: false,
@@ -102,20 +105,38 @@ impl<S: Service> Stream<S> {
     }
 
     /// Takes the place for a call.
-    pub fn open(
-        &mut self,
-        id: u32,
-        opening: Opening<S::Head>,
-        receive_window: u32,
-        send_window: i64,
-    ) {
+    pub fn open(&mut self, id: u32, opening: Opening<S::Head>, receive_window: u32) {
         self.id = id;
         self.head_only = opening.head_only;
         self.held = opening.held;
         self.phase = Phase::New(opening.head, opening.varying);
         self.remote_open = true;
         self.receive_window = i64::from(receive_window);
-        self.send_window = send_window;
+        self.send_balance = 0;
+    }
+
+    /// More has come of a request that nobody has looked at.
+    pub fn keep_early(&mut self, data: &[u8]) {
+        if self.early.is_empty() && !self.early.try_reclaim(data.len()) {
+            self.early = BytesMut::with_capacity(data.len());
+        }
+        self.early.extend_from_slice(data);
+    }
+
+    /// What came of the request before it was looked at.
+    pub fn take_early(&mut self) -> Bytes {
+        if self.early.is_empty() {
+            return Bytes::new();
+        }
+        if self.early.capacity() > REUSED {
+            return std::mem::take(&mut self.early).freeze();
+        }
+        self.early.split().freeze()
+    }
+
+    /// Whether a piece of the answer waits to be sent.
+    pub fn has_unsent(&self) -> bool {
+        matches!(&self.phase, Phase::Sending(sending) if !sending.rest.is_empty())
     }
 
     /// Frees the place. Returns how many bytes nobody will read any more.
@@ -127,7 +148,9 @@ impl<S: Service> Stream<S> {
         self.id = 0;
         self.phase = Phase::Free;
         self.remote_open = false;
-        self.early = Bytes::new();
+        if !self.early.is_empty() {
+            self.early = BytesMut::new();
+        }
         self.held = Held::default();
         self.credit = 0;
         std::mem::take(&mut self.unread)

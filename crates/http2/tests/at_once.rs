@@ -15,6 +15,8 @@ use http2::{Body, Call, Came, Content, Options, Service, Trace};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio_util::sync::CancellationToken;
 
+mod wire;
+
 /// Answers in capitals at once, up to an exclamation mark; what is left comes back as it is.
 struct Shout(Body);
 
@@ -58,10 +60,7 @@ struct Client(DuplexStream);
 
 impl Client {
     async fn send(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
-        let mut bytes = (payload.len() as u32).to_be_bytes()[1..].to_vec();
-        bytes.extend([kind, flags]);
-        bytes.extend(stream.to_be_bytes());
-        bytes.extend(payload);
+        let bytes = wire::frame(kind, flags, stream, payload);
         self.0.write_all(&bytes).await.unwrap();
     }
 
@@ -99,7 +98,7 @@ async fn begin(window: u32) -> Client {
         let _ = http2::serve(server, b"", Shouting, &options, Trace::default(), stop).await;
     });
     let mut client = Client(client);
-    client.0.write_all(http2::PREFACE).await.unwrap();
+    client.0.write_all(&wire::greeting()).await.unwrap();
     let mut settings = vec![0, 4];
     settings.extend(window.to_be_bytes());
     client.send(4, 0, 0, &settings).await;

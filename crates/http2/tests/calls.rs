@@ -18,6 +18,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+mod wire;
+use wire::{frame, greeting};
+
 type Pieces = std::vec::IntoIter<Result<Frame<Bytes>, Infallible>>;
 
 /// An answer in pieces that are all there.
@@ -304,15 +307,6 @@ fn a_stop_answers_what_was_begun_and_nothing_more() {
     });
 }
 
-/// What a client sends as bytes.
-fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
-    let mut bytes = (payload.len() as u32).to_be_bytes()[1..].to_vec();
-    bytes.extend([kind, flags]);
-    bytes.extend(stream.to_be_bytes());
-    bytes.extend(payload);
-    bytes
-}
-
 /// Headers of a POST to a path, with a server's name.
 fn headers(path: &str, authority: &str) -> Vec<u8> {
     let mut block = vec![0x83, 0x86, 0x04, path.len() as u8];
@@ -358,12 +352,6 @@ async fn exchange(
     }
     drop(writing);
     frames
-}
-
-fn greeting() -> Vec<u8> {
-    let mut bytes = http2::PREFACE.to_vec();
-    bytes.extend(frame(4, 0, 0, &[]));
-    bytes
 }
 
 #[test]

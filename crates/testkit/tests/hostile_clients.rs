@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use testkit::grpc::{Clients, WatchStream, watch_key, watch_prefix};
-use testkit::raw::{ACK, END_HEADERS, END_STREAM, Got, Raw, call_headers, frame, kind};
+use testkit::raw::{
+    ACK, END_HEADERS, END_STREAM, Got, Raw, call_headers, call_headers_to, frame, kind,
+};
 use testkit::raw_call::{RawCall, Unfinished, gzip, message};
 use testkit::rng::Rng;
 use testkit::scene::{Scene, crowd};
@@ -332,7 +334,17 @@ async fn rapid_resets() {
         for number in 0..5000_u32 {
             let stream = number * 2 + 1;
             bytes.extend(frame(kind::HEADERS, END_HEADERS, stream, &headers));
-            bytes.extend(frame(kind::RST_STREAM, 0, stream, &[0, 0, 0, 8]));
+            bytes.extend(frame(
+                kind::DATA,
+                END_STREAM,
+                stream,
+                &message(0, EVERYTHING),
+            ));
+            // Every other call is taken back so much later that it has begun.
+            let late = if number % 2 == 0 { 0 } else { 2000 };
+            if let Some(stream) = stream.checked_sub(late) {
+                bytes.extend(frame(kind::RST_STREAM, 0, stream, &[0, 0, 0, 8]));
+            }
         }
         for part in bytes.chunks(100_000) {
             if raw.send(part).await.is_err() {
@@ -343,6 +355,30 @@ async fn rapid_resets() {
     }
     assert!(resets > 0);
     scene.end("rapid resets", 150.0).await;
+}
+
+/// A map of headers has room for 24,576 names. The server adds its own to those of a request: that of the host, the time limit.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn headers_with_as_many_names_as_a_map_takes() {
+    let scene = Scene::start().await;
+    let names: Vec<String> = (0..24_576).map(|number| format!("x{number}")).collect();
+    let mut fields = vec![("grpc-timeout", "9S")];
+    fields.extend(names.iter().map(|name| (name.as_str(), "")));
+    for (host, path) in [("/x.sock", RANGE), ("localhost", "/unknown")] {
+        let full = (24_570..=24_576).map(|count| (count, kind::RST_STREAM));
+        for (count, answer) in full.chain([(4000, kind::HEADERS)]) {
+            let mut raw = Raw::http2(&scene.endpoint()).await.unwrap();
+            let mut bytes = frame(kind::HEADERS, END_STREAM, 1, &[]);
+            for piece in call_headers_to(host, path, &fields[..count]).chunks(16_384) {
+                bytes.extend(frame(kind::CONTINUATION, 0, 1, piece));
+            }
+            bytes.extend(frame(kind::CONTINUATION, END_HEADERS, 1, &[]));
+            raw.send(&bytes).await.unwrap();
+            let got = raw.next_of(answer, 30 * SECOND).await;
+            assert!(matches!(got, Got::Frame(_)), "{count} names: {got:?}");
+        }
+    }
+    scene.end("headers of 24576 names", 100.0).await;
 }
 
 /// Frames that cost an answer each, which nobody reads.

@@ -48,6 +48,7 @@ impl<S: Service> Connection<S> {
         {
             return;
         }
+        self.effort += self.streams.len();
         for place in 0..self.streams.len() {
             self.collect(place);
         }
@@ -121,12 +122,13 @@ impl<S: Service> Connection<S> {
         let Phase::New(head, varying) = std::mem::replace(&mut stream.phase, Phase::Free) else {
             return;
         };
-        let early = std::mem::take(&mut stream.early);
+        self.calls_changed = true;
+        let early = stream.take_early();
         let (body, read) = if stream.remote_open {
             let step = self.options.stream_window as usize / 4;
             let inbox = Arc::new(Inbox::new(&self.ready, stream.waker.clone(), step));
             if !early.is_empty() {
-                inbox.push(early);
+                inbox.push(&early);
             }
             stream.inbox = Some(Arc::clone(&inbox));
             (Body::arriving(inbox), 0)

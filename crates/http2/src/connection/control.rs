@@ -33,12 +33,13 @@ impl<S: Service> Connection<S> {
             return Ok(());
         };
         let stream = &mut self.streams[place];
-        stream.send_window += more;
+        stream.send_balance += more;
+        let window = self.sender.initial_window + stream.send_balance;
         if more == 0 {
             self.refuse(place, Reason::Protocol);
-        } else if stream.send_window > MAX_WINDOW {
+        } else if window > MAX_WINDOW {
             self.refuse(place, Reason::FlowControl);
-        } else if stream.send_window - more <= 0 {
+        } else if window - more <= 0 {
             stream.waker.wake_by_ref();
         }
         Ok(())
@@ -100,14 +101,10 @@ impl<S: Service> Connection<S> {
             return Ok(());
         }
         self.greeted = true;
-        let mut window = None;
         for entry in payload.chunks_exact(6) {
             let name = u16::from_be_bytes([entry[0], entry[1]]);
             let value = u32::from_be_bytes([entry[2], entry[3], entry[4], entry[5]]);
-            self.setting(name, value, &mut window)?;
-        }
-        if let Some(window) = window {
-            self.resize_windows(window)?;
+            self.setting(name, value)?;
         }
         self.sender
             .output
@@ -115,12 +112,7 @@ impl<S: Service> Connection<S> {
         self.idle_frame()
     }
 
-    pub(super) fn setting(
-        &mut self,
-        name: u16,
-        value: u32,
-        window: &mut Option<i64>,
-    ) -> Result<(), Fault> {
+    pub(super) fn setting(&mut self, name: u16, value: u32) -> Result<(), Fault> {
         match name {
             setting::HEADER_TABLE_SIZE => self.sender.encoder.limit_table(value as usize),
             setting::ENABLE_PUSH if value > 1 => return Err(protocol("a strange ENABLE_PUSH")),
@@ -129,8 +121,8 @@ impl<S: Service> Connection<S> {
                 if value > MAX_WINDOW {
                     return Err(fault(Reason::FlowControl, "the window is too large"));
                 }
-                // That costs a look at every stream: the last one counts.
-                *window = Some(value);
+                let before = std::mem::replace(&mut self.sender.initial_window, value);
+                self.windows_grew |= value > before;
             }
             setting::MAX_FRAME_SIZE => {
                 let value = value as usize;
@@ -144,19 +136,19 @@ impl<S: Service> Connection<S> {
         Ok(())
     }
 
-    /// New streams may send so much, and those that are open more or less by the difference.
-    pub(super) fn resize_windows(&mut self, window: i64) -> Result<(), Fault> {
-        let more = window - std::mem::replace(&mut self.sender.initial_window, window);
-        if more == 0 {
+    /// Wakes the answers that wait if settings have given all streams more room. That takes a look at each, so it is done once for
+    /// all settings that came together.
+    pub(super) fn use_grown_windows(&mut self) -> Result<(), Fault> {
+        if !std::mem::take(&mut self.windows_grew) {
             return Ok(());
         }
-        for stream in self.streams.iter_mut().filter(|stream| stream.id != 0) {
-            let before = stream.send_window;
-            stream.send_window += more;
-            if stream.send_window > MAX_WINDOW {
+        self.effort += self.streams.len();
+        for stream in self.streams.iter().filter(|stream| stream.id != 0) {
+            let window = self.sender.initial_window + stream.send_balance;
+            if window > MAX_WINDOW {
                 return Err(fault(Reason::FlowControl, "a window is too large"));
             }
-            if before <= 0 && stream.send_window > 0 {
+            if window > 0 && stream.has_unsent() {
                 stream.waker.wake_by_ref();
             }
         }
