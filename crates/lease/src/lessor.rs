@@ -245,7 +245,7 @@ impl Lessor {
     }
 
     /// Prolongs a lease to its full time to live. Only on the primary; never part of the log. `now` may be a little late:
-    /// what [`Lessor::expired`] has found meanwhile stays expired.
+    /// what [`Lessor::expired`] has found meanwhile stays expired, and what a later renewal has promised is kept.
     pub fn renew(&mut self, id: i64, now: Duration) -> Result<Renewal, Error> {
         let primary = self.primary.as_mut().ok_or(Error::NotPrimary)?;
         let index = self.table.index_of(id).ok_or(Error::NotFound)?;
@@ -254,7 +254,8 @@ impl Lessor {
         if primary.expiry(lease) <= now.max(primary.looked) {
             return Ok(Renewal::Expired);
         }
-        let expiry = now.saturating_add(seconds(lease.ttl));
+        primary.renewed = primary.renewed.max(now);
+        let expiry = primary.renewed.saturating_add(seconds(lease.ttl));
         primary.start(lease, handle, expiry, now, &self.config);
         Ok(Renewal::Renewed {
             ttl: lease.ttl,

@@ -26,6 +26,8 @@ pub(crate) struct Primary {
     spread: Option<Spread>,
     /// Up to when leases were found to have expired.
     pub(crate) looked: Duration,
+    /// When the latest renewal came.
+    pub(crate) renewed: Duration,
     expiries: Calendar,
     checkpoints: Calendar,
 }
@@ -38,6 +40,7 @@ impl Primary {
             next_place: 0,
             end_place: places,
             looked: Duration::ZERO,
+            renewed: Duration::ZERO,
             spread: (leases >= MIN_LEASES).then(Spread::default),
             expiries: Calendar::default(),
             checkpoints: Calendar::default(),

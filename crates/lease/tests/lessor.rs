@@ -220,6 +220,17 @@ fn what_was_found_expired_is_not_renewed_by_an_earlier_request() {
 }
 
 #[test]
+fn a_renewal_that_was_overtaken_does_not_shorten_its_lease() {
+    let (mut lessor, mut records) = (Lessor::new(1), Bucket::default());
+    lessor.promote(s(0), s(0));
+    lessor.grant(&mut records, 1, 10, s(0)).unwrap();
+    lessor.renew(1, s(8)).unwrap();
+    lessor.renew(1, s(2)).unwrap();
+    assert!(drain(&mut lessor, s(17)).is_empty());
+    assert_eq!(drain(&mut lessor, s(19)), [1]);
+}
+
+#[test]
 fn unrevoked_expired_leases_are_reported_again_after_the_retry_interval() {
     let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
     lessor.promote(s(0), s(1));

@@ -47,6 +47,8 @@ pub(crate) enum Taken {
         drained: bool,
         /// Somebody waits to make a request.
         requester: Option<Waker>,
+        /// The queue has ended behind them, which nobody is going to be woken for.
+        are_last: bool,
     },
     Nothing,
     Ended,
@@ -153,6 +155,7 @@ impl Queue {
         Taken::Items {
             drained: std::mem::take(&mut inner.blocked),
             requester: inner.requester.take(),
+            are_last: inner.ended,
         }
     }
 

@@ -116,7 +116,12 @@ impl StreamReceiver {
         self.asked = cx.is_some() && self.items.is_empty();
         if self.items.is_empty() {
             match self.queue.take(&mut self.items, cx) {
-                Taken::Items { drained, requester } => {
+                Taken::Items {
+                    drained,
+                    requester,
+                    are_last,
+                } => {
+                    self.asked &= !are_last;
                     if drained {
                         self.shared.send(Command::Drained(self.id));
                     }

@@ -331,3 +331,24 @@ fn shutting_down_ends_streams_and_requests() {
     drop(member);
     assert!(store.upgrade().is_none(), "hub and store hold each other");
 }
+
+/// Who takes it for quiet sleeps, and nobody is left to wake them.
+#[test]
+fn a_stream_that_has_ended_behind_its_last_answer_is_not_quiet() {
+    let member = Member::start(Config::default());
+    let [(_first, mut unread), (_second, mut read)] = [(); 2].map(|()| {
+        let (control, receiver) = member.hub.stream(StreamConfig::default());
+        let spec = WatchSpec {
+            key: key("a"),
+            ..WatchSpec::default()
+        };
+        control.create(spec).unwrap();
+        (control, receiver)
+    });
+    // Requests are answered in their order.
+    assert!(matches!(next(&mut read).body, Body::Created));
+    member.hub.shutdown();
+    assert!(block_on(unread.recv()).is_some());
+    assert!(!unread.is_quiet());
+    assert!(block_on(unread.recv()).is_none());
+}
