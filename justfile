@@ -37,9 +37,9 @@ soak:
 sim *args:
     cargo run --release -p sim -- {{args}}
 
-# Clients of other languages, with and without TLS: needs Python, Node, Java and Maven.
+# Clients of other languages, with and without TLS: needs Go, Python, Node, Java, Maven, curl and nghttp.
 clients:
-    CI=true STELE_CLIENTS=1 cargo test -p testkit --test python_etcd3 --test node_etcd3 --test java_jetcd --test rust_etcd_client
+    CI=true STELE_CLIENTS=1 cargo test -p testkit --test python_etcd3 --test node_etcd3 --test java_jetcd --test rust_etcd_client --test go_clients --test http_tools
 
 # Hostile bytes for everything that reads files or frames of others (docs/testing.md); installs cargo-fuzz when missing.
 fuzz seconds="300" targets="bbolt wal snap peer http2 v2store gateway tokens entries config":

@@ -1,4 +1,4 @@
-//! Clients of other languages: the scenarios in `interop/python`, `interop/node` and `interop/java` understand the same
+//! Clients of other languages: the scenarios in `interop/python`, `node`, `java` and `go` understand the same
 //! words, so that they are started in one way.
 //!
 //! A scenario is called as `SCENARIO HOST:PORT [--ca=FILE --cert=FILE --key=FILE] PART...`. It prints each part it is
@@ -142,4 +142,17 @@ pub fn has(program: &str) -> bool {
 /// Whether every client has to be played (`STELE_CLIENTS=1`, set by `just clients`), installed or not.
 pub fn insist() -> bool {
     std::env::var_os("STELE_CLIENTS").is_some()
+}
+
+/// Whether a test has to be skipped for a program that it cannot bring along; says so.
+///
+/// # Panics
+/// When one is missing and every client has to be played.
+pub fn lacks(programs: &[&str]) -> bool {
+    let Some(missing) = programs.iter().find(|program| !has(program)) else {
+        return false;
+    };
+    assert!(!insist(), "{missing} is not installed");
+    println!("skipped: {missing} is not installed");
+    true
 }

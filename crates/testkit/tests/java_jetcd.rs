@@ -58,9 +58,8 @@ const PARTS: [&str; 8] = [
 ];
 
 fn run(setting: fn(testkit::Builder) -> Setting) {
-    if !(foreign::has("java") && foreign::has("mvn")) {
-        assert!(!foreign::insist(), "Java or Maven is not installed");
-        return println!("skipped: Java or Maven is not installed");
+    if foreign::lacks(&["java", "mvn"]) {
+        return;
     }
     let command = need!(scenario());
     setting(Server::builder(own::etcd())).play(command, &PARTS);

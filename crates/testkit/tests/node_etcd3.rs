@@ -47,9 +47,8 @@ const PARTS: [&str; 8] = [
 ];
 
 fn run(setting: fn(testkit::Builder) -> Setting) {
-    if !(foreign::has("node") && foreign::has("npm")) {
-        assert!(!foreign::insist(), "Node is not installed");
-        return println!("skipped: Node is not installed");
+    if foreign::lacks(&["node", "npm"]) {
+        return;
     }
     let command = need!(scenario());
     setting(Server::builder(own::etcd())).play(command, &PARTS);

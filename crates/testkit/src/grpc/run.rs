@@ -154,13 +154,13 @@ fn cut(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn mismatch(requests: &[u8], left: &str) -> Box<Mismatch<u8>> {
-        Box::new(Mismatch {
+    fn mismatch(requests: &[u8], left: &str) -> Mismatch<u8> {
+        Mismatch {
             requests: requests.to_vec(),
             line: (left.to_owned(), "refused".to_owned()),
             left: Answer(String::new()),
             right: Answer(String::new()),
-        })
+        }
     }
 
     /// Requests that differ for a reason of their own, which another one hides, are not what was looked for.
@@ -169,9 +169,9 @@ mod tests {
         let play = async |requests: &[u8]| {
             let revision = format!("revision: {}", requests.len());
             if !requests.contains(&1) {
-                Some(mismatch(requests, "put"))
+                Some(mismatch(requests, "put").into())
             } else if requests.contains(&5) {
-                Some(mismatch(requests, &revision))
+                Some(mismatch(requests, &revision).into())
             } else {
                 None
             }
