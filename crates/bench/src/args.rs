@@ -30,7 +30,7 @@ pub struct Args {
     /// Seconds one run of a workload should take on the slower server.
     #[arg(long)]
     pub seconds: Option<f64>,
-    /// Keys in the database of the restart section.
+    /// Keys in the database of the restart and memory sections.
     #[arg(long)]
     pub restart_keys: Option<usize>,
     /// Keys beside the puts of the tails section.
@@ -46,7 +46,7 @@ pub struct Args {
     #[arg(long, default_value_t = 1000)]
     pub cluster_rate: u32,
     /// Which sections to run.
-    #[arg(long, value_enum, value_delimiter = ',', default_values = ["throughput", "light", "security", "tails", "restart", "cluster", "follower", "tools"])]
+    #[arg(long, value_enum, value_delimiter = ',', default_values = ["throughput", "light", "security", "tails", "restart", "memory", "cluster", "follower", "tools"])]
     pub only: Vec<Section>,
     /// Runs only workloads whose name contains this, or one of several separated by `|` (in the cluster section: name of
     /// workload or cluster).
@@ -68,6 +68,8 @@ pub enum Section {
     Tails,
     /// Starting with many keys.
     Restart,
+    /// Memory at rest.
+    Memory,
     /// Closed loop with users and TLS.
     Security,
     /// Closed loop on clusters of three members, ours, real and mixed.
@@ -99,12 +101,20 @@ impl Args {
         Duration::from_secs_f64(self.seconds.unwrap_or(if self.quick { 4.0 } else { 20.0 }))
     }
 
+    /// How long servers are left alone before their memory counts. Go collects garbage every two minutes at least.
+    pub fn rest_time(&self) -> Duration {
+        Duration::from_secs_f64(
+            self.seconds
+                .unwrap_or(if self.quick { 10.0 } else { 150.0 }),
+        )
+    }
+
     /// MiB in the snapshot of the tools section.
     pub fn snapshot_mib(&self) -> usize {
         self.snapshot_mib.unwrap_or(1024)
     }
 
-    /// Keys in the database of the restart section.
+    /// Keys in the database of the restart and memory sections.
     pub fn restart_keys(&self) -> usize {
         self.restart_keys.unwrap_or(300_000)
     }

@@ -1,15 +1,14 @@
 //! What goes on beside the puts of the tails section.
 
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use api::etcdserverpb::{
-    CompactionRequest, DefragmentRequest, RangeRequest, SnapshotRequest, WatchCreateRequest,
-};
+use api::etcdserverpb::{CompactionRequest, DefragmentRequest, WatchCreateRequest};
 use bytes::Bytes;
 
 use crate::Error;
-use crate::database::{connect, key, list_discarding, revision_of};
+use crate::database::{connect, list_discarding, revision_of};
 
 /// Prefix of the keys that are listed and watched.
 pub const PREFIX: &str = "data/";
@@ -27,7 +26,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub enum Work {
     /// Nothing but the puts.
     Nothing,
-    /// Snapshots of the database are saved, one after the other.
+    /// Snapshots of the database are saved to the server's disk by its own `etcdctl`, one after the other.
     SnapshotSave,
     /// Four clients list the first keys, again and again.
     Lists,
@@ -63,7 +62,12 @@ impl Work {
     }
 
     /// Works until it is cancelled by dropping the future; `done` counts finished pieces, or events.
-    pub async fn run(self, endpoint: &str, done: &AtomicU64) -> Result<(), Error> {
+    pub async fn run(
+        self,
+        endpoint: &str,
+        backups: &Backups,
+        done: &AtomicU64,
+    ) -> Result<(), Error> {
         loop {
             match self {
                 Work::Nothing => return std::future::pending().await,
@@ -72,7 +76,7 @@ impl Work {
                     catch_up(endpoint, done).await?;
                     continue;
                 }
-                Work::SnapshotSave => snapshot(endpoint).await?,
+                Work::SnapshotSave => backups.save(endpoint, done.load(Ordering::Relaxed)).await?,
                 Work::Compaction => compact(endpoint).await?,
                 Work::Defrag => defragment(endpoint).await?,
             }
@@ -86,14 +90,10 @@ impl Work {
 
 /// Lists with several clients until one fails.
 async fn lists(endpoint: &str, done: &AtomicU64) -> Result<(), Error> {
-    let first = RangeRequest {
-        range_end: key(PREFIX, LISTED).into(),
-        ..client::get(key(PREFIX, 0))
-    };
     let list = async || -> Result<(), Error> {
         let client = connect(endpoint).await?;
         loop {
-            list_discarding(&client, &first).await?;
+            list_discarding(&client, PREFIX, 0..LISTED).await?;
             done.fetch_add(1, Ordering::Relaxed);
         }
     };
@@ -101,11 +101,30 @@ async fn lists(endpoint: &str, done: &AtomicU64) -> Result<(), Error> {
     tokio::try_join!(list(), list(), list(), list()).map(drop)
 }
 
-async fn snapshot(endpoint: &str) -> Result<(), Error> {
-    let client = connect(endpoint).await?;
-    let mut pieces = client.snapshot(SnapshotRequest::default()).await?;
-    while pieces.message().await?.is_some() {}
-    Ok(())
+/// Who saves snapshots, and where to.
+#[derive(Debug)]
+pub struct Backups {
+    /// The program.
+    pub etcdctl: PathBuf,
+    /// A directory on the server's disk.
+    pub dir: PathBuf,
+}
+
+impl Backups {
+    /// Saves one beside the others: to remove a long file would be another kind of work for the disk.
+    async fn save(&self, endpoint: &str, number: u64) -> Result<(), Error> {
+        let mut command = tokio::process::Command::new(&self.etcdctl);
+        command.args(["--endpoints", endpoint, "snapshot", "save"]);
+        command.arg(self.dir.join(format!("{number}.db")));
+        let output = command.kill_on_drop(true).output().await?;
+        if output.status.success() {
+            return Ok(());
+        }
+        Err(Error::Tool {
+            args: "etcdctl snapshot save".to_owned(),
+            problem: String::from_utf8_lossy(&output.stderr).into_owned(),
+        })
+    }
 }
 
 async fn compact(endpoint: &str) -> Result<(), Error> {

@@ -1,5 +1,6 @@
 //! A server's database from outside: filling it, and answers that are read but not decoded.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest, request_op};
@@ -116,9 +117,17 @@ fn put_op(key: String, value: Bytes) -> RequestOp {
     }
 }
 
-/// Lists keys and throws the answer away undecoded, so that the client's work does not compete with the server's.
+/// Lists keys that [`fill`] has put and throws the answer away undecoded, so that the client's work does not compete with the server's.
 /// Returns its length in bytes.
-pub async fn list_discarding(client: &Client, keys: &RangeRequest) -> Result<usize, Error> {
+pub async fn list_discarding(
+    client: &Client,
+    prefix: &str,
+    numbers: Range<usize>,
+) -> Result<usize, Error> {
+    let keys = RangeRequest {
+        range_end: key(prefix, numbers.end).into(),
+        ..client::get(key(prefix, numbers.start))
+    };
     let answer = client.relay("/etcdserverpb.KV/Range", keys.encode_to_vec().into());
     Ok(answer.await?.len())
 }

@@ -11,6 +11,7 @@
 //! * `tails`: 3,000 puts a second in an open loop (latency counts from the moment a put was *due*), while
 //!   something heavy goes on beside them;
 //! * `restart`: how long a start with many keys takes, and what it costs in memory;
+//! * `memory`: what servers keep that nobody asks for anything;
 //! * `security`: closed loops with users and with TLS;
 //! * `cluster`: closed loops on three members: ours, real, and mixed with a leader of each kind;
 //! * `follower`: puts in an open loop while a follower is stopped, started again and catches up;
@@ -32,6 +33,7 @@ mod follower;
 mod light;
 mod load;
 mod loops;
+mod memory;
 mod pair;
 mod process;
 mod report;
@@ -100,6 +102,7 @@ fn run(args: &Args) -> Result<(), Error> {
             Section::Light => light::run(args, &programs)?,
             Section::Tails => tails::run(args, &programs)?,
             Section::Restart => restart::run(args, &programs)?,
+            Section::Memory => memory::run(args, &programs)?,
             Section::Security => security::run(args, &programs)?,
             Section::Cluster => cluster::run(args, &programs)?,
             Section::Follower => follower::run(args, &programs)?,

@@ -13,6 +13,8 @@ pub struct Sample {
     pub written: u64,
     /// Memory it has now, in bytes.
     pub rss: u64,
+    /// The part of it that is no mapped file, which the system cannot take back.
+    pub anonymous: u64,
 }
 
 impl Sample {
@@ -31,9 +33,26 @@ pub fn sample(pid: Option<u32>) -> Result<Sample, Error> {
     let ticks = cpu_ticks(&read("stat")?).ok_or(Error::Ended)?;
     let per_second = rustix::param::clock_ticks_per_second();
     let written = field(&read("io")?, "write_bytes:").ok_or(Error::Ended)?;
-    let rss = field(&read("status")?, "VmRSS:").ok_or(Error::Ended)? * 1024;
+    let status = read("status")?;
+    let rss = field(&status, "VmRSS:").ok_or(Error::Ended)? * 1024;
+    let anonymous = field(&status, "RssAnon:").unwrap_or(0) * 1024;
     let cpu = Duration::from_secs_f64(ticks as f64 / per_second as f64);
-    Ok(Sample { cpu, written, rss })
+    Ok(Sample {
+        cpu,
+        written,
+        rss,
+        anonymous,
+    })
+}
+
+/// Whether a process has removed files open, whose space the disk has still to take back.
+pub fn holds_removed_files(pid: u32) -> bool {
+    let open = std::fs::read_dir(format!("/proc/{pid}/fd"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    open.filter_map(|entry| std::fs::read_link(entry.path()).ok())
+        .any(|file| file.to_string_lossy().ends_with(" (deleted)"))
 }
 
 /// utime + stime of a `stat` line. The second field is the name in parentheses and may hold anything.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use testkit::Server;
 
 use crate::args::Args;
-use crate::background::{self, Work};
+use crate::background::{self, Backups, Work};
 use crate::pair::{Pair, Programs, Side, order};
 use crate::report::{Column, Table};
 use crate::{Error, database, load, process};
@@ -92,7 +92,12 @@ pub fn run(args: &Args, programs: &Programs) -> Result<Vec<Table>, Error> {
             for side in order(round) {
                 wait_for_rest(&pair)?;
                 let idle = table.median(Work::Nothing.name(), side.label(), P999);
-                let result = measure(args, &runtime, pair.get(side), work, idle);
+                let dir = tempfile::tempdir()?;
+                let backups = Backups {
+                    etcdctl: programs.of(side).with_file_name("etcdctl"),
+                    dir: dir.path().to_owned(),
+                };
+                let result = measure(args, &runtime, pair.get(side), work, backups, idle);
                 table.add(work.name(), side.label(), round, result);
             }
         }
@@ -112,7 +117,8 @@ fn wait_for_rest(pair: &Pair) -> Result<(), Error> {
     while Instant::now() < end {
         std::thread::sleep(REST);
         let now = cpu()?;
-        if now.saturating_sub(before) < REST / 20 {
+        let mut pids = [&pair.ours, &pair.go].into_iter().filter_map(Server::pid);
+        if now.saturating_sub(before) < REST / 20 && !pids.any(process::holds_removed_files) {
             break;
         }
         before = now;
@@ -127,13 +133,14 @@ fn measure(
     runtime: &tokio::runtime::Runtime,
     server: &Server,
     work: Work,
+    backups: Backups,
     idle: Option<f64>,
 ) -> Result<Vec<Option<f64>>, Error> {
     let endpoint = server.endpoint();
     let done = std::sync::Arc::new(AtomicU64::new(0));
     let beside = {
         let (endpoint, done) = (endpoint.clone(), std::sync::Arc::clone(&done));
-        runtime.spawn(async move { work.run(&endpoint, &done).await })
+        runtime.spawn(async move { work.run(&endpoint, &backups, &done).await })
     };
     let before = process::sample(server.pid())?;
     let start = Instant::now();
@@ -146,6 +153,8 @@ fn measure(
         return Err(Error::Ended);
     }
     beside.abort();
+    // A tool that it has started ends before its files go.
+    let _ = runtime.block_on(beside);
     let outcome = outcome?;
     let puts = f64::from(args.rate) * args.tail_time().as_secs_f64();
     // A server that answered nothing has no latency.
