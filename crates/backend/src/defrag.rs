@@ -5,11 +5,10 @@
 //! When little is left, commits are held back, the rest is copied, and the new file takes the old one's name. Held
 //! back commits wait in memory: neither readers nor writers notice.
 
-use std::cell::Cell;
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::rewrite::Rewrite;
 use crate::shared::{Shared, Store};
@@ -20,6 +19,8 @@ use crate::{Bucket, Error};
 const STEP: usize = 10_000;
 /// Bytes per commit of the copy: what is read and written at once, before others get the disk.
 const STEP_BYTES: usize = 4 << 20;
+/// So much of the old file is read before the system gets the memory back.
+const MAPPED: u64 = 64 << 20;
 const FILL_PERCENT: f64 = 0.9;
 /// Keys that may be left for the moment commits are held back.
 const REST: usize = 1000;
@@ -73,27 +74,6 @@ pub(crate) fn run(shared: &Shared, on: Step<'_>) -> Result<(), Error> {
         observer.defragmented(took);
     }
     Ok(())
-}
-
-/// The longest rest of a paced rewrite: a stop waits for it. What took longer than this was a wait for somebody else.
-const LONGEST_REST: Duration = Duration::from_millis(250);
-
-/// Has a rewrite rest after each step, so that it copies `rate` bytes per second at most.
-pub(crate) fn pace(rate: u64) -> impl Fn(u64) -> bool {
-    let last = Cell::new((Instant::now(), 0));
-    move |copied| {
-        let (began, before) = last.get();
-        let due = Duration::from_secs_f64((copied - before) as f64 / rate as f64);
-        std::thread::sleep(rest_after(began.elapsed(), due));
-        last.set((Instant::now(), copied));
-        true
-    }
-}
-
-/// The rest after a step that took so long and is `due` to take so long with its rest. It is as long as the step at least: a
-/// slow disk has time for others, too.
-fn rest_after(took: Duration, due: Duration) -> Duration {
-    due.saturating_sub(took).max(took).min(LONGEST_REST)
 }
 
 /// The suffix only has to differ from those of leftovers.
@@ -172,7 +152,11 @@ impl Copy<'_> {
             store.rewrite.get_or_insert_with(Rewrite::new).start_step();
             store.db.read()
         })?;
+        let before = self.copied;
         let more = self.copy_some(&source)?;
+        if before / MAPPED != self.copied / MAPPED {
+            source.release_memory();
+        }
         self.with_rewrite(|store| {
             if more && let Some(rewrite) = &mut store.rewrite {
                 rewrite.end_step(&self.name, &self.key);
@@ -358,17 +342,4 @@ pub(crate) fn remove_leftovers(fs: &dyn disk::Fs, dir: &Path) -> Vec<PathBuf> {
         }
     }
     removed
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_rewrite_that_waited_for_another_does_not_rest_as_long() {
-        let [short, rest, due] = [10, 20, 30].map(Duration::from_millis);
-        assert_eq!(rest_after(short, due), rest);
-        assert_eq!(rest_after(due, due), due);
-        assert_eq!(rest_after(Duration::from_secs(20), due), LONGEST_REST);
-    }
 }

@@ -1,9 +1,11 @@
 //! The shared side of a backend.
 
+use std::cell::RefCell;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
+use std::time::Instant;
 
 use bytes::Bytes;
 
@@ -11,7 +13,9 @@ use crate::layer::Change;
 use crate::position::Position;
 use crate::shared::Shared;
 use crate::view::Frozen;
-use crate::{Bucket, Error, SnapshotImage, Ticket, View, defrag, hash, replace, text, writer};
+use crate::{
+    Bucket, Error, Pace, SnapshotImage, Ticket, View, defrag, hash, replace, text, writer,
+};
 
 /// Gets key and value; breaking ends the walk.
 pub type Visitor<'f> = &'f mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
@@ -145,6 +149,17 @@ impl Backend {
         View::new(layers.frozen().clone(), Some(running))
     }
 
+    /// Pins a state that has all that was written so far under keys of one bucket up to `last`; of others, something may be
+    /// missing. Where the latest keys are the highest, that mostly takes no more than a moment.
+    pub fn view_until(&self, bucket: Bucket, last: &[u8]) -> View {
+        let layers = self.shared.layers();
+        if layers.first(bucket).is_none_or(|first| first > last) {
+            return View::new(layers.frozen().clone(), None);
+        }
+        drop(layers);
+        self.latest(bucket)
+    }
+
     fn committed(&self) -> Arc<Frozen> {
         self.shared.layers().frozen().clone()
     }
@@ -238,9 +253,18 @@ impl Backend {
         defrag::run(&self.shared, &|_| true)
     }
 
-    /// [`Backend::defrag`] that copies at most `rate` bytes per second, and leaves the disk to others half of the time.
-    pub fn defrag_at(&self, rate: u64) -> Result<(), Error> {
-        defrag::run(&self.shared, &defrag::pace(rate))
+    /// [`Backend::defrag`] that keeps a [`Pace`].
+    pub fn defrag_paced(&self, deadline: Option<Instant>) -> Result<(), Error> {
+        let pace = RefCell::new(self.pace(self.size_in_use(), deadline));
+        self.defrag_while(&|copied| {
+            pace.borrow_mut().reached(copied);
+            true
+        })
+    }
+
+    /// The pace of a copy of about `length` bytes that begins now, for somebody who waits until `deadline`.
+    pub fn pace(&self, length: u64, deadline: Option<Instant>) -> Pace {
+        Pace::new(Arc::clone(&self.shared), length, deadline)
     }
 
     /// [`Backend::defrag`] that can be given up: now and then `on` hears how many bytes have been copied, and ends the

@@ -86,6 +86,12 @@ impl Layer {
             .map(|(key, change)| (&key[..], change))
     }
 
+    /// The lowest key of one bucket.
+    pub fn first(&self, bucket: Bucket) -> Option<&[u8]> {
+        let first = self.bucket(bucket).first_key_value();
+        first.map(|(key, _)| &key[..])
+    }
+
     /// All changes of one bucket, in key order.
     pub fn bucket(&self, bucket: Bucket) -> &BTreeMap<Key, Change> {
         &self.buckets[bucket.index()]

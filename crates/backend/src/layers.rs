@@ -161,6 +161,17 @@ impl Layers {
             .or_else(|| self.open.get(bucket, key))
     }
 
+    /// The lowest key of a bucket that the layers which are not frozen know.
+    pub fn first(&self, bucket: Bucket) -> Option<&[u8]> {
+        let small = self.running.small.iter();
+        let small = small
+            .filter(|(b, ..)| *b == bucket)
+            .map(|(_, key, _)| &key[..]);
+        let large = [&self.running.layer, &self.open];
+        let large = large.into_iter().filter_map(|layer| layer.first(bucket));
+        small.chain(large).min()
+    }
+
     /// The running entry's changes in a range, as a layer of their own.
     pub fn running_range(&self, bucket: Bucket, start: &[u8], end: Option<&[u8]>) -> Layer {
         let mut copy = Layer::default();

@@ -7,8 +7,8 @@ use std::thread::{self, JoinHandle};
 
 use crate::File;
 
-/// So many new bytes are worth a turn of the disk.
-const PIECE: u64 = 16 << 20;
+/// So many new bytes are worth a turn of the disk. They are few, since the log of a member on the same disk waits for them.
+const PIECE: u64 = 1 << 20;
 
 /// A thread that sends a file to the disk behind whoever writes it, so that the sync at its end has little left to do.
 #[derive(Debug)]

@@ -140,6 +140,19 @@ pub struct Map {
     _file: Arc<real::Opened>,
 }
 
+/// Bytes of a mapping whose memory goes back at a time. Other threads that need new memory wait until the system is
+/// through with them.
+const RELEASED: usize = 32 << 20;
+
+impl Drop for Map {
+    fn drop(&mut self) {
+        // Otherwise all would go at once.
+        if self.len() > RELEASED {
+            self.release();
+        }
+    }
+}
+
 impl Map {
     /// First byte of the mapping. Reading a page beyond the end of the file kills the process, and
     /// bytes that are written through the file change under the reader: whoever makes a slice of this
@@ -161,15 +174,15 @@ impl Map {
     /// Gives the memory of pages that were read back to the system. They stay readable: they come from the file
     /// again. For who reads a file that is longer than the memory it may take.
     pub fn release(&self) {
-        // SAFETY: the range is the mapping, which lives as long as `self`. It is shared and read-only, so that the
-        // file has all its bytes, and whoever reads them later gets the same.
-        unsafe {
-            // What cannot be given back stays; nothing depends on it.
-            libc::madvise(
-                self.as_ptr().cast_mut().cast(),
-                self.len(),
-                libc::MADV_DONTNEED,
-            );
+        for start in (0..self.len()).step_by(RELEASED) {
+            let len = RELEASED.min(self.len() - start);
+            // SAFETY: the range lies inside the mapping, which lives as long as `self`. It is shared and read-only, so that the
+            // file has all its bytes, and whoever reads them later gets the same.
+            unsafe {
+                // What cannot be given back stays; nothing depends on it.
+                let start = self.as_ptr().add(start);
+                libc::madvise(start.cast_mut().cast(), len, libc::MADV_DONTNEED);
+            }
         }
     }
 

@@ -21,7 +21,7 @@ use crate::real::free_bytes;
 /// Bytes that are given back at a time. Shorter files just go.
 pub(crate) const STEP: u64 = 2 << 20;
 /// Rest between two steps.
-const PAUSE: Duration = Duration::from_millis(10);
+const PAUSE: Duration = Duration::from_millis(30);
 /// Files that may wait for their turn; more are given back at once.
 const WAITING: usize = 256;
 

@@ -1,9 +1,8 @@
 //! The server program: arguments in, exit code out.
 
-use config::{Input, Outcome, Version};
+mod allocator;
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+use config::{Input, Outcome, Version};
 
 /// What `--version` and the first log line tell.
 const VERSION: Version<'static> = Version {
@@ -66,6 +65,7 @@ fn main() {
             std::process::exit(1);
         }
     }
+    allocator::return_unused_memory();
     if args.get(1).is_some_and(|first| proxy::is_command(first)) {
         let code = proxy::main();
         logging::flush();

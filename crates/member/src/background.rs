@@ -18,6 +18,10 @@ use super::Member;
 const SWEEP: Duration = Duration::from_millis(250);
 /// How often ended tokens are looked for.
 const TOKENS: Duration = Duration::from_secs(1);
+/// A value that nobody has wanted for so long may leave memory, and does before twice that time.
+const UNWANTED: Duration = Duration::from_mins(1);
+/// How often some values are looked at for that.
+const AGING: Duration = Duration::from_millis(100);
 /// How often old files are looked for.
 const PURGE: Duration = Duration::from_secs(30);
 /// Revocations of expired leases that may be under way at once.
@@ -97,6 +101,7 @@ impl Background {
         tokio::spawn(fulfil_wishes(Arc::clone(&member)));
         tokio::spawn(expire_leases(Arc::clone(&member)));
         tokio::spawn(sweep_tokens(Arc::clone(&member)));
+        tokio::spawn(age_values(Arc::clone(&member)));
         let every = config.downgrade_check_time;
         super::versions::start(&member, &signals, every, &files);
         let (waiting, leaderless) = (Arc::clone(&member), events.clone());
@@ -145,6 +150,14 @@ async fn sweep_tokens(member: Arc<Member>) {
     while !member.is_stopping() {
         ticks.tick().await;
         member.auth.provider().sweep(member.now());
+    }
+}
+
+/// Frees what values take that nobody asks for.
+async fn age_values(member: Arc<Member>) {
+    while !member.is_stopping() {
+        tokio::time::sleep(AGING).await;
+        member.store.age_values(AGING.div_duration_f64(UNWANTED));
     }
 }
 

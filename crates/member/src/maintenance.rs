@@ -1,7 +1,9 @@
 //! Maintenance of one member: alarms, defragmentation, hashes, snapshots, leadership.
 
+use std::cell::RefCell;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
 
 use api::etcdserverpb as pb;
 use apply::{Op, Response};
@@ -11,10 +13,6 @@ use service::{Maintenance, Snapshot, State as _};
 use super::kv::expect_response;
 use super::serving::log_serving_status;
 use super::{Member, bulk};
-
-/// Bytes that a defragmentation copies per second; etcd copies fewer, and answers nobody meanwhile. Faster, syncs of the
-/// log would wait for it.
-const DEFRAG_RATE: u64 = 128 << 20;
 
 fn unknown(error: &dyn std::fmt::Display) -> api::Error {
     api::Error::Other {
@@ -76,7 +74,7 @@ impl Maintenance for Member {
         }
     }
 
-    async fn defragment(&self) -> Result<(), api::Error> {
+    async fn defragment(&self, deadline: Option<Instant>) -> Result<(), api::Error> {
         tracing::info!("starting defragment");
         let (backend, metrics) = (Arc::clone(&self.backend), Arc::clone(&self.metrics));
         let (serving, away) = (Arc::clone(&self.serving), self.limits.away_in_defrag);
@@ -92,7 +90,12 @@ impl Maintenance for Member {
                 serving.set_away(true);
             }
             metrics.disk.defrag_inflight.set(1);
-            let result = backend.defrag_at(DEFRAG_RATE);
+            // A member that sends its clients away wants them back soon.
+            let result = if away {
+                backend.defrag()
+            } else {
+                backend.defrag_paced(deadline)
+            };
             metrics.disk.defrag_inflight.set(0);
             match &result {
                 Ok(()) => tracing::info!("finished defragment"),
@@ -127,14 +130,20 @@ impl Maintenance for Member {
         })
     }
 
-    async fn snapshot(&self) -> Result<Snapshot, api::Error> {
+    async fn snapshot(&self, deadline: Option<Instant>) -> Result<Snapshot, api::Error> {
         if self.is_stopping() {
             return Err(api::Error::Stopped);
         }
         let store = Arc::clone(&self.store);
         let frozen = blocking("snapshot", move || {
             let image = store.image()?;
-            Ok::<_, mvcc::Error>(Frozen { image, store })
+            let pace = Mutex::new(store.backend().pace(image.bytes.len(), deadline));
+            Ok::<_, mvcc::Error>(Frozen {
+                image,
+                store,
+                pace,
+                deadline,
+            })
         });
         let frozen = frozen.await?.map_err(|error| unknown(&error))?;
         Ok(Snapshot {
@@ -177,16 +186,35 @@ impl Maintenance for Member {
 struct Frozen {
     image: mvcc::Image,
     store: Arc<mvcc::Store>,
+    /// Backups are often written to the member's own disk.
+    pace: Mutex<backend::Pace>,
+    deadline: Option<Instant>,
 }
 
 impl service::Image for Frozen {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
+        self.pace
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .reached(offset);
         self.image.bytes.read_at(offset, buf)
     }
 
     fn check(&self, wanted: &dyn Fn() -> bool) -> Result<(), api::Error> {
         bulk::stand_back();
-        match self.store.check_image(&self.image, wanted) {
+        // To be through long before the copy would be of no use.
+        let pace = self
+            .store
+            .backend()
+            .pace(self.image.bytes.len(), self.deadline);
+        let progress = RefCell::new((pace, 0));
+        let step = |bytes| {
+            let (pace, read) = &mut *progress.borrow_mut();
+            *read += bytes as u64;
+            pace.reached(*read);
+            wanted()
+        };
+        match self.store.check_image(&self.image, &step) {
             // The member has got other content meanwhile, with which this one cannot be compared.
             Err(mvcc::Error::Closed) => Ok(()),
             checked => checked.map_err(apply::store_error),

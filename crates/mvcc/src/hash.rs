@@ -263,12 +263,9 @@ impl Store {
                 start: &start,
                 end: None,
             };
-            let state = self.read();
-            if state.epoch != epoch {
-                return Err(Error::Closed);
-            }
-            let leaves = state.tree.leaves(span, LEAVES);
-            drop(state);
+            let index = self.index(epoch).ok_or(Error::Closed)?;
+            let leaves = index.leaves(span, LEAVES);
+            drop(index);
             let _ = leaves.visit(span, &mut |entry| {
                 visit(entry);
                 ControlFlow::Continue(())

@@ -13,6 +13,9 @@ const CHECKED: usize = 16;
 /// So much of the file is mapped before the system gets the memory back.
 pub(crate) const MAPPED: usize = 64 << 20;
 
+/// Hears the length of each record before it is looked at; false ends the look.
+type Wanted<'w> = &'w dyn Fn(usize) -> bool;
+
 /// What is done with the key and the bytes of a record.
 type Look<'v, 'f> = dyn FnMut(&[u8], &'v [u8]) -> Result<ControlFlow<()>, Error> + 'f;
 
@@ -21,7 +24,7 @@ type Look<'v, 'f> = dyn FnMut(&[u8], &'v [u8]) -> Result<ControlFlow<()>, Error>
 pub(crate) fn each_record<'v>(
     view: &'v View,
     start: &[u8],
-    wanted: &dyn Fn() -> bool,
+    wanted: Wanted<'_>,
     look: &mut Look<'v, '_>,
 ) -> Result<(), Error> {
     let (mut result, mut mapped) = (Ok(()), 0);
@@ -31,7 +34,7 @@ pub(crate) fn each_record<'v>(
             mapped = 0;
             view.release_memory();
         }
-        let looked = if wanted() {
+        let looked = if wanted(key.len() + value.len()) {
             look(key, value)
         } else {
             Err(Error::Closed)
@@ -79,7 +82,7 @@ impl Store {
     /// An image of the database with only sound records: [`Store::check_image`].
     pub fn sound_image(&self) -> Result<SnapshotImage, Error> {
         let image = self.image()?;
-        self.check_image(&image, &|| true)?;
+        self.check_image(&image, &|_| true)?;
         Ok(image.bytes)
     }
 
@@ -87,8 +90,8 @@ impl Store {
     /// reading them all takes.
     ///
     /// Fails with [`Error::Altered`] if disk or memory has changed one, and with [`Error::Closed`] if that cannot be told any
-    /// more: the store has other content by now, or the answer is not `wanted`.
-    pub fn check_image(&self, image: &Image, wanted: &dyn Fn() -> bool) -> Result<(), Error> {
+    /// more: the store has other content by now, or the answer is not `wanted`, which hears the length of each record.
+    pub fn check_image(&self, image: &Image, wanted: Wanted<'_>) -> Result<(), Error> {
         let content = image.bytes.view()?.careful();
         if !self.is_all(&content, image.epoch, wanted)? {
             self.noting_in(image.epoch, self.compare(&content, image.epoch, wanted))?;
@@ -98,7 +101,7 @@ impl Store {
 
     /// Whether an image has exactly the records that the index knows. That is the rule, and found out without holding up anybody
     /// who needs the index.
-    fn is_all(&self, image: &View, epoch: u64, wanted: &dyn Fn() -> bool) -> Result<bool, Error> {
+    fn is_all(&self, image: &View, epoch: u64, wanted: Wanted<'_>) -> Result<bool, Error> {
         let (mut found, mut last) = (0_u64, Revision::default());
         let mut is_readable = true;
         each_record(image, b"", wanted, &mut |key, value| {
@@ -119,7 +122,7 @@ impl Store {
     }
 
     /// Compares the records of an image with what the index knows of them, one by one: a compaction may have some to delete.
-    fn compare(&self, image: &View, epoch: u64, wanted: &dyn Fn() -> bool) -> Result<(), Error> {
+    fn compare(&self, image: &View, epoch: u64, wanted: Wanted<'_>) -> Result<(), Error> {
         let mut seen = Seen::default();
         each_record(image, b"", wanted, &mut |key, value| {
             self.see(&mut seen, epoch, key, value)?;

@@ -99,7 +99,7 @@ impl Store {
             }
             other => other,
         };
-        each_record(view, &start, wanted, &mut |key, value| {
+        each_record(view, &start, &|_| wanted(), &mut |key, value| {
             if records == RECORDS || bytes >= BYTES {
                 patrol.next = key.to_vec();
                 return Ok(ControlFlow::Break(()));
@@ -123,7 +123,7 @@ impl Store {
         if looks_odd && !patrol.is_told {
             patrol.is_told = true;
             // Who reads everything at once can tell for certain.
-            self.check_image(&self.image()?, wanted)?;
+            self.check_image(&self.image()?, &|_| wanted())?;
         }
         Ok(is_last)
     }

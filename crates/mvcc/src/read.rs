@@ -2,17 +2,16 @@
 
 use std::ops::ControlFlow;
 
-use crate::index::{Counter, Leaves};
-use crate::pins::Pin;
+use crate::index::{Leaves, Tree};
 use crate::rows::{self, Row};
 use crate::span::{Keys, Span};
 use crate::state::Values;
 use crate::{Error, RangeOptions, RangeResult, Store};
 
-/// Leaves of the index that a read takes in its first hold of the index lock; each further one takes twice as many,
+/// Leaves of the index that a read takes in its first step; each further step takes twice as many,
 const FIRST: usize = 2;
 /// up to this. Taking one costs less than a microsecond.
-pub(crate) const LEAVES: usize = 32;
+pub(crate) const LEAVES: usize = 512;
 /// Values offered to the cache per hold of the lock.
 const OFFERED: usize = 16;
 
@@ -111,18 +110,21 @@ impl Store {
         let epoch = state.epoch;
         let at = state.resolve(options.revision)?;
         let revision = state.current;
-        let mut counter = Counter::new(span, at, LEAVES);
-        state.tree.count(&mut counter);
-        let leaves = if options.count_only {
-            Leaves::default()
-        } else {
-            state.tree.leaves(span, FIRST)
-        };
-        let in_one_step = options.count_only && counter.resume().is_none();
-        let pin = (!in_one_step).then(|| self.pins.pin(at));
-        let values = (!options.count_only).then(|| state.values());
+        // Nothing that takes time is done under the lock: the threads of long lists stand back behind others, and one that lost its
+        // processor there would hold up every write.
+        let index = state.tree.clone();
+        let reading = (!options.count_only).then(|| (self.pins.pin(at), state.values()));
         drop(state);
-        counter.settle();
+        let count = index.count(span, at).keys as i64;
+        let Some((pin, values)) = reading else {
+            return Ok(Some(RangeResult {
+                revision,
+                count,
+                ..RangeResult::default()
+            }));
+        };
+        let leaves = index.leaves(span, FIRST);
+        drop(index);
         let mut list = List {
             span,
             at,
@@ -132,58 +134,25 @@ impl Store {
         };
         list.take(&leaves, span);
         drop(leaves);
-        let Some(count) = self.finish_count(&counter, span, at, epoch) else {
-            return Ok(None);
-        };
         if !self.finish_list(&mut list, epoch) {
             return Ok(None);
         }
         let List { rows, .. } = list;
-        let mut load = |rows: &mut [Row]| self.load(values.as_ref(), rows);
+        let mut load = |rows: &mut [Row]| self.load(Some(&values), rows);
         let settled = rows::settle(rows, options, &mut load);
-        drop::<Option<Pin<'_>>>(pin);
-        let Some((kvs, more)) = self.unless_overtaken(settled, values.as_ref(), epoch)? else {
+        drop(pin);
+        let Some((kvs, more)) = self.unless_overtaken(settled, Some(&values), epoch)? else {
             return Ok(None);
         };
         Ok(Some(RangeResult {
             revision,
             kvs,
-            count: count as i64,
+            count,
             more,
         }))
     }
 
-    /// Goes on counting, letting others in between steps. The caller has pinned the revision. `None` if the content
-    /// was replaced.
-    fn finish_count(
-        &self,
-        first: &Counter<'_>,
-        span: Span<'_>,
-        at: i64,
-        epoch: u64,
-    ) -> Option<usize> {
-        let mut count = first.count;
-        let mut resume: Option<Box<[u8]>> = first.resume().map(Into::into);
-        while let Some(start) = resume.take() {
-            let span = Span {
-                start: &start,
-                ..span
-            };
-            let mut rest = Counter::new(span, at, LEAVES);
-            let state = self.read();
-            if state.epoch != epoch {
-                return None;
-            }
-            state.tree.count(&mut rest);
-            drop(state);
-            rest.settle();
-            count += rest.count;
-            resume = rest.resume().map(Into::into);
-        }
-        Some(count)
-    }
-
-    /// The same for the list.
+    /// Takes the further steps of a list whose revision is pinned. False if the content was replaced.
     fn finish_list(&self, list: &mut List<'_>, epoch: u64) -> bool {
         let mut max = FIRST;
         while let Some(start) = list.next.take() {
@@ -192,15 +161,20 @@ impl Store {
                 start: &start,
                 end: list.span.end,
             };
-            let state = self.read();
-            if state.epoch != epoch {
+            let Some(index) = self.index(epoch) else {
                 return false;
-            }
-            let leaves = state.tree.leaves(span, max);
-            drop(state);
+            };
+            let leaves = index.leaves(span, max);
+            drop(index);
             list.take(&leaves, span);
         }
         true
+    }
+
+    /// A copy of the index, to be given back soon; `None` if the content was replaced since it had this epoch.
+    pub(crate) fn index(&self, epoch: u64) -> Option<Tree> {
+        let state = self.read();
+        (state.epoch == epoch).then(|| state.tree.clone())
     }
 
     /// What a read found, or `None` if it failed because the database began to be replaced after the index was looked
@@ -272,15 +246,8 @@ impl List<'_> {
 impl Store {
     /// Counts the keys of a span at a revision that the caller has pinned or that cannot be compacted meanwhile.
     pub(crate) fn count_at(&self, span: Span<'_>, at: i64) -> usize {
-        let mut counter = Counter::new(span, at, LEAVES);
-        let state = self.read();
-        let epoch = state.epoch;
-        state.tree.count(&mut counter);
-        drop(state);
-        counter.settle();
-        // Only the applying thread asks, and nobody else replaces the content.
-        self.finish_count(&counter, span, at, epoch)
-            .unwrap_or(counter.count)
+        let index = self.read().tree.clone();
+        index.count(span, at).keys
     }
 
     /// Visits the keys of a span that exist at a revision the caller knows to be safe from compaction, in steps;
@@ -299,7 +266,9 @@ impl Store {
                 start: &start,
                 end: span.end,
             };
-            let leaves = self.read().tree.leaves(span, max);
+            let index = self.read().tree.clone();
+            let leaves = index.leaves(span, max);
+            drop(index);
             max = widen(max);
             leaves.visit(span, &mut |entry| match Row::of(entry, at, from_index) {
                 Some(row) => visit(entry.key(), row),

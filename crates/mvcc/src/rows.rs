@@ -6,10 +6,10 @@ use api::RawKv;
 
 use crate::index::{Entry, KeyMeta};
 use crate::record;
-use crate::state::Values;
+use crate::state::{self, Values};
 use crate::{Error, RangeOptions, SortOrder, SortTarget};
 
-/// Values read from the backend at once.
+/// Values looked up at once in what has not reached the file, which no write can change meanwhile.
 const LOAD: usize = 256;
 
 /// One key of the result.
@@ -43,12 +43,19 @@ pub(crate) fn without_value(key: &[u8], meta: KeyMeta) -> RawKv {
 /// Reads the values that are not in memory. Returns which rows were read.
 pub(crate) fn load(values: &Values, rows: &mut [Row]) -> Result<Vec<usize>, Error> {
     let missing: Vec<usize> = (0..rows.len()).filter(|i| rows[*i].kv.is_none()).collect();
+    let newest = missing.iter().map(|i| rows[*i].meta.modified).max();
+    let view = newest
+        .filter(|_| missing.len() > LOAD)
+        .map(|newest| values.view_until(newest));
     for part in missing.chunks(LOAD) {
         let keys: Vec<_> = part
             .iter()
             .map(|i| rows[*i].meta.modified.key(false))
             .collect();
-        let found = values.get_many(&keys)?;
+        let found = match &view {
+            Some(view) => state::get_many(view, &keys)?,
+            None => values.get_many(&keys)?,
+        };
         for (i, value) in part.iter().zip(found) {
             let meta = &rows[*i].meta;
             let value = value.ok_or(Error::Missing(meta.modified))?;

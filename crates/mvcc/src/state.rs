@@ -40,6 +40,8 @@ pub(crate) struct Cache {
     pub bytes: usize,
     /// Where the clock's hand stands.
     hand: Box<[u8]>,
+    /// Keys that it has to pass before it is where time has it; less than none when it is ahead.
+    pub due: f64,
 }
 
 fn cost(value: &RawKv) -> usize {
@@ -52,6 +54,7 @@ impl Cache {
             budget,
             bytes: 0,
             hand: Box::default(),
+            due: 0.0,
         }
     }
 
@@ -69,6 +72,11 @@ impl Cache {
         self.bytes < self.budget - self.budget / 16
     }
 
+    /// Whether it holds so little that nothing needs to go, wanted or not.
+    pub fn is_small(&self) -> bool {
+        self.bytes <= self.budget / 32
+    }
+
     /// Whether a value of this size may be held at all.
     pub fn admits(&self, value: &RawKv) -> bool {
         cost(value) <= self.budget / 4
@@ -84,6 +92,15 @@ pub(crate) enum Values {
     Frozen(View),
 }
 
+/// The values of some records, in the order of their keys.
+pub(crate) fn get_many<K: AsRef<[u8]>>(
+    view: &View,
+    keys: &[K],
+) -> Result<Vec<Option<Bytes>>, backend::Error> {
+    let get = |key: &K| view.get(Bucket::Key, key.as_ref());
+    keys.iter().map(get).collect()
+}
+
 impl Values {
     pub fn get_many<K: AsRef<[u8]>>(
         &self,
@@ -91,10 +108,16 @@ impl Values {
     ) -> Result<Vec<Option<Bytes>>, backend::Error> {
         match self {
             Self::Live(backend) => backend.get_many(Bucket::Key, keys),
-            Self::Frozen(view) => {
-                let get = |key: &K| view.get(Bucket::Key, key.as_ref());
-                keys.iter().map(get).collect()
-            }
+            Self::Frozen(view) => get_many(view, keys),
+        }
+    }
+
+    /// All records of changes up to `newest`; later ones may be missing.
+    pub fn view_until(&self, newest: Revision) -> View {
+        match self {
+            // A deletion's key sorts behind that of a put.
+            Self::Live(backend) => backend.view_until(Bucket::Key, newest.key(true).as_ref()),
+            Self::Frozen(view) => view.clone(),
         }
     }
 
@@ -195,13 +218,24 @@ impl State {
             if self.cache.bytes <= self.cache.budget {
                 return;
             }
-            let cache = &mut self.cache;
-            let hand = std::mem::take(&mut cache.hand);
-            let next = self.tree.sweep_leaf(&hand, &mut |entry| {
-                cache.removed(entry.age().as_ref());
-                true
-            });
-            cache.hand = next.unwrap_or_default();
+            self.move_hand(&mut drop);
         }
+    }
+
+    /// Moves the cache's hand over one leaf; `taken` gets the values that nobody has wanted since it was there last. Returns how
+    /// many keys it has passed.
+    pub fn move_hand(&mut self, taken: &mut dyn FnMut(RawKv)) -> usize {
+        let (cache, mut keys) = (&mut self.cache, 0);
+        let hand = std::mem::take(&mut cache.hand);
+        let next = self.tree.sweep_leaf(&hand, &mut |entry| {
+            keys += 1;
+            if let Some(value) = entry.age() {
+                cache.removed(Some(&value));
+                taken(value);
+            }
+            true
+        });
+        cache.hand = next.unwrap_or_default();
+        keys
     }
 }

@@ -145,6 +145,24 @@ impl Store {
         }
     }
 
+    /// Moves the cache's hand over this share of the keys, from 0 to 1, so that values which nobody wants leave memory though
+    /// there is room for them. For a timer: one that is wanted once per round stays.
+    pub fn age_values(&self, share: f64) {
+        let mut taken = Vec::new();
+        let mut state = self.write();
+        state.cache.due = state.cache.due.min(0.0) + share * state.tree.live() as f64;
+        while state.cache.due > 0.0 && !state.cache.is_small() {
+            let passed = state.move_hand(&mut |value| taken.push(value));
+            state.cache.due -= passed.max(1) as f64;
+            let old = taken.first().map(|kv| state.tree.relocate(kv.key_slice()));
+            // Others have their turn while memory is freed.
+            drop(state);
+            drop(old);
+            taken.clear();
+            state = self.write();
+        }
+    }
+
     /// Whether a read met a record that disk or memory has changed since it was written, or first read. Such a record is
     /// not given to anybody.
     pub fn is_altered(&self) -> bool {

@@ -711,3 +711,44 @@ fn a_compaction_whose_entry_never_ends_does_not_hold_up_the_stop() {
     drop(member.writer);
     assert!(matches!(job.wait(), Err(Error::Closed)));
 }
+
+#[test]
+fn values_that_nobody_wants_leave_memory_and_are_still_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let roomy = Config {
+        value_cache_bytes: 4 << 20,
+        ..config()
+    };
+    let mut member = Member::open_with(real(), dir.path(), roomy);
+    for i in 0..2000 {
+        member.put(&format!("{i:04}"), &format!("{i:01000}"));
+    }
+    let plain = RangeOptions::default();
+    let (before, store) = (all(&member, &plain), &member.store);
+    let full = store.stats().cached_bytes;
+    let percent = || store.stats().cached_bytes * 100 / full;
+    for _ in 0..6 {
+        store.range(b"0000", b"0500", &plain).unwrap();
+        (0..500).for_each(|_| store.age_values(0.001));
+    }
+    assert!((24..=25).contains(&percent()), "the wanted ones stay");
+    (0..2).for_each(|_| store.age_values(1.0));
+    assert!((1..=6).contains(&percent()), "a few stay anyway");
+    assert_eq!(all(&member, &plain), before);
+    assert_eq!(percent(), 100);
+}
+
+/// Values of long lists are read from one view, which must have those that no commit has seen.
+#[test]
+fn a_long_list_has_the_values_that_were_just_written() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::open(dir.path());
+    for i in 0..600 {
+        let mut txn = member.writer.begin(&mut member.log);
+        txn.put(format!("{i:04}"), "v".repeat(600), 0);
+        txn.finish();
+        assert_eq!(all(&member, &RangeOptions::default()).len(), i + 1);
+        member.end_entry();
+        assert_eq!(all(&member, &RangeOptions::default()).len(), i + 1);
+    }
+}

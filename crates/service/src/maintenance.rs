@@ -2,13 +2,14 @@
 
 use std::future::Future;
 use std::io;
+use std::time::Instant;
 
 use api::Error;
 use api::etcdserverpb as pb;
 
 /// A database as it was at one moment.
 pub trait Image: std::fmt::Debug + Send + Sync {
-    /// Reads bytes from `offset` on; 0 means the end. It may wait for the disk.
+    /// Reads bytes from `offset` on; 0 means the end. It may wait for the disk, and rest for the sake of others.
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize>;
 
     /// Fails if a record is not what was written. Reads them all, on a thread that has nothing else to do, as long as the answer
@@ -41,8 +42,11 @@ pub trait Maintenance {
     /// What this member knows about itself; needs no quorum.
     fn status(&self) -> pb::StatusResponse;
 
-    /// Rewrites the database file without its free pages.
-    fn defragment(&self) -> impl Future<Output = Result<(), Error>> + Send;
+    /// Rewrites the database file without its free pages. It hurries for a client that waits until `deadline` only.
+    fn defragment(
+        &self,
+        deadline: Option<Instant>,
+    ) -> impl Future<Output = Result<(), Error>> + Send;
 
     /// Checksum of the whole database.
     fn hash(&self) -> impl Future<Output = Result<u32, Error>> + Send;
@@ -54,7 +58,11 @@ pub trait Maintenance {
     ) -> impl Future<Output = Result<pb::HashKvResponse, Error>> + Send;
 
     /// Starts a consistent copy of the database.
-    fn snapshot(&self) -> impl Future<Output = Result<Snapshot, Error>> + Send;
+    /// `deadline` as for [`Self::defragment`].
+    fn snapshot(
+        &self,
+        deadline: Option<Instant>,
+    ) -> impl Future<Output = Result<Snapshot, Error>> + Send;
 
     /// Moves leadership to another voter.
     fn move_leader(&self, target: u64) -> impl Future<Output = Result<(), Error>> + Send;

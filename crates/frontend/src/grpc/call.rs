@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::Error;
 use bytes::Bytes;
@@ -117,6 +117,11 @@ impl Call {
         let head = Arc::try_unwrap(self.head);
         let headers = head.map_or_else(|shared| shared.headers.clone(), |head| head.headers);
         (headers, self.messages)
+    }
+
+    /// Until when the client waits, if it said, for a call that `started` then.
+    pub fn deadline(&self, started: Instant) -> Option<Instant> {
+        started.checked_add(self.timeout?)
     }
 
     /// Whether the client wants no answer from a member without leader.

@@ -50,7 +50,9 @@ impl<F: Frontend> Services<F> {
         // Learners of etcd refuse this, and so can only be made small by being started again.
         let pb::DefragmentRequest {} = self.receive_with(call, tally, |_| Needs::Data).await?;
         self.member.permit(&call.caller(), Need::Root).await?;
-        self.member.defragment().await?;
+        self.member
+            .defragment(call.deadline(tally.started()))
+            .await?;
         Ok(pb::DefragmentResponse { header: None })
     }
 

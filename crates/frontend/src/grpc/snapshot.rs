@@ -45,7 +45,8 @@ impl<F: Frontend> Services<F> {
         let pb::SnapshotRequest {} = only_message(&mut call, &out.tally).await?;
         self.member.permit(&call.caller(), Need::Root).await?;
         let started = Instant::now();
-        let snapshot = self.member.snapshot().await?;
+        let deadline = call.deadline(out.tally.started());
+        let snapshot = self.member.snapshot(deadline).await?;
         let (length, size) = (snapshot.length, backend::human_bytes(snapshot.length));
         let version = snapshot.version.clone();
         tracing::info!(

@@ -428,7 +428,7 @@ impl Maintenance for Fake {
         }
     }
 
-    async fn defragment(&self) -> Result<(), Error> {
+    async fn defragment(&self, _: Option<std::time::Instant>) -> Result<(), Error> {
         Ok(())
     }
 
@@ -449,7 +449,7 @@ impl Maintenance for Fake {
         })
     }
 
-    async fn snapshot(&self) -> Result<Snapshot, Error> {
+    async fn snapshot(&self, _: Option<std::time::Instant>) -> Result<Snapshot, Error> {
         let pieces = self.image.lock().unwrap().clone();
         let length = pieces.iter().map(|piece| piece.len() as u64).sum();
         Ok(Snapshot {

@@ -25,7 +25,7 @@ impl Tree {
         }
         leaves.push(leaf_of(leaf));
         // Keys that come later and are lower than all these belong into the first leaf, too.
-        leaves[0].low = Box::default();
+        leaves[0].low = Arc::default();
         let mut level = leaves;
         while level.len() > 1 {
             let mut upper = Vec::with_capacity(level.len().div_ceil(FILL));
@@ -33,7 +33,7 @@ impl Tree {
             while rest.peek().is_some() {
                 let children: Vec<_> = rest.by_ref().take(FILL).collect();
                 let low = children[0].low.clone();
-                upper.push(summarised(low, Node::Inner(Sorted::new(children))));
+                upper.push(Node::inner(children).into_child(low));
             }
             level = upper;
         }
@@ -49,15 +49,5 @@ fn leaf_of(entries: Vec<Entry>) -> Child {
         .first()
         .map(|entry| entry.key().into())
         .unwrap_or_default();
-    summarised(low, Node::Leaf(Arc::new(Sorted::new(entries))))
-}
-
-fn summarised(low: Box<[u8]>, node: Node) -> Child {
-    let (live, newest) = node.summary();
-    Child {
-        low,
-        live,
-        newest,
-        node,
-    }
+    Node::Leaf(Arc::new(Sorted::new(entries))).into_child(low)
 }

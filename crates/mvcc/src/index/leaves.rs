@@ -12,9 +12,8 @@ pub(super) type Leaf = Arc<Sorted<Entry>>;
 
 /// Some leaves of a span, in key order.
 ///
-/// A long read takes these under the index lock and looks into them after it has let go of it. Reading entry by entry
-/// under the lock would hold it a hundred times longer; and a reader that loses its processor while it holds the lock
-/// holds up every write for as long as other threads are busy.
+/// A long read holds these and not the copy of the tree that they are from, so that only changes of these keys have something
+/// to copy.
 #[derive(Debug, Default)]
 pub(crate) struct Leaves {
     leaves: Vec<Leaf>,
@@ -49,10 +48,5 @@ impl Leaves {
             }
         }
         ControlFlow::Continue(())
-    }
-
-    /// Gives the leaves back; where the next ones begin stays known.
-    pub(super) fn clear(&mut self) {
-        self.leaves.clear();
     }
 }

@@ -1,6 +1,7 @@
 //! The index: which changes exist of each key, in memory.
 
 mod bulk;
+mod count;
 mod entry;
 mod leaves;
 mod sorted;
@@ -13,4 +14,4 @@ pub(crate) use entry::Entry;
 pub use entry::KeyMeta;
 pub(crate) use leaves::Leaves;
 pub(crate) use stamp::Stamp;
-pub(crate) use tree::{Counter, Tree};
+pub(crate) use tree::Tree;

@@ -4,6 +4,9 @@
 //! beginning of its keys once, and of each key the eight bytes after it side by side; most searches look at one key
 //! only, to confirm.
 
+/// Items that a full node makes room for. Were that doubled, half of the index would be empty.
+const GROWTH: usize = 16;
+
 /// Something with a key.
 pub(crate) trait Keyed {
     /// How many items at the front are not found by their key: they stand for everything below the next one.
@@ -33,6 +36,13 @@ fn head(rest: &[u8]) -> u64 {
             u64::from_be_bytes(bytes)
         }
     }
+}
+
+/// The items in memory of their size. An allocator that is asked to shrink a block by half leaves it as it is.
+fn fitted<T>(items: &mut Vec<T>) -> Vec<T> {
+    let mut fitted = Vec::with_capacity(items.len());
+    fitted.append(items);
+    fitted
 }
 
 fn common_prefix(a: &[u8], b: &[u8]) -> usize {
@@ -112,6 +122,9 @@ impl<T: Keyed> Sorted<T> {
     /// Puts an item where [`Sorted::search`] said.
     pub fn insert(&mut self, i: usize, item: T) {
         let head = item.key().strip_prefix(&*self.prefix).map(head);
+        if self.items.len() == self.items.capacity() {
+            self.items.reserve_exact(GROWTH);
+        }
         self.items.insert(i, item);
         match head {
             Some(head) if self.items.len() > T::SKIP + 1 => self.heads.insert(i, head),
@@ -132,6 +145,7 @@ impl<T: Keyed> Sorted<T> {
     pub fn split_off(&mut self, i: usize) -> Self {
         let right = self.items.split_off(i);
         self.rebuild();
+        (self.items, self.heads) = (fitted(&mut self.items), fitted(&mut self.heads));
         Self::new(right)
     }
 
@@ -148,11 +162,6 @@ impl<T: Keyed> Sorted<T> {
     pub fn append(&mut self, right: Self) {
         self.items.extend(right.items);
         self.rebuild();
-    }
-
-    pub fn pop(&mut self) -> Option<T> {
-        self.heads.pop();
-        self.items.pop()
     }
 }
 

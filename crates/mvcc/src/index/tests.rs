@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use proptest::prelude::*;
 
-use super::{Counter, Entry, Stamp, Tree};
+use super::{Entry, Stamp, Tree};
 use crate::Revision;
 use crate::span::Span;
 
@@ -44,25 +44,6 @@ fn apply(tree: &mut Tree, model: &mut Model, key: &[u8], main: i64, put: bool) {
         None => Some(Entry::new(key, revision)),
     });
     model.entry(key.to_vec()).or_default().push((main, put));
-}
-
-fn count(tree: &Tree, span: Span<'_>, at: i64, leaves: usize) -> usize {
-    let mut total = 0;
-    let mut start = span.start.to_vec();
-    loop {
-        let span = Span {
-            start: &start,
-            end: span.end,
-        };
-        let mut counter = Counter::new(span, at, leaves);
-        tree.count(&mut counter);
-        counter.settle();
-        total += counter.count;
-        match counter.resume() {
-            Some(next) => start = next.into(),
-            None => return total,
-        }
-    }
 }
 
 fn keys_at(tree: &Tree, span: Span<'_>, at: i64) -> Vec<Vec<u8>> {
@@ -104,7 +85,7 @@ fn check(tree: &Tree, model: &Model, at: i64) {
             .filter(inside)
             .collect();
         assert_eq!(keys_at(tree, span, at).iter().collect::<Vec<_>>(), expected);
-        assert_eq!(count(tree, span, at, 2), expected.len());
+        assert_eq!(tree.count(span, at).keys, expected.len());
     }
     let live = model
         .values()
@@ -193,15 +174,14 @@ fn keys_in_order_fill_the_leaves() {
     }
     assert_eq!(tree.live(), 10_000);
     assert_eq!(
-        count(
-            &tree,
+        tree.count(
             Span {
                 start: &5000_u32.to_be_bytes(),
                 end: None
             },
-            i64::MAX,
-            64
-        ),
+            i64::MAX
+        )
+        .keys,
         5000
     );
 }
@@ -247,16 +227,14 @@ fn counting_at_the_present_revision_looks_at_few_entries() {
         start: b"\x10",
         end: Some(b"\xf0"),
     };
-    let mut counter = Counter::new(span, i64::MAX, 2);
-    tree.count(&mut counter);
-    assert!(counter.resume().is_none());
-    counter.settle();
-    assert!(counter.count > 40_000);
+    let count = tree.count(span, i64::MAX);
+    assert!(count.leaves <= 2);
+    assert!(count.keys > 40_000);
 }
 
 /// What a reader has taken stays as it was, whatever is written meanwhile.
 #[test]
-fn taken_leaves_do_not_change_with_the_tree() {
+fn copies_and_taken_leaves_do_not_change_with_the_tree() {
     let (mut tree, mut model) = (Tree::default(), Model::new());
     for i in 0..500_u32 {
         apply(&mut tree, &mut model, &i.to_be_bytes(), 2, true);
@@ -266,7 +244,7 @@ fn taken_leaves_do_not_change_with_the_tree() {
         end: None,
     };
     let taken = tree.leaves(all, usize::MAX);
-    let before = model.len();
+    let (copy, before) = (tree.clone(), model.clone());
     for i in 0..1000_u32 {
         apply(
             &mut tree,
@@ -285,5 +263,6 @@ fn taken_leaves_do_not_change_with_the_tree() {
         seen += 1;
         ControlFlow::Continue(())
     });
-    assert_eq!(seen, before);
+    assert_eq!(seen, before.len());
+    check(&copy, &before, 4);
 }

@@ -1,13 +1,10 @@
 //! A B+tree of entries that knows, for each subtree, how many of its keys live and when it last changed.
-//!
-//! With the two numbers the count of a range at revision `at` needs no walk: a subtree inside the range that has not
-//! changed since `at` gives its number of living keys; only subtrees that have changed are looked into. At the present
-//! revision that is none but the two at the ends of the range.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use crate::index::Entry;
+use crate::index::count::Count;
 use crate::index::leaves::{Leaf, Leaves};
 use crate::index::sorted::{Keyed, Sorted};
 use crate::span::Span;
@@ -15,11 +12,11 @@ use crate::span::Span;
 /// Entries of a leaf, and children of an inner node.
 pub(super) const MAX: usize = 64;
 
-#[derive(Debug)]
+/// Shared with copies of the tree and with readers; a change copies what somebody else has.
+#[derive(Clone, Debug)]
 pub(super) enum Node {
-    /// Shared with readers; copied by a change while one has it.
     Leaf(Leaf),
-    Inner(Sorted<Child>),
+    Inner(Arc<Sorted<Child>>),
 }
 
 impl Keyed for Entry {
@@ -40,10 +37,10 @@ impl Keyed for Child {
 }
 
 /// A subtree.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Child {
     /// No key of the subtree is lower, and all keys of the subtree before it are.
-    pub low: Box<[u8]>,
+    pub low: Arc<[u8]>,
     /// How many keys of the subtree live.
     pub live: usize,
     /// No change in the subtree is newer. May be too high after keys have gone.
@@ -85,7 +82,11 @@ impl Node {
         }
     }
 
-    fn into_child(self, low: Box<[u8]>) -> Child {
+    pub(super) fn inner(children: Vec<Child>) -> Self {
+        Self::Inner(Arc::new(Sorted::new(children)))
+    }
+
+    pub(super) fn into_child(self, low: Arc<[u8]>) -> Child {
         let (live, newest) = self.summary();
         Child {
             low,
@@ -97,7 +98,7 @@ impl Node {
 }
 
 /// The child in whose part of the key space `key` lies.
-fn child_of(children: &Sorted<Child>, key: &[u8]) -> usize {
+pub(super) fn child_of(children: &Sorted<Child>, key: &[u8]) -> usize {
     match children.search(key) {
         Ok(i) => i,
         Err(i) => i.saturating_sub(1),
@@ -115,7 +116,10 @@ struct Effect {
 }
 
 /// All keys with their histories, in key order.
-#[derive(Debug)]
+///
+/// A copy takes no longer than to count two references, and stays as it is. As long as it lives, a change of the tree copies
+/// the nodes on its way, so it should not live long.
+#[derive(Clone, Debug)]
 pub(crate) struct Tree {
     root: Child,
 }
@@ -129,7 +133,7 @@ impl Default for Tree {
 impl Tree {
     pub(super) fn from_root(node: Node) -> Self {
         Self {
-            root: node.into_child(Box::default()),
+            root: node.into_child(Arc::default()),
         }
     }
 
@@ -152,17 +156,27 @@ impl Tree {
 
     /// Changes the entry of a key in ways that leave its life and its newest change alone.
     pub fn get_mut(&mut self, key: &[u8]) -> Option<&mut Entry> {
+        let entries = self.leaf_mut(key);
+        let i = entries.search(key).ok()?;
+        Some(Arc::make_mut(entries).at_mut(i))
+    }
+
+    /// Moves the leaf of a key to new memory; returns the old one. Its parts were allocated between its values, and keep their
+    /// pages from going back to the system when those have gone.
+    pub fn relocate(&mut self, key: &[u8]) -> impl Sized + use<> {
+        let leaf = self.leaf_mut(key);
+        std::mem::replace(leaf, Arc::new(Sorted::clone(leaf)))
+    }
+
+    fn leaf_mut(&mut self, key: &[u8]) -> &mut Leaf {
         let mut node = &mut self.root.node;
         loop {
             match node {
                 Node::Inner(children) => {
                     let i = child_of(children, key);
-                    node = &mut children.at_mut(i).node;
+                    node = &mut Arc::make_mut(children).at_mut(i).node;
                 }
-                Node::Leaf(entries) => {
-                    let i = entries.search(key).ok()?;
-                    return Some(Arc::make_mut(entries).at_mut(i));
-                }
+                Node::Leaf(entries) => return entries,
             }
         }
     }
@@ -172,13 +186,11 @@ impl Tree {
         let effect = upsert(&mut self.root.node, key, change);
         note(&mut self.root, &effect);
         if let Some(right) = effect.split {
-            let empty = Node::Inner(Sorted::new(Vec::new())).into_child(Box::default());
-            let mut left = std::mem::replace(&mut self.root, empty);
+            let mut left = self.root.clone();
             left.live -= right.live;
             let mut children = Vec::with_capacity(MAX);
             children.extend([left, right]);
-            let children = Sorted::new(children);
-            self.root = Node::Inner(children).into_child(Box::default());
+            *self = Self::from_root(Node::inner(children));
         }
     }
 
@@ -199,21 +211,21 @@ impl Tree {
         sweep: &mut dyn FnMut(&mut Entry) -> bool,
     ) -> Option<Box<[u8]>> {
         let next = sweep_leaf(&mut self.root, from, None, sweep);
-        while let Node::Inner(children) = &mut self.root.node
-            && children.len() == 1
+        while let Node::Inner(children) = &self.root.node
+            && let [only] = children.items()
         {
-            if let Some(only) = children.pop() {
-                self.root = only;
-            }
+            self.root = only.clone();
         }
         next
     }
 
-    /// One step of a count; see [`Counter`].
-    pub fn count(&self, counter: &mut Counter<'_>) {
-        if !counter.span.is_empty() {
-            let _ = counter.child(&self.root, None);
+    /// The keys of a span that live at revision `at`.
+    pub fn count(&self, span: Span<'_>, at: i64) -> Count {
+        let mut count = Count::default();
+        if !span.is_empty() {
+            count.add(&self.root, None, span, at);
         }
+        count
     }
 }
 
@@ -227,6 +239,7 @@ fn upsert(node: &mut Node, key: &[u8], change: Change<'_>) -> Effect {
         Node::Leaf(entries) => upsert_leaf(entries, key, change),
         Node::Inner(children) => {
             let i = child_of(children, key);
+            let children = Arc::make_mut(children);
             let child = children.at_mut(i);
             let effect = upsert(&mut child.node, key, change);
             note(child, &effect);
@@ -247,7 +260,7 @@ fn upsert(node: &mut Node, key: &[u8], change: Change<'_>) -> Effect {
             let split = (children.len() > MAX).then(|| {
                 let right = children.split_off(split_point(children.len(), i + 1));
                 let low = right.items()[0].low.clone();
-                Node::Inner(right).into_child(low)
+                Node::Inner(Arc::new(right)).into_child(low)
             });
             Effect {
                 live,
@@ -334,11 +347,10 @@ fn sweep_leaf(
         }
         Node::Inner(children) => {
             let i = child_of(children, from);
-            let upper: Option<Box<[u8]>> = children
-                .get(i + 1)
-                .map(|next| next.low.clone())
-                .or(upper.map(Into::into));
-            let next = sweep_leaf(children.at_mut(i), from, upper.as_deref(), sweep);
+            let children = Arc::make_mut(children);
+            let after = children.get(i + 1).map(|next| next.low.clone());
+            let upper = after.as_deref().or(upper);
+            let next = sweep_leaf(children.at_mut(i), from, upper, sweep);
             tidy(children, i);
             next
         }
@@ -377,77 +389,9 @@ fn merge(left: &mut Child, right: Child) {
         (Node::Leaf(entries), Node::Leaf(more)) => {
             Arc::make_mut(entries).append(Arc::unwrap_or_clone(more));
         }
-        (Node::Inner(children), Node::Inner(more)) => children.append(more),
+        (Node::Inner(children), Node::Inner(more)) => {
+            Arc::make_mut(children).append(Arc::unwrap_or_clone(more));
+        }
         _ => debug_assert!(false, "neighbours are of one height"),
-    }
-}
-
-/// Counts the keys of a span that live at some revision, in steps of bounded length: [`Tree::count`] while the tree
-/// stands still, then [`Counter::settle`], as long as there is somewhere to resume.
-#[derive(Debug)]
-pub(crate) struct Counter<'a> {
-    span: Span<'a>,
-    at: i64,
-    /// Living keys found so far.
-    pub count: usize,
-    /// Leaves that have to be looked into, and where the next step has to start.
-    changed: Leaves,
-    /// How many of them one step may leave behind.
-    max: usize,
-}
-
-impl<'a> Counter<'a> {
-    /// A count that looks into at most `max` leaves per step.
-    pub fn new(span: Span<'a>, at: i64, max: usize) -> Self {
-        Self {
-            span,
-            at,
-            count: 0,
-            changed: Leaves::default(),
-            max,
-        }
-    }
-
-    /// Where the next step has to start; `None` when the count is complete.
-    pub fn resume(&self) -> Option<&[u8]> {
-        self.changed.next.as_deref()
-    }
-
-    /// Counts in the leaves that were put aside.
-    pub fn settle(&mut self) {
-        let (at, mut found) = (self.at, 0);
-        let _ = self.changed.visit(self.span, &mut |entry| {
-            found += usize::from(entry.at(at).is_some());
-            ControlFlow::Continue(())
-        });
-        self.count += found;
-        self.changed.clear();
-    }
-
-    /// `upper`: all keys of the child are lower.
-    fn child(&mut self, child: &Child, upper: Option<&[u8]>) -> ControlFlow<()> {
-        let ends_inside = match (upper, self.span.end) {
-            (_, None) => true,
-            (Some(upper), Some(end)) => upper <= end,
-            (None, Some(_)) => false,
-        };
-        if child.newest <= self.at && self.span.start <= &*child.low && ends_inside {
-            self.count += child.live;
-            return ControlFlow::Continue(());
-        }
-        match &child.node {
-            Node::Leaf(leaf) => self.changed.add(leaf, &child.low, self.max),
-            Node::Inner(children) => {
-                let first = child_of(children, self.span.start);
-                for (i, child) in children.items().iter().enumerate().skip(first) {
-                    if !self.span.before_end(&child.low) {
-                        return ControlFlow::Break(());
-                    }
-                    let upper = children.get(i + 1).map(|next| &*next.low).or(upper);
-                    self.child(child, upper)?;
-                }
-                ControlFlow::Continue(())
-            }
-        }
     }
 }

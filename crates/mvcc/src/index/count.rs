@@ -1,0 +1,48 @@
+//! How many keys of a span live at a revision.
+//!
+//! That needs no walk: a subtree inside the span that has not changed since then gives its number of living keys; only
+//! subtrees that have changed are looked into. At the present revision that is none but the two at the ends of the span.
+
+use crate::index::tree::{Child, Node, child_of};
+use crate::span::Span;
+
+/// The result of a count.
+#[derive(Debug, Default)]
+pub(crate) struct Count {
+    /// Living keys.
+    pub keys: usize,
+    /// Leaves that had to be looked into.
+    pub leaves: usize,
+}
+
+impl Count {
+    /// Adds the keys of a subtree, which are all lower than `upper`.
+    pub(super) fn add(&mut self, child: &Child, upper: Option<&[u8]>, span: Span<'_>, at: i64) {
+        let ends_inside = match (upper, span.end) {
+            (_, None) => true,
+            (Some(upper), Some(end)) => upper <= end,
+            (None, Some(_)) => false,
+        };
+        if child.newest <= at && span.start <= &*child.low && ends_inside {
+            self.keys += child.live;
+            return;
+        }
+        match &child.node {
+            Node::Leaf(leaf) => {
+                let first = leaf.search(span.start).unwrap_or_else(|i| i);
+                let entries = leaf.items()[first..].iter();
+                let inside = entries.take_while(|entry| span.before_end(entry.key()));
+                self.keys += inside.filter(|entry| entry.at(at).is_some()).count();
+                self.leaves += 1;
+            }
+            Node::Inner(children) => {
+                let first = child_of(children, span.start);
+                let rest = children.items().iter().enumerate().skip(first);
+                for (i, child) in rest.take_while(|(_, child)| span.before_end(&child.low)) {
+                    let upper = children.get(i + 1).map(|next| &*next.low).or(upper);
+                    self.add(child, upper, span, at);
+                }
+            }
+        }
+    }
+}
