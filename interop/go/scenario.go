@@ -45,7 +45,7 @@ func main() {
 	}
 	client, err := clientv3.New(config)
 	must(err)
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
 	for _, part := range flag.Args() {
 		parts[part](ctx, client)

@@ -5,7 +5,6 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Instant;
 
 use bytes::Bytes;
 
@@ -14,7 +13,7 @@ use crate::position::Position;
 use crate::shared::Shared;
 use crate::view::Frozen;
 use crate::{
-    Bucket, Error, Pace, SnapshotImage, Ticket, View, defrag, hash, replace, text, writer,
+    Bucket, Error, Leeway, Pace, SnapshotImage, Ticket, View, defrag, hash, replace, text, writer,
 };
 
 /// Gets key and value; breaking ends the walk.
@@ -254,17 +253,17 @@ impl Backend {
     }
 
     /// [`Backend::defrag`] that keeps a [`Pace`].
-    pub fn defrag_paced(&self, deadline: Option<Instant>) -> Result<(), Error> {
-        let pace = RefCell::new(self.pace(self.size_in_use(), deadline));
+    pub fn defrag_paced(&self, leeway: Leeway) -> Result<(), Error> {
+        let pace = RefCell::new(self.pace(self.size_in_use(), leeway));
         self.defrag_while(&|copied| {
             pace.borrow_mut().reached(copied);
             true
         })
     }
 
-    /// The pace of a copy of about `length` bytes that begins now, for somebody who waits until `deadline`.
-    pub fn pace(&self, length: u64, deadline: Option<Instant>) -> Pace {
-        Pace::new(Arc::clone(&self.shared), length, deadline)
+    /// The pace of a copy of about `length` bytes that begins now.
+    pub fn pace(&self, length: u64, leeway: Leeway) -> Pace {
+        Pace::new(Arc::clone(&self.shared), length, leeway)
     }
 
     /// [`Backend::defrag`] that can be given up: now and then `on` hears how many bytes have been copied, and ends the

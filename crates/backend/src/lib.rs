@@ -45,7 +45,7 @@ pub use error::Error;
 pub use handle::{Backend, Maintenance, Op, Visitor};
 pub use hash::hash_database;
 pub use open::{exists, open, read_position};
-pub use pace::Pace;
+pub use pace::{Leeway, Pace};
 pub use position::{CONF_STATE, Position};
 pub use records::{Records, Source, SourceError};
 pub use shared::NoRewrites;

@@ -13,95 +13,116 @@ const STEP: u64 = 1 << 20;
 const LONGEST_REST: Duration = Duration::from_millis(250);
 /// Writers count as there for so long after an entry. Those that wait for the disk end none.
 const COMPANY: Duration = Duration::from_millis(100);
-/// The share of the time to a deadline that is planned with.
-const PLANNED: f64 = 0.5;
+
+/// What the rests of a copy must not use up. They are planned to leave half of each.
+#[derive(Clone, Copy, Debug)]
+pub struct Leeway {
+    /// Until when somebody waits for the copy.
+    pub deadline: Option<Instant>,
+    /// Bytes by which the database may grow. No compaction makes room during a copy.
+    pub room: u64,
+}
 
 /// Has a copy rest after each step while somebody writes. Beside nobody, it goes as fast as it can.
 #[derive(Debug)]
 pub struct Pace {
     shared: Arc<Shared>,
-    /// About so many bytes are to be copied,
-    length: u64,
-    /// for somebody who waits until then.
-    deadline: Option<Instant>,
-    /// Bytes of the database that were in use when the copy began.
-    in_use: u64,
-    /// When the present step began, and with how many bytes copied.
-    step: (Instant, u64),
-    /// Entries that have ended, and when that was last seen to change.
-    entries: u64,
-    written: Option<Instant>,
+    plan: Plan,
 }
 
 impl Pace {
-    pub(crate) fn new(shared: Arc<Shared>, length: u64, deadline: Option<Instant>) -> Self {
-        let entries = shared.layers().mark().entry;
-        Self {
-            length,
-            deadline,
-            in_use: shared.in_use(),
-            step: (Instant::now(), 0),
-            entries,
-            written: None,
-            shared,
-        }
+    pub(crate) fn new(shared: Arc<Shared>, length: u64, leeway: Leeway) -> Self {
+        let plan = Plan::new(Progress::of(&shared, 0), length, leeway);
+        Self { shared, plan }
     }
 
     /// So many bytes have been copied in all. Sleeps if it is time for a rest.
     pub fn reached(&mut self, copied: u64) {
-        let (began, before) = self.step;
-        let bytes = copied.saturating_sub(before);
-        if bytes < STEP {
-            return;
+        if copied >= self.plan.last.copied + STEP {
+            std::thread::sleep(self.plan.rest(Progress::of(&self.shared, copied)));
         }
-        let (now, entries) = (Instant::now(), self.shared.layers().mark().entry);
-        if std::mem::replace(&mut self.entries, entries) != entries {
-            self.written = Some(now);
-        }
-        let step = Step {
-            bytes,
-            took: now - began,
-            had_company: self.written.is_some_and(|written| now - written < COMPANY),
-            is_outrun: self.shared.in_use().saturating_sub(self.in_use) > copied / 4,
-            bytes_left: self.length.saturating_sub(copied),
-            time_left: self
-                .deadline
-                .and_then(|end| end.checked_duration_since(now)),
-        };
-        std::thread::sleep(step.rest());
-        self.step = (Instant::now(), copied);
     }
 }
 
-/// A step that is done.
-#[derive(Clone, Copy)]
-struct Step {
-    bytes: u64,
-    took: Duration,
-    /// Somebody wrote lately.
-    had_company: bool,
-    /// The database grows so fast that a copy which rests may never end, while it keeps pages from being used again.
-    is_outrun: bool,
-    bytes_left: u64,
-    /// `None` without a deadline, and after it.
-    time_left: Option<Duration>,
+/// How far the copy and the writers are at some time.
+#[derive(Clone, Copy, Debug)]
+struct Progress {
+    at: Instant,
+    copied: u64,
+    entries: u64,
+    in_use: u64,
 }
 
-impl Step {
-    /// As long as the rate wants it, and as the step at least, so that a slow disk has time for others, too; but not so long that
-    /// the deadline is missed for it.
-    fn rest(self) -> Duration {
-        if !self.had_company || self.is_outrun {
+impl Progress {
+    fn of(shared: &Shared, copied: u64) -> Self {
+        let entries = shared.layers().mark().entry;
+        Self {
+            at: Instant::now(),
+            copied,
+            entries,
+            in_use: shared.in_use(),
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Plan {
+    /// About so many bytes are to be copied. What comes beyond them is late already.
+    length: u64,
+    leeway: Leeway,
+    first: Progress,
+    /// At the beginning of the present step.
+    last: Progress,
+    /// When new entries were last seen.
+    written: Option<Instant>,
+}
+
+impl Plan {
+    fn new(first: Progress, length: u64, leeway: Leeway) -> Self {
+        Self {
+            length,
+            leeway,
+            first,
+            last: first,
+            written: None,
+        }
+    }
+
+    /// The rest after a step: as long as the rate wants it, and as the step at least, so that a slow disk has time for others, too.
+    fn rest(&mut self, now: Progress) -> Duration {
+        if now.entries != self.last.entries {
+            self.written = Some(now.at);
+        }
+        let took = now.at - self.last.at;
+        let due = Duration::from_secs_f64((now.copied - self.last.copied) as f64 / RATE);
+        let rest = due
+            .saturating_sub(took)
+            .max(took)
+            .min(self.longest_rest(now));
+        self.last = Progress {
+            at: now.at + rest,
+            ..now
+        };
+        rest
+    }
+
+    fn longest_rest(&self, now: Progress) -> Duration {
+        let is_alone = self.written.is_none_or(|at| now.at - at > COMPANY);
+        if is_alone || now.copied >= self.length {
             return Duration::ZERO;
         }
-        let share = self.bytes as f64 / (self.bytes + self.bytes_left) as f64;
-        let allowed = self
-            .time_left
-            .map_or(Duration::MAX, |left| left.mul_f64(PLANNED * share));
-        let wanted = Duration::from_secs_f64(self.bytes as f64 / RATE).max(2 * self.took);
-        wanted
-            .min(allowed)
-            .saturating_sub(self.took)
+        let done = now.copied as f64 / self.length as f64;
+        // A defragmentation copies what is new, too, and must not be outrun however much room there is.
+        let growth = (self.leeway.room / 2).min(self.length / 4);
+        if now.in_use.saturating_sub(self.first.in_use) as f64 > growth as f64 * done {
+            return Duration::ZERO;
+        }
+        let Some(deadline) = self.leeway.deadline.filter(|deadline| *deadline > now.at) else {
+            return LONGEST_REST;
+        };
+        let planned = (deadline - self.first.at).mul_f64(done / 2.0);
+        planned
+            .saturating_sub(now.at - self.first.at)
             .min(LONGEST_REST)
     }
 }
@@ -110,41 +131,87 @@ impl Step {
 mod tests {
     use super::*;
 
-    /// Milliseconds of rest after the first of 16 quick steps, with something changed.
-    fn rest(change: impl FnOnce(&mut Step)) -> u128 {
-        let mut step = Step {
-            bytes: 8 << 20,
-            took: Duration::from_millis(25),
-            had_company: true,
-            is_outrun: false,
-            bytes_left: 120 << 20,
-            time_left: None,
+    /// A copy that is planned for 2 GiB.
+    struct Case {
+        steps: u64,
+        millis_per_step: u64,
+        written_per_second: u64,
+        seconds_allowed: Option<u64>,
+        room: u64,
+    }
+
+    /// How many seconds it takes, with something changed; two of them are work.
+    fn seconds(change: impl FnOnce(&mut Case)) -> u64 {
+        let mut case = Case {
+            steps: 2048,
+            millis_per_step: 1,
+            written_per_second: 1 << 20,
+            seconds_allowed: None,
+            room: u64::MAX,
         };
-        change(&mut step);
-        step.rest().as_millis()
+        change(&mut case);
+        let began = Instant::now();
+        let mut now = Progress {
+            at: began,
+            copied: 0,
+            entries: 0,
+            in_use: 0,
+        };
+        let deadline = case
+            .seconds_allowed
+            .map(|seconds| began + Duration::from_secs(seconds));
+        let mut plan = Plan::new(
+            now,
+            2 << 30,
+            Leeway {
+                deadline,
+                room: case.room,
+            },
+        );
+        for _ in 0..case.steps {
+            now.at += Duration::from_millis(case.millis_per_step);
+            now.copied += STEP;
+            now.in_use = (now.at - began).as_millis() as u64 * case.written_per_second / 1000;
+            now.entries = now.in_use / 1000;
+            now.at += plan.rest(now);
+        }
+        (now.at - began).as_secs_f64().round() as u64
     }
 
     #[test]
     fn a_copy_beside_writers_keeps_to_its_rate_and_to_half_of_the_time() {
-        assert_eq!(rest(|_| ()), 100);
-        assert_eq!(rest(|step| step.took = Duration::from_millis(200)), 200);
+        assert_eq!(seconds(|_| ()), 32);
+        assert_eq!(seconds(|case| case.millis_per_step = 20), 82);
     }
 
     #[test]
     fn a_copy_that_waited_for_another_does_not_rest_as_long() {
-        assert_eq!(rest(|step| step.took = Duration::from_secs(20)), 250);
+        let waited = |case: &mut Case| {
+            (case.steps, case.millis_per_step, case.written_per_second) = (1, 20_000, 1000);
+        };
+        assert_eq!(seconds(waited), 20);
     }
 
     #[test]
-    fn a_copy_that_disturbs_nobody_or_that_writers_outrun_does_not_rest() {
-        assert_eq!(rest(|step| step.had_company = false), 0);
-        assert_eq!(rest(|step| step.is_outrun = true), 0);
+    fn a_copy_that_disturbs_nobody_does_not_rest() {
+        assert_eq!(seconds(|case| case.written_per_second = 0), 2);
     }
 
-    /// `etcdctl defrag` waits five seconds unless it is told otherwise.
     #[test]
-    fn rests_do_not_make_a_client_give_up() {
-        let within = |millis| rest(|step| step.time_left = Some(Duration::from_millis(millis)));
-        assert_eq!([60_000, 2000, 500].map(within), [100, 37, 0]);
+    fn rests_let_writers_neither_fill_the_database_nor_outrun_the_copy() {
+        assert_eq!(seconds(|case| case.room = 20 << 20), 10);
+        assert_eq!(seconds(|case| case.written_per_second = 128 << 20), 4);
+    }
+
+    #[test]
+    fn rests_leave_half_of_the_time_that_a_client_waits() {
+        let within = |allowed| seconds(|case| case.seconds_allowed = Some(allowed));
+        assert_eq!([300, 10, 3].map(within), [32, 5, 2]);
+    }
+
+    /// The check of a snapshot reads it again when a compaction came in between.
+    #[test]
+    fn what_was_not_planned_is_done_without_rests() {
+        assert_eq!(seconds(|case| case.steps *= 2), 34);
     }
 }

@@ -147,8 +147,8 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> Future for Serving<I
                 && (!more || this.connection.is_streaming());
             match this.read(cx, read)? {
                 Poll::Ready(0) => return Poll::Ready(Ok(())),
-                _ if is_spent => {
-                    // Others on this thread have work, too.
+                // Others on this thread have work, too. A timer that rang while streams were woken has not woken this task.
+                _ if is_spent || this.rung.has_rung() => {
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }

@@ -63,6 +63,11 @@ impl Alarm {
         })
     }
 
+    /// Whether it was woken and not looked at.
+    pub fn has_rung(&self) -> bool {
+        self.rung.load(Ordering::Acquire)
+    }
+
     /// The stream is being looked at; whatever happens from now on wakes it again. Whether it was woken.
     pub fn reset(&self) -> bool {
         self.rung.swap(false, Ordering::AcqRel)

@@ -18,8 +18,8 @@ use super::Member;
 const SWEEP: Duration = Duration::from_millis(250);
 /// How often ended tokens are looked for.
 const TOKENS: Duration = Duration::from_secs(1);
-/// A value that nobody has wanted for so long may leave memory, and does before twice that time.
-const UNWANTED: Duration = Duration::from_mins(1);
+/// One round of the cache's hand. A value that is wanted so often stays in memory.
+const ROUND: Duration = Duration::from_mins(1);
 /// How often some values are looked at for that.
 const AGING: Duration = Duration::from_millis(100);
 /// How often old files are looked for.
@@ -157,7 +157,10 @@ async fn sweep_tokens(member: Arc<Member>) {
 async fn age_values(member: Arc<Member>) {
     while !member.is_stopping() {
         tokio::time::sleep(AGING).await;
-        member.store.age_values(AGING.div_duration_f64(UNWANTED));
+        // Such a watcher wants any value when it changes. In the file a compaction may be faster than the answer.
+        if member.hub.stats().with_prev_kv == 0 {
+            member.store.age_values(AGING.div_duration_f64(ROUND));
+        }
     }
 }
 

@@ -78,6 +78,7 @@ impl Maintenance for Member {
         tracing::info!("starting defragment");
         let (backend, metrics) = (Arc::clone(&self.backend), Arc::clone(&self.metrics));
         let (serving, away) = (Arc::clone(&self.serving), self.limits.away_in_defrag);
+        let leeway = self.leeway(deadline);
         // All of it, since the client may go before the end.
         let work = move || {
             if away {
@@ -94,7 +95,7 @@ impl Maintenance for Member {
             let result = if away {
                 backend.defrag()
             } else {
-                backend.defrag_paced(deadline)
+                backend.defrag_paced(leeway)
             };
             metrics.disk.defrag_inflight.set(0);
             match &result {
@@ -135,14 +136,15 @@ impl Maintenance for Member {
             return Err(api::Error::Stopped);
         }
         let store = Arc::clone(&self.store);
+        let leeway = self.leeway(deadline);
         let frozen = blocking("snapshot", move || {
             let image = store.image()?;
-            let pace = Mutex::new(store.backend().pace(image.bytes.len(), deadline));
+            let pace = Mutex::new(store.backend().pace(image.bytes.len(), leeway));
             Ok::<_, mvcc::Error>(Frozen {
                 image,
                 store,
                 pace,
-                deadline,
+                leeway,
             })
         });
         let frozen = frozen.await?.map_err(|error| unknown(&error))?;
@@ -181,6 +183,16 @@ impl Maintenance for Member {
     }
 }
 
+impl Member {
+    /// What a copy of the database that begins now may use for its rests.
+    fn leeway(&self, deadline: Option<Instant>) -> backend::Leeway {
+        // A negative quota is none.
+        let quota = u64::try_from(self.quota.bytes()).unwrap_or(u64::MAX);
+        let room = quota.saturating_sub(self.backend.size_in_use());
+        backend::Leeway { deadline, room }
+    }
+}
+
 /// The database as a client gets it.
 #[derive(Debug)]
 struct Frozen {
@@ -188,7 +200,7 @@ struct Frozen {
     store: Arc<mvcc::Store>,
     /// Backups are often written to the member's own disk.
     pace: Mutex<backend::Pace>,
-    deadline: Option<Instant>,
+    leeway: backend::Leeway,
 }
 
 impl service::Image for Frozen {
@@ -206,7 +218,7 @@ impl service::Image for Frozen {
         let pace = self
             .store
             .backend()
-            .pace(self.image.bytes.len(), self.deadline);
+            .pace(self.image.bytes.len(), self.leeway);
         let progress = RefCell::new((pace, 0));
         let step = |bytes| {
             let (pace, read) = &mut *progress.borrow_mut();

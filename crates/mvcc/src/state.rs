@@ -223,12 +223,12 @@ impl State {
     }
 
     /// Moves the cache's hand over one leaf; `taken` gets the values that nobody has wanted since it was there last. Returns how
-    /// many keys it has passed.
+    /// many living keys it has passed.
     pub fn move_hand(&mut self, taken: &mut dyn FnMut(RawKv)) -> usize {
         let (cache, mut keys) = (&mut self.cache, 0);
         let hand = std::mem::take(&mut cache.hand);
         let next = self.tree.sweep_leaf(&hand, &mut |entry| {
-            keys += 1;
+            keys += usize::from(entry.is_live());
             if let Some(value) = entry.age() {
                 cache.removed(Some(&value));
                 taken(value);

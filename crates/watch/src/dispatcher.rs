@@ -323,6 +323,7 @@ impl Dispatcher {
         stream.watchers.insert(id, handle);
         self.index.insert(&range, handle.number);
         Stats::add(&self.shared.stats.watchers, 1);
+        Stats::add(&self.shared.stats.with_prev_kv, spec.prev_kv.into());
         self.answer(&queue, WatchItem::plain(id, position, Body::Created));
         if behind {
             Stats::add(&self.shared.stats.behind, 1);
@@ -382,6 +383,7 @@ impl Dispatcher {
             }
         }
         Stats::sub(&self.shared.stats.watchers, 1);
+        Stats::sub(&self.shared.stats.with_prev_kv, watcher.prev_kv.into());
         self.shared.watcher_gone();
     }
 

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub struct Stats {
     pub(crate) streams: AtomicU64,
     pub(crate) watchers: AtomicU64,
+    pub(crate) with_prev_kv: AtomicU64,
     pub(crate) behind: AtomicU64,
     pub(crate) events: AtomicU64,
     pub(crate) full: AtomicU64,
@@ -19,6 +20,8 @@ pub struct StatsSnapshot {
     pub streams: u64,
     /// Watchers (`etcd_debugging_mvcc_watcher_total`).
     pub watchers: u64,
+    /// Those of them that want the pair before each change.
+    pub with_prev_kv: u64,
     /// Watchers that are not up to date (`etcd_debugging_mvcc_slow_watcher_total`).
     pub behind: u64,
     /// Events put into queues so far (`etcd_debugging_mvcc_events_total`).
@@ -34,6 +37,7 @@ impl Stats {
         StatsSnapshot {
             streams: get(&self.streams),
             watchers: get(&self.watchers),
+            with_prev_kv: get(&self.with_prev_kv),
             behind: get(&self.behind),
             events: get(&self.events),
             full: get(&self.full),

@@ -336,8 +336,11 @@ fn shutting_down_ends_streams_and_requests() {
 #[test]
 fn a_stream_that_has_ended_behind_its_last_answer_is_not_quiet() {
     let member = Member::start(Config::default());
-    let [(_first, mut unread), (_second, mut read)] = [(); 2].map(|()| {
-        let (control, receiver) = member.hub.stream(StreamConfig::default());
+    let [(first, mut unread), (_second, mut read)] = [(); 2].map(|()| {
+        let (control, receiver) = member.hub.stream(StreamConfig {
+            requests: 1,
+            ..StreamConfig::default()
+        });
         let spec = WatchSpec {
             key: key("a"),
             ..WatchSpec::default()
@@ -348,7 +351,30 @@ fn a_stream_that_has_ended_behind_its_last_answer_is_not_quiet() {
     // Requests are answered in their order.
     assert!(matches!(next(&mut read).body, Body::Created));
     member.hub.shutdown();
+    // While its one request is not answered, only the end lets this return.
+    block_on(first.ready());
     assert!(block_on(unread.recv()).is_some());
     assert!(!unread.is_quiet());
     assert!(block_on(unread.recv()).is_none());
+}
+
+#[test]
+fn watchers_that_want_previous_pairs_are_counted_while_they_live() {
+    let member = Member::start(Config::default());
+    let (control, mut receiver) = member.hub.stream(StreamConfig::default());
+    for prev_kv in [true, false, false] {
+        let spec = WatchSpec {
+            key: key("a"),
+            prev_kv,
+            ..WatchSpec::default()
+        };
+        control.create(spec).unwrap();
+        next(&mut receiver);
+    }
+    assert_eq!(member.hub.stats().with_prev_kv, 1);
+    for id in [0, 1] {
+        control.cancel(id).unwrap();
+        next(&mut receiver);
+    }
+    assert_eq!(member.hub.stats().with_prev_kv, 0);
 }
