@@ -253,6 +253,8 @@ impl Connection {
                     .map_or(0, |more| u32::from_be_bytes(*more));
                 self.window += i64::from(more);
             }
+            // etcd resets a call that it has answered before it looked at the end of the request.
+            RST_STREAM if self.calls.iter().all(|call| call.id != stream) => {}
             RST_STREAM | GOAWAY => return Err(refused(&format!("{kind}: {payload:?}"))),
             _ => {}
         }
