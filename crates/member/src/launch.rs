@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -79,6 +79,7 @@ impl Launch<'_> {
             let asker = asker(id, cluster_id, &peers, &limits);
             check_data(&runtime, &asker, &state.store, &boot.peers)?;
         }
+        log_start(id, cluster_id, &state.membership);
 
         let signals = Arc::new(Signals::default());
         let bridge = Bridge::new(Arc::clone(&signals), self.events.clone());
@@ -211,6 +212,26 @@ impl Launch<'_> {
             let ahead = elections.fast_forward(node.clone(), peers.transport.clone());
             runtime.handle().spawn(ahead);
         }
+    }
+}
+
+/// Tells the cluster's version as the files have it, so this comes before consensus can decide another.
+fn log_start(id: u64, cluster_id: u64, membership: &RwLock<Membership>) {
+    let membership = membership.read().unwrap_or_else(PoisonError::into_inner);
+    match membership.version() {
+        None => tracing::info!(
+            "local-member-id" = %gotext::Hex(id),
+            "local-server-version" = %server_version(),
+            "cluster-version" = "to_be_decided",
+            "starting etcd server"
+        ),
+        Some(version) => tracing::info!(
+            "local-member-id" = %gotext::Hex(id),
+            "local-server-version" = %server_version(),
+            "cluster-id" = %gotext::Hex(cluster_id),
+            "cluster-version" = %version,
+            "starting etcd server"
+        ),
     }
 }
 

@@ -16,7 +16,7 @@ use member::{DiskObserver, Launch, Member, Running, log_serving_status};
 use metrics::{Metrics, TlsMetrics};
 use net::{Security, SocketFile, Threads};
 use peer::Dialer;
-use process::{Event, StartError, server_version};
+use process::{Event, StartError};
 use tokio_util::sync::CancellationToken;
 
 use super::founders;
@@ -79,7 +79,6 @@ impl Server {
             events,
         };
         let running = launch.run(boot)?;
-        log_started(&running.member);
         log_addresses(&running.member, &config);
 
         let serving = CancellationToken::new();
@@ -299,25 +298,6 @@ fn log_kind(dirs: &DataDir, kind: &str) {
             "dir-type" = kind,
             "server has already been initialized"
         );
-    }
-}
-
-fn log_started(member: &Member) {
-    let version = member.membership().version();
-    match version {
-        None => tracing::info!(
-            "local-member-id" = %Hex(member.id),
-            "local-server-version" = %server_version(),
-            "cluster-version" = "to_be_decided",
-            "starting etcd server"
-        ),
-        Some(version) => tracing::info!(
-            "local-member-id" = %Hex(member.id),
-            "local-server-version" = %server_version(),
-            "cluster-id" = %Hex(member.cluster_id),
-            "cluster-version" = %version,
-            "starting etcd server"
-        ),
     }
 }
 

@@ -97,9 +97,9 @@ const KNOWN: [&str; 13] = [
 
 fn run(program: &Path, restart: bool) -> (Vec<Line>, Vec<Line>) {
     let mut server = Server::fresh(program);
+    // The last step of a first start, which readiness does not wait for.
+    server.log_with("\"new-storage-version\":\"3.7.0\"");
     if restart {
-        // Otherwise that may be left to the next start.
-        server.log_with("\"new-storage-version\":\"3.7.0\"");
         server.stop();
         server.restart().unwrap();
     }
@@ -132,6 +132,20 @@ fn restart() {
     let real = need!(interop::etcd(Version::V37));
     let (ours, real) = (run(&own::etcd(), true), run(&real, true));
     assert_same(&ours.0, &real.0, &KNOWN);
+}
+
+/// What the line says of the cluster's version must not depend on how soon there is a leader.
+#[test]
+fn the_start_is_told_before_the_first_election() {
+    let real = need!(interop::etcd(Version::V37));
+    for program in [real, own::etcd()] {
+        let log = Server::fresh(program).log_with("started as single-node");
+        let (before, _) = log.split_once("started as single-node").unwrap();
+        let told = lines(before).into_iter().any(|line| {
+            message(&line) == "starting etcd server" && line["cluster-version"] == "to_be_decided"
+        });
+        assert!(told, "{log}");
+    }
 }
 
 /// Everything is slow for these limits. The feature adds a line to a defragmentation.
