@@ -13,6 +13,8 @@ use super::background::Signals;
 /// Connects the consensus threads to a member that does not exist yet when they start.
 pub(super) struct Bridge {
     member: OnceLock<Arc<Member>>,
+    /// The last that consensus told. Its lock is held while the member hears of it, so it hears each leader once and in order.
+    told: Mutex<Leadership>,
     signals: Arc<Signals>,
     to_main: Mutex<Sender<Event>>,
 }
@@ -21,6 +23,7 @@ impl Bridge {
     pub(super) fn new(signals: Arc<Signals>, to_main: Sender<Event>) -> Arc<Self> {
         Arc::new(Self {
             member: OnceLock::new(),
+            told: Mutex::default(),
             signals,
             to_main: Mutex::new(to_main),
         })
@@ -28,22 +31,19 @@ impl Bridge {
 
     /// From now on the member hears what happens. To be called once.
     pub(super) fn connect(&self, member: &Arc<Member>) {
+        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
         if self.member.set(Arc::clone(member)).is_err() {
             unreachable!("the bridge is connected once");
         }
-        let status = member.node.status();
-        let now = Leadership {
-            role: status.role,
-            leader: status.leader,
-            term: status.term,
-        };
-        let before = Leadership::default();
+        let (now, before) = (*told, Leadership::default());
         member.note_leadership(&LeadershipChange { now, before });
     }
 }
 
 impl Events for Bridge {
     fn leadership(&self, change: LeadershipChange) {
+        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        *told = change.now;
         let Some(member) = self.member.get() else {
             return;
         };
