@@ -3,8 +3,7 @@
 //! What is in the `.snap` file is only the membership, for releases that read it at start; the data are the
 //! database itself, which must have reached the point first.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use api::raftpb::{ConfState, Snapshot, SnapshotMetadata};
 use apply::{SnapshotPlan, StateMachine};
@@ -16,12 +15,11 @@ use super::Member;
 const COUNTED_EVERY: u64 = 100;
 
 /// Decides when a snapshot is due and has it written in the background.
-#[derive(Debug)]
 pub struct Snapshots {
     plan: SnapshotPlan,
     /// Index at which etcd would have put its last snapshot into memory.
     last_counted: u64,
-    running: Arc<AtomicBool>,
+    writer: Arc<Writer>,
 }
 
 impl Snapshots {
@@ -30,7 +28,7 @@ impl Snapshots {
         Self {
             plan: SnapshotPlan::new(every, last, wanted_at),
             last_counted: last,
-            running: Arc::default(),
+            writer: Arc::default(),
         }
     }
 
@@ -60,7 +58,8 @@ impl Snapshots {
     ) {
         let due = self.plan.is_due(applied);
         let position = machine.position_at(applied).filter(|_| due);
-        let now = position.filter(|_| !self.running.swap(true, Ordering::AcqRel));
+        // A forced one cannot be left to the next batch: an idle cluster has none.
+        let now = position.filter(|_| self.plan.is_forced() || !self.writer.lock().running);
         if now.is_some() || applied.saturating_sub(self.last_counted) > COUNTED_EVERY {
             self.last_counted = applied;
             member.metrics.legacy.snapshot(&member.membership());
@@ -88,18 +87,57 @@ impl Snapshots {
             metadata,
         };
         let committed = machine.db().commit();
-        let (node, running) = (member.node.clone(), Arc::clone(&self.running));
-        let write = move || {
-            save(&node, &committed, snapshot);
-            running.store(false, Ordering::Release);
-        };
-        if let Err(error) = std::thread::Builder::new()
-            .name("snapshot".into())
-            .spawn(write)
-        {
-            tracing::warn!(%error, "failed to start a snapshot");
-            self.running.store(false, Ordering::Release);
+        self.writer.write(&member.node, committed, snapshot);
+    }
+}
+
+/// Writes one snapshot at a time, on a thread that ends when none waits.
+#[derive(Default)]
+struct Writer(Mutex<Queue>);
+
+#[derive(Default)]
+struct Queue {
+    running: bool,
+    /// Only the newest waits, since it covers those before it.
+    next: Option<(backend::Ticket, Snapshot)>,
+}
+
+impl Writer {
+    fn lock(&self) -> MutexGuard<'_, Queue> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(
+        self: &Arc<Self>,
+        node: &consensus::Node,
+        committed: backend::Ticket,
+        snapshot: Snapshot,
+    ) {
+        let mut queue = self.lock();
+        queue.next = Some((committed, snapshot));
+        if queue.running {
+            return;
         }
+        let (writer, node) = (Arc::clone(self), node.clone());
+        let run = move || {
+            while let Some((committed, snapshot)) = writer.take() {
+                save(&node, &committed, snapshot);
+            }
+        };
+        match std::thread::Builder::new()
+            .name("snapshot".into())
+            .spawn(run)
+        {
+            Ok(_) => queue.running = true,
+            Err(error) => tracing::warn!(%error, "failed to start a snapshot"),
+        }
+    }
+
+    /// The thread's next snapshot; without one it counts as ended.
+    fn take(&self) -> Option<(backend::Ticket, Snapshot)> {
+        let mut queue = self.lock();
+        queue.running = queue.next.is_some();
+        queue.next.take()
     }
 }
 
