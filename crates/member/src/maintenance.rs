@@ -12,6 +12,7 @@ use service::{Maintenance, Snapshot, State as _};
 
 use super::kv::expect_response;
 use super::serving::log_serving_status;
+use super::versions::storage_version_of;
 use super::{Member, bulk};
 
 fn unknown(error: &dyn std::fmt::Display) -> api::Error {
@@ -148,9 +149,11 @@ impl Maintenance for Member {
             })
         });
         let frozen = frozen.await?.map_err(|error| unknown(&error))?;
+        // The database may be at another version by now.
+        let contents = frozen.image.bytes.view().map_err(|error| unknown(&error))?;
         Ok(Snapshot {
             length: frozen.image.bytes.len(),
-            version: self.storage_version(),
+            version: storage_version_of(&contents),
             image: Box::new(frozen),
         })
     }

@@ -152,12 +152,17 @@ async fn follow_storage_version(
     }
 }
 
+/// The storage version as answers tell it, empty where it cannot be told.
+pub(super) fn storage_version_of(source: &dyn backend::Source) -> String {
+    cluster::detect_storage_version(source)
+        .map(|version| version.to_string())
+        .unwrap_or_default()
+}
+
 impl Member {
     /// The storage version in the database, empty while it cannot be told.
     pub fn storage_version(&self) -> String {
-        cluster::detect_storage_version(self.backend.as_ref())
-            .map(|version| version.to_string())
-            .unwrap_or_default()
+        storage_version_of(self.backend.as_ref())
     }
 
     /// Brings the storage version to the cluster version, one minor at a time. `wal` is the directory of the log.
