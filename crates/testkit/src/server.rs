@@ -15,6 +15,7 @@ use crate::failpoints::Failpoints;
 use crate::grpc::Clients;
 use crate::guard;
 use crate::ports::Port;
+use crate::raw_http;
 use crate::syncs::Syncs;
 use crate::wait;
 
@@ -330,6 +331,23 @@ impl Server {
     /// When they do not come.
     pub fn log_with(&self, words: &str) -> String {
         wait::log_with(|| self.log(), words)
+    }
+
+    /// Waits until a new server has brought its storage to its own release, which answers tell; it serves before. Does not
+    /// wait for one that tells no storage version at `/version`, as those before 3.6.
+    ///
+    /// # Panics
+    /// When the storage stays behind.
+    pub fn wait_storage_version(&self) {
+        let request = raw_http::request("GET", "/version", "", b"");
+        let is_behind = || {
+            let answer = raw_http::exchange(&self.endpoint(), &request, raw_http::Until::End);
+            let told: serde_json::Value = serde_json::from_str(&answer.text()).ok()?;
+            let (release, _) = told["etcdserver"].as_str()?.rsplit_once('.')?;
+            Some(told["storage"].as_str()? != format!("{release}.0"))
+        };
+        let reached = wait::until(wait::PATIENCE, || (is_behind() != Some(true)).then_some(()));
+        assert!(reached.is_some(), "the storage version stays behind");
     }
 
     /// Process id of the running server.

@@ -95,6 +95,7 @@ async fn an_idle_store_is_left_alone() {
         tokio::time::timeout(Duration::from_secs(30), compacted)
             .await
             .expect("a compaction of everything");
+        server.log_with("starting auto periodic compaction\",\"revision\":21,");
         let begun = || {
             let log = server.log();
             log.matches("starting auto periodic compaction").count()

@@ -188,11 +188,7 @@ async fn is_outvoted(programs: &[PathBuf], damaged: usize, leader: usize) {
     let guilty = id(&cluster, damaged).await;
     assert_eq!(accused(&cluster, leader).await, [guilty]);
     only_reads(&cluster).await;
-    assert!(
-        cluster.servers[leader]
-            .log()
-            .contains("Detected compaction hash mismatch")
-    );
+    cluster.servers[leader].log_with("Detected compaction hash mismatch");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -109,6 +109,35 @@ async fn a_mixed_cluster_goes_to_3_6_and_comes_back() {
     works(&cluster, 3).await;
 }
 
+/// No later entry comes that could make up for it.
+#[test]
+fn the_snapshot_of_a_downgrade_follows_one_that_is_being_written() {
+    if own::is_real() {
+        return; // Go's syncs do not pass the library that delays them.
+    }
+    let etcdctl = need!(interop::etcdctl(Version::V37));
+    let builder = Server::builder(own::etcd()).arg("--snapshot-count=1");
+    let server = builder.syncs().start().unwrap();
+    server.wait_storage_version();
+    let tool = server.etcdctl(&etcdctl);
+    // Longer than the leader needs to look at the versions again.
+    server.syncs().delay("snap/db", Duration::from_secs(7));
+    for key in ["a", "b", "c"] {
+        tool.ok(&["put", key, "value"]);
+    }
+    tool.ok(&["downgrade", "enable", "3.6"]);
+    server.log_with("forcing snapshot");
+    server.syncs().mend();
+    let forced = "\"snapshot-forced\":true}";
+    let log = server.log_with(forced);
+    let line = log.lines().find(|line| line.contains(forced)).unwrap();
+    let line: serde_json::Value = serde_json::from_str(line).unwrap();
+    let index = &line["local-member-applied-index"];
+    server.log_with(&format!(
+        "saved snapshot to disk\",\"snapshot-index\":{index}}}"
+    ));
+}
+
 /// Called off, the cluster comes back by itself.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_downgrade_is_called_off() {

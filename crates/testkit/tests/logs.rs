@@ -156,7 +156,7 @@ const SLOW: [&str; 3] = [
 ];
 
 fn slow(program: &Path, etcdctl: &Path) -> Vec<Line> {
-    let server = Server::builder(program).args(&SLOW).start().unwrap();
+    let mut server = Server::builder(program).args(&SLOW).start().unwrap();
     let ctl = server.etcdctl(etcdctl);
     for line in [
         "put a 1",
@@ -187,6 +187,8 @@ fn slow(program: &Path, etcdctl: &Path) -> Vec<Line> {
     ] {
         ctl.run_with_input(["txn"], txn.as_bytes());
     }
+    // Lines are written some time after their answers, and all of them before the end.
+    server.stop();
     let interesting = [
         "apply request took too long",
         "request stats",

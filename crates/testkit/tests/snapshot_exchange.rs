@@ -58,6 +58,7 @@ async fn exchange(from: &Path, to: &Path) {
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let etcdutl = need!(interop::etcdutl(Version::V37));
     let source = Server::fresh(from);
+    source.wait_storage_version();
     let mut clients = Clients::new(&source.url());
     fill(&mut clients).await;
     let expected = history(&mut clients).await;

@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods)]
 
 use std::collections::BTreeSet;
+use std::io::Read;
 use std::path::Path;
 
 use api::etcdserverpb as pb;
@@ -79,8 +80,9 @@ fn traced(program: &Path, etcdctl: &Path) -> BTreeSet<String> {
         let nothing = api::v3electionpb::ResignRequest::default();
         clients.elections.resign(nothing).await.unwrap_err();
     });
-    let mut watch = ctl.command(["watch", "b", "--rev=3"]).spawn().unwrap();
-    std::thread::sleep(std::time::Duration::from_secs(1));
+    let mut watch = ctl.command(["watch", "a", "--rev=3"]).spawn().unwrap();
+    let events = watch.stdout.as_mut().unwrap();
+    events.read_exact(&mut [0]).expect("the first event");
     watch.kill().unwrap();
     watch.wait().unwrap();
     // A span that ended in time is sent before the server is gone.

@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::time::Duration;
 
 use api::etcdserverpb as pb;
 
@@ -24,18 +23,6 @@ struct Side {
     watch: WatchLog,
 }
 
-/// Waits until a new server has written down the version of its storage, which answers tell. Real etcd serves before.
-async fn version_written(clients: &Clients) {
-    let mut clients = clients.with(Credentials::default());
-    for _ in 0..100 {
-        let status = clients.maintenance.status(pb::StatusRequest {}).await;
-        if status.is_ok_and(|status| status.get_ref().storage_version == "3.7.0") {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-}
-
 impl Side {
     async fn start(program: &Path, args: &[String]) -> Self {
         let (program, args) = (program.to_path_buf(), args.to_vec());
@@ -45,13 +32,13 @@ impl Side {
                 .arg("--bcrypt-cost=4")
                 .args(&args)
                 .start()
+                .inspect(Server::wait_storage_version)
                 .unwrap_or_else(|error| panic!("{error}"))
         };
         let server = tokio::task::spawn_blocking(start)
             .await
             .expect("the server starts");
         let clients = Clients::new(&server.url());
-        version_written(&clients).await;
         Self {
             watch: WatchLog::open(&clients),
             clients,

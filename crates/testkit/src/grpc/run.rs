@@ -73,7 +73,11 @@ pub async fn run(left: &Path, right: &Path, seed: u64, count: usize) -> Option<B
 pub async fn run_list(left: &Path, right: &Path, requests: &[Request]) -> Option<Box<Mismatch>> {
     let start = |program: &Path| {
         let program = program.to_path_buf();
-        tokio::task::spawn_blocking(move || Server::fresh(program))
+        tokio::task::spawn_blocking(move || {
+            let server = Server::fresh(program);
+            server.wait_storage_version();
+            server
+        })
     };
     let (left, right) = (start(left), start(right));
     let left = left.await.expect("the left server starts");

@@ -34,6 +34,7 @@ fn a_snapshot_in_pieces_says_how_much_is_left() {
     let real = need!(interop::etcd(Version::V37));
     let [ours, theirs] = [own::etcd(), real].map(|program| {
         let server = testkit::Server::fresh(program);
+        server.wait_storage_version();
         let ask = |path, body: &str| {
             let request = raw_http::request("POST", path, "", body.as_bytes());
             raw_http::exchange(&server.endpoint(), &request, Until::End)

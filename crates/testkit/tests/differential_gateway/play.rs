@@ -56,6 +56,7 @@ struct Side {
 impl Side {
     fn start(program: PathBuf, args: &[&str]) -> Self {
         let server = Server::builder(program).args(args).start();
+        let server = server.inspect(Server::wait_storage_version);
         Self {
             server: server.unwrap_or_else(|error| panic!("{error}")),
             token: String::new(),
