@@ -295,3 +295,27 @@ fn first_headers(method: &str, authority: &str) -> Vec<u8> {
     text(&[0x40, 2, b't', b'e'], "trailers");
     block
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_reset_is_a_failure_only_before_the_end_of_the_answer() {
+        let server = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut connection = Connection::open(&server.local_addr().unwrap().to_string()).unwrap();
+        let (answered, waiting) = (connection.begin("/a"), connection.begin("/a"));
+        let mut events = Vec::new();
+        let mut take = |kind, flags, stream, payload: &[u8]| {
+            connection.take(kind, flags, stream, payload, &mut events)
+        };
+        take(DATA, 0, answered, &[0; 5]).unwrap();
+        take(HEADERS, END_STREAM, answered, &[]).unwrap();
+        assert!(take(RST_STREAM, 0, answered, &[0; 4]).is_ok());
+        assert!(take(RST_STREAM, 0, waiting, &[0; 4]).is_err());
+        let told: Vec<Event> = events.iter().map(|(_, event, _)| *event).collect();
+        assert_eq!(told, [Event::Message, Event::End { answered: true }]);
+    }
+}
