@@ -95,6 +95,12 @@ const KNOWN: [&str; 13] = [
     "Constructed a new raft snapshot",
 ];
 
+/// What real etcd says when it looks at its storage before the first commit, as on a busy machine; it tries again.
+const TOO_EARLY: [&str; 2] = [
+    "Failed to detect schema version",
+    "failed to update storage version",
+];
+
 fn run(program: &Path, restart: bool) -> (Vec<Line>, Vec<Line>) {
     let mut server = Server::fresh(program);
     // The last step of a first start, which readiness does not wait for.
@@ -122,7 +128,8 @@ fn run(program: &Path, restart: bool) -> (Vec<Line>, Vec<Line>) {
 #[test]
 fn first_start_and_stop() {
     let real = need!(interop::etcd(Version::V37));
-    let (ours, real) = (run(&own::etcd(), false), run(&real, false));
+    let (ours, mut real) = (run(&own::etcd(), false), run(&real, false));
+    real.0.retain(|line| !TOO_EARLY.contains(&message(line)));
     assert_same(&ours.0, &real.0, &KNOWN);
     assert_same(&ours.1, &real.1, &KNOWN);
 }

@@ -3,7 +3,7 @@
 #![allow(clippy::disallowed_methods)]
 
 use std::collections::BTreeSet;
-use std::io::Read;
+use std::fs::File;
 use std::path::Path;
 
 use api::etcdserverpb as pb;
@@ -80,11 +80,16 @@ fn traced(program: &Path, etcdctl: &Path) -> BTreeSet<String> {
         let nothing = api::v3electionpb::ResignRequest::default();
         clients.elections.resign(nothing).await.unwrap_err();
     });
-    let mut watch = ctl.command(["watch", "a", "--rev=3"]).spawn().unwrap();
-    let events = watch.stdout.as_mut().unwrap();
-    events.read_exact(&mut [0]).expect("the first event");
+    let events = server.home().join("events");
+    let mut watch = ctl.command(["watch", "a", "--rev=3"]);
+    let mut watch = watch
+        .stdout(File::create(&events).unwrap())
+        .spawn()
+        .unwrap();
+    let came = wait::until(wait::PATIENCE, || std::fs::read(&events).unwrap().pop());
     watch.kill().unwrap();
     watch.wait().unwrap();
+    assert!(came.is_some(), "the watch has no event");
     // A span that ended in time is sent before the server is gone.
     std::thread::sleep(std::time::Duration::from_millis(500));
     server.stop();
