@@ -444,7 +444,7 @@ async fn issue_18055_a_second_snapshot_comes_before_the_first_is_applied() {
     let late = (cluster.leader().await + 1) % 3;
     cluster.servers[late].kill();
     load.go_on(300).await;
-    let terms = "applyBeforeOpenSnapshot=1*sleep(\"40s\")";
+    let terms = "applyBeforeOpenSnapshot=1*sleep(\"50s\")";
     cluster.servers[late].set_env("GOFAIL_FAILPOINTS", terms);
     cluster.servers[late].start_again();
     let start = Instant::now();
@@ -453,13 +453,15 @@ async fn issue_18055_a_second_snapshot_comes_before_the_first_is_applied() {
         assert!(start.elapsed() < wait::PATIENCE, "no snapshot comes");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    // It stands still now and then, so that the log goes on without it.
+    load.go_on(200).await;
+    // It stands still until the leader, which keeps its log for half a minute after a snapshot, has gone on without it.
+    cluster.servers[late].pause();
+    tokio::time::sleep(Duration::from_secs(32)).await;
+    load.go_on(200).await;
+    cluster.servers[late].resume();
     while received(&cluster.servers[late]) < 2 {
         assert!(start.elapsed() < wait::PATIENCE, "no second one comes");
-        cluster.servers[late].pause();
-        load.go_on(200).await;
-        cluster.servers[late].resume();
-        tokio::time::sleep(Duration::from_millis(500)).await;
+        tokio::time::sleep(Duration::from_millis(20)).await;
     }
     cluster.servers[late].wait_ready().unwrap();
     let log = cluster.servers[late].log_with("applied snapshot");
