@@ -1,6 +1,9 @@
 //! The conf state as JSON.
 
 use api::raftpb::ConfState;
+use serde_json::Value;
+
+use crate::json::{bool_field, field, object};
 
 /// The conf state as JSON, the form the backend's `meta` bucket keeps it in.
 pub fn conf_state_json(state: &ConfState) -> Vec<u8> {
@@ -26,6 +29,23 @@ pub fn conf_state_json(state: &ConfState) -> Vec<u8> {
     out.into_bytes()
 }
 
+/// Parses the stored conf state. `None` if it is malformed or has no voters.
+pub(crate) fn parse_conf_state(json: &[u8]) -> Option<ConfState> {
+    let map = object(json).ok()?;
+    let ids = |key| match field(&map, key) {
+        Some(list) => list.as_array()?.iter().map(Value::as_u64).collect(),
+        None => Some(Vec::new()),
+    };
+    let state = ConfState {
+        voters: ids("voters")?,
+        learners: ids("learners")?,
+        voters_outgoing: ids("voters_outgoing")?,
+        learners_next: ids("learners_next")?,
+        auto_leave: bool_field(&map, "auto_leave").ok()?,
+    };
+    (!state.voters.is_empty()).then_some(state)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -41,6 +61,10 @@ mod tests {
             conf_state_json(&state),
             br#"{"voters":[7073261771659850901],"learners":[7203406588679386457],"auto_leave":false}"#
         );
+        assert_eq!(parse_conf_state(&conf_state_json(&state)), Some(state));
+        for malformed in ["", "{}", r#"{"voters":1}"#, r#"{"voters":[-1]}"#] {
+            assert_eq!(parse_conf_state(malformed.as_bytes()), None);
+        }
         assert_eq!(
             conf_state_json(&ConfState::default()),
             br#"{"auto_leave":false}"#

@@ -7,7 +7,7 @@
 //! Architecture invariant: no network, no clock, no threads, no gRPC. Records are written through the
 //! small [`backend::Records`] trait, names are resolved by a function the caller passes in.
 //!
-//! The rules are described in `docs/membership.md`.
+//! The rules are described in `docs/internals/membership.md`.
 
 mod change;
 mod conf_state;
@@ -20,6 +20,7 @@ mod legacy;
 mod member;
 mod membership;
 mod records;
+mod repair;
 mod replay;
 #[cfg(test)]
 mod requests;
@@ -37,7 +38,8 @@ pub use legacy::{LegacyRequest, is_legacy_entry};
 pub use member::{Member, attributes_json, raft_attributes_json};
 pub use membership::{AttributesOutcome, Membership, Settings, VersionChange};
 pub use records::Persist;
-pub use replay::{Corrections, Replay};
+pub use repair::{Corrections, Evidence, Review, SnapshotMembers, StoredMembers};
+pub use replay::{MemberLog, Replay};
 pub use storage::{
     MetaChange, StorageVersionError, check_storage_version, detect_storage_version,
     plan_storage_migration, wal_version,

@@ -1,147 +1,174 @@
-//! The members as snapshot and log tell them.
+//! Membership replay: computes the members from log entries without applying them.
 //!
-//! Releases before 3.6 started from these two. What the database says beside them went wrong without anybody noticing:
-//! `snapshot restore` up to 3.4 and `--force-new-cluster` left former members in it, and 3.5.1 to 3.5.19 did not record
-//! that a learner got a vote, nor its name. Later releases inherited that.
+//! The log does not record whether a conf change was accepted. That follows from the members at that index, with one
+//! exception: adding a learner also depends on `--max-learners`, which can differ between members and between restarts.
+//! [`Replay`] predicts entries that are still to be applied, so it uses the current limit. [`MemberLog`] reconstructs
+//! entries that were applied, so it uses no limit and looks up each outcome instead.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use api::etcdserverpb::InternalRaftRequest;
-use api::raftpb::{ConfChange, ConfState, Entry, EntryType};
-use backend::{Backend, Bucket, Op};
+use api::raftpb::{ConfChange, Entry, EntryType};
 use bytes::Bytes;
-use gotext::Hex;
-use logging::Json;
 use prost::Message as _;
 
 use crate::legacy::has_member;
-use crate::membership::{CLUSTER_VERSION_KEY, REMOVED_VALUE};
-use crate::{Change, LegacyRequest, Membership, Settings, is_legacy_entry};
+use crate::{Change, LegacyRequest, Member, Membership, StoredMembers, is_legacy_entry};
 
-/// Members of `InternalRaftRequest` that say something about members: a request of the v2 store, the cluster version, a
-/// member's attributes.
+/// Fields of `InternalRaftRequest` that concern the membership: a v2 request, the cluster version, a member's
+/// attributes.
 const ABOUT_MEMBERS: [u64; 3] = [2, 1300, 1301];
 
-/// How many learners may have been allowed (`--max-learners`) when the changes were judged. Beside these, the present
-/// limit is tried.
-const LEARNERS: [usize; 7] = [1, usize::MAX, 2, 3, 4, 5, 0];
-
-/// What an entry does to the members.
+/// The effect of one entry on the membership.
 #[derive(Clone, Debug)]
 enum Step {
     Change(Change),
     Request(LegacyRequest),
 }
 
-/// The members at one place in the log, and what happens on the way to a later one.
-#[derive(Clone, Debug)]
-pub struct Replay {
-    from: Membership,
-    steps: Vec<Step>,
+impl Step {
+    /// `None` for other entries, including malformed ones: the apply thread reports those.
+    fn of(entry: &Entry) -> Option<Self> {
+        match EntryType::try_from(entry.r#type).ok()? {
+            EntryType::ConfChange => {
+                let change = ConfChange::decode(entry.data.clone()).ok()?;
+                Change::decode(&change).ok().map(Self::Change)
+            }
+            EntryType::Normal => request(&entry.data).map(Self::Request),
+            EntryType::ConfChangeV2 => None,
+        }
+    }
 }
 
+/// Predicts the membership after entries that this process is about to apply.
+#[derive(Clone, Debug)]
+pub struct Replay(Membership);
+
 impl Replay {
-    /// From the place where the membership stands.
+    /// Starts from the membership at the last applied entry.
     pub fn after(membership: &Membership) -> Self {
-        Self {
-            from: membership.clone(),
-            steps: Vec::new(),
-        }
+        Self(membership.clone())
     }
 
-    /// From the first entry of the log.
-    pub fn from_beginning(settings: Settings) -> Self {
-        Self::after(&Membership::new(settings))
-    }
-
-    /// From a snapshot. Its conf state says who is a member and who votes, its data the rest; without them, the
-    /// database does. `None` if neither knows one of the members.
-    pub fn from_snapshot(
-        database: &Membership,
-        data: Option<&Membership>,
-        conf_state: &ConfState,
-    ) -> Option<Self> {
-        let voters = conf_state.voters.iter().chain(&conf_state.voters_outgoing);
-        let voters: BTreeSet<u64> = voters.copied().collect();
-        let learners = conf_state.learners.iter().chain(&conf_state.learners_next);
-        let ids: BTreeSet<u64> = voters.iter().chain(learners).copied().collect();
-        if voters.is_empty() {
-            return None;
-        }
-        let known = data.unwrap_or(database);
-        let mut members = BTreeMap::new();
-        for id in ids {
-            let member = known.member(id).or_else(|| database.member(id));
-            let mut member = member?.clone();
-            member.is_learner = !voters.contains(&id);
-            members.insert(id, member);
-        }
-        let removed = known.removed().filter(|id| !members.contains_key(id));
-        Some(Self::after(&Membership {
-            removed: removed.collect(),
-            members,
-            version: data.and_then(Membership::version),
-            ..Membership::new(database.settings)
-        }))
-    }
-
-    /// Takes the next entry of the log into account. What cannot be read is passed over: applying it is another's matter.
+    /// Takes the next entry into account.
     pub fn follow(&mut self, entry: &Entry) {
-        match EntryType::try_from(entry.r#type) {
-            Ok(EntryType::ConfChange) => {
-                let change = ConfChange::decode(entry.data.clone()).ok();
-                if let Some(change) = change.and_then(|change| Change::decode(&change).ok()) {
-                    self.change(change);
-                }
+        match Step::of(entry) {
+            Some(Step::Change(change)) if self.0.validate(&change).is_ok() => {
+                carry_out(&mut self.0, &change);
             }
-            Ok(EntryType::Normal) => self.steps.extend(request(&entry.data).map(Step::Request)),
+            Some(Step::Request(request)) => publish(&mut self.0, &request),
             _ => {}
         }
     }
 
-    /// Takes a change into account, as if it were in the log.
-    pub fn change(&mut self, change: Change) {
-        self.steps.push(Step::Change(change));
+    /// The membership after all entries.
+    pub fn finish(self) -> Membership {
+        self.0
     }
+}
 
-    /// Where the way leads if everything is judged by the present settings.
-    pub fn finish(&self) -> Membership {
-        let mut now = self.from.clone();
-        for step in &self.steps {
-            match step {
-                Step::Change(change) if now.validate(change).is_ok() => carry_out(&mut now, change),
-                Step::Change(_) => {}
-                Step::Request(request) => publish(&mut now, request),
+/// The entries of a log that concern the membership, in index order.
+#[derive(Clone, Debug, Default)]
+pub struct MemberLog {
+    steps: Vec<(u64, Step)>,
+}
+
+impl MemberLog {
+    /// Appends entries. As in the WAL, an entry replaces those at and after its index.
+    pub fn extend<'e>(&mut self, entries: impl IntoIterator<Item = &'e Entry>) {
+        for entry in entries {
+            while self.steps.last().is_some_and(|(at, _)| *at >= entry.index) {
+                self.steps.pop();
             }
+            self.steps
+                .extend(Step::of(entry).map(|step| (entry.index, step)));
         }
-        now
     }
 
-    /// Where the way has led, if it ended where `database` stands. The database is believed as far as it can be: on how
-    /// many learners were allowed in their time, on names and addresses that are nowhere else, and on the version.
-    pub fn finish_at(&self, database: &Membership) -> Membership {
-        let mut limits = vec![database.settings.max_learners];
-        limits.extend(LEARNERS);
-        let with_limit = |max_learners| {
-            let mut replay = self.clone();
-            replay.from.settings.max_learners = max_learners;
-            let truth = replay.finish().completed(database);
-            let found = Corrections::between(database, &truth);
-            let wrong = found.strangers.len() + found.missing.len();
-            ((wrong, found.votes.len(), found.ops.len()), truth)
+    /// Whether the entry at `index`, which adds a learner, passed the learner limit. `None` for other entries, and if
+    /// the outcome is not recorded because the database has not applied the entry.
+    pub fn learner_accepted(&self, index: u64, stored: &StoredMembers) -> Option<bool> {
+        let id = self.changes(index..=index).find_map(added_learner)?;
+        // An id is a hash of the peer URLs and the time in seconds, so an immediate retry as a voter has the same id.
+        let is_voter = stored.members.member(id).is_some_and(|m| !m.is_learner);
+        let adds_voter = |change: &Change| match change {
+            Change::Add { member, as_learner } => member.id == id && !as_learner,
+            _ => false,
         };
-        let mut best = with_limit(limits[0]);
-        for limit in &limits[1..] {
-            if best.0 == (0, 0, 0) {
-                break;
-            }
-            let other = with_limit(*limit);
-            if other.0 < best.0 {
-                best = other;
+        if is_voter && self.changes(index..=u64::MAX).any(adds_voter) {
+            return Some(false);
+        }
+        // An accepted id stays in the database forever, as a member or as removed. Only a member can publish.
+        let is_accepted = stored.knows(id) || self.has_published(id);
+        (is_accepted || index <= stored.index).then_some(is_accepted)
+    }
+
+    /// Replays applied entries on `members`. Returns whether any conf change was accepted.
+    pub(crate) fn replay(
+        &self,
+        range: RangeInclusive<u64>,
+        members: &mut Membership,
+        stored: &StoredMembers,
+    ) -> bool {
+        members.settings.max_learners = usize::MAX;
+        let mut is_changed = false;
+        for (index, step) in self.steps.iter().filter(|(at, _)| range.contains(at)) {
+            match step {
+                Step::Request(request) => publish(members, request),
+                Step::Change(change) => {
+                    let is_over_limit = self.learner_accepted(*index, stored) == Some(false);
+                    if !is_over_limit && members.validate(change).is_ok() {
+                        carry_out(members, change);
+                        is_changed = true;
+                    }
+                }
             }
         }
-        best.1
+        is_changed
     }
+
+    /// The conf changes in a range of indexes, accepted or not.
+    pub(crate) fn changes(&self, range: RangeInclusive<u64>) -> impl Iterator<Item = &Change> {
+        let first = self.steps.partition_point(|(at, _)| at < range.start());
+        let steps = self.steps[first..].iter();
+        steps
+            .take_while(move |(at, _)| at <= range.end())
+            .filter_map(|(_, step)| match step {
+                Step::Change(change) => Some(change),
+                Step::Request(_) => None,
+            })
+    }
+
+    /// The members that entries up to `end` propose to add.
+    pub(crate) fn additions(&self, end: u64) -> impl Iterator<Item = &Member> {
+        self.changes(0..=end).filter_map(|change| match change {
+            Change::Add { member, .. } => Some(member),
+            _ => None,
+        })
+    }
+
+    /// Whether an entry in `range` proposes this change.
+    pub(crate) fn contains(&self, range: RangeInclusive<u64>, change: &Change) -> bool {
+        self.changes(range).any(|logged| logged == change)
+    }
+
+    /// Whether the member has published its attributes, which proves that it joined the cluster.
+    pub(crate) fn has_published(&self, id: u64) -> bool {
+        self.steps.iter().any(|(_, step)| {
+            matches!(step, Step::Request(LegacyRequest::SetAttributes { member_id, .. }) if *member_id == id)
+        })
+    }
+}
+
+fn added_learner(change: &Change) -> Option<u64> {
+    matches!(
+        change,
+        Change::Add {
+            as_learner: true,
+            ..
+        }
+    )
+    .then(|| change.member_id())
 }
 
 /// What an entry of the log says about the cluster itself.
@@ -206,123 +233,3 @@ fn publish(now: &mut Membership, request: &LegacyRequest) {
         LegacyRequest::Other { .. } => {}
     }
 }
-
-impl Membership {
-    /// With what `database` alone knows.
-    fn completed(mut self, database: &Self) -> Self {
-        for (id, member) in &mut self.members {
-            let Some(stored) = database.member(*id) else {
-                continue;
-            };
-            if member.name.is_empty() {
-                member.name.clone_from(&stored.name);
-            }
-            if member.client_urls.is_empty() {
-                member.client_urls.clone_from(&stored.client_urls);
-            }
-        }
-        self.removed.extend(&database.removed);
-        self.removed.retain(|id| !self.members.contains_key(id));
-        Self {
-            members: self.members,
-            removed: self.removed,
-            version: database.version.or(self.version),
-            ..database.clone()
-        }
-    }
-}
-
-/// What is wrong in a database.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Corrections {
-    /// Members that are none.
-    pub strangers: Vec<u64>,
-    /// Members that it lacks.
-    pub missing: Vec<u64>,
-    /// Voters that it takes for learners, and the other way round.
-    pub votes: Vec<u64>,
-    /// The changes that put it right; they must reach it together. They can be more than the lists say: names,
-    /// addresses, removed ids and the cluster version.
-    pub ops: Vec<Op>,
-}
-
-impl Corrections {
-    /// What makes `database` say the same as `truth`.
-    pub fn between(database: &Membership, truth: &Membership) -> Self {
-        let mut found = Self::default();
-        for member in database.members() {
-            if truth.member(member.id).is_none() {
-                found.strangers.push(member.id);
-                found.delete(Bucket::Members, member.id);
-            }
-        }
-        for member in truth.members() {
-            let stored = database.member(member.id);
-            match stored {
-                None => found.missing.push(member.id),
-                Some(stored) if stored.is_learner != member.is_learner => {
-                    found.votes.push(member.id);
-                }
-                Some(_) => {}
-            }
-            if stored != Some(member) {
-                found.put(Bucket::Members, member.id, member.to_json());
-            }
-        }
-        for id in database.removed.difference(&truth.removed) {
-            found.delete(Bucket::MembersRemoved, *id);
-        }
-        for id in truth.removed.difference(&database.removed) {
-            found.put(Bucket::MembersRemoved, *id, REMOVED_VALUE.to_owned());
-        }
-        if let Some(version) = truth.version
-            && database.version != truth.version
-        {
-            found.ops.push(Op::Put {
-                bucket: Bucket::Cluster,
-                key: Bytes::from_static(CLUSTER_VERSION_KEY.as_bytes()),
-                value: version.to_string().into(),
-            });
-        }
-        found
-    }
-
-    /// Makes the corrections durable, all of them or, if the process ends meanwhile, none. One line in the log tells of
-    /// them.
-    pub fn write(self, backend: &Backend) -> Result<(), backend::Error> {
-        if self.ops.is_empty() {
-            return Ok(());
-        }
-        let ids = |ids: &[u64]| {
-            let ids = ids.iter().map(|id| Hex(*id).to_string());
-            Json(ids.collect::<Vec<_>>())
-        };
-        tracing::info!(
-            "former-members" = %ids(&self.strangers),
-            "missing-members" = %ids(&self.missing),
-            "members-with-wrong-vote" = %ids(&self.votes),
-            "changed-records" = self.ops.len(),
-            "repaired the members in the database from snapshot and log"
-        );
-        backend.background(self.ops).wait()
-    }
-
-    fn put(&mut self, bucket: Bucket, id: u64, value: String) {
-        self.ops.push(Op::Put {
-            bucket,
-            key: Hex(id).to_string().into(),
-            value: value.into(),
-        });
-    }
-
-    fn delete(&mut self, bucket: Bucket, id: u64) {
-        self.ops.push(Op::Delete {
-            bucket,
-            key: Hex(id).to_string().into(),
-        });
-    }
-}
-
-#[cfg(test)]
-#[path = "replay_tests.rs"]
-mod tests;

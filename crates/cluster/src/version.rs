@@ -119,7 +119,7 @@ fn number(text: &str) -> Option<u32> {
         .flatten()
 }
 
-/// What the leader's version loop should do; see `docs/membership.md`.
+/// What the leader's version loop should do; see `docs/internals/membership.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VersionDecision {
     /// Nothing to propose.

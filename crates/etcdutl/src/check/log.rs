@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use api::etcdserverpb::Metadata;
-use api::raftpb::{ConfChange, ConfChangeType, EntryType};
+use cluster::MemberLog;
 use disk::Fs;
 use prost::Message as _;
 use wal::{LogRecord, Scan, WalSnapshot};
@@ -27,8 +27,8 @@ pub(super) struct Log {
     first: Option<u64>,
     last: u64,
     snapshots: Vec<WalSnapshot>,
-    /// Changes of members, with their entries.
-    changes: Vec<(u64, ConfChange)>,
+    /// The entries that concern the membership.
+    pub members: MemberLog,
     /// It ends inside a record.
     pub torn: bool,
     /// Why it cannot be read to its end.
@@ -82,13 +82,7 @@ impl Log {
             LogRecord::Entry(entry) => {
                 self.first.get_or_insert(entry.index);
                 self.last = entry.index;
-                // A new leader has replaced what stood here.
-                self.changes.retain(|(index, _)| *index < entry.index);
-                if entry.r#type == EntryType::ConfChange as i32
-                    && let Ok(change) = ConfChange::decode(entry.data)
-                {
-                    self.changes.push((entry.index, change));
-                }
+                self.members.extend([&entry]);
             }
             LogRecord::State(state) => {
                 (self.term, self.vote, self.commit) = (state.term, state.vote, state.commit);
@@ -105,37 +99,6 @@ impl Log {
     /// Index of the last entry, or of a snapshot beyond it.
     pub fn last_index(&self) -> u64 {
         self.last.max(self.snapshot().index)
-    }
-
-    /// Voters and learners after an entry, ascending, out of the last snapshot before it and the changes since. `None`
-    /// if the log does not say.
-    pub fn members_at(&self, index: u64) -> Option<(Vec<u64>, Vec<u64>)> {
-        let mut before = self.snapshots.iter().rev().filter(|s| s.index <= index);
-        let known = before.find_map(|s| Some((s.index, s.conf_state.as_ref()?)));
-        let (from, mut voters, mut learners) = match known {
-            Some((from, state)) => (from, state.voters.clone(), state.learners.clone()),
-            // Before 3.5 snapshots did not name the members; a whole log does.
-            None if self.first == Some(1) => (0, Vec::new(), Vec::new()),
-            None => return None,
-        };
-        let changes = self.changes.iter();
-        for (_, change) in changes.filter(|(at, _)| (from + 1..=index).contains(at)) {
-            let id = change.node_id;
-            let kind = ConfChangeType::try_from(change.r#type).ok()?;
-            if kind == ConfChangeType::UpdateNode {
-                continue;
-            }
-            voters.retain(|known| *known != id);
-            learners.retain(|known| *known != id);
-            match kind {
-                ConfChangeType::AddNode => voters.push(id),
-                ConfChangeType::AddLearnerNode => learners.push(id),
-                _ => {}
-            }
-        }
-        voters.sort_unstable();
-        learners.sort_unstable();
-        Some((voters, learners))
     }
 
     pub fn describe(&self) -> String {

@@ -4,6 +4,7 @@
 
 mod content;
 mod log;
+mod members;
 mod old;
 mod repair;
 
@@ -11,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{Membership, Settings, Version};
+use cluster::{Membership, Review, Settings, StoredMembers, Version};
 use disk::Fs;
 use gotext::Hex;
 use v2store::Cluster;
@@ -66,7 +67,9 @@ struct Findings {
     content: Content,
     log: Log,
     /// What the database says of the cluster.
-    membership: Membership,
+    stored: StoredMembers,
+    /// How that compares with the snapshot and the log.
+    review: Review,
     /// What is right about it: before 3.6 that is the log.
     cluster: Cluster,
     /// Only of releases before 3.6.
@@ -90,7 +93,8 @@ pub fn repair(
     timeout: Option<Duration>,
     interrupt: &Interrupt,
 ) -> Result<(Vec<String>, Report), Error> {
-    let (fs, log) = (files::real(), wal::Options::for_tools());
+    let fs = disk::for_member(data_dir, wal_dir);
+    let log = wal::Options::for_tools();
     repair_on(&fs, &log, data_dir, wal_dir, timeout, interrupt)
 }
 
@@ -155,33 +159,51 @@ fn inspect(
     }
     let database = Database::open(fs, &layout.db(), timeout);
     let read = report.read(database, &layout, &log, interrupt)?;
-    let Some((content, membership)) = read else {
+    let Some((content, stored)) = read else {
         report.end();
         return Ok((report, None));
     };
-    let position = Some(content.position.index);
+    let review = members::review(&layout, &log, &stored);
     // What cannot be read of it is no reason to say less about the rest.
     let old = Some(()).filter(|()| has_log && content.is_before_3_6());
-    let old = old.and_then(|()| Old::read(files::real().as_ref(), &layout, position).ok());
+    let old = old.and_then(|()| Old::read(files::real().as_ref(), &layout, Some(&stored)).ok());
     let cluster = match &old {
         Some(old) => old.cluster.clone(),
-        None => Cluster::from(&membership),
+        None => Cluster::from(&review.members),
     };
     let findings = Findings {
         layout,
         content,
         log,
-        membership,
+        stored,
+        review,
         cluster,
         old,
     };
-    if let Ok(verdict) = std::fs::read_to_string(data_dir.join("member/differs")) {
-        report.problems.push(Problem::new(format!(
-            "This member has given its data up, and does not start with them: {verdict}. Remove it and add it anew."
-        )));
-    }
+    report.problems.extend(marked_problems(data_dir));
     report.compare(&findings, has_log);
     Ok((report, Some(findings)))
+}
+
+/// What the member has recorded about its own data in marker files.
+fn marked_problems(data_dir: &Path) -> Vec<Problem> {
+    let read = |name: &str| {
+        let content = std::fs::read(data_dir.join("member").join(name)).ok()?;
+        Some(String::from_utf8_lossy(&content).into_owned())
+    };
+    let stopped = read("differs").map(|reason| {
+        format!("This member has given its data up, and does not start with them: {reason}. Remove it and add it anew.")
+    });
+    let quarantined = read("quarantined").map(|reason| {
+        format!("This member is quarantined, so it votes but serves no data: {reason}. Remove it and add it anew.")
+    });
+    let corrupt = read("corrupt-records").map(|_| {
+        "The database has corrupt records. Start the member so that a peer can repair them, or overwrite their keys and \
+         compact. etcd, and a restore from this database, would accept the corrupt bytes."
+            .to_owned()
+    });
+    let problems = stopped.or(quarantined).into_iter().chain(corrupt);
+    problems.map(Problem::new).collect()
 }
 
 impl Report {
@@ -192,7 +214,7 @@ impl Report {
         layout: &Layout,
         log: &Log,
         interrupt: &Interrupt,
-    ) -> Result<Option<(Content, Membership)>, Error> {
+    ) -> Result<Option<(Content, StoredMembers)>, Error> {
         let database = match database {
             Ok(database) => database,
             Err(Error::Database(bbolt::Error::Timeout)) => {
@@ -238,7 +260,8 @@ impl Report {
                 return Ok(None);
             }
         };
-        Ok(Some((content, membership)))
+        let stored = StoredMembers::read(membership, content.position.index, &database);
+        Ok(Some((content, stored)))
     }
 
     fn without_database(&mut self, layout: &Layout, log: &Log, old: Option<&Old>) {
@@ -361,8 +384,8 @@ impl Report {
             let way_out = if alone {
                 "This member is the only voter, so that a new log can begin where the database ends (--repair)."
             } else {
-                "Is it an old copy? Otherwise remove this member from the cluster and add it anew: it may have forgotten \
-                 what it has voted for."
+                "The member starts, but does not vote until a leader has sent it the missing entries. The other voters must \
+                 form a quorum without it."
             };
             self.problems.push(Problem {
                 text: format!(
@@ -377,32 +400,36 @@ impl Report {
 
     /// Members are recorded three times: in the database, in its conf state, and in the log.
     fn check_members(&mut self, found: &Findings) {
-        let stored = found.membership.conf_state();
-        let stored = (stored.voters, stored.learners);
         // Before the first entry is applied there are none.
         if found.content.position.index == 0 {
             return;
         }
-        if let Some(old) = &found.old {
-            if old.differs_from(&found.membership) {
-                let text = "the database has other members than the log, as some releases up to 3.5 leave them. Those above are \
-                            right, and a start corrects the database";
-                self.facts.push(("Note", text.to_owned()));
-            }
-            return;
+        let review = &found.review;
+        if let Some(refusal) = review.refusal() {
+            let text = format!("The membership is corrupt: {refusal}.");
+            return self.problems.push(Problem::new(text));
         }
-        let logged = found.log.members_at(found.content.position.index);
-        if let Some(logged) = logged.filter(|logged| *logged != stored) {
+        if !review.disputed.is_empty() {
+            let ids: Vec<String> = review
+                .disputed
+                .iter()
+                .map(|id| Hex(*id).to_string())
+                .collect();
             self.problems.push(Problem::new(format!(
-                "The database and the log disagree about the members: {} and {}. Compare with 'etcdctl member list' of the \
-                 others; remove this member and add it anew if it is wrong.",
-                ids(&stored),
-                ids(&logged)
+                "The database and the log disagree about the members [{}], and a start leaves their records unchanged. \
+                 Compare with 'etcdctl member list' on the other members; if this member is wrong, remove it and re-add it \
+                 with an empty data directory.",
+                ids.join(" ")
             )));
         }
+        if review.members.conf_state() != found.stored.members.conf_state() {
+            let text = "the database has other members than the log, as some releases up to 3.5 leave them. Those above are \
+                        right, and a start corrects the database";
+            self.facts.push(("Note", text.to_owned()));
+        }
         let own = found.log.member_id;
-        if found.membership.member(own).is_none() {
-            let text = if found.membership.is_removed(own) {
+        if found.old.is_none() && review.members.member(own).is_none() {
+            let text = if review.members.is_removed(own) {
                 "This member was removed from its cluster. Its data are of no more use to it."
             } else {
                 "The database does not know the member that the log belongs to. Are they from the same directory?"
@@ -468,7 +495,8 @@ impl Findings {
     /// Whether this member decides alone, so that nobody else can have been promised anything.
     fn is_alone(&self) -> bool {
         let mut members = self.cluster.members.iter().map(|member| member.id);
-        members.next() == Some(self.log.member_id) && members.next().is_none()
+        let is_only = members.next() == Some(self.log.member_id) && members.next().is_none();
+        is_only && self.review.lost_voters.is_empty()
     }
 }
 
@@ -514,16 +542,4 @@ fn describe_members(members: &[cluster::Member]) -> String {
     };
     let list: Vec<String> = members.iter().map(one).collect();
     format!("{}: {}", list.len(), list.join("; "))
-}
-
-fn ids((voters, learners): &(Vec<u64>, Vec<u64>)) -> String {
-    let join = |ids: &[u64]| {
-        let ids: Vec<String> = ids.iter().map(|id| Hex(*id).to_string()).collect();
-        ids.join(" ")
-    };
-    if learners.is_empty() {
-        format!("voters [{}]", join(voters))
-    } else {
-        format!("voters [{}] learners [{}]", join(voters), join(learners))
-    }
 }

@@ -1,8 +1,8 @@
 //! What only directories of etcd 2.3 to 3.5 have: the v2 store. It also decides who belongs to the cluster.
 
-use cluster::{Member, Membership, Version};
+use cluster::{StoredMembers, Version};
 use disk::Fs;
-use v2store::{Cluster, Store};
+use v2store::Cluster;
 
 use crate::Error;
 use crate::files::Layout;
@@ -13,8 +13,6 @@ use crate::old::History;
 pub(super) struct Old {
     /// The cluster after the last entry.
     pub cluster: Cluster,
-    /// The members as of the last entry in the database.
-    applied: Vec<Member>,
     /// Keys of users whose time is not over.
     pub keys: usize,
     /// Keys among them that have a time to live.
@@ -23,15 +21,14 @@ pub(super) struct Old {
 }
 
 impl Old {
-    /// Reads the log and the `.snap` file before it. `position` is the last entry in the database, if there is one.
-    pub fn read(fs: &dyn Fs, layout: &Layout, position: Option<u64>) -> Result<Self, Error> {
-        let history = History::read(fs, layout)?;
-        let store = &history.store;
+    /// Reads the log and the `.snap` file before it. `stored` comes from the database, if there is one.
+    pub fn read(
+        fs: &dyn Fs,
+        layout: &Layout,
+        stored: Option<&StoredMembers>,
+    ) -> Result<Self, Error> {
+        let store = History::read(fs, layout)?.store(stored)?;
         let cluster = store.cluster()?;
-        let applied = match position.filter(|index| *index < history.end().index) {
-            Some(index) => members_at(&history, index)?,
-            None => cluster.members.clone(),
-        };
         let now = crate::clock::now();
         let living = || {
             store
@@ -40,7 +37,6 @@ impl Old {
         };
         Ok(Self {
             cluster,
-            applied,
             keys: living().count(),
             ending: living().filter(|key| key.expires.is_some()).count(),
             users: store.users(),
@@ -68,27 +64,4 @@ impl Old {
             )),
         }
     }
-
-    /// Whether the database has other members than the log. It is the database that is wrong then: the log is what the
-    /// members have agreed on.
-    pub fn differs_from(&self, stored: &Membership) -> bool {
-        let key = |member: &Member| (member.id, member.is_learner);
-        !stored.members().map(key).eq(self.applied.iter().map(key))
-    }
-}
-
-fn members_at(history: &History, index: u64) -> Result<Vec<Member>, Error> {
-    let mut store = match &history.snapshot {
-        Some(snapshot) => Store::from_document(&snapshot.data)?,
-        None => Store::new(),
-    };
-    for entry in history
-        .entries
-        .iter()
-        .take_while(|entry| entry.index <= index)
-    {
-        // It was read before without an error.
-        let _ = store.apply(entry);
-    }
-    Ok(store.cluster()?.members)
 }
