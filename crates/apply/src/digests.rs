@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Entries that one digest is of: those whose indexes, divided by this, give the same.
-const SPAN: u64 = 1024;
+/// Entries that one digest covers. A span begins at a multiple of this number.
+pub const DIGEST_SPAN: u64 = 1024;
 /// Newest digests that are kept: some seconds of the highest load.
 const KEPT: usize = 256;
 
@@ -42,11 +42,11 @@ impl Digests {
 }
 
 /// Whether the span that ends with an entry, if one does, was applied as a whole by a member that applied `since` first.
-pub(crate) fn ends_span(index: u64, since: u64) -> Option<bool> {
+pub(crate) fn ends_span(index: u64, since: u64, span: u64) -> Option<bool> {
     let next = index + 1;
     // There is no entry 0.
-    let first = next.saturating_sub(SPAN).max(1);
-    next.is_multiple_of(SPAN).then_some(first >= since)
+    let first = next.saturating_sub(span).max(1);
+    next.is_multiple_of(span).then_some(first >= since)
 }
 
 /// Goes with the state machine from entry to entry.
@@ -54,6 +54,8 @@ pub(crate) fn ends_span(index: u64, since: u64) -> Option<bool> {
 pub(crate) struct Summary {
     /// The first entry that this member applied itself; what was before came with the database.
     since: u64,
+    /// Entries per digest.
+    pub span: u64,
     pub digests: Arc<Digests>,
 }
 
@@ -62,6 +64,7 @@ impl Summary {
     pub fn new(position: u64) -> Self {
         Self {
             since: position + 1,
+            span: DIGEST_SPAN,
             digests: Arc::default(),
         }
     }
@@ -75,7 +78,7 @@ impl Summary {
 
     /// An entry is applied.
     pub fn end_entry(&mut self, index: u64, keys: &mut mvcc::Writer) {
-        if let Some(whole) = ends_span(index, self.since) {
+        if let Some(whole) = ends_span(index, self.since, self.span) {
             let sum = keys.take_digest();
             if whole {
                 self.digests.push(Digest { last: index, sum });
@@ -98,7 +101,11 @@ mod tests {
             (2047, 1024, Some(true)),
             (2047, 1025, Some(false)),
         ] {
-            assert_eq!(ends_span(index, since), want, "{index} since {since}");
+            assert_eq!(
+                ends_span(index, since, DIGEST_SPAN),
+                want,
+                "{index} since {since}"
+            );
         }
     }
 

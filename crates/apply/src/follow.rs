@@ -1,8 +1,7 @@
 //! The way of a log entry into the state machine, with all that hangs on it outside: who waits for it here, what raft has
 //! to know, who times the leases.
 //!
-//! What is outside is behind [`Surroundings`]: threads and clocks in a member, neither in a simulated one. What is decided
-//! is the same in both.
+//! The member around the state machine implements [`Surroundings`].
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -44,6 +43,9 @@ pub trait Surroundings {
         waiter: Option<Self::Waiter>,
     );
 
+    /// The request needs a corrupt record and was not applied. The waiter goes back to the member.
+    fn postpone(&mut self, waiter: Option<Self::Waiter>);
+
     /// Lets raft apply a change of the members (`None`: it was refused), and gives the members as raft sees them then;
     /// `None` if raft has stopped.
     fn change_raft(
@@ -72,7 +74,7 @@ impl StateMachine {
                 self.apply_empty(at);
                 around.begin_term(at.term);
             }
-            Ok(EntryType::Normal) => self.follow_request(at, entry, around)?,
+            Ok(EntryType::Normal) => self.follow_request(entry, around)?,
             Ok(EntryType::ConfChange) => return self.follow_members(at, entry, around),
             _ => return Err(Fatal::UnknownEntryType(entry.r#type)),
         }
@@ -81,7 +83,6 @@ impl StateMachine {
 
     fn follow_request<S: Surroundings>(
         &mut self,
-        at: Position,
         entry: &Entry,
         around: &mut S,
     ) -> Result<(), Fatal> {
@@ -90,10 +91,31 @@ impl StateMachine {
             Some((request, waiter)) => (request, Some(waiter)),
             None => (Request::decode(&entry.data)?, None),
         };
+        self.apply_request(entry, request, waiter, around)
+    }
+
+    /// Applies `request`, the decoded form of `entry`. After [`Fatal::CorruptRecord`] the caller may repeat the call.
+    pub fn apply_request<S: Surroundings>(
+        &mut self,
+        entry: &Entry,
+        request: Request,
+        waiter: Option<S::Waiter>,
+        around: &mut S,
+    ) -> Result<(), Fatal> {
+        let at = Position {
+            index: entry.index,
+            term: entry.term,
+        };
         around.begin(at, &request);
         let started = around.now();
-        let applied = self.apply(at, request, waiter.is_some(), started)?;
-        around.end(entry, applied, started, waiter);
+        match self.apply(at, request, waiter.is_some(), started) {
+            Ok(applied) => around.end(entry, applied, started, waiter),
+            Err(Fatal::CorruptRecord) => {
+                around.postpone(waiter);
+                return Err(Fatal::CorruptRecord);
+            }
+            Err(fatal) => return Err(fatal),
+        }
         Ok(())
     }
 

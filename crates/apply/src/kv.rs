@@ -84,7 +84,6 @@ pub(crate) fn check_put(
 /// member does not survive one, so all that matters is that every member of ours does the same.
 pub(crate) fn put(
     txn: &mut mvcc::WriteTxn<'_>,
-    lessor: &mut Lessor,
     put: pb::PutRequest,
 ) -> Result<pb::PutResponse, api::Error> {
     let mut previous = None;
@@ -107,17 +106,15 @@ pub(crate) fn put(
         }
     }
     txn.put(&put.key, &value, lease);
-    lessor.reattach(put.key, lease);
     Ok(pb::PutResponse {
         header: header(txn.revision()),
         prev_kv: if put.prev_kv { previous } else { None },
     })
 }
 
-/// Deletes a range and detaches its keys from their leases.
+/// Deletes a range.
 pub(crate) fn delete_range(
     txn: &mut mvcc::WriteTxn<'_>,
-    lessor: &mut Lessor,
     request: &pb::DeleteRangeRequest,
 ) -> Result<pb::DeleteRangeResponse, api::Error> {
     let (key, end) = (&request.key, &request.range_end);
@@ -128,17 +125,25 @@ pub(crate) fn delete_range(
     };
     let count = deleted.len() as i64;
     let mut prev_kvs = Vec::new();
-    for one in deleted {
-        lessor.detach_key(&one.key);
-        if request.prev_kv {
-            prev_kvs.extend(one.prev);
-        }
+    if request.prev_kv {
+        prev_kvs.extend(deleted.into_iter().filter_map(|one| one.prev));
     }
     Ok(pb::DeleteRangeResponse {
         header: header(txn.revision()),
         deleted: count,
         prev_kvs,
     })
+}
+
+/// Ends a transaction, then moves its keys between leases. In this order a transaction that fails half-way leaves the leases
+/// as untouched as the keys.
+pub(crate) fn finish(txn: mvcc::WriteTxn<'_>, lessor: &mut Lessor) {
+    for event in &*txn.finish().events {
+        match event.kind {
+            mvcc::EventKind::Put => lessor.reattach(&event.key, event.kv.lease()),
+            mvcc::EventKind::Delete => lessor.detach_key(&event.key),
+        }
+    }
 }
 
 /// The live record of one key as the transaction sees it.

@@ -2,7 +2,7 @@
 //!
 //! [`StateMachine`] owns everything a log entry may change — keys, leases, alarms, users, membership — and
 //! changes it in one deterministic step per entry, so that two members given the same log hold the
-//! same data. The rules are described in `docs/apply.md`.
+//! same data. The rules are described in `docs/internals/apply.md`.
 //!
 //! Architecture invariant: nothing here reads a clock, draws a random number, waits, or knows of
 //! network or threads. What the surroundings must do afterwards comes back as an [`Effect`].
@@ -18,7 +18,7 @@ mod snapshot_plan;
 mod txn;
 
 pub use alarm::{AlarmView, Alarms};
-pub use digests::{Digest, Digests};
+pub use digests::{DIGEST_SPAN, Digest, Digests};
 pub use follow::Surroundings;
 pub use kv::{range_options, range_response, store_error};
 pub use machine::{Applied, ConfChangeVerdict, Effect, Fatal, Parts, StateMachine};

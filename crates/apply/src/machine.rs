@@ -99,6 +99,10 @@ pub enum Fatal {
     /// Reading what a transaction needs failed in its middle.
     #[error("unexpected error during txn with writes: {0}")]
     Store(api::Error),
+    /// The entry needs a corrupt record. Unlike the other errors this one leaves no trace, so the caller may apply the entry
+    /// again after a repair.
+    #[error("unexpected error during txn with writes: {}", api::Error::Corrupt)]
+    CorruptRecord,
     /// An entry of a kind that etcd never writes.
     #[error("unknown entry type; must be either EntryNormal or EntryConfChange: {0}")]
     UnknownEntryType(i32),
@@ -140,6 +144,12 @@ impl StateMachine {
     /// What the entries changed, for a comparison with other members.
     pub fn digests(&self) -> &Arc<Digests> {
         &self.summary.digests
+    }
+
+    /// Sets how many entries one digest covers. All members of a cluster must use the same number; only the simulator changes
+    /// the default, [`crate::DIGEST_SPAN`].
+    pub fn set_digest_span(&mut self, entries: u64) {
+        self.summary.span = entries;
     }
 
     /// What all requests did to keys since the start.
@@ -186,20 +196,16 @@ impl StateMachine {
         };
         if fresh {
             self.end_entry(at);
-            self.keep_refusal(&applied)?;
         }
         Ok(applied)
     }
 
-    /// A member that is alone refuses what needs damaged data, and must never do it later: from its next start on it takes
-    /// the data for sound, and if the entry came again then, all answers since would be wrong.
-    fn keep_refusal(&mut self, applied: &Applied) -> Result<(), Fatal> {
-        let refused = matches!(applied.result, Some(Err(api::Error::Corrupt)));
-        if refused && self.kv.store().is_altered() {
-            let committed = self.db.commit().wait();
-            committed.map_err(|_| Fatal::Store(api::Error::Corrupt))?;
-        }
-        Ok(())
+    /// Ends an entry that needs a corrupt record without applying it, which only a member without peers may do. The outcome
+    /// is durable on return: if the entry succeeded in a replay, every response since would be wrong.
+    pub fn fail_entry(&mut self, at: Position) -> Result<(), Fatal> {
+        self.end_entry(at);
+        let committed = self.db.commit().wait();
+        committed.map_err(|_| Fatal::Store(api::Error::Corrupt))
     }
 
     fn end_entry(&mut self, at: Position) {
@@ -276,9 +282,7 @@ impl StateMachine {
         let mut result = self.dispatch(op, waited, now);
         match result {
             Err(error @ api::Error::Other { .. }) => return Err(Fatal::Store(error)),
-            Err(error @ api::Error::Corrupt) if self.has_others() => {
-                return Err(Fatal::Store(error));
-            }
+            Err(api::Error::Corrupt) => return Err(Fatal::CorruptRecord),
             _ => {}
         }
         if !available && result.is_ok() {
@@ -290,15 +294,6 @@ impl StateMachine {
             result: Some(result),
             effect: raise.then_some(Effect::RaiseNoSpace),
         })
-    }
-
-    /// Whether other members apply the same. They can read what is damaged here, so that this one must not go on as if the
-    /// request had been refused.
-    fn has_others(&self) -> bool {
-        let membership = self.membership.read();
-        let membership = membership.unwrap_or_else(PoisonError::into_inner);
-        // Learners have no part in what is committed, and may have nothing yet.
-        membership.voters().count() > 1
     }
 
     fn refused_by_alarm(&self, op: &Op) -> Option<api::Error> {
@@ -362,8 +357,8 @@ impl StateMachine {
         let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
         let mut txn = self.kv.begin(&mut self.db);
         kv::check_put(&txn, &lessor, &request)?;
-        let response = kv::put(&mut txn, &mut lessor, request)?;
-        txn.finish();
+        let response = kv::put(&mut txn, request)?;
+        kv::finish(txn, &mut lessor);
         Ok(response)
     }
 
@@ -373,8 +368,8 @@ impl StateMachine {
     ) -> Result<pb::DeleteRangeResponse, api::Error> {
         let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
         let mut txn = self.kv.begin(&mut self.db);
-        let response = kv::delete_range(&mut txn, &mut lessor, request)?;
-        txn.finish();
+        let response = kv::delete_range(&mut txn, request)?;
+        kv::finish(txn, &mut lessor);
         Ok(response)
     }
 
@@ -386,8 +381,8 @@ impl StateMachine {
         let compacted = self.kv.store().compact_revision();
         let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
         let mut txn = self.kv.begin(&mut self.db);
-        let response = txn::apply(&mut txn, &mut lessor, request, waited, compacted)?;
-        txn.finish();
+        let response = txn::apply(&mut txn, &lessor, request, waited, compacted)?;
+        kv::finish(txn, &mut lessor);
         Ok(response)
     }
 
@@ -434,9 +429,9 @@ impl StateMachine {
                 key,
                 ..Default::default()
             };
-            kv::delete_range(&mut txn, &mut lessor, &one)?;
+            kv::delete_range(&mut txn, &one)?;
         }
-        txn.finish();
+        kv::finish(txn, &mut lessor);
         lessor
             .revoke(&mut self.db, request.id)
             .map_err(lease_error)?;
@@ -563,8 +558,9 @@ impl StateMachine {
         } else {
             Persist::MemoryOnly
         };
-        let removed_self = matches!(decoded, Change::Remove(id) if id == self.member_id);
         let effect = membership.apply(&decoded, persist);
+        // A replayed removal may have been rejected in its time; the database knows.
+        let removed_self = matches!(decoded, Change::Remove(id) if id == self.member_id && membership.is_removed(id));
         Ok(ConfChangeVerdict {
             for_raft: fresh.then(|| change.clone()),
             result: Ok(effect),

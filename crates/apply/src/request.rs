@@ -50,6 +50,28 @@ pub enum Op {
 const FEW: usize = 8;
 
 impl Op {
+    /// Stops asking for previous values. They only appear in the response, so the effect on the store stays the same.
+    pub fn drop_previous_values(&mut self) {
+        fn drop_in(txn: &mut pb::TxnRequest) {
+            for op in txn.success.iter_mut().chain(&mut txn.failure) {
+                match &mut op.request {
+                    Some(pb::request_op::Request::RequestPut(put)) => put.prev_kv = false,
+                    Some(pb::request_op::Request::RequestDeleteRange(delete)) => {
+                        delete.prev_kv = false;
+                    }
+                    Some(pb::request_op::Request::RequestTxn(nested)) => drop_in(nested),
+                    Some(pb::request_op::Request::RequestRange(_)) | None => {}
+                }
+            }
+        }
+        match self {
+            Self::Put(put) => put.prev_kv = false,
+            Self::DeleteRange(delete) => delete.prev_kv = false,
+            Self::Txn(txn) => drop_in(txn),
+            _ => {}
+        }
+    }
+
     /// Whether it is applied in no time: it is about a few single keys.
     pub fn is_short(&self) -> bool {
         match self {

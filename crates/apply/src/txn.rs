@@ -22,7 +22,7 @@ type Path = Vec<bool>;
 /// would diverge over a range at a compacted revision.
 pub(crate) fn apply(
     txn: &mut mvcc::WriteTxn<'_>,
-    lessor: &mut Lessor,
+    lessor: &Lessor,
     request: pb::TxnRequest,
     execute_ranges: bool,
     compacted: i64,
@@ -30,7 +30,7 @@ pub(crate) fn apply(
     let mut path = Path::new();
     choose_path(txn, &request, &mut path)?;
     check(txn, lessor, &request, &mut path.iter(), compacted)?;
-    let mut response = execute(txn, lessor, request, &mut path.iter(), execute_ranges)?;
+    let mut response = execute(txn, request, &mut path.iter(), execute_ranges)?;
     response.header = kv::header(txn.revision());
     Ok(response)
 }
@@ -310,7 +310,6 @@ fn check_range(revision: i64, current: i64, compacted: i64) -> Result<(), api::E
 
 fn execute(
     txn: &mut mvcc::WriteTxn<'_>,
-    lessor: &mut Lessor,
     request: pb::TxnRequest,
     path: &mut std::slice::Iter<'_, bool>,
     execute_ranges: bool,
@@ -327,12 +326,12 @@ fn execute(
             Some(RequestOp::RequestRange(range)) => {
                 ResponseOp::ResponseRange(execute_range(txn, &range, execute_ranges)?)
             }
-            Some(RequestOp::RequestPut(put)) => ResponseOp::ResponsePut(kv::put(txn, lessor, put)?),
+            Some(RequestOp::RequestPut(put)) => ResponseOp::ResponsePut(kv::put(txn, put)?),
             Some(RequestOp::RequestDeleteRange(delete)) => {
-                ResponseOp::ResponseDeleteRange(kv::delete_range(txn, lessor, &delete)?)
+                ResponseOp::ResponseDeleteRange(kv::delete_range(txn, &delete)?)
             }
             Some(RequestOp::RequestTxn(nested)) => {
-                let mut answer = execute(txn, lessor, nested, path, execute_ranges)?;
+                let mut answer = execute(txn, nested, path, execute_ranges)?;
                 answer.header = Some(pb::ResponseHeader::default());
                 ResponseOp::ResponseTxn(answer)
             }

@@ -1,4 +1,4 @@
-//! How requests look in the log (docs/apply.md): byte for byte what other members write and read.
+//! How requests look in the log (docs/internals/apply.md): byte for byte what other members write and read.
 
 mod support;
 

@@ -1,4 +1,4 @@
-//! Alarms, quota, leases, members, replay (docs/apply.md).
+//! Alarms, quota, leases, members, replay (docs/internals/apply.md).
 
 mod support;
 

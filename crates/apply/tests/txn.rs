@@ -1,4 +1,4 @@
-//! Transactions: compares, checks of the taken path, order of effects (docs/apply.md).
+//! Transactions: compares, checks of the taken path, order of effects (docs/internals/apply.md).
 
 mod support;
 

@@ -1,4 +1,4 @@
-//! Users, roles, permissions, tokens and passwords. The rules are in `docs/auth.md`.
+//! Users, roles, permissions, tokens and passwords. The rules are in `docs/reference/auth.md`.
 //!
 //! [`AuthStore`] is the replicated part: a plain state machine that the apply thread owns. After each change it
 //! publishes an immutable [`Permissions`] through the [`AuthView`] that all other threads share. Passwords are hashed by

@@ -36,7 +36,7 @@ pub struct Entry<'a> {
     pub now: Duration,
 }
 
-/// Users, roles, and whether authentication is on: the replicated part. See `docs/auth.md`.
+/// Users, roles, and whether authentication is on: the replicated part. See `docs/reference/auth.md`.
 ///
 /// The thread that applies the log owns it; others see it through its [`AuthView`].
 #[derive(Debug)]

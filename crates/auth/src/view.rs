@@ -96,17 +96,25 @@ impl AuthView {
                 revision: self.revision(),
             }),
             Credentials::Token(_) if !self.enabled() => None,
-            Credentials::Token(token) => {
-                if matches!(self.provider, TokenProvider::Simple(_))
-                    && let Some(index) = simple_token_index(token)
-                    && index > applied
-                {
-                    return Ok(Identity::AfterIndex(index));
+            Credentials::Token(token) => match self.holder(token, clock) {
+                Some(info) => Some(info),
+                None => {
+                    let pending = self.login_index(token).filter(|index| *index > applied);
+                    return pending
+                        .map(Identity::AfterIndex)
+                        .ok_or_else(|| invalid(token));
                 }
-                Some(self.holder(token, clock).ok_or_else(|| invalid(token))?)
-            }
+            },
         };
         Ok(Identity::Known(known))
+    }
+
+    /// The log index of the login that created a simple token. The token carries the index before.
+    fn login_index(&self, token: &str) -> Option<u64> {
+        match self.provider {
+            TokenProvider::Simple(_) => Some(simple_token_index(token)?.saturating_add(1)),
+            TokenProvider::Disabled | TokenProvider::Jwt(_) => None,
+        }
     }
 
     /// Holders of simple tokens are up to date by definition; signed ones say themselves as of when they are.

@@ -131,7 +131,7 @@ impl Generator {
         }
     }
 
-    /// Not one without keys: see `docs/auth.md`.
+    /// Not one without keys: see `docs/reference/auth.md`.
     fn range(&mut self) -> (Bytes, Bytes) {
         let (key, end) = (self.key(), self.end());
         if end.len() == 1 && end[0] == 0 || end > key {

@@ -84,7 +84,6 @@ fn simple_tokens_are_good_once_their_entry_is_applied() {
             .view()
             .identify(&Credentials::Token(token), applied, &At::default())
     };
-    assert_eq!(who(&member, &token, 121), Ok(Identity::AfterIndex(122)));
     let known = |revision| Ok(Identity::Known(Some(info("ann", revision))));
     assert_eq!(who(&member, &token, 122), known(member.revision()));
     // It keeps up with the revision.
@@ -744,4 +743,16 @@ proptest::proptest! {
             }
         }
     }
+}
+
+#[test]
+fn an_unknown_simple_token_waits_for_the_entry_after_its_index() {
+    let member = Member::enabled();
+    let identify = |applied| {
+        let token = Credentials::Token("unknown.122");
+        member.view().identify(&token, applied, &At::default())
+    };
+    assert_eq!(identify(121), Ok(Identity::AfterIndex(123)));
+    assert_eq!(identify(122), Ok(Identity::AfterIndex(123)));
+    assert_eq!(identify(123), Err(Error::InvalidAuthToken));
 }

@@ -1,6 +1,6 @@
 //! The buckets of a database.
 
-/// One of the ten top-level buckets of etcd's database; see `docs/backend.md` for what each holds.
+/// One of the ten top-level buckets of etcd's database; see `docs/internals/backend.md` for what each holds.
 ///
 /// The variants are in the bytewise order of the names, which is the order hashes and copies go by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

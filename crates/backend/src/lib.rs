@@ -3,7 +3,7 @@
 //! The thread that applies raft entries writes through [`Writer`] and never waits for the file. Its changes gather in
 //! an open batch; a batch is sealed at an entry boundary only, together with the position of that entry, and becomes
 //! immutable; the backend's own thread brings sealed batches into the file, many per commit. Readers see running
-//! entry, open batch, sealed batches and the newest committed state of the file as one. `docs/backend.md` tells more.
+//! entry, open batch, sealed batches and the newest committed state of the file as one. `docs/internals/backend.md` tells more.
 //!
 //! **Architecture invariants:**
 //!

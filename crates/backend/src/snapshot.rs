@@ -18,6 +18,15 @@ impl SnapshotImage {
         Self { tx }
     }
 
+    /// Opens a database file that no process writes to, without changing it.
+    pub fn open(fs: Arc<dyn disk::Fs>, path: &std::path::Path) -> Result<Self, Error> {
+        let options = bbolt::Options {
+            read_only: true,
+            ..bbolt::Options::default()
+        };
+        Ok(Self::new(bbolt::Db::open(fs, path, options)?.read()?))
+    }
+
     /// Length of the image in bytes: used pages only, not the file's preallocated rest.
     pub fn len(&self) -> u64 {
         self.tx.size()

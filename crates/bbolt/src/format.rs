@@ -1,4 +1,4 @@
-//! Numbers and fixed structures of the file format; `docs/bbolt-format.md` draws them.
+//! Numbers and fixed structures of the file format; `docs/internals/bbolt-format.md` draws them.
 
 use crate::error::Error;
 

@@ -1,6 +1,6 @@
 //! bbolt's file format and transactions: one B+tree file with nested buckets, one writer, any number of
 //! readers on stable states. Files are exchanged with Go's bbolt in both directions; the format and its
-//! rules are in `docs/bbolt-format.md`.
+//! rules are in `docs/internals/bbolt-format.md`.
 //!
 //! * [`Db`] is a shared handle. [`Db::read`] gives a [`ReadTx`] on the last committed state; it is owned,
 //!   can be sent and shared between threads, and neither waits for the writer nor makes it wait.

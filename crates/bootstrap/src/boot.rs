@@ -41,6 +41,8 @@ pub struct Observers {
 
 /// A member's state, read from its files or made for a new cluster.
 pub struct Boot {
+    /// The file system that holds the files.
+    pub fs: Arc<dyn Fs>,
     /// Where the files are.
     pub dirs: DataDir,
     /// This member.
@@ -91,7 +93,7 @@ impl Bootstrap<'_> {
     pub fn run(&self) -> Result<Boot, StartError> {
         let dirs = DataDir::new(&self.config.data_dir, self.config.wal_dir.as_deref());
         dirs.prepare(self.fs.as_ref())?;
-        dirs.check_verdict(self.fs.as_ref())?;
+        dirs.check_verdict(self.fs.as_ref(), self.config.integrity_report_only)?;
         let initialized = wal::exists(self.fs.as_ref(), &dirs.wal);
         let origin = self.origin(initialized)?;
         let files = Files::look(self, dirs, initialized)?;
@@ -109,6 +111,7 @@ impl Bootstrap<'_> {
             Origin::Founders(members) | Origin::Existing { members, .. } => members,
         };
         Ok(Boot {
+            fs: Arc::clone(self.fs),
             dirs: files.dirs,
             member_id: identity.member_id,
             cluster_id: identity.cluster_id,

@@ -64,8 +64,8 @@ pub(super) fn no_foreign_database(dirs: &DataDir, backend: &Backend) -> Result<(
     )))
 }
 
-/// A log that ends before the database has lost entries that were acknowledged, and perhaps a vote. A member that went
-/// on with it would give their numbers to new entries, which the database takes for old ones and drops.
+/// The error for a log that ends before the database when no other member can send the missing entries. A leader with this
+/// log would reuse their indexes for new entries, which the database would skip as applied.
 pub(super) fn older_log(dirs: &DataDir, error: &wal::Error) -> StartError {
     let (log, database) = (dirs.wal.display(), dirs.db());
     let database = database.display();

@@ -1,4 +1,4 @@
-//! The data directory: what must be there before anything is opened (docs/operations.md).
+//! The data directory: what must be there before anything is opened (docs/operating/install.md).
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -128,8 +128,8 @@ impl DataDir {
         fs.sync_dir(&self.member)
     }
 
-    /// Refuses a directory that was condemned.
-    pub(crate) fn check_verdict(&self, fs: &dyn Fs) -> Result<(), StartError> {
+    /// Refuses a directory whose member shut down because its data is corrupt; with `report_only`, logs a warning.
+    pub(crate) fn check_verdict(&self, fs: &dyn Fs, report_only: bool) -> Result<(), StartError> {
         let path = self.verdict();
         if !fs.exists(&path) {
             return Ok(());
@@ -139,11 +139,16 @@ impl DataDir {
             .open(&path, OpenOptions::read())
             .and_then(|file| file.read_at(&mut reason, 0))
             .unwrap_or_default();
+        let reason = String::from_utf8_lossy(&reason[..read]);
+        let reason = reason.trim_end();
+        if report_only {
+            tracing::warn!(reason, "starting on data that was found corrupt");
+            return Ok(());
+        }
         Err(StartError::Fatal {
             message: CONDEMNED,
             error: format!(
-                "{}; remove the member and add it again with an empty directory. To start it all the same, remove {}",
-                String::from_utf8_lossy(&reason[..read]).trim_end(),
+                "{reason}; remove the member and add it again with an empty directory. To start it all the same, remove {}",
                 path.display()
             ),
         })
@@ -229,15 +234,16 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let dir = DataDir::new(&home.path().join("data"), None);
         dir.prepare(&RealFs).unwrap();
-        dir.check_verdict(&RealFs).unwrap();
+        dir.check_verdict(&RealFs, false).unwrap();
         dir.condemn(&RealFs, "it is wrong").unwrap();
-        let refusal = dir.check_verdict(&RealFs).unwrap_err().to_string();
+        let refusal = dir.check_verdict(&RealFs, false).unwrap_err().to_string();
         assert!(
             refusal.contains("cluster: it is wrong; remove"),
             "{refusal}"
         );
+        dir.check_verdict(&RealFs, true).unwrap();
         std::fs::remove_file(dir.member.join("differs")).unwrap();
-        dir.check_verdict(&RealFs).unwrap();
+        dir.check_verdict(&RealFs, false).unwrap();
     }
 
     #[test]

@@ -11,7 +11,7 @@ use wal::snap::Snapshotter;
 
 use super::members::SnapshotFile;
 use super::v2_keys::V2Content;
-use super::{Bootstrap, DataDir, checks};
+use super::{Bootstrap, DataDir, Marker, checks};
 
 /// Address space mapped for the database unless the quota says otherwise.
 const INITIAL_MMAP: u64 = 10 << 30;
@@ -184,6 +184,10 @@ impl<'a> Files<'a> {
             .map_err(|e| StartError::Failed(e.to_string()))?;
         drop(old);
         let fs = self.start.fs;
+        for marker in Marker::OF_DATABASE {
+            let removed = self.dirs.remove_marker(fs.as_ref(), marker);
+            removed.map_err(|error| self.marker_failed(marker, &error))?;
+        }
         fs.rename(&received, &self.dirs.db())
             .and_then(|()| fs.sync_dir(&self.dirs.snap))
             .map_err(|e| panic(e.to_string()))?;

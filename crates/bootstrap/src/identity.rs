@@ -17,7 +17,7 @@ use super::boot::Origin;
 use super::files::Files;
 use super::members::{self, Sources};
 use super::v2_keys::V2Content;
-use super::{checks, force};
+use super::{Marker, force};
 
 /// A member, its log, and what consensus starts from.
 pub(super) struct Identity {
@@ -58,7 +58,7 @@ impl Files<'_> {
         }
     }
 
-    fn settings(&self, local_id: u64, cluster_id: u64) -> Settings {
+    pub(super) fn settings(&self, local_id: u64, cluster_id: u64) -> Settings {
         Settings {
             local_id,
             cluster_id,
@@ -137,11 +137,14 @@ impl Files<'_> {
         let index = backend.position().map_or(0, |p| p.index);
         let snapshot_at = self.check_v2_content(&recovered.entries, backend)?;
         let sources = Sources {
+            fs: self.start.fs.as_ref(),
+            wal_dir: &self.dirs.wal,
             at: &self.snapshot,
             file: self.file.as_ref(),
             log: &recovered,
         };
-        let membership = members::repair(backend, database, &sources, index)?;
+        let must_start = config.force_new_cluster || config.integrity_report_only;
+        let membership = members::repair(backend, database, &sources, must_start)?;
         if config.force_new_cluster {
             force::go_on_alone(&mut wal, &mut recovered, &membership, index)?;
         } else {
@@ -160,28 +163,52 @@ impl Files<'_> {
         }
         tracing::debug!(took = ?began.elapsed(), entries = recovered.entries.len(), "read WAL");
         membership.log_recovered();
+        let alone = members::votes_alone(&membership, &recovered, index);
+        let mut start = Start::recovered(recovered, membership.conf_state(), index);
+        start.incomplete_log = self.must_catch_up(alone)?;
+        self.skip_failed_entries(&mut start, index)?;
         Ok(Identity {
             member_id,
             cluster_id,
             wal,
-            snapshot_at,
-            alone: members::votes_alone(&membership, &recovered, index),
-            start: Start::recovered(recovered, membership.conf_state(), index),
             membership,
+            start,
+            snapshot_at,
+            alone,
         })
     }
 
     fn open_log(&self, backend: &Backend) -> Result<(wal::Wal, wal::Recovered), StartError> {
-        wal::Wal::open(
-            Arc::clone(self.start.fs),
-            &self.dirs.wal,
-            &self.snapshot,
-            self.wal_options(backend),
-        )
-        .map_err(|e| match e {
-            wal::Error::EndsEarly { .. } => checks::older_log(&self.dirs, &e),
-            _ => wal_fatal(&e),
-        })
+        let fs = self.start.fs;
+        let open =
+            |options| wal::Wal::open(Arc::clone(fs), &self.dirs.wal, &self.snapshot, options);
+        let options = self.wal_options(backend);
+        let opened = match open(options.clone()) {
+            Err(error @ wal::Error::EndsEarly { .. }) => {
+                self.accept_short_log(backend, &error)?;
+                open(wal::Options {
+                    applied: 0,
+                    ..options
+                })
+            }
+            opened => opened,
+        };
+        opened.map_err(|error| wal_fatal(&error))
+    }
+
+    /// Keeps entries that this member failed while it was the only one out of the log that raft serves: a new member would
+    /// apply them successfully, and diverge. `index` is that of the database.
+    fn skip_failed_entries(&self, start: &mut Start, index: u64) -> Result<(), StartError> {
+        let fs = self.start.fs.as_ref();
+        match self.dirs.read_index_marker(fs, Marker::FailedEntry) {
+            Some(failed) if failed > self.snapshot.index => start.skip_to(failed.min(index)),
+            Some(_) => {
+                let removed = self.dirs.remove_marker(fs, Marker::FailedEntry);
+                removed.map_err(|error| self.marker_failed(Marker::FailedEntry, &error))?;
+            }
+            None => {}
+        }
+        Ok(())
     }
 
     /// The founders to write again, if the process that founded this cluster ended after the log was created and

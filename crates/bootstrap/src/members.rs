@@ -1,15 +1,19 @@
-//! The members a restarted member goes on with: those of the database, put right from snapshot and log
-//! (docs/membership.md).
+//! The membership at a restart: the database's, checked against the snapshot and the log (docs/internals/membership.md).
+
+use std::path::Path;
 
 use api::raftpb::ConfState;
-use backend::Backend;
-use cluster::{Corrections, Membership, Replay, Settings};
+use backend::{Backend, Position};
+use cluster::{Evidence, MemberLog, Membership, Replay, Settings, SnapshotMembers, StoredMembers};
 use disk::Fs;
 use process::StartError;
 use v2store::Store;
-use wal::{Recovered, WalSnapshot};
+use wal::{LogRecord, Recovered, Scan, WalSnapshot};
 
 use super::DataDir;
+
+/// The fatal log message for a database that has lost voters.
+const LOST_VOTERS: &str = "the membership in the database is corrupt";
 
 /// The data of a raft snapshot; `None` if they cannot be read.
 pub fn read_store(data: &[u8]) -> Option<Store> {
@@ -63,31 +67,56 @@ impl SnapshotFile {
     }
 }
 
-/// What a restart knows of its members beside the database.
+/// The records of the membership outside the database.
 pub(super) struct Sources<'a> {
+    pub fs: &'a dyn Fs,
+    pub wal_dir: &'a Path,
     /// The snapshot the log begins at.
     pub at: &'a WalSnapshot,
     /// Its file.
     pub file: Option<&'a SnapshotFile>,
-    /// The log behind it.
+    /// The log after it.
     pub log: &'a Recovered,
 }
 
 impl Sources<'_> {
-    /// From the snapshot to the last entry that is in the database, which is behind `index` if that was never saved.
-    fn replay(&self, database: &Membership, index: u64) -> Option<Replay> {
-        let mut replay = if self.at.index == 0 {
-            Replay::from_beginning(database.settings())
-        } else {
-            let store = self.file.and_then(|file| file.store.as_ref());
-            let known = store.and_then(|store| members_of(store, database.settings()));
-            let in_file = self.file.map(|file| &file.conf_state);
-            let conf_state = in_file.or(self.at.conf_state.as_ref())?;
-            Replay::from_snapshot(database, known.as_ref(), conf_state)?
-        };
-        let in_database = self.log.entries.iter().take_while(|e| e.index <= index);
-        in_database.for_each(|entry| replay.follow(entry));
-        Some(replay)
+    fn snapshot(&self, settings: Settings) -> SnapshotMembers {
+        let store = self.file.and_then(|file| file.store.as_ref());
+        let in_file = self.file.map(|file| &file.conf_state);
+        let conf_state = in_file.or(self.at.conf_state.as_ref());
+        SnapshotMembers {
+            index: self.at.index,
+            conf_state: conf_state.cloned().unwrap_or_default(),
+            document: store.and_then(|store| members_of(store, settings)),
+        }
+    }
+
+    /// The last index up to which the log holds the entries that the database has applied.
+    fn common_end(&self, applied: Position) -> u64 {
+        // Commit indexes are not synced, so the log can hold more committed entries than it says.
+        let mut entries = self.log.entries.iter().rev();
+        let last_applied = entries.find(|entry| entry.index == applied.index);
+        if last_applied.is_some_and(|entry| [0, entry.term].contains(&applied.term)) {
+            return applied.index;
+        }
+        let committed = self.log.hard_state.commit.max(self.at.index);
+        let last = self.log.entries.last().map_or(self.at.index, |e| e.index);
+        applied.index.min(committed).min(last)
+    }
+
+    /// The membership entries of all WAL segments, including those before the snapshot.
+    fn whole_log(&self) -> MemberLog {
+        let mut log = MemberLog::default();
+        // Old segments are optional evidence, so a read error only ends the scan.
+        if let Ok(mut scan) = Scan::all(self.fs, self.wal_dir) {
+            while let Ok(Some(record)) = scan.next() {
+                if let LogRecord::Entry(entry) = record {
+                    log.extend([&entry]);
+                }
+            }
+        }
+        log.extend(&self.log.entries);
+        log
     }
 }
 
@@ -102,26 +131,46 @@ pub(super) fn votes_alone(membership: &Membership, log: &Recovered, index: u64) 
     replay.finish().is_last_voter(membership.local_id())
 }
 
-/// Puts the members in the database right, at once and for good: a process that is killed meanwhile finds them as they
-/// were, or as they should be. `index` is the last entry in the database.
+/// Returns the membership to start with, after committing any repair atomically. Fails if the database has lost voters,
+/// unless the member `must_start`; it then counts the lost voters for its quorum.
 pub(super) fn repair(
     backend: &Backend,
     database: Membership,
     sources: &Sources<'_>,
-    index: u64,
+    must_start: bool,
 ) -> Result<Membership, StartError> {
-    if index == 0 && sources.at.index == 0 {
+    let applied = backend.position().unwrap_or_default();
+    if applied.index == 0 && sources.at.index == 0 {
         // Up to 3.4 members could reach a database before its first index did. All of the log is applied now.
         return Ok(Membership::new(database.settings()));
     }
-    let Some(replay) = sources.replay(&database, index) else {
-        return Ok(database);
+    let snapshot = sources.snapshot(database.settings());
+    let stored = StoredMembers::read(database, applied.index, backend);
+    let mut log = MemberLog::default();
+    log.extend(&sources.log.entries);
+    let evidence = Evidence {
+        stored: &stored,
+        snapshot: &snapshot,
+        log: &log,
+        end: sources.common_end(applied),
     };
-    let truth = replay.finish_at(&database);
-    Corrections::between(&database, &truth)
-        .write(backend)
+    if stored.matches_conf_state() && evidence.review().confirms(&stored) {
+        return Ok(stored.members);
+    }
+    // The snapshot can be newer than the damage, so a disagreement is worth reading the older segments.
+    let log = &sources.whole_log();
+    let review = Evidence { log, ..evidence }.review();
+    if let Some(error) = review.refusal() {
+        let message = LOST_VOTERS;
+        if !must_start {
+            return Err(StartError::Fatal { message, error });
+        }
+        tracing::warn!(error, "{message}");
+    }
+    review
+        .write(&stored, backend)
         .map_err(|error| StartError::Failed(error.to_string()))?;
-    Ok(truth)
+    Ok(review.with_lost_voters())
 }
 
 #[cfg(test)]

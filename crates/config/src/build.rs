@@ -109,6 +109,7 @@ pub(crate) fn build(settings: Settings, logging: logging::Config) -> Config {
         drop_v2_data: s.text("v2-deprecation") == DROP_V2_DATA,
         act_as_release: s.text("act-as-release"),
         auto_promote_learners: s.flag("auto-promote-learners"),
+        integrity_report_only: s.flag("integrity-report-only"),
         name,
         settings,
     };
@@ -144,8 +145,9 @@ fn grpc(s: &Settings) -> GrpcConfig {
 
 fn discovery(s: &Settings) -> DiscoveryConfig {
     let (user, password) = login(s.text("discovery-user"), s.text("discovery-password"));
+    let endpoints = s.texts("discovery-endpoints");
     DiscoveryConfig {
-        endpoints: s.texts("discovery-endpoints"),
+        endpoints: endpoints.iter().map(|url| url.trim().to_owned()).collect(),
         token: s.text("discovery-token"),
         dial_timeout: duration(s.nanos("discovery-dial-timeout")),
         request_timeout: duration(s.nanos("discovery-request-timeout")),

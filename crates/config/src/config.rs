@@ -9,7 +9,7 @@ use crate::{FeatureGates, Flag, Origin, Settings, Value, table};
 
 /// Everything the server can be told, with types and with defaults filled in.
 ///
-/// What a flag does is told by `--help` and `docs/configuration.md`; the fields carry the names of
+/// What a flag does is told by `--help` and `docs/reference/configuration.md`; the fields carry the names of
 /// their flags. Durations below zero, which flags can hold, have become zero, which means the same.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -153,6 +153,8 @@ pub struct Config {
     pub act_as_release: String,
     /// `--auto-promote-learners`
     pub auto_promote_learners: bool,
+    /// `--integrity-report-only`.
+    pub integrity_report_only: bool,
     pub(crate) settings: Settings,
 }
 

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use gotext::quote;
-use logging::{Level, Record};
+use logging::{Level, Record, redact_variable};
 
+use crate::secrets::loggable;
 use crate::{Flag, Kind, Origin, Section, Settings, table};
 
 /// How the environment was not usable.
@@ -53,6 +54,7 @@ pub(crate) fn apply(
             continue;
         }
         used.insert(name.clone());
+        records.extend(quotes_warning(flag, value));
         settings
             .parse(flag, value, Origin::Environment)
             .map_err(|cause| {
@@ -63,7 +65,7 @@ pub(crate) fn apply(
             records.push(
                 Record::new(Level::Info, "recognized and used environment variable")
                     .field("variable-name", name)
-                    .field("variable-value", value),
+                    .field("variable-value", loggable(flag.name, value)),
             );
         }
     }
@@ -71,7 +73,7 @@ pub(crate) fn apply(
         if name.starts_with("ETCD_") && !used.contains(name) {
             records.push(
                 Record::new(Level::Warn, "unrecognized environment variable")
-                    .field("environment-variable", format!("{name}={value}")),
+                    .field("environment-variable", redact_variable(name, value)),
             );
         }
     }
@@ -85,6 +87,20 @@ fn without_line_end(value: &str) -> &str {
         Some(rest) if !Path::new(value).exists() => rest,
         _ => value,
     }
+}
+
+/// `docker run --env-file` and Kubernetes pass quotes on as part of the value. The value is still
+/// used unchanged, because a directory with such a name may already hold the member's data.
+fn quotes_warning(flag: &Flag, value: &str) -> Option<Record> {
+    let is_quoted = matches!(value.as_bytes(), [b'"', .., b'"'] | [b'\'', .., b'\'']);
+    is_quoted.then(|| {
+        Record::new(
+            Level::Warn,
+            "environment variable is enclosed in quotes; the quotes are part of its value",
+        )
+        .field("variable-name", flag.variable())
+        .field("variable-value", loggable(flag.name, value))
+    })
 }
 
 fn conflict(name: String) -> Record {
@@ -189,5 +205,30 @@ mod tests {
         let (result, _) = run(&[("ETCD_MAX_WALS", "abc")], &mut Settings::defaults());
         let want = "invalid value \"abc\" for ETCD_MAX_WALS: parse error".to_owned();
         assert_eq!(result, Err(EnvironmentError::Invalid(want)));
+    }
+
+    #[test]
+    fn passwords_in_variables_are_not_logged() {
+        let variables = [
+            ("ETCD_ROOT_PASSWORD", "swordfish"),
+            ("ETCD_DISCOVERY_PASSWORD", "'swordfish'"),
+            ("ETCD_DISCOVERY_USER", "root:swordfish"),
+        ];
+        let mut settings = Settings::defaults();
+        let logged = messages(&run(&variables, &mut settings).1).join("\n");
+        assert!(!logged.contains("swordfish"), "{logged}");
+        assert!(logged.contains("ETCD_ROOT_PASSWORD=[redacted]"), "{logged}");
+        assert_eq!(settings.text("discovery-user"), "root:swordfish");
+    }
+
+    #[test]
+    fn a_quoted_value_is_used_with_a_warning() {
+        for (value, warnings) in [("\"/data\"", 1), ("'/data'", 1), ("\"", 0), ("/it's", 0)] {
+            let mut settings = Settings::defaults();
+            let (_, records) = run(&[("ETCD_DATA_DIR", value)], &mut settings);
+            let found = records.iter().filter(|line| line.level() == Level::Warn);
+            assert_eq!(found.count(), warnings, "{value}");
+            assert_eq!(settings.text("data-dir"), value);
+        }
     }
 }

@@ -66,21 +66,6 @@ pub enum Value {
 }
 
 impl Kind {
-    /// A word for the value, as documents and completions show it.
-    pub fn placeholder(self) -> &'static str {
-        match self {
-            Self::Text | Self::Ignored => "TEXT",
-            Self::Bool => "SWITCH",
-            Self::Unsigned | Self::Unsigned32 | Self::Signed => "NUMBER",
-            Self::Duration => "DURATION",
-            Self::Urls => "URLS",
-            Self::Origins => "ORIGINS",
-            Self::TextSet | Self::TextList => "LIST",
-            Self::Choice(_) | Self::LoudChoice(_) => "CHOICE",
-            Self::Gates => "GATES",
-        }
-    }
-
     /// Reads a value as the command line and the environment write it. `current` is the value so
     /// far. The error is the cause etcd gives.
     pub(crate) fn parse(self, text: &str, current: &Value) -> Result<Value, String> {

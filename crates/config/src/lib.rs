@@ -2,7 +2,7 @@
 //!
 //! One table ([`flags`]) describes every option of etcd 3.7 once; parsing, help, environment names
 //! and file keys come out of it. [`parse`] gives a [`Config`] and what is to be logged about it, or
-//! what to print and the exit code. See `docs/configuration.md`.
+//! what to print and the exit code. See `docs/reference/configuration.md`.
 //!
 //! Architecture invariant: nothing here touches the process: arguments, variables and the reading of
 //! the file are passed in, texts and records are handed out.
@@ -19,6 +19,7 @@ mod gates;
 mod help;
 mod kind;
 mod outcome;
+mod secrets;
 mod settings;
 mod startup;
 mod table;

@@ -68,7 +68,7 @@ pub struct Exit {
 }
 
 /// Reads command line, configuration file or environment, and checks what they say. See
-/// `docs/configuration.md` for which of them counts when.
+/// `docs/reference/configuration.md` for which of them counts when.
 pub fn parse(input: &Input<'_>) -> Outcome {
     let mut settings = Settings::defaults();
     let options = input.args.get(1..).unwrap_or_default();
@@ -237,6 +237,7 @@ fn warn_deprecated(settings: &Settings, records: &mut Vec<Record>) {
 }
 
 fn running(args: &[String]) -> Record {
+    let args = crate::secrets::loggable_args(args);
     Record::new(Level::Info, "Running: ").field("args", logging::Value::json(&args))
 }
 

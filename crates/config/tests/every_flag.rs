@@ -23,6 +23,7 @@ const APART: &[&str] = &[
     "legacy-gateway-prefixes",
     "act-as-release",
     "auto-promote-learners",
+    "integrity-report-only",
     "config-file",
     "version",
     "auto-compaction-retention",

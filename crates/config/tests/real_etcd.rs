@@ -440,6 +440,7 @@ const NOT_OF_ETCD: &[&str] = &[
     "legacy-gateway-prefixes",
     "act-as-release",
     "auto-promote-learners",
+    "integrity-report-only",
 ];
 
 #[test]

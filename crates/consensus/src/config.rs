@@ -46,7 +46,7 @@ pub struct Config {
     pub max_applying_bytes: usize,
     /// Number of such entries.
     pub max_applying_entries: usize,
-    /// Seeds the election timeouts and the contexts of read requests: different for every start.
+    /// Seeds the election timeouts and the contexts of read requests. Must be random for every start.
     pub seed: u64,
 }
 
@@ -111,6 +111,9 @@ pub struct Start {
     /// Entries up to here are not handed to the apply thread again. At least `snapshot.index`; a value beyond
     /// the commit index raises that (commits need no sync, so after a crash the database can know more).
     pub applied: u64,
+    /// The log may have lost entries that this member acknowledged. The member does not vote or campaign until
+    /// [`crate::Node::resume_voting`]; `conf_index` must be the index of its database.
+    pub incomplete_log: bool,
 }
 
 impl Start {
@@ -171,6 +174,19 @@ impl Start {
             snapshot,
             entries: recovered.entries,
             applied: snapshot.index,
+            incomplete_log: false,
+        }
+    }
+
+    /// Drops the entries up to `index`, which the database must contain: a member that needs them gets a snapshot.
+    pub fn skip_to(&mut self, index: u64) {
+        let count = self.entries.partition_point(|entry| entry.index <= index);
+        if let Some(last) = self.entries.drain(..count).next_back() {
+            self.snapshot = Position {
+                index: last.index,
+                term: last.term,
+            };
+            self.applied = self.applied.max(last.index);
         }
     }
 

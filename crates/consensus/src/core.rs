@@ -6,6 +6,7 @@
 //!
 //! Architecture invariant: nothing here blocks, reads a clock or draws random numbers.
 
+mod catch_up;
 mod inbound;
 mod ready;
 mod stall;
@@ -15,6 +16,7 @@ use std::collections::VecDeque;
 use api::raftpb::{ConfChange, ConfChangeType, ConfState, HardState, Message, Snapshot};
 use raft::{ProgressState, RawNode, SnapshotStatus, StateRole, eraftpb};
 
+use self::catch_up::CatchUp;
 use crate::proposals::Proposals;
 use crate::reads::Reads;
 use crate::rng::Rng;
@@ -85,6 +87,8 @@ pub struct Core {
     campaign_wanted: bool,
     /// The term in which a leader took entries for stored here that are not; 0 if none did.
     lost_in_term: u64,
+    /// Set while the member recovers from an incomplete log.
+    catch_up: Option<CatchUp>,
     /// What inputs produced before the next poll.
     out: Output,
 }
@@ -115,7 +119,9 @@ impl Core {
         tracing::info!(target: "raft", "{:x} became follower at term {}", config.id, leadership.term);
         let mut core = Self {
             epoch,
-            rng: Rng::new(config.seed ^ config.id),
+            // Members with equal seeds must not time out in step, or they split the vote term after term. The id is hashed so
+            // that it cannot cancel against a seed that was derived from it.
+            rng: Rng::new(config.seed ^ Rng::new(config.id).next()),
             ticks: 0,
             leadership,
             election_timeout: (0, (StateRole::Leader, 0, 0)),
@@ -145,6 +151,9 @@ impl Core {
             compaction_paused: false,
             campaign_wanted: false,
             lost_in_term: 0,
+            catch_up: start
+                .incomplete_log
+                .then(|| CatchUp::new(start.conf_index, config.seed)),
             out: Output::default(),
             node,
             config,
@@ -163,6 +172,7 @@ impl Core {
         if self.node.raft.state == StateRole::Leader || self.may_campaign() {
             self.node.tick();
         }
+        self.tick_catch_up();
         self.flee_stalled_disk();
         self.proposals.expire(self.ticks, &mut self.out.dropped);
         self.changes.expire(self.ticks, &mut self.out.dropped);
@@ -331,6 +341,44 @@ impl Core {
         Ok(self.conf_state())
     }
 
+    /// Adopts the configuration of a database that is ahead of the last snapshot, as of entry `index`. The state machine skips
+    /// the entries up to there, so their changes would never reach raft. As at a restart, a committed configuration is safe to
+    /// use early.
+    pub fn adopt_configuration(&mut self, index: u64, wanted: &ConfState) -> Result<(), String> {
+        let received = self
+            .node
+            .snap()
+            .map(|snapshot| snapshot.get_metadata().index);
+        if index < self.conf_index.max(received.unwrap_or(0)) {
+            return Ok(());
+        }
+        self.conf_index = index;
+        let known = self.conf_state();
+        let voters = wanted.voters.iter().filter(|id| !known.voters.contains(id));
+        let learners = wanted
+            .learners
+            .iter()
+            .filter(|id| !known.learners.contains(id));
+        let is_gone = |id: &&u64| !wanted.voters.contains(id) && !wanted.learners.contains(id);
+        let removed = known.voters.iter().chain(&known.learners).filter(is_gone);
+        let changes = voters
+            .map(|id| (eraftpb::ConfChangeType::AddNode, *id))
+            .chain(learners.map(|id| (eraftpb::ConfChangeType::AddLearnerNode, *id)))
+            .chain(removed.map(|id| (eraftpb::ConfChangeType::RemoveNode, *id)));
+        for (change_type, node_id) in changes {
+            let change = eraftpb::ConfChange {
+                change_type,
+                node_id,
+                ..Default::default()
+            };
+            let applied = self.node.apply_conf_change(&change);
+            applied.map_err(|error| error.to_string())?;
+        }
+        transitions::log_configuration(self.config.id, &self.conf_state());
+        self.redraw_election_timeout();
+        Ok(())
+    }
+
     /// While paused, the log is kept for followers that are being sent a snapshot, up to four times
     /// [`Config::catchup_bytes`].
     pub fn pause_compaction(&mut self, paused: bool) {
@@ -483,11 +531,12 @@ impl Core {
             && self.node.raft.prs().get(self.config.id).is_none()
     }
 
-    /// Whether an election could be handled now. Not while a snapshot is on its way to disk, where the applied index
-    /// lies outside of the log, and not with unwritten entries as the only voter, who would win at once.
+    /// Whether an election could be handled now. Not while the log is incomplete, not while a snapshot is being written,
+    /// where the applied index lies outside of the log, and not with unwritten entries as the only voter, who would win at once.
     fn may_campaign(&self) -> bool {
         let log = &self.node.raft.raft_log;
-        log.applied + 1 >= log.first_index()
+        self.catch_up.is_none()
+            && log.applied + 1 >= log.first_index()
             && (!self.sole_voter() || log.persisted >= log.last_index())
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::mem;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,7 @@ use crate::inbox::{Control, Inbox, Queue};
 use crate::log_thread::{Job, Jobs, LogWriter};
 use crate::status::Shared;
 use crate::{
-    Apply, ConfChangeError, Config, Core, Error, Events, Output, Persist, ReadSink, Role,
+    Apply, Clock, ConfChangeError, Config, Core, Error, Events, Output, Persist, ReadSink, Role,
     StepError, StoreError, Transport,
 };
 
@@ -29,6 +30,7 @@ pub(crate) struct Outlets {
     pub apply: Box<dyn Apply>,
     pub reads: Box<dyn ReadSink>,
     pub events: Arc<dyn Events>,
+    pub clock: Clock,
 }
 
 pub(crate) struct Driver {
@@ -71,9 +73,9 @@ impl Driver {
             tick: config.tick,
             inbox,
             shared,
-            to,
             queue: Queue::default(),
-            next_tick: Instant::now() + config.tick,
+            next_tick: (to.clock)() + config.tick,
+            to,
             heartbeats: HashMap::new(),
             refused: 0,
             compaction_pauses: 0,
@@ -131,7 +133,7 @@ impl Driver {
     /// Behind what arrived: a heartbeat that waited must count before time passes. A thread that slept too long ticks
     /// once, not as often as it missed.
     fn tick(&mut self) {
-        let now = Instant::now();
+        let now = (self.to.clock)();
         if now >= self.next_tick {
             self.core.tick();
             self.refused = 0;
@@ -181,7 +183,10 @@ impl Driver {
     /// One line per second at most: a peer must not fill the disk with them.
     fn note_refusal(&mut self, kind: i32, from: u64, error: &StepError) {
         self.refused += 1;
-        let now = Instant::now();
+        if matches!(error, StepError::Malformed(_)) {
+            self.shared.malformed.fetch_add(1, Ordering::Relaxed);
+        }
+        let now = (self.to.clock)();
         let due = self
             .refusal_told
             .is_none_or(|told| now.saturating_duration_since(told) >= REFUSAL_EVERY);
@@ -207,6 +212,15 @@ impl Driver {
             Control::SaveSnapshot { snapshot, reply } => {
                 self.to.jobs.push([Job::Snapshot { snapshot, reply }]);
             }
+            Control::AdoptConfiguration {
+                index,
+                state,
+                reply,
+            } => {
+                let result = self.core.adopt_configuration(index, &state);
+                let _ = reply.try_send(result.map_err(ConfChangeError::Invalid));
+            }
+            Control::ResumeVoting => self.core.resume_voting(),
             Control::CompactTo(index) => self.core.compact_to(index),
             Control::PauseCompaction(paused) => {
                 let pauses = self.compaction_pauses;
@@ -330,7 +344,7 @@ impl Driver {
 
     /// Warns as etcd does when this thread could not keep the pace of the heartbeats.
     fn watch_heartbeats(&mut self, messages: &[Message]) {
-        let now = Instant::now();
+        let now = (self.to.clock)();
         let allowed = 2 * self.tick;
         for message in messages
             .iter()

@@ -7,6 +7,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use api::raftpb::{ConfChange, ConfState, Message, Snapshot};
+use tokio::sync::oneshot;
 
 use crate::{ConfChangeError, MemberProgress, Proposal, Stopped};
 
@@ -21,8 +22,14 @@ pub(crate) enum Control {
     },
     SaveSnapshot {
         snapshot: Snapshot,
-        reply: SyncSender<()>,
+        reply: oneshot::Sender<()>,
     },
+    AdoptConfiguration {
+        index: u64,
+        state: ConfState,
+        reply: SyncSender<Result<(), ConfChangeError>>,
+    },
+    ResumeVoting,
     CompactTo(u64),
     PauseCompaction(bool),
     Transfer(u64),
@@ -154,6 +161,18 @@ impl Inbox {
                 .0;
             state.asleep = false;
         }
+    }
+
+    /// For a node without threads: its consensus thread wakes, or goes to sleep unless something waits.
+    pub fn set_asleep(&self, asleep: bool) {
+        let mut state = self.lock();
+        state.asleep = asleep && state.queue.is_empty();
+    }
+
+    /// Whether the consensus thread has something to do.
+    pub fn is_awake(&self) -> bool {
+        let state = self.lock();
+        !state.asleep && !state.closed
     }
 
     /// Moves all that waits into `into`, which must be cleared.

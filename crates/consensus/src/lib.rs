@@ -1,12 +1,13 @@
 //! The raft core behind one narrow interface.
 //!
 //! * [`Node`] is the handle everybody holds; [`Node::start`] starts the consensus thread and the log thread.
+//! * [`Steps`] is the work of those threads, for a simulator that runs it itself.
 //! * [`Core`] is what the consensus thread drives: a state machine without threads, clock and I/O.
 //! * [`LogWriter`] is what the log thread drives: group commit, and snapshots in their place.
 //! * [`LogStore`], [`Transport`], [`Apply`], [`ReadSink`] and [`Events`] are what the surroundings provide.
 //!
 //! Entries, messages and hard states are etcd's ([`api::raftpb`]); the types of crate `raft` stay inside. See
-//! `docs/consensus.md` for the rules and `docs/decisions/0001-raft-core.md` for the choice of the crate.
+//! `docs/internals/consensus.md` for the rules and `docs/internals/decisions/0001-raft-core.md` for the choice of the crate.
 //!
 //! Architecture invariant: the data of entries are bytes; nothing here knows etcd's requests.
 
@@ -26,6 +27,7 @@ mod reads;
 mod rng;
 mod rounds;
 mod status;
+mod steps;
 mod storage;
 mod transitions;
 mod translate;
@@ -38,9 +40,10 @@ pub use error::{ConfChangeError, Error, Refused, StepError, Stopped, StoreError}
 pub use log_store::{LogStore, WalStore};
 pub use log_thread::{Job, LogWriter};
 pub use node::{
-    Apply, CompactionPause, Events, NoPeers, Node, ReadSink, Ticket, Transport, Wiring,
+    Apply, Clock, CompactionPause, Events, NoPeers, Node, ReadSink, Ticket, Transport, Wiring,
 };
 pub use status::Status;
+pub use steps::Steps;
 pub use types::{
     ApplyBatch, Leadership, LeadershipChange, MemberProgress, Output, Persist, Proposal, ReadError,
     ReadOutcome, Role,

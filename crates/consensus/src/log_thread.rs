@@ -2,10 +2,10 @@
 
 use std::mem;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
 use api::raftpb::{HardState, Snapshot};
+use tokio::sync::oneshot;
 
 use crate::inbox::Inbox;
 use crate::rounds::Rounds;
@@ -21,7 +21,7 @@ pub enum Job {
         /// What is written.
         snapshot: Snapshot,
         /// Told when that is durable.
-        reply: SyncSender<()>,
+        reply: oneshot::Sender<()>,
     },
     /// Write what waits, then end.
     Stop,
@@ -68,7 +68,7 @@ impl Jobs {
         mem::swap(&mut state.0, into);
     }
 
-    fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.state
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -77,8 +77,7 @@ impl Jobs {
     }
 }
 
-/// Writes to the log. Shared by the log thread and the consensus thread of a lone member; a simulated member calls it
-/// itself.
+/// Writes to the log. Shared by the log thread and the consensus thread of a single-member cluster.
 pub struct LogWriter {
     store: Box<dyn LogStore>,
     /// The newest term, vote and commit index in the log.
@@ -179,7 +178,7 @@ impl LogWriter {
         for (snapshot, reply) in snapshots {
             self.save_snapshot(&snapshot)?;
             // Whoever asked may have gone.
-            let _ = reply.try_send(());
+            let _ = reply.send(());
         }
         Ok(())
     }
@@ -212,23 +211,24 @@ pub(crate) struct LogThread {
 impl LogThread {
     pub fn run(self) {
         let mut jobs = Vec::new();
-        loop {
-            self.jobs.take(&mut jobs);
-            let count = jobs.len();
-            let stop = jobs.iter().any(|job| matches!(job, Job::Stop));
-            if let Err(error) = self.write(&mut jobs) {
-                tracing::error!(%error, "failed to write the log");
-                // First the member hears of it, then nobody can reach this node any more.
-                self.events.fatal(&Error::Log(error));
-                // A closed inbox is closed for good, which is what this wants.
-                let _ = self.inbox.push(|queue| queue.log_failed = true);
-                return;
-            }
-            self.jobs.unfinished.fetch_sub(count, Ordering::AcqRel);
-            if stop {
-                return;
-            }
+        while self.write_waiting(&mut jobs) {}
+    }
+
+    /// Waits for jobs and writes them. Returns false when the thread has to end. `jobs` is scratch space.
+    pub fn write_waiting(&self, jobs: &mut Vec<Job>) -> bool {
+        self.jobs.take(jobs);
+        let count = jobs.len();
+        let stop = jobs.iter().any(|job| matches!(job, Job::Stop));
+        if let Err(error) = self.write(jobs) {
+            tracing::error!(%error, "failed to write the log");
+            // The member learns of the failure before the node becomes unreachable.
+            self.events.fatal(&Error::Log(error));
+            // An inbox that is closed already needs nothing more.
+            let _ = self.inbox.push(|queue| queue.log_failed = true);
+            return false;
         }
+        self.jobs.unfinished.fetch_sub(count, Ordering::AcqRel);
+        !stop
     }
 
     /// Something is durable. What that leads to is done here if nothing else waits to be written. If the consensus thread
@@ -263,8 +263,6 @@ impl LogThread {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc::sync_channel;
-
     use api::raftpb::{Entry, SnapshotMetadata};
 
     use super::*;
@@ -329,7 +327,7 @@ mod tests {
     fn a_snapshot_of_our_own_never_takes_a_vote_back() {
         let log = Written::default();
         let mut writer = LogWriter::new(Box::new(log.clone()), state(4, 1, 9), 0);
-        let (reply, done) = sync_channel(1);
+        let (reply, done) = oneshot::channel();
         // Asked for before the vote was given, and written behind it: steps go first.
         let vote = Persist {
             number: 1,
@@ -344,7 +342,7 @@ mod tests {
         writer
             .write(&mut vec![own, Job::Persist(vote)], |_| {})
             .unwrap();
-        assert_eq!(done.recv(), Ok(()));
+        assert_eq!(done.blocking_recv(), Ok(()));
         assert_eq!(
             log.take(),
             [

@@ -1,11 +1,14 @@
 //! The handle of the consensus and log threads.
 
 use std::fmt;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
+use std::time::Instant;
 
 use api::raftpb::{ConfChange, ConfState, Message, Snapshot};
+use tokio::sync::oneshot;
 
 use crate::driver::{Driver, Outlets};
 use crate::inbox::{Control, Inbox, Queue, message_size};
@@ -14,11 +17,14 @@ use crate::rounds::Rounds;
 use crate::status::{Shared, Status};
 use crate::{
     ApplyBatch, ConfChangeError, Config, Core, Error, LeadershipChange, LogStore, MemberProgress,
-    Proposal, ReadOutcome, Refused, Start, StepError, Stopped,
+    Proposal, ReadOutcome, Refused, Start, StepError, Steps, Stopped,
 };
 
 /// Rare requests that may wait; nobody legitimate comes near.
 const MAX_CONTROLS: usize = 4096;
+
+/// The monotonic clock that a node turns into ticks.
+pub type Clock = Arc<dyn Fn() -> Instant + Send + Sync>;
 
 /// Takes messages to the peers.
 pub trait Transport: Send {
@@ -92,6 +98,8 @@ struct Inner {
     rounds: Arc<Rounds>,
     shared: Arc<Shared>,
     threads: Mutex<Vec<JoinHandle<()>>>,
+    /// False if a simulator runs the threads' work through [`Steps`].
+    has_threads: bool,
 }
 
 impl Drop for Inner {
@@ -121,6 +129,57 @@ impl Node {
     /// Starts the two threads. Entries of `start` beyond its applied index are handed to the apply thread as far as
     /// they are known to be committed.
     pub fn start(config: Config, start: Start, wiring: Wiring) -> Result<Self, Error> {
+        let events = Arc::clone(&wiring.events);
+        let (node, log) = Self::assemble(config, start, wiring, Arc::new(Instant::now), true)?;
+        let rounds = Arc::clone(&node.inner.rounds);
+        let spawn = |name: &str, run: Box<dyn FnOnce() + Send>| {
+            let guard = DeathGuard {
+                inbox: Arc::clone(&node.inner.inbox),
+                events: Arc::clone(&events),
+            };
+            std::thread::Builder::new()
+                .name(name.to_owned())
+                .spawn(move || {
+                    let _guard = guard;
+                    run();
+                })
+        };
+        let threads = vec![
+            spawn("log", Box::new(move || log.run())).map_err(Error::Thread)?,
+            spawn("consensus", Box::new(move || rounds.run())).map_err(Error::Thread)?,
+        ];
+        *node
+            .inner
+            .threads
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = threads;
+        Ok(node)
+    }
+
+    /// The same node without threads, for a simulator, which runs their work through the [`Steps`]. A call that waits for a
+    /// reply runs an iteration of the consensus thread itself.
+    pub fn without_threads(
+        config: Config,
+        start: Start,
+        wiring: Wiring,
+        clock: Clock,
+    ) -> Result<(Self, Steps), Error> {
+        let (node, log) = Self::assemble(config, start, wiring, clock, false)?;
+        let steps = Steps {
+            inbox: Arc::clone(&node.inner.inbox),
+            rounds: Arc::clone(&node.inner.rounds),
+            log,
+        };
+        Ok((node, steps))
+    }
+
+    fn assemble(
+        config: Config,
+        start: Start,
+        wiring: Wiring,
+        clock: Clock,
+        has_threads: bool,
+    ) -> Result<(Self, LogThread), Error> {
         let last_snapshot = start.snapshot.index;
         let core = Core::new(config.clone(), start, config.seed)?;
         let shared = Arc::new(Shared::new(&core));
@@ -135,6 +194,7 @@ impl Node {
             apply: wiring.apply,
             reads: wiring.reads,
             events: Arc::clone(&wiring.events),
+            clock,
         };
         let driver = Driver::new(
             core,
@@ -149,36 +209,19 @@ impl Node {
             jobs,
             inbox: Arc::clone(&inbox),
             rounds: Arc::clone(&rounds),
-            events: Arc::clone(&wiring.events),
+            events: wiring.events,
         };
-        let consensus = Arc::clone(&rounds);
-        let spawn = |name: &str, run: Box<dyn FnOnce() + Send>| {
-            let guard = DeathGuard {
-                inbox: Arc::clone(&inbox),
-                events: Arc::clone(&wiring.events),
-            };
-            std::thread::Builder::new()
-                .name(name.to_owned())
-                .spawn(move || {
-                    let _guard = guard;
-                    run();
-                })
-        };
-        let threads = vec![
-            spawn("log", Box::new(move || log.run())).map_err(Error::Thread)?,
-            spawn("consensus", Box::new(move || consensus.run())).map_err(Error::Thread)?,
-        ];
         let inner = Inner {
             id: config.id,
             config,
             inbox,
             rounds,
             shared,
-            threads: Mutex::new(threads),
+            threads: Mutex::default(),
+            has_threads,
         };
-        Ok(Self {
-            inner: Arc::new(inner),
-        })
+        let inner = Arc::new(inner);
+        Ok((Self { inner }, log))
     }
 
     /// Asks for entries to be appended, in this order. All or none are taken: they are refused when too many wait.
@@ -335,13 +378,31 @@ impl Node {
             change,
             reply,
         })?;
-        result.recv().map_err(|_| Stopped)?
+        self.wait_for(&result)?
+    }
+
+    /// Makes raft use the members of a database that is ahead of the last received snapshot; see
+    /// [`Core::adopt_configuration`]. Called by the apply thread.
+    pub fn adopt_configuration(&self, index: u64, state: ConfState) -> Result<(), ConfChangeError> {
+        let (reply, result) = sync_channel(1);
+        self.control(Control::AdoptConfiguration {
+            index,
+            state,
+            reply,
+        })?;
+        self.wait_for(&result)?
+    }
+
+    /// Lets a member that started with [`Start::incomplete_log`] vote again. The caller must have applied an entry that it
+    /// proposed after that start.
+    pub fn resume_voting(&self) -> Result<(), Stopped> {
+        self.control(Control::ResumeVoting)
     }
 
     /// Writes a snapshot of our own state, which the state machine must have made durable: the `.snap` file, then
     /// the record in the WAL. Older WAL segments may be removed afterwards.
     pub fn save_snapshot(&self, snapshot: Snapshot) -> Result<Ticket, Stopped> {
-        let (reply, done) = sync_channel(1);
+        let (reply, done) = oneshot::channel();
         self.control(Control::SaveSnapshot { snapshot, reply })?;
         Ok(Ticket { done })
     }
@@ -394,7 +455,12 @@ impl Node {
     pub fn progress(&self) -> Result<Vec<MemberProgress>, Stopped> {
         let (reply, result) = sync_channel(1);
         self.control(Control::Progress(reply))?;
-        result.recv().map_err(|_| Stopped)
+        self.wait_for(&result)
+    }
+
+    /// How many messages from peers were rejected as malformed. Correct peers never send one.
+    pub fn malformed_messages(&self) -> u64 {
+        self.inner.shared.malformed.load(Ordering::Relaxed)
     }
 
     /// Whether the node takes anything.
@@ -423,6 +489,13 @@ impl Node {
         }
     }
 
+    fn wait_for<T>(&self, reply: &Receiver<T>) -> Result<T, Stopped> {
+        if !self.inner.has_threads {
+            self.inner.rounds.step();
+        }
+        reply.recv().map_err(|_| Stopped)
+    }
+
     fn control(&self, control: Control) -> Result<(), Stopped> {
         self.inner.inbox.push(|queue| {
             if queue.controls.len() < MAX_CONTROLS {
@@ -441,13 +514,18 @@ impl Node {
 /// Tells when a snapshot is durable.
 #[derive(Debug)]
 pub struct Ticket {
-    done: Receiver<()>,
+    done: oneshot::Receiver<()>,
 }
 
 impl Ticket {
     /// Waits until it is; [`Stopped`] if that will not happen.
     pub fn wait(self) -> Result<(), Stopped> {
-        self.done.recv().map_err(|_| Stopped)
+        self.done.blocking_recv().map_err(|_| Stopped)
+    }
+
+    /// The same for a task.
+    pub async fn durable(self) -> Result<(), Stopped> {
+        self.done.await.map_err(|_| Stopped)
     }
 }
 

@@ -5,7 +5,7 @@
 //! Only one of them at a time, and never for longer than a few rounds; the clock, requests that are rare, and whatever
 //! may have to wait for the disk are left to the consensus thread.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use crate::driver::{Driver, Next};
@@ -35,9 +35,31 @@ impl Rounds {
                 .wait(tick.saturating_duration_since(Instant::now()));
             next_tick = self.with_driver(Driver::turn);
         }
-        let ended = self.with_driver_slot(Option::take);
-        // What it is connected to may have handles of this node.
-        drop(ended);
+        self.end();
+    }
+
+    /// One iteration of the consensus thread, for a node without threads.
+    pub fn step(&self) {
+        self.inbox.set_asleep(false);
+        match self.with_driver(Driver::turn) {
+            Some(_) => self.inbox.set_asleep(true),
+            None => self.end(),
+        }
+    }
+
+    /// When the next tick is due; `None` if the node has ended.
+    pub fn next_tick(&self) -> Option<Instant> {
+        self.with_driver_slot(|driver| driver.as_ref().map(Driver::next_tick))
+    }
+
+    /// Drops the driver, outside of its lock: what it is connected to may hold handles of this node.
+    pub fn end(&self) {
+        let driver = self
+            .driver
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
+        drop(driver);
     }
 
     fn with_driver_slot<T>(&self, act: impl FnOnce(&mut Option<Driver>) -> T) -> T {

@@ -47,6 +47,8 @@ pub(crate) struct Shared {
     read_alone: AtomicU64,
     /// There is no other member.
     alone: AtomicBool,
+    /// Messages from peers that were rejected as malformed.
+    pub malformed: AtomicU64,
     /// Written by the apply thread.
     applied: AtomicU64,
     /// The consensus thread waits for progress of the apply thread.

@@ -1,4 +1,4 @@
-//! Rules of the core, each by itself. The letters are the rows of the table in `docs/consensus.md`.
+//! Rules of the core, each by itself. The letters are the rows of the table in `docs/internals/consensus.md`.
 
 use api::raftpb::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, Message, MessageType,
@@ -803,4 +803,122 @@ fn a_slow_snapshot_does_not_fill_the_memory_with_the_log() {
         most = most.max(core.log_bytes());
     }
     assert!((4000..16_000).contains(&most), "{most} bytes");
+}
+
+/// Ticks until a follower campaigns.
+fn election_timeout(id: u64, seed: u64) -> usize {
+    let config = Config {
+        seed,
+        ..Config::new(id)
+    };
+    let mut core = Core::new(config, start(members(&[1, 2, 3], &[])), 1).unwrap();
+    let campaigns = |_: &usize| {
+        core.tick();
+        !core.poll().messages.is_empty()
+    };
+    (1..100).find(campaigns).unwrap()
+}
+
+/// Members with equal timeouts split the vote term after term.
+#[test]
+fn members_with_the_same_seed_draw_different_election_timeouts() {
+    let same: fn(u64, u64) -> u64 = |seed, _| seed;
+    let mixed_with_id: fn(u64, u64) -> u64 = |seed, id| seed ^ id;
+    for derive in [same, mixed_with_id] {
+        let collides = |seed: &u64| {
+            election_timeout(1, derive(*seed, 1)) == election_timeout(2, derive(*seed, 2))
+        };
+        // Two independent draws out of ten values are equal one time in ten.
+        assert!((0..200).filter(collides).count() < 40);
+    }
+}
+
+/// Member 1 of three. Its log ends at entry 10, its database at 15.
+fn with_incomplete_log() -> Core {
+    let start = Start {
+        conf_index: 15,
+        incomplete_log: true,
+        ..start(members(&[1, 2, 3], &[]))
+    };
+    Core::new(Config::new(1), start, 1).unwrap()
+}
+
+/// Member 2, leading in term 3, confirms itself with this read index.
+fn confirm_leader(core: &mut Core, index: u64) {
+    core.step(message(MessageType::MsgHeartbeat, 2, 3)).unwrap();
+    let sent = settle(core).messages;
+    assert_eq!(
+        sent.iter().map(|sent| sent.r#type).collect::<Vec<_>>(),
+        [MessageType::MsgReadIndex as i32]
+    );
+    let response = Message {
+        index,
+        entries: sent[0].entries.clone(),
+        ..message(MessageType::MsgReadIndexResp, 2, 3)
+    };
+    core.step(response).unwrap();
+    settle(core);
+}
+
+fn grants_vote(core: &mut Core) -> bool {
+    let request = Message {
+        index: 99,
+        log_term: 8,
+        context: Bytes::from_static(b"CampaignTransfer"),
+        ..message(MessageType::MsgVote, 3, 9)
+    };
+    core.step(request).unwrap();
+    of_kind(&settle(core), MessageType::MsgVoteResp)
+        .iter()
+        .any(|response| !response.reject)
+}
+
+#[test]
+fn a_member_with_an_incomplete_log_neither_votes_nor_campaigns_until_it_is_told() {
+    let mut core = with_incomplete_log();
+    assert!(!grants_vote(&mut core));
+    confirm_leader(&mut core, 15);
+    assert_eq!(core.leadership().leader, 2);
+    core.campaign();
+    core.step(message(MessageType::MsgTimeoutNow, 2, 3))
+        .unwrap();
+    (0..100).for_each(|_| core.tick());
+    assert!(settle(&mut core).messages.is_empty());
+    assert_eq!(core.leadership().leader, 0, "the leader has been silent");
+    assert!(!grants_vote(&mut core));
+    core.resume_voting();
+    assert!(grants_vote(&mut core));
+}
+
+#[test]
+fn a_member_with_an_incomplete_log_follows_no_leader_that_is_behind_its_database() {
+    let mut core = with_incomplete_log();
+    confirm_leader(&mut core, 14);
+    assert_eq!(core.leadership().leader, 0);
+}
+
+#[test]
+fn a_leader_does_not_count_on_a_member_with_an_incomplete_log() {
+    let mut leader = leader();
+    let acknowledged = Message {
+        index: 11,
+        ..message(MessageType::MsgAppResp, 2, 3)
+    };
+    leader.step(acknowledged).unwrap();
+    settle(&mut leader);
+    let mut recovering = with_incomplete_log();
+    recovering
+        .step(message(MessageType::MsgHeartbeat, 2, 3))
+        .unwrap();
+    let request = settle(&mut recovering).messages.remove(0);
+    leader
+        .step(Message {
+            from: 2,
+            to: 1,
+            ..request
+        })
+        .unwrap();
+    // The request of any other follower would make a quorum with the leader.
+    assert!(of_kind(&settle(&mut leader), MessageType::MsgReadIndexResp).is_empty());
+    assert_eq!(leader.progress()[1].matched, 0);
 }

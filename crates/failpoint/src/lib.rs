@@ -1,7 +1,7 @@
 //! Places where suites that inject faults make a member panic, sleep or fail.
 //!
 //! Names, terms and control protocol are those of etcd's own builds for such tests, so that upstream's suites work on
-//! a member built with `cargo build -p etcd --features failpoints`; `docs/testing.md` describes them. A place in the
+//! a member built with `cargo build -p etcd --features failpoints`; `docs/internals/testing.md` describes them. A place in the
 //! code is marked by one of the macros:
 //!
 //! * [`pass!`] and [`pass_async!`]: the member passes here;
@@ -69,6 +69,25 @@ macro_rules! pass {
 macro_rules! pass {
     ($name:ident $(, if $when:expr)?) => {{
         const _: () = $crate::points::$name;
+    }};
+}
+
+/// Whether this failpoint is set to sleep. A fast path that must not block yields to the regular path then.
+#[cfg(feature = "on")]
+#[macro_export]
+macro_rules! may_sleep {
+    ($name:ident) => {
+        $crate::points::$name.may_sleep()
+    };
+}
+
+/// False: this build has no failpoints.
+#[cfg(not(feature = "on"))]
+#[macro_export]
+macro_rules! may_sleep {
+    ($name:ident) => {{
+        const _: () = $crate::points::$name;
+        false
     }};
 }
 

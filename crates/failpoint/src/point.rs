@@ -68,6 +68,12 @@ impl Point {
         state.terms.take().is_some()
     }
 
+    /// Whether a pass may sleep.
+    pub fn may_sleep(&self) -> bool {
+        self.active.load(Ordering::Acquire)
+            && self.terms().is_some_and(|terms| terms.contains("sleep"))
+    }
+
     /// Its terms as they were given; `None` if it does nothing.
     pub(crate) fn terms(&self) -> Option<String> {
         let state = self.lock();

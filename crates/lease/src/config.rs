@@ -18,7 +18,7 @@ pub const CHECKPOINTS_PER_ENTRY: usize = 1000;
 pub const CHECKPOINT_ENTRIES_PER_ROUND: usize = 500;
 
 /// Options of a lessor. All members of a cluster need the same `min_ttl`, because the raised
-/// value is what they store (see `docs/lease.md`).
+/// value is what they store (see `docs/internals/lease.md`).
 #[derive(Debug, Clone)]
 pub struct Config {
     /// Shortest time to live in seconds; shorter wishes are raised to it.

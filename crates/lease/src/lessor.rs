@@ -47,7 +47,7 @@ pub struct Expired {
     pub more: bool,
 }
 
-/// All leases of a member. See `docs/lease.md`.
+/// All leases of a member. See `docs/internals/lease.md`.
 ///
 /// The log decides which leases exist and what is attached to them, the same on all members. Time
 /// runs only on the primary (the leader) and is not part of the replicated state. All times are

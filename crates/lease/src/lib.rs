@@ -1,4 +1,4 @@
-//! Leases: keys that go away when nobody renews them. The rules are in `docs/lease.md`.
+//! Leases: keys that go away when nobody renews them. The rules are in `docs/internals/lease.md`.
 //!
 //! [`Lessor`] is a plain state machine. The time is an argument of every call that needs it, and
 //! nothing here knows about raft, threads or requests. It is meant to sit in a mutex: every call

@@ -2,7 +2,6 @@
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use api::raftpb::{ConfChange, ConfState, Entry, Message, Snapshot};
@@ -16,72 +15,110 @@ use metrics::op_name;
 use process::{Event, StartError};
 use wal::snap::Snapshotter;
 
-use super::background::Signals;
+use super::pause::Pause;
 use super::pending::{Ended, Waiter};
 use super::snapshots::Snapshots;
-use super::{Member, Wakes, agreement, sending};
+use super::{Member, Wakes, sending};
 
 /// Entries after which waiters are woken even in the middle of a batch, so that a long one does not hold
 /// back its first answers.
 const FLUSH_EVERY: usize = 64;
 
 /// Whether the entries that follow may be applied; if not, the member is stopping.
-type Next = ControlFlow<()>;
+pub(super) type Next = ControlFlow<()>;
 
-/// What it takes to apply entries.
-pub struct Applier {
-    /// The state machine.
+/// Sees the state machine's progress on the thread that applies. The simulator checks its invariants here.
+pub trait ApplyObserver: Send + Sync {
+    /// An entry was applied, or skipped because the database has it.
+    fn applied(&self, member: &Member, entry: &Entry);
+    /// The database was replaced by one from the leader.
+    fn restored(&self, member: &Member);
+}
+
+/// Applies what raft commits.
+pub(super) struct Applier {
     pub machine: StateMachine,
-    /// The member.
     pub member: Arc<Member>,
-    /// The member's background.
-    pub signals: Arc<Signals>,
     /// Takes disk snapshots.
     pub snapshots: Snapshots,
     /// Knows where received databases are.
-    pub snapshotter: Snapshotter,
+    snapshotter: Snapshotter,
     /// Raft's members after the last applied change.
-    pub conf_state: ConfState,
-    /// To the main thread.
-    pub events: Sender<Event>,
-    /// What the store was told to have done so far.
-    pub counted: mvcc::Work,
-    /// Requests for the v2 store up to this entry have been told of.
-    pub told_of_v2: u64,
+    conf_state: ConfState,
+    /// The store's work that is in the metrics already.
+    counted: mvcc::Work,
+    /// Requests for the v2 store up to this entry have been logged.
+    told_of_v2: u64,
+    /// The waiter of an entry that has just met a corrupt record.
+    pub postponed: Option<Waiter>,
+    pub pause: Option<Pause>,
     /// Nothing more is applied: the member is stopping.
-    pub ended: bool,
+    ended: bool,
+    observer: Option<Arc<dyn ApplyObserver>>,
 }
 
 impl Applier {
-    /// Applies a batch, which may be the last one.
-    pub fn take(&mut self, batch: ApplyBatch) {
-        match self.apply_batch(batch) {
-            Ok(ControlFlow::Continue(())) => {}
-            Ok(ControlFlow::Break(())) => self.ended = true,
-            Err(fatal) => {
-                self.ended = true;
-                self.tell(&fatal);
-            }
+    pub fn new(
+        machine: StateMachine,
+        member: &Arc<Member>,
+        (snapshots, snapshotter): (Snapshots, Snapshotter),
+        conf_state: ConfState,
+        observer: Option<Arc<dyn ApplyObserver>>,
+    ) -> Self {
+        Self {
+            machine,
+            member: Arc::clone(member),
+            snapshots,
+            snapshotter,
+            conf_state,
+            counted: mvcc::Work::default(),
+            told_of_v2: member.integrity.replay_end(),
+            postponed: None,
+            pause: None,
+            ended: false,
+            observer,
         }
     }
 
-    fn tell(&self, fatal: &Fatal) {
-        // Others have applied the entry that this member cannot.
-        if self.member.store.is_altered() && self.member.membership().voters().count() > 1 {
-            self.member
-                .condemn(agreement::ALTERED.to_owned(), &self.events);
+    /// Applies a batch, or queues it while apply is paused.
+    pub fn take(&mut self, batch: ApplyBatch) {
+        self.run(|applier| applier.apply_batch(batch));
+    }
+
+    /// Whether an entry waits for the repair of a record.
+    pub fn is_paused(&self) -> bool {
+        self.pause.is_some() && !self.ended
+    }
+
+    /// Retries that entry, if there is one.
+    pub fn retry(&mut self) {
+        if self.is_paused() {
+            self.run(Self::retry_paused);
+        }
+    }
+
+    fn run(&mut self, work: impl FnOnce(&mut Self) -> Result<Next, Fatal>) {
+        if self.ended {
             return;
         }
-        // If nobody listens, the process is ending already.
-        let _ = self.events.send(Event::Fatal(StartError::Panic {
-            message: "failed to apply an entry".into(),
-            error: fatal.to_string(),
-        }));
+        let result = work(self);
+        self.ended = !matches!(result, Ok(ControlFlow::Continue(())));
+        if let Err(fatal) = result {
+            self.member.notify(Event::Fatal(StartError::Panic {
+                message: "failed to apply an entry".into(),
+                error: fatal.to_string(),
+            }));
+        }
     }
 
-    fn apply_batch(&mut self, batch: ApplyBatch) -> Result<Next, Fatal> {
-        if let Some(snapshot) = batch.snapshot {
-            self.restore(&snapshot)?;
+    pub fn apply_batch(&mut self, batch: ApplyBatch) -> Result<Next, Fatal> {
+        let Some(batch) = self.defer(batch) else {
+            return Ok(ControlFlow::Continue(()));
+        };
+        if let Some(snapshot) = batch.snapshot
+            && self.restore(&snapshot)?.is_break()
+        {
+            return Ok(ControlFlow::Break(()));
         }
         if self.apply_entries(batch.entries)?.is_break() {
             return Ok(ControlFlow::Break(()));
@@ -93,78 +130,125 @@ impl Applier {
     }
 
     fn apply_entries(&mut self, entries: Vec<Entry>) -> Result<Next, Fatal> {
-        let mut wakes = Wakes::default();
-        let Some(last) = entries.last().map(|entry| entry.index) else {
-            return Ok(ControlFlow::Continue(()));
-        };
-        for (count, entry) in entries.into_iter().enumerate() {
-            if self.apply_entry(&entry, &mut wakes)?.is_break() {
-                return Ok(ControlFlow::Break(()));
+        let (mut wakes, mut last) = (Wakes::default(), None);
+        let mut entries = entries.into_iter();
+        let mut count = 0_usize;
+        while let Some(entry) = entries.next() {
+            let (machine, mut around) = self.split(&mut wakes);
+            match machine.follow(&entry, &mut around) {
+                Ok(ControlFlow::Continue(())) => {}
+                Ok(ControlFlow::Break(())) => return Ok(ControlFlow::Break(())),
+                Err(Fatal::CorruptRecord) => {
+                    if !self.fail_or_pause(&entry, || entries.by_ref().collect())? {
+                        break;
+                    }
+                }
+                Err(fatal) => return Err(fatal),
             }
-            if count % FLUSH_EVERY == FLUSH_EVERY - 1 {
+            self.observe(&entry);
+            (last, count) = (Some(entry.index), count + 1);
+            if count.is_multiple_of(FLUSH_EVERY) {
                 self.publish(entry.index, &mut wakes);
             }
         }
-        self.publish(last, &mut wakes);
-        self.member.node.applied(last);
-        self.snapshots
-            .after_batch(&mut self.machine, &self.member, &self.conf_state, last);
+        if let Some(last) = last {
+            self.finish_batch(last, &mut wakes);
+        }
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Goes on from the state the leader has sent, whose place in the log is durable already.
-    fn restore(&mut self, snapshot: &Snapshot) -> Result<(), Fatal> {
+    pub fn observe(&self, entry: &Entry) {
+        if let Some(observer) = &self.observer {
+            observer.applied(&self.member, entry);
+        }
+    }
+
+    /// Everything up to entry `last` is applied.
+    pub fn finish_batch(&mut self, last: u64, wakes: &mut Wakes) {
+        self.publish(last, wakes);
+        self.member.node.applied(last);
+        self.snapshots
+            .after_batch(&self.machine, &self.member, &self.conf_state, last);
+    }
+
+    /// Continues from a snapshot that the leader has sent, whose record in the log is durable already.
+    fn restore(&mut self, snapshot: &Snapshot) -> Result<Next, Fatal> {
         let at = &snapshot.metadata;
         if at.index <= self.member.applied() {
-            return Ok(());
+            return Ok(ControlFlow::Continue(()));
         }
-        tracing::info!(
-            "current-snapshot-index" = self.snapshots.last(),
-            "current-applied-index" = self.member.applied(),
-            "incoming-leader-snapshot-index" = at.index,
-            "incoming-leader-snapshot-term" = at.term,
-            "applying snapshot"
-        );
-        let in_progress = &self.member.metrics.server.snapshot_apply_in_progress;
-        in_progress.set(1);
-        let database = self
-            .snapshotter
-            .find_db(at.index)
-            .map_err(|error| Fatal::Restore(error.to_string()))?;
-        self.machine.restore(&database)?;
-        self.member.repair_members(snapshot)?;
-        self.member.note_cluster_version();
-        tracing::info!("applySnapshot: opened snapshot backend");
-        let index = self.machine.position().index;
-        if index != at.index {
-            return Err(Fatal::Restore(format!(
-                "the database is at entry {index}, the snapshot at {}",
-                at.index
-            )));
+        self.log_snapshot("applying snapshot", snapshot);
+        self.member.metrics.server.snapshot_apply_in_progress.set(1);
+        // A database that is ahead of its log may have everything already.
+        if self.machine.position().index < at.index {
+            self.replace_database(snapshot)?;
         }
         self.conf_state = at.conf_state.clone();
-        self.snapshots.received(at.index);
-        if let Err(error) = self.snapshotter.release_db_before(at.index) {
-            tracing::warn!(%error, "failed to remove databases of earlier snapshots");
+        let index = self.machine.position().index;
+        if index > at.index {
+            // The entries in between will be skipped, so raft would never see their membership changes.
+            tracing::info!(
+                "snapshot-index" = at.index,
+                "consistent-index" = index,
+                "the database is ahead of the snapshot; skipping the entries it contains"
+            );
+            self.conf_state = self.member.membership().conf_state();
+            match self
+                .member
+                .node
+                .adopt_configuration(index, self.conf_state.clone())
+            {
+                Ok(()) => {}
+                Err(consensus::ConfChangeError::Stopped(_)) => return Ok(ControlFlow::Break(())),
+                Err(error) => return Err(Fatal::ConfChange(error.to_string())),
+            }
         }
-        self.member.hub.restored();
-        let transport = &self.member.peers.transport;
-        transport.remove_all_peers();
-        for member in self.member.membership().members() {
-            transport.add_peer(member.id, &member.peer_urls);
+        self.snapshots.received(at.index);
+        if let Err(error) = self.snapshotter.release_db_before(at.index + 1) {
+            tracing::warn!(%error, "failed to remove databases of earlier snapshots");
         }
         self.publish(at.index, &mut Wakes::default());
         self.member.node.applied(at.index);
-        self.signals.cluster_version.notify_one();
+        self.member.signals.cluster_version.notify_one();
         self.member.metrics.server.snapshot_apply_in_progress.set(0);
+        self.log_snapshot("applied snapshot", snapshot);
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Installs the database that came with a snapshot. It was validated when it arrived.
+    fn replace_database(&mut self, snapshot: &Snapshot) -> Result<(), Fatal> {
+        let (member, index) = (&self.member, snapshot.metadata.index);
+        let database = self.snapshotter.find_db(index);
+        let database = database.map_err(|error| Fatal::Restore(error.to_string()))?;
+        member.replace_database(|| self.machine.restore(&database))?;
+        if let Some(observer) = &self.observer {
+            observer.restored(member);
+        }
+        let found = self.machine.position().index;
+        if found < index {
+            return Err(Fatal::Restore(format!(
+                "the database is at entry {found}, the snapshot at {index}"
+            )));
+        }
+        member.repair_members(snapshot)?;
+        member.note_cluster_version();
+        tracing::info!("applySnapshot: opened snapshot backend");
+        member.hub.restored();
+        member.network.remove_all_peers();
+        for peer in member.membership().members() {
+            member.network.add_peer(peer.id, &peer.peer_urls);
+        }
+        Ok(())
+    }
+
+    fn log_snapshot(&self, message: &'static str, snapshot: &Snapshot) {
         tracing::info!(
             "current-snapshot-index" = self.snapshots.last(),
             "current-applied-index" = self.member.applied(),
-            "incoming-leader-snapshot-index" = at.index,
-            "incoming-leader-snapshot-term" = at.term,
-            "applied snapshot"
+            "incoming-leader-snapshot-index" = snapshot.metadata.index,
+            "incoming-leader-snapshot-term" = snapshot.metadata.term,
+            "{message}"
         );
-        Ok(())
     }
 
     /// Has the state sent to a member that is too far behind for the log.
@@ -187,29 +271,28 @@ impl Applier {
         wakes.flush();
     }
 
-    fn apply_entry(&mut self, entry: &Entry, wakes: &mut Wakes) -> Result<Next, Fatal> {
-        let mut around = Around {
+    /// The state machine, and what is around it.
+    pub fn split<'a>(&'a mut self, wakes: &'a mut Wakes) -> (&'a mut StateMachine, Around<'a>) {
+        let around = Around {
             member: &self.member,
-            signals: &self.signals,
             snapshots: &mut self.snapshots,
             conf_state: &mut self.conf_state,
-            events: &self.events,
             told_of_v2: &mut self.told_of_v2,
+            postponed: &mut self.postponed,
             running: "",
             wakes,
         };
-        self.machine.follow(entry, &mut around)
+        (&mut self.machine, around)
     }
 }
 
 /// What the entries concern outside of the state machine.
-struct Around<'a> {
-    member: &'a Member,
-    signals: &'a Signals,
+pub(super) struct Around<'a> {
+    member: &'a Arc<Member>,
     snapshots: &'a mut Snapshots,
     conf_state: &'a mut ConfState,
-    events: &'a Sender<Event>,
     told_of_v2: &'a mut u64,
+    postponed: &'a mut Option<Waiter>,
     /// Name of the request that is being applied.
     running: &'static str,
     wakes: &'a mut Wakes,
@@ -258,10 +341,6 @@ impl Surroundings for Around<'_> {
                 let size = result.as_ref().map(slowlog::response_size);
                 slowlog::apply_took_too_long(metrics, (took, expected), &entry.data, size);
             }
-            if matches!(result, Err(api::Error::Corrupt)) && self.member.store.is_altered() {
-                // A newcomer must not get the entry out of the log and do what was refused here.
-                self.snapshots.force();
-            }
             if let Err(error) = result
                 && !matches!(error, api::Error::Compacted)
             {
@@ -275,6 +354,10 @@ impl Surroundings for Around<'_> {
             let applied = Some((started, took));
             waiter.answer(Ended { outcome, applied }, self.wakes);
         }
+    }
+
+    fn postpone(&mut self, waiter: Option<Waiter>) {
+        *self.postponed = waiter;
     }
 
     fn change_raft(
@@ -299,7 +382,7 @@ impl Surroundings for Around<'_> {
             self.member.node.applied(index);
         }
         if let Ok(effect) = &verdict.result {
-            self.member.peers.follow(effect);
+            self.member.update_peers(effect);
         }
         if verdict.removed_self {
             self.leave();
@@ -343,29 +426,16 @@ impl Around<'_> {
                     self.snapshots.force();
                 }
                 self.member.note_cluster_version();
-                self.signals.cluster_version.notify_one();
+                self.member.signals.cluster_version.notify_one();
             }
         }
     }
 
     /// This member does not belong to the cluster any more.
     fn leave(&self) {
-        let events = self.events.clone();
-        let told = events.clone();
-        let later = move || {
-            std::thread::sleep(LEAVE_AFTER);
-            // If nobody listens, the process is ending already.
-            let _ = events.send(Event::Removed);
-        };
-        if std::thread::Builder::new()
-            .name("leave".into())
-            .spawn(later)
-            .is_err()
-        {
-            let _ = told.send(Event::Removed);
-        }
+        self.member.spawn(|member| async move {
+            member.runtime.sleep(member.intervals.leave).await;
+            member.notify(Event::Removed);
+        });
     }
 }
-
-/// How long a removed member goes on, so that the others hear of the removal from it and its clients get answers.
-const LEAVE_AFTER: Duration = Duration::from_secs(1);

@@ -1,7 +1,7 @@
 //! Who asks, whether they may, logins, and changes of users and roles.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use api::Error;
 use api::etcdserverpb as pb;
@@ -26,6 +26,7 @@ fn forget_hash(op: &mut AuthOp) {
 }
 
 /// A random value that cannot be foreseen.
+#[allow(clippy::disallowed_methods)] // salts and tokens are secrets, not decisions
 fn random(bytes: &mut [u8]) -> Result<(), Error> {
     aws_lc_rs::rand::fill(bytes)
         .map_err(|_| Error::other(api::Code::Internal, "no random numbers".to_owned()))
@@ -37,9 +38,7 @@ impl auth::Clock for Member {
     }
 
     fn since_1970(&self) -> Duration {
-        SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default()
+        self.runtime.unix_time()
     }
 }
 
@@ -54,6 +53,13 @@ impl Auth for Member {
             Need::User => permissions.is_identified(info.is_some()),
             Need::Root => permissions.is_admin((&info).into()),
             Need::Watch(key, end) => permissions.check_watch((&info).into(), key, end),
+        }
+    }
+
+    async fn pin_identity(&self, caller: &Caller) -> Caller {
+        match (caller, self.identify(caller).await) {
+            (Caller::Token(_), Ok(Some(info))) => Caller::CommonName(info.username),
+            _ => caller.clone(),
         }
     }
 
@@ -110,17 +116,17 @@ impl Member {
     }
 
     async fn holder(&self, token: &str) -> Result<Option<AuthInfo>, Error> {
-        let deadline = tokio::time::Instant::now() + self.limits.request_timeout;
+        let deadline = self.runtime.now() + self.limits.request_timeout;
         loop {
             let credentials = Credentials::Token(token);
             match self.auth.identify(&credentials, self.applied(), self)? {
                 Identity::Known(info) => return Ok(info),
                 // The index is the client's own claim, so nothing is kept for it.
-                Identity::AfterIndex(_) if tokio::time::Instant::now() >= deadline => {
+                Identity::AfterIndex(_) if self.runtime.now() >= deadline => {
                     return Err(Error::InvalidAuthToken);
                 }
                 Identity::AfterIndex(_) if self.is_stopping() => return Err(Error::Stopped),
-                Identity::AfterIndex(_) => tokio::time::sleep(TOKEN_POLL).await,
+                Identity::AfterIndex(_) => self.runtime.sleep(TOKEN_POLL).await,
             }
         }
     }

@@ -1,14 +1,11 @@
-//! What a member does unasked: publishing itself, expiring leases, following versions, giving up on
-//! requests that take too long, removing old files.
-//!
-//! All of it runs on one thread with a runtime of its own, so that none of it competes with clients for
-//! a frontend's attention.
+//! A member's periodic tasks: publishing its attributes, expiring leases, timing requests out, purging old files.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use apply::Op;
 use config::Config;
+use process::Event;
 use service::Caller;
 use tokio::sync::Notify;
 
@@ -22,8 +19,6 @@ const TOKENS: Duration = Duration::from_secs(1);
 const ROUND: Duration = Duration::from_mins(1);
 /// How often some values are looked at for that.
 const AGING: Duration = Duration::from_millis(100);
-/// How often old files are looked for.
-const PURGE: Duration = Duration::from_secs(30);
 /// Revocations of expired leases that may be under way at once.
 const REVOKES: usize = 16;
 
@@ -38,99 +33,57 @@ pub struct Signals {
     pub stop: Notify,
 }
 
-/// Where old files are and how many are kept; 0 means all.
-#[derive(Clone, Debug)]
-#[allow(missing_docs)] // directories, and the flags of the same names
-pub struct Files {
-    pub snap: std::path::PathBuf,
-    pub wal: std::path::PathBuf,
-    pub max_snapshots: usize,
-    pub max_wals: usize,
+/// How many old files are kept; 0 means all.
+#[derive(Clone, Copy, Debug)]
+struct Retention {
+    snapshots: usize,
+    segments: usize,
 }
 
-/// What the background needs beside the member.
-pub struct Background {
-    /// The member.
-    pub member: Arc<Member>,
-    /// Its signals.
-    pub signals: Arc<Signals>,
-    /// What was configured.
-    pub config: Config,
-    /// Where old files are.
-    pub files: Files,
-    /// To the main thread: told once the member's attributes are in the log.
-    pub events: std::sync::mpsc::Sender<process::Event>,
-}
-
-impl Background {
-    /// Starts the thread.
-    pub fn spawn(self) -> std::io::Result<std::thread::JoinHandle<()>> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_time()
-            .build()?;
-        std::thread::Builder::new()
-            .name("background".into())
-            .spawn(move || {
-                let signals = Arc::clone(&self.signals);
-                runtime.block_on(async move {
-                    self.start();
-                    signals.stop.notified().await;
-                });
-            })
+/// Spawns all tasks of a member.
+pub(super) fn start(member: &Arc<Member>, config: &Config) {
+    // An invalid option was rejected at start-up.
+    if let Ok(Some(option)) = config.auto_compaction() {
+        member.spawn(|member| super::compactor::run(member, option));
     }
-
-    fn start(self) {
-        let Self {
-            member,
-            signals,
-            config,
-            files,
-            events,
-        } = self;
-        // What cannot be read was refused at the start.
-        if let Ok(Some(option)) = config.auto_compaction() {
-            tokio::spawn(super::compactor::run(Arc::clone(&member), option));
-        }
-        super::corruption::start(&member, &config);
-        tokio::spawn(super::agreement::watch(Arc::clone(&member), events.clone()));
-        if config.auto_promote_learners {
-            tokio::spawn(super::promotion::run(Arc::clone(&member)));
-        }
-        tokio::spawn(purge(Arc::clone(&member), files.clone()));
-        tokio::spawn(sweep(Arc::clone(&member)));
-        tokio::spawn(fulfil_wishes(Arc::clone(&member)));
-        tokio::spawn(expire_leases(Arc::clone(&member)));
-        tokio::spawn(sweep_tokens(Arc::clone(&member)));
-        tokio::spawn(age_values(Arc::clone(&member)));
-        let every = config.downgrade_check_time;
-        super::versions::start(&member, &signals, every, &files);
-        let (waiting, leaderless) = (Arc::clone(&member), events.clone());
-        tokio::spawn(async move {
-            if waiting.lacks_leader().await {
-                // If nobody listens, the process is ending already.
-                let _ = leaderless.send(process::Event::Leaderless);
-            }
-        });
-        tokio::spawn(async move {
-            if publish(&member, &config).await {
-                member.serving.publish();
-                // `etcdutl migrate` may have taken the database back to an earlier release.
-                signals.cluster_version.notify_one();
-                // If nobody listens, the process is ending already.
-                let _ = events.send(process::Event::Published);
-            }
-        });
+    super::integrity::start(member, config);
+    if config.auto_promote_learners {
+        member.spawn(super::promotion::run);
     }
+    let retention = Retention {
+        snapshots: config.max_snapshots as usize,
+        segments: config.max_wals as usize,
+    };
+    member.spawn(|member| purge(member, retention));
+    member.spawn(sweep);
+    member.spawn(fulfil_wishes);
+    member.spawn(expire_leases);
+    member.spawn(sweep_tokens);
+    member.spawn(age_values);
+    super::versions::start(member, config.downgrade_check_time);
+    member.spawn(|member| async move {
+        if member.lacks_leader().await {
+            member.notify(Event::Leaderless);
+        }
+    });
+    let config = config.clone();
+    member.spawn(|member| async move {
+        if publish(&member, &config).await {
+            member.finish_catching_up().await;
+            member.serving.publish();
+            // `etcdutl migrate` may have taken the database back to an earlier release.
+            member.signals.cluster_version.notify_one();
+            member.notify(Event::Published);
+        }
+    });
 }
 
 /// Ends requests and reads that took too long.
 async fn sweep(member: Arc<Member>) {
     let limit = member.limits.request_timeout;
-    let mut ticks = tokio::time::interval(SWEEP);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while !member.is_stopping() {
-        ticks.tick().await;
-        let now = Instant::now();
+        member.runtime.sleep(SWEEP).await;
+        let now = member.runtime.now();
         member
             .proposer
             .pending
@@ -145,10 +98,8 @@ async fn sweep(member: Arc<Member>) {
 
 /// Frees what ended tokens take.
 async fn sweep_tokens(member: Arc<Member>) {
-    let mut ticks = tokio::time::interval(TOKENS);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while !member.is_stopping() {
-        ticks.tick().await;
+        member.runtime.sleep(TOKENS).await;
         member.auth.provider().sweep(member.now());
     }
 }
@@ -156,7 +107,7 @@ async fn sweep_tokens(member: Arc<Member>) {
 /// Frees what values take that nobody asks for.
 async fn age_values(member: Arc<Member>) {
     while !member.is_stopping() {
-        tokio::time::sleep(AGING).await;
+        member.runtime.sleep(AGING).await;
         // Such a watcher wants any value when it changes. In the file a compaction may be faster than the answer.
         if member.hub.stats().with_prev_kv == 0 {
             member.store.age_values(AGING.div_duration_f64(ROUND));
@@ -178,11 +129,9 @@ async fn fulfil_wishes(member: Arc<Member>) {
 
 /// Proposes the revocation of leases whose time is over; only the leader's lessor has any.
 async fn expire_leases(member: Arc<Member>) {
-    let mut ticks = tokio::time::interval(lease::ROUND);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let permits = Arc::new(tokio::sync::Semaphore::new(REVOKES));
     while !member.is_stopping() {
-        ticks.tick().await;
+        member.runtime.sleep(lease::ROUND).await;
         let mut left = lease::EXPIRED_PER_ROUND;
         loop {
             let expired = member.lessor().expired(member.now(), left);
@@ -191,7 +140,7 @@ async fn expire_leases(member: Arc<Member>) {
                 let Ok(permit) = Arc::clone(&permits).acquire_owned().await else {
                     return;
                 };
-                tokio::spawn(revoke(Arc::clone(&member), id, permit));
+                member.spawn(|member| revoke(member, id, permit));
             }
             if !expired.more || left == 0 {
                 break;
@@ -284,41 +233,37 @@ async fn publish(member: &Arc<Member>, config: &Config) -> bool {
                     %error,
                     "failed to publish local member to cluster through raft"
                 );
-                tokio::time::sleep(Duration::from_millis(100)).await;
+                member.runtime.sleep(Duration::from_millis(100)).await;
             }
         }
     }
 }
 
 /// Removes old segments and snapshots.
-async fn purge(member: Arc<Member>, files: Files) {
+async fn purge(member: Arc<Member>, keep: Retention) {
+    let (dirs, interval) = (&member.dirs, member.intervals.purge);
     for (dir, suffix, max) in [
-        (&files.snap, "snap.db", files.max_snapshots),
-        (&files.snap, "snap", files.max_snapshots),
-        (&files.wal, "wal", files.max_wals),
+        (&dirs.snap, "snap.db", keep.snapshots),
+        (&dirs.snap, "snap", keep.snapshots),
+        (&dirs.wal, "wal", keep.segments),
     ] {
         if max > 0 {
             let dir = dir.display().to_string();
-            let interval = gotext::GoDuration(PURGE);
+            let interval = gotext::GoDuration(interval);
             tracing::info!(dir, suffix, max, %interval, "started to purge file");
         }
     }
-    let mut ticks = tokio::time::interval(PURGE);
     while !member.is_stopping() {
-        ticks.tick().await;
-        let files = files.clone();
-        let done = process::blocking("purge", move || purge_once(&files)).await;
-        match done {
+        let (fs, dirs) = (Arc::clone(&member.fs), dirs.clone());
+        let purge = move || {
+            wal::purge::snapshots(fs.as_ref(), &dirs.snap, keep.snapshots)?;
+            wal::purge::segments(fs.as_ref(), &dirs.wal, keep.segments).map(drop)
+        };
+        match member.runtime.blocking("purge", purge).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::error!(%error, "failed to purge files"),
             Err(_) => return,
         }
+        member.runtime.sleep(interval).await;
     }
-}
-
-fn purge_once(files: &Files) -> Result<(), wal::Error> {
-    let fs = disk::RealFs;
-    wal::purge::snapshots(&fs, &files.snap, files.max_snapshots)?;
-    wal::purge::segments(&fs, &files.wal, files.max_wals)?;
-    Ok(())
 }

@@ -2,7 +2,6 @@
 
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::Instant;
 
 use consensus::{Events, Leadership, LeadershipChange, ReadError, ReadOutcome};
 use process::{Event, StartError};
@@ -82,7 +81,7 @@ impl consensus::ReadSink for BridgeReads {
             return;
         };
         for number in outcome.ids {
-            let now = Instant::now();
+            let now = member.runtime.now();
             let next = match outcome.result {
                 Ok(index) => member
                     .reads

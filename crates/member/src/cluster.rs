@@ -1,6 +1,6 @@
 //! Membership as clients see and change it.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use cluster::{Change, Reconfiguration};
@@ -35,23 +35,11 @@ impl Cluster for Member {
         peer_urls: Vec<String>,
         as_learner: bool,
     ) -> Result<pb::Member, api::Error> {
-        if self.store.is_altered() {
-            // The newcomer would take what is damaged here for sound.
-            return Err(api::Error::Corrupt);
-        }
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
+        let now = self.runtime.unix_time();
         let mut member = cluster::Member::new("", &peer_urls, "", Some(now.as_secs() as i64));
         member.is_learner = as_learner;
         let added = to_wire(&member);
-        self.check_strict(if as_learner {
-            Reconfiguration::AddLearner
-        } else {
-            Reconfiguration::AddVoter
-        })?;
-        self.change_members(&Change::Add { member, as_learner })
-            .await?;
+        self.add_member(member).await?;
         Ok(added)
     }
 
@@ -74,7 +62,7 @@ impl Cluster for Member {
             Caller::Token(token) => Some(token.to_string()),
             Caller::Nobody | Caller::CommonName(_) | Caller::Root => None,
         };
-        let deadline = tokio::time::Instant::now() + self.limits.request_timeout;
+        let deadline = self.runtime.now() + self.limits.request_timeout;
         loop {
             if self.is_leader() {
                 let result = self.promote_here(id).await;
@@ -83,7 +71,7 @@ impl Cluster for Member {
             for url in self.leader_urls().unwrap_or_default() {
                 let timeout = self.limits.request_timeout;
                 let token = token.as_deref();
-                match self.peers.client.promote(&url, id, token, timeout).await {
+                match self.network.promote(&url, id, token, timeout).await {
                     Ok(_) => {
                         self.hear_of_promotion(id).await;
                         return Ok(());
@@ -102,10 +90,10 @@ impl Cluster for Member {
             if self.is_stopping() {
                 return Err(api::Error::Stopped);
             }
-            if tokio::time::Instant::now() >= deadline {
+            if self.runtime.now() >= deadline {
                 return Err(api::Error::Timeout);
             }
-            tokio::time::sleep(RETRY).await;
+            self.runtime.sleep(RETRY).await;
         }
     }
 
@@ -118,15 +106,33 @@ impl Cluster for Member {
 }
 
 impl Member {
+    /// Adds a member whose id is chosen already.
+    pub async fn add_member(&self, member: cluster::Member) -> Result<(), api::Error> {
+        // A newcomer needs a snapshot, which this member cannot send and no other member could.
+        let is_only_voter = self.membership().is_last_voter(self.id);
+        if is_only_voter && !self.limits.report_only && !self.store.unrepaired_records().is_empty()
+        {
+            return Err(api::Error::Corrupt);
+        }
+        let as_learner = member.is_learner;
+        self.check_strict(if as_learner {
+            Reconfiguration::AddLearner
+        } else {
+            Reconfiguration::AddVoter
+        })?;
+        self.change_members(&Change::Add { member, as_learner })
+            .await
+    }
+
     /// The answer lists the members as this one knows them, and the leader is ahead of it.
     async fn hear_of_promotion(&self, id: u64) {
-        let until = tokio::time::Instant::now() + APPLY_WAIT;
+        let until = self.runtime.now() + APPLY_WAIT;
         let learns = || {
             let membership = self.membership();
             membership.member(id).is_some_and(|one| one.is_learner)
         };
-        while learns() && !self.is_stopping() && tokio::time::Instant::now() < until {
-            tokio::time::sleep(LOOK).await;
+        while learns() && !self.is_stopping() && self.runtime.now() < until {
+            self.runtime.sleep(LOOK).await;
         }
     }
 
@@ -145,6 +151,10 @@ impl Member {
             return Err(api::Error::LearnerNotReady);
         }
         cluster::check_promotable(self.membership().member(id))?;
+        if self.is_suspect_learner(id).await {
+            tracing::error!("learner-id" = %gotext::Hex(id), "rejecting promote learner: its data is corrupt or incomplete");
+            return Err(api::Error::LearnerNotReady);
+        }
         self.check_strict(Reconfiguration::Promote(id))?;
         self.change_members(&Change::Promote(id)).await?;
         self.metrics.server.learner_promote_successes.inc();
@@ -191,7 +201,10 @@ impl Member {
         let id = self.proposer.ids.next();
         let change = change.encode(id);
         let proposed = Proposed::Members(change.encode_to_vec().into());
-        let wait = self.proposer.pending.register(id, proposed, Instant::now());
+        let wait = self
+            .proposer
+            .pending
+            .register(id, proposed, self.runtime.now());
         let (kind, node_id) = (change.r#type(), change.node_id);
         if self.node.propose_conf_change(change).is_err() {
             self.proposer.pending.refuse(id, api::Error::Stopped);

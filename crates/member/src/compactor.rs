@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::etcdserverpb::CompactionRequest;
 use config::AutoCompaction;
@@ -79,7 +79,7 @@ async fn run_periodic(member: &Arc<Member>, period: Duration) {
     let mut window = Window::new(period, member.now());
     let pause = sample_interval(period);
     while !member.is_stopping() {
-        tokio::time::sleep(pause).await;
+        member.runtime.sleep(pause).await;
         window.sample(member.store.current_revision());
         let now = member.now();
         let Some(revision) = window.wanted(now).filter(|_| member.is_leader()) else {
@@ -90,13 +90,13 @@ async fn run_periodic(member: &Arc<Member>, period: Duration) {
             "compact-period" = %GoDuration(period),
             "starting auto periodic compaction"
         );
-        let began = Instant::now();
+        let began = member.runtime.now();
         match compact(member, revision).await {
             Ok(()) => {
                 tracing::info!(
                     revision,
                     "compact-period" = %GoDuration(period),
-                    took = %GoDuration(began.elapsed()),
+                    took = %GoDuration(member.runtime.since(began)),
                     "completed auto periodic compaction"
                 );
                 window.done(revision, now);
@@ -115,7 +115,7 @@ async fn run_periodic(member: &Arc<Member>, period: Duration) {
 async fn run_revision(member: &Arc<Member>, retention: i64) {
     let mut last = 0;
     while !member.is_stopping() {
-        tokio::time::sleep(REVISION_INTERVAL).await;
+        member.runtime.sleep(REVISION_INTERVAL).await;
         let revision = member.store.current_revision() - retention;
         if revision <= 0 || revision == last || !member.is_leader() {
             continue;
@@ -125,14 +125,14 @@ async fn run_revision(member: &Arc<Member>, retention: i64) {
             "revision-compaction-retention" = retention,
             "starting auto revision compaction"
         );
-        let began = Instant::now();
+        let began = member.runtime.now();
         match compact(member, revision).await {
             Ok(()) => {
                 last = revision;
                 tracing::info!(
                     revision,
                     "revision-compaction-retention" = retention,
-                    took = %GoDuration(began.elapsed()),
+                    took = %GoDuration(member.runtime.since(began)),
                     "completed auto revision compaction"
                 );
             }

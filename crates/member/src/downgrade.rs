@@ -1,4 +1,4 @@
-//! The way of a cluster to the minor release before, as clients ask for it (docs/membership.md).
+//! The way of a cluster to the minor release before, as clients ask for it (docs/internals/membership.md).
 
 use api::etcdserverpb as pb;
 use api::membershippb::DowngradeInfoSetRequest;

@@ -31,11 +31,15 @@ impl Kv for Member {
         caller: &Caller,
         request: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, api::Error> {
-        let started = Instant::now();
+        let started = self.runtime.now();
         // A copy that shares the keys: the text of a slow range is made of it.
         let asked = request.clone();
-        let result = self.range_counted(caller, request, started).await;
-        let took = started.elapsed();
+        let mut result = self.range_counted(caller, request, started).await;
+        if matches!(result, Err(api::Error::Corrupt)) {
+            let read = || self.range_counted(caller, asked.clone(), started);
+            result = Box::pin(self.retry_after_repair(read)).await;
+        }
+        let took = self.runtime.since(started);
         let counted = &self.metrics.server.request_duration;
         counted.observe("Range", result.is_ok(), took.as_secs_f64());
         let expected = self.limits.warning_apply;
@@ -80,9 +84,13 @@ impl Kv for Member {
         request: pb::TxnRequest,
     ) -> Result<pb::TxnResponse, api::Error> {
         let mut response = if is_read_only(&request) {
-            let started = Instant::now();
-            let result = Box::pin(self.read_only_txn(caller, &request)).await;
-            self.note_read_only_txn(started.elapsed(), &request, &result);
+            let started = self.runtime.now();
+            let read = || self.read_only_txn(caller, &request);
+            let mut result = Box::pin(read()).await;
+            if matches!(result, Err(api::Error::Corrupt)) {
+                result = Box::pin(self.retry_after_repair(read)).await;
+            }
+            self.note_read_only_txn(self.runtime.since(started), &request, &result);
             result?
         } else {
             let response = self.propose_for(caller, Op::Txn(request)).await?;
@@ -100,9 +108,18 @@ impl Kv for Member {
         let result = self.propose(Op::Compaction(request)).await;
         if physical && matches!(result, Ok(_) | Err(api::Error::Compacted)) {
             let store = Arc::clone(&self.store);
-            process::blocking("compact-wait", move || store.wait_compaction(revision))
-                .await?
-                .map_err(apply::store_error)?;
+            // The compaction may have deleted the last corrupt record, and the client may rely on that at once.
+            let wait = move || {
+                store.wait_compaction(revision)?;
+                if store.has_corrupt_records() {
+                    // The repair task reviews them again if the database is being replaced.
+                    let _ = store.review_corrupt_records();
+                }
+                Ok(())
+            };
+            let waited = self.runtime.blocking("compact-wait", wait).await?;
+            waited.map_err(apply::store_error)?;
+            self.integrity.request_review();
         }
         let mut response = expect_response!(result?, Compaction);
         response.header.get_or_insert_default().revision = self.store.current_revision();
@@ -113,7 +130,8 @@ impl Kv for Member {
 
 impl Member {
     /// Waits until this member may answer from what it has applied. One that stops may have a reason not to.
-    async fn may_read(&self, serializable: bool) -> Result<(), api::Error> {
+    async fn may_read(&self, caller: &Caller, serializable: bool) -> Result<(), api::Error> {
+        self.check_quarantine(caller)?;
         match serializable {
             true if self.is_stopping() => Err(api::Error::Stopped),
             true => Ok(()),
@@ -127,8 +145,8 @@ impl Member {
         request: pb::RangeRequest,
         began: Instant,
     ) -> Result<pb::RangeResponse, api::Error> {
-        self.may_read(request.serializable).await?;
-        let turn = Instant::now();
+        self.may_read(caller, request.serializable).await?;
+        let turn = self.runtime.now();
         let mut response = if self.auth.enabled() {
             // Apart, so that the future of the usual case stays small.
             Box::pin(self.permitted_range(caller, request)).await?
@@ -136,7 +154,7 @@ impl Member {
             self.range_applied(request).await?
         };
         self.fill(&mut response.header);
-        note_read(began, turn);
+        note_read(began, turn, self.runtime.now());
         Ok(response)
     }
 
@@ -159,7 +177,7 @@ impl Member {
         &self,
         request: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, api::Error> {
-        let started = Instant::now();
+        let started = self.runtime.now();
         let result = if self.is_long(&request) {
             let store = Arc::clone(&self.store);
             self.bulk.run(move || range_now(&store, &request)).await?
@@ -167,7 +185,7 @@ impl Member {
             range_now(&self.store, &request)
         };
         self.metrics.mvcc.read(1);
-        let took = started.elapsed().as_secs_f64();
+        let took = self.runtime.since(started).as_secs_f64();
         self.metrics.server.ranged(result.is_ok(), took);
         result
     }
@@ -228,9 +246,9 @@ impl Member {
         caller: &Caller,
         request: &pb::TxnRequest,
     ) -> Result<pb::TxnResponse, api::Error> {
-        let began = Instant::now();
-        self.may_read(is_serializable(request)).await?;
-        let turn = Instant::now();
+        let began = self.runtime.now();
+        self.may_read(caller, is_serializable(request)).await?;
+        let turn = self.runtime.now();
         let info = self.identify(caller).await?;
         // Its branches hold ranges only, so no lease is asked for.
         let keys = |_| [] as [&[u8]; 0];
@@ -241,19 +259,19 @@ impl Member {
         let ranges = request.compare.len() + response.responses.len();
         self.metrics.mvcc.read(ranges);
         self.auth.still_current(info.as_ref())?;
-        note_read(began, turn);
+        note_read(began, turn, self.runtime.now());
         Ok(response)
     }
 }
 
 /// Leaves to the call where the time of a read went: it knew its index at `turn`.
-fn note_read(began: Instant, turn: Instant) {
+fn note_read(began: Instant, turn: Instant, ended: Instant) {
     let breakdown = slowlog::Breakdown {
         began,
         queue: Duration::ZERO,
         raft: turn.saturating_duration_since(began),
         sync: Duration::ZERO,
-        apply: turn.elapsed(),
+        apply: ended.saturating_duration_since(turn),
     };
     breakdown.note();
 }

@@ -33,7 +33,7 @@ impl Leadership {
 impl Member {
     /// Leader, role or term changed.
     pub(crate) fn note_leadership(&self, change: &LeadershipChange) {
-        let now = Instant::now();
+        let now = self.runtime.now();
         let mut times = self.leadership.lock();
         if change.now.leader != change.before.leader {
             self.note_leader(change.now.leader);
@@ -78,7 +78,7 @@ impl Member {
     }
 
     fn connected_since(&self, id: u64, since: Instant) -> bool {
-        let active = self.peers.transport.active_since(id);
+        let active = self.network.active_since(id);
         active.is_some_and(|active| active < since)
     }
 
@@ -96,10 +96,11 @@ impl Member {
         let leader = self.node.leader();
         let gone = async {
             while self.node.leader() == leader && !self.is_stopping() {
-                tokio::time::sleep(LOOK).await;
+                self.runtime.sleep(LOOK).await;
             }
         };
         tokio::select! {
+            biased;
             answer = asked => Some(answer),
             () = gone => None,
         }

@@ -62,7 +62,7 @@ impl Lease for Member {
                 .permissions()
                 .check_lease_write((&info).into(), id, &keys)?;
         }
-        let deadline = tokio::time::Instant::now() + self.limits.request_timeout;
+        let deadline = self.runtime.now() + self.limits.request_timeout;
         loop {
             let renewed = match self.leader_urls() {
                 Some(urls) => self.renew_at_leader(&urls, id).await,
@@ -77,8 +77,11 @@ impl Lease for Member {
     }
 
     fn lease_renew_now(&self, id: i64, at: Instant) -> Option<i64> {
-        // A failpoint may hold up a renewal.
-        if failpoint::ARE_THERE || self.auth.enabled() || self.is_stopping() {
+        // This path must not block, which a failpoint that sleeps would do.
+        if failpoint::may_sleep!(beforeCheckpointInLeaseRenew)
+            || self.auth.enabled()
+            || self.is_stopping()
+        {
             return None;
         }
         // A sole voter leads as long as it has an index for reads.
@@ -86,6 +89,7 @@ impl Lease for Member {
         if self.applied() < index {
             return None;
         }
+        failpoint::pass!(beforeCheckpointInLeaseRenew);
         let now = at.saturating_duration_since(self.epoch);
         match self.lessor().renew(id, now) {
             Ok(Renewal::Renewed {
@@ -102,6 +106,7 @@ impl Lease for Member {
         caller: &Caller,
         request: pb::LeaseTimeToLiveRequest,
     ) -> Result<pb::LeaseTimeToLiveResponse, api::Error> {
+        self.check_quarantine(caller)?;
         self.permit(caller, Need::User).await?;
         let info = self.identify(caller).await?;
         let revision = self.auth.revision();
@@ -121,6 +126,7 @@ impl Lease for Member {
     }
 
     async fn lease_leases(&self, caller: &Caller) -> Result<Vec<i64>, api::Error> {
+        self.check_quarantine(caller)?;
         self.permit(caller, Need::User).await?;
         let info = self.identify(caller).await?;
         let revision = self.auth.revision();
@@ -168,18 +174,18 @@ impl Member {
     }
 
     /// A pause before another try, unless it is too late for one.
-    async fn retry_lease(&self, deadline: tokio::time::Instant) -> Result<(), api::Error> {
+    async fn retry_lease(&self, deadline: Instant) -> Result<(), api::Error> {
         if self.is_stopping() {
             return Err(api::Error::Stopped);
         }
-        if tokio::time::Instant::now() >= deadline {
+        if self.runtime.now() >= deadline {
             return Err(if self.node.leader() == 0 {
                 api::Error::NoLeader
             } else {
                 api::Error::Timeout
             });
         }
-        tokio::time::sleep(EXPIRED_POLL).await;
+        self.runtime.sleep(EXPIRED_POLL).await;
         Ok(())
     }
 
@@ -187,7 +193,7 @@ impl Member {
     async fn renew_at_leader(&self, urls: &[String], id: i64) -> Option<i64> {
         let timeout = self.limits.request_timeout;
         for url in urls {
-            let asked = self.peers.client.renew_lease(url, id, timeout);
+            let asked = self.network.renew_lease(url, id, timeout);
             match self.while_it_leads(asked).await? {
                 Ok(ttl) => return Some(ttl),
                 Err(peer::ForwardError::Answer(peer::LeaseError::NotFound)) => return Some(0),
@@ -199,7 +205,7 @@ impl Member {
 
     /// Renews a lease for a member that takes this one for the leader.
     pub(crate) async fn renew_for_peer(&self, id: i64) -> Result<i64, api::Error> {
-        let deadline = tokio::time::Instant::now() + self.limits.request_timeout;
+        let deadline = self.runtime.now() + self.limits.request_timeout;
         while self.still_leads().await {
             match self.renew_here(id).await? {
                 Some(0) => return Err(api::Error::LeaseNotFound),
@@ -226,7 +232,7 @@ impl Member {
         &self,
         request: pb::LeaseTimeToLiveRequest,
     ) -> Result<pb::LeaseTimeToLiveResponse, api::Error> {
-        let deadline = tokio::time::Instant::now() + self.limits.request_timeout;
+        let deadline = self.runtime.now() + self.limits.request_timeout;
         loop {
             let found = match self.leader_urls() {
                 Some(urls) => self.time_to_live_at_leader(&urls, request).await,
@@ -257,7 +263,7 @@ impl Member {
     ) -> Option<pb::LeaseTimeToLiveResponse> {
         let timeout = self.limits.request_timeout;
         for url in urls {
-            let asked = self.peers.client.lease_time_to_live(url, request, timeout);
+            let asked = self.network.lease_time_to_live(url, request, timeout);
             match self.while_it_leads(asked).await? {
                 Ok(response) => return Some(response),
                 Err(peer::ForwardError::Answer(peer::LeaseError::NotFound)) => {

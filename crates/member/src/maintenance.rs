@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use api::etcdserverpb as pb;
 use apply::{Op, Response};
-use process::{blocking, server_version};
+use process::server_version;
 use service::{Maintenance, Snapshot, State as _};
 
 use super::kv::expect_response;
@@ -43,13 +43,7 @@ impl Maintenance for Member {
         for alarm in self.alarms.list() {
             errors.push(alarm_text(&alarm));
         }
-        for lost in self.lost_members() {
-            let id = gotext::Hex(lost.id);
-            errors.push(format!(
-                "member {id} has given its data up: {}",
-                lost.reason
-            ));
-        }
+        errors.extend(self.integrity_errors());
         let membership = self.membership();
         let downgrade = membership.downgrade();
         pb::StatusResponse {
@@ -108,20 +102,23 @@ impl Maintenance for Member {
             }
             result
         };
-        let result = blocking("defrag", work).await?;
+        let result = self.runtime.blocking("defrag", work).await?;
         result.map_err(|e| unknown(&e))
     }
 
     async fn hash(&self) -> Result<u32, api::Error> {
         let backend = Arc::clone(&self.backend);
-        blocking("hash", move || backend.hash())
+        self.runtime
+            .blocking("hash", move || backend.hash())
             .await?
             .map_err(|e| unknown(&e))
     }
 
     async fn hash_kv(&self, revision: i64) -> Result<pb::HashKvResponse, api::Error> {
         let store = Arc::clone(&self.store);
-        let hash = blocking("hash-kv", move || store.hash_kv(revision))
+        let hash = self
+            .runtime
+            .blocking("hash-kv", move || store.hash_kv(revision))
             .await?
             .map_err(apply::store_error)?;
         Ok(pb::HashKvResponse {
@@ -136,9 +133,13 @@ impl Maintenance for Member {
         if self.is_stopping() {
             return Err(api::Error::Stopped);
         }
+        self.check_quarantine(&service::Caller::Nobody)?;
+        // The image is verified while it is sent, and would fail with a record whose repair is in progress.
+        self.retry_after_repair(|| std::future::ready(Ok(())))
+            .await?;
         let store = Arc::clone(&self.store);
         let leeway = self.leeway(deadline);
-        let frozen = blocking("snapshot", move || {
+        let frozen = self.runtime.blocking("snapshot", move || {
             let image = store.image()?;
             let pace = Mutex::new(store.backend().pace(image.bytes.len(), leeway));
             Ok::<_, mvcc::Error>(Frozen {
@@ -175,12 +176,14 @@ impl Maintenance for Member {
         self.node
             .transfer_leader(target)
             .map_err(|_| api::Error::Stopped)?;
-        let deadline = tokio::time::Instant::now() + self.limits.request_timeout;
+        let deadline = self.runtime.now() + self.limits.request_timeout;
         while self.node.leader() != target {
-            if tokio::time::Instant::now() >= deadline {
+            if self.runtime.now() >= deadline {
                 return Err(api::Error::TimeoutLeaderTransfer);
             }
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+            self.runtime
+                .sleep(std::time::Duration::from_millis(20))
+                .await;
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! What all threads of a member share.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 use std::time::{Duration, Instant};
 
@@ -8,51 +9,17 @@ use api::etcdserverpb::ResponseHeader;
 use apply::{AlarmView, Digests, Op, Quota, Response};
 use bootstrap::DataDir;
 use cluster::Membership;
-use config::{Config, Feature};
 use lease::Lessor;
 use metrics::Metrics;
+use process::Event;
 use service::Caller;
 
-use super::last_words::LastWords;
+use super::background::Signals;
+use super::integrity::Integrity;
 use super::leadership::Leadership;
 use super::proposer::Proposer;
 use super::serving::Serving;
-use super::{Bulk, Peers, Reads};
-
-/// What a member allows its clients; the flags of the same names.
-#[derive(Clone, Copy, Debug)]
-pub struct Limits {
-    /// `--max-request-bytes`: longest encoded proposal.
-    pub max_request_bytes: usize,
-    /// One election timeout.
-    pub election_timeout: Duration,
-    /// How long a request may take inside the server.
-    pub request_timeout: Duration,
-    /// `--strict-reconfig-check`.
-    pub strict_reconfig: bool,
-    /// `--warning-apply-duration`: what takes longer to apply or to read is logged.
-    pub warning_apply: Duration,
-    /// Feature `PriorityRequest`: leases can still be revoked when other requests are refused for their number.
-    pub priority_requests: bool,
-    /// Feature `StopGRPCServiceOnDefrag`: clients that ask are told that the server does not serve while it defragments.
-    pub away_in_defrag: bool,
-}
-
-impl Limits {
-    /// As configured.
-    pub fn new(config: &Config) -> Self {
-        let gates = &config.feature_gates;
-        Self {
-            max_request_bytes: config.max_request_bytes as usize,
-            election_timeout: config.election_timeout,
-            request_timeout: config.request_timeout(),
-            strict_reconfig: config.strict_reconfig_check,
-            warning_apply: config.warning_apply_duration,
-            priority_requests: gates.is_enabled(Feature::PriorityRequest),
-            away_in_defrag: gates.is_enabled(Feature::StopGrpcServiceOnDefrag),
-        }
-    }
-}
+use super::{Bulk, Intervals, Limits, Network, Reads, Runtime};
 
 /// One member as its frontends see it.
 pub struct Member {
@@ -62,6 +29,7 @@ pub struct Member {
     pub cluster_id: u64,
     /// What clients may ask.
     pub limits: Limits,
+    pub(crate) intervals: Intervals,
     pub(crate) proposer: Proposer,
     pub(crate) node: consensus::Node,
     pub(crate) store: Arc<mvcc::Store>,
@@ -70,14 +38,18 @@ pub struct Member {
     pub(crate) membership: Arc<RwLock<Membership>>,
     pub(crate) alarms: Arc<AlarmView>,
     pub(crate) digests: Arc<Digests>,
-    pub(super) last_words: LastWords,
+    pub(crate) integrity: Integrity,
     pub(crate) dirs: DataDir,
     pub(crate) quota: Quota,
     pub(crate) hub: Arc<watch::Hub>,
     pub(crate) bulk: Bulk,
     pub(crate) auth: Arc<auth::AuthView>,
     pub(crate) passwords: auth::PasswordPool,
-    pub(crate) peers: Peers,
+    pub(crate) runtime: Arc<dyn Runtime>,
+    pub(crate) network: Arc<dyn Network>,
+    pub(crate) fs: Arc<dyn disk::Fs>,
+    pub(crate) events: Sender<Event>,
+    pub(crate) signals: Arc<Signals>,
     pub(crate) reads: Reads,
     pub(crate) metrics: Arc<Metrics>,
     pub(super) epoch: Instant,
@@ -92,7 +64,40 @@ pub struct Member {
 impl Member {
     /// Time since the member started; leases count in it.
     pub(crate) fn now(&self) -> Duration {
-        self.epoch.elapsed()
+        self.runtime.since(self.epoch)
+    }
+
+    /// The key-value store.
+    pub fn store(&self) -> &Arc<mvcc::Store> {
+        &self.store
+    }
+
+    /// The raft node.
+    pub fn node(&self) -> &consensus::Node {
+        &self.node
+    }
+
+    /// Spawns a background task.
+    pub(crate) fn spawn<F>(self: &Arc<Self>, task: impl FnOnce(Arc<Self>) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.runtime.spawn(Box::pin(task(Arc::clone(self))));
+    }
+
+    /// Sends an event to the process's main thread.
+    pub(crate) fn notify(&self, event: Event) {
+        // Without a receiver the process is exiting already.
+        let _ = self.events.send(event);
+    }
+
+    /// Rejects a client's request for data while the member is quarantined. The member's own requests pass: liveness probes
+    /// must not restart it, and a quarantined leader still has to expire leases.
+    pub(crate) fn check_quarantine(&self, caller: &Caller) -> Result<(), api::Error> {
+        if self.serving.is_quarantined() && !matches!(caller, Caller::Root) {
+            return Err(super::serving::quarantine_error());
+        }
+        Ok(())
     }
 
     /// Index of the last applied entry.
@@ -121,7 +126,8 @@ impl Member {
         self.stopping.load(Ordering::Acquire)
     }
 
-    pub(crate) fn lessor(&self) -> MutexGuard<'_, Lessor> {
+    /// The leases.
+    pub fn lessor(&self) -> MutexGuard<'_, Lessor> {
         self.lessor.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -170,6 +176,7 @@ impl Member {
         op: Op,
     ) -> Result<Response, api::Error> {
         self.may_propose(&op)?;
+        self.check_quarantine(caller)?;
         let info = self.identify(caller).await?;
         self.proposer.propose(info, op).await
     }
@@ -193,7 +200,7 @@ impl Member {
                 Some(wait) => wait.await,
             };
         }
-        let (wait, start) = self.reads.join(Instant::now());
+        let (wait, start) = self.reads.join(self.runtime.now());
         self.start_read_round(start);
         wait.await
     }
@@ -204,7 +211,7 @@ impl Member {
                 Ok(()) => None,
                 Err(consensus::Stopped) => {
                     self.reads
-                        .round_failed(Some(number), &api::Error::Stopped, Instant::now())
+                        .round_failed(Some(number), &api::Error::Stopped, self.runtime.now())
                 }
             };
         }
@@ -215,7 +222,9 @@ impl Member {
         let index = self.node.status().committed;
         match self.reads.wait_applied(index, || self.applied()) {
             None => Ok(()),
-            Some(wait) => tokio::time::timeout(limit, wait)
+            Some(wait) => self
+                .runtime
+                .timeout(limit, wait)
                 .await
                 .unwrap_or(Err(api::Error::TimeoutWaitAppliedIndex)),
         }
@@ -226,6 +235,23 @@ impl Member {
         self.stopping.store(true, Ordering::Release);
         self.proposer.pending.fail_all(&api::Error::Stopped);
         self.reads.fail_all(&api::Error::Stopped);
+    }
+
+    /// Stops raft, the background tasks and the watchers. What was appended becomes durable.
+    pub fn stop(&self) {
+        self.begin_stop();
+        self.signals.stop.notify_one();
+        self.hub.shutdown();
+        self.node.stop();
+    }
+
+    /// Closes the database after [`Member::stop`], once the apply thread has finished. Blocks.
+    pub fn close(&self) -> Result<(), backend::Error> {
+        if self.store.has_corrupt_records() {
+            // The repair task may not have persisted the latest finding.
+            self.review_now();
+        }
+        self.backend.close()
     }
 
     pub(crate) fn wish_no_space_alarm(&self) {

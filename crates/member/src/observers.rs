@@ -110,6 +110,7 @@ impl mvcc::Observer for CompactionObserver {
         self.0.mvcc.compaction.step(took, records);
     }
 
+    #[allow(clippy::disallowed_methods)] // for a metric only
     fn compacted(&self, took: Duration) {
         let unix = SystemTime::now()
             .duration_since(UNIX_EPOCH)

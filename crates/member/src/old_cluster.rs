@@ -1,4 +1,4 @@
-//! Beside members of 3.4 only what they understand may go into the log: they end at anything else (docs/membership.md).
+//! Beside members of 3.4 only what they understand may go into the log: they end at anything else (docs/internals/membership.md).
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -44,15 +44,15 @@ impl Proposer {
     }
 
     async fn encode_for_old(&self, request: &Request) -> Result<Bytes, api::Error> {
-        let began = tokio::time::Instant::now();
+        let began = self.runtime.now();
         loop {
             if let Some(data) = for_old_members(request) {
                 return Ok(data);
             }
-            if began.elapsed() > PATIENCE {
+            if self.runtime.since(began) > PATIENCE {
                 return Err(api::Error::NotCapable);
             }
-            tokio::time::sleep(LOOK).await;
+            self.runtime.sleep(LOOK).await;
             if !self.is_beside_old() {
                 return Ok(apply::encode(request));
             }

@@ -9,7 +9,14 @@ use service::{Auth as _, Caller, Cluster as _, Maintenance as _, Need};
 use super::Member;
 
 /// The member as its peers ask it.
-pub(crate) struct ForPeers(pub Arc<Member>);
+struct ForPeers(Arc<Member>);
+
+impl Member {
+    /// What this member responds to its peers, apart from raft.
+    pub fn peer_api(self: &Arc<Self>) -> Arc<dyn peer::PeerApi> {
+        Arc::new(ForPeers(Arc::clone(self)))
+    }
+}
 
 fn lease_error(error: api::Error) -> LeaseError {
     match error {
@@ -79,13 +86,19 @@ impl peer::PeerApi for ForPeers {
         })
     }
 
-    fn digests(&self) -> Vec<(u64, u32)> {
-        let digests = self.0.digests.all().into_iter();
-        digests.map(|digest| (digest.last, digest.sum)).collect()
+    fn integrity(&self) -> peer::IntegrityReport {
+        self.0.integrity_report()
+    }
+
+    /// Also while quarantined: the checksum proves the record.
+    fn record(&self, position: Vec<u8>, checksum: u32) -> BoxFuture<'_, Option<bytes::Bytes>> {
+        let store = Arc::clone(&self.0.store);
+        let read = move || store.intact_record(&position, checksum);
+        Box::pin(async move { self.0.runtime.blocking("record", read).await.ok()? })
     }
 
     fn given_up(&self, id: u64, reason: String) {
-        self.0.hear_last_words(id, reason);
+        self.0.on_shutdown_notice(id, reason);
     }
 
     fn renew_lease(&self, id: i64) -> BoxFuture<'_, Result<i64, LeaseError>> {

@@ -3,7 +3,6 @@
 
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
-use std::time::{Duration, Instant};
 
 use api::raftpb::Message;
 use cluster::{Effect, Membership, Version};
@@ -11,32 +10,22 @@ use consensus::StepError;
 use gotext::Hex;
 use process::{Event, server_version};
 use service::Maintenance as _;
-use wal::snap::{DbReceiver, Snapshotter};
 
 use super::Member;
+use super::receiving::Receiver;
 
-/// How long a member may take to tell its version.
-const VERSION_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The ways to the other members.
-#[derive(Clone)]
-pub struct Peers {
-    /// Carries raft's messages.
-    pub transport: peer::Transport,
-    /// Asks everything else.
-    pub client: peer::PeerClient,
+/// Another member.
+#[derive(Clone, Debug)]
+pub(crate) struct Peer {
+    pub id: u64,
+    pub urls: Vec<String>,
 }
 
-impl Peers {
-    /// Follows a change of the members.
-    pub(crate) fn follow(&self, effect: &Effect) {
-        match effect {
-            Effect::AddPeer(member) => self.transport.add_peer(member.id, &member.peer_urls),
-            Effect::RemovePeer(id) => self.transport.remove_peer(*id),
-            Effect::UpdatePeer(member) => {
-                self.transport.update_peer(member.id, &member.peer_urls);
-            }
-            Effect::None | Effect::RemovedSelf => {}
+impl From<&cluster::Member> for Peer {
+    fn from(member: &cluster::Member) -> Self {
+        Self {
+            id: member.id,
+            urls: member.peer_urls.clone(),
         }
     }
 }
@@ -47,20 +36,20 @@ pub(crate) struct FromPeers {
     /// the way: raft sends it again.
     node: OnceLock<consensus::Node>,
     membership: Arc<RwLock<Membership>>,
-    snapshotter: Snapshotter,
+    receiver: Receiver,
     to_main: Mutex<Sender<Event>>,
 }
 
 impl FromPeers {
     pub fn new(
         membership: &Arc<RwLock<Membership>>,
-        snapshotter: &Snapshotter,
+        receiver: Receiver,
         to_main: &Sender<Event>,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: OnceLock::new(),
             membership: Arc::clone(membership),
-            snapshotter: snapshotter.clone(),
+            receiver,
             to_main: Mutex::new(to_main.clone()),
         })
     }
@@ -111,7 +100,11 @@ impl peer::Sink for FromPeers {
         if self.node.get().is_none() {
             return Err("the member is not started yet".into());
         }
-        Ok(Box::new(Receiving(self.snapshotter.receive_db(index)?)))
+        let membership = self.membership.read();
+        let settings = membership
+            .unwrap_or_else(PoisonError::into_inner)
+            .settings();
+        self.receiver.begin(index, settings)
     }
 
     fn removed(&self) {
@@ -121,19 +114,24 @@ impl peer::Sink for FromPeers {
     }
 }
 
-struct Receiving(DbReceiver);
-
-impl peer::SnapshotFile for Receiving {
-    fn write(&mut self, bytes: &[u8]) -> Result<(), peer::BoxError> {
-        Ok(self.0.write(bytes)?)
-    }
-
-    fn finish(self: Box<Self>) -> Result<u64, peer::BoxError> {
-        Ok(self.0.finish()?)
-    }
-}
-
 impl Member {
+    /// The other members.
+    pub(crate) fn others(&self) -> Vec<Peer> {
+        let membership = self.membership();
+        let others = membership.members().filter(|member| member.id != self.id);
+        others.map(Peer::from).collect()
+    }
+
+    /// Makes the network follow a membership change.
+    pub(crate) fn update_peers(&self, effect: &Effect) {
+        match effect {
+            Effect::AddPeer(member) => self.network.add_peer(member.id, &member.peer_urls),
+            Effect::RemovePeer(id) => self.network.remove_peer(*id),
+            Effect::UpdatePeer(member) => self.network.update_peer(member.id, &member.peer_urls),
+            Effect::None | Effect::RemovedSelf => {}
+        }
+    }
+
     /// The peer URLs of the leader; `None` while this member leads or nobody is known to.
     pub(crate) fn leader_urls(&self) -> Option<Vec<String>> {
         let leader = self.node.leader();
@@ -149,20 +147,20 @@ impl Member {
     /// The release of each member, this one included; `None` for those that do not tell.
     pub(crate) async fn releases(&self) -> Vec<Option<Version>> {
         let own = server_version();
-        let others: Vec<(u64, Vec<String>)> = self
-            .membership()
-            .members()
-            .filter(|member| member.id != self.id)
-            .map(|member| (member.id, member.peer_urls.clone()))
-            .collect();
-        let asked = others.iter().map(|(id, urls)| self.version_of(*id, urls));
+        let others = self.others();
+        let asked = others
+            .iter()
+            .map(|peer| self.version_of(peer.id, &peer.urls));
         let mut versions = futures_util::future::join_all(asked).await;
         versions.push(Some(own));
         versions
     }
 
     async fn version_of(&self, id: u64, urls: &[String]) -> Option<Version> {
-        let answer = self.peers.client.get_versions(urls, VERSION_TIMEOUT).await;
+        let answer = self
+            .network
+            .versions(urls, self.intervals.peer_request)
+            .await;
         let version = answer.map_err(|error| error.to_string()).and_then(|told| {
             let version = told.server.parse::<Version>();
             version.map_err(|error| error.to_string())
@@ -180,7 +178,7 @@ impl Member {
     }
 
     /// Hands leadership on before a stop, to the voter that has been connected for longest.
-    pub(crate) async fn hand_over_leadership(&self) {
+    pub async fn hand_over_leadership(&self) {
         let id = Hex(self.id);
         let leader = self.node.leader();
         if leader != self.id || self.membership().local().is_none() {
@@ -202,9 +200,9 @@ impl Member {
             return;
         }
         let longest = others()
-            .filter_map(|voter| Some((self.peers.transport.active_since(voter)?, voter)))
+            .filter_map(|voter| Some((self.network.active_since(voter)?, voter)))
             .min();
-        let began = Instant::now();
+        let began = self.runtime.now();
         let result = match longest {
             Some((_, to)) => {
                 tracing::info!(
@@ -222,7 +220,7 @@ impl Member {
                 "local-member-id" = %id,
                 "old-leader-member-id" = %id,
                 "new-leader-member-id" = %Hex(to),
-                took = %gotext::GoDuration(began.elapsed()),
+                took = %gotext::GoDuration(self.runtime.since(began)),
                 "leadership transfer finished"
             ),
             Err(error) => tracing::warn!(
@@ -235,10 +233,11 @@ impl Member {
 
     /// How the connection to a member is, for the checks of `--strict-reconfig-check`.
     pub(crate) fn link(&self, id: u64) -> cluster::Link {
-        const STABLE: Duration = Duration::from_secs(5);
-        match self.peers.transport.active_since(id) {
+        match self.network.active_since(id) {
             None => cluster::Link::Down,
-            Some(since) if Instant::now().duration_since(since) >= STABLE => cluster::Link::Stable,
+            Some(since) if self.runtime.since(since) >= self.intervals.stable_connection => {
+                cluster::Link::Stable
+            }
             Some(_) => cluster::Link::Fresh,
         }
     }

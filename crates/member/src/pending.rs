@@ -25,7 +25,8 @@ pub struct Ended {
 }
 
 impl Ended {
-    fn unapplied(error: api::Error) -> Self {
+    /// The outcome of a request that was not applied, or whose response is lost.
+    pub fn unapplied(error: api::Error) -> Self {
         Self {
             outcome: Err(error),
             applied: None,

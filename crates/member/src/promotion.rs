@@ -2,22 +2,19 @@
 //! operator who asks again and again.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use gotext::Hex;
 use service::State as _;
 
 use super::Member;
 
-/// How often a leader looks.
-const LOOK: Duration = Duration::from_millis(500);
 /// How many entries a learner may be behind. etcd's own condition, nine tenths of the leader's log, can be far behind.
 const BEHIND: u64 = 100;
 
 /// Looks for learners to promote until the member stops.
 pub(super) async fn run(member: Arc<Member>) {
     loop {
-        tokio::time::sleep(LOOK).await;
+        member.runtime.sleep(member.intervals.promotion).await;
         if member.is_stopping() {
             return;
         }
@@ -50,12 +47,20 @@ impl Member {
         if started.is_empty() {
             return started;
         }
+        let caught_up = self.caught_up_members();
+        started
+            .into_iter()
+            .filter(|id| caught_up.contains(id))
+            .collect()
+    }
+
+    /// The members that respond to this leader and have nearly all of its log.
+    pub(crate) fn caught_up_members(&self) -> Vec<u64> {
         let progress = self.node.progress().unwrap_or_default();
         let last = self.node.status().last_index;
-        let ready = |id: &u64| {
-            let known = progress.iter().find(|progress| progress.id == *id);
-            known.is_some_and(|p| p.active && p.matched + BEHIND >= last)
-        };
-        started.into_iter().filter(ready).collect()
+        let caught_up = progress
+            .iter()
+            .filter(|p| p.active && p.matched + BEHIND >= last);
+        caught_up.map(|progress| progress.id).collect()
     }
 }

@@ -12,7 +12,7 @@ use metrics::{Metrics, op_name};
 use tokio::sync::mpsc;
 
 use super::pending::{Outcome, Proposed};
-use super::{IdGenerator, Limits, Pending, Wait};
+use super::{Environment, IdGenerator, Limits, Pending, Runtime, Wait};
 
 /// Committed but not applied entries at which a member stops taking proposals.
 const MAX_APPLY_GAP: u64 = 5000;
@@ -29,6 +29,7 @@ pub(crate) struct Proposer {
     pub pending: Pending,
     /// There may be members of 3.4.
     pub(super) beside_old: AtomicBool,
+    pub(super) runtime: Arc<dyn Runtime>,
     node: Node,
     limits: Limits,
     metrics: Arc<Metrics>,
@@ -44,7 +45,7 @@ impl Proposer {
         node: &Node,
         ids: IdGenerator,
         limits: Limits,
-        metrics: &Arc<Metrics>,
+        env: &Environment,
         epoch: Instant,
         beside_old: bool,
     ) -> Self {
@@ -55,7 +56,8 @@ impl Proposer {
             beside_old: AtomicBool::new(beside_old),
             node: node.clone(),
             limits,
-            metrics: Arc::clone(metrics),
+            runtime: Arc::clone(&env.runtime),
+            metrics: Arc::clone(&env.metrics),
             epoch,
             wishes,
             wishes_taken: Mutex::new(Some(taken)),
@@ -78,7 +80,7 @@ impl Proposer {
 
     /// Proposes a request, in the name of somebody if there is one, and waits until it is applied here.
     pub async fn propose(&self, info: Option<AuthInfo>, op: Op) -> Outcome {
-        let (id, began) = (self.ids.next(), Instant::now());
+        let (id, began) = (self.ids.next(), self.runtime.now());
         let request = Request {
             id,
             username: info
@@ -92,7 +94,7 @@ impl Proposer {
         if data.len() > self.limits.max_request_bytes {
             return Err(Error::RequestTooLarge);
         }
-        let started = Instant::now();
+        let started = self.runtime.now();
         let proposed = Proposed::Request(data.clone(), request);
         let wait = self.pending.register(id, proposed, started);
         if let Err(refused) = self.give(Proposal { id, data }, &wait) {
@@ -157,7 +159,7 @@ impl Proposer {
             outcome,
             Err(Error::Timeout | Error::DeadlineExceeded | Error::Stopped | Error::TooManyRequests)
         );
-        let took = started.elapsed().as_secs_f64();
+        let took = self.runtime.since(started).as_secs_f64();
         let durations = &self.metrics.server.request_duration;
         durations.observe(name, answered, took);
     }

@@ -13,7 +13,7 @@ type Waiters = Vec<Arc<Slot<ReadOutcome>>>;
 
 /// Linearizable reads that wait for their read index or for the apply thread to reach it.
 ///
-/// All reads that arrive while a round is under way share the next one (docs/consensus.md, ReadIndex).
+/// All reads that arrive while a round is under way share the next one (docs/internals/consensus.md, ReadIndex).
 /// The rounds themselves are the consensus node's; this only keeps who waits for which.
 #[derive(Debug, Default)]
 pub struct Reads {

@@ -6,57 +6,48 @@
 
 use std::error::Error;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use api::raftpb::{Message, Snapshot, SnapshotMetadata};
 use backend::View;
 use cluster::{Membership, Settings};
 use consensus::CompactionPause;
 
-use super::{Member, agreement, bulk};
+use super::Member;
 
-/// How long a damaged database is not read again, which it would be at once, and over and over. The member has looked at what
-/// was found by then.
-const PAUSE: Duration = agreement::EVERY.saturating_mul(4);
-/// Between two looks at whether the member stops.
-const LOOK: Duration = Duration::from_millis(100);
-
-/// Takes an image and sends it to whom `message` is for.
+/// Takes an image and sends it to the addressee of `message`, unless this member's data is corrupt.
 pub(super) fn start(member: &Arc<Member>, message: Message) {
-    let (sender, to) = (Arc::clone(member), message.to);
     // From now on, since the image needs the entries behind it.
     let hold = member.node.pause_compaction();
-    let send = move || {
-        bulk::stand_back();
-        if let Err(error) = send(&sender, message, hold) {
-            // The backend closes while the member stops, which is nothing to warn of.
-            if !sender.is_stopping() {
-                tracing::warn!(%error, "failed to open the database for a snapshot");
-            }
-            if let Some(mvcc::Error::Altered(_)) = error.downcast_ref() {
-                wait_for_verdict(&sender);
-            }
-            give_up(&sender, to);
+    member.spawn(|member| async move {
+        let (sender, to) = (Arc::clone(&member), message.to);
+        let send = move || {
+            sender.runtime.lower_priority();
+            send(&sender, message, hold).map_err(|error| error.to_string())
+        };
+        let sent = member.runtime.blocking("snapshot", send).await;
+        let Err(error) = sent.unwrap_or_else(|error| Err(error.to_string())) else {
+            return;
+        };
+        // The backend closes while the member stops, which is nothing to warn of.
+        if !member.is_stopping() {
+            tracing::warn!(error, "failed to open the database for a snapshot");
         }
-    };
-    let thread = std::thread::Builder::new().name("snapshot".into());
-    if let Err(error) = thread.spawn(send) {
-        tracing::warn!(%error, "failed to start a snapshot");
-        give_up(member, to);
-    }
+        if check_data(&member).is_err() {
+            // Raft would ask again at once. A repair or another leader takes longer.
+            member.runtime.sleep(member.intervals.recovery).await;
+        }
+        // A stopped node sends no more.
+        let _ = member.node.report_snapshot(to, false);
+    });
 }
 
-/// If others have what is damaged here, this member stops soon.
-fn wait_for_verdict(member: &Member) {
-    let begun = Instant::now();
-    while begun.elapsed() < PAUSE && !member.is_stopping() {
-        std::thread::sleep(LOOK);
+/// The receiver computes its checksums from the image, so it would accept whatever is corrupt in it.
+fn check_data(member: &Member) -> Result<(), &'static str> {
+    let is_corrupt = member.serving.is_quarantined() || member.store.has_corrupt_records();
+    if is_corrupt && !member.limits.report_only {
+        return Err("this member's data is corrupt");
     }
-}
-
-fn give_up(member: &Member, to: u64) {
-    // A stopped node sends no more.
-    let _ = member.node.report_snapshot(to, false);
+    Ok(())
 }
 
 fn send(
@@ -64,10 +55,12 @@ fn send(
     mut message: Message,
     hold: CompactionPause,
 ) -> Result<(), Box<dyn Error>> {
+    check_data(member)?;
     let image = member.store.sound_image()?;
+    check_data(member)?;
     let settings = member.membership().settings();
-    message.snapshot = Some(describe(&image.view()?, settings)?);
-    member.peers.transport.send_snapshot(peer::SnapshotToSend {
+    message.snapshot = Some(describe(&image.view()?, settings, message.term)?);
+    member.network.send_snapshot(peer::SnapshotToSend {
         message,
         length: image.len(),
         database: Box::new(ImageReader { image, offset: 0 }),
@@ -76,9 +69,13 @@ fn send(
     Ok(())
 }
 
-/// Where in the log an image stands, and the members at that point.
-fn describe(content: &View, settings: Settings) -> Result<Snapshot, Box<dyn Error>> {
+/// The log position of an image and the membership at that point, for a message of this `term`.
+fn describe(content: &View, settings: Settings, term: u64) -> Result<Snapshot, Box<dyn Error>> {
     let position = content.position().ok_or("the database is empty")?;
+    if position.term > term {
+        // The member lost leadership and applied its successor's entries while the image was taken.
+        return Err("the database is newer than the term in which it was requested".into());
+    }
     let membership = Membership::load(settings, content)?;
     Ok(Snapshot {
         data: v2store::Cluster::from(&membership).to_document().into(),
@@ -111,8 +108,8 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn an_image_is_described_as_it_is_and_not_as_the_member_is_by_now() {
+    /// Describes an image of entry 5 in term 3, taken before another member was added.
+    fn describe_in(term: u64) -> Result<Snapshot, Box<dyn Error>> {
         let dir = tempfile::tempdir().unwrap();
         let config = backend::Config::new(dir.path().join("db"));
         let (backend, mut writer) = backend::open(Arc::new(RealFs), config).unwrap();
@@ -134,8 +131,17 @@ mod tests {
             max_learners: 1,
             server_version: cluster::Version::RELEASE,
         };
-        let snapshot = describe(&image.view().unwrap(), settings).unwrap();
-        let metadata = snapshot.metadata;
+        describe(&image.view().unwrap(), settings, term)
+    }
+
+    #[test]
+    fn a_deposed_leader_sends_no_snapshot_of_a_later_term() {
+        assert!(describe_in(2).is_err());
+    }
+
+    #[test]
+    fn an_image_is_described_as_it_is_and_not_as_the_member_is_by_now() {
+        let metadata = describe_in(3).unwrap().metadata;
         assert_eq!((metadata.index, metadata.term), (5, 3));
         assert_eq!(metadata.conf_state.voters, [7]);
     }

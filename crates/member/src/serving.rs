@@ -11,13 +11,15 @@ use super::Member;
 /// How often it is looked for a leader that is late.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// A member serves from the time its attributes are in the log, except while it is away.
+/// A member serves from the time its attributes are in the log, except while it is away or quarantined.
 #[derive(Debug)]
 pub(crate) struct Serving {
     state: Mutex<State>,
     /// Asked for each request.
     is_published: AtomicBool,
+    is_quarantined: AtomicBool,
     published: watch::Sender<bool>,
+    quarantined: watch::Sender<bool>,
     serves: watch::Sender<bool>,
 }
 
@@ -25,6 +27,7 @@ pub(crate) struct Serving {
 struct State {
     published: bool,
     away: bool,
+    quarantined: bool,
 }
 
 impl Default for Serving {
@@ -32,7 +35,9 @@ impl Default for Serving {
         Self {
             state: Mutex::default(),
             is_published: AtomicBool::new(false),
+            is_quarantined: AtomicBool::new(false),
             published: watch::Sender::new(false),
+            quarantined: watch::Sender::new(false),
             serves: watch::Sender::new(false),
         }
     }
@@ -42,7 +47,7 @@ impl Serving {
     fn change(&self, change: impl FnOnce(&mut State)) -> bool {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut state);
-        let serves = state.published && !state.away;
+        let serves = state.published && !state.away && !state.quarantined;
         self.serves.send_replace(serves);
         self.is_published.store(state.published, Ordering::Release);
         self.published.send_replace(state.published);
@@ -64,7 +69,25 @@ impl Serving {
         self.change(|state| state.away = away)
     }
 
-    /// Told when they are.
+    /// Starts or ends the quarantine.
+    pub fn set_quarantined(&self, quarantined: bool) {
+        self.is_quarantined.store(quarantined, Ordering::Release);
+        self.quarantined.send_replace(quarantined);
+        self.change(|state| state.quarantined = quarantined);
+    }
+
+    /// Whether the member serves no data.
+    pub fn is_quarantined(&self) -> bool {
+        self.is_quarantined.load(Ordering::Acquire)
+    }
+
+    /// Completes once it is.
+    pub async fn quarantined(&self) {
+        // The sender is a field of `self`, so the channel cannot close.
+        let _ = self.quarantined.subscribe().wait_for(|is| *is).await;
+    }
+
+    /// Notified when the member's attributes are in the log.
     pub fn published(&self) -> watch::Receiver<bool> {
         self.published.subscribe()
     }
@@ -80,16 +103,24 @@ impl Member {
     /// timeouts, and once it has applied what it knows to be committed. False if the member published itself before that,
     /// or stops.
     pub(super) async fn lacks_leader(&self) -> bool {
-        tokio::time::sleep(2 * self.limits.election_timeout).await;
+        self.runtime.sleep(2 * self.limits.election_timeout).await;
         while !self.is_stopping() && !self.serving.is_published() {
             let status = self.node.status();
             if status.leader == 0 && self.applied() >= status.committed {
                 return true;
             }
-            tokio::time::sleep(LOOK).await;
+            self.runtime.sleep(LOOK).await;
         }
         false
     }
+}
+
+/// What a quarantined member responds. The code makes clients retry on another endpoint.
+pub(crate) fn quarantine_error() -> api::Error {
+    api::Error::other(
+        api::Code::Unavailable,
+        "etcdserver: member is quarantined because its data is corrupt",
+    )
 }
 
 /// The standard health service of gRPC says yes.

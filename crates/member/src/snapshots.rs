@@ -51,7 +51,7 @@ impl Snapshots {
     /// Takes a snapshot if one is due at `applied`.
     pub(crate) fn after_batch(
         &mut self,
-        machine: &mut StateMachine,
+        machine: &StateMachine,
         member: &Arc<Member>,
         conf_state: &ConfState,
         applied: u64,
@@ -86,12 +86,11 @@ impl Snapshots {
             data: data.into(),
             metadata,
         };
-        let committed = machine.db().commit();
-        self.writer.write(&member.node, committed, snapshot);
+        self.writer.write(member, snapshot);
     }
 }
 
-/// Writes one snapshot at a time, on a thread that ends when none waits.
+/// Writes one snapshot at a time, in a task that ends when none waits.
 #[derive(Default)]
 struct Writer(Mutex<Queue>);
 
@@ -99,7 +98,7 @@ struct Writer(Mutex<Queue>);
 struct Queue {
     running: bool,
     /// Only the newest waits, since it covers those before it.
-    next: Option<(backend::Ticket, Snapshot)>,
+    next: Option<Snapshot>,
 }
 
 impl Writer {
@@ -107,34 +106,22 @@ impl Writer {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(
-        self: &Arc<Self>,
-        node: &consensus::Node,
-        committed: backend::Ticket,
-        snapshot: Snapshot,
-    ) {
+    fn write(self: &Arc<Self>, member: &Arc<Member>, snapshot: Snapshot) {
         let mut queue = self.lock();
-        queue.next = Some((committed, snapshot));
-        if queue.running {
+        queue.next = Some(snapshot);
+        if std::mem::replace(&mut queue.running, true) {
             return;
         }
-        let (writer, node) = (Arc::clone(self), node.clone());
-        let run = move || {
-            while let Some((committed, snapshot)) = writer.take() {
-                save(&node, &committed, snapshot);
+        let writer = Arc::clone(self);
+        member.spawn(|member| async move {
+            while let Some(snapshot) = writer.take() {
+                save(&member, snapshot).await;
             }
-        };
-        match std::thread::Builder::new()
-            .name("snapshot".into())
-            .spawn(run)
-        {
-            Ok(_) => queue.running = true,
-            Err(error) => tracing::warn!(%error, "failed to start a snapshot"),
-        }
+        });
     }
 
-    /// The thread's next snapshot; without one it counts as ended.
-    fn take(&self) -> Option<(backend::Ticket, Snapshot)> {
+    /// The task's next snapshot; without one it counts as ended.
+    fn take(&self) -> Option<Snapshot> {
         let mut queue = self.lock();
         queue.running = queue.next.is_some();
         queue.next.take()
@@ -142,16 +129,17 @@ impl Writer {
 }
 
 /// The database first, then the file and its record: a record promises both.
-fn save(node: &consensus::Node, committed: &backend::Ticket, snapshot: Snapshot) {
-    if let Err(error) = committed.wait() {
-        tracing::warn!(%error, "failed to commit the database for a snapshot");
+async fn save(member: &Member, snapshot: Snapshot) {
+    let backend = Arc::clone(&member.backend);
+    let flush = move || backend.flush().map_err(|error| error.to_string());
+    let committed = member.runtime.blocking("snapshot", flush).await;
+    if let Err(error) = committed.unwrap_or_else(|error| Err(error.to_string())) {
+        tracing::warn!(error, "failed to commit the database for a snapshot");
         return;
     }
     let index = snapshot.metadata.index;
-    if node
-        .save_snapshot(snapshot)
-        .and_then(consensus::Ticket::wait)
-        .is_ok()
+    if let Ok(ticket) = member.node.save_snapshot(snapshot)
+        && ticket.durable().await.is_ok()
     {
         tracing::info!("snapshot-index" = index, "saved snapshot to disk");
     }

@@ -11,8 +11,9 @@ use lease::Lessor;
 use metrics::Metrics;
 use process::StartError;
 
-use super::launch::failed;
+use super::assembly::failed;
 use super::observers::CompactionObserver;
+use super::{Settings, StartHub};
 
 /// The state machine, and the views of it that others read.
 pub(super) struct State {
@@ -30,25 +31,21 @@ pub(super) struct State {
 impl State {
     /// Restores everything from the database; `db` is its write side.
     pub(super) fn open(
-        member_id: u64,
-        backend: &Arc<Backend>,
-        mut db: backend::Writer,
-        membership: Membership,
+        (backend, mut db, membership): (Arc<Backend>, backend::Writer, Membership),
         config: &Config,
+        settings: &Settings,
         metrics: &Arc<Metrics>,
+        start_hub: StartHub<'_>,
     ) -> Result<Self, StartError> {
+        let (member_id, backend) = (settings.raft.id, &backend);
         let store = mvcc::Config {
-            compaction_batch_limit: config.compaction_batch_limit,
-            compaction_sleep: config.compaction_sleep_interval,
             observer: Some(Arc::new(CompactionObserver(Arc::clone(metrics)))),
-            ..mvcc::Config::default()
+            ..settings.store.clone()
         };
         let restored = mvcc::open(Arc::clone(backend), store).map_err(failed)?;
-        let history = Arc::clone(&restored.store) as Arc<dyn watch::History>;
-        let hub = watch::Hub::start(history, watch::Config::default()).map_err(failed)?;
-        restored.store.set_sink(hub.sink());
+        let hub = start_hub(&restored.store).map_err(failed)?;
 
-        let lessor = recover_leases(backend, config, restored.leases)?;
+        let lessor = recover_leases(backend, config, settings, restored.leases)?;
         let lessor = Arc::new(Mutex::new(lessor));
         let membership = Arc::new(RwLock::new(membership));
         let alarms = Arc::new(AlarmView::default());
@@ -69,8 +66,10 @@ impl State {
             alarm_view: Arc::clone(&alarms),
             auth: users.map_err(failed)?,
         });
+        let mut machine = machine.map_err(failed)?;
+        machine.set_digest_span(settings.digest_span);
         Ok(Self {
-            machine: machine.map_err(failed)?,
+            machine,
             store: restored.store,
             hub: Arc::new(hub),
             lessor,
@@ -128,6 +127,7 @@ fn token_provider(config: &Config) -> Result<TokenProvider, StartError> {
     TokenProvider::new(tokens, |path| std::fs::read(path)).map_err(failed)
 }
 
+#[allow(clippy::disallowed_methods)] // a secret, not a decision
 fn password_pool(cost: Cost) -> std::io::Result<PasswordPool> {
     let mut key = [0; 32];
     aws_lc_rs::rand::fill(&mut key).map_err(|_| std::io::Error::other("no random numbers"))?;
@@ -139,11 +139,12 @@ fn password_pool(cost: Cost) -> std::io::Result<PasswordPool> {
 fn recover_leases(
     backend: &Backend,
     config: &Config,
+    settings: &Settings,
     attached: Vec<(i64, bytes::Bytes)>,
 ) -> Result<Lessor, StartError> {
     let (ticks, heartbeat) = (config.election_ticks() as u32, config.heartbeat_interval);
     let mut leases = lease::Config::new(lease::min_ttl(ticks, heartbeat));
-    leases.retry_interval = config.request_timeout();
+    leases.retry_interval = settings.limits.request_timeout;
     if config.feature_gates.is_enabled(Feature::LeaseCheckpoint) {
         leases.checkpoint_interval = Some(lease::CHECKPOINT_INTERVAL);
     }

@@ -37,9 +37,9 @@ impl State for Member {
     async fn settled(&self) -> Result<(), Error> {
         let mut published = self.serving.published();
         let limit = self.limits.request_timeout;
-        let waited = tokio::time::timeout(limit, published.wait_for(|published| *published));
-        match waited.await {
-            Ok(Ok(_)) => Ok(()),
+        let published = async { published.wait_for(|published| *published).await.is_ok() };
+        match self.runtime.timeout(limit, published).await {
+            Some(true) => Ok(()),
             _ if self.is_stopping() => Err(Error::Stopped),
             _ if self.node.leader() == 0 => Err(Error::NoLeader),
             _ => Err(Error::Timeout),
@@ -134,7 +134,22 @@ impl State for Member {
     }
 
     fn given_up(&self) -> Vec<GivenUp> {
-        self.lost_members()
+        self.shutdown_notices()
+    }
+
+    fn corruption(&self) -> Option<String> {
+        // Failing readiness takes the member out of service, which is more than a report.
+        let errors = self.corruption_errors();
+        (!errors.is_empty() && !self.limits.report_only).then(|| errors.join("; "))
+    }
+
+    fn is_quarantined(&self) -> bool {
+        self.serving.is_quarantined()
+    }
+
+    async fn quarantined(&self) -> Error {
+        self.serving.quarantined().await;
+        super::serving::quarantine_error()
     }
 
     fn serving(&self) -> tokio::sync::watch::Receiver<bool> {

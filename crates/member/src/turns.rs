@@ -4,17 +4,19 @@
 //! to do, the consensus thread applies such an entry itself, if that takes no time: what others propose meanwhile waits
 //! for this thread.
 
-use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard};
-use std::thread::{Builder, JoinHandle};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use api::raftpb::EntryType;
 use bytes::Bytes;
 use consensus::ApplyBatch;
 
 use super::applier::Applier;
+
+/// How often a paused apply thread checks whether a repair lets it continue.
+const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The applier, and what waits for it.
 #[derive(Default)]
@@ -31,21 +33,12 @@ impl Turns {
         self.applier.lock().expect("the applier panicked")
     }
 
-    /// The apply thread: applies batches until the channel closes.
-    fn run(&self, applier: Applier, batches: &Receiver<ApplyBatch>) {
-        *self.lock() = Some(applier);
-        while let Ok(batch) = batches.recv() {
-            apply(&mut self.lock(), batch);
-            self.waiting.fetch_sub(1, Ordering::Release);
-        }
-        let ended = self.lock().take();
-        drop(ended);
-    }
-
     /// The applier for a batch that the calling thread may apply, which is the one that hands out all batches.
     fn take_over(&self, batch: &ApplyBatch) -> Option<MutexGuard<'_, Option<Applier>>> {
         // One that sleeps at a failpoint must not stop the clock of elections.
-        if failpoint::ARE_THERE || self.waiting.load(Ordering::Acquire) > 0 {
+        if failpoint::may_sleep!(beforeApplyOneEntryNormal)
+            || self.waiting.load(Ordering::Acquire) > 0
+        {
             return None;
         }
         let request = only_request(batch)?;
@@ -57,9 +50,7 @@ impl Turns {
 
 /// Applies a batch unless the applier has ended.
 fn apply(slot: &mut Option<Applier>, batch: ApplyBatch) {
-    if let Some(applier) = slot
-        && !applier.ended
-    {
+    if let Some(applier) = slot {
         applier.take(batch);
     }
 }
@@ -79,8 +70,8 @@ pub(super) struct ToApplier {
     turns: Arc<Turns>,
 }
 
-/// The apply thread, which has not begun.
-pub(super) struct ApplyThread {
+/// The work of the apply thread. Production calls [`ApplyThread::run`]; the simulator calls [`ApplyThread::step`].
+pub struct ApplyThread {
     batches: Receiver<ApplyBatch>,
     turns: Arc<Turns>,
 }
@@ -97,12 +88,71 @@ pub(super) fn apply_thread() -> (ToApplier, ApplyThread) {
 }
 
 impl ApplyThread {
-    /// Starts it; it ends when the way to it is gone.
-    pub fn start(self, applier: Applier) -> io::Result<JoinHandle<()>> {
-        let Self { batches, turns } = self;
-        Builder::new()
-            .name("apply".into())
-            .spawn(move || turns.run(applier, &batches))
+    /// Provides the applier, which can only be built once raft runs.
+    pub(super) fn install(&self, applier: Applier) {
+        *self.turns.lock() = Some(applier);
+    }
+
+    /// Applies batches until raft has stopped.
+    pub fn run(self) {
+        let mut is_paused = false;
+        loop {
+            let batch = if is_paused {
+                self.batches.recv_timeout(PAUSE_POLL_INTERVAL)
+            } else {
+                self.batches
+                    .recv()
+                    .map_err(|_| RecvTimeoutError::Disconnected)
+            };
+            if matches!(batch, Err(RecvTimeoutError::Disconnected)) {
+                return;
+            }
+            is_paused = self.work(batch.ok());
+        }
+    }
+
+    /// One iteration of [`ApplyThread::run`] that does not wait.
+    pub fn step(&self) {
+        self.work(self.batches.try_recv().ok());
+    }
+
+    /// The number of batches that wait.
+    pub fn waiting(&self) -> usize {
+        self.turns.waiting.load(Ordering::Acquire)
+    }
+
+    /// Whether an entry waits for the repair of a record.
+    pub fn is_paused(&self) -> bool {
+        self.turns.lock().as_ref().is_some_and(Applier::is_paused)
+    }
+
+    /// Retries a paused entry, then takes the batch. Returns whether apply is paused afterwards.
+    fn work(&self, batch: Option<ApplyBatch>) -> bool {
+        let mut applier = self.turns.lock();
+        if let Some(applier) = &mut *applier {
+            applier.retry();
+        }
+        let taken = usize::from(batch.is_some());
+        if let Some(batch) = batch {
+            apply(&mut applier, batch);
+        }
+        let is_paused = applier.as_ref().is_some_and(Applier::is_paused);
+        drop(applier);
+        self.turns.waiting.fetch_sub(taken, Ordering::Release);
+        is_paused
+    }
+}
+
+impl Drop for ApplyThread {
+    fn drop(&mut self) {
+        // The applier holds the member, which holds raft, which holds the way to the applier.
+        let applier = self
+            .turns
+            .applier
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
+        drop(applier);
     }
 }
 

@@ -1,5 +1,5 @@
 //! The versions of cluster and storage: the leader decides on the one, each member follows with the other
-//! (docs/membership.md).
+//! (docs/internals/membership.md).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,45 +8,28 @@ use std::time::Duration;
 use api::membershippb::ClusterVersionSetRequest;
 use apply::Op;
 use cluster::{StorageVersionError, Version, VersionDecision};
-use disk::RealFs;
-use process::{blocking, server_version};
+use process::server_version;
 use service::State as _;
 
 use super::Member;
-use super::background::{Files, Signals};
 
-/// How often versions are looked at.
-const VERSIONS: Duration = Duration::from_secs(4);
-
-/// Starts what looks after versions. `downgrade_check` is `--downgrade-check-time`.
-pub(super) fn start(
-    member: &Arc<Member>,
-    signals: &Arc<Signals>,
-    downgrade_check: Duration,
-    files: &Files,
-) {
-    tokio::spawn(follow_cluster_version(
-        Arc::clone(member),
-        Arc::clone(signals),
-    ));
-    let wal = files.wal.clone();
-    tokio::spawn(follow_storage_version(
-        Arc::clone(member),
-        Arc::clone(signals),
-        wal,
-    ));
+/// Spawns the tasks that maintain versions. `downgrade_check` is `--downgrade-check-time`.
+pub(super) fn start(member: &Arc<Member>, downgrade_check: Duration) {
+    member.spawn(follow_cluster_version);
+    member.spawn(follow_storage_version);
     if !downgrade_check.is_zero() {
-        tokio::spawn(end_downgrades(Arc::clone(member), downgrade_check));
+        member.spawn(|member| end_downgrades(member, downgrade_check));
     }
 }
 
 /// The leader's part in agreeing on the cluster version.
-async fn follow_cluster_version(member: Arc<Member>, signals: Arc<Signals>) {
+async fn follow_cluster_version(member: Arc<Member>) {
     loop {
-        tokio::select! {
-            () = signals.first_commit_in_term.notified() => {}
-            () = tokio::time::sleep(VERSIONS) => {}
-        }
+        let signal = member.signals.first_commit_in_term.notified();
+        member
+            .runtime
+            .timeout(member.intervals.versions, signal)
+            .await;
         if member.is_stopping() {
             return;
         }
@@ -112,7 +95,7 @@ async fn set_cluster_version(
 /// The leader ends a downgrade when all members run the release it was for.
 async fn end_downgrades(member: Arc<Member>, every: Duration) {
     loop {
-        tokio::time::sleep(every).await;
+        member.runtime.sleep(every).await;
         if member.is_stopping() {
             return;
         }
@@ -130,23 +113,25 @@ async fn end_downgrades(member: Arc<Member>, every: Duration) {
 }
 
 /// Brings the storage version step by step to the cluster version.
-async fn follow_storage_version(
-    member: Arc<Member>,
-    signals: Arc<Signals>,
-    wal: std::path::PathBuf,
-) {
+async fn follow_storage_version(member: Arc<Member>) {
     loop {
-        tokio::select! {
-            () = signals.cluster_version.notified() => {}
-            () = tokio::time::sleep(VERSIONS) => {}
-        }
+        let signal = member.signals.cluster_version.notified();
+        member
+            .runtime
+            .timeout(member.intervals.versions, signal)
+            .await;
         if member.is_stopping() {
             return;
         }
         // It waits for commits and reads the log, and neither leases nor time-outs must wait with it.
-        let (for_thread, wal) = (Arc::clone(&member), wal.clone());
-        let update = move || for_thread.update_storage_version(&wal);
-        if blocking("storage-version", update).await.is_err() {
+        let for_thread = Arc::clone(&member);
+        let update = move || for_thread.update_storage_version();
+        if member
+            .runtime
+            .blocking("storage-version", update)
+            .await
+            .is_err()
+        {
             tracing::warn!("failed to look at the storage version");
         }
     }
@@ -165,8 +150,8 @@ impl Member {
         storage_version_of(self.backend.as_ref())
     }
 
-    /// Brings the storage version to the cluster version, one minor at a time. `wal` is the directory of the log.
-    fn update_storage_version(&self, wal: &Path) {
+    /// Brings the storage version to the cluster version, one minor at a time.
+    fn update_storage_version(&self) {
         let Some(target) = self.membership().version().map(Version::cluster) else {
             return;
         };
@@ -174,12 +159,12 @@ impl Member {
         if target < Version::V3_5 {
             return;
         }
-        if let Err(error) = self.migrate_storage(target, wal) {
+        if let Err(error) = self.migrate_storage(target) {
             tracing::error!("cluster-version" = %target, %error, "failed to update storage version");
         }
     }
 
-    fn migrate_storage(&self, target: Version, wal: &Path) -> Result<(), StorageVersionError> {
+    fn migrate_storage(&self, target: Version) -> Result<(), StorageVersionError> {
         let from = cluster::detect_storage_version(self.backend.as_ref())?.cluster();
         if from == target {
             return Ok(());
@@ -190,7 +175,7 @@ impl Member {
             "cluster version differs from storage version."
         );
         let needed = if target < from {
-            wal_version(wal)?
+            wal_version(self.fs.as_ref(), &self.dirs.wal)?
         } else {
             None
         };
@@ -214,11 +199,11 @@ impl Member {
 }
 
 /// What an older release would have to understand of the log behind its newest snapshot.
-fn wal_version(dir: &Path) -> Result<Option<Version>, StorageVersionError> {
+fn wal_version(fs: &dyn disk::Fs, dir: &Path) -> Result<Option<Version>, StorageVersionError> {
     let read = || {
-        let snapshots = wal::valid_snapshots(&RealFs, dir)?;
+        let snapshots = wal::valid_snapshots(fs, dir)?;
         let newest = snapshots.last().cloned().unwrap_or_default();
-        wal::read_only(&RealFs, dir, &newest)
+        wal::read_only(fs, dir, &newest)
     };
     let log = read().map_err(|error| StorageVersionError::Wal(error.to_string()))?;
     Ok(cluster::wal_version(&log.entries))

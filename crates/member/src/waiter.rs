@@ -29,6 +29,18 @@ thread_local! {
 }
 
 impl Wakeups {
+    /// The wake-ups of one executor, and the task that delivers them, which that executor must run.
+    pub fn with_task() -> (Arc<Self>, impl Future<Output = ()> + Send) {
+        let runtime = Arc::new(Self::default());
+        (Arc::clone(&runtime), Drain { runtime })
+    }
+
+    /// Makes these the wake-ups of the tasks that the calling thread polls next. For an executor other than tokio, which gets
+    /// its wake-ups on first use.
+    pub fn enter(self: &Arc<Self>) {
+        HERE.set(Some(Arc::clone(self)));
+    }
+
     /// Those of the runtime that drives the calling thread.
     fn current() -> Arc<Self> {
         HERE.with_borrow_mut(|known| {
@@ -37,10 +49,8 @@ impl Wakeups {
             {
                 return Arc::clone(runtime);
             }
-            let runtime = Arc::new(Self::default());
-            tokio::spawn(Drain {
-                runtime: Arc::clone(&runtime),
-            });
+            let (runtime, drain) = Self::with_task();
+            tokio::spawn(drain);
             *known = Some(Arc::clone(&runtime));
             runtime
         })

@@ -1,5 +1,5 @@
 //! `go_*`: what a Go program tells of its runtime. Dashboards and alerts made for etcd ask for some of it, so all of it is
-//! there; each number is that of the nearest thing we have, or 0 where we have none (docs/observability.md).
+//! there; each number is that of the nearest thing we have, or 0 where we have none (docs/operating/monitoring.md).
 
 use std::fs;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use backend::Ticket;
 
-use crate::{Error, Store, scrub};
+use crate::{Error, Store, compaction_pass};
 
 /// Key of bucket `meta`: the compaction that was applied.
 pub const SCHEDULED: &[u8] = b"scheduledCompactRev";
@@ -212,7 +212,7 @@ pub(crate) fn spawn(store: Arc<Store>) -> Option<JoinHandle<()>> {
     let shared = store.clone();
     let run = move || {
         while let Some(job) = store.compaction.next() {
-            match scrub::run(&store, &job) {
+            match compaction_pass::run(&store, &job) {
                 Ok(true) => store.compaction.finish(job.revision),
                 Ok(false) => return,
                 Err(error @ Error::Backend(backend::Error::Closed)) => {

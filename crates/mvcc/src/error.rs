@@ -17,7 +17,7 @@ pub enum Error {
     /// The index knows a change that the database does not have.
     #[error("range failed to find revision pair {}_{}", .0.main, .0.sub)]
     Missing(Revision),
-    /// A record is not what was written, or what was there at the start: the disk or the memory has changed it.
+    /// A record is missing or fails its checksum: the disk or the memory has changed it since it was written or first read.
     #[error("the value of revision {}_{} was changed by disk or memory", .0.main, .0.sub)]
     Altered(Revision),
     /// Bucket `key` or `meta` holds something etcd never writes.

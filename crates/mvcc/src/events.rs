@@ -18,6 +18,8 @@ struct Collector {
     open: Vec<Event>,
     open_revision: i64,
     bytes: usize,
+    /// Checksum of the record of each event.
+    sums: Vec<u32>,
 }
 
 impl Collector {
@@ -48,6 +50,7 @@ impl Collector {
         }
         self.bytes += value.len();
         self.open.push(event(revision, tombstone, value)?);
+        self.sums.push(crc32c::crc32c(value));
         Ok(ControlFlow::Continue(()))
     }
 }
@@ -129,66 +132,75 @@ impl Store {
             open: Vec::new(),
             open_revision: from,
             bytes: 0,
+            sums: Vec::new(),
         };
         let limits = (max_revisions, max_bytes);
-        let mut result = Ok(ControlFlow::Continue(()));
+        let mut malformed = None;
         let start = Revision::new(from, 0).key(false);
         let end = Revision::new(current.saturating_add(1), 0).key(false);
         values.for_each(start.as_ref(), end.as_ref(), &mut |key, value| {
-            result = collector.add(key, value, limits);
-            result.as_ref().map_or(ControlFlow::Break(()), |flow| *flow)
+            collector.add(key, value, limits).unwrap_or_else(|_| {
+                malformed = Some(key.to_vec());
+                ControlFlow::Break(())
+            })
         })?;
         drop(pin);
         if self.overtaken(&values, epoch) {
             return Ok(None);
         }
-        let _ = result?;
         collector.close();
         let mut batch = collector.batch;
-        match self.noting(self.verify(&batch, epoch)) {
-            // What comes before is right, and whoever does not need the rest must not suffer from it.
-            Err(Error::Altered(revision)) if revision.main > from => {
+        let Some(mut corrupt) = self.verify(&batch, &collector.sums, epoch) else {
+            return Ok(None);
+        };
+        if let Some(position) = malformed {
+            self.suspect(epoch, &position);
+            // The record may belong to the last transaction that was read.
+            let last = Revision::new(collector.open_revision, 0);
+            corrupt = corrupt.or(Some(last));
+        }
+        match corrupt {
+            None => Ok(Some(batch)),
+            // Earlier transactions are intact, and a watcher that needs only those must not fail.
+            Some(revision) if revision.main > from => {
                 batch.transactions.retain(|(main, _)| *main < revision.main);
                 batch.next = revision.main;
                 Ok(Some(batch))
             }
-            same => Ok(same?.then_some(batch)),
+            Some(revision) => Err(Error::Altered(revision)),
         }
     }
 
-    /// Compares what was read with what the index knows of each change, as far as no compaction has taken that away. `false`
-    /// if the content was replaced meanwhile.
-    fn verify(&self, batch: &EventBatch, epoch: u64) -> Result<bool, Error> {
+    /// Compares the checksums of the events' records with the index and registers corrupt records. Returns the first one
+    /// that must not be served, or `None` if the content was replaced meanwhile.
+    #[allow(clippy::option_option)] // the outer one is `try_events`' own
+    fn verify(&self, batch: &EventBatch, sums: &[u32], epoch: u64) -> Option<Option<Revision>> {
         let events = batch.transactions.iter().flat_map(|(main, events)| {
             let revision = |event: &Event| Revision::new(*main, event.sub);
             events.iter().map(move |event| (revision(event), event))
         });
-        let events: Vec<_> = events.collect();
+        let events: Vec<_> = events.zip(sums).collect();
+        let mut corrupt = Vec::new();
         for part in events.chunks(CHECKED) {
             let state = self.read();
             if state.epoch != epoch {
-                return Ok(false);
+                return None;
             }
-            let sums = part.iter().map(|(revision, event)| {
+            for ((revision, event), sum) in part {
+                let tombstone = event.kind == EventKind::Delete;
                 let entry = state.tree.get(&event.key);
-                entry.and_then(|entry| entry.sum_of(*revision))
-            });
-            let sums: Vec<_> = sums.collect();
-            let compacted = state.compacted;
-            drop(state);
-            for ((revision, event), sum) in part.iter().zip(sums) {
-                let sound = match sum {
-                    // Under another key there is no such change.
-                    None => revision.main <= compacted,
-                    // Of a deletion nothing but the key is stored.
-                    Some(_) if event.kind == EventKind::Delete => true,
-                    Some(sum) => sum == crc32c::crc32c(event.kv.encoded()),
+                let is_intact = match entry.and_then(|entry| entry.sum_of(*revision, tombstone)) {
+                    Some(expected) => expected == **sum,
+                    // A compaction may have removed the change from the index; otherwise the record's key is corrupt.
+                    None => revision.main <= state.compacted,
                 };
-                if !sound {
-                    return Err(Error::Altered(*revision));
-                }
+                corrupt.extend((!is_intact).then_some((*revision, tombstone)));
             }
         }
-        Ok(true)
+        for (revision, tombstone) in &corrupt {
+            self.suspect(epoch, revision.key(*tombstone).as_ref());
+        }
+        let first = corrupt.first().filter(|_| !self.config.serve_corrupt);
+        Some(first.map(|(revision, _)| *revision))
     }
 }

@@ -47,8 +47,13 @@ pub(crate) fn each_record<'v>(
     result
 }
 
-/// A record of an image: its revision, its key, and a checksum.
-type Found<'v> = (Revision, &'v [u8], u32);
+/// A record of an image that waits to be compared with the index.
+struct Found<'v> {
+    revision: Revision,
+    tombstone: bool,
+    key: &'v [u8],
+    checksum: u32,
+}
 
 /// What was seen of an image so far.
 #[derive(Default)]
@@ -58,8 +63,10 @@ pub(crate) struct Seen<'v> {
     pub known: usize,
     /// The last record.
     pub last: Revision,
-    /// The first one that the index does not know.
-    pub unknown: Option<Revision>,
+    /// There was a compacted record that the index does not know. A compaction may be about to delete it.
+    pub has_unknown: bool,
+    /// The first corrupt record. All of them are registered.
+    pub corrupt: Option<Revision>,
 }
 
 /// A copy of the database as it was at one moment.
@@ -93,10 +100,13 @@ impl Store {
     /// more: the store has other content by now, or the answer is not `wanted`, which hears the length of each record.
     pub fn check_image(&self, image: &Image, wanted: Wanted<'_>) -> Result<(), Error> {
         let content = image.bytes.view()?.careful();
-        if !self.is_all(&content, image.epoch, wanted)? {
-            self.noting_in(image.epoch, self.compare(&content, image.epoch, wanted))?;
+        if self.is_all(&content, image.epoch, wanted)? {
+            return Ok(());
         }
-        Ok(())
+        match self.compare(&content, image.epoch, wanted)? {
+            Some(revision) if !self.config.serve_corrupt => Err(Error::Altered(revision)),
+            _ => Ok(()),
+        }
     }
 
     /// Whether an image has exactly the records that the index knows. That is the rule, and found out without holding up anybody
@@ -121,57 +131,99 @@ impl Store {
         Ok(is_readable && found == known)
     }
 
-    /// Compares the records of an image with what the index knows of them, one by one: a compaction may have some to delete.
-    fn compare(&self, image: &View, epoch: u64, wanted: Wanted<'_>) -> Result<(), Error> {
+    /// Compares the records of an image with the index one by one, which tolerates those that a compaction has yet to delete.
+    /// Registers every corrupt record and returns the first.
+    fn compare(
+        &self,
+        image: &View,
+        epoch: u64,
+        wanted: Wanted<'_>,
+    ) -> Result<Option<Revision>, Error> {
         let mut seen = Seen::default();
         each_record(image, b"", wanted, &mut |key, value| {
             self.see(&mut seen, epoch, key, value)?;
             Ok(ControlFlow::Continue(()))
         })?;
         self.look_up(&mut seen, epoch)?;
-        // A record that stands under another key or revision now is missing where it belongs. Others that the index does not
-        // know are what a compaction has not deleted yet. One that goes on meanwhile takes them from the index first.
-        let mut wanted = 0;
-        self.each_entry(epoch, &mut |entry| wanted += entry.len_until(seen.last))?;
-        if seen.known < wanted {
-            return Err(Error::Altered(seen.unknown.unwrap_or(seen.last)));
+        let mut indexed = 0;
+        self.each_entry(epoch, &mut |entry| indexed += entry.len_until(seen.last))?;
+        if seen.known >= indexed {
+            return Ok(seen.corrupt);
         }
-        Ok(())
+        let missing = self.find_missing(image, epoch, seen.last)?;
+        Ok(seen.corrupt.or(missing))
     }
 
-    /// Takes in a record; some of them are looked up together.
+    /// Looks up every indexed change up to `last` in the image, registers those without an intact record, and returns one.
+    fn find_missing(
+        &self,
+        image: &View,
+        epoch: u64,
+        last: Revision,
+    ) -> Result<Option<Revision>, Error> {
+        let mut missing = None;
+        self.each_entry(epoch, &mut |entry| {
+            for (change, tombstone) in entry.changes() {
+                let position = change.revision().key(tombstone);
+                let stored = || image.get(Bucket::Key, position.as_ref()).ok().flatten();
+                let is_intact = |stored: bytes::Bytes| crc32c::crc32c(&stored) == change.sum;
+                if change.revision() <= last && !stored().is_some_and(is_intact) {
+                    self.suspect(epoch, position.as_ref());
+                    missing = Some(change.revision());
+                }
+            }
+        })?;
+        Ok(missing)
+    }
+
+    /// Takes in a record. Records are compared with the index in batches.
     pub(crate) fn see<'v>(
         &self,
         seen: &mut Seen<'v>,
         epoch: u64,
-        key: &[u8],
+        position: &[u8],
         value: &'v [u8],
     ) -> Result<(), Error> {
-        let (revision, _) = Revision::parse(key).map_err(|_| Error::Altered(seen.last))?;
-        let parsed = record::parse(value).map_err(|_| Error::Altered(revision))?;
+        let (Ok((revision, tombstone)), Ok(parsed)) =
+            (Revision::parse(position), record::parse(value))
+        else {
+            self.suspect(epoch, position);
+            let revision = Revision::parse(position).map_or(seen.last, |(revision, _)| revision);
+            seen.corrupt = seen.corrupt.or(Some(revision));
+            return Ok(());
+        };
         seen.last = revision;
-        seen.waiting
-            .push((revision, parsed.key, crc32c::crc32c(value)));
+        seen.waiting.push(Found {
+            revision,
+            tombstone,
+            key: parsed.key,
+            checksum: crc32c::crc32c(value),
+        });
         if seen.waiting.len() == CHECKED {
             self.look_up(seen, epoch)?;
         }
         Ok(())
     }
 
-    /// Compares the records that wait with what the index knows of them. Fails with [`Error::Closed`] if they may be those of
-    /// other content.
+    /// Compares the waiting records with the index. Fails with [`Error::Closed`] if the content has been replaced.
     pub(crate) fn look_up(&self, seen: &mut Seen<'_>, epoch: u64) -> Result<(), Error> {
         let state = self.read();
         if state.epoch != epoch || state.frozen.is_some() {
             return Err(Error::Closed);
         }
-        for (revision, key, sum) in seen.waiting.drain(..) {
-            let entry = state.tree.get(key);
-            match entry.and_then(|entry| entry.sum_of(revision)) {
-                Some(known) if known == sum => seen.known += 1,
-                Some(_) => return Err(Error::Altered(revision)),
-                None => seen.unknown = seen.unknown.or(Some(revision)),
+        let mut corrupt = Vec::new();
+        for found in seen.waiting.drain(..) {
+            let entry = state.tree.get(found.key);
+            match entry.and_then(|entry| entry.sum_of(found.revision, found.tombstone)) {
+                Some(checksum) if checksum == found.checksum => seen.known += 1,
+                None if found.revision.main <= state.compacted => seen.has_unknown = true,
+                _ => corrupt.push(found),
             }
+        }
+        drop(state);
+        for found in corrupt {
+            self.suspect(epoch, found.revision.key(found.tombstone).as_ref());
+            seen.corrupt = seen.corrupt.or(Some(found.revision));
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 //!
 //! [`Store`] is read from any thread; [`Writer`] belongs to the thread that applies the raft log. The index lives in
 //! memory and knows every change of every key since the last compaction; records are in bucket `key` of the backend,
-//! values of living keys also in memory as far as the budget goes. `docs/mvcc.md` tells more.
+//! values of living keys also in memory as far as the budget goes. `docs/internals/mvcc.md` tells more.
 //!
 //! **Architecture invariants:**
 //!
@@ -12,6 +12,8 @@
 //! * This crate knows neither gRPC nor raft, and of leases only that a record carries a number.
 
 mod compaction;
+mod compaction_pass;
+mod corrupt;
 mod error;
 mod event;
 mod events;
@@ -20,14 +22,13 @@ mod image;
 mod index;
 mod observer;
 mod options;
-mod patrol;
 mod pins;
 mod read;
 mod record;
 mod restore;
 mod revision;
 mod rows;
-mod scrub;
+mod scrubber;
 mod share;
 mod span;
 mod state;
@@ -39,6 +40,7 @@ mod writer;
 pub use compaction::{
     CompactionJob, FINISHED as FINISHED_COMPACTION, SCHEDULED as SCHEDULED_COMPACTION,
 };
+pub use corrupt::{CorruptList, CorruptRecord, Expected};
 pub use error::Error;
 pub use event::{Event, EventBatch, EventKind, EventSink};
 pub use hash::{CompactionHash, HashKv};
@@ -46,9 +48,9 @@ pub use image::Image;
 pub use index::KeyMeta;
 pub use observer::Observer;
 pub use options::{RangeOptions, RangeResult, SortOrder, SortTarget};
-pub use patrol::Patrol;
 pub use record::{Parsed as StoredRecord, parse as parse_record};
 pub use revision::{Revision, RevisionKey};
+pub use scrubber::Scrubber;
 pub use store::{Config, Stats, Store};
 pub use txn::{Deleted, TxnEnd, WriteTxn};
 pub use work::Work;

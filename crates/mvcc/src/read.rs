@@ -77,7 +77,7 @@ impl Store {
         let pin = row.kv.is_none().then(|| self.pins.pin(at));
         let values = pin.is_some().then(|| state.values());
         drop(state);
-        let mut load = |rows: &mut [Row]| self.load(values.as_ref(), rows);
+        let mut load = |rows: &mut [Row]| self.load(epoch, values.as_ref(), rows);
         let settled = rows::settle(vec![row], options, &mut load);
         drop(pin);
         let Some((kvs, more)) = self.unless_overtaken(settled, values.as_ref(), epoch)? else {
@@ -138,7 +138,7 @@ impl Store {
             return Ok(None);
         }
         let List { rows, .. } = list;
-        let mut load = |rows: &mut [Row]| self.load(Some(&values), rows);
+        let mut load = |rows: &mut [Row]| self.load(epoch, Some(&values), rows);
         let settled = rows::settle(rows, options, &mut load);
         drop(pin);
         let Some((kvs, more)) = self.unless_overtaken(settled, Some(&values), epoch)? else {
@@ -188,7 +188,7 @@ impl Store {
         match (found, values) {
             (Ok(found), _) => Ok(Some(found)),
             (Err(_), Some(values)) if self.overtaken(values, epoch) => Ok(None),
-            (Err(error), _) => self.noting(Err(error)),
+            (Err(error), _) => Err(error),
         }
     }
 
@@ -199,11 +199,11 @@ impl Store {
     }
 
     /// Reads what is missing, and offers the newest values to the cache.
-    fn load(&self, values: Option<&Values>, rows: &mut [Row]) -> Result<(), Error> {
+    fn load(&self, epoch: u64, values: Option<&Values>, rows: &mut [Row]) -> Result<(), Error> {
         let Some(values) = values else {
             return Ok(());
         };
-        let loaded = rows::load(values, rows)?;
+        let loaded = rows::load(self, epoch, values, rows)?;
         // The threads of long lists stand back behind others. One that loses its processor while it has the lock for writing
         // holds up every write: never for nothing.
         if loaded.is_empty() || !self.read().cache.has_room_for_read() {

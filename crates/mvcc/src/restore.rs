@@ -15,10 +15,10 @@ use bytes::Bytes;
 
 use crate::compaction::{FINISHED, SCHEDULED};
 use crate::index::{Stamp, Tree};
-use crate::record;
+use crate::record::{self, Parsed};
 use crate::share::{Dealer, Rebuilt, Record, Share};
 use crate::state::State;
-use crate::{Error, Revision};
+use crate::{CorruptList, CorruptRecord, Error, Revision};
 
 /// Parts of the bucket read in one round, per thread.
 const PARTS_PER_THREAD: usize = 4;
@@ -49,10 +49,16 @@ pub(crate) struct Content {
     pub state: State,
     pub leases: Vec<(i64, Bytes)>,
     pub marks: Marks,
+    /// Records that the index holds as they should be, and not as the file has them.
+    pub corrupt: Vec<CorruptRecord>,
 }
 
-/// Reads everything.
-pub(crate) fn run(backend: Arc<Backend>, cache: usize) -> Result<Content, Error> {
+/// Reads everything. `known` lists the records that an earlier process found corrupt.
+pub(crate) fn run(
+    backend: Arc<Backend>,
+    cache: usize,
+    known: &CorruptList,
+) -> Result<Content, Error> {
     let view = backend.view();
     let marks = Marks {
         finished: mark(&view, FINISHED)?.unwrap_or(-1),
@@ -61,10 +67,15 @@ pub(crate) fn run(backend: Arc<Backend>, cache: usize) -> Result<Content, Error>
     let threads = thread::available_parallelism()
         .map_or(2, usize::from)
         .clamp(2, MAX_THREADS);
-    let (shares, last) = read_shares(&view, threads, backend.size())?;
+    let compacted = marks.unfinished().unwrap_or(marks.finished);
+    let corrupt = known.still_corrupt(&view, compacted)?;
+    let source = Source {
+        view: &view,
+        corrupt: &corrupt,
+    };
+    let (shares, last) = read_shares(source, threads, backend.size())?;
     let (tree, leases, revisions) = merge(shares);
     let current = last.max(1).max(marks.finished).max(marks.scheduled);
-    let compacted = marks.unfinished().unwrap_or(marks.finished);
     drop(view);
     if marks.finished >= 0 {
         tracing::info!(
@@ -80,6 +91,7 @@ pub(crate) fn run(backend: Arc<Backend>, cache: usize) -> Result<Content, Error>
         state,
         leases,
         marks,
+        corrupt,
     })
 }
 
@@ -90,6 +102,14 @@ fn mark(view: &View, key: &[u8]) -> Result<Option<i64>, Error> {
         .transpose()
 }
 
+/// The bucket, and the records in it whose bytes must not be used.
+#[derive(Clone, Copy)]
+struct Source<'v> {
+    view: &'v View,
+    /// Ordered by position.
+    corrupt: &'v [CorruptRecord],
+}
+
 /// A part of the bucket, dealt out.
 struct Dealt<'v> {
     shares: Vec<Vec<Record<'v>>>,
@@ -97,11 +117,15 @@ struct Dealt<'v> {
 }
 
 /// Reads the whole bucket; gives the keys of each share in order, and the last revision.
-fn read_shares(view: &View, threads: usize, size: u64) -> Result<(Vec<Vec<Rebuilt>>, i64), Error> {
+fn read_shares(
+    source: Source<'_>,
+    threads: usize,
+    size: u64,
+) -> Result<(Vec<Vec<Rebuilt>>, i64), Error> {
     let parts = usize::try_from(size / PART_BYTES)
         .unwrap_or(usize::MAX)
         .clamp(threads, MAX_PARTS);
-    let cuts = view.split_keys(Bucket::Key, parts)?;
+    let cuts = source.view.split_keys(Bucket::Key, parts)?;
     let starts: Vec<&[u8]> = std::iter::once(&b""[..])
         .chain(cuts.iter().map(|cut| &cut[..]))
         .collect();
@@ -111,7 +135,7 @@ fn read_shares(view: &View, threads: usize, size: u64) -> Result<(Vec<Vec<Rebuil
     let mut begin = 0;
     while begin < starts.len() {
         let end = (begin + threads * PARTS_PER_THREAD).min(starts.len());
-        let dealt = read_round(view, &starts, begin..end, &dealer)?;
+        let dealt = read_round(source, &starts, begin..end, &dealer)?;
         last = dealt.iter().map(|part| part.last).fold(last, i64::max);
         thread::scope(|scope| {
             for (i, share) in shares.iter_mut().enumerate() {
@@ -136,7 +160,7 @@ fn read_shares(view: &View, threads: usize, size: u64) -> Result<(Vec<Vec<Rebuil
 
 /// Reads some parts with all threads; the results are in the order of the parts.
 fn read_round<'v>(
-    view: &'v View,
+    source: Source<'v>,
     starts: &[&[u8]],
     parts: Range<usize>,
     dealer: &Dealer,
@@ -150,7 +174,7 @@ fn read_round<'v>(
                 return Ok(done);
             }
             let end = starts.get(part + 1).copied();
-            done.push((part, read_part(view, starts[part], end, dealer)?));
+            done.push((part, read_part(source, starts[part], end, dealer)?));
         }
     };
     let results: Vec<Result<Vec<_>, Error>> = thread::scope(|scope| {
@@ -169,7 +193,7 @@ fn read_round<'v>(
 }
 
 fn read_part<'v>(
-    view: &'v View,
+    source: Source<'v>,
     start: &[u8],
     end: Option<&[u8]>,
     dealer: &Dealer,
@@ -178,30 +202,65 @@ fn read_part<'v>(
         shares: (0..dealer.shares()).map(|_| Vec::new()).collect(),
         last: 0,
     };
-    let mut result = Ok(());
-    view.for_each(Bucket::Key, start, end, &mut |key, value| {
-        result = read_record(key, value, dealer, &mut dealt);
-        if result.is_ok() {
-            ControlFlow::Continue(())
-        } else {
-            ControlFlow::Break(())
+    let is_in_part = |record: &&CorruptRecord| {
+        *record.position >= *start && end.is_none_or(|end| *record.position < *end)
+    };
+    let mut corrupt = source.corrupt.iter().filter(is_in_part).peekable();
+    let mut take = |key: &[u8], value: &'v [u8]| {
+        let mut is_replaced = false;
+        while let Some(record) = corrupt.next_if(|record| *record.position <= *key) {
+            is_replaced = record.position == key;
+            dealt.add_expected(dealer, record)?;
         }
-    })?;
-    result.map(|()| dealt)
+        if is_replaced {
+            return Ok(());
+        }
+        dealt.add(dealer, key, crc32c::crc32c(value), record::parse(value)?)
+    };
+    let mut result = Ok(());
+    source
+        .view
+        .for_each(Bucket::Key, start, end, &mut |key, value| {
+            result = take(key, value);
+            if result.is_ok() {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        })?;
+    result?;
+    corrupt.try_for_each(|record| dealt.add_expected(dealer, record))?;
+    Ok(dealt)
 }
 
-fn read_record<'v>(
-    key: &[u8],
-    value: &'v [u8],
-    dealer: &Dealer,
-    dealt: &mut Dealt<'v>,
-) -> Result<(), Error> {
-    let (revision, tombstone) = Revision::parse(key)?;
-    let stamp = Stamp::new(revision, crc32c::crc32c(value));
-    let (share, record) = dealer.deal(stamp, tombstone, record::parse(value)?);
-    dealt.last = dealt.last.max(revision.main);
-    dealt.shares[share].push(record);
-    Ok(())
+impl<'v> Dealt<'v> {
+    fn add(
+        &mut self,
+        dealer: &Dealer,
+        position: &[u8],
+        checksum: u32,
+        parsed: Parsed<'v>,
+    ) -> Result<(), Error> {
+        let (revision, tombstone) = Revision::parse(position)?;
+        let (share, record) = dealer.deal(Stamp::new(revision, checksum), tombstone, parsed);
+        self.last = self.last.max(revision.main);
+        self.shares[share].push(record);
+        Ok(())
+    }
+
+    /// Adds a corrupt record as the index knew it.
+    fn add_expected(&mut self, dealer: &Dealer, record: &'v CorruptRecord) -> Result<(), Error> {
+        let Some(expected) = &record.expected else {
+            return Ok(());
+        };
+        let parsed = Parsed {
+            key: &expected.key,
+            create: expected.create,
+            version: expected.version,
+            lease: expected.lease,
+        };
+        self.add(dealer, &record.position, expected.checksum, parsed)
+    }
 }
 
 /// Merges the shares into one tree. Also gives the lease attachments and the number of changes.

@@ -7,7 +7,7 @@ use api::RawKv;
 use crate::index::{Entry, KeyMeta};
 use crate::record;
 use crate::state::{self, Values};
-use crate::{Error, RangeOptions, SortOrder, SortTarget};
+use crate::{Error, RangeOptions, SortOrder, SortTarget, Store};
 
 /// Values looked up at once in what has not reached the file, which no write can change meanwhile.
 const LOAD: usize = 256;
@@ -40,8 +40,15 @@ pub(crate) fn without_value(key: &[u8], meta: KeyMeta) -> RawKv {
     record::encode_put(key, meta.create, meta.modified.main, meta.version, b"", 0).kv
 }
 
-/// Reads the values that are not in memory. Returns which rows were read.
-pub(crate) fn load(values: &Values, rows: &mut [Row]) -> Result<Vec<usize>, Error> {
+/// Reads the values that are not in memory. Returns which rows were read. Registers every corrupt record among them, so
+/// that one repair covers the whole read. `epoch` is that of the index the rows come from.
+pub(crate) fn load(
+    store: &Store,
+    epoch: u64,
+    values: &Values,
+    rows: &mut [Row],
+) -> Result<Vec<usize>, Error> {
+    let mut corrupt = None;
     let missing: Vec<usize> = (0..rows.len()).filter(|i| rows[*i].kv.is_none()).collect();
     let newest = missing.iter().map(|i| rows[*i].meta.modified).max();
     let view = newest
@@ -57,15 +64,20 @@ pub(crate) fn load(values: &Values, rows: &mut [Row]) -> Result<Vec<usize>, Erro
             None => values.get_many(&keys)?,
         };
         for (i, value) in part.iter().zip(found) {
-            let meta = &rows[*i].meta;
-            let value = value.ok_or(Error::Missing(meta.modified))?;
-            if crc32c::crc32c(&value) != meta.sum {
-                return Err(Error::Altered(meta.modified));
+            let meta = rows[*i].meta;
+            let is_intact = |value: &bytes::Bytes| crc32c::crc32c(value) == meta.sum;
+            if !value.as_ref().is_some_and(is_intact) {
+                store.suspect(epoch, meta.modified.key(false).as_ref());
+                let is_readable = |value: &bytes::Bytes| record::parse(value).is_ok();
+                if !(store.config.serve_corrupt && value.as_ref().is_some_and(is_readable)) {
+                    corrupt = corrupt.or(Some(meta.modified));
+                    continue;
+                }
             }
-            rows[*i].kv = Some(RawKv::from_encoded(value));
+            rows[*i].kv = value.map(RawKv::from_encoded);
         }
     }
-    Ok(missing)
+    corrupt.map_or(Ok(missing), |revision| Err(Error::Altered(revision)))
 }
 
 /// Drops rows outside of the asked-for revisions; bounds are inclusive, 0 is none.

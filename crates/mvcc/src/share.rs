@@ -111,6 +111,7 @@ impl Share {
             key.entry.put(stamp);
         } else if !key.entry.tombstone(stamp) {
             tracing::warn!(revision = ?stamp.revision(), "tombstone encountered error");
+            key.entry.orphan_tombstone(stamp);
         }
     }
 

@@ -1,17 +1,18 @@
 //! The read side.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use api::RawKv;
 use backend::Backend;
 
 use crate::compaction::Compaction;
+use crate::corrupt::Registry;
 use crate::hash::{CompactionHash, Hashes};
 use crate::index::KeyMeta;
 use crate::pins::Pins;
 use crate::state::State;
-use crate::{Error, EventSink, Observer};
+use crate::{CorruptList, Error, EventSink, Observer};
 
 /// How a store is set up.
 #[derive(Clone, Debug)]
@@ -24,6 +25,10 @@ pub struct Config {
     pub compaction_sleep: std::time::Duration,
     /// Hears what compactions do.
     pub observer: Option<Arc<dyn Observer>>,
+    /// Records that an earlier process found corrupt. Opening the store must not accept their bytes.
+    pub known_corrupt: CorruptList,
+    /// Serve a record that fails its checksum, as etcd does, and only register it as corrupt.
+    pub serve_corrupt: bool,
 }
 
 impl Default for Config {
@@ -33,6 +38,8 @@ impl Default for Config {
             compaction_batch_limit: 1000,
             compaction_sleep: std::time::Duration::from_millis(10),
             observer: None,
+            known_corrupt: CorruptList::default(),
+            serve_corrupt: false,
         }
     }
 }
@@ -63,8 +70,7 @@ pub struct Store {
     pub(crate) hashes: Hashes,
     pub(crate) compaction: Compaction,
     sink: OnceLock<Arc<dyn EventSink>>,
-    /// A record was found changed.
-    altered: AtomicBool,
+    pub(crate) corrupt: Registry,
 }
 
 impl std::fmt::Debug for Store {
@@ -85,7 +91,7 @@ impl Store {
             hashes: Hashes::default(),
             compaction: Compaction::default(),
             sink: OnceLock::new(),
-            altered: AtomicBool::new(false),
+            corrupt: Registry::default(),
         }
     }
 
@@ -163,37 +169,6 @@ impl Store {
         }
     }
 
-    /// Whether a read met a record that disk or memory has changed since it was written, or first read. Such a record is
-    /// not given to anybody.
-    pub fn is_altered(&self) -> bool {
-        self.altered.load(Ordering::Relaxed)
-    }
-
-    /// The content was replaced by one that is sound.
-    pub(crate) fn heal(&self) {
-        self.altered.store(false, Ordering::Relaxed);
-    }
-
-    /// Remembers that a read failed for that reason.
-    pub(crate) fn noting<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
-        if let Err(error @ Error::Altered(_)) = &result
-            && !self.altered.swap(true, Ordering::Relaxed)
-        {
-            tracing::error!(%error, "found damaged data");
-        }
-        result
-    }
-
-    /// [`Store::noting`], unless the content that this is about has been replaced meanwhile.
-    pub(crate) fn noting_in<T>(&self, epoch: u64, result: Result<T, Error>) -> Result<T, Error> {
-        let state = self.read();
-        if state.epoch == epoch && state.frozen.is_none() {
-            self.noting(result)
-        } else {
-            result
-        }
-    }
-
     /// Hashes of the last compactions, oldest first; at most ten.
     pub fn compaction_hashes(&self) -> Vec<CompactionHash> {
         self.hashes.all()
@@ -208,7 +183,8 @@ impl Store {
         };
         match self.range(key, b"", &options) {
             Ok(mut result) => result.kvs.pop(),
-            Err(Error::Compacted | Error::FutureRev) => None,
+            // The repair reports a corrupt record.
+            Err(Error::Compacted | Error::FutureRev | Error::Altered(_)) => None,
             Err(error) => {
                 tracing::error!(error = %error, revision, "failed to read an earlier pair");
                 None

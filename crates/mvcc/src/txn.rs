@@ -140,8 +140,12 @@ impl<'a> WriteTxn<'a> {
 
     /// Reads what is not in memory. Whoever writes has the database as it is.
     fn load(&self, rows: &mut [Row]) -> Result<(), Error> {
+        if rows.iter().all(|row| row.kv.is_some()) {
+            return Ok(());
+        }
         let values = Values::Live(Arc::clone(self.backend.backend()));
-        self.store().noting(rows::load(&values, rows)).map(drop)
+        let epoch = self.store().read().epoch;
+        rows::load(self.store(), epoch, &values, rows).map(drop)
     }
 
     /// The pair of a key.

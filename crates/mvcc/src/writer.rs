@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::compaction::{self, CompactionJob, Job, SCHEDULED};
 use crate::state::State;
 use crate::work::Counts;
-use crate::{Config, Error, Revision, Store, Work, WriteTxn, restore};
+use crate::{Config, CorruptList, Error, Revision, Store, Work, WriteTxn, restore};
 
 /// A store rebuilt from its backend.
 #[derive(Debug)]
@@ -39,10 +39,11 @@ pub struct Writer {
 ///
 /// Fails if the backend does, or holds records that are none of etcd's.
 pub fn open(backend: Arc<Backend>, config: Config) -> Result<Restored, Error> {
-    let restored = restore::run(backend, config.value_cache_bytes)?;
+    let restored = restore::run(backend, config.value_cache_bytes, &config.known_corrupt)?;
     let current = restored.state.current;
     let marks = restored.marks;
     let store = Arc::new(Store::new(config, restored.state));
+    store.corrupt.reset(restored.corrupt);
     store.compaction.reset(marks.finished, marks.unfinished());
     let mut writer = Writer {
         store: store.clone(),
@@ -62,7 +63,7 @@ pub fn open(backend: Arc<Backend>, config: Config) -> Result<Restored, Error> {
 /// Rebuilds the index from a backend that nobody writes to. A compaction that was cut short stays as it is; what it
 /// has left to delete is not seen.
 pub fn open_read_only(backend: Arc<Backend>, config: Config) -> Result<Store, Error> {
-    let restored = restore::run(backend, config.value_cache_bytes)?;
+    let restored = restore::run(backend, config.value_cache_bytes, &config.known_corrupt)?;
     Ok(Store::new(config, restored.state))
 }
 
@@ -127,7 +128,7 @@ impl Writer {
             SCHEDULED,
             Bytes::copy_from_slice(mark.as_ref()),
         );
-        // The mark is written and on its way to the file from here on; `scrub` waits until it is there.
+        // The mark is written and on its way to the file from here on; `compaction_pass` waits until it is there.
         failpoint::pass!(compactBeforeCommitScheduledCompact);
         let ticket = backend.commit();
         if let Some(sink) = self.store.sink() {
@@ -145,7 +146,8 @@ impl Writer {
     /// Replaces the whole content by that of another database, as after a snapshot from the leader. Readers see the
     /// one or the other. Returns the lease attachments.
     pub fn restore(&mut self, backend: Arc<Backend>) -> Result<Vec<(i64, Bytes)>, Error> {
-        let restored = restore::run(backend, self.store.config.value_cache_bytes)?;
+        let cache = self.store.config.value_cache_bytes;
+        let restored = restore::run(backend, cache, &CorruptList::default())?;
         self.stop();
         self.current = restored.state.current;
         self.digest = 0;
@@ -163,7 +165,7 @@ impl Writer {
         let current = state.current;
         self.store.set_current(&mut state, current);
         // Before the lock is given back: what is found from now on is about the new content.
-        self.store.heal();
+        self.store.corrupt.reset(Vec::new());
         drop(state);
         self.store
             .compaction

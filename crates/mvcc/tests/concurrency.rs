@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use common::{Member, naive_hash_kv, parsed, real};
-use mvcc::{Config, Error, Patrol, RangeOptions, Store};
+use mvcc::{Config, Error, RangeOptions, Scrubber, Store};
 
 const KEYS: usize = 700;
 
@@ -79,7 +79,7 @@ fn a_list_at_a_revision_never_changes_whatever_else_happens() {
         value_cache_bytes: 20_000,
         compaction_batch_limit: 100,
         compaction_sleep: Duration::ZERO,
-        observer: None,
+        ..Config::default()
     };
     let mut member = Member::open_with(real(), dir.path(), config);
     let stop = Arc::new(AtomicBool::new(false));
@@ -112,12 +112,12 @@ fn a_list_at_a_revision_never_changes_whatever_else_happens() {
             }
         }
     });
-    let patrol = std::thread::spawn({
+    let scrubber = std::thread::spawn({
         let (store, stop) = (member.store.clone(), stop.clone());
         move || {
-            let (mut patrol, mut passes) = (Patrol::default(), 0);
+            let (mut scrubber, mut passes) = (Scrubber::default(), 0);
             while !stop.load(Ordering::Relaxed) {
-                passes += usize::from(store.patrol(&mut patrol, &|| true).unwrap());
+                passes += usize::from(store.scrub(&mut scrubber, &|| true).unwrap());
             }
             passes
         }
@@ -125,7 +125,7 @@ fn a_list_at_a_revision_never_changes_whatever_else_happens() {
     work(&mut member);
     stop.store(true, Ordering::Relaxed);
     images.join().unwrap();
-    assert!(patrol.join().unwrap() > 0);
+    assert!(scrubber.join().unwrap() > 0);
     let lists: usize = readers
         .into_iter()
         .map(|reader| reader.join().unwrap())

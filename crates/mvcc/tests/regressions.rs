@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use common::{Member, config, naive_hash_kv, parsed, real, records};
 use disk::testing::RecordingFs;
-use mvcc::{Config, Error, EventKind, Patrol, RangeOptions, SortOrder, SortTarget};
+use mvcc::{Config, Error, EventKind, RangeOptions, Scrubber, SortOrder, SortTarget};
 
 fn all(member: &Member, options: &RangeOptions) -> Vec<String> {
     let result = member.store.range(b"\0", b"\0", options).unwrap();
@@ -401,19 +401,119 @@ fn a_database_with_a_changed_record_is_not_given_away() {
         change_file(dir.path(), from, to);
         let image = member.store.sound_image().map(drop);
         assert!(matches!(image, Err(Error::Altered(_))), "{from:?}");
-        assert!(member.store.is_altered());
+        assert!(member.store.has_corrupt_records());
     }
 }
 
+/// Another member's store supplies the records; the corrupt one is restarted in between, with its list.
+#[test]
+fn a_corrupt_record_is_not_accepted_after_a_restart_and_is_repaired_by_a_matching_copy() {
+    for (from, to) in changes() {
+        let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+        let [mut member, mut peer] = dirs.each_ref().map(|dir| Member::open(dir.path()));
+        for member in [&mut member, &mut peer] {
+            member.put("key-a", "value");
+            member.put("key-b", "1");
+            member.put("key-c", "2");
+            member.delete("key-c", "");
+            member.put("last", "3");
+        }
+        drop(member);
+        let member = Member::open(dirs[0].path());
+        change_file(dirs[0].path(), &from, &to);
+        assert!(member.store.sound_image().is_err());
+        let known_corrupt = member.store.review_corrupt_records().unwrap();
+        drop(member);
+
+        let config = Config {
+            known_corrupt,
+            ..config()
+        };
+        let member = Member::open_with(real(), dirs[0].path(), config);
+        assert!(member.store.sound_image().is_err(), "{from:?}");
+        for record in member.store.review_corrupt_records().unwrap().records {
+            let Some(expected) = &record.expected else {
+                continue;
+            };
+            assert!(!member.store.repair(&record, "other bytes".into()).unwrap());
+            let copy = peer
+                .store
+                .intact_record(&record.position, expected.checksum)
+                .unwrap();
+            assert!(member.store.repair(&record, copy).unwrap());
+        }
+        let list = |member: &Member| {
+            member
+                .store
+                .range(b"\0", b"\0", &RangeOptions::default())
+                .unwrap()
+        };
+        assert_eq!(
+            parsed(&list(&member).kvs),
+            parsed(&list(&peer).kvs),
+            "{from:?}"
+        );
+        // A record at a corrupt position has no right copy, and goes with the next compaction.
+        let mut member = member;
+        member.compact(6).unwrap();
+        assert_eq!(member.store.review_corrupt_records().unwrap().records, []);
+        assert!(member.store.sound_image().is_ok(), "{from:?}");
+    }
+}
+
+#[test]
+fn a_repair_does_not_bring_back_a_compacted_record() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::open(dir.path());
+    let first = member.put("a", "value");
+    let copy = member.store.kv_at(b"a", first).unwrap().encoded().clone();
+    member.delete("a", "");
+    let last = member.put("b", "1");
+    member.backend.flush().unwrap();
+    change_file(dir.path(), b"value", b"v4lue");
+    assert!(member.store.sound_image().is_err());
+    let record = member
+        .store
+        .review_corrupt_records()
+        .unwrap()
+        .records
+        .remove(0);
+    member.compact(last).unwrap();
+    assert!(!member.store.repair(&record, copy).unwrap());
+    assert_eq!(records(&member.backend).len(), 1);
+}
+
+#[test]
+fn scrubbers_begin_at_their_own_offsets() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::open(dir.path());
+    for number in 0..600 {
+        member.put(&format!("key-{number:03}"), "v");
+    }
+    member.backend.flush().unwrap();
+    change_file(dir.path(), b"key-400", b"key-4x0");
+    let first_step = |offset| {
+        member
+            .store
+            .scrub(&mut Scrubber::starting_at(offset), &|| true)
+    };
+    assert!(matches!(first_step(0.1), Ok(false)));
+    assert!(matches!(first_step(0.6), Err(Error::Altered(_))));
+    assert!(
+        matches!(first_step(0.9), Ok(false)),
+        "a partial pass is not complete"
+    );
+}
+
 /// Goes through all records; how many steps that took.
-fn patrol(store: &mvcc::Store) -> Result<usize, Error> {
-    let mut patrol = Patrol::default();
+fn scrub(store: &mvcc::Store) -> Result<usize, Error> {
+    let mut scrubber = Scrubber::default();
     for steps in 1.. {
-        if store.patrol(&mut patrol, &|| true)? {
+        if store.scrub(&mut scrubber, &|| true)? {
             return Ok(steps);
         }
     }
-    unreachable!("a patrol without an end")
+    unreachable!("a scrubber without an end")
 }
 
 /// The same changes, to records somewhere in the middle of many.
@@ -432,13 +532,13 @@ fn a_changed_record_is_found_though_nobody_reads_it() {
         member.put("key-c", "2");
         let end = member.delete("key-c", "");
         member.compact(end - 1).unwrap();
-        assert!(patrol(&member.store).unwrap() > 2);
+        assert!(scrub(&member.store).unwrap() > 2);
         drop(member);
         let member = Member::open(dir.path());
         change_file(dir.path(), from, to);
-        let found = patrol(&member.store);
+        let found = scrub(&member.store);
         assert!(matches!(found, Err(Error::Altered(_))), "{from:?}");
-        assert!(member.store.is_altered());
+        assert!(member.store.has_corrupt_records());
     }
 }
 
@@ -455,7 +555,7 @@ fn a_record_that_is_gone_is_missed_though_nobody_reads_it() {
         key: bytes::Bytes::copy_from_slice(key.as_ref()),
     };
     member.backend.background(vec![lost]).wait().unwrap();
-    let found = patrol(&member.store);
+    let found = scrub(&member.store);
     assert!(matches!(found, Err(Error::Altered(_))), "{found:?}");
 }
 
@@ -485,7 +585,7 @@ fn a_record_that_changed_on_the_disk_is_given_to_nobody() {
     let txn = member.writer.begin(&mut member.log);
     assert!(matches!(txn.get(b"a"), Err(Error::Altered(_))));
     assert_eq!(txn.get(b"b").unwrap().unwrap().value_slice(), b"untouched");
-    assert!(member.store.is_altered());
+    assert!(member.store.has_corrupt_records());
 }
 
 /// History is read by revision, so that only the index can tell to which key a change belongs.

@@ -7,7 +7,7 @@
 //! * [`Dialer`] and [`Acceptor`] make and take connections; TLS is put in there.
 //! * [`codec`] has the bytes.
 //!
-//! `docs/peer-protocol.md` describes the protocol and how it is used here.
+//! `docs/internals/peer-protocol.md` describes the protocol and how it is used here.
 //!
 //! Architecture invariant: what entries and databases contain is not known here. Nothing waits for another member on
 //! the caller's thread; every queue has a bound; bytes from the network cannot panic and are not trusted in length.
@@ -22,6 +22,7 @@ mod body;
 mod client;
 mod config;
 mod headers;
+mod integrity;
 mod io;
 mod kind;
 mod link;
@@ -57,6 +58,7 @@ pub mod queues {
 pub use body::Body;
 pub use client::{ClientError, ForwardError, PeerClient, RemoteCluster};
 pub use config::Config;
+pub use integrity::{Condition, IntegrityReport};
 pub use io::{Accepted, Acceptor, BoxFuture, BoxIo, Dialer, Io, PlainAcceptor, PlainDialer};
 pub use peer_api::{HashKv, HashKvError, LeaseError, PeerApi, PromoteError, Versions};
 pub use runtime::PeerRuntime;

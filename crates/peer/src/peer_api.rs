@@ -1,8 +1,10 @@
 //! What members ask each other beside raft.
 
 use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
+use bytes::Bytes;
 use cluster::Member;
 
+use crate::IntegrityReport;
 use crate::io::BoxFuture;
 
 /// The versions of a member, as `/version` tells them.
@@ -93,11 +95,15 @@ pub trait PeerApi: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<Vec<Member>, PromoteError>>;
     /// Checksum of the history up to `revision`, 0 for now.
     fn hash_kv(&self, revision: i64) -> BoxFuture<'_, Result<HashKv, HashKvError>>;
-    /// What spans of the log changed here: the index of each one's last entry, and a checksum.
-    fn digests(&self) -> Vec<(u64, u32)> {
-        Vec::new()
+    /// The member's digests and condition.
+    fn integrity(&self) -> IntegrityReport {
+        IntegrityReport::default()
     }
-    /// Another member says that it ends and does not start with its data again, and why.
+    /// The record at `position` of bucket `key`, if it has this checksum.
+    fn record(&self, _position: Vec<u8>, _checksum: u32) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(std::future::ready(None))
+    }
+    /// Another member shuts down because its data is corrupt.
     fn given_up(&self, _id: u64, _reason: String) {}
     /// Renews a lease here, after waiting up to 1 s until everything committed is applied; returns its TTL in seconds.
     fn renew_lease(&self, id: i64) -> BoxFuture<'_, Result<i64, LeaseError>>;

@@ -347,6 +347,27 @@ fn last_words_are_for_the_own_cluster() {
         let line = format!("HTTP/1.1 {status} ");
         assert!(answer.starts_with(&line), "{cluster} {body:?}: {answer}");
     }
+    for (cluster, line, status) in [
+        ("c1", "GET /members/records/AAAA/7", "404"),
+        ("c2", "GET /members/records/AAAA/7", "412"),
+        ("", "GET /members/records/AAAA/7", "412"),
+        ("c1", "POST /members/records/AAAA/7", "405"),
+        ("c1", "GET /members/records/AAAA", "400"),
+        ("c1", "GET /members/records/!/7", "400"),
+        ("c1", "GET /members/records/AAAA/4294967296", "400"),
+    ] {
+        let headers = vec![("X-Etcd-Cluster-ID", cluster.to_owned())];
+        let request = Request {
+            line,
+            headers,
+            body: b"",
+        };
+        let answer = readable(&exchange(&ours.address, &request.bytes()));
+        assert!(
+            answer.starts_with(&format!("HTTP/1.1 {status} ")),
+            "{cluster} {line}: {answer}"
+        );
+    }
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! Who founds a cluster beside those that the configuration lists: the records of a DNS domain, or those who register
-//! with a discovery service (docs/discovery.md).
+//! with a discovery service (docs/operating/discovery.md).
 
 use bootstrap::listed_founders;
 use cluster::{InitialCluster, Member};

@@ -1,4 +1,4 @@
-//! Opening all ports of a member, and what they speak (docs/tls.md).
+//! Opening all ports of a member, and what they speak (docs/reference/tls.md).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

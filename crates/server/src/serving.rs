@@ -7,7 +7,7 @@ use std::sync::mpsc::Sender;
 
 use bootstrap::{Boot, Bootstrap, DataDir, Observers};
 use config::Config;
-use disk::{Fs, RealFs};
+use disk::Fs;
 use frontend::grpc::{Services, Settings};
 use frontend::http::{Endpoints, Filter, Gateway};
 use frontend::{ClientHandler, MetricsHandler};
@@ -53,7 +53,7 @@ impl Server {
         record: impl FnOnce(&Config, bool) -> logging::Record,
         events: &Sender<Event>,
     ) -> Result<Self, StartError> {
-        let fs: Arc<dyn Fs> = Arc::new(RealFs);
+        let fs = disk::for_member(&config.data_dir, config.wal_dir.as_deref());
         let dirs = DataDir::new(&config.data_dir, config.wal_dir.as_deref());
         log_kind(&dirs, dirs.kind(fs.as_ref())?);
         let tls_metrics = TlsMetrics::default();

@@ -17,6 +17,12 @@ pub trait Auth {
         need: Need<'_>,
     ) -> impl Future<Output = Result<(), Error>> + Send;
 
+    /// Replaces a token by the user it identifies, for a call that waits longer than the token may
+    /// live. Permissions are still checked on each request. Any other caller is returned unchanged.
+    fn pin_identity(&self, caller: &Caller) -> impl Future<Output = Caller> + Send {
+        std::future::ready(caller.clone())
+    }
+
     /// Reads or changes users and roles; passwords are plain in `op`.
     fn auth(
         &self,

@@ -151,6 +151,21 @@ pub trait State {
         Vec::new()
     }
 
+    /// What is wrong with this member's data, for `/readyz`; `None` if nothing is.
+    fn corruption(&self) -> Option<String> {
+        None
+    }
+
+    /// Whether the member votes but serves no data, because its data is corrupt.
+    fn is_quarantined(&self) -> bool {
+        false
+    }
+
+    /// Completes once the member is quarantined, with the error that ends open streams.
+    fn quarantined(&self) -> impl Future<Output = Error> + Send {
+        std::future::pending()
+    }
+
     /// Whether the server serves, as clients are told that ask before they call.
     fn serving(&self) -> tokio::sync::watch::Receiver<bool>;
 

@@ -4,15 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use apply::{Op, Response};
-use consensus::Role;
-use lease::Renewal;
+use member::Member;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request as Asked;
 use pb::response_op::Response as Told;
+use service::{Caller, Kv as _, Lease as _, State as _};
 use testkit::checked::history::{self, Answer, Ask, Got, History, LeaseLife, Pair};
 
-use crate::node::{Done, Errand, Process};
 use crate::script::Broken;
 use crate::world::{Event, MS, World};
 
@@ -20,6 +18,19 @@ use crate::world::{Event, MS, World};
 const KEYS: [&str; 2] = ["k", "l"];
 /// Pause between two renewals of a lease.
 const RENEW: u64 = 250 * MS;
+
+/// A successful response to a client.
+#[derive(Debug)]
+pub enum Outcome {
+    /// To the operation at this place in the history, with the revision in its header.
+    Response(usize, i64, Got),
+    /// A lease was granted with this time to live. The request was sent at the given time.
+    Granted(i64, i64, u64),
+    /// A lease was renewed. The request was sent at the given time.
+    Renewed(i64, u64),
+    /// A member that was quarantined before the request has served it.
+    Leaked,
+}
 
 /// What all clients know together.
 #[derive(Debug, Default)]
@@ -34,8 +45,6 @@ pub struct Clients {
     compacted: i64,
     values: u64,
     leases: i64,
-    /// A new member has been asked for.
-    pub joining: bool,
 }
 
 impl Clients {
@@ -121,27 +130,25 @@ impl World {
         let Some(process) = self.serving(member) else {
             return;
         };
-        let errand = Errand::Client(place);
-        let here = matches!(
+        let is_local = matches!(
             ask,
             Ask::Read {
                 serializable: true,
                 ..
             }
         );
-        let learns = process
-            .around
-            .membership()
-            .local()
-            .is_some_and(|local| local.is_learner);
-        if learns && !here {
+        if process.member.is_learner() && !is_local {
             return;
         }
-        match &ask {
-            Ask::Read { .. } if here => process.around.done.push((errand, Done::Readable(true))),
-            Ask::Read { .. } => process.read(errand),
-            _ => process.around.propose(errand, request(&ask, number)),
-        }
+        let (request, is_quarantined) = (ask.clone(), process.member.is_quarantined());
+        process.request(|member| async move {
+            let (revision, got) = send(&member, &request, number).await.ok()?;
+            Some(if is_quarantined {
+                Outcome::Leaked
+            } else {
+                Outcome::Response(place, revision, got)
+            })
+        });
         self.clients.history.ops.push(history::Op {
             endpoint: member,
             sent,
@@ -159,8 +166,10 @@ impl World {
             return;
         };
         let request = pb::LeaseGrantRequest { ttl, id: lease };
-        let errand = Errand::Grant(lease, now);
-        process.around.propose(errand, Op::LeaseGrant(request));
+        process.request(|member| async move {
+            let granted = member.lease_grant(&Caller::Nobody, request).await.ok()?;
+            Some(Outcome::Granted(lease, granted.ttl, now))
+        });
         self.clients.leases = lease;
         self.plan(
             now + RENEW,
@@ -186,191 +195,150 @@ impl World {
             revision,
             physical: false,
         };
-        process
-            .around
-            .propose(Errand::Nothing, Op::Compaction(request));
+        process.request(|member| async move { member.compact(request).await.ok().and(None) });
         self.clients.compacted = revision;
         self.settle(member);
     }
 
-    /// A client renews its lease, at the member that any of them takes for the leader.
+    /// A client renews its lease at any member, which forwards that to the member it takes for the leader.
     pub fn renew(&mut self, lease: i64, until: u64) {
         if self.now > until {
             return;
         }
         self.plan(self.now + RENEW, Event::Renew { lease, until });
         let (asked, now) = (self.dice.below(self.hosts.len()), self.now);
-        let leader = match self.serving(asked) {
-            Some(process) => process.around.core.leadership().leader,
-            None => return,
-        };
-        let Some(leader) = self.network.find(leader) else {
+        let Some(process) = self.serving(asked).filter(|process| process.is_healthy()) else {
             return;
         };
-        if let Some(process) = self.serving(leader) {
-            let term = process.around.core.leadership().term;
-            process.read(Errand::Renew(lease, now, term));
-            self.settle(leader);
-        }
+        let at = process.now();
+        process.request(|member| async move {
+            let ttl = match member.lease_renew_now(lease, at) {
+                Some(ttl) => ttl,
+                None => member.lease_renew(&Caller::Nobody, lease).await.ok()?,
+            };
+            (ttl > 0).then_some(Outcome::Renewed(lease, now))
+        });
+        self.settle(asked);
     }
 
-    /// What a leader does about leases whose time is over, as far as it knows.
-    pub fn expire_leases(&mut self, member: usize) {
-        let time = self.hosts[member].time(self.now);
-        let Some(process) = &mut self.hosts[member].process else {
-            return;
-        };
-        let term = process.around.core.leadership().term;
-        let expired = process
-            .around
-            .lessor()
-            .expired(time, lease::EXPIRED_PER_ROUND);
-        for id in expired.ids {
-            process.read(Errand::Expire(id, term));
-        }
-    }
-
-    /// The member makes itself known, again and again until that is in the log.
-    pub fn publish(&mut self, member: usize) {
-        let life = self.hosts[member].life;
-        let Some(process) = &mut self.hosts[member].process else {
-            return;
-        };
-        if process.serves {
-            return;
-        }
-        let request = api::membershippb::ClusterMemberAttrSetRequest {
-            member_id: process.around.id,
-            member_attributes: Some(api::membershippb::Attributes {
-                name: format!("m{member}"),
-                client_urls: vec![format!("http://127.0.0.1:{member}/{life}")],
-            }),
-        };
-        let op = Op::ClusterMemberAttrSet(request);
-        process.around.propose(Errand::Publish, op);
-        self.plan_work(member, crate::world::Work::Publish, 300 * MS);
-    }
-
-    /// Hands out what a member has finished.
-    pub fn deliver(&mut self, member: usize) {
-        let Some(process) = &mut self.hosts[member].process else {
-            return;
-        };
-        let done = std::mem::take(&mut process.around.done);
-        let wishes = std::mem::take(&mut process.around.wishes);
-        let removed = std::mem::take(&mut process.around.removed);
-        let again = !done.is_empty() || !wishes.is_empty();
-        for wish in wishes {
-            process.around.propose(Errand::Nothing, wish);
-        }
-        if removed {
-            // The others hear of it from this one.
-            self.plan_work(member, crate::world::Work::Leave, 100 * MS);
-        }
-        for (errand, done) in done {
-            self.finished(member, errand, done);
-        }
-        if again {
-            self.settle(member);
-        }
-    }
-
-    fn finished(&mut self, member: usize, errand: Errand, done: Done) {
-        let at = Duration::from_micros(self.now);
-        let time = self.hosts[member].time(self.now);
-        let Some(process) = &mut self.hosts[member].process else {
-            return;
-        };
-        match (errand, done) {
-            (Errand::Client(place), done) => {
-                let ask = &self.clients.history.ops[place].ask;
-                let told = match done {
-                    Done::Applied(Ok(response)) => answer(response),
-                    Done::Readable(true) => read(process, ask),
-                    Done::Applied(Err(_)) | Done::Readable(false) => None,
-                };
-                if let Some((revision, got)) = told {
-                    self.clients.learn(place, Answer { at, revision, got });
-                }
+    /// A client gets a response from `member`.
+    pub fn respond(&mut self, member: usize, outcome: Outcome) {
+        match outcome {
+            Outcome::Response(place, revision, got) => {
+                let at = Duration::from_micros(self.now);
+                self.clients.learn(place, Answer { at, revision, got });
             }
-            (Errand::Publish, Done::Applied(Ok(_))) => process.serves = true,
-            (Errand::Grant(lease, sent), Done::Applied(Ok(Response::LeaseGrant(granted)))) => {
+            Outcome::Granted(lease, ttl, sent) => {
                 let key = format!("lease/{lease}");
-                // Clocks of members may go a little faster than ours.
-                let ttl = Duration::from_millis(granted.ttl as u64 * 999);
                 self.clients.history.leases.push(LeaseLife {
                     id: lease,
                     key: key.clone(),
-                    ttl,
+                    // Clocks of members may go a little faster than ours.
+                    ttl: Duration::from_millis(ttl as u64 * 999),
                     renewed: vec![Duration::from_micros(sent)],
                     revoked: None,
                 });
                 self.ask_put(member, key, lease);
             }
-            (Errand::Renew(lease, sent, term), Done::Readable(true)) if leads(process, term) => {
-                let renewed = process.around.lessor().renew(lease, time);
-                if matches!(renewed, Ok(Renewal::Renewed { .. })) {
-                    let mut lives = self.clients.history.leases.iter_mut();
-                    if let Some(life) = lives.find(|life| life.id == lease) {
-                        life.renewed.push(Duration::from_micros(sent));
-                    }
+            Outcome::Renewed(lease, sent) => {
+                let mut lives = self.clients.history.leases.iter_mut();
+                if let Some(life) = lives.find(|life| life.id == lease) {
+                    life.renewed.push(Duration::from_micros(sent));
                 }
             }
-            (Errand::Expire(id, term), Done::Readable(true)) if leads(process, term) => {
-                let op = Op::LeaseRevoke(pb::LeaseRevokeRequest { id });
-                process.around.propose(Errand::Nothing, op);
-            }
-            (Errand::Downgrade(begin), Done::Readable(true)) => self.downgrade(member, begin),
-            (Errand::Join(joiner), Done::Applied(Ok(_))) => {
-                self.hosts[joiner].gone = false;
-                self.start(joiner);
-            }
-            _ => {}
+            Outcome::Leaked => self.witness.accuse(format!(
+                "member {member} serves data while it is quarantined"
+            )),
         }
     }
 }
 
-fn leads(process: &Process, term: u64) -> bool {
-    let leadership = process.around.core.leadership();
-    leadership.role == Role::Leader && leadership.term == term
+/// Sends a request; returns the revision and the rest of the response. With a number of its own, the request's bytes are those
+/// of no other: members that use the same ids tell requests apart by nothing else.
+async fn send(member: &Member, ask: &Ask, number: usize) -> Result<(i64, Got), api::Error> {
+    let (caller, pair) = (&Caller::Nobody, |kv: &api::RawKv| Pair::of(kv).1);
+    let (header, got) = match ask {
+        Ask::Put { key, value, lease } => {
+            let request = pb::PutRequest {
+                lease: *lease,
+                prev_kv: true,
+                ..put(key, value)
+            };
+            let response = member.put(caller, request).await?;
+            (
+                response.header,
+                Got::Put(response.prev_kv.as_ref().map(pair)),
+            )
+        }
+        Ask::Delete { key } => {
+            let request = pb::DeleteRangeRequest {
+                key: key.clone().into(),
+                // No other key lies in between.
+                range_end: format!("{key}\0{number}").into(),
+                prev_kv: true,
+            };
+            let response = member.delete_range(caller, request).await?;
+            (
+                response.header,
+                Got::Deleted(response.prev_kvs.first().map(pair)),
+            )
+        }
+        Ask::Swap { expects, writes } => {
+            let response = member.txn(caller, swap(expects, writes)).await?;
+            (response.header, swapped(&response))
+        }
+        Ask::Read {
+            from,
+            end,
+            serializable,
+            revision,
+        } => {
+            let request = pb::RangeRequest {
+                serializable: *serializable,
+                revision: *revision,
+                ..range(from, end)
+            };
+            let response = member.range(caller, request).await?;
+            (
+                response.header,
+                Got::Read(response.kvs.iter().map(Pair::of).collect()),
+            )
+        }
+    };
+    Ok((header.unwrap_or_default().revision, got))
 }
 
-/// The request for what is asked. With a number of its own, its bytes are those of no other: members that give the same
-/// ids tell requests apart by nothing else.
-fn request(ask: &Ask, number: usize) -> Op {
-    match ask {
-        Ask::Put { key, value, lease } => Op::Put(pb::PutRequest {
-            key: key.clone().into(),
-            value: value.clone().into(),
-            lease: *lease,
-            prev_kv: true,
-            ..Default::default()
-        }),
-        Ask::Delete { key } => Op::DeleteRange(pb::DeleteRangeRequest {
-            key: key.clone().into(),
-            // No other key lies in between.
-            range_end: format!("{key}\0{number}").into(),
-            prev_kv: true,
-        }),
-        Ask::Swap { expects, writes } => Op::Txn(pb::TxnRequest {
-            compare: expects.iter().map(unchanged).collect(),
-            success: writes
-                .iter()
-                .map(|(key, value)| {
-                    operation(Asked::RequestPut(pb::PutRequest {
-                        key: key.clone().into(),
-                        value: value.clone().into(),
-                        ..Default::default()
-                    }))
-                })
-                .collect(),
-            failure: expects
-                .iter()
-                .map(|(key, _)| operation(Asked::RequestRange(range(key, ""))))
-                .collect(),
-        }),
-        Ask::Read { from, end, .. } => Op::Range(range(from, end)),
+fn put(key: &str, value: &str) -> pb::PutRequest {
+    pb::PutRequest {
+        key: key.to_owned().into(),
+        value: value.to_owned().into(),
+        ..Default::default()
     }
+}
+
+fn swap(expects: &[(String, i64)], writes: &[(String, String)]) -> pb::TxnRequest {
+    let write = |(key, value): &(String, String)| operation(Asked::RequestPut(put(key, value)));
+    let read = |(key, _): &(String, i64)| operation(Asked::RequestRange(range(key, "")));
+    let compare = |expected| [unchanged(expected), has_no_lease(expected)];
+    pb::TxnRequest {
+        compare: expects.iter().flat_map(compare).collect(),
+        success: writes.iter().map(write).collect(),
+        failure: expects.iter().map(read).collect(),
+    }
+}
+
+fn swapped(response: &pb::TxnResponse) -> Got {
+    if response.succeeded {
+        return Got::Swapped;
+    }
+    let ranges = response
+        .responses
+        .iter()
+        .filter_map(|op| match &op.response {
+            Some(Told::ResponseRange(range)) => Some(&range.kvs),
+            _ => None,
+        });
+    Got::Refused(ranges.flatten().map(Pair::of).collect())
 }
 
 fn range(from: &str, end: &str) -> pb::RangeRequest {
@@ -397,50 +365,13 @@ fn unchanged((key, modified): &(String, i64)) -> pb::Compare {
     }
 }
 
-/// What a client reads out of an answer: the revision and the rest.
-fn answer(response: Response) -> Option<(i64, Got)> {
-    let pair = |kv: &api::RawKv| Pair::of(kv).1;
-    let (header, got) = match response {
-        Response::Put(put) => (put.header, Got::Put(put.prev_kv.as_ref().map(pair))),
-        Response::DeleteRange(delete) => {
-            let before = delete.prev_kvs.first().map(pair);
-            (delete.header, Got::Deleted(before))
-        }
-        Response::Txn(txn) if txn.succeeded => (txn.header, Got::Swapped),
-        Response::Txn(txn) => {
-            let mut pairs = BTreeMap::new();
-            for response in txn.responses {
-                if let Some(Told::ResponseRange(range)) = response.response {
-                    pairs.extend(range.kvs.iter().map(Pair::of));
-                }
-            }
-            (txn.header, Got::Refused(pairs))
-        }
-        _ => return None,
-    };
-    Some((header?.revision, got))
-}
-
-/// Reads from a member's store as it is now.
-fn read(process: &Process, ask: &Ask) -> Option<(i64, Got)> {
-    let Ask::Read {
-        from,
-        end,
-        revision,
-        ..
-    } = ask
-    else {
-        return None;
-    };
-    let options = mvcc::RangeOptions {
-        revision: *revision,
+/// Always true for the keys that are swapped, but only the record can tell: no member can apply the transaction without it.
+fn has_no_lease((key, _): &(String, i64)) -> pb::Compare {
+    pb::Compare {
+        result: CompareResult::Equal as i32,
+        target: CompareTarget::Lease as i32,
+        key: key.clone().into(),
+        target_union: Some(TargetUnion::Lease(0)),
         ..Default::default()
-    };
-    // A revision may be gone by now.
-    let found = process
-        .store
-        .range(from.as_bytes(), end.as_bytes(), &options)
-        .ok()?;
-    let pairs = found.kvs.iter().map(Pair::of).collect();
-    Some((found.revision, Got::Read(pairs)))
+    }
 }

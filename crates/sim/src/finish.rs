@@ -1,7 +1,9 @@
 //! The end of a run: nothing goes wrong any more, and everything must come right.
 
+use service::State as _;
 use testkit::checked::check;
 
+use crate::node::Process;
 use crate::script::Broken;
 use crate::world::{MS, World};
 
@@ -12,21 +14,36 @@ impl World {
     /// Heals everything, waits until the members agree, and compares what everybody knows.
     pub fn finish(&mut self) {
         self.heal();
-        self.come_right("members that are refused are replaced", |world| {
-            let mut refused = world.hosts.iter().filter(|host| host.condemned);
-            refused.all(|host| host.replaced)
+        self.check_safeguards();
+        if self.operators.lacks_healthy_source {
+            // No member with the cluster's data can catch up. Clients must not have been misled all the same.
+            return self.check();
+        }
+        if self.broken != Broken::Disks {
+            for host in &mut self.hosts {
+                host.mend().expect("the disk of a member");
+            }
+        }
+        self.operators.removes_diverged = true;
+        self.come_right("members with corrupt data are replaced", |world| {
+            let is_settled = |host: &crate::node::Host| {
+                host.replaced || !host.condemned && (host.gone || !host.is_diverged)
+            };
+            world.hosts.iter().all(is_settled) || world.operators.lacks_healthy_source
         });
-        self.come_right("all members serve and have applied the same", |world| {
-            world.is_quiet()
-        });
+        if self.operators.lacks_healthy_source {
+            return self.check();
+        }
+        self.come_right(
+            "all members serve and have applied the same",
+            Self::is_quiet,
+        );
         self.change_something();
-        self.start_joiner();
         self.end_downgrade();
         self.come_right("all leases end", |world| {
-            world.running().all(|at| {
-                let process = world.hosts[at].process.as_ref();
-                process.is_some_and(|process| process.around.lessor().is_empty())
-            })
+            world
+                .running()
+                .all(|(_, process)| process.member.lessor().is_empty())
         });
         self.come_right("all have applied the same", Self::is_quiet);
         let last = self.witness.everything().last;
@@ -39,34 +56,20 @@ impl World {
         }
     }
 
-    /// Whatever was wrong before, a change must be possible now. One can still get lost where leadership moves.
-    fn change_something(&mut self) {
+    /// Whatever was wrong before, a write must succeed now. One can still get lost while leadership moves.
+    pub fn change_something(&mut self) {
         let answered = self.clients.answered();
-        for _ in 0..10 {
-            if let Some(leader) = self.leader() {
-                self.ask_put(leader, "last".to_owned(), 0);
+        for _ in 0..40 {
+            if let Some(member) = self.healthy_voter() {
+                self.ask_put(member, "last".to_owned(), 0);
             }
-            self.run_until(self.now + 500 * MS);
-            if self.clients.answered() > answered {
+            self.run_until(self.now + 200 * MS);
+            if self.clients.answered() > answered || self.operators.lacks_healthy_source {
                 return;
             }
         }
-        let text = format!("no change is answered: {}", self.describe());
+        let text = format!("no write succeeds: {}", self.describe());
         self.witness.accuse(text);
-    }
-
-    /// Whoever added a member may have lost the answer, and the cluster waits for it.
-    fn start_joiner(&mut self) {
-        let host = &self.hosts[self.joiner];
-        let (id, waits) = (host.id, host.life == 0);
-        let is_member = self.running().any(|at| {
-            let process = self.hosts[at].process.as_ref();
-            process.is_some_and(|process| process.around.membership().member(id).is_some())
-        });
-        if waits && is_member {
-            self.hosts[self.joiner].gone = false;
-            self.start(self.joiner);
-        }
     }
 
     /// Members agree on versions, and the cluster can always go back to what its members' release does.
@@ -76,8 +79,8 @@ impl World {
             if self.is_at_its_release() {
                 return;
             }
-            if let Some(leader) = self.leader() {
-                self.ask_downgrade(leader, false);
+            if let Some(member) = self.healthy_voter() {
+                self.ask_downgrade(member, false);
             }
             self.run_until(self.now + 1000 * MS);
         }
@@ -91,41 +94,30 @@ impl World {
             host.loses_power = false;
             host.disk.restart();
             host.disk.clear_faults();
-            if self.broken != Broken::Disks {
-                host.mend().expect("the disk of a member");
-            }
             self.start(member);
         }
     }
 
-    /// Members whose process runs.
-    fn running(&self) -> impl Iterator<Item = usize> + '_ {
-        (0..self.hosts.len()).filter(|at| self.hosts[*at].process.is_some())
-    }
-
-    pub fn leader(&self) -> Option<usize> {
-        self.running().find(|at| {
-            let process = self.hosts[*at].process.as_ref();
-            process
-                .is_some_and(|process| process.around.core.leadership().leader == process.around.id)
-        })
-    }
-
     fn is_quiet(&self) -> bool {
+        let members = self.witness.conf_state();
+        let is_member = |id| members.voters.contains(&id) || members.learners.contains(&id);
         let all = self
             .hosts
             .iter()
-            .filter(|host| !host.gone)
-            .map(|host| host.process.as_ref().filter(|process| process.serves));
-        let applied: Option<Vec<u64>> = all
-            .map(|process| process.map(|process| process.around.applied))
-            .collect();
+            .filter(|host| !host.gone || is_member(host.id));
+        let applied = |process: &Process| process.is_healthy().then(|| process.member.applied());
+        let applied: Option<Vec<u64>> = all.map(|host| applied(host.process.as_ref()?)).collect();
         let equal = applied.is_some_and(|applied| applied.windows(2).all(|two| two[0] == two[1]));
         let awake = self.hosts.iter().all(|host| host.paused_until <= self.now);
-        equal && awake && self.leader().is_some()
+        equal
+            && awake
+            && self
+                .running()
+                .any(|(_, process)| process.member.is_leader())
     }
 
-    fn come_right(&mut self, what: &str, done: impl Fn(&Self) -> bool) {
+    /// Lets time pass until `done`; it is a fault if that takes too long.
+    pub fn come_right(&mut self, what: &str, done: impl Fn(&Self) -> bool) {
         let limit = self.now + PATIENCE;
         while self.witness.is_content() && !done(self) {
             if self.now >= limit {
@@ -142,31 +134,36 @@ impl World {
             let Some(process) = &host.process else {
                 return format!("{} is down (gone: {})", host.number, host.gone);
             };
-            let around = &process.around;
+            let member = &process.member;
             format!(
-                "{} {:?} serves: {} applied {} committed {} leases {}",
+                "{} {:x?} {:?} serves: {} diverged: {} applied {} leases {}",
                 host.number,
-                around.core.leadership(),
+                member.node().status(),
+                member.condition(),
                 process.serves,
-                around.applied,
-                around.core.committed(),
-                around.lessor().len(),
+                host.is_diverged,
+                member.applied(),
+                member.lessor().len(),
             )
         };
         let hosts: Vec<String> = self.hosts.iter().map(one).collect();
         let known: Vec<i64> = self.watchers.iter().map(|watcher| watcher.known).collect();
-        format!("{}; watchers at {known:?}", hosts.join("; "))
+        format!(
+            "{}; {:x?}; watchers at {known:?}",
+            hosts.join("; "),
+            self.witness.conf_state()
+        )
     }
 
     /// Members that have applied the same hold the same.
     fn compare(&mut self) {
         let mut first = None;
-        let running: Vec<usize> = self.running().collect();
+        let running: Vec<usize> = self.running().map(|(at, _)| at).collect();
         for at in running {
             let Some(process) = &self.hosts[at].process else {
                 continue;
             };
-            let hash = match process.store.hash_kv(0) {
+            let hash = match process.member.store().hash_kv(0) {
                 Ok(hash) => (hash.hash, hash.compact_revision, hash.hash_revision),
                 Err(error) => {
                     self.witness
@@ -174,9 +171,14 @@ impl World {
                     return;
                 }
             };
-            let database = process.backend.hash().ok();
-            let members = process.around.conf_state.clone();
-            let raft = process.around.core.conf_state();
+            let database = process.member.store().backend().hash().ok();
+            let members = process.member.membership().conf_state();
+            // A change that raft has seen already only yields its configuration.
+            let raft = process
+                .member
+                .node()
+                .apply_conf_change(0, None)
+                .unwrap_or_default();
             if members != raft {
                 self.witness.accuse(format!(
                     "raft and the state machine of member {at} disagree on the members: {raft:?}, {members:?}"

@@ -110,6 +110,8 @@ fn faults(founders: usize) -> Vec<What> {
         What::Promote,
         What::Defragment,
         What::Damage,
+        What::Diverge,
+        What::Ahead,
         What::Downgrade,
         What::CallOff,
     ];
@@ -120,6 +122,7 @@ fn faults(founders: usize) -> Vec<What> {
             What::Noise,
             What::Transfer,
             What::Remove,
+            What::OldLog,
         ]);
     }
     kinds
@@ -134,7 +137,7 @@ fn fault(rng: &mut Rng, what: What, members: usize) -> Step {
         What::Kill | What::Power | What::FailSync | What::FailWrite => (rng.between(0, 12), 0),
         What::Cut => (other, time),
         What::Noise => (rng.between(3, 20), time),
-        What::Transfer | What::Remove => (other, 0),
+        What::Transfer | What::Remove | What::Promote => (other, 0),
         What::Clock => (rng.pick(&[20, 3_000, 40_000_000]), rng.between(0, 1)),
         What::Damage => (rng.pick(&[0, 0, 2, 10]), rng.pick(&[0, 1, 1, 2, 60])),
         _ => (time, 0),

@@ -1,19 +1,20 @@
 //! Whole clusters in one process and one thread, from a seed: everything that can go wrong between members and below
 //! them does, and the same seed gives the same run.
 //!
-//! **Real** is what a member is made of: [`consensus::Core`] and the log writer, WAL and snapshot files, the database and
-//! its commits, the state machine with keys, leases and members, the hub of watchers, the way of an entry from the log to
-//! whoever waits for it ([`apply::Surroundings`]), the start from a directory ([`bootstrap::Bootstrap`]), the queues in which
-//! messages wait for other members, which choose their ways ([`peer::queues`]), and the bytes that travel ([`peer::codec`]).
+//! Each member is the production [`member::Member`], assembled by the same code as in the server: bootstrap, raft with its
+//! fast paths, WAL, database, state machine, leases, read index, snapshots, versions, learner promotion, and all safeguards
+//! against corruption. Messages wait in the production queues ([`peer::queues`]) and travel in etcd's encoding
+//! ([`peer::codec`]). The gRPC frontend and the sockets are left out.
 //!
-//! **Played** is what is around it: time, clocks, the network, the disk's power, memory that changes what it holds, clients, and
-//! operators, who replace members and take the cluster one release down and up again.
+//! The simulator provides what is around the members: time and clocks, task scheduling, the network, disks and their power,
+//! memory errors, flags, clients and operators.
 //!
 //! * [`script`]: a run is a seed and a list of steps, things that clients or fate do to members. [`generate`] makes one
 //!   from a seed; [`shrink`] makes a short one of one that fails, which can be kept as a test.
 //! * [`world`] has the time and what is to happen when, and everything it happens to.
 //! * [`node`] is one member: a computer with a disk ([`cached::CachedFs`]), and the process on it.
-//! * `operators` and `versions` look after the cluster.
+//! * `work` runs what production runs on threads; `operators` and `versions` change the cluster; `corruption` injects faults
+//!   into data and checks the members' reactions.
 //! * [`network`] has the connections between members: they break, take nothing for a while, are cut in one direction, and
 //!   what they carry is late, lost, doubled and out of order.
 //! * [`clients`] ask and watch, and remember what they are told; [`witness`] remembers what members apply, and what
@@ -24,13 +25,14 @@
 //! to do. The backend and the store keep their threads, but are only given work while this one waits for them, so nothing
 //! happens at the same time as anything else.
 //!
-//! `docs/testing.md` says how to run it.
+//! `docs/internals/testing.md` says how to run it.
 
 // Tests live at the edge: the clock that ends a long run is the real one.
 #![allow(clippy::disallowed_methods)]
 
 pub mod cached;
 pub mod clients;
+mod corruption;
 mod finish;
 pub mod generate;
 mod mail;
@@ -44,6 +46,7 @@ mod steps;
 mod versions;
 mod watcher;
 pub mod witness;
+mod work;
 pub mod world;
 
 pub use script::{Broken, Script, Step, What};

@@ -1,28 +1,109 @@
 //! What members tell each other, from one process to the other.
 
+use std::io::Read as _;
+
 use api::raftpb::{Message, MessageType};
-use consensus::{Core, Role, StepError};
+use consensus::{Role, Status};
+use member::Runtime as _;
+use peer::SnapshotToSend;
 
 use crate::network::{Parcel, Turn};
-use crate::node::Transfer;
+use crate::node::{Outgoing, Request, Respond, lock};
 use crate::script::Broken;
 use crate::witness::hash;
-use crate::world::{Event, MS, Work, World};
+use crate::world::{Event, MS, World};
+
+/// A database in flight.
+pub struct Transfer {
+    from: usize,
+    /// The sender's life.
+    life: u64,
+    to: usize,
+    message: Message,
+    database: Vec<u8>,
+    is_lost: bool,
+    /// Keeps the sender's log until the transfer is over.
+    _hold: Box<dyn Send>,
+}
 
 impl World {
-    /// A member looks after its connections.
+    /// A member maintains its connections, and notices which peers are reachable.
     pub fn connect(&mut self, member: usize) {
         let runs = (0..self.hosts.len()).map(|other| self.is_awake(other));
         let runs: Vec<bool> = runs.collect();
         self.network.look_around(self.now, member, &runs);
         self.plan_network();
+        for other in (0..self.hosts.len()).filter(|other| *other != member) {
+            let is_reachable = runs[other] && self.network.passes(self.now, other, member);
+            let Some(process) = &self.hosts[member].process else {
+                return;
+            };
+            let (id, mut active) = (self.hosts[other].id, lock(&process.peers.active));
+            if !is_reachable {
+                active.remove(&id);
+                continue;
+            }
+            active.entry(id).or_insert_with(|| process.now());
+            // A member with nothing to send learns of its removal only when a peer rejects its connection.
+            let peer = self.hosts[other].process.as_ref();
+            if peer.is_some_and(|peer| peer.sink().is_removed(process.member.id)) {
+                process.sink().removed();
+            }
+        }
+    }
+
+    /// Puts on the wire what a process has sent.
+    pub fn dispatch(&mut self, from: usize, outgoing: Outgoing) {
+        match outgoing {
+            Outgoing::Message(message) => self.send(from, message),
+            Outgoing::Snapshot(snapshot) => self.send_database(from, snapshot),
+            Outgoing::Request(request) => {
+                if let Some(to) = self.hosts.iter().position(|host| host.url == request.url) {
+                    self.transmit(from, to, Event::Request { from, to, request });
+                }
+            }
+            Outgoing::Response(to, respond) => {
+                self.transmit(from, to, Event::Response(to, respond));
+            }
+        }
+    }
+
+    fn transmit(&mut self, from: usize, to: usize, event: Event) {
+        if self.network.passes(self.now, from, to) {
+            let time = self.now + self.network.delay(self.now);
+            self.plan(time, event);
+        } else {
+            self.lost.push(event);
+        }
+    }
+
+    /// A request arrives. If no process runs there, dropping it refuses the connection.
+    pub fn serve(&mut self, from: usize, to: usize, request: Request) {
+        let host = &mut self.hosts[to];
+        let (until, is_etcd) = (host.paused_until, host.is_etcd);
+        if until > self.now {
+            self.plan(until, Event::Request { from, to, request });
+        } else if let Some(process) = host.enter(self.now) {
+            let response = (request.serve)(process.member.peer_api(), is_etcd);
+            let peers = std::sync::Arc::clone(&process.peers);
+            process.executor.handle.spawn(Box::pin(async move {
+                let respond = response.await;
+                lock(&peers.outbox).push(Outgoing::Response(from, respond));
+            }));
+            self.settle(to);
+        }
+    }
+
+    pub fn take_response(&mut self, member: usize, respond: Respond) {
+        respond();
+        self.settle(member);
     }
 
     /// A member hears that another one has not got everything.
     pub fn unreachable(&mut self, from: usize, to: usize) {
         let id = self.network.id(to);
-        if let Some(process) = &mut self.hosts[from].process {
-            process.around.core.report_unreachable(id);
+        if let Some(process) = &self.hosts[from].process {
+            process.sink().report_unreachable(id);
             self.settle(from);
         }
     }
@@ -78,109 +159,139 @@ impl World {
     fn take_in(&mut self, parcel: &Parcel) {
         let messages = self.network.receive(parcel);
         let sender = self.hosts[parcel.from].id;
-        let Some(process) = &mut self.hosts[parcel.to].process else {
+        let Some(process) = self.hosts[parcel.to].enter(self.now) else {
             return;
         };
-        if process.around.membership().is_removed(sender) {
-            // It is told so, and ends.
-            self.plan_work(parcel.from, Work::Leave, MS);
+        let sink = process.sink();
+        if sink.is_removed(sender) {
+            if let Some(removed) = &self.hosts[parcel.from].process {
+                removed.sink().removed();
+            }
             return;
         }
         let mut rash = Vec::new();
         for message in messages {
-            let (kind, from) = (message.r#type, message.from);
-            if self.broken == Broken::Reads
-                && let Some(answer) = rash_answer(&process.around.core, &message)
-            {
-                rash.push(answer);
-                continue;
-            }
-            match process.around.core.step(message) {
-                // A disk that is far behind: as if it were lost.
-                Ok(()) | Err(StepError::Full) => {}
-                Err(error) => self.witness.accuse(format!(
-                    "member {} refuses a message of kind {kind} from {from:x}: {error}",
-                    parcel.to
-                )),
+            let status = process.member.node().status();
+            match rash_answer(&status, &message).filter(|_| self.broken == Broken::Reads) {
+                Some(answer) => rash.push(answer),
+                // A full queue or a stopped node: as if the message were lost.
+                None => drop(sink.step(message)),
             }
         }
+        sink.flush();
+        drop(sink);
         for answer in rash {
             self.send(parcel.to, answer);
         }
         self.settle(parcel.to);
     }
 
-    pub fn send_database(&mut self, from: usize, transfer: Transfer) {
-        let Some(to) = self.network.find(transfer.message.to) else {
-            if let Some(process) = &mut self.hosts[from].process {
-                process.transferred(transfer.message.to, false);
-            }
-            return;
-        };
+    fn send_database(&mut self, from: usize, mut snapshot: SnapshotToSend) {
+        let mut database = Vec::new();
+        let is_read = snapshot.database.read_to_end(&mut database).is_ok();
+        let to = self
+            .network
+            .find(snapshot.message.to)
+            .expect("raft sends to members only");
         self.report.transfers += 1;
-        let lost = !self.network.passes(self.now, from, to) || self.dice.below(5) == 0;
-        let time = self.now + self.network.delay(self.now) + transfer.database.len() as u64 / 20;
-        let life = self.hosts[from].life;
+        let is_withheld = self.withhold_database(from, to);
+        let is_lost = !is_read
+            || is_withheld
+            || !self.network.passes(self.now, from, to)
+            || self.dice.below(5) == 0;
+        if self.now < self.ahead_until {
+            self.backdate(&mut snapshot.message);
+        }
+        let time = self.now + self.network.delay(self.now) + database.len() as u64 / 20;
+        let transfer = Transfer {
+            from,
+            life: self.hosts[from].life,
+            to,
+            message: snapshot.message,
+            database,
+            is_lost,
+            _hold: snapshot.hold,
+        };
         self.plan(
-            time,
-            Event::Database {
-                from,
-                life,
-                to,
-                transfer: Box::new(transfer),
-                lost,
-            },
+            time + MS * u64::from(is_withheld) * 50,
+            Event::Database(Box::new(transfer)),
         );
     }
 
-    pub fn database(&mut self, event: Event) {
-        let Event::Database {
-            from,
-            life,
-            to,
-            transfer,
-            lost,
-        } = event
-        else {
-            return;
+    /// Replaces a message's snapshot by that of an earlier entry, so that the database is ahead of it.
+    fn backdate(&mut self, message: &mut Message) {
+        let index = message
+            .snapshot
+            .as_ref()
+            .map_or(0, |snapshot| snapshot.metadata.index);
+        let earlier = self
+            .witness
+            .snapshot(index.saturating_sub(1 + self.dice.below(6) as u64));
+        let names_receiver = |snapshot: &api::raftpb::Snapshot| {
+            let members = &snapshot.metadata.conf_state;
+            members.voters.contains(&message.to) || members.learners.contains(&message.to)
         };
-        let mut ok = false;
-        if !lost && let Some(process) = &mut self.hosts[to].process {
-            let received = process.receive(&transfer).map_err(|e| e.to_string());
-            let accepted = received.is_ok();
-            // A disk that does not take it is no reason to end: the leader tries again.
-            if self.survives(to, Ok(())) && accepted {
-                ok = true;
-                if let Some(process) = &mut self.hosts[to].process {
-                    let stepped = process.around.core.step(transfer.message.clone());
-                    if let Err(error) = stepped {
-                        self.witness
-                            .accuse(format!("member {to} refuses a snapshot: {error}"));
-                    }
-                }
-                self.settle(to);
-            }
+        if let Some(earlier) = earlier.filter(names_receiver) {
+            message.snapshot = Some(earlier);
         }
-        let host = &mut self.hosts[from];
-        if host.life == life
-            && let Some(process) = &mut host.process
-        {
-            process.transferred(transfer.message.to, ok);
+    }
+
+    /// A transfer ends.
+    pub fn database(&mut self, transfer: Transfer) {
+        let is_received =
+            !transfer.is_lost && self.is_awake(transfer.to) && self.receive_database(&transfer);
+        let (from, to, life) = (transfer.from, transfer.message.to, transfer.life);
+        drop(transfer);
+        let host = &self.hosts[from];
+        if let Some(process) = host.process.as_ref().filter(|_| host.life == life) {
+            process.sink().report_snapshot(to, is_received);
             self.settle(from);
         }
     }
+
+    /// Does what the peer port does with a database; returns whether the member has taken it.
+    fn receive_database(&mut self, transfer: &Transfer) -> bool {
+        let host = &mut self.hosts[transfer.to];
+        let Some(sink) = host.enter(self.now).map(|process| process.sink()) else {
+            return false;
+        };
+        let snapshot = transfer.message.snapshot.as_ref();
+        let store = || -> Result<(), peer::BoxError> {
+            let mut file =
+                sink.receive_snapshot(snapshot.map_or(0, |snapshot| snapshot.metadata.index))?;
+            transfer
+                .database
+                .chunks(16 << 10)
+                .try_for_each(|chunk| file.write(chunk))?;
+            file.finish().map(drop)
+        };
+        let stored = store();
+        if let Err(error) = &stored
+            && !host.disk.killed()
+            && !host.has_met_faults()
+        {
+            self.witness.accuse(format!(
+                "member {} rejects a database: {error}",
+                transfer.to
+            ));
+        }
+        let is_received = stored.is_ok() && sink.step(transfer.message.clone()).is_ok();
+        sink.flush();
+        drop(sink);
+        self.settle(transfer.to);
+        is_received
+    }
 }
 
-/// What a leader would answer to a read of another member if it did not care whether it still leads.
-fn rash_answer(core: &Core, message: &Message) -> Option<Message> {
-    let leads = core.leadership().role == Role::Leader;
+/// What a leader would respond to a peer's read if it did not check whether it still leads.
+fn rash_answer(status: &Status, message: &Message) -> Option<Message> {
     let asked = message.r#type == MessageType::MsgReadIndex as i32;
-    (asked && leads).then(|| Message {
+    (asked && status.role == Role::Leader).then(|| Message {
         r#type: MessageType::MsgReadIndexResp as i32,
         to: message.from,
         from: message.to,
-        term: core.leadership().term,
-        index: core.committed(),
+        term: status.term,
+        index: status.committed,
         entries: message.entries.clone(),
         ..Message::default()
     })

@@ -35,11 +35,14 @@ fn main() -> ExitCode {
     run(Duration::from_secs(seconds), first, runs, fault.flatten())
 }
 
+/// Runs one script, with the members' logs on standard error.
 fn play_file(file: &str) -> ExitCode {
+    logging::init();
     let text = std::fs::read_to_string(file).unwrap_or_default();
     match text.parse::<Script>() {
         Ok(script) => {
             let report = play_caught(&script);
+            logging::flush();
             println!("{report:#?}");
             ExitCode::from(u8::from(!report.broken.is_empty()))
         }
@@ -68,20 +71,24 @@ fn run(length: Duration, first: u64, runs: usize, fault: Option<What>) -> ExitCo
         total.transfers += report.transfers;
         total.elections += report.elections;
         total.condemned += report.condemned;
+        total.repaired += report.repaired;
+        total.old_logs += report.old_logs;
         total.downgrades += report.downgrades;
         let over = start.elapsed() >= length;
         if over || !report.broken.is_empty() || told.elapsed() > Duration::from_secs(10) {
             told = Instant::now();
             println!(
                 "{rounds} rounds to seed {seed}: {} operations, {} changes, {} faults, {} starts, {} snapshots sent, {} \
-                 elections, {} members replaced, {} downgrades",
+                 elections, {} records repaired, {} members stopped, {} old logs, {} downgrades",
                 total.answered,
                 total.changes,
                 total.faults,
                 total.starts,
                 total.transfers,
                 total.elections,
+                total.repaired,
                 total.condemned,
+                total.old_logs,
                 total.downgrades
             );
         }

@@ -1,222 +1,251 @@
-//! The work of those who run a cluster: members come, go and are replaced.
+//! The work of operators: they add, promote, remove and replace members through the members' own API, and choose flags.
 
-use cluster::Change;
+use service::{Caller, Cluster as _, Maintenance as _, State as _};
+use testkit::rng::Rng;
 
-use crate::node::{Errand, Host};
-use crate::script::What;
+use crate::node::Host;
+use crate::script::{Step, What};
 use crate::world::{Event, MS, World};
 
-/// How often it is looked after a member that is being replaced.
-const LOOK: u64 = 200 * MS;
-/// More computers than this are not bought in a run.
-const MOST_HOSTS: usize = 12;
-/// Records that are looked for in the database.
-const TRIED: usize = 8;
+/// Between two rounds of the operators.
+const ROUND_INTERVAL: u64 = 200 * MS;
+/// Scripts add no members beyond this number of hosts. Replacements may.
+const MAX_HOSTS: usize = 8;
+/// The highest `--max-learners`.
+const MAX_LEARNER_LIMIT: usize = 3;
+
+/// What the operators know and intend.
+#[derive(Debug, Default)]
+pub(crate) struct Operators {
+    /// `--max-learners` of every member that may still have to validate the addition of a learner. As in etcd, members that
+    /// validate one under different limits disagree on the membership.
+    learner_limit: usize,
+    /// Additions of learners that were proposed.
+    additions: usize,
+    /// An addition waits until all members run with that limit.
+    wants_addition: bool,
+    /// The cluster was asked to shrink. It cannot spare members with corrupt data as well.
+    pub has_removed: bool,
+    /// Some member was given another history or an older log.
+    pub has_tampered: bool,
+    /// Members that got an older log and have not caught up since.
+    pub forgetful: Vec<usize>,
+    /// A diverged leader was the only source for a member that needs a snapshot.
+    pub lacks_healthy_source: bool,
+    /// The script is over, so no more faults are injected.
+    pub is_done: bool,
+    /// Diverged members that still run are removed, too.
+    pub removes_diverged: bool,
+}
+
+impl Operators {
+    pub fn new(dice: &mut Rng) -> Self {
+        Self {
+            learner_limit: 1 + dice.below(MAX_LEARNER_LIMIT),
+            ..Self::default()
+        }
+    }
+}
 
 impl World {
-    /// Does what an operator asks a member for.
-    pub fn operate(&mut self, member: usize, other: usize, what: What) {
+    /// Sends an operator's request to a member.
+    pub fn operate(&mut self, member: usize, other: usize, step: Step) {
         let id = self.hosts[other].id;
-        match what {
-            What::Transfer => {
-                if let Some(process) = self.serving(member) {
-                    process.around.core.transfer_leader(id);
-                    self.settle(member);
+        match step.what {
+            What::Transfer => self.call(member, async move |member| {
+                drop(member.move_leader(id).await);
+            }),
+            What::Join if self.hosts.len() < MAX_HOSTS && self.prepare_addition() => {
+                let joiner = self.buy(member);
+                self.add(member, joiner);
+            }
+            What::Promote => {
+                let learners = self.witness.conf_state().learners;
+                if let Some(learner) = learners.get(step.a as usize % learners.len().max(1)) {
+                    self.promote(member, *learner);
                 }
             }
-            What::Join => self.join(member),
-            What::Promote => self.promote(member),
-            What::Remove => self.remove(member, id),
-            What::Defragment => self.defragment(member),
+            What::Remove if !self.has_spoiled_members() => {
+                self.operators.has_removed = true;
+                self.remove(member, id);
+            }
+            What::Defragment => self.call(member, async |member| {
+                drop(member.store().backend().defrag());
+            }),
             What::Downgrade => self.ask_downgrade(member, true),
             What::CallOff => self.ask_downgrade(member, false),
             _ => {}
         }
     }
 
-    fn defragment(&mut self, member: usize) {
-        let Some(process) = &self.hosts[member].process else {
-            return;
-        };
-        // What did not work out leaves the old file in use, unless the backend says otherwise.
-        let _ = process.backend.defrag();
-        let failure = process.backend.failure().map(|error| error.to_string());
-        self.survives(member, failure.map_or(Ok(()), Err));
-    }
-
-    /// The cluster gets smaller. With fewer than three votes it could not do without a damaged member.
-    fn remove(&mut self, member: usize, id: u64) {
-        if self.damaged {
-            return;
-        }
-        self.ask_to_remove(member, id);
-        self.removes = true;
-    }
-
-    fn ask_to_remove(&mut self, member: usize, id: u64) {
+    /// Runs a request at a member, if it serves. Operators do not wait for responses, but look at the cluster again.
+    pub fn call<F>(
+        &mut self,
+        member: usize,
+        request: impl FnOnce(std::sync::Arc<member::Member>) -> F,
+    ) where
+        F: Future<Output = ()> + Send + 'static,
+    {
         let Some(process) = self.serving(member) else {
             return;
         };
-        let known = {
-            let membership = process.around.membership();
-            membership.member(id).is_some() && !membership.is_last_voter(id)
-        };
-        if known {
-            let change = Change::Remove(id);
-            process.around.propose_members(Errand::Nothing, &change);
-            self.settle(member);
-        }
-    }
-
-    fn join(&mut self, member: usize) {
-        let joiner = self.joiner;
-        let alone = self.joiner == 1 && self.damaged;
-        if self.hosts[joiner].life > 0 || self.clients.joining || alone {
-            return;
-        }
-        self.clients.joining |= self.ask_to_join(member, joiner);
-    }
-
-    /// Adds a member as a learner; whether that could be asked for.
-    fn ask_to_join(&mut self, member: usize, joiner: usize) -> bool {
-        let learner = self.hosts[joiner].as_learner();
-        let Some(process) = self.serving(member) else {
-            return false;
-        };
-        let cluster_id = process.around.membership().cluster_id();
-        let change = Change::Add {
-            member: learner,
-            as_learner: true,
-        };
-        process
-            .around
-            .propose_members(Errand::Join(joiner), &change);
-        if let Err(error) = self.hosts[joiner].prepare_to_join(cluster_id) {
-            self.witness
-                .accuse(format!("no log for a new member: {error}"));
-        }
+        process.request(|member| {
+            let response = request(member);
+            async move {
+                response.await;
+                None
+            }
+        });
         self.settle(member);
-        true
     }
 
-    /// Only the leader knows whether a learner has caught up.
-    fn promote(&mut self, member: usize) {
-        let Some(process) = self.serving(member) else {
-            return;
-        };
-        let progress = process.around.core.progress();
-        let matched = |id: u64| progress.iter().find(|p| p.id == id).map(|p| p.matched);
-        let own = matched(process.around.id).unwrap_or(0);
-        let ready = {
-            let membership = process.around.membership();
-            let mut learners = membership.members().filter(|member| member.is_learner);
-            learners
-                .find(|learner| {
-                    let matched = matched(learner.id).unwrap_or(0);
-                    learner.is_started() && cluster::is_learner_ready(matched, own)
-                })
-                .map(|learner| learner.id)
-        };
-        if let Some(id) = ready.filter(|_| own > 0) {
-            let change = Change::Promote(id);
-            process.around.propose_members(Errand::Nothing, &change);
-            self.settle(member);
-        }
+    /// A voter that serves the cluster's data; the leader if it is one.
+    pub fn healthy_voter(&mut self) -> Option<usize> {
+        let voters = self.witness.conf_state().voters;
+        let healthy = self.running().filter(|(at, process)| {
+            self.is_awake(*at)
+                && process.is_healthy()
+                && voters.contains(&process.member.id)
+                && !process.member.is_learner()
+        });
+        healthy
+            .max_by_key(|(_, process)| process.member.is_leader())
+            .map(|(at, _)| at)
     }
 
-    /// Memory changes a record that lies in the database of a member, the one that was written `ago` changes ago or the next
-    /// older one. Only where the cluster can do without that member, or there is no other.
-    pub fn damage(&mut self, member: usize, ago: usize, byte: usize) {
-        let mut hosts = self.hosts.iter();
-        let hurt = hosts.any(|host| host.is_damaged || host.condemned && !host.replaced);
-        let alone = self.joiner == 1;
-        let grows = alone && self.clients.joining;
-        let shrinks = self.removes || self.joiner == 2;
-        if hurt || grows || shrinks || self.hosts.len() == MOST_HOSTS {
-            return;
-        }
-        let records = self.witness.records();
-        // The newest are not in the file yet.
-        for record in records.iter().rev().skip(ago).take(TRIED) {
-            match self.hosts[member].damage(record, byte) {
-                Ok(false) => {}
-                Ok(true) => {
-                    self.damaged = true;
-                    return;
-                }
-                Err(error) => self.witness.accuse(format!("no damage: {error}")),
-            }
+    /// The `--max-learners` of a start. It may be anything once the member's database has every addition behind it.
+    pub fn choose_max_learners(&mut self, member: usize) -> usize {
+        let (applied, last) = self.witness.additions();
+        let operators = &self.operators;
+        let is_settled = !operators.wants_addition && applied == operators.additions && applied > 0;
+        if is_settled && self.hosts[member].stored_index() >= last {
+            1 + self.dice.below(MAX_LEARNER_LIMIT)
+        } else {
+            self.operators.learner_limit
         }
     }
 
-    /// A member has found out that its data are not what was stored. It ends, and is refused from then on.
-    pub fn condemn(&mut self, member: usize) {
-        let host = &mut self.hosts[member];
-        if !host.damage.has_happened() {
-            let text = format!("member {member} gives up data that nobody has changed");
-            self.witness.accuse(text);
+    /// Whether all members run with the same limit. If not, restarts one that differs.
+    fn prepare_addition(&mut self) -> bool {
+        let limit = self.operators.learner_limit;
+        let differs = self
+            .running()
+            .map(|(at, _)| at)
+            .find(|at| self.hosts[*at].max_learners != limit);
+        self.operators.wants_addition = differs.is_some();
+        if let Some(member) = differs {
+            self.stop(member);
         }
-        if let Some(process) = &host.process {
-            // A disk that does not take the verdict lets it start again. It has the right data then: memory is new.
-            host.condemned = process.condemn().is_ok();
-        }
-        self.report.condemned += 1;
-        self.end(member);
+        differs.is_none()
     }
 
-    /// Looks after a member that is refused: it is removed, another one joins, and gets a vote once it has caught up.
-    pub fn replace(&mut self, old: usize) {
-        if !self.take_step(old) {
-            self.plan(self.now + LOOK, Event::Replace(old));
-        }
-    }
-
-    /// The next step to replace a member; whether there is none.
-    fn take_step(&mut self, old: usize) -> bool {
-        let Some(leader) = self.leader() else {
-            return false;
-        };
-        let old_id = self.hosts[old].id;
-        let knows = |world: &mut Self, id: u64| {
-            let process = world.serving(leader)?;
-            let membership = process.around.membership();
-            Some(membership.member(id).map(|member| member.is_learner))
-        };
-        match knows(self, old_id) {
-            None => return false,
-            Some(Some(_)) => {
-                self.ask_to_remove(leader, old_id);
-                return false;
-            }
-            Some(None) => {}
-        }
-        let known = self.hosts[old].successor;
-        let new = known.unwrap_or_else(|| self.buy(leader));
-        self.hosts[old].successor = Some(new);
-        match knows(self, self.hosts[new].id).flatten() {
-            None => {
-                self.ask_to_join(leader, new);
-            }
-            Some(true) => {
-                // The answer to who added it may be lost.
-                self.hosts[new].gone = false;
-                self.start(new);
-                self.promote(leader);
-            }
-            Some(false) => self.hosts[old].replaced = true,
-        }
-        self.hosts[old].replaced
-    }
-
-    /// A new computer, for a member that is added through this one.
+    /// A new host, for a member that is added through `member`. Every other one gets an id that shares its low bits with the
+    /// founders', and so its request ids.
     fn buy(&mut self, member: usize) -> usize {
         let number = self.hosts.len();
         let time = self.hosts[member].clocks.since_1970(self.now);
-        let host = Host::joiner(&self.dir, number, Some(time.as_secs() as i64));
-        let mut host = host.expect("a disk for a member that joins");
+        let added = (!(number - self.founders).is_multiple_of(2)).then_some(time.as_secs() as i64);
+        let mut host =
+            Host::joiner(&self.dir, number, added).expect("a disk for a member that joins");
         host.break_promise(self.broken);
         self.network.add(host.id);
         self.hosts.push(host);
         number
+    }
+
+    fn add(&mut self, member: usize, joiner: usize) {
+        let Some(cluster_id) = self
+            .serving(member)
+            .map(|process| process.member.cluster_id)
+        else {
+            return;
+        };
+        let host = &mut self.hosts[joiner];
+        host.is_expected = true;
+        if let Err(error) = host.prepare_to_join(cluster_id) {
+            self.witness
+                .accuse(format!("no log for a new member: {error}"));
+        }
+        let learner = host.as_learner();
+        self.operators.additions += 1;
+        self.call(member, async move |member| {
+            drop(member.add_member(learner).await);
+        });
+    }
+
+    fn promote(&mut self, member: usize, id: u64) {
+        // As in etcd, only `--strict-reconfig-check` keeps a learner that has stopped from being promoted.
+        let is_running = self
+            .hosts
+            .iter()
+            .any(|host| host.id == id && !host.gone && !host.condemned);
+        if is_running {
+            self.call(member, async move |member| {
+                drop(member.member_promote(&Caller::Nobody, id).await);
+            });
+        }
+    }
+
+    fn remove(&mut self, member: usize, id: u64) {
+        self.call(member, async move |member| {
+            drop(member.member_remove(id).await);
+        });
+    }
+
+    /// One round: starts members that were added, and takes the next step to replace one with corrupt data.
+    pub fn look_after_members(&mut self) {
+        self.plan(self.now + ROUND_INTERVAL, Event::Operate);
+        let members = self.witness.conf_state();
+        let is_member = |id| members.voters.contains(&id) || members.learners.contains(&id);
+        for number in 0..self.hosts.len() {
+            let host = &mut self.hosts[number];
+            if host.is_expected && is_member(host.id) {
+                (host.is_expected, host.gone) = (false, false);
+                self.start(number);
+            }
+        }
+        let Some(member) = self.healthy_voter() else {
+            return;
+        };
+        // Members that have stopped go first: the others may be needed for the quorum until then.
+        let is_unwanted = |host: &&Host| {
+            is_member(host.id)
+                && (host.condemned || host.is_diverged && self.operators.removes_diverged)
+        };
+        if let Some(host) = self
+            .hosts
+            .iter()
+            .filter(is_unwanted)
+            .max_by_key(|host| host.condemned)
+        {
+            return self.remove(member, host.id);
+        }
+        if let Some(old) = self
+            .hosts
+            .iter()
+            .position(|host| host.condemned && !host.replaced)
+        {
+            self.replace(member, old);
+        }
+    }
+
+    /// Takes the next step to give a removed member a successor with a vote.
+    fn replace(&mut self, member: usize, old: usize) {
+        let members = self.witness.conf_state();
+        let successor = self.hosts[old]
+            .successor
+            .unwrap_or_else(|| self.buy(member));
+        self.hosts[old].successor = Some(successor);
+        let host = &self.hosts[successor];
+        if members.voters.contains(&host.id) || host.life > 0 && (host.gone || host.condemned) {
+            self.hosts[old].replaced = true;
+        } else if !members.learners.is_empty() {
+            // Other learners may be in the way.
+            for id in members.learners {
+                self.promote(member, id);
+            }
+        } else if self.prepare_addition() {
+            self.add(member, successor);
+        }
     }
 }

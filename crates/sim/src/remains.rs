@@ -57,6 +57,7 @@ pub fn leave(mut script: Script, dir: &Path) -> Remains {
     world.run(&script);
     world.hosts[0].loses_power = true;
     world.end(0);
+    world.hosts[0].mend().expect("the disk of a member");
     Remains::of(&world, 0)
 }
 
@@ -64,7 +65,12 @@ pub fn leave(mut script: Script, dir: &Path) -> Remains {
 /// the beginning. It has no keys with leases, which another program would end when it likes.
 pub fn leave_one_of_many(mut script: Script, dir: &Path) -> Remains {
     script.founders = script.founders.max(3);
-    let stays = |what| !matches!(what, What::Lease | What::Remove | What::Damage);
+    let stays = |what| {
+        !matches!(
+            what,
+            What::Lease | What::Remove | What::Damage | What::Diverge | What::OldLog | What::Ahead
+        )
+    };
     script.steps.retain(|step| stays(step.what));
     let mut world = World::new(&script, dir);
     world.run(&script);

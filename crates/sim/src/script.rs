@@ -94,24 +94,30 @@ pub enum What {
     Full,
     /// The member hands leadership to member `a`, if it has it.
     Transfer,
-    /// A new member joins as a learner.
+    /// Another member is added as a learner, unless `--max-learners` forbids it.
     Join,
-    /// The first learner gets a vote.
+    /// A learner gets a vote.
     Promote,
     /// Member `a` leaves.
     Remove,
     /// The database is rewritten.
     Defragment,
-    /// Memory changes byte `b` of a record of the database, one that is `a` changes old. What is on the disk is not changed:
-    /// a member cannot know what was there before it started.
+    /// Memory changes byte `b` of a record of the database, one that is `a` changes old. The change outlasts a restart only if
+    /// the member has found it: a member cannot know what was there before it started.
     Damage,
+    /// The member is stopped, and its database gets another history, as from another backup.
+    Diverge,
+    /// The log is copied. After `a` milliseconds the member is killed and gets the copy back.
+    OldLog,
+    /// For `a` milliseconds, databases are sent with the snapshot of an earlier entry, as by an etcd leader that replays.
+    Ahead,
     /// The cluster is to work as the release before does.
     Downgrade,
     /// That is called off.
     CallOff,
 }
 
-const WORDS: [(What, &str); 31] = [
+const WORDS: [(What, &str); 34] = [
     (What::Put, "put"),
     (What::Delete, "delete"),
     (What::Swap, "swap"),
@@ -141,6 +147,9 @@ const WORDS: [(What, &str); 31] = [
     (What::Remove, "remove"),
     (What::Defragment, "defragment"),
     (What::Damage, "damage"),
+    (What::Diverge, "diverge"),
+    (What::OldLog, "old-log"),
+    (What::Ahead, "ahead"),
     (What::Downgrade, "downgrade"),
     (What::CallOff, "call-off"),
 ];

@@ -11,8 +11,7 @@ const LATE: usize = 50_000;
 impl World {
     /// Does a step. One that makes no sense at the moment does nothing.
     pub fn step(&mut self, step: Step) {
-        let member = step.member.min(self.hosts.len() - 1);
-        let other = (step.a as usize).min(self.hosts.len() - 1);
+        let (member, other) = (self.named(step.member), self.named(step.a as usize));
         match step.what {
             What::Put => self.ask_put_number(member, step.a),
             What::Delete => self.ask_delete(member, step.a),
@@ -28,6 +27,17 @@ impl World {
                 self.fault(member, other, step);
             }
         }
+    }
+
+    /// The host that a script names by a number. A number beyond the founders stands for the newest member that has started.
+    fn named(&self, number: usize) -> usize {
+        if number < self.founders {
+            return number;
+        }
+        self.hosts
+            .iter()
+            .rposition(|host| host.life > 0)
+            .unwrap_or(0)
     }
 
     fn fault(&mut self, member: usize, other: usize, step: Step) {
@@ -55,6 +65,9 @@ impl World {
                 .clocks
                 .set((a * MS) as i64 * if b == 1 { -1 } else { 1 }),
             What::Damage => self.damage(member, a as usize, b as usize),
+            What::Diverge => self.diverge(member),
+            What::OldLog => self.copy_log(member, later),
+            What::Ahead => self.ahead_until = later,
             What::SlowLog => host.log_until = later,
             What::SlowApply => host.apply_until = later,
             What::FailSync | What::FailWrite => host.disk.fail(Fault {
@@ -74,7 +87,7 @@ impl World {
             What::Cut => self.cut(member, other, now + b * MS),
             What::Isolate => self.isolate(member, later),
             What::Noise => self.network.disturb(a, now + b * MS),
-            _ => self.operate(member, other, step.what),
+            _ => self.operate(member, other, step),
         }
     }
 
@@ -100,11 +113,11 @@ impl World {
     }
 
     /// The process ends as it is asked to: everything is written, and what there is to say is said.
-    fn stop(&mut self, member: usize) {
-        let Some(process) = &mut self.hosts[member].process else {
+    pub fn stop(&mut self, member: usize) {
+        let Some(process) = self.hosts[member].enter(self.now) else {
             return;
         };
-        let stopped = process.stop().map(drop).map_err(|error| error.to_string());
+        let stopped = process.stop().map_err(|error| error.to_string());
         if self.survives(member, stopped) {
             self.end(member);
         }

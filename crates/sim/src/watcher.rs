@@ -6,8 +6,9 @@ use api::RawKv;
 use api::etcdserverpb::{ResponseHeader, WatchResponse};
 use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
+use service::State as _;
 use testkit::checked::history::{Change, Pair, Seen, Sight};
-use watch::{StreamConfig, StreamControl, StreamReceiver, WatchSpec};
+use watch::{StreamConfig, StreamControl, StreamReceiver, WatchItem, WatchSpec};
 
 use crate::world::{self, MS, World};
 
@@ -15,13 +16,15 @@ use crate::world::{self, MS, World};
 /// read much that the watcher does not want.
 const SILENT: u64 = 600 * MS;
 
-/// See the module's text.
+/// A client that watches a range of keys from the first revision on.
 pub(crate) struct Watcher {
     /// Everything up to here was delivered.
     pub known: i64,
     seen: Seen,
     /// The member, its life, and the stream.
     stream: Option<(usize, u64, StreamControl, StreamReceiver)>,
+    /// An item whose previous values wait for a repair.
+    held: Option<WatchItem>,
     heard: u64,
     /// Members that were left since there was news.
     left: u64,
@@ -45,6 +48,7 @@ impl Watcher {
                 ..Seen::default()
             },
             stream: None,
+            held: None,
             heard: 0,
             left: 0,
         }
@@ -151,7 +155,8 @@ impl World {
         let watcher = &self.watchers[number];
         let patience = SILENT * (1 + watcher.left);
         let silent = watcher.known < self.clients.revision && self.now > watcher.heard + patience;
-        let lives = self.hosts[at].life == life && self.serving(at).is_some();
+        let lives = self.hosts[at].life == life
+            && self.serving(at).is_some_and(|process| process.is_healthy());
         self.watchers[number].left += u64::from(silent);
         if !lives || silent || self.dice.below(150) == 0 {
             return self.watch_elsewhere(number);
@@ -169,22 +174,35 @@ impl World {
             process.watching.round();
         }
         let watcher = &mut self.watchers[number];
-        let Some((_, _, control, receiver)) = &mut watcher.stream else {
+        let Some((_, _, control, _)) = &watcher.stream else {
             return;
         };
         if asks {
             // Too many requests wait: it will be asked again.
             let _ = control.progress();
         }
-        let items: Vec<_> = (0..takes).map_while(|_| receiver.try_recv()).collect();
-        for item in items {
-            let header = ResponseHeader::default();
-            for mut answer in item.into_responses(header, process.store.as_ref(), 1 << 20) {
-                if answer.canceled && process.store.is_altered() {
-                    // It needs what is damaged there.
+        let store = process.member.store();
+        for _ in 0..takes {
+            let next = watcher
+                .held
+                .take()
+                .or_else(|| watcher.stream.as_mut()?.3.try_recv());
+            let Some(item) = next else { return };
+            let Ok(responses) = item.responses(ResponseHeader::default(), store.as_ref(), 1 << 20)
+            else {
+                watcher.held = Some(item);
+                return;
+            };
+            // The cancellation may have waited in the stream while the record was repaired.
+            let was_damaged = process
+                .probe
+                .is_damaged
+                .load(std::sync::atomic::Ordering::Relaxed);
+            for mut answer in responses {
+                if answer.canceled && was_damaged {
                     return self.watch_elsewhere(number);
                 }
-                let short = process.store.is_altered() && leave_out_unknown(&mut answer);
+                let short = store.has_corrupt_records() && leave_out_unknown(&mut answer);
                 if !(short && answer.events.is_empty())
                     && let Err(error) = watcher.take(at, self.now, &answer)
                 {
@@ -201,12 +219,13 @@ impl World {
         let member = self.dice.below(self.hosts.len());
         let life = self.hosts[member].life;
         self.watchers[number].stream = None;
+        self.watchers[number].held = None;
         let spec = self.watchers[number].spec();
         let now = self.now;
         let Some(process) = self.serving(member) else {
             return;
         };
-        let (control, receiver) = process.hub.stream(StreamConfig {
+        let (control, receiver) = process.member.watch_hub().stream(StreamConfig {
             items: 3,
             bytes: 2048,
             requests: 8,

@@ -1,16 +1,21 @@
 //! Whoever sees what members apply, and what they hold then. That must be the same for all, and what any of them has applied
 //! is the truth that clients' answers are compared with.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use api::RawKv;
-use api::raftpb::Entry;
-use backend::Bucket;
-use mvcc::{Event, EventKind, EventSink};
+use api::raftpb::{
+    ConfChange, ConfChangeType, ConfState, Entry, EntryType, Snapshot, SnapshotMetadata,
+};
+use backend::{Bucket, Position};
+use cluster::Membership;
+use mvcc::{Event, EventKind};
+use prost::Message as _;
 use testkit::checked::history::{Change, Pair, Seen};
 
-use crate::node::Content;
+/// A checksum of each bucket.
+type Content = Vec<(Bucket, u32)>;
 
 /// The changes of one revision: key, whether it was deleted, and the record.
 type Changes = Vec<(String, bool, RawKv)>;
@@ -22,12 +27,16 @@ struct Known {
     revisions: BTreeMap<i64, Changes>,
     /// What members held after an entry, and which one said so first.
     contents: BTreeMap<u64, (usize, Content)>,
+    /// The snapshot that stands for each entry, with the membership then, and which member reported it first.
+    snapshots: BTreeMap<u64, (usize, Snapshot)>,
+    /// Indexes of the entries that add a learner, accepted or not.
+    additions: BTreeSet<u64>,
     /// Who led in each term.
     leaders: BTreeMap<u64, u64>,
     broken: Vec<String>,
 }
 
-/// See the module's text.
+/// Compares what members apply and hold.
 #[derive(Debug, Default)]
 pub struct Witness(Mutex<Known>);
 
@@ -62,6 +71,64 @@ impl Witness {
                 entry.index
             ));
         }
+        let adds_learner = |change: ConfChange| change.r#type() == ConfChangeType::AddLearnerNode;
+        if entry.r#type == EntryType::ConfChange as i32
+            && ConfChange::decode(entry.data.clone()).is_ok_and(adds_learner)
+        {
+            known.additions.insert(entry.index);
+        }
+    }
+
+    /// A member's database is at this entry, with this membership. All members must agree on it.
+    pub fn lists(&self, member: usize, at: Position, membership: &Membership) {
+        let mut known = self.known();
+        let conf_state = membership.conf_state();
+        let (other, first) = known.snapshots.entry(at.index).or_insert_with(|| {
+            let snapshot = Snapshot {
+                data: v2store::Cluster::from(membership).to_document().into(),
+                metadata: SnapshotMetadata {
+                    conf_state: conf_state.clone(),
+                    index: at.index,
+                    term: at.term,
+                },
+            };
+            (member, snapshot)
+        });
+        if first.metadata.conf_state != conf_state {
+            let text = format!(
+                "members {other} and {member} disagree on the membership at entry {}: {:x?}, {conf_state:x?}",
+                at.index, first.metadata.conf_state
+            );
+            known.broken.push(text);
+        }
+    }
+
+    /// The snapshot of the state after entry `index`.
+    pub fn snapshot(&self, index: u64) -> Option<Snapshot> {
+        Some(self.known().snapshots.get(&index)?.1.clone())
+    }
+
+    /// The newest membership that any member has applied.
+    pub fn conf_state(&self) -> ConfState {
+        let known = self.known();
+        let newest = known.snapshots.values().next_back();
+        newest
+            .map(|(_, snapshot)| snapshot.metadata.conf_state.clone())
+            .unwrap_or_default()
+    }
+
+    /// How many entries that add a learner were applied, and the index of the last one.
+    pub fn additions(&self) -> (usize, u64) {
+        let known = self.known();
+        (
+            known.additions.len(),
+            known.additions.last().copied().unwrap_or(0),
+        )
+    }
+
+    /// The number of terms that had a leader.
+    pub fn elections(&self) -> usize {
+        self.known().leaders.len()
     }
 
     /// A member has applied everything up to an entry, and holds this now.
@@ -90,7 +157,8 @@ impl Witness {
         }
     }
 
-    fn changes(&self, member: usize, revision: i64, events: &[Event]) {
+    /// A member has made these changes at a revision.
+    pub fn changes(&self, member: usize, revision: i64, events: &[Event]) {
         let found: Changes = events
             .iter()
             .map(|event| {
@@ -149,32 +217,6 @@ impl Witness {
             changes,
             sights: Vec::new(),
         }
-    }
-
-    /// A sink for a member's store that passes everything on to its watchers.
-    pub fn sink(self: &Arc<Self>, member: usize, next: Arc<dyn EventSink>) -> Arc<dyn EventSink> {
-        Arc::new(Sink {
-            witness: Arc::clone(self),
-            member,
-            next,
-        })
-    }
-}
-
-struct Sink {
-    witness: Arc<Witness>,
-    member: usize,
-    next: Arc<dyn EventSink>,
-}
-
-impl EventSink for Sink {
-    fn publish(&self, revision: i64, events: Arc<[Event]>) {
-        self.witness.changes(self.member, revision, &events);
-        self.next.publish(revision, events);
-    }
-
-    fn compacted(&self, revision: i64) {
-        self.next.compacted(revision);
     }
 }
 

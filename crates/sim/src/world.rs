@@ -8,11 +8,14 @@ use tempfile::TempDir;
 use testkit::rng::Rng;
 
 use crate::clients::Clients;
+use crate::mail::Transfer;
 use crate::network::{Network, Parcel, Turn};
-use crate::node::{Host, Process, Refused, Transfer};
+use crate::node::{Flags, Host, LogCopy, Process, Refused, Request, Respond};
+use crate::operators::Operators;
 use crate::script::{Broken, Script, Step};
 use crate::watcher::Watcher;
 use crate::witness::Witness;
+pub(crate) use crate::work::Work;
 
 /// A millisecond in the unit of all times here.
 pub(crate) const MS: u64 = 1000;
@@ -21,37 +24,7 @@ const DOWN: [usize; 4] = [3, 40, 400, 400];
 /// How much wall clocks differ at most, in microseconds.
 const DIFFERENCE: usize = 1_000_000;
 
-/// Work of a process that is done at some time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Work {
-    /// The clock ticks.
-    Tick,
-    /// The log thread writes.
-    Log,
-    /// The apply thread takes the next batch.
-    Apply,
-    /// The backend commits.
-    Commit,
-    /// Ended leases are looked for.
-    Leases,
-    /// A snapshot is written.
-    Snapshot,
-    /// Old files are removed.
-    Purge,
-    /// The member looks whether its data can be trusted.
-    Trust,
-    /// Cluster and storage version are looked at.
-    Versions,
-    /// The member makes itself known, unless it has.
-    Publish,
-    /// A member that was removed ends.
-    Leave,
-    /// Streams are looked after.
-    Connect,
-}
-
 /// Something that is to happen.
-#[derive(Debug)]
 pub(crate) enum Event {
     Step(Step),
     Start(usize),
@@ -68,13 +41,18 @@ pub(crate) enum Event {
         from: usize,
         to: usize,
     },
-    Database {
+    /// A database arrives, or its transfer fails.
+    Database(Box<Transfer>),
+    /// A request arrives.
+    Request {
         from: usize,
-        life: u64,
         to: usize,
-        transfer: Box<Transfer>,
-        lost: bool,
+        request: Request,
     },
+    /// A response arrives at this member.
+    Response(usize, Respond),
+    /// A member gets an older copy of its log back.
+    OldLog(usize, LogCopy),
     Renew {
         lease: i64,
         until: u64,
@@ -84,8 +62,8 @@ pub(crate) enum Event {
     Room(usize),
     /// A process that stood still goes on.
     Wake(usize),
-    /// Somebody looks after a member that does not start any more.
-    Replace(usize),
+    /// Operators start new members and replace those that have stopped.
+    Operate,
 }
 
 /// What a run was like.
@@ -105,9 +83,13 @@ pub struct Report {
     pub transfers: usize,
     /// Elections that were won.
     pub elections: usize,
-    /// Members that found out that their data are not what was stored.
+    /// Members that shut down because their data is corrupt.
     pub condemned: usize,
-    /// How often a leader took the cluster to the release before.
+    /// Corrupt records that were repaired.
+    pub repaired: usize,
+    /// Members that got an older log back.
+    pub old_logs: usize,
+    /// Runs in which the cluster went to the release before.
     pub downgrades: usize,
     /// The same for two runs exactly if they were the same.
     pub trace: u64,
@@ -121,12 +103,13 @@ pub(crate) struct World {
     pub dice: Rng,
     pub broken: Broken,
     pub hosts: Vec<Host>,
-    /// The computer of the first member that joins.
-    pub joiner: usize,
-    /// Some record was changed by memory,
-    pub damaged: bool,
-    /// or the cluster was asked to get smaller. It cannot do without members for both reasons.
-    pub removes: bool,
+    /// The number of initial members.
+    pub founders: usize,
+    pub operators: Operators,
+    /// Until then databases are sent with the snapshot of an earlier entry.
+    pub ahead_until: u64,
+    /// Lost requests and responses. Their senders notice nothing before their timeouts.
+    pub lost: Vec<Event>,
     /// Where disks are.
     pub dir: PathBuf,
     pub network: Network,
@@ -136,7 +119,6 @@ pub(crate) struct World {
     pub held: BTreeMap<usize, Vec<Parcel>>,
     pub witness: Arc<Witness>,
     pub report: Report,
-    runtime: Arc<tokio::runtime::Runtime>,
 }
 
 /// Plays a script. All files of the run are in a directory of its own that is gone afterwards.
@@ -172,9 +154,6 @@ impl World {
     pub fn new(script: &Script, dir: &Path) -> Self {
         let mut dice = Rng::new(script.seed);
         let mut hosts = Host::founders(dir, script.founders).expect("disks for the members");
-        // One that may join.
-        let joiner = hosts.len();
-        hosts.push(Host::joiner(dir, joiner, None).expect("a disk for a member that joins"));
         let mut network = Network::new(dice.bits());
         network.twice = script.broken == Broken::Once;
         for host in &mut hosts {
@@ -182,17 +161,27 @@ impl World {
             host.break_promise(script.broken);
             host.clocks.set(dice.below(DIFFERENCE) as i64);
         }
-        let runtime = tokio::runtime::Builder::new_current_thread().build();
+        // Some clusters have etcd members, which neither report digests nor supply records.
+        if dice.below(5) == 0 {
+            for host in hosts.iter_mut().skip(1) {
+                host.is_etcd = dice.below(3) > 0;
+            }
+        }
+        if !tracing::dispatcher::has_been_set() {
+            // Members write a few lines past `tracing`, such as rejected membership changes.
+            logging::set_level(logging::Level::Fatal);
+        }
         Self {
             now: 0,
             events: BTreeMap::new(),
             planned: 0,
+            operators: Operators::new(&mut dice),
             dice,
             broken: script.broken,
             hosts,
-            joiner,
-            damaged: false,
-            removes: false,
+            founders: script.founders,
+            ahead_until: 0,
+            lost: Vec::new(),
             dir: dir.to_path_buf(),
             network,
             clients: Clients::default(),
@@ -200,7 +189,6 @@ impl World {
             held: BTreeMap::new(),
             witness: Arc::default(),
             report: Report::default(),
-            runtime: Arc::new(runtime.expect("a runtime that runs nothing")),
         }
     }
 
@@ -212,6 +200,7 @@ impl World {
         for step in &script.steps {
             self.plan(step.time * MS, Event::Step(*step));
         }
+        self.plan(0, Event::Operate);
         for watcher in 0..self.watchers.len() {
             self.plan(200 * MS, Event::Watch(watcher));
         }
@@ -260,137 +249,16 @@ impl World {
             Event::Arrive(parcel) => self.arrive(parcel),
             Event::Network(turn) => self.turn(turn),
             Event::Unreachable { from, to } => self.unreachable(from, to),
-            Event::Database { .. } => self.database(event),
+            Event::Database(transfer) => self.database(*transfer),
+            Event::Request { from, to, request } => self.serve(from, to, request),
+            Event::Response(member, respond) => self.take_response(member, respond),
+            Event::OldLog(member, copy) => self.restore_log(member, &copy),
             Event::Renew { lease, until } => self.renew(lease, until),
             Event::Watch(watcher) => self.watch(watcher),
             Event::Wake(member) => self.wake(member),
             Event::Room(member) => self.hosts[member].disk.clear_faults(),
-            Event::Replace(member) => self.replace(member),
+            Event::Operate => self.look_after_members(),
         }
-    }
-
-    fn work(&mut self, member: usize, life: u64, work: Work) {
-        let host = &mut self.hosts[member];
-        if host.life != life || host.process.is_none() {
-            return;
-        }
-        let held = match work {
-            Work::Log => host.paused_until.max(host.log_until),
-            Work::Apply => host.paused_until.max(host.apply_until),
-            _ => host.paused_until,
-        };
-        if held > self.now {
-            self.plan(held, Event::Work { member, life, work });
-            return;
-        }
-        self.note((member as u64) << 8 | work as u64);
-        let time = self.hosts[member].time(self.now);
-        let Some(process) = &mut self.hosts[member].process else {
-            return;
-        };
-        let text = |error: &dyn std::fmt::Display| error.to_string();
-        let result = match work {
-            Work::Tick => {
-                process.around.core.tick();
-                Ok(())
-            }
-            Work::Log => {
-                process.log_planned = false;
-                process.write_log().map_err(|e| text(&e))
-            }
-            Work::Apply => {
-                process.apply_planned = false;
-                process.apply_next(time).map_err(|e| text(&e))
-            }
-            Work::Commit => process.commit().map_err(|e| text(&e)),
-            Work::Snapshot => {
-                process.save_snapshot();
-                Ok(())
-            }
-            Work::Purge => process.purge().map_err(|e| text(&e)),
-            Work::Trust => {
-                process.patrol();
-                Ok(())
-            }
-            Work::Connect | Work::Leases | Work::Publish | Work::Leave | Work::Versions => Ok(()),
-        };
-        // Others have applied what this one cannot, or it has had time to notice.
-        if (result.is_err() || work == Work::Trust) && process.is_altered() {
-            self.condemn(member);
-        } else if self.survives(member, result) {
-            self.after(member, work);
-        }
-    }
-
-    /// What follows a piece of work.
-    fn after(&mut self, member: usize, work: Work) {
-        match work {
-            Work::Tick => self.plan_work(member, work, 10 * MS),
-            Work::Commit => {
-                let delay = 5 + self.dice.below(100) as u64;
-                self.plan_work(member, work, delay * MS);
-            }
-            Work::Purge => {
-                self.plan_work(member, work, 700 * MS);
-                if self.is_turned_away(member) {
-                    self.plan_work(member, Work::Leave, MS);
-                }
-            }
-            Work::Leases => {
-                self.expire_leases(member);
-                self.plan_work(member, work, 100 * MS);
-            }
-            Work::Connect => {
-                self.connect(member);
-                let delay = 5 + self.dice.below(25) as u64;
-                self.plan_work(member, work, delay * MS);
-                return;
-            }
-            Work::Trust => self.plan_work(member, work, 500 * MS),
-            Work::Versions => {
-                self.follow_versions(member);
-                self.plan_work(member, work, 400 * MS);
-            }
-            Work::Publish => self.publish(member),
-            // If it went before the others know that they can do without it, they could not.
-            Work::Leave if self.is_counted_on(member) => self.plan_work(member, work, 100 * MS),
-            Work::Leave => {
-                self.hosts[member].gone = true;
-                self.end(member);
-                return;
-            }
-            Work::Log | Work::Apply | Work::Snapshot => {}
-        }
-        self.settle(member);
-    }
-
-    /// Whether some other member answers, when this one connects to it, that it was removed. One that has nothing to say
-    /// finds out in no other way.
-    fn is_turned_away(&mut self, member: usize) -> bool {
-        let id = self.hosts[member].id;
-        (0..self.hosts.len()).any(|other| {
-            let process = self.hosts[other].process.as_ref();
-            let removed = process.is_some_and(|process| process.around.membership().is_removed(id));
-            removed && self.network.passes(self.now, member, other)
-        })
-    }
-
-    /// Whether some other member still takes this one for a member, or cannot be asked now.
-    fn is_counted_on(&self, member: usize) -> bool {
-        let id = self.hosts[member].id;
-        // Another one that was removed has nothing to say, and may never hear of this removal.
-        let is_removed = |id| {
-            let mut processes = self.hosts.iter().filter_map(|host| host.process.as_ref());
-            processes.any(|process| process.around.membership().is_removed(id))
-        };
-        let mut others = self
-            .hosts
-            .iter()
-            .filter(|host| host.number != member && !host.gone && !is_removed(host.id));
-        others.any(|host| {
-            let process = host.process.as_ref();
-            process.is_none_or(|process| process.around.membership().member(id).is_some())
-        })
     }
 
     /// Whether a process lives on after some work. It ends by itself only where faults were injected.
@@ -411,58 +279,20 @@ impl World {
         false
     }
 
-    /// Gives consensus a turn, and everybody what comes of it.
-    pub fn settle(&mut self, member: usize) {
-        let Some(process) = &mut self.hosts[member].process else {
-            return;
-        };
-        let messages = process.round();
-        if let Some(excess) = process.excess() {
-            self.witness
-                .accuse(format!("member {member} keeps too much: {excess}"));
-        }
-        let log = process.has_jobs() && !std::mem::replace(&mut process.log_planned, true);
-        let apply = process.has_batches() && !std::mem::replace(&mut process.apply_planned, true);
-        let leads_anew = std::mem::take(&mut process.leads_anew);
-        let transfers = std::mem::take(&mut process.transfers);
-        let save = process.wants_snapshot();
-        if log {
-            let delay = 50 + self.dice.below(1500) as u64;
-            self.plan_work(member, Work::Log, delay);
-        }
-        if apply {
-            let delay = 10 + self.dice.below(300) as u64;
-            self.plan_work(member, Work::Apply, delay);
-        }
-        if save {
-            let delay = self.dice.below(20) as u64;
-            self.plan_work(member, Work::Snapshot, delay * MS);
-        }
-        for message in messages {
-            self.send(member, message);
-        }
-        for transfer in transfers {
-            self.send_database(member, transfer);
-        }
-        if leads_anew {
-            self.report.elections += 1;
-            self.set_version(member);
-        }
-        self.deliver(member);
-    }
-
     /// Starts a member's process, or plans to try again.
     pub fn start(&mut self, member: usize) {
-        let (now, ids) = (self.now, self.dice.bits());
-        let host = &mut self.hosts[member];
+        let host = &self.hosts[member];
         if host.process.is_some() || host.gone {
             return;
         }
         host.disk.restart();
         host.disk.clear_faults();
+        let max_learners = self.choose_max_learners(member);
+        let flags = Flags::draw(&mut self.dice, max_learners);
+        let host = &mut self.hosts[member];
+        host.max_learners = max_learners;
         self.report.starts += 1;
-        let started = host.start(now, ids, self.broken, &self.witness, &self.runtime);
-        match started {
+        match host.start(self.now, &flags, self.broken, &self.witness) {
             Ok(()) if host.condemned => {
                 let text = format!("member {member} starts with data that it has given up");
                 self.witness.accuse(text);
@@ -470,7 +300,6 @@ impl World {
             Ok(()) => {}
             Err(Refused::Condemned) => {
                 (host.condemned, host.gone) = (true, true);
-                self.plan(now, Event::Replace(member));
                 return;
             }
             Err(Refused::Fault) => {
@@ -483,16 +312,7 @@ impl World {
                 return;
             }
         }
-        for work in [
-            Work::Connect,
-            Work::Tick,
-            Work::Publish,
-            Work::Commit,
-            Work::Leases,
-            Work::Purge,
-            Work::Trust,
-            Work::Versions,
-        ] {
+        for work in [Work::Connect, Work::Commit, Work::Scrub] {
             let delay = self.dice.below(10) as u64;
             self.plan_work(member, work, delay * MS);
         }
@@ -506,12 +326,15 @@ impl World {
             watcher.leave(member);
         }
         let host = &mut self.hosts[member];
+        if host.process.is_some() {
+            (host.ended_at, host.stopping_since) = (self.now, None);
+        }
         host.kill();
         if std::mem::take(&mut host.loses_power) {
             host.disk.cut_power(seed).expect("the disk of a member");
         }
         if self.broken != Broken::Disks {
-            host.mend().expect("the disk of a member");
+            host.mend_unlisted().expect("the disk of a member");
         }
         self.network.disconnect(self.now, member);
         self.plan_network();
@@ -528,13 +351,25 @@ impl World {
         host.process.is_some() && host.paused_until <= self.now
     }
 
-    /// A process that serves clients, if it does.
+    /// A process that clients can use. They keep away from a diverged member until it has found out: it serves wrong data
+    /// before that, as etcd would.
     pub fn serving(&mut self, member: usize) -> Option<&mut Process> {
-        let host = self.hosts.get_mut(member)?;
-        let awake = host.paused_until <= self.now;
-        host.process
-            .as_mut()
-            .filter(|process| process.serves && awake)
+        let host = self
+            .hosts
+            .get_mut(member)
+            .filter(|host| host.paused_until <= self.now)?;
+        let is_usable = |process: &&mut Process| {
+            process.serves
+                && (!process.is_diverged() || process.member.condition().is_quarantined())
+        };
+        host.enter(self.now).filter(is_usable)
+    }
+
+    /// The members whose process runs.
+    pub fn running(&self) -> impl Iterator<Item = (usize, &Process)> {
+        self.hosts
+            .iter()
+            .filter_map(|host| Some((host.number, host.process.as_ref()?)))
     }
 
     fn report(mut self) -> Report {
@@ -542,6 +377,12 @@ impl World {
         report.broken = self.witness.broken();
         report.answered = self.clients.answered();
         report.changes = self.witness.everything().changes.len();
+        report.elections = self.witness.elections();
+        let repaired = self
+            .hosts
+            .iter()
+            .map(|host| host.metrics.own.records_repaired.get());
+        report.repaired = repaired.sum::<u64>() as usize;
         self.watchers.clear();
         for member in 0..self.hosts.len() {
             self.hosts[member].kill();

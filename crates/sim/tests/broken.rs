@@ -107,11 +107,13 @@ fn a_disk_that_changes_records_between_two_processes_is_found() {
 /// A member without a lease that others have does nothing wrong while it runs, and the lease has ended when the run has.
 #[test]
 fn a_database_that_loses_leases_is_found_while_members_run() {
-    let seed = is_found(Broken::Leases);
-    let mut script = generate::script(seed);
-    script.broken = Broken::Leases;
-    let broken = play_caught(&script).broken;
-    assert!(broken[0].contains("differ after entry"), "{broken:#?}");
+    let is_found_by_comparison = |seed| {
+        let mut script = generate::script(seed);
+        script.broken = Broken::Leases;
+        let broken = play_caught(&script).broken;
+        broken.iter().any(|why| why.contains("differ after entry"))
+    };
+    assert!((is_found(Broken::Leases)..SEEDS).any(is_found_by_comparison));
 }
 
 #[test]

@@ -60,7 +60,9 @@ fn real_etcd_founds_a_new_cluster_from_a_member_of_a_lost_one() {
     for seed in 0..SEEDS {
         let dir = place();
         let remains = leave_one_of_many(generate::script(seed), dir.path());
-        let server = start(&real, &remains, seed, &["--force-new-cluster"]);
+        // Seeds raise the learner limit, and etcd checks it before it removes the other members.
+        let flags = ["--force-new-cluster", "--max-learners=9"];
+        let server = start(&real, &remains, seed, &flags);
         let (found, revision) = runtime.block_on(list(&server.url(), 0));
         // Nobody may have applied the last entries yet.
         let known = revision.min(remains.last);

@@ -25,8 +25,8 @@ fn a_leader_that_stood_still_renews_no_leases() {
     );
 }
 
-/// A put wants to know the pair before, which is damaged on one member. The others carry it out; if this one refused it and went
-/// on, all its revisions from then on would be wrong.
+/// A put needs the previous value, which is corrupt on one member. The others apply the put; if this one failed it and
+/// continued, all its later revisions would be wrong.
 #[test]
 fn a_member_does_not_refuse_alone_what_all_have_agreed_on() {
     goes_well(

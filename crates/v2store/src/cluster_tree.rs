@@ -76,7 +76,7 @@ impl Store {
     }
 
     /// Carries out a change of members, unless etcd refuses it.
-    pub(crate) fn change_members(&mut self, change: &Change) {
+    pub(crate) fn change_members(&mut self, change: &Change, learner_accepted: Option<bool>) {
         let cluster = self.cluster().unwrap_or_default();
         let known = |id: u64| cluster.members.iter().find(|member| member.id == id);
         let is_taken = |id: u64, urls: &[String]| {
@@ -86,10 +86,11 @@ impl Store {
         match change {
             Change::Add { member, as_learner } => {
                 let learners = cluster.members.iter().filter(|member| member.is_learner);
+                let has_room = learner_accepted.unwrap_or(learners.count() < MAX_LEARNERS);
                 let is_refused = known(member.id).is_some()
                     || cluster.removed.contains(&member.id)
                     || is_taken(member.id, &member.peer_urls)
-                    || (*as_learner && learners.count() >= MAX_LEARNERS);
+                    || (*as_learner && !has_room);
                 if !is_refused {
                     self.save_raft_attributes(member);
                 }
@@ -358,7 +359,7 @@ mod tests {
             add(3, false),
             Change::Remove(3),
         ] {
-            store.change_members(&change);
+            store.change_members(&change, None);
         }
         let before = store.to_document();
         let taken = vec!["http://m1:1".to_owned()];
@@ -374,14 +375,24 @@ mod tests {
                 peer_urls: taken,
             },
         ] {
-            store.change_members(&change);
+            store.change_members(&change, None);
             assert_eq!(store.to_document(), before, "{change:?}");
         }
         store.set_attributes(3, "gone", &[]);
         assert_eq!(store.to_document(), before);
-        store.change_members(&Change::Promote(2));
+        store.change_members(&Change::Promote(2), None);
         let cluster = store.cluster().unwrap();
         assert_eq!(cluster.members, [member(1, false), member(2, false)]);
+    }
+
+    #[test]
+    fn a_recorded_outcome_overrides_the_default_learner_limit() {
+        let mut store = Store::new();
+        store.change_members(&add(1, false), None);
+        for (id, is_accepted) in [(2, false), (3, true), (4, true)] {
+            store.change_members(&add(id, true), Some(is_accepted));
+        }
+        assert_eq!(store.cluster().unwrap().conf_state().learners, [3, 4]);
     }
 
     #[test]

@@ -27,6 +27,7 @@
 //! Architecture invariant: no files, no clock. Time comes from the log alone, so that all members have the same tree.
 //! Whatever a document or an entry holds, reading it neither panics nor takes memory out of proportion to its length.
 
+mod clock;
 mod cluster_tree;
 mod document;
 mod json;
@@ -35,8 +36,10 @@ mod request;
 mod timestamp;
 mod tree;
 
+pub use clock::LogClock;
 pub use cluster_tree::{Cluster, ClusterError};
 pub use json::DocumentError;
 pub use keys::{Key, Keys};
 pub use request::{Refusal, Request};
+pub use timestamp::{format as format_time, parse as parse_time};
 pub use tree::Store;

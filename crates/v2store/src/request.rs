@@ -130,11 +130,21 @@ impl Store {
     /// Follows an entry of the log: requests of the v2 API, changes of members, and what of the v3 API is kept here, too.
     /// All other entries change nothing. Fails on a change of members that no etcd has written.
     pub fn apply(&mut self, entry: &Entry) -> Result<(), FatalError> {
+        self.apply_with(entry, None)
+    }
+
+    /// Like [`Store::apply`]. If the entry adds a learner, `learner_accepted` says whether it passed the learner limit;
+    /// with `None`, etcd's default limit decides.
+    pub fn apply_with(
+        &mut self,
+        entry: &Entry,
+        learner_accepted: Option<bool>,
+    ) -> Result<(), FatalError> {
         match EntryType::try_from(entry.r#type) {
             Ok(EntryType::ConfChange) => {
                 let change = ConfChange::decode(entry.data.clone())
                     .map_err(|error| FatalError::BadContext(error.to_string()))?;
-                self.change_members(&Change::decode(&change)?);
+                self.change_members(&Change::decode(&change)?, learner_accepted);
             }
             Ok(EntryType::Normal) if !entry.data.is_empty() => self.apply_data(&entry.data),
             _ => {}

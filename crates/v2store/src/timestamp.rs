@@ -6,7 +6,7 @@ use time::{Date, Month, OffsetDateTime, Time, UtcOffset};
 pub(crate) const NEVER: &str = "0001-01-01T00:00:00Z";
 
 /// Reads a time of any zone. Times that do not fit become the nearest one that does; `None` for what is no time.
-pub(crate) fn parse(text: &str) -> Option<i64> {
+pub fn parse(text: &str) -> Option<i64> {
     let number = |from: usize, to: usize| -> Option<u32> {
         let digits = text.get(from..to)?;
         let is_number = digits.bytes().all(|b| b.is_ascii_digit());
@@ -48,7 +48,7 @@ fn offset(zone: &str) -> Option<UtcOffset> {
 }
 
 /// Writes a time as Go does: in UTC, with as many digits behind the second as it needs.
-pub(crate) fn format(nanos: i64) -> String {
+pub fn format(nanos: i64) -> String {
     let Ok(moment) = OffsetDateTime::from_unix_timestamp_nanos(nanos.into()) else {
         return NEVER.to_owned(); // all numbers of 64 bits are times
     };

@@ -1,4 +1,4 @@
-//! Frames and records, byte for byte. The layout is in `docs/wal-format.md`.
+//! Frames and records, byte for byte. The layout is in `docs/internals/wal-format.md`.
 //!
 //! A frame is a length word, the record and zeros up to the next multiple of 8. A record is a small
 //! protobuf message `{1: type, 2: crc, 3: data}`. Both are encoded by hand straight into the write

@@ -2,7 +2,7 @@
 //!
 //! A member appends raft's entries and hard states to segments of 64 MB and syncs them before it
 //! acknowledges anything; after a crash it reads them back. The format and its life cycle are described
-//! in `docs/wal-format.md`.
+//! in `docs/internals/wal-format.md`.
 //!
 //! * [`Wal`] is the writing side, used by one thread. [`Wal::append`] and [`Wal::sync`] are separate so
 //!   that several appends can share one sync; [`Wal::save`] does both as etcd would.

@@ -147,6 +147,7 @@ impl CatchUp {
                 self.remove_stuck(from, &mut outcomes);
                 (Vec::new(), from, false)
             }
+            Err(HistoryError::Repairing) => (Vec::new(), from, true),
             Err(HistoryError::Store(error)) => {
                 tracing::warn!(%error, "failed to read history for watchers");
                 (Vec::new(), from, true)

@@ -16,6 +16,9 @@ pub enum HistoryError {
     /// The wanted revision was changed by disk or memory.
     #[error("required revision is damaged")]
     Damaged,
+    /// A needed record is being repaired; the caller retries shortly.
+    #[error("required revision is being repaired")]
+    Repairing,
     /// The store cannot be read.
     #[error("{0}")]
     Store(String),
@@ -45,6 +48,11 @@ pub trait History: Send + Sync {
     /// The state of a key at a revision; `None` if there was none or it is compacted.
     fn kv_at(&self, key: &Bytes, revision: i64) -> Option<RawKv>;
 
+    /// Like [`History::kv_at`], but fails with [`HistoryError::Repairing`] while the state is being repaired.
+    fn try_kv_at(&self, key: &Bytes, revision: i64) -> Result<Option<RawKv>, HistoryError> {
+        Ok(self.kv_at(key, revision))
+    }
+
     /// The newest revision.
     fn current_revision(&self) -> i64;
 
@@ -59,7 +67,8 @@ impl History for mvcc::Store {
         max_revisions: usize,
         max_bytes: usize,
     ) -> Result<HistoryChunk, HistoryError> {
-        match Self::events_since(self, from, max_revisions, max_bytes) {
+        let read = || Self::events_since(self, from, max_revisions, max_bytes);
+        match self.unless_repairing(read).ok_or(HistoryError::Repairing)? {
             Ok(batch) => {
                 let revision = |(revision, events): (i64, Arc<_>)| Revision::new(revision, events);
                 let revisions = batch.transactions.into_iter().map(revision).collect();
@@ -76,6 +85,15 @@ impl History for mvcc::Store {
 
     fn kv_at(&self, key: &Bytes, revision: i64) -> Option<RawKv> {
         Self::kv_at(self, key, revision)
+    }
+
+    fn try_kv_at(&self, key: &Bytes, revision: i64) -> Result<Option<RawKv>, HistoryError> {
+        match Self::kv_at(self, key, revision) {
+            None if self.is_repair_pending() => Err(HistoryError::Repairing),
+            // A repair may have completed since the read.
+            None => Ok(Self::kv_at(self, key, revision)),
+            found => Ok(found),
+        }
     }
 
     fn current_revision(&self) -> i64 {

@@ -42,7 +42,7 @@ impl Default for Config {
     }
 }
 
-/// All watching of a member. See `docs/watch.md`.
+/// All watching of a member. See `docs/internals/watch.md`.
 ///
 /// The apply thread publishes revisions; frontends open streams; one thread brings them together
 /// and another reads history for watchers that are far behind. Dropping the hub ends the threads

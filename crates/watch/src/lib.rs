@@ -1,5 +1,5 @@
 //! Watching: who wants to know about which keys, and how they get to know it. The rules are in
-//! `docs/watch.md`.
+//! `docs/internals/watch.md`.
 
 mod behind;
 mod catch_up;

@@ -46,8 +46,8 @@ struct Session {
     ended: AtomicBool,
 }
 
-/// The log index in a token of the form `letters.index`; `None` if it has another form. A member knows whether the
-/// token is good only after it has applied that index.
+/// The log index in a token of the form `letters.index`; `None` if it has another form. The login that created
+/// the token is the entry after that index.
 pub fn simple_token_index(token: &str) -> Option<u64> {
     let (_, index) = token.split_once('.')?;
     if index.is_empty() || !index.bytes().all(|byte| byte.is_ascii_digit()) {

@@ -16,6 +16,12 @@ pub(super) static FLAGS: &[Flag] = &[
         "false",
         "Give learners a vote as soon as they have caught up. The leader's setting counts.",
     ),
+    own(
+        "integrity-report-only",
+        Kind::Bool,
+        "false",
+        "Only report corruption, divergence and an incomplete log: serve what is stored, as etcd does, and never repair, quarantine or stop this member.",
+    ),
 ];
 
 const fn own(name: &'static str, kind: Kind, default: &'static str, help: &'static str) -> Flag {

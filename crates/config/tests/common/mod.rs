@@ -127,10 +127,36 @@ pub fn seen(outcome: &Outcome) -> Seen {
     }
 }
 
+/// etcd logs values that may be secrets. Where Stele redacts one, only the text before it is compared.
+fn redact_like(want: &mut Json, got: &Json) {
+    match (want, got) {
+        (Json::String(want), Json::String(got)) => {
+            let name = got.strip_suffix(logging::REDACTED);
+            if name.is_some_and(|name| want.starts_with(name)) {
+                want.clone_from(got);
+            }
+        }
+        (Json::Array(want), Json::Array(got)) => {
+            for (want, got) in want.iter_mut().zip(got) {
+                redact_like(want, got);
+            }
+        }
+        (Json::Object(want), Json::Object(_)) => {
+            for (key, want) in want {
+                redact_like(want, &got[key]);
+            }
+        }
+        _ => {}
+    }
+}
+
 /// What the two programs say differently about one case.
 pub fn difference(etcd: &Path, case: Case<'_>, dir: &Path) -> Option<String> {
-    let want = real(etcd, case, dir);
+    let mut want = real(etcd, case, dir);
     let got = seen(&ours(etcd, case));
+    for (want, got) in want.lines.iter_mut().zip(&got.lines) {
+        redact_like(want, got);
+    }
     (want != got).then(|| format!("{case:?}\n  etcd {want:?}\n  ours {got:?}"))
 }
 

@@ -5,6 +5,7 @@ use raft::eraftpb::{self, MessageType as Type};
 use raft::{ProgressState, StateRole};
 
 use super::Core;
+use super::catch_up::is_recovery_request;
 use crate::reads::Foreign;
 use crate::{StepError, transitions, translate};
 
@@ -12,6 +13,9 @@ impl Core {
     /// Takes a message from a peer. An error says that it was refused; nothing changed then.
     pub fn step(&mut self, message: Message) -> Result<(), StepError> {
         let message = translate::message_in(message, self.config.id)?;
+        if !self.admit_while_catching_up(&message) {
+            return Ok(());
+        }
         match message.get_msg_type() {
             Type::MsgPropose => {
                 self.take_forwarded(message);
@@ -91,8 +95,13 @@ impl Core {
             .next()
             .map(|mut entry| entry.take_data().to_vec());
         let Some(context) = context else { return };
+        // A member that has lost part of its log may have forgotten a later term too, so its request confirms nothing.
+        let is_recovering = is_recovery_request(&context);
+        if is_recovering {
+            self.forget_progress(from);
+        }
         let request = Foreign { from, context };
-        if self.confirms_leader(from) {
+        if !is_recovering && self.confirms_leader(from) {
             self.answer_reads(vec![request], self.node.raft.raft_log.committed);
         } else {
             self.reads.add_foreign(request);

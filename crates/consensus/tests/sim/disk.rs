@@ -177,6 +177,7 @@ impl Disk {
             snapshot,
             entries,
             applied: snapshot.index,
+            incomplete_log: false,
         }
     }
 

@@ -126,15 +126,9 @@ impl Entry {
     /// Records a put.
     pub fn put(&mut self, stamp: Stamp) {
         let revision = stamp.revision();
-        debug_assert!(revision > self.head(), "changes come in order");
+        debug_assert!(revision >= self.head(), "changes come in order");
         if self.dead {
-            let revisions = self.take_revisions();
-            let ended = Generation {
-                create: self.create,
-                version: self.version,
-                revisions,
-            };
-            self.past_mut().generations.push(ended);
+            self.close_generation();
             self.create = revision.main;
             self.version = 1;
             self.dead = false;
@@ -148,7 +142,7 @@ impl Entry {
 
     /// Records a deletion; `false` if there is nothing to delete.
     pub fn tombstone(&mut self, stamp: Stamp) -> bool {
-        debug_assert!(stamp.revision() > self.head(), "changes come in order");
+        debug_assert!(stamp.revision() >= self.head(), "changes come in order");
         if self.dead {
             return false;
         }
@@ -158,6 +152,24 @@ impl Entry {
         self.head = stamp;
         self.dead = true;
         true
+    }
+
+    /// Records a tombstone that directly follows another one. etcd's compaction can delete the put between the two, and the
+    /// index must know every record in the file, or the scrubber and watchers would take this one for corruption.
+    pub fn orphan_tombstone(&mut self, stamp: Stamp) {
+        debug_assert!(self.dead, "a living key takes an ordinary tombstone");
+        self.close_generation();
+        (self.create, self.version, self.head) = (0, 1, stamp);
+    }
+
+    /// Moves the present generation, which has ended, into the past.
+    fn close_generation(&mut self) {
+        let ended = Generation {
+            create: self.create,
+            version: self.version,
+            revisions: self.take_revisions(),
+        };
+        self.past_mut().generations.push(ended);
     }
 
     /// All revisions of the present generation, leaving none behind.
@@ -219,17 +231,31 @@ impl Entry {
     }
 
     /// Checksum of the record of a change, if the index still knows it.
-    pub fn sum_of(&self, revision: Revision) -> Option<u32> {
-        if self.head() == revision {
+    pub fn sum_of(&self, revision: Revision, tombstone: bool) -> Option<u32> {
+        if self.head() == revision && self.dead == tombstone {
             return Some(self.head.sum);
         }
-        let ended = self.generations().iter().rev();
-        let mut parts = std::iter::once(self.revisions())
-            .chain(ended.map(|generation| &generation.revisions[..]));
-        parts.find_map(|changes| {
+        let ended = self.generations().iter().rev().map(|generation| {
+            let all = &generation.revisions[..];
+            let (puts, last) = all.split_at(all.len().saturating_sub(1));
+            if tombstone { last } else { puts }
+        });
+        let present = (!tombstone).then(|| self.revisions());
+        present.into_iter().chain(ended).find_map(|changes| {
             let at = changes.binary_search_by_key(&revision, |change| change.revision());
             at.ok().map(|i| changes[i].sum)
         })
+    }
+
+    /// Every change that the index knows, oldest first, and whether it is a tombstone.
+    pub fn changes(&self) -> impl Iterator<Item = (Stamp, bool)> {
+        let ended = self.generations().iter().flat_map(|generation| {
+            let count = generation.revisions.len();
+            let numbered = generation.revisions.iter().zip(1..);
+            numbered.map(move |(change, number)| (*change, number == count))
+        });
+        let puts = self.revisions().iter().map(|change| (*change, false));
+        ended.chain(puts).chain([(self.head, self.dead)])
     }
 
     /// The generation a compaction at `at` leaves as the oldest.
@@ -349,9 +375,7 @@ impl Entry {
 
     /// The sum of the digests of those that are not after `last`.
     pub fn digest_until(&self, last: Revision) -> u64 {
-        let ended = self.generations().iter();
-        let ended = ended.flat_map(|generation| &generation.revisions);
-        let changes = ended.chain(self.revisions()).chain([&self.head]);
+        let changes = self.changes().map(|(change, _)| change);
         let changes = changes.filter(|change| change.revision() <= last);
         changes.fold(0, |sum, change| sum.wrapping_add(change.digest()))
     }

@@ -31,7 +31,7 @@ pub fn config() -> Config {
         value_cache_bytes: 2000,
         compaction_batch_limit: 7,
         compaction_sleep: Duration::ZERO,
-        observer: None,
+        ..Config::default()
     }
 }
 
@@ -275,7 +275,7 @@ pub fn parsed(kvs: &[RawKv]) -> Vec<KeyValue> {
     kvs.iter().map(RawKv::to_kv).collect()
 }
 
-/// The hash of docs/mvcc.md computed from the records of the bucket and nothing else.
+/// The hash of docs/internals/mvcc.md computed from the records of the bucket and nothing else.
 pub fn naive_hash_kv(backend: &Backend, compacted: i64, until: i64) -> u32 {
     let records = records(backend);
     // The newest record of each key's life at `until`, unless the key is dead by then.

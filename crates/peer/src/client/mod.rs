@@ -2,6 +2,7 @@
 
 mod error;
 mod http;
+mod integrity;
 mod queries;
 
 pub use error::{ClientError, ForwardError};

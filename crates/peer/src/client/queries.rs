@@ -24,7 +24,7 @@ use crate::runtime::{PeerRuntime, run_on};
 use crate::{HashKv, HashKvError, LeaseError, PeerUrl, PromoteError, Versions, headers};
 
 /// Longest answer that is read where etcd has no bound.
-const MAX_ANSWER: usize = 16 << 20;
+pub(super) const MAX_ANSWER: usize = 16 << 20;
 /// etcd's bound for answers about leases, which may name all keys.
 const MAX_LEASE_ANSWER: usize = 100 << 20;
 /// How much of an unexpected answer is shown.
@@ -56,12 +56,7 @@ impl PeerClient {
         }
     }
 
-    /// Runs a task on the threads of the client.
-    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        drop(self.runtime.spawn(task));
-    }
-
-    async fn fetch(
+    pub(super) async fn fetch(
         &self,
         url: &str,
         path: &str,
@@ -198,7 +193,7 @@ impl PeerClient {
     }
 
     /// Tries URLs in turn; the last error if all fail.
-    async fn first<T, F: Future<Output = Result<T, ClientError>>>(
+    pub(super) async fn first<T, F: Future<Output = Result<T, ClientError>>>(
         &self,
         urls: &[String],
         ask: impl Fn(String) -> F,
@@ -292,60 +287,6 @@ impl PeerClient {
         }
     }
 
-    /// What spans of the log changed at member `id`, as [`crate::PeerApi::digests`] tells it: the answer of the first of its
-    /// URLs that gives one. Members of etcd do not.
-    pub async fn digests(
-        &self,
-        id: u64,
-        urls: &[String],
-        timeout: Duration,
-    ) -> Result<Vec<(u64, u32)>, ClientError> {
-        self.first(urls, |url| async move {
-            let answer = self.get(&url, "/members/digests", timeout).await?;
-            let answer: (String, Vec<(u64, u32)>) = serde_json::from_slice(answer.body())
-                .map_err(|error| ClientError::Answer(error.to_string()))?;
-            let (from, digests) = answer;
-            if from == gotext::Hex(id).to_string() {
-                Ok(digests)
-            } else {
-                Err(ClientError::Answer(format!("{url} is member {from}")))
-            }
-        })
-        .await
-    }
-
-    /// Tells a member of cluster `cluster`, by the first of its URLs that takes it, that member `id` ends and does not start with
-    /// its data again. Members of etcd do not listen.
-    pub async fn give_up(
-        &self,
-        urls: &[String],
-        cluster: u64,
-        id: u64,
-        reason: &str,
-        timeout: Duration,
-    ) -> Result<(), ClientError> {
-        // Texts can always be written.
-        let body = serde_json::to_string(&(Hex(id).to_string(), reason)).unwrap_or_default();
-        self.first(urls, |url| {
-            let mut request = Request::new(full(body.clone().into()));
-            *request.method_mut() = Method::POST;
-            let headers = request.headers_mut();
-            headers.insert(headers::CLUSTER_ID, headers::value(&Hex(cluster)));
-            let kind = HeaderValue::from_static("application/json");
-            headers.insert(header::CONTENT_TYPE, kind);
-            async move {
-                let told = self.fetch(&url, "/members/given-up", request, timeout, MAX_ANSWER);
-                let answer = told.await?;
-                if answer.status() == StatusCode::NO_CONTENT {
-                    Ok(())
-                } else {
-                    Err(unexpected(&answer))
-                }
-            }
-        })
-        .await
-    }
-
     /// The checksum a member of cluster `cluster` has at `revision`.
     pub async fn hash_kv(
         &self,
@@ -382,7 +323,7 @@ impl PeerClient {
     }
 }
 
-fn unexpected(answer: &Response<Bytes>) -> ClientError {
+pub(super) fn unexpected(answer: &Response<Bytes>) -> ClientError {
     let body = answer.body();
     let shown = &body[..body.len().min(MAX_SHOWN)];
     ClientError::Status {

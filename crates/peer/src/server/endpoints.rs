@@ -6,7 +6,7 @@ use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, ResponseH
 use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use bytes::{Bytes, BytesMut};
 use cluster::Member;
-use gotext::{Escape, Hex, push_json_string};
+use gotext::{Escape, push_json_string};
 use http::{HeaderValue, Method, Request, StatusCode, header};
 use http_body::Body as HttpBody;
 
@@ -17,8 +17,6 @@ use crate::{HashKv, LeaseError, PromoteError, Versions, headers};
 
 /// Longest body that is read here.
 const MAX_BODY: usize = 64 << 10;
-/// Characters of a reason that are kept.
-const MAX_REASON: usize = 1024;
 
 impl PeerServer {
     /// `GET /version`.
@@ -107,45 +105,6 @@ impl PeerServer {
         }
     }
 
-    /// `GET /members/digests`, which only members of this kind know: what spans of the log changed here.
-    pub(super) fn digests<B>(&self, request: &Request<B>) -> Reply {
-        unless(request, &Method::GET).unwrap_or_else(|| {
-            // Numbers can always be written.
-            let answer = (
-                self.members.shared().config.id_text().to_string(),
-                self.api.digests(),
-            );
-            let digests = serde_json::to_string(&answer).unwrap_or_default();
-            self.identified(reply::json(digests))
-        })
-    }
-
-    /// `POST /members/given-up`, which only members of this kind know: the sender ends and says why.
-    pub(super) async fn given_up<B>(&self, request: Request<B>) -> Reply
-    where
-        B: HttpBody<Data = Bytes> + Send + Unpin,
-        B::Error: std::fmt::Display,
-    {
-        if let Some(refusal) = unless(&request, &Method::POST) {
-            return refusal;
-        }
-        let theirs = headers::text(request.headers(), &headers::CLUSTER_ID);
-        if theirs != self.members.shared().config.cluster_text().to_string() {
-            return reply::error(StatusCode::PRECONDITION_FAILED, headers::CLUSTER_MISMATCH);
-        }
-        let body = match read_body(request.into_body()).await {
-            Ok(body) => body,
-            Err(refusal) => return refusal,
-        };
-        let said = serde_json::from_slice::<(String, String)>(&body).ok();
-        let Some((id, reason)) = said.and_then(|(id, why)| Some((Hex::parse(&id)?, why))) else {
-            return reply::error(StatusCode::BAD_REQUEST, "error unmarshalling request");
-        };
-        self.api
-            .given_up(id, reason.chars().take(MAX_REASON).collect());
-        reply::no_content()
-    }
-
     /// `POST /leases`: renews a lease.
     pub(super) async fn renew_lease<B>(&self, request: Request<B>) -> Reply
     where
@@ -211,7 +170,7 @@ impl PeerServer {
 }
 
 /// Reads a short body.
-async fn read_body<B>(mut body: B) -> Result<Bytes, Reply>
+pub(super) async fn read_body<B>(mut body: B) -> Result<Bytes, Reply>
 where
     B: HttpBody<Data = Bytes> + Unpin,
     B::Error: std::fmt::Display,

@@ -1,6 +1,7 @@
 //! The peer port: who may ask what, and the answers.
 
 mod endpoints;
+mod integrity;
 mod listen;
 mod raft;
 mod receive;
@@ -69,6 +70,7 @@ impl PeerServer {
                 failpoint::pass_async!(afterIsMemberExist);
                 reply
             }
+            _ if path.starts_with("/members/records/") => self.record(request).await,
             _ if path.starts_with("/members/promote/") => self.promote(&request).await,
             _ => reply::not_found(),
         }

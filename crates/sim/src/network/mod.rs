@@ -32,7 +32,6 @@ pub struct Parcel {
 }
 
 /// All ways, and the general noise.
-#[derive(Debug)]
 pub struct Network {
     ids: Vec<u64>,
     ways: Vec<Way>,

@@ -13,6 +13,7 @@ const EMPTY: [u8; 4096] = [0; 4096];
 /// A record as it was stored, and what became of it.
 #[derive(Debug)]
 struct Spot {
+    revision: i64,
     right: Vec<u8>,
     wrong: Vec<u8>,
 }
@@ -36,6 +37,7 @@ impl Damage {
         let (create, modified) = (pair.create_revision, pair.mod_revision);
         let wrong = RawKv::encode(&key, create, modified, pair.version, &value, pair.lease);
         let spot = Spot {
+            revision: modified,
             right: record.encoded().to_vec(),
             wrong: wrong.encoded().to_vec(),
         };
@@ -46,14 +48,22 @@ impl Damage {
         Ok(found)
     }
 
-    /// Puts everything right.
-    pub fn mend(&self, file: &Path) -> io::Result<()> {
+    /// Restores every record but those of the revisions to `keep`.
+    pub fn mend(&self, file: &Path, keep: &[i64]) -> io::Result<()> {
         if !self.has_happened() || !file.exists() {
             return Ok(());
         }
-        let spots = self.spots.iter();
+        let spots = self
+            .spots
+            .iter()
+            .filter(|spot| !keep.contains(&spot.revision));
         replace(file, spots.map(|spot| (&spot.wrong[..], &spot.right[..])))?;
         Ok(())
+    }
+
+    /// Whether a record of this revision was ever changed.
+    pub fn has_hit(&self, revision: i64) -> bool {
+        self.spots.iter().any(|spot| spot.revision == revision)
     }
 
     /// Whether there was ever any.

@@ -1,18 +1,21 @@
 //! The computer that a member runs on: its disk, its clocks, and what goes wrong with them.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::Ordering;
 
 use api::RawKv;
+use bootstrap::{DataDir, Marker};
 use disk::Fs;
+use metrics::Metrics;
 use process::StartError;
 
 use super::clocks::Clocks;
 use super::damage::Damage;
+use super::probe::Probe;
 use super::process::Process;
-use super::start::{self, Start};
+use super::start::{self, Flags, Start};
 use crate::cached::CachedFs;
 use crate::script::Broken;
 use crate::witness::Witness;
@@ -24,8 +27,6 @@ pub(super) const TOKEN: &str = "sim";
 const PORTS: [u16; 5] = [1190, 5649, 10676, 26584, 31913];
 /// Those bits.
 const SHARED: u64 = 0xe5bf;
-/// Request ids begin below this, so that members often give the same.
-const IDS: u64 = 40;
 
 /// How much faster than time the clocks of members go, in millionths.
 const DRIFTS: [i64; 5] = [0, 200, -200, 90, -40];
@@ -43,7 +44,7 @@ pub enum Refused {
     Files(String),
 }
 
-/// See the module's text.
+/// A simulated computer with one member's data directory.
 pub struct Host {
     /// By this the script names it.
     pub number: usize,
@@ -69,16 +70,33 @@ pub struct Host {
     pub damage: Damage,
     /// and whether something is now.
     pub is_damaged: bool,
+    /// Revisions whose corrupt records the member has listed in its marker file. These stay corrupt across restarts.
+    listed: Vec<i64>,
+    /// Its database has another history than the cluster.
+    pub is_diverged: bool,
+    /// It stands for an etcd member: it runs no safeguards, and supplies neither digests nor records.
+    pub is_etcd: bool,
+    /// `--max-learners` of its last start.
+    pub max_learners: usize,
+    /// It was proposed as a member and has not been started yet.
+    pub is_expected: bool,
+    /// What all of its processes have counted.
+    pub metrics: Arc<Metrics>,
     /// Its data must never be used again.
     pub condemned: bool,
+    /// When its last process ended.
+    pub ended_at: u64,
+    /// Since when its process has announced a shutdown.
+    pub stopping_since: Option<u64>,
     /// The member that takes its place, once there is one,
     pub successor: Option<usize>,
     /// and has a vote.
     pub replaced: bool,
     /// Its clocks.
     pub clocks: Clocks,
-    dir: PathBuf,
-    url: String,
+    pub(super) dirs: DataDir,
+    /// Its peer URL.
+    pub url: String,
     initial_cluster: String,
     existing: bool,
     /// It has the log that a member joins with.
@@ -134,11 +152,19 @@ impl Host {
             loses_power: false,
             damage: Damage::default(),
             is_damaged: false,
+            listed: Vec::new(),
+            is_diverged: false,
+            is_etcd: false,
+            max_learners: 0,
+            is_expected: false,
+            metrics: Arc::new(Metrics::new(process::SERVER_VERSION, id)),
             condemned: false,
+            ended_at: 0,
+            stopping_since: None,
             successor: None,
             replaced: false,
             clocks: Clocks::new(DRIFTS[number % DRIFTS.len()]),
-            dir: root.join("data"),
+            dirs: DataDir::new(&root.join("data"), None),
             url,
             initial_cluster: String::new(),
             existing: false,
@@ -149,7 +175,7 @@ impl Host {
 
     /// The member's data directory.
     pub fn data_dir(&self) -> &Path {
-        &self.dir
+        &self.dirs.root
     }
 
     /// The member as it is added to a cluster.
@@ -168,12 +194,21 @@ impl Host {
             return Ok(());
         }
         let fs: Arc<dyn Fs> = Arc::new(self.disk.clone());
-        start::prepare_to_join(&fs, &self.dir, self.id, cluster_id)
+        start::prepare_to_join(&fs, &self.dirs.root, self.id, cluster_id)
     }
 
-    /// The time that the process measures, when it is `now` in truth.
-    pub fn time(&self, now: u64) -> Duration {
-        self.clocks.since_start(now)
+    /// The process, with its clocks set to what they show at true time `now`.
+    pub fn enter(&mut self, now: u64) -> Option<&mut Process> {
+        let process = self.process.as_mut()?;
+        process
+            .executor
+            .set_time(self.clocks.since_start(now), self.clocks.since_1970(now));
+        Some(process)
+    }
+
+    /// Whether the member's log may have lost entries, so that it does not vote.
+    pub fn has_incomplete_log(&self) -> bool {
+        self.disk.exists(&self.dirs.marker(Marker::IncompleteLog))
     }
 
     /// The promise is broken that this is about, if it is one that the computer gives.
@@ -185,56 +220,62 @@ impl Host {
         }
     }
 
-    fn database(&self) -> PathBuf {
-        self.dir.join("member/snap/db")
-    }
-
     /// Memory changes a byte of a record that the database has; `false` if it does not have it.
     pub fn damage(&mut self, record: &RawKv, byte: usize) -> io::Result<bool> {
-        let found = self.damage.inflict(&self.database(), record, byte)?;
+        let found = self.damage.inflict(&self.dirs.db(), record, byte)?;
         self.is_damaged |= found;
-        if let Some(process) = &mut self.process {
-            process.is_damaged |= found;
+        if let Some(process) = &self.process {
+            process.probe.is_damaged.fetch_or(found, Ordering::Relaxed);
         }
         Ok(found)
     }
 
-    /// The file is again what was written to it.
-    pub fn mend(&mut self) -> io::Result<()> {
-        self.is_damaged = false;
-        self.damage.mend(&self.database())
+    /// Restores the corrupt records that the member could not know of after a restart. Those in its marker file stay.
+    pub fn mend_unlisted(&mut self) -> io::Result<()> {
+        self.is_damaged = !self.listed.is_empty();
+        self.damage.mend(&self.dirs.db(), &self.listed)
     }
 
-    /// Starts the process. `ids` is where its request ids begin, more or less.
+    /// Restores all corrupt records.
+    pub fn mend(&mut self) -> io::Result<()> {
+        self.listed.clear();
+        self.mend_unlisted()
+    }
+
+    /// Starts the process.
     pub fn start(
         &mut self,
         now: u64,
-        ids: u64,
+        flags: &Flags,
         broken: Broken,
         witness: &Arc<Witness>,
-        runtime: &Arc<tokio::runtime::Runtime>,
     ) -> Result<(), Refused> {
         self.life += 1;
         self.clocks.start(now);
-        // What the product takes, too: members that start at once have only their clocks to differ by.
-        let seed = self.clocks.since_1970(now).as_nanos() as u64 ^ self.id;
-        let start = Start {
+        let probe = Probe {
             number: self.number,
+            witness: Arc::clone(witness),
+            is_damaged: self.is_damaged.into(),
+            is_diverged: false.into(),
+            forgets_leases: broken == Broken::Leases && self.number == 1,
+        };
+        let start = Start {
             initial_cluster: &self.initial_cluster,
             url: &self.url,
             existing: self.existing,
-            dir: &self.dir,
+            is_etcd: self.is_etcd,
+            dir: &self.dirs.root,
             life: self.life,
-            seed,
-            ids: ids % IDS,
+            unix_time: self.clocks.since_1970(now),
+            flags,
             broken,
-            witness,
-            runtime,
+            probe: Arc::new(probe),
+            metrics: &self.metrics,
         };
         self.faults = self.disk.failures();
-        match start::start(Arc::new(self.disk.clone()), &start) {
-            Ok(mut process) => {
-                process.is_damaged = self.is_damaged;
+        let fs: Arc<dyn Fs> = Arc::new(self.disk.clone());
+        match start::start(&fs, &start) {
+            Ok(process) => {
                 self.process = Some(process);
                 Ok(())
             }
@@ -253,8 +294,22 @@ impl Host {
 
     /// The process is killed at once.
     pub fn kill(&mut self) {
+        let is_intact = !self.disk.killed() && !self.has_met_faults();
         self.disk.kill_after(0);
-        self.process = None;
+        if let Some(process) = self.process.take() {
+            // A record is in the marker file before it counts as unrepaired, unless the disk has failed.
+            let unrepaired = process.member.store().unrepaired_records();
+            let revisions = unrepaired
+                .iter()
+                .filter_map(|record| Some(record.revision()?.main));
+            self.listed = revisions.filter(|_| is_intact && process.serves).collect();
+            let backend = Arc::downgrade(&process.member.store().backend());
+            drop(process);
+            assert!(
+                std::thread::panicking() || backend.strong_count() == 0,
+                "a killed member keeps its database open"
+            );
+        }
         self.disk.restart();
     }
 }

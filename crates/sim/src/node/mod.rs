@@ -1,24 +1,28 @@
-//! One member: a computer with a disk and clocks, and the process that runs on it.
+//! One member: a host with a disk and clocks, and the production member that runs on it.
 
-mod around;
 mod clocks;
-mod content;
 mod damage;
+mod executor;
 mod host;
+mod peers;
+mod probe;
 mod process;
 mod start;
-mod versions;
+mod tampering;
 
-pub use around::{Done, Errand};
-pub use content::Content;
 pub use host::{Host, Refused};
-pub use process::{Process, Transfer};
+pub use peers::{Outgoing, Request, Respond};
+pub use process::Process;
+pub use start::Flags;
+pub use tampering::LogCopy;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Length of a tick.
-pub const TICK: Duration = Duration::from_millis(10);
-/// Ticks without a leader before an election.
-pub const ELECTION_TICKS: u32 = 10;
-/// An election timeout.
+/// The usual election timeout.
 pub const ELECTION: Duration = Duration::from_millis(100);
+
+/// Locks a mutex. The simulator has one thread; the locks only satisfy the member's `Send` bounds.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

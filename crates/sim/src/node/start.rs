@@ -1,59 +1,85 @@
-//! From a directory to a running member, the way the product takes: [`bootstrap::Bootstrap`] reads the files, the rest puts
-//! the parts together.
+//! Starts a member as production does: [`bootstrap::Bootstrap`] reads the files and [`member::Loaded`] assembles the parts.
+//! Only flags, bounds and intervals differ, so that a short run reaches them.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::Arc;
+use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use api::etcdserverpb::Metadata;
 use api::raftpb::{Entry, HardState, Snapshot};
-use apply::{AlarmView, Parts, Quota, SnapshotPlan, StateMachine};
-use auth::{AuthStore, AuthView, Cost, TokenConfig, TokenProvider};
-use backend::Backend;
 use bootstrap::{Boot, Bootstrap, DataDir, Observers, listed_founders};
-use bytes::Bytes;
-use cluster::Membership;
 use config::{ClusterState, Config, Outcome};
-use consensus::{Core, LogStore, LogWriter, StoreError, WalStore};
+use consensus::{LogStore, Node, StoreError};
 use disk::Fs;
-use lease::Lessor;
-use member::{IdGenerator, Pending};
+use member::{Environment, Intervals, Loaded, Runtime, Settings};
+use metrics::Metrics;
 use peer::{BoxFuture, BoxIo, Dialer, PeerUrl};
 use process::{SERVER_VERSION, StartError};
 use prost::Message as _;
+use testkit::rng::Rng;
 
-use super::around::Around;
+use super::executor::Executor;
+use super::peers::Peers;
+use super::probe::Probe;
 use super::process::Process;
-use super::{ELECTION_TICKS, TICK};
 use crate::script::Broken;
-use crate::witness::Witness;
 
 /// Size of the database at which it counts as full. Also what is mapped of it.
 const QUOTA: i64 = 64 << 20;
-/// Entries after which a member writes a snapshot.
-const SNAPSHOT_COUNT: u64 = 40;
+/// Entries per digest.
+const DIGEST_SPAN: u64 = 8;
 /// Batches that may wait for the state machine at once, each of one entry at least.
-pub(super) const MOST_APPLYING: usize = 12;
+pub(super) const MAX_APPLYING_ENTRIES: usize = 12;
 /// More than a log in memory may ever take: four times what is kept for followers, and what is not written yet.
-pub(super) const MOST_LOG_BYTES: usize = 4 * CATCHUP_BYTES + 64 * 1024;
+pub(super) const MAX_LOG_BYTES: usize = 4 * CATCHUP_BYTES + 64 * 1024;
 const CATCHUP_BYTES: usize = 16 * 1024;
 
-/// What a start needs beside the disk.
+/// The flags of one start. They differ between members, and between the starts of one member.
+#[derive(Clone, Debug)]
+pub struct Flags {
+    arguments: Vec<String>,
+    /// Seeds for [`Settings::new`].
+    random: [u64; 3],
+}
+
+impl Flags {
+    /// Draws flags that an operator may change at any restart. The world chooses `max_learners`.
+    pub fn draw(dice: &mut Rng, max_learners: usize) -> Self {
+        /// Request ids begin below this, so that members often use the same ones.
+        const MAX_FIRST_ID: u64 = 40;
+        let arguments = vec![
+            format!("--max-learners={max_learners}"),
+            format!("--snapshot-count={}", dice.pick(&[15, 40, 40, 10_000])),
+            format!("--snapshot-catchup-entries={}", dice.pick(&[3, 10, 10, 30])),
+            format!("--election-timeout={}", dice.pick(&[100, 100, 130])),
+            format!("--pre-vote={}", dice.below(8) > 0),
+            format!("--strict-reconfig-check={}", dice.below(3) == 0),
+            format!("--auto-promote-learners={}", dice.below(4) == 0),
+            format!("--initial-election-tick-advance={}", dice.below(2) == 0),
+            format!("--compaction-batch-limit={}", dice.pick(&[20, 1000])),
+            format!("--max-wals={}", dice.pick(&[1, 2, 5])),
+        ];
+        let random = [dice.bits(), dice.bits() % MAX_FIRST_ID, dice.bits()];
+        Self { arguments, random }
+    }
+}
+
+/// What a start needs apart from the disk.
 pub(super) struct Start<'a> {
-    pub number: usize,
-    /// Founding members as `--initial-cluster` names them.
+    /// Initial members as `--initial-cluster` names them.
     pub initial_cluster: &'a str,
     pub url: &'a str,
     pub existing: bool,
+    /// The member stands for etcd, which has none of Stele's safeguards.
+    pub is_etcd: bool,
     pub dir: &'a std::path::Path,
     pub life: u64,
-    pub seed: u64,
-    /// Where its request ids begin.
-    pub ids: u64,
+    pub unix_time: Duration,
+    pub flags: &'a Flags,
     pub broken: Broken,
-    pub witness: &'a Arc<Witness>,
-    pub runtime: &'a Arc<tokio::runtime::Runtime>,
+    pub probe: Arc<Probe>,
+    pub metrics: &'a Arc<Metrics>,
 }
 
 /// Nobody answers before there is a log: no other member runs yet that could.
@@ -79,16 +105,24 @@ fn log_options() -> wal::Options {
 }
 
 fn config(start: &Start<'_>) -> Result<Config, StartError> {
-    let args = [
+    let mut args = vec![
         "etcd".to_owned(),
-        format!("--name=m{}", start.number),
+        format!("--name=m{}", start.probe.number),
         format!("--data-dir={}", start.dir.display()),
         format!("--initial-cluster={}", start.initial_cluster),
         format!("--initial-cluster-token={}", super::host::TOKEN),
         format!("--initial-advertise-peer-urls={}", start.url),
         format!("--quota-backend-bytes={QUOTA}"),
-        "--max-learners=2".to_owned(),
+        // Request ids repeat here, so only this tells the attributes of one life from those of another.
+        format!(
+            "--advertise-client-urls=http://127.0.0.1:{}",
+            1000 + start.life
+        ),
+        format!("--integrity-report-only={}", start.is_etcd),
+        "--heartbeat-interval=10".to_owned(),
+        "--max-snapshots=2".to_owned(),
     ];
+    args.extend_from_slice(&start.flags.arguments);
     let input = config::Input {
         args: &args,
         variables: &[],
@@ -138,70 +172,54 @@ fn failed(error: impl std::fmt::Display) -> StartError {
 }
 
 /// Starts the process.
-pub(super) fn start(fs: Arc<dyn Fs>, start: &Start<'_>) -> Result<Process, StartError> {
-    let boot = boot(&fs, &config(start)?)?;
-    let restored = open_store(&boot.backend)?;
-    let store = restored.store;
-    let history = Arc::clone(&store) as Arc<dyn watch::History>;
-    let (hub, watching) = watch::Hub::without_threads(history, watch_config());
-    store.set_sink(start.witness.sink(start.number, hub.sink()));
-    let lessor = Arc::new(Mutex::new(open_lessor(&boot.backend, restored.leases)?));
-    let membership = Arc::new(RwLock::new(boot.membership));
-    let mut db = boot.db;
-    let auth = open_users(&boot.backend, &mut db)?;
-    let machine = StateMachine::new(Parts {
-        member_id: boot.member_id,
-        db,
-        backend: Arc::clone(&boot.backend),
-        kv: restored.writer,
-        lessor: Arc::clone(&lessor),
-        membership: Arc::clone(&membership),
-        quota: Quota::new(QUOTA),
-        alarm_view: Arc::new(AlarmView::default()),
-        auth,
-    });
-    let snapshot = boot.start.snapshot.index;
-    let around = surroundings(boot.member_id, boot.start, (lessor, membership), start)?;
-    let log = log_store(
-        WalStore::new(boot.wal, boot.snapshotter.clone()),
-        start.broken,
-    );
-    let mut process = Process {
-        machine: machine.map_err(failed)?,
-        number: start.number,
-        witness: Arc::clone(start.witness),
-        fs,
-        serves: false,
-        store,
-        hub,
-        watching,
-        backend: boot.backend,
-        snapshotter: boot.snapshotter,
-        log: LogWriter::new(log, around.core.hard_state(), snapshot),
-        dirs: boot.dirs,
-        jobs: Vec::new(),
-        batches: VecDeque::new(),
-        plan: SnapshotPlan::new(SNAPSHOT_COUNT, snapshot, boot.snapshot_at),
-        to_save: None,
-        saving: None,
-        transfers: Vec::new(),
-        sending: 0,
-        asked: BTreeMap::new(),
-        confirmed: Vec::new(),
-        reads: 0,
-        leads_anew: false,
-        log_planned: false,
-        apply_planned: false,
-        save_planned: false,
-        is_damaged: false,
-        patrol: mvcc::Patrol::default(),
-        forgets_leases: start.broken == Broken::Leases && start.number == 1,
-        around,
+pub(super) fn start(fs: &Arc<dyn Fs>, start: &Start<'_>) -> Result<Process, StartError> {
+    let config = config(start)?;
+    let boot = boot(fs, &config)?;
+    let settings = settings(&config, boot.member_id, start.flags);
+    let executor = Executor::new(start.unix_time);
+    let runtime: Arc<dyn Runtime> = Arc::new(executor.handle.clone());
+    let peers = Arc::new(Peers::new(boot.member_id, Arc::clone(&runtime)));
+    let (to_main, events) = channel();
+    let env = Environment {
+        runtime: Arc::clone(&runtime),
+        network: Arc::clone(&peers) as _,
+        metrics: Arc::clone(start.metrics),
+        events: to_main,
+        observer: Some(Arc::clone(&start.probe) as _),
     };
-    if boot.alone {
-        process.around.core.campaign();
-    }
-    Ok(process)
+    let (mut watching, mut raft) = (None, None);
+    let loaded = Loaded::open(boot, &config, settings, env, &mut |store| {
+        start.probe.opened(store);
+        let (hub, steps) = watch::Hub::without_threads(Arc::clone(store) as _, watch_config());
+        store.set_sink(start.probe.sink(hub.sink()));
+        watching = Some(steps);
+        Ok(hub)
+    })?;
+    let started = loaded.start(|config, log, mut wiring| {
+        if start.broken == Broken::Votes {
+            wiring.log = Box::new(Forgetful(wiring.log));
+        }
+        let (node, steps) =
+            Node::without_threads(config, log, wiring, Arc::new(move || runtime.now()))?;
+        raft = Some(steps);
+        Ok(node)
+    })?;
+    start.probe.report(&started.member, true);
+    Ok(Process {
+        member: started.member,
+        executor,
+        raft: raft.expect("the node has started"),
+        apply: started.apply,
+        scrubber: started.scrubber,
+        watching: watching.expect("the hub has started"),
+        peers,
+        probe: Arc::clone(&start.probe),
+        events,
+        outcomes: Arc::default(),
+        serves: false,
+        planned: Vec::new(),
+        timer_at: u64::MAX,
+    })
 }
 
 /// Reads the files, as the product does.
@@ -221,75 +239,42 @@ fn boot(fs: &Arc<dyn Fs>, config: &Config) -> Result<Boot, StartError> {
     bootstrap.run()
 }
 
-fn open_store(backend: &Arc<Backend>) -> Result<mvcc::Restored, StartError> {
-    let config = mvcc::Config {
-        // Values that do not fit are read from the database.
-        value_cache_bytes: 1024,
-        compaction_sleep: Duration::ZERO,
-        ..mvcc::Config::default()
+/// Production's settings, with bounds and intervals so small that a run of a few seconds reaches them.
+fn settings(config: &Config, id: u64, flags: &Flags) -> Settings {
+    let ms = Duration::from_millis;
+    let mut settings = Settings::new(config, id, flags.random);
+    settings.limits.request_timeout = ms(700);
+    settings.digest_span = DIGEST_SPAN;
+    // Values that do not fit are read from the database.
+    settings.store.value_cache_bytes = 1024;
+    settings.store.compaction_sleep = Duration::ZERO;
+    settings.intervals = Intervals {
+        purge: ms(700),
+        versions: ms(400),
+        promotion: ms(200),
+        stable_connection: ms(200),
+        leave: ms(100),
+        peer_request: ms(150),
+        digests: ms(300),
+        recovery: ms(100),
+        repair: ms(150),
+        scrub_step: ms(200),
+        scrub_pass: ms(500),
     };
-    let restored = mvcc::open(Arc::clone(backend), config).map_err(failed)?;
-    let store = &restored.store;
-    // One that was cut short goes on at once.
-    store
-        .wait_compaction(store.compact_revision())
-        .map_err(failed)?;
-    Ok(restored)
-}
-
-fn open_lessor(backend: &Arc<Backend>, keys: Vec<(i64, Bytes)>) -> Result<Lessor, StartError> {
-    let min_ttl = lease::min_ttl(ELECTION_TICKS, TICK);
-    let mut lessor = Lessor::with_config(lease::Config {
-        retry_interval: Duration::from_millis(700),
-        ..lease::Config::new(min_ttl)
-    });
-    lessor.recover(backend).map_err(failed)?;
-    for (lease, key) in keys {
-        lessor.attach(lease, key).map_err(failed)?;
-    }
-    Ok(lessor)
-}
-
-fn open_users(backend: &Backend, db: &mut backend::Writer) -> Result<AuthStore, StartError> {
-    let tokens = TokenConfig::parse("simple", Duration::from_mins(5)).map_err(failed)?;
-    let tokens = TokenProvider::new(tokens, |path| std::fs::read(path)).map_err(failed)?;
-    AuthStore::open(backend, db, AuthView::new(tokens), Cost::new(4)).map_err(failed)
-}
-
-fn log_store(log: WalStore, broken: Broken) -> Box<dyn LogStore> {
-    match broken {
-        Broken::Votes => Box::new(Forgetful(log)),
-        _ => Box::new(log),
-    }
-}
-
-/// Consensus, and what the state machine shares with others.
-fn surroundings(
-    id: u64,
-    log: consensus::Start,
-    (lessor, membership): (Arc<Mutex<Lessor>>, Arc<RwLock<Membership>>),
-    start: &Start<'_>,
-) -> Result<Around, StartError> {
-    let (applied, conf_state) = (log.applied, log.conf_state.clone());
-    let core = Core::new(consensus_config(id, start.seed), log, start.life);
-    Ok(Around {
-        id,
-        core: core.map_err(failed)?,
-        now: Duration::ZERO,
-        applied,
-        conf_state,
-        lessor,
-        membership,
-        ids: IdGenerator::new(id, start.ids),
-        pending: Pending::default(),
-        runtime: Arc::clone(start.runtime),
-        waits: BTreeMap::new(),
-        done: Vec::new(),
-        wishes: Vec::new(),
-        compacting: None,
-        force_snapshot: false,
-        removed: false,
-    })
+    settings.raft = consensus::Config {
+        max_size_per_message: 2048,
+        max_inflight_messages: 8,
+        hold_proposals: ms(700),
+        read_resend: ms(50),
+        read_timeout: ms(700),
+        compact_every: 5,
+        catchup_bytes: CATCHUP_BYTES,
+        max_unpersisted_bytes: 16 * 1024,
+        max_applying_bytes: 4096,
+        max_applying_entries: MAX_APPLYING_ENTRIES,
+        ..settings.raft
+    };
+    settings
 }
 
 /// Small bounds, so that they are met.
@@ -303,29 +288,8 @@ fn watch_config() -> watch::Config {
     }
 }
 
-/// The same.
-fn consensus_config(id: u64, seed: u64) -> consensus::Config {
-    consensus::Config {
-        tick: TICK,
-        election_ticks: ELECTION_TICKS,
-        max_size_per_message: 2048,
-        max_inflight_messages: 8,
-        hold_proposals: Duration::from_secs(1),
-        read_resend: Duration::from_millis(50),
-        read_timeout: Duration::from_secs(1),
-        compact_every: 5,
-        catchup_entries: 10,
-        catchup_bytes: CATCHUP_BYTES,
-        max_unpersisted_bytes: 16 * 1024,
-        max_applying_bytes: 4096,
-        max_applying_entries: MOST_APPLYING,
-        seed,
-        ..consensus::Config::new(id)
-    }
-}
-
 /// A log that does not remember votes.
-struct Forgetful(WalStore);
+struct Forgetful(Box<dyn LogStore>);
 
 impl LogStore for Forgetful {
     fn append(

@@ -80,6 +80,11 @@ impl DbReceiver {
         Ok(())
     }
 
+    /// The file that holds the bytes so far, so that the caller can validate it before [`DbReceiver::finish`].
+    pub fn path(&self) -> &Path {
+        &self.temporary
+    }
+
     /// Makes the database durable under its name and returns how many bytes it has. If a file of that
     /// name is there already, it stays as it is.
     pub fn finish(mut self) -> Result<u64, Error> {

@@ -204,7 +204,8 @@ impl Client {
             body: Body::Events(events.clone()),
         };
         let response = item
-            .into_responses(ResponseHeader::default(), store, usize::MAX)
+            .responses(ResponseHeader::default(), store, usize::MAX)
+            .unwrap()
             .remove(0);
         for (event, message) in events.iter().zip(&response.events) {
             let revision = event.kv.mod_revision();

@@ -481,7 +481,7 @@ fn a_damaged_revision_ends_only_watchers_that_need_it() {
 
 fn responses(
     sim: &Sim,
-    item: crate::WatchItem,
+    item: &crate::WatchItem,
     limit: usize,
 ) -> Vec<api::etcdserverpb::WatchResponse> {
     let header = ResponseHeader {
@@ -490,7 +490,7 @@ fn responses(
         revision: 99,
         raft_term: 3,
     };
-    let responses = item.into_responses(header, &*sim.store, limit);
+    let responses = item.responses(header, &*sim.store, limit).unwrap();
     for response in &responses {
         let header = response.header.as_ref().unwrap();
         assert_eq!(
@@ -517,7 +517,7 @@ fn answers_become_the_messages_clients_know() {
     sim.settle();
     let all: Vec<_> = drain(&mut receiver)
         .into_iter()
-        .flat_map(|item| responses(&sim, item, 1 << 20))
+        .flat_map(|item| responses(&sim, &item, 1 << 20))
         .collect();
     let flags: Vec<_> = all
         .iter()
@@ -569,7 +569,7 @@ fn previous_states_are_shown_unless_compacted_and_are_read_if_unknown() {
     control.create(spec(2)).unwrap();
     sim.settle();
     let prev = |sim: &Sim, item: crate::WatchItem| -> Vec<i64> {
-        let response = responses(sim, item, 1 << 20).remove(0);
+        let response = responses(sim, &item, 1 << 20).remove(0);
         let prev = response.events.iter().map(|event| event.prev_kv.as_ref());
         prev.map(|prev| prev.map_or(0, api::RawKv::mod_revision))
             .collect()
@@ -622,12 +622,12 @@ fn large_answers_are_divided_between_events_if_wanted() {
     sim.write(&changes);
     sim.settle();
     let items = drain(&mut receiver);
-    let whole = responses(&sim, items[1].clone(), 300);
+    let whole = responses(&sim, &items[1], 300);
     assert_eq!(
         (whole.len(), whole[0].fragment, whole[0].events.len()),
         (1, false, 6)
     );
-    let pieces = responses(&sim, items[0].clone(), 300);
+    let pieces = responses(&sim, &items[0], 300);
     let shape: Vec<_> = pieces
         .iter()
         .map(|r| (r.events.len(), r.fragment))
@@ -640,7 +640,7 @@ fn large_answers_are_divided_between_events_if_wanted() {
     let joined: Vec<_> = pieces.into_iter().flat_map(|r| r.events).collect();
     assert_eq!(joined, whole[0].events);
     // Just below the limit, and just at it.
-    let length = responses(&sim, items[0].clone(), usize::MAX)[0].encoded_len();
-    assert_eq!(responses(&sim, items[0].clone(), length + 1).len(), 1);
-    assert_eq!(responses(&sim, items[0].clone(), length).len(), 2);
+    let length = responses(&sim, &items[0], usize::MAX)[0].encoded_len();
+    assert_eq!(responses(&sim, &items[0], length + 1).len(), 1);
+    assert_eq!(responses(&sim, &items[0], length).len(), 2);
 }

@@ -1,5 +1,5 @@
 //! Comparing the data of the members: before a member serves, from time to time, and by the hashes of compactions
-//! (docs/operations.md). Which of them run is decided by flags; the rules are those of etcd, so that a mixed cluster
+//! (docs/operating/corruption.md). Which of them run is decided by flags; the rules are those of etcd, so that a mixed cluster
 //! finds the same member guilty whoever leads.
 
 use std::collections::BTreeMap;
@@ -11,39 +11,28 @@ use apply::Op;
 use config::{Config, Feature};
 use gotext::{GoDuration, Hex};
 use mvcc::{CompactionHash, HashKv};
-use peer::{ForwardError, HashKvError, PeerClient};
+use peer::{ForwardError, HashKvError};
 use service::State as _;
 
-use super::Member;
-
-/// A member to be asked for its hash.
-#[derive(Clone, Debug)]
-pub struct Asked {
-    /// Its id.
-    pub id: u64,
-    /// Where it is reached.
-    pub urls: Vec<String>,
-}
+use crate::peers::Peer;
+use crate::{Member, Network, Runtime};
 
 /// What it answered; `Err(None)` if nothing that can be compared.
 type Answer = Result<peer::HashKv, Option<HashKvError>>;
 
-/// Who asks, and how.
-#[derive(Clone)]
-pub struct Asker {
-    /// The asking member.
+/// Requests hashes from peers.
+pub(crate) struct HashClient<'a> {
+    /// The requesting member.
     pub id: u64,
-    /// Its cluster.
-    pub cluster_id: u64,
-    /// Asks other members.
-    pub client: PeerClient,
-    /// How long one of them may take.
+    pub runtime: &'a (dyn Runtime + 'static),
+    pub network: &'a dyn Network,
+    /// Timeout of each request.
     pub timeout: Duration,
 }
 
-impl Asker {
+impl HashClient<'_> {
     /// The hash each member has at a revision, all asked at once.
-    async fn hashes(&self, others: Vec<Asked>, revision: i64) -> Vec<(Asked, Answer)> {
+    async fn hashes(&self, others: Vec<Peer>, revision: i64) -> Vec<(Peer, Answer)> {
         let asked = others.into_iter().map(|other| async move {
             let answer = self.hash_of(&other, revision).await;
             (other, answer)
@@ -51,12 +40,10 @@ impl Asker {
         futures_util::future::join_all(asked).await
     }
 
-    async fn hash_of(&self, other: &Asked, revision: i64) -> Answer {
+    async fn hash_of(&self, other: &Peer, revision: i64) -> Answer {
         let mut last = None;
         for url in &other.urls {
-            let asked = self
-                .client
-                .hash_kv(url, self.cluster_id, revision, self.timeout);
+            let asked = self.network.hash_kv(url, revision, self.timeout);
             let error = match asked.await {
                 Ok(hash) => return Ok(hash),
                 Err(error) => error,
@@ -80,8 +67,8 @@ impl Asker {
     /// reason not to start.
     pub async fn check_initially(
         &self,
-        store: Arc<mvcc::Store>,
-        others: Vec<Asked>,
+        store: &Arc<mvcc::Store>,
+        members: &[cluster::Member],
     ) -> Result<(), String> {
         let id = Hex(self.id);
         tracing::info!(
@@ -89,7 +76,9 @@ impl Asker {
             timeout = %GoDuration(self.timeout),
             "starting initial corruption check"
         );
-        let own = hash(store, 0)
+        let others = members.iter().filter(|member| member.id != self.id);
+        let others = others.map(Peer::from).collect();
+        let own = hash(self.runtime, store)
             .await
             .map_err(|error| format!("{id} failed to fetch hash ({error})"))?;
         let answers = self.hashes(others, own.hash_revision).await;
@@ -108,7 +97,7 @@ impl Asker {
     }
 
     /// Whether an answer shows that one of the two is damaged; says what was found.
-    fn differs(&self, own: &HashKv, other: &Asked, answer: &Answer) -> bool {
+    fn differs(&self, own: &HashKv, other: &Peer, answer: &Answer) -> bool {
         let say = |message: &'static str, answer: Option<&peer::HashKv>| {
             tracing::warn!(
                 "local-member-id" = %Hex(self.id),
@@ -153,8 +142,13 @@ impl Asker {
 }
 
 /// Takes as long as reading all data takes, so on a thread of its own.
-async fn hash(store: Arc<mvcc::Store>, revision: i64) -> Result<HashKv, api::Error> {
-    process::blocking("hash-kv", move || store.hash_kv(revision))
+async fn hash(
+    runtime: &(dyn Runtime + 'static),
+    store: &Arc<mvcc::Store>,
+) -> Result<HashKv, api::Error> {
+    let store = Arc::clone(store);
+    runtime
+        .blocking("hash-kv", move || store.hash_kv(0))
         .await?
         .map_err(apply::store_error)
 }
@@ -168,17 +162,17 @@ pub(super) fn start(member: &Arc<Member>, config: &Config) {
             interval = %GoDuration(every),
             "enabled corruption checking"
         );
-        tokio::spawn(check_periodically(Arc::clone(member), every));
+        member.spawn(|member| check_periodically(member, every));
     }
     if config.feature_gates.is_enabled(Feature::CompactHashCheck) {
         let every = config.compact_hash_check_time;
-        tokio::spawn(check_compactions(Arc::clone(member), every));
+        member.spawn(|member| check_compactions(member, every));
     }
 }
 
 async fn check_periodically(member: Arc<Member>, every: Duration) {
     loop {
-        tokio::time::sleep(every).await;
+        member.runtime.sleep(every).await;
         if member.is_stopping() {
             return;
         }
@@ -194,7 +188,7 @@ async fn check_periodically(member: Arc<Member>, every: Duration) {
 async fn check_compactions(member: Arc<Member>, every: Duration) {
     let mut checked = 0;
     loop {
-        tokio::time::sleep(every).await;
+        member.runtime.sleep(every).await;
         if member.is_stopping() {
             return;
         }
@@ -205,36 +199,25 @@ async fn check_compactions(member: Arc<Member>, every: Duration) {
 }
 
 impl Member {
-    fn asker(&self) -> Asker {
-        Asker {
+    fn hash_client(&self) -> HashClient<'_> {
+        HashClient {
             id: self.id,
-            cluster_id: self.cluster_id,
-            client: self.peers.client.clone(),
+            runtime: &*self.runtime,
+            network: &*self.network,
             timeout: self.limits.request_timeout,
         }
-    }
-
-    pub(super) fn others(&self) -> Vec<Asked> {
-        self.membership()
-            .members()
-            .filter(|member| member.id != self.id)
-            .map(|member| Asked {
-                id: member.id,
-                urls: member.peer_urls.clone(),
-            })
-            .collect()
     }
 
     /// The leader compares everybody's data with its own. One pass raises one alarm at most: what is wrong with one
     /// member can make others look wrong.
     async fn check_data(&self) -> Result<(), api::Error> {
-        let before = hash(Arc::clone(&self.store), 0).await?;
+        let before = hash(&*self.runtime, &self.store).await?;
         let answers = self
-            .asker()
+            .hash_client()
             .hashes(self.others(), before.hash_revision)
             .await;
         self.linearizable().await?;
-        let after = hash(Arc::clone(&self.store), 0).await?;
+        let after = hash(&*self.runtime, &self.store).await?;
         let mut guilty = None;
         if after.hash != before.hash
             && after.hash_revision == before.hash_revision
@@ -271,16 +254,16 @@ impl Member {
 
     /// The leader compares the hashes that compactions left; those up to `checked` are known to be equal everywhere.
     async fn check_compaction_hashes(&self, checked: &mut i64) {
-        let asker = self.asker();
+        let client = self.hash_client();
         tracing::info!(
             "local-member-id" = %Hex(self.id),
-            timeout = %GoDuration(asker.timeout),
+            timeout = %GoDuration(client.timeout),
             "starting compact hash check"
         );
         let mut hashes = self.store.compaction_hashes();
         hashes.retain(|hash| hash.revision > *checked);
         for hash in hashes.iter().rev() {
-            let answers = asker.hashes(self.others(), hash.revision).await;
+            let answers = client.hashes(self.others(), hash.revision).await;
             if !answers.is_empty() && self.compare_compaction(hash, &answers, checked).await {
                 return;
             }
@@ -295,7 +278,7 @@ impl Member {
     async fn compare_compaction(
         &self,
         own: &CompactionHash,
-        answers: &[(Asked, Answer)],
+        answers: &[(Peer, Answer)],
         checked: &mut i64,
     ) -> bool {
         let (id, all) = (Hex(self.id), answers.len());
@@ -386,7 +369,7 @@ impl Member {
     }
 
     /// Raises the alarm CORRUPT for a member; 0 if it cannot be named.
-    pub(super) async fn raise_corrupt(&self, id: u64) {
+    async fn raise_corrupt(&self, id: u64) {
         let alarm = AlarmRequest {
             action: AlarmAction::Activate as i32,
             member_id: id,

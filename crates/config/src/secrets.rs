@@ -1,0 +1,46 @@
+//! Redaction of the options that hold passwords.
+
+use logging::{REDACTED, redact_login};
+
+/// The value of an option as it may be logged.
+pub(crate) fn loggable(option: &str, value: &str) -> String {
+    match option {
+        "discovery-password" if !value.is_empty() => REDACTED.to_owned(),
+        "discovery-user" => redact_login(value),
+        _ => value.to_owned(),
+    }
+}
+
+/// The command line as it may be logged.
+pub(crate) fn loggable_args(args: &[String]) -> Vec<String> {
+    fn option(arg: &str) -> &str {
+        let name = arg.strip_prefix('-').unwrap_or_default();
+        name.trim_start_matches('-')
+    }
+    let previous = std::iter::once("").chain(args.iter().map(String::as_str));
+    let redact = |(arg, previous): (&String, &str)| {
+        let arg = loggable(option(previous), arg);
+        match arg.split_once('=') {
+            Some((flag, value)) => format!("{flag}={}", loggable(option(flag), value)),
+            None => arg,
+        }
+    };
+    args.iter().zip(previous).map(redact).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_on_the_command_line_are_not_logged() {
+        let line =
+            "etcd --discovery-password a=b -discovery-password=c --discovery-user=u:d --name e:f";
+        let args: Vec<String> = line.split(' ').map(str::to_owned).collect();
+        assert_eq!(
+            loggable_args(&args).join(" "),
+            "etcd --discovery-password [redacted] -discovery-password=[redacted] \
+             --discovery-user=u:[redacted] --name e:f"
+        );
+    }
+}

@@ -1,0 +1,168 @@
+//! Recovery of a member whose log ends before its database.
+//!
+//! Such a member may have lost entries that it acknowledged, and votes. Raft's safety depends on both, so the member recovers
+//! in two phases:
+//!
+//! 1. It responds to nothing. It asks each leader it hears from for a read index, which only a quorum of the *other* members
+//!    can confirm. That proves that the leader is current, and not one that a forgotten vote has deposed.
+//! 2. It replicates as a follower, but neither votes nor campaigns. The caller ends this phase with [`Core::resume_voting`]
+//!    once an entry that the member proposed after its start is committed and durable here. That entry follows everything the
+//!    member can ever have acknowledged.
+
+use raft::ProgressState;
+use raft::eraftpb::{self, MessageType as Type};
+
+use super::Core;
+
+/// Marks the context of a recovering member's read index request. etcd's own contexts are 8 bytes long.
+const CONTEXT_PREFIX: &[u8] = b"incomplete-log";
+
+/// State of the recovery.
+#[derive(Debug)]
+pub(super) struct CatchUp {
+    /// Index of the last entry in the database.
+    database_index: u64,
+    /// Context of the read index request; differs between starts.
+    context: Vec<u8>,
+    /// A quorum of the other members has confirmed a leader.
+    confirmed: bool,
+    /// The tick from which the next request may be sent.
+    ask_at: u64,
+    /// The tick at which a leader was last heard.
+    heard_at: u64,
+    /// The tick since which the leader has counted on entries that are lost here.
+    lost_since: Option<u64>,
+    /// A leader that lags behind the database was reported.
+    reported: bool,
+}
+
+impl CatchUp {
+    pub fn new(database_index: u64, seed: u64) -> Self {
+        Self {
+            database_index,
+            context: [CONTEXT_PREFIX, &seed.to_be_bytes()].concat(),
+            confirmed: false,
+            ask_at: 0,
+            heard_at: 0,
+            lost_since: None,
+            reported: false,
+        }
+    }
+}
+
+/// Whether a read index request comes from a recovering member.
+pub(super) fn is_recovery_request(context: &[u8]) -> bool {
+    context.starts_with(CONTEXT_PREFIX)
+}
+
+impl Core {
+    /// Ends the recovery: the member votes and campaigns again.
+    pub fn resume_voting(&mut self) {
+        self.catch_up = None;
+    }
+
+    /// Handles a message during the recovery. Returns false if raft must not see it.
+    pub(super) fn admit_while_catching_up(&mut self, message: &eraftpb::Message) -> bool {
+        let Some(state) = &mut self.catch_up else {
+            return true;
+        };
+        let is_current = message.term >= self.node.raft.term;
+        match message.get_msg_type() {
+            Type::MsgRequestVote | Type::MsgRequestPreVote | Type::MsgTimeoutNow => false,
+            // Raft responds with its own term, which makes a stale leader step down.
+            Type::MsgHeartbeat | Type::MsgAppend if !is_current => true,
+            Type::MsgHeartbeat | Type::MsgAppend if state.confirmed => {
+                state.heard_at = self.ticks;
+                true
+            }
+            _ if state.confirmed => true,
+            Type::MsgHeartbeat => {
+                self.ask_for_confirmation(message.from);
+                false
+            }
+            Type::MsgReadIndexResp if is_current => {
+                self.take_confirmation(message);
+                false
+            }
+            _ => false,
+        }
+    }
+
+    fn ask_for_confirmation(&mut self, leader: u64) {
+        let Some(state) = self.catch_up.as_mut().filter(|s| self.ticks >= s.ask_at) else {
+            return;
+        };
+        state.ask_at = self.ticks + self.config.ticks(self.config.read_resend);
+        let context = eraftpb::Entry {
+            data: state.context.clone().into(),
+            ..Default::default()
+        };
+        self.send(vec![eraftpb::Message {
+            msg_type: Type::MsgReadIndex,
+            to: leader,
+            from: self.config.id,
+            entries: vec![context].into(),
+            ..Default::default()
+        }]);
+    }
+
+    fn take_confirmation(&mut self, response: &eraftpb::Message) {
+        let context = response.entries.first().map(|entry| &entry.data[..]);
+        let Some(state) = self.catch_up.as_mut() else {
+            return;
+        };
+        if context != Some(&state.context[..]) {
+            return;
+        }
+        if response.index < state.database_index {
+            // Following this leader would skip its next entries as if they were applied.
+            if !std::mem::replace(&mut state.reported, true) {
+                tracing::error!(
+                    "consistent-index" = state.database_index,
+                    "leader-commit-index" = response.index,
+                    "the database is ahead of the whole cluster and cannot belong to it; remove this member and add it \
+                     again with an empty data directory"
+                );
+            }
+            return;
+        }
+        (state.confirmed, state.heard_at) = (true, self.ticks);
+        self.node.raft.become_follower(response.term, response.from);
+    }
+
+    /// The timers of the recovery, in place of raft's election timer.
+    pub(super) fn tick_catch_up(&mut self) {
+        let Some(state) = self.catch_up.as_mut().filter(|state| state.confirmed) else {
+            return;
+        };
+        let (raft, timeout) = (&mut self.node.raft, u64::from(self.config.election_ticks));
+        if raft.leader_id != 0 && self.ticks - state.heard_at > 2 * timeout {
+            raft.become_follower(raft.term, 0);
+        }
+        if self.lost_in_term == 0 {
+            state.lost_since = None;
+        } else if self.ticks - *state.lost_since.get_or_insert(self.ticks) >= timeout {
+            // etcd never resends entries that a follower has acknowledged in the same term. A higher term makes the leader
+            // step down and forget that; the other members were a quorum a moment ago, so they elect a new one.
+            tracing::warn!(
+                target: "raft",
+                term = self.lost_in_term,
+                "the leader counts on entries that this member has lost; forcing a new term"
+            );
+            raft.become_follower(self.lost_in_term.max(raft.term) + 1, 0);
+            (self.lost_in_term, state.lost_since) = (0, None);
+        }
+    }
+
+    /// On the leader: stops counting on what a recovering member has acknowledged, and probes its log again.
+    pub(super) fn forget_progress(&mut self, member: u64) {
+        let next = self.node.raft.raft_log.last_index() + 1;
+        if let Some(progress) = self.node.raft.mut_prs().get_mut(member) {
+            progress.matched = 0;
+            if progress.state != ProgressState::Snapshot {
+                progress.become_probe();
+                progress.next_idx = next;
+            }
+        }
+    }
+}

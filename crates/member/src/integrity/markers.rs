@@ -1,0 +1,204 @@
+//! Persistence of findings. The index recomputes its checksums from the file at start-up and digests start empty, so without
+//! these marker files a restart would accept corrupt data.
+
+use std::io;
+
+use bootstrap::{DataDir, Marker};
+use bytes::Bytes;
+use disk::Fs;
+use mvcc::{CorruptList, CorruptRecord, Expected};
+use prost::Message;
+
+use crate::Member;
+
+/// What the marker files about the database hold.
+#[derive(Debug, Default)]
+pub(crate) struct Markers {
+    /// The unrepaired records; `None` if there is no such file.
+    pub corrupt: Option<CorruptList>,
+    /// Why the majority contradicts this member.
+    pub diverged: Option<String>,
+}
+
+/// Content of `member/corrupt-records`. The file ends with the CRC-32C of this message, in big-endian order.
+#[derive(Message)]
+struct StoredList {
+    /// The database had reached this entry when the list was written.
+    #[prost(uint64, tag = "1")]
+    index: u64,
+    #[prost(int64, tag = "2")]
+    compacted: i64,
+    #[prost(message, repeated, tag = "3")]
+    records: Vec<StoredRecord>,
+}
+
+/// The fields of [`CorruptRecord`] and [`Expected`]. A record that should not exist has no checksum.
+#[derive(Message)]
+struct StoredRecord {
+    #[prost(bytes = "bytes", tag = "1")]
+    position: Bytes,
+    #[prost(fixed32, optional, tag = "2")]
+    checksum: Option<u32>,
+    #[prost(bytes = "bytes", tag = "3")]
+    key: Bytes,
+    #[prost(int64, tag = "4")]
+    create: i64,
+    #[prost(int64, tag = "5")]
+    version: i64,
+    #[prost(int64, tag = "6")]
+    lease: i64,
+}
+
+impl Markers {
+    /// Reads the markers for a database at entry `index`. One that cannot be read is reported and ignored, since etcd would
+    /// start too.
+    pub fn read(dirs: &DataDir, fs: &dyn Fs, index: u64) -> Self {
+        let read = |marker| {
+            dirs.read_marker(fs, marker).unwrap_or_else(|error| {
+                tracing::error!(path = %dirs.marker(marker).display(), %error, "failed to read a marker file");
+                None
+            })
+        };
+        let corrupt = read(Marker::CorruptRecords).map(|content| {
+            decode(&content, index).unwrap_or_else(|| {
+                let path = dirs.marker(Marker::CorruptRecords);
+                tracing::error!(path = %path.display(), "ignoring a list of corrupt records that is corrupt or belongs to another database");
+                CorruptList::default()
+            })
+        });
+        let reason = |content: Vec<u8>| String::from_utf8_lossy(&content).trim().to_owned();
+        Self {
+            corrupt,
+            diverged: read(Marker::Quarantined).map(reason),
+        }
+    }
+}
+
+fn encode(list: &CorruptList, index: u64, lease_of: impl Fn(&[u8]) -> i64) -> Vec<u8> {
+    let record = |record: &CorruptRecord| {
+        let position = record.position.clone();
+        match &record.expected {
+            None => StoredRecord {
+                position,
+                ..StoredRecord::default()
+            },
+            Some(expected) => StoredRecord {
+                position,
+                checksum: Some(expected.checksum),
+                key: expected.key.clone(),
+                create: expected.create,
+                version: expected.version,
+                lease: lease_of(&expected.key),
+            },
+        }
+    };
+    let stored = StoredList {
+        index,
+        compacted: list.compacted,
+        records: list.records.iter().map(record).collect(),
+    };
+    let mut content = stored.encode_to_vec();
+    content.extend(crc32c::crc32c(&content).to_be_bytes());
+    content
+}
+
+/// `None` if the content is corrupt, or was written for a database that had come further than entry `index`.
+fn decode(content: &[u8], index: u64) -> Option<CorruptList> {
+    let (message, checksum) = content.split_last_chunk::<4>()?;
+    let is_intact = crc32c::crc32c(message) == u32::from_be_bytes(*checksum);
+    let stored = StoredList::decode(message).ok();
+    let stored = stored.filter(|stored| is_intact && stored.index <= index)?;
+    let record = |stored: StoredRecord| CorruptRecord {
+        position: stored.position,
+        expected: stored.checksum.map(|checksum| Expected {
+            key: stored.key,
+            checksum,
+            create: stored.create,
+            version: stored.version,
+            lease: stored.lease,
+        }),
+    };
+    Some(CorruptList {
+        compacted: stored.compacted,
+        records: stored.records.into_iter().map(record).collect(),
+    })
+}
+
+impl Member {
+    /// Writes a marker, or removes it. Logs a failure and returns whether it succeeded. Blocks.
+    pub(super) fn save_marker(&self, marker: Marker, content: Option<&[u8]>) -> bool {
+        let fs = self.fs.as_ref();
+        let saved = match content {
+            Some(content) => self.dirs.write_marker(fs, marker, content),
+            None => self.dirs.remove_marker(fs, marker),
+        };
+        let log = |error: &io::Error| {
+            let path = self.dirs.marker(marker);
+            tracing::error!(path = %path.display(), %error, "failed to update a marker file");
+        };
+        saved.inspect_err(log).is_ok()
+    }
+
+    /// Makes `member/corrupt-records` hold `list`. Blocks.
+    pub(super) fn save_corrupt_list(&self, markers: &mut Markers, list: &CorruptList) {
+        let wanted = Some(list).filter(|list| !list.records.is_empty());
+        if markers.corrupt.as_ref() == wanted {
+            return;
+        }
+        let content = wanted.map(|list| {
+            let lessor = self.lessor();
+            let index = self.backend.position().map_or(0, |position| position.index);
+            encode(list, index, |key| lessor.lease_of(key).unwrap_or(0))
+        });
+        // A restart must not replay an entry that has used a record while it was intact, nor see the leases of an earlier
+        // moment than the list's. A failed commit stops the member.
+        let is_durable = content.is_none() || self.backend.flush().is_ok();
+        if is_durable && self.save_marker(Marker::CorruptRecords, content.as_deref()) {
+            markers.corrupt = wanted.cloned();
+        }
+    }
+
+    /// Makes `member/quarantined` agree with the findings. Blocks.
+    pub(super) fn save_divergence(&self) {
+        let mut markers = self.integrity.markers();
+        let diverged = self.integrity.findings().diverged.clone();
+        if markers.diverged != diverged
+            && self.save_marker(Marker::Quarantined, diverged.as_deref().map(str::as_bytes))
+        {
+            markers.diverged = diverged;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_is_read_back_only_if_it_is_intact_and_the_database_has_come_as_far() {
+        let expected = Expected {
+            key: "key".into(),
+            checksum: 0,
+            create: 2,
+            version: 3,
+            lease: 9,
+        };
+        let record = |position: &'static str, expected| CorruptRecord {
+            position: position.into(),
+            expected,
+        };
+        let list = CorruptList {
+            compacted: -1,
+            records: vec![record("a", Some(expected)), record("b", None)],
+        };
+        let content = encode(&list, 7, |_| 9);
+        assert_eq!(decode(&content, 7), Some(list));
+        assert_eq!(decode(&content, 6), None);
+        for at in 0..content.len() {
+            let mut changed = content.clone();
+            changed[at] ^= 1;
+            assert_eq!(decode(&changed, 7), None);
+            assert_eq!(decode(&content[..at.max(1)], 7), None);
+        }
+    }
+}

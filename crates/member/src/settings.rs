@@ -1,0 +1,146 @@
+//! Every limit, interval and seed of a member. Production derives them from the flags; the simulator then shrinks some, so
+//! that short runs reach them.
+
+use std::time::Duration;
+
+use config::{Config, Feature};
+
+/// What a member allows its clients; the flags of the same names.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// `--max-request-bytes`: longest encoded proposal.
+    pub max_request_bytes: usize,
+    /// One election timeout.
+    pub election_timeout: Duration,
+    /// How long a request may take inside the server.
+    pub request_timeout: Duration,
+    /// `--strict-reconfig-check`.
+    pub strict_reconfig: bool,
+    /// `--warning-apply-duration`: what takes longer to apply or to read is logged.
+    pub warning_apply: Duration,
+    /// Feature `PriorityRequest`: leases can still be revoked when other requests are refused for their number.
+    pub priority_requests: bool,
+    /// Feature `StopGRPCServiceOnDefrag`: clients that ask are told that the server does not serve while it defragments.
+    pub away_in_defrag: bool,
+    /// `--integrity-report-only`.
+    pub report_only: bool,
+}
+
+impl Limits {
+    /// As configured.
+    pub fn new(config: &Config) -> Self {
+        let gates = &config.feature_gates;
+        Self {
+            max_request_bytes: config.max_request_bytes as usize,
+            election_timeout: config.election_timeout,
+            request_timeout: config.request_timeout(),
+            strict_reconfig: config.strict_reconfig_check,
+            warning_apply: config.warning_apply_duration,
+            priority_requests: gates.is_enabled(Feature::PriorityRequest),
+            away_in_defrag: gates.is_enabled(Feature::StopGrpcServiceOnDefrag),
+            report_only: config.integrity_report_only,
+        }
+    }
+}
+
+/// Periods and timeouts of background work that no flag sets.
+#[derive(Clone, Copy, Debug)]
+pub struct Intervals {
+    /// Between two searches for old snapshots and log segments.
+    pub purge: Duration,
+    /// Between two checks of the cluster version and the storage version.
+    pub versions: Duration,
+    /// Between two checks for learners that have caught up.
+    pub promotion: Duration,
+    /// How long a connection must have been up to count for `--strict-reconfig-check`.
+    pub stable_connection: Duration,
+    /// How long a removed member keeps running, so that its peers learn of the removal and its clients get responses.
+    pub leave: Duration,
+    /// Timeout of a background request to a peer.
+    pub peer_request: Duration,
+    /// Between two comparisons of digests.
+    pub digests: Duration,
+    /// Between two attempts of a member with corrupt data to repair it, hand over leadership or shut down.
+    pub recovery: Duration,
+    /// How long the first attempt to repair a record waits for unreachable peers.
+    pub repair: Duration,
+    /// Between two steps of the scrubber: 11 million records or 11 GB a day, for less than a thousandth of a core.
+    pub scrub_step: Duration,
+    /// Minimum time between the starts of two passes of the scrubber.
+    pub scrub_pass: Duration,
+}
+
+impl Default for Intervals {
+    fn default() -> Self {
+        Self {
+            purge: Duration::from_secs(30),
+            versions: Duration::from_secs(4),
+            promotion: Duration::from_millis(500),
+            stable_connection: Duration::from_secs(5),
+            leave: Duration::from_secs(1),
+            peer_request: Duration::from_secs(2),
+            digests: Duration::from_secs(5),
+            recovery: Duration::from_secs(1),
+            repair: Duration::from_secs(2),
+            scrub_step: Duration::from_secs(1),
+            scrub_pass: Duration::from_secs(15),
+        }
+    }
+}
+
+/// Everything that tunes a member.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// What clients may ask for.
+    pub limits: Limits,
+    /// Background work.
+    pub intervals: Intervals,
+    /// Raft and its queues.
+    pub raft: consensus::Config,
+    /// The key-value store.
+    pub store: mvcc::Config,
+    /// Entries per digest; equal on all members.
+    pub digest_span: u64,
+    /// Where request ids begin.
+    pub first_request_id: u64,
+    /// Where the scrubber begins, from 0 to 1.
+    pub scrub_offset: f64,
+}
+
+impl Settings {
+    /// The settings of member `id`. `random` must be drawn anew for every start, independently on every member.
+    pub fn new(config: &Config, id: u64, random: [u64; 3]) -> Self {
+        let [election_seed, first_request_id, scrub_seed] = random;
+        let defaults = consensus::Config::new(id);
+        let raft = consensus::Config {
+            tick: config.heartbeat_interval,
+            election_ticks: config.election_ticks() as u32,
+            pre_vote: config.pre_vote,
+            hold_proposals: config.request_timeout(),
+            read_timeout: config.request_timeout(),
+            catchup_entries: config.catchup_entries(),
+            // As in etcd, a disk snapshot compacts the log in memory, too.
+            compact_every: defaults
+                .compact_every
+                .min(config.snapshot_interval())
+                .max(1),
+            seed: election_seed,
+            ..defaults
+        };
+        let store = mvcc::Config {
+            compaction_batch_limit: config.compaction_batch_limit,
+            compaction_sleep: config.compaction_sleep_interval,
+            serve_corrupt: config.integrity_report_only,
+            ..mvcc::Config::default()
+        };
+        Self {
+            limits: Limits::new(config),
+            intervals: Intervals::default(),
+            raft,
+            store,
+            digest_span: apply::DIGEST_SPAN,
+            first_request_id,
+            scrub_offset: scrub_seed as f64 / u64::MAX as f64,
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Background scrubber: verifies the checksum of every record, to find corruption in data that is rarely read.
+
+use std::ops::ControlFlow;
+
+use backend::View;
+
+use crate::image::{MAPPED, Seen, each_record};
+use crate::{Error, Revision, Store};
+
+/// Records verified in one step, at most.
+const MAX_RECORDS_PER_STEP: usize = 128;
+/// A step ends once it has read this many bytes.
+const MAX_BYTES_PER_STEP: usize = 128 << 10;
+
+/// The position of a scrubber.
+#[derive(Debug, Default)]
+pub struct Scrubber {
+    /// Where the first pass starts, as a fraction of the uncompacted revisions.
+    offset: Option<f64>,
+    /// Bytes read since mapped memory was last released.
+    read: usize,
+    pass: Pass,
+}
+
+/// One pass over the records.
+#[derive(Debug, Default)]
+struct Pass {
+    /// Where the next step begins; empty before the first.
+    next: Vec<u8>,
+    /// Epoch of the content that the pass reads.
+    epoch: u64,
+    /// The compacted revision when the pass began.
+    compacted: i64,
+    /// The pass did not begin at the first record.
+    is_partial: bool,
+    /// Records that match the index.
+    known: usize,
+    /// The last record that was verified.
+    last: Revision,
+    /// The pass has found corruption or compared the whole database, so another full comparison would add nothing.
+    is_conclusive: bool,
+}
+
+impl Scrubber {
+    /// A scrubber that starts at `offset`, from 0 to 1, within the uncompacted revisions. With random offsets, members that
+    /// start together verify different records, and a member that restarts often still reaches all of them.
+    pub fn starting_at(offset: f64) -> Self {
+        Self {
+            offset: Some(offset),
+            ..Self::default()
+        }
+    }
+
+    /// Begins a new pass after the last one, or when the content has been replaced.
+    fn begin(&mut self, epoch: u64, compacted: i64, current: i64) {
+        if !self.pass.next.is_empty() && self.pass.epoch == epoch {
+            return;
+        }
+        self.pass = Pass {
+            epoch,
+            compacted,
+            ..Pass::default()
+        };
+        if let Some(offset) = self.offset.take() {
+            let first = compacted.max(0);
+            let start = first + ((current - first) as f64 * offset) as i64;
+            self.pass.next = Revision::new(start, 0).key(false).as_ref().to_vec();
+            self.pass.is_partial = true;
+        }
+    }
+}
+
+impl Store {
+    /// Verifies the next few records. Returns true when a pass over all records is complete. A step takes about a
+    /// millisecond. The last one also walks the index, and one that finds an inconsistency compares the whole database for
+    /// as long as that is `wanted`. No step blocks readers or the writer.
+    ///
+    /// Fails with [`Error::Altered`] if a record is corrupt or missing; the next step continues after it.
+    pub fn scrub(&self, scrubber: &mut Scrubber, wanted: &dyn Fn() -> bool) -> Result<bool, Error> {
+        let finished = self.compaction.finished();
+        let state = self.read();
+        if state.frozen.is_some() {
+            // The content is being replaced.
+            return Ok(false);
+        }
+        scrubber.begin(state.epoch, state.compacted, state.current);
+        let backend = state.backend.clone();
+        drop(state);
+        let view = backend.view().careful();
+        let step = self.scrub_some(&view, scrubber, finished, wanted);
+        if scrubber.read >= MAPPED {
+            scrubber.read = 0;
+            view.release_memory();
+        }
+        match step {
+            Ok(_) | Err(Error::Altered(_)) => step,
+            Err(error) => {
+                scrubber.pass.next.clear();
+                match error {
+                    Error::Closed => Ok(false),
+                    error => Err(error),
+                }
+            }
+        }
+    }
+
+    /// `finished` is a compaction that had deleted all of its records before the view was taken.
+    fn scrub_some(
+        &self,
+        view: &View,
+        scrubber: &mut Scrubber,
+        finished: i64,
+        wanted: &dyn Fn() -> bool,
+    ) -> Result<bool, Error> {
+        let pass = &mut scrubber.pass;
+        let start = std::mem::take(&mut pass.next);
+        let mut seen = Seen::default();
+        let (mut records, mut bytes) = (0, 0);
+        each_record(view, &start, &|_| wanted(), &mut |key, value| {
+            if records == MAX_RECORDS_PER_STEP || bytes >= MAX_BYTES_PER_STEP {
+                pass.next = key.to_vec();
+                return Ok(ControlFlow::Break(()));
+            }
+            records += 1;
+            bytes += key.len() + value.len();
+            self.see(&mut seen, pass.epoch, key, value)?;
+            Ok(ControlFlow::Continue(()))
+        })?;
+        self.look_up(&mut seen, pass.epoch)?;
+        scrubber.read += bytes;
+        pass.known += seen.known;
+        pass.last = pass.last.max(seen.last);
+        if let Some(revision) = seen.corrupt {
+            pass.is_conclusive = true;
+            return Err(Error::Altered(revision));
+        }
+        let is_complete = pass.next.is_empty() && !pass.is_partial;
+        let is_inconsistent = (seen.has_unknown && finished == self.compact_revision())
+            || (is_complete && self.may_lack_records(pass, finished)?);
+        if is_inconsistent && !pass.is_conclusive {
+            pass.is_conclusive = true;
+            // Only a comparison of one consistent image can tell for certain.
+            self.check_image(&self.image()?, &|_| wanted())?;
+        }
+        Ok(is_complete)
+    }
+
+    /// Whether the pass saw fewer records than the index knows, or a compaction has made their number meaningless.
+    fn may_lack_records(&self, pass: &Pass, finished: i64) -> Result<bool, Error> {
+        let mut indexed = 0;
+        self.each_entry(pass.epoch, &mut |entry| {
+            indexed += entry.len_until(pass.last);
+        })?;
+        let is_unchanged = [finished, self.compact_revision()] == [pass.compacted; 2];
+        Ok(!is_unchanged || pass.known < indexed)
+    }
+}

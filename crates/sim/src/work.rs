@@ -1,0 +1,237 @@
+//! Scheduling of a process's work. Where production has a thread, the simulator runs one iteration of its loop, at a random
+//! time after there is something to do.
+
+use std::mem;
+
+use consensus::Role;
+use process::StartError;
+
+use crate::node::lock;
+use crate::script::Broken;
+use crate::world::{Event, MS, World};
+
+/// One kind of work of a process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Work {
+    /// A timer of a task, or raft's tick, is due.
+    Timer,
+    /// The consensus thread was woken.
+    Consensus,
+    /// The log thread writes.
+    Log,
+    /// The apply thread takes the next batch, or retries a paused entry.
+    Apply,
+    /// A thread for one blocking job runs.
+    Job,
+    /// The backend commits.
+    Commit,
+    /// The scrubber takes a step.
+    Scrub,
+    /// The transport maintains its streams.
+    Connect,
+    /// A member that was removed exits.
+    Leave,
+}
+
+impl World {
+    pub fn work(&mut self, member: usize, life: u64, work: Work) {
+        let host = &mut self.hosts[member];
+        let Some(process) = host.process.as_ref().filter(|_| host.life == life) else {
+            return;
+        };
+        // The consensus thread of a single member writes the log itself.
+        let writes =
+            work == Work::Log || work == Work::Consensus && process.member.node().is_alone();
+        let held = match work {
+            _ if writes => host.paused_until.max(host.log_until),
+            Work::Apply => host.paused_until.max(host.apply_until),
+            _ => host.paused_until,
+        };
+        if held > self.now {
+            return self.plan(held, Event::Work { member, life, work });
+        }
+        self.note((member as u64) << 8 | work as u64);
+        let result = self.perform(member, work);
+        if self.hosts[member].process.is_some() && self.survives(member, result) {
+            self.settle(member);
+        }
+    }
+
+    fn perform(&mut self, member: usize, work: Work) -> Result<(), String> {
+        let (now, choice) = (self.now, self.dice.below(100));
+        let Some(process) = self.hosts[member].enter(now) else {
+            return Ok(());
+        };
+        process.planned.retain(|planned| *planned != work);
+        match work {
+            Work::Timer if process.timer_at <= now => process.timer_at = u64::MAX,
+            Work::Timer => {}
+            Work::Consensus => process.raft.turn(),
+            Work::Log => process.raft.write(),
+            Work::Apply => process.apply.step(),
+            Work::Job => match process.executor.take_job(choice) {
+                Some(("storage-version", _)) if self.broken == Broken::Storage => {}
+                Some((_, job)) => job(),
+                None => {}
+            },
+            Work::Commit => {
+                let committed = process.member.store().backend().flush();
+                self.plan_work(member, work, (5 + choice as u64) * MS);
+                return committed.map_err(|error| error.to_string());
+            }
+            Work::Scrub => {
+                process.scrubber.step();
+                let pause = process.scrubber.pause().as_micros() as u64;
+                self.plan_work(member, work, pause);
+            }
+            Work::Connect => {
+                self.connect(member);
+                self.plan_work(member, work, (5 + choice as u64 / 4) * MS);
+            }
+            Work::Leave => self.leave(member),
+        }
+        Ok(())
+    }
+
+    /// Runs a process's tasks, delivers what they have produced, and schedules its next work.
+    pub fn settle(&mut self, member: usize) {
+        if !self.is_awake(member) {
+            return;
+        }
+        let Some(process) = self.hosts[member].enter(self.now) else {
+            return;
+        };
+        process.executor.run();
+        let events: Vec<_> = process.events.try_iter().collect();
+        let outgoing = mem::take(&mut *lock(&process.peers.outbox));
+        let outcomes = mem::take(&mut *lock(&process.outcomes));
+        self.check_process(member);
+        // What a process produces after its last access to the disk has failed does not leave it.
+        if self.hosts[member].disk.killed() {
+            drop(outgoing);
+            return self.end(member);
+        }
+        for one in outgoing {
+            self.dispatch(member, one);
+        }
+        self.schedule(member);
+        for event in events {
+            self.handle_event(member, event);
+        }
+        for outcome in outcomes {
+            self.respond(member, outcome);
+        }
+    }
+
+    fn schedule(&mut self, member: usize) {
+        let Some(process) = &mut self.hosts[member].process else {
+            return;
+        };
+        let (now, tick) = (process.now(), process.raft.next_tick());
+        let is_due = tick.is_some_and(|tick| tick <= now);
+        let wanted = [
+            (Work::Consensus, process.raft.is_awake() || is_due, 1, 200),
+            (Work::Log, process.raft.has_writes(), 50, 1500),
+            (Work::Apply, process.apply.waiting() > 0, 10, 300),
+            (Work::Apply, process.apply.is_paused(), 1000, 10_000),
+            (Work::Job, process.executor.jobs() > 0, 50, 8000),
+        ];
+        let mut plans = Vec::new();
+        for (work, is_wanted, least, spread) in wanted {
+            if is_wanted && !process.planned.contains(&work) {
+                process.planned.push(work);
+                plans.push((work, least + self.dice.below(spread) as u64));
+            }
+        }
+        let timers = process
+            .executor
+            .next_timer()
+            .into_iter()
+            .chain(tick.filter(|_| !is_due));
+        if let Some(next) = timers.min() {
+            // A little late, so that a slow clock has reached it too.
+            let delay = next.saturating_duration_since(now).as_micros() as u64 * 1001 / 1000 + 2;
+            if self.now + delay < process.timer_at {
+                process.timer_at = self.now + delay;
+                plans.push((Work::Timer, delay));
+            }
+        }
+        for (work, delay) in plans {
+            self.plan_work(member, work, delay);
+        }
+    }
+
+    /// Invariants that hold after every piece of work.
+    fn check_process(&mut self, member: usize) {
+        let host = &mut self.hosts[member];
+        let Some(process) = &host.process else {
+            return;
+        };
+        host.is_diverged = process.is_diverged();
+        let node = process.member.node();
+        let status = node.status();
+        if status.role == Role::Leader {
+            self.witness.leads(status.term, status.id);
+        }
+        if let Some(excess) = process.excess() {
+            self.witness
+                .accuse(format!("member {member} keeps too much: {excess}"));
+        }
+        if node.malformed_messages() > 0 {
+            self.witness
+                .accuse(format!("member {member} rejects a message as malformed"));
+        }
+        self.check_reactions(member);
+    }
+
+    /// Does what the server's main thread does.
+    fn handle_event(&mut self, member: usize, event: process::Event) {
+        let Some(process) = &mut self.hosts[member].process else {
+            return;
+        };
+        match event {
+            process::Event::Published => process.serves = true,
+            process::Event::Removed if !process.planned.contains(&Work::Leave) => {
+                process.planned.push(Work::Leave);
+                self.plan_work(member, Work::Leave, MS);
+            }
+            process::Event::Fatal(StartError::Fatal { message, .. })
+                if message == bootstrap::CONDEMNED =>
+            {
+                self.shut_down(member);
+            }
+            process::Event::Fatal(error) => drop(self.survives(member, Err(format!("{error:?}")))),
+            _ => {}
+        }
+    }
+
+    /// A removed member exits once no other member counts on it. In etcd too, one that exits earlier can cost the quorum.
+    fn leave(&mut self, member: usize) {
+        let id = self.hosts[member].id;
+        // Another removed member has no say, and may never learn of this removal.
+        let is_removed = |id| {
+            self.running()
+                .any(|(_, process)| process.member.membership().is_removed(id))
+        };
+        let mut others = self
+            .hosts
+            .iter()
+            .filter(|host| host.id != id && !host.gone && !is_removed(host.id));
+        let is_counted_on = others.any(|host| {
+            let process = host.process.as_ref();
+            process.is_none_or(|process| {
+                let voters = process.member.membership().conf_state().voters;
+                // A last voter that crashes before the removal is durable restarts with two voters.
+                let may_forget = process.member.store().backend().pending_bytes() > 0;
+                voters.contains(&id) || voters.len() == 1 && may_forget
+            })
+        });
+        if !is_counted_on {
+            self.hosts[member].gone = true;
+            self.end(member);
+        } else if let Some(process) = &mut self.hosts[member].process {
+            process.planned.push(Work::Leave);
+            self.plan_work(member, Work::Leave, 100 * MS);
+        }
+    }
+}
