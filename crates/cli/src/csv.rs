@@ -12,8 +12,21 @@ pub(crate) fn line(fields: &[String]) -> String {
     fields.iter().map(field).collect::<Vec<_>>().join(",")
 }
 
+/// The items of a list flag, separated by commas or line breaks, without surrounding whitespace.
+/// Empty items, as after a trailing comma, are dropped unless the list has no others.
+pub(crate) fn list(text: &str) -> Result<Vec<String>, String> {
+    let mut items = Vec::new();
+    for line in text.lines() {
+        items.extend(record(line)?.iter().map(|item| item.trim().to_owned()));
+    }
+    if items.iter().any(|item| !item.is_empty()) {
+        items.retain(|item| !item.is_empty());
+    }
+    Ok(items)
+}
+
 /// Splits the first line of `text`. The errors are Go's.
-pub(crate) fn record(text: &str) -> Result<Vec<String>, String> {
+fn record(text: &str) -> Result<Vec<String>, String> {
     if text.is_empty() {
         return Ok(Vec::new());
     }
@@ -71,7 +84,7 @@ fn fault(text: &str, rest: &str, what: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{line, record};
+    use super::{line, list, record};
 
     #[test]
     fn a_line_is_read_as_it_was_written() {
@@ -109,5 +122,13 @@ mod tests {
                 format!("parse error on line 1, {want}")
             );
         }
+    }
+
+    #[test]
+    fn list_items_are_trimmed() {
+        for text in ["a,b", " a ,\tb\r", "a, b,", "a,\n  b\n", "a\r\nb"] {
+            assert_eq!(list(text).unwrap(), ["a", "b"], "{text:?}");
+        }
+        assert_eq!(list(",").unwrap(), ["", ""]);
     }
 }

@@ -40,7 +40,7 @@ impl Value {
             Preset::Uint(_) => Self::Uint(parse_uint(&words, 0, 64).map_err(|e| e.to_string())?),
             Preset::Uint32(_) => Self::Uint(parse_uint(&words, 0, 32).map_err(|e| e.to_string())?),
             Preset::Text(_) => Self::Text(text.to_vec()),
-            Preset::List(_) => Self::List(csv::record(&words)?),
+            Preset::List(_) => Self::List(csv::list(&words)?),
             Preset::Duration(_) => {
                 Self::Duration(parse_duration(&words).map_err(|e| e.to_string())?)
             }

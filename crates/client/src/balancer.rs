@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::connection::{Connection, Connector};
 use crate::endpoint::Endpoint;
+use crate::liveness::{self, Liveness};
 use crate::{Event, Observer};
 
 /// How long the first endpoint has the field for itself.
@@ -23,6 +24,17 @@ const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 const GROWTH: f64 = 1.6;
 const JITTER: f64 = 0.2;
+
+/// Interval at which a request on a stalled member checks for another member.
+const FAILOVER_POLL: Duration = Duration::from_millis(100);
+
+/// How a connection is chosen. Either way, a suspect connection is the last resort.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Choice {
+    RoundRobin,
+    /// The connection that received bytes last, which is the least likely to be frozen.
+    LastActive,
+}
 
 /// Spreads calls over the endpoints that are connected.
 pub(crate) struct Balancer {
@@ -88,12 +100,16 @@ impl Balancer {
     }
 
     /// A connection, or the last error when the time is over.
-    pub(crate) async fn pick(&self, deadline: Option<Instant>) -> Result<Connection, String> {
+    pub(crate) async fn pick(
+        &self,
+        choice: Choice,
+        deadline: Option<Instant>,
+    ) -> Result<Connection, String> {
         let first_call = self.calls.fetch_add(1, Ordering::Relaxed) == 0;
         if !first_call {
-            self.start(usize::MAX);
+            self.connect_all();
         }
-        if let Some(connection) = self.ready() {
+        if let Some(connection) = self.ready(choice) {
             return Ok(connection);
         }
         let late = async {
@@ -120,7 +136,7 @@ impl Balancer {
             let changed = self.board.changed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
-            if let Some(connection) = self.ready() {
+            if let Some(connection) = self.ready(Choice::RoundRobin) {
                 return connection;
             }
             // Whether it was that one's failure or time: the others' turn has come.
@@ -130,28 +146,52 @@ impl Balancer {
             let changed = self.board.changed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
-            if let Some(connection) = self.ready() {
+            if let Some(connection) = self.ready(Choice::RoundRobin) {
                 return connection;
             }
-            self.start(usize::MAX);
+            self.connect_all();
             changed.await;
         }
     }
 
-    /// The next one whose turn it is.
-    fn ready(&self) -> Option<Connection> {
+    /// An open connection, if there is one.
+    fn ready(&self, choice: Choice) -> Option<Connection> {
         let slots = self.slots.read().unwrap_or_else(PoisonError::into_inner);
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        (0..slots.len()).find_map(|offset| {
-            let slot = &slots[turn.wrapping_add(offset) % slots.len()];
-            let connection = slot
-                .connection
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
-            connection
-                .clone()
-                .filter(|connection| !connection.is_closed())
-        })
+        let step = usize::from(choice == Choice::RoundRobin);
+        let turn = self.turn.fetch_add(step, Ordering::Relaxed);
+        let mut open = (0..slots.len())
+            .filter_map(|offset| slots[turn.wrapping_add(offset) % slots.len()].open_connection());
+        let is_trusted = |connection: &Connection| !connection.liveness.is_suspect();
+        match choice {
+            Choice::RoundRobin => open.clone().find(is_trusted).or_else(|| open.next()),
+            Choice::LastActive => open
+                .max_by_key(|connection| (is_trusted(connection), connection.liveness.last_read())),
+        }
+    }
+
+    pub(crate) fn endpoint_count(&self) -> usize {
+        let slots = self.slots.read();
+        slots.unwrap_or_else(PoisonError::into_inner).len()
+    }
+
+    /// Waits until a connection has stalled and another one can take over.
+    pub(crate) async fn failover_due(&self, liveness: &Liveness) {
+        let mut stalled = liveness.subscribe();
+        loop {
+            // The sender is part of `liveness`, so the channel cannot close.
+            let _ = stalled.wait_for(|stalled| *stalled).await;
+            self.connect_all();
+            let best = self.ready(Choice::LastActive);
+            if best.is_some_and(|best| !best.liveness.is_suspect()) && *stalled.borrow() {
+                return;
+            }
+            sleep(FAILOVER_POLL).await;
+        }
+    }
+
+    /// Starts connecting to every endpoint.
+    pub(crate) fn connect_all(&self) {
+        self.start(usize::MAX);
     }
 
     /// Has as many endpoints connected, at least.
@@ -172,6 +212,12 @@ impl Balancer {
 }
 
 impl Slot {
+    fn open_connection(&self) -> Option<Connection> {
+        let connection = self.connection.lock();
+        let connection = connection.unwrap_or_else(PoisonError::into_inner).clone();
+        connection.filter(|connection| !connection.is_closed())
+    }
+
     fn new(text: &str) -> Self {
         Self {
             endpoint: Endpoint::parse(text),
@@ -213,17 +259,17 @@ async fn keep_connected(
                     endpoint: &endpoint.text,
                     peer: &connection.peer,
                 });
-                set(Some(connection));
+                set(Some(connection.clone()));
                 board.changed.notify_waiters();
-                tokio::select! {
-                    () = &mut driver => {}
-                    () = gone.cancelled() => {
-                        set(None);
-                        driver.await;
-                        return;
-                    }
-                }
+                let is_removed = tokio::select! {
+                    () = &mut driver => false,
+                    () = gone.cancelled() => true,
+                    never = liveness::monitor(connection) => match never {},
+                };
                 set(None);
+                if is_removed {
+                    return driver.await;
+                }
                 board.observer.observe(&Event::Disconnected {
                     endpoint: &endpoint.text,
                 });

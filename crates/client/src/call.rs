@@ -88,7 +88,14 @@ fn no_trailers() -> Status {
 
 /// The status in headers or trailers, if there is one.
 fn outcome(headers: &HeaderMap) -> Option<Result<(), Status>> {
-    let status = api::Status::from_header_map(headers)?;
+    // tonic panics on a `grpc-status-details-bin` that is not base64, so it gets only these two.
+    let mut known = HeaderMap::new();
+    for name in ["grpc-status", "grpc-message"] {
+        if let Some(value) = headers.get(name) {
+            known.insert(name, value.clone());
+        }
+    }
+    let status = api::Status::from_header_map(&known)?;
     Some(match status.code() {
         Code::Ok => Ok(()),
         code => Err(Status::new(code, status.message())),
@@ -147,5 +154,34 @@ pub(crate) async fn before<T>(
         Some(end) => tokio::time::timeout_at(end, call)
             .await
             .unwrap_or_else(|_| Err(Status::deadline())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderValue;
+
+    use super::*;
+
+    #[test]
+    fn malformed_status_headers_are_errors_and_never_panic() {
+        for name in ["grpc-status", "grpc-message", "grpc-status-details-bin"] {
+            for value in [
+                &b""[..],
+                b"!!!",
+                b"%",
+                b"%ff%",
+                b"\xff",
+                b"-1",
+                b"99999999999999999999",
+            ] {
+                let mut headers = HeaderMap::new();
+                headers.insert("content-type", HeaderValue::from_static("application/grpc"));
+                headers.insert("grpc-status", HeaderValue::from_static("9"));
+                headers.insert(name, HeaderValue::from_bytes(value).unwrap());
+                let outcome = check_head(StatusCode::OK, &headers);
+                assert!(matches!(outcome, Some(Err(_))), "{name}: {value:?}");
+            }
+        }
     }
 }

@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use crate::balancer::Balancer;
 use crate::connection::Connector;
-use crate::endpoint::{Endpoint, Wanted};
-use crate::options::Options;
+use crate::endpoint::{Endpoint, Wanted, redact_credentials};
+use crate::options::{Options, REQUIRE_LEADER};
 use crate::token::Token;
 use crate::{Config, ConfigError, Error, Tls};
 
@@ -154,8 +154,24 @@ impl Client {
 
     /// Calls are refused by members that have no leader, and streams are ended when they lose it.
     pub fn with_leader(&self) -> Self {
-        let name = HeaderName::from_static("hasleader");
+        let name = HeaderName::from_static(REQUIRE_LEADER);
         self.with_metadata(name, HeaderValue::from_static("true"))
+    }
+
+    /// Declares that every request may be applied more than once, and retries each until it
+    /// succeeds, is rejected or reaches its deadline. Writes are retried like reads, and
+    /// [`Config::max_attempts`] does not limit retries during an outage. Watches wait for a leader.
+    ///
+    /// An abandoned attempt can still be applied later, so guard writes with a comparison.
+    pub fn idempotent(&self) -> Self {
+        let mut client = self.clone();
+        client.options.idempotent = true;
+        client
+    }
+
+    /// The settings for long-running work: move on from a member without a leader, and retry.
+    pub(crate) fn resilient(&self) -> Self {
+        self.with_leader().idempotent()
     }
 
     /// Every call carries these headers, in place of the client's own with the same names.
@@ -176,7 +192,7 @@ impl Client {
 impl std::fmt::Debug for Client {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Client")
-            .field("endpoints", &self.endpoints())
+            .field("endpoints", &redact_credentials(&self.endpoints()))
             .field("options", &self.options)
             .finish_non_exhaustive()
     }

@@ -1,8 +1,10 @@
 //! How a client connects, and as whom.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::endpoint::redact_credentials;
 use crate::observer::{Observer, Silent};
 use crate::{ConfigError, Error};
 
@@ -10,7 +12,9 @@ const DEFAULT_MAX_SEND: usize = 2 << 20;
 const DEFAULT_MAX_RECEIVE: usize = i32::MAX as usize;
 
 /// What a [`crate::Client`] is made of. [`Config::new`] has the defaults of etcd's own client; change its fields.
-#[derive(Clone, Debug)]
+///
+/// `Debug` does not show the password or the token.
+#[derive(Clone)]
 #[non_exhaustive]
 pub struct Config {
     /// `host:port`, `http://host:port`, `https://host:port`, `unix:path` or `unixs:path`. The scheme of the first one
@@ -112,5 +116,28 @@ impl Config {
             0 => DEFAULT_MAX_RECEIVE,
             limit => limit,
         }
+    }
+}
+
+impl fmt::Debug for Config {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let redact = |secret: &str| if secret.is_empty() { "" } else { "<redacted>" };
+        f.debug_struct("Config")
+            .field("endpoints", &redact_credentials(&self.endpoints))
+            .field("tls", &self.tls)
+            .field("user", &self.user)
+            .field("password", &redact(&self.password))
+            .field("token", &redact(&self.token))
+            .field("dial_timeout", &self.dial_timeout)
+            .field("keepalive_time", &self.keepalive_time)
+            .field("keepalive_timeout", &self.keepalive_timeout)
+            .field("keepalive_without_calls", &self.keepalive_without_calls)
+            .field("max_send_bytes", &self.max_send_bytes)
+            .field("max_receive_bytes", &self.max_receive_bytes)
+            .field("sync_interval", &self.sync_interval)
+            .field("max_attempts", &self.max_attempts)
+            .field("retry_pause", &self.retry_pause)
+            .field("observer", &self.observer)
+            .finish()
     }
 }

@@ -13,8 +13,9 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tls::ClientTls;
 
 use crate::body::RequestBody;
-use crate::dial::dial;
+use crate::dial::{Route, dial_route, first_success, routes};
 use crate::endpoint::Endpoint;
+use crate::liveness::Liveness;
 use crate::preface::Preface;
 use crate::{Config, Peer, Status};
 
@@ -45,6 +46,7 @@ pub(crate) struct Connection {
     scheme: Scheme,
     authority: Authority,
     pub peer: Arc<Peer>,
+    pub liveness: Arc<Liveness>,
 }
 
 /// Why a request got no answer.
@@ -72,18 +74,25 @@ impl Connector {
         &self,
         endpoint: &Endpoint,
     ) -> Result<(Connection, impl Future<Output = ()> + Send + use<>), String> {
-        match tokio::time::timeout(CONNECT_LIMIT, self.connect_in_time(endpoint)).await {
+        // The race includes the handshakes: a frozen member's kernel still accepts connections.
+        let connect = async {
+            let routes = routes(endpoint, true).await?;
+            first_success(routes, |route| self.connect_over(endpoint, route)).await
+        };
+        match tokio::time::timeout(CONNECT_LIMIT, connect).await {
             Ok(result) => result,
             Err(_) => Err("transport: Error while dialing: i/o timeout".to_owned()),
         }
     }
 
-    async fn connect_in_time(
+    async fn connect_over(
         &self,
         endpoint: &Endpoint,
+        route: Route,
     ) -> Result<(Connection, impl Future<Output = ()> + Send + use<>), String> {
-        let (io, peer) = dial(endpoint, self.tls.as_ref(), true).await?;
-        let (io, mut ready) = Preface::new(io);
+        let (io, peer) = dial_route(endpoint, route, self.tls.as_ref()).await?;
+        let liveness = Arc::new(Liveness::new());
+        let (io, mut ready) = Preface::new(io, Arc::clone(&liveness));
         let mut builder = Builder::new(TokioExecutor::new());
         builder
             .timer(TokioTimer::new())
@@ -127,6 +136,7 @@ impl Connector {
             authority: Authority::try_from(endpoint.server_name())
                 .unwrap_or_else(|_| Authority::from_static("localhost")),
             peer: Arc::new(peer),
+            liveness,
         };
         Ok((connection_to, connection))
     }

@@ -77,14 +77,11 @@ impl Endpoint {
         dial(self, tls, true).await.map(|(io, _)| io)
     }
 
-    /// The name a certificate is compared with.
+    /// The name a certificate is verified against. A socket can be named `host:port`, too.
     pub(crate) fn host(&self) -> String {
-        match &self.place {
-            Place::Tcp(address) => gotext::split_host_port(address)
-                .map_or(address.as_str(), |(host, _)| host)
-                .to_owned(),
-            Place::Unix(_) => self.server_name(),
-        }
+        let name = self.server_name();
+        let host = gotext::split_host_port(&name).map(|(host, _)| host.to_owned());
+        host.unwrap_or(name)
     }
 
     /// `host:port`, or the name of the socket: what a request names as the server.
@@ -108,6 +105,17 @@ impl Endpoint {
                 .unwrap_or(&self.text),
         }
     }
+}
+
+/// The endpoints without the `user:password@` that a URL can carry.
+pub(crate) fn redact_credentials(endpoints: &[String]) -> Vec<String> {
+    let redact = |text: &String| match (text.split_once("://"), text.rsplit_once('@')) {
+        (Some((scheme, _)), Some((_, host))) if !scheme.starts_with("unix") => {
+            format!("{scheme}://<redacted>@{host}")
+        }
+        _ => text.clone(),
+    };
+    endpoints.iter().map(redact).collect()
 }
 
 impl Place {
@@ -161,6 +169,19 @@ mod tests {
             assert_eq!(endpoint.host(), host, "{text}");
             assert_eq!(endpoint.target(), target, "{text}");
             assert_eq!(endpoint.wants_tls().is_none(), tls == IfConfigured);
+        }
+    }
+
+    #[test]
+    fn a_socket_named_host_and_port_is_verified_as_the_host() {
+        for text in [
+            "unixs:localhost:20000",
+            "unixs://localhost:20000",
+            "unixs:///run/localhost:20000",
+        ] {
+            let endpoint = Endpoint::parse(text);
+            assert_eq!(endpoint.host(), "localhost", "{text}");
+            assert_eq!(endpoint.server_name(), "localhost:20000", "{text}");
         }
     }
 }

@@ -6,7 +6,7 @@ use api::etcdserverpb::LeaseKeepAliveResponse;
 use tokio::sync::{mpsc, watch};
 
 use crate::call::before;
-use crate::lease_hub::{Hub, Keep, State};
+use crate::lease_hub::{Hub, Keep, State, Term};
 use crate::retry::finished;
 use crate::{Client, Error};
 
@@ -55,18 +55,36 @@ impl LeaseKeeper {
     /// Renews a lease now and from now on. Fails if there is no such lease.
     pub async fn keep(&self, id: i64) -> Result<KeptLease, Error> {
         let end = self.client.options.end();
-        let mut lease = self.hold(id, None);
+        let mut lease = self.register(id, None, None);
         match before(end, async { Ok(lease.renewed().await) }).await {
             Ok(renewed) => renewed.map(|_| lease),
             Err(status) => Err(finished(status, end)),
         }
     }
 
-    /// Renews a lease that is known to have `ttl` from now.
-    pub(crate) fn hold(&self, id: i64, ttl: Option<Duration>) -> KeptLease {
+    /// Renews a lease without waiting for the first response, for callers that report renewals
+    /// and do not guard a lock with the lease.
+    ///
+    /// A new leader extends all leases, so a lease can outlive its TTL during an election. This
+    /// keeps trying for `grace` beyond the TTL. A rejected renewal fails at once.
+    pub fn renewals(&self, id: i64, grace: Duration) -> KeptLease {
+        self.register(id, None, Some(grace))
+    }
+
+    /// Renews a lease that was just granted.
+    pub(crate) fn hold(&self, id: i64, term: Term) -> KeptLease {
+        self.register(id, Some(term), None)
+    }
+
+    fn register(&self, id: i64, term: Option<Term>, grace: Option<Duration>) -> KeptLease {
         let (sender, state) = watch::channel(State::Waiting);
         // Without a hub the sender is dropped, which `renewed` tells.
-        let _ = self.commands.send(Keep { id, ttl, sender });
+        let _ = self.commands.send(Keep {
+            id,
+            term,
+            grace,
+            sender,
+        });
         KeptLease { id, state }
     }
 }

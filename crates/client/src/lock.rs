@@ -4,9 +4,9 @@ use api::etcdserverpb::PutRequest;
 use bytes::Bytes;
 
 use crate::keys::get_oldest;
-use crate::queue::{Place, key_of, queue_of};
+use crate::queue::{Claim, Place, key_of, queue_of, revision_of};
 use crate::txn::range_answer;
-use crate::{Client, Error, Session, Txn, delete, get, key, put};
+use crate::{Error, Session, Txn, get, key, put};
 
 /// A lock that this session has. It is given back by [`Lock::unlock`] or when the session ends, not by being dropped.
 ///
@@ -14,15 +14,13 @@ use crate::{Client, Error, Session, Txn, delete, get, key, put};
 /// # async fn example(client: client::Client) -> Result<(), client::Error> {
 /// let session = client::Session::new(&client, 10).await?;
 /// let lock = session.lock("printer").await?;
-/// // Work, and look at `session.expired()` meanwhile.
+/// // Stop working when `session.expired()` or `lock.deleted()` completes.
 /// lock.unlock().await?;
 /// # Ok(()) }
 /// ```
 #[derive(Clone, Debug)]
 pub struct Lock {
-    client: Client,
-    key: Bytes,
-    revision: i64,
+    claim: Claim,
 }
 
 impl Session {
@@ -32,33 +30,23 @@ impl Session {
         let (place, is_first) = self.stand_in_line(&queue).await?;
         if !is_first {
             self.while_alive(place.wait_for_turn(&queue)).await?;
-            let own = self.client().range(get(place.key.clone())).await?;
-            if own.kvs.is_empty() {
-                return Err(Error::SessionExpired);
-            }
         }
-        Ok(self.lock_at(place))
+        Ok(Lock {
+            claim: place.keep(),
+        })
     }
 
     /// Takes a lock if nobody has it; else the error is [`Error::Locked`].
     pub async fn try_lock(&self, name: impl AsRef<[u8]>) -> Result<Lock, Error> {
-        match self.stand_in_line(&queue_of(name.as_ref())).await? {
-            (place, true) => Ok(self.lock_at(place)),
-            (place, false) => {
-                let (key, _) = place.keep();
-                self.client().delete_range(delete(key)).await?;
-                Err(Error::Locked)
-            }
+        let (place, is_first) = self.stand_in_line(&queue_of(name.as_ref())).await?;
+        if is_first {
+            return Ok(Lock {
+                claim: place.keep(),
+            });
         }
-    }
-
-    fn lock_at(&self, place: Place) -> Lock {
-        let (key, revision) = place.keep();
-        Lock {
-            client: self.client().clone(),
-            key,
-            revision,
-        }
+        self.while_alive(place.claim.release()).await?;
+        place.keep();
+        Err(Error::Locked)
     }
 
     /// The session's place in the queue, and whether nobody is before it.
@@ -68,23 +56,24 @@ impl Session {
             lease: self.lease(),
             ..put(own.clone(), "")
         };
-        let answer = Txn::new()
+        let client = self.client().resilient();
+        let enqueue = Txn::new()
             .when(key(own.clone()).create_revision().equals(0))
             .and_then(enter)
             .and_then(get_oldest(queue.clone()))
             .or_else(get(own.clone()))
             .or_else(get_oldest(queue.clone()))
-            .commit(self.client())
-            .await?;
+            .commit(&client);
+        let answer = self.while_alive(enqueue).await?;
         let revision = if answer.succeeded {
-            answer.header.as_ref().map_or(0, |header| header.revision)
+            revision_of(answer.header.as_ref())
         } else {
             let own = range_answer(&answer, 0).first();
             own.map_or(0, api::RawKv::create_revision)
         };
         let oldest = range_answer(&answer, 1).first();
-        let is_first = oldest.is_none_or(|oldest| oldest.create_revision() == revision);
-        Ok((Place::new(self.client(), own, revision), is_first))
+        let is_first = oldest.is_some_and(|oldest| oldest.create_revision() == revision);
+        Ok((Place::new(client, self, own, revision), is_first))
     }
 }
 
@@ -92,17 +81,22 @@ impl Lock {
     /// The key that is there as long as the lock is held: compare its create revision with [`Lock::revision`] in
     /// transactions that must not happen without the lock.
     pub fn key(&self) -> &Bytes {
-        &self.key
+        &self.claim.key
     }
 
     /// The create revision of the key.
     pub fn revision(&self) -> i64 {
-        self.revision
+        self.claim.revision
     }
 
-    /// Gives the lock back.
+    /// Waits until the lock's key is deleted, for example because its lease was revoked. This needs
+    /// a reachable cluster, so wait for [`Session::expired`] as well.
+    pub async fn deleted(&self) {
+        self.claim.deleted().await;
+    }
+
+    /// Releases the lock. Retries until the cluster responds or the client's deadline passes.
     pub async fn unlock(self) -> Result<(), Error> {
-        self.client.delete_range(delete(self.key)).await?;
-        Ok(())
+        self.claim.release().await
     }
 }

@@ -5,15 +5,46 @@ use std::time::Duration;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::time::Instant;
 
+/// The header that makes a member without a leader reject a request.
+pub(crate) const REQUIRE_LEADER: &str = "hasleader";
+
 /// Kept by a [`crate::Client`] for its calls.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Options {
     pub timeout: Option<Duration>,
     pub deadline: Option<Instant>,
     pub metadata: HeaderMap,
+    /// See [`crate::Client::idempotent`].
+    pub idempotent: bool,
+}
+
+/// Omits header values, which can be tokens.
+impl std::fmt::Debug for Options {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Options")
+            .field("timeout", &self.timeout)
+            .field("deadline", &self.deadline)
+            .field("metadata", &self.metadata.keys().collect::<Vec<_>>())
+            .field("idempotent", &self.idempotent)
+            .finish()
+    }
 }
 
 impl Options {
+    /// The options of a login on behalf of a call with these options.
+    pub(crate) fn for_login(&self, deadline: Option<Instant>) -> Self {
+        let mut metadata = HeaderMap::new();
+        if let Some(value) = self.metadata.get(REQUIRE_LEADER) {
+            metadata.insert(REQUIRE_LEADER, value.clone());
+        }
+        Self {
+            timeout: None,
+            deadline,
+            metadata,
+            idempotent: self.idempotent,
+        }
+    }
+
     /// When a call that begins now has to be over.
     pub(crate) fn end(&self) -> Option<Instant> {
         let end = self

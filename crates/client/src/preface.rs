@@ -2,28 +2,36 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
+
+use crate::liveness::Liveness;
 
 /// Length and kind of a frame.
 const ENOUGH: usize = 4;
 const SETTINGS: u8 = 4;
 
 /// Passes everything through and tells when the server's first frame has begun. Before that a connection is not
-/// ready: a request sent over it could not be tried again.
+/// ready: a request sent over it could not be tried again. Also records each read for the liveness monitor.
 pub(crate) struct Preface<IO> {
     io: IO,
+    liveness: Arc<Liveness>,
     start: Vec<u8>,
     told: Option<oneshot::Sender<Result<(), String>>>,
 }
 
 impl<IO> Preface<IO> {
-    pub(crate) fn new(io: IO) -> (Self, oneshot::Receiver<Result<(), String>>) {
+    pub(crate) fn new(
+        io: IO,
+        liveness: Arc<Liveness>,
+    ) -> (Self, oneshot::Receiver<Result<(), String>>) {
         let (told, arrived) = oneshot::channel();
         let preface = Self {
             io,
+            liveness,
             start: Vec::with_capacity(ENOUGH),
             told: Some(told),
         };
@@ -63,6 +71,9 @@ impl<IO: AsyncRead + Unpin> AsyncRead for Preface<IO> {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let result = Pin::new(&mut self.io).poll_read(context, buffer);
+        if buffer.filled().len() > before {
+            self.liveness.record_read();
+        }
         match &result {
             Poll::Ready(Ok(())) if self.told.is_some() => {
                 self.look_at(&buffer.filled()[before..]);

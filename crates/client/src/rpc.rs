@@ -6,6 +6,9 @@ use api::{health, v3electionpb as election, v3lockpb as lock};
 use crate::retry::Repeat;
 use crate::{Client, Duplex, Error, Messages};
 
+pub(crate) const OBSERVE: &str = "/v3electionpb.Election/Observe";
+pub(crate) const LEASE_KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+
 macro_rules! calls {
     ($($(#[$doc:meta])* $name:ident($request:ty) -> $answer:ty, $repeat:ident, $method:literal;)*) => {
         impl Client {
@@ -162,8 +165,7 @@ impl Client {
         &self,
         request: election::LeaderRequest,
     ) -> Result<Messages<election::LeaderResponse>, Error> {
-        self.server_stream("/v3electionpb.Election/Observe", Repeat::Unsafe, &request)
-            .await
+        self.server_stream(OBSERVE, Repeat::Unsafe, &request).await
     }
 
     /// Whether a service of the member can be used, now and whenever it changes.
@@ -175,15 +177,15 @@ impl Client {
             .await
     }
 
-    /// A stream of watches as the API has it, which ends with its connection.
+    /// A stream of watches as the API has it, which fails when its connection is lost or its member stalls.
     pub async fn watch_stream(&self) -> Result<Duplex<pb::WatchRequest, pb::WatchResponse>, Error> {
         self.duplex("/etcdserverpb.Watch/Watch").await
     }
 
-    /// A stream on which leases are renewed, which ends with its connection.
+    /// A stream on which leases are renewed, which fails when its connection is lost or its member stalls.
     pub async fn lease_keep_alive_stream(
         &self,
     ) -> Result<Duplex<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse>, Error> {
-        self.duplex("/etcdserverpb.Lease/LeaseKeepAlive").await
+        self.duplex(LEASE_KEEP_ALIVE).await
     }
 }

@@ -1,9 +1,9 @@
 //! A client that others can tell to be there.
 
-use std::time::Duration;
-
 use api::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
+use tokio::time::Instant;
 
+use crate::lease_hub::Term;
 use crate::{Client, Error, KeptLease};
 
 /// A lease that is renewed: keys attached to it are there as long as this client is. Locks and elections are held by
@@ -18,9 +18,14 @@ impl Session {
     /// Begins a session. If this client dies, others see it after `ttl` seconds.
     pub async fn new(client: &Client, ttl: i64) -> Result<Self, Error> {
         let request = LeaseGrantRequest { ttl, id: 0 };
-        let granted = client.lease_grant(request).await?;
-        let ttl = Duration::from_secs(u64::try_from(granted.ttl).unwrap_or(0));
-        let lease = client.lease_keeper().hold(granted.id, Some(ttl));
+        let requested = Instant::now();
+        let granted = client.resilient().lease_grant(request).await?;
+        let term = Term::new(requested, granted.ttl);
+        if term.renew_at() <= Instant::now() {
+            // After a slow grant, only a renewal shows how long the lease has left.
+            return Self::with_lease(client, granted.id).await;
+        }
+        let lease = client.lease_keeper().hold(granted.id, term);
         Ok(Self {
             client: client.clone(),
             lease,
@@ -66,8 +71,9 @@ impl Session {
         work: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         tokio::select! {
-            result = work => result,
+            biased;
             () = self.expired() => Err(Error::SessionExpired),
+            result = work => result,
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::marker::PhantomData;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use api::Code;
 use bytes::Bytes;
@@ -12,11 +13,14 @@ use prost::Message;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::balancer::Choice;
 use crate::body::RequestBody;
 use crate::call::{Answer, before};
 use crate::connection::Lost;
 use crate::frame::{decode, encode};
+use crate::liveness::Liveness;
 use crate::retry::{Repeat, finished};
+use crate::rpc::{LEASE_KEEP_ALIVE, OBSERVE};
 use crate::{Client, Error, Event, Status};
 
 /// Requests of a stream that wait for the connection.
@@ -28,6 +32,7 @@ type Head = Pin<Box<dyn Future<Output = Result<Response<Incoming>, Lost>> + Send
 pub struct Messages<A> {
     client: Client,
     state: State,
+    member: Member,
     end: Option<Instant>,
     /// For calls that can be made again while nothing has come.
     again: Option<Again>,
@@ -38,6 +43,43 @@ enum State {
     Waiting(Head),
     Open(Answer),
     Over(Option<Error>),
+}
+
+/// The member that serves a stream.
+struct Member {
+    liveness: Arc<Liveness>,
+    /// Completes when the stream should fail, so that its owner opens one to another member.
+    stalled: Pin<Box<dyn Future<Output = Status> + Send>>,
+}
+
+impl Member {
+    fn new(client: &Client, liveness: Arc<Liveness>, can_resume: bool) -> Self {
+        let (client, monitored) = (client.clone(), Arc::clone(&liveness));
+        let stalled = Box::pin(async move {
+            if !can_resume {
+                return std::future::pending().await;
+            }
+            client.stalled(&monitored).await
+        });
+        Self { liveness, stalled }
+    }
+
+    /// Runs `work` until the deadline or a stall.
+    async fn limit<T>(
+        &mut self,
+        end: Option<Instant>,
+        work: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        tokio::select! {
+            biased;
+            result = before(end, work) => result,
+            status = &mut self.stalled => {
+                // A completed future must not be polled again.
+                self.stalled = Box::pin(std::future::pending());
+                Err(status)
+            }
+        }
+    }
 }
 
 struct Again {
@@ -51,6 +93,8 @@ struct Again {
 pub struct Requests<Q> {
     queue: mpsc::Sender<Bytes>,
     limit: usize,
+    /// Set for lease renewals, which must detect a stall before the lease expires.
+    urgent: Option<Arc<Liveness>>,
     kind: PhantomData<fn(Q)>,
 }
 
@@ -66,16 +110,18 @@ impl<A: Message + Default> Messages<A> {
     pub async fn message(&mut self) -> Result<Option<A>, Error> {
         loop {
             let next = match &mut self.state {
-                State::Waiting(head) => match before(self.end, async { Ok(head.await) }).await {
-                    Ok(Ok(response)) => {
-                        let limit = self.client.shared.config.receive_limit();
-                        self.state = State::Open(Answer::new(response, limit));
-                        continue;
+                State::Waiting(head) => {
+                    match self.member.limit(self.end, async { Ok(head.await) }).await {
+                        Ok(Ok(response)) => {
+                            let limit = self.client.shared.config.receive_limit();
+                            self.state = State::Open(Answer::new(response, limit));
+                            continue;
+                        }
+                        Ok(Err(lost)) => Err((lost.status, lost.unprocessed)),
+                        Err(status) => Err((status, false)),
                     }
-                    Ok(Err(lost)) => Err((lost.status, lost.unprocessed)),
-                    Err(status) => Err((status, false)),
-                },
-                State::Open(answer) => match before(self.end, answer.next()).await {
+                }
+                State::Open(answer) => match self.member.limit(self.end, answer.next()).await {
                     Ok(next) => Ok(next),
                     Err(status) => Err((status, false)),
                 },
@@ -96,6 +142,11 @@ impl<A: Message + Default> Messages<A> {
         }
     }
 
+    /// Steers new requests away from this stream's member until it responds again.
+    pub(crate) fn mark_suspect(&self) {
+        self.member.liveness.mark_suspect();
+    }
+
     /// Makes the call again if nothing has come yet and the failure allows it.
     async fn again(&mut self, status: &Status, unprocessed: bool) -> Result<bool, Error> {
         let Some(again) = &mut self.again else {
@@ -106,7 +157,7 @@ impl<A: Message + Default> Messages<A> {
             return Ok(false);
         }
         let is_repeated = again.repeat && self.client.may_repeat(status, Repeat::Safe);
-        if again.repeat && self.client.is_token_cause_of(status) {
+        if self.client.is_token_cause_of(status) {
             let token = self.client.shared.token.get();
             self.client.renew_token(token, self.end).await?;
         } else if !unprocessed && !is_repeated {
@@ -114,8 +165,8 @@ impl<A: Message + Default> Messages<A> {
         }
         self.client.pause(again.attempt, self.end).await?;
         let body = RequestBody::One(Some(again.body.clone()));
-        let head = self.client.open(again.method, body, self.end).await?;
-        self.state = State::Waiting(head);
+        let (head, member) = self.client.open(again.method, body, self.end).await?;
+        (self.state, self.member) = (State::Waiting(head), member);
         Ok(true)
     }
 }
@@ -126,7 +177,14 @@ impl<Q: Message> Requests<Q> {
         let request = encode(request, self.limit)?;
         let over = |_| Status::new(Code::Unavailable, "EOF");
         self.queue.send(request).await.map_err(over)?;
+        self.record_sent();
         Ok(())
+    }
+
+    fn record_sent(&self) {
+        if let Some(liveness) = &self.urgent {
+            liveness.expect_response();
+        }
     }
 }
 
@@ -141,6 +199,7 @@ impl<Q: Message> Requests<Q> {
             && let Ok(request) = encode(&request, self.limit)
         {
             room.send(request);
+            self.record_sent();
         }
     }
 }
@@ -170,8 +229,8 @@ impl Client {
         method: &'static str,
         body: RequestBody,
         end: Option<Instant>,
-    ) -> Result<Head, Error> {
-        let mut connection = match self.pick(end).await {
+    ) -> Result<(Head, Member), Error> {
+        let mut connection = match self.pick(Choice::RoundRobin, end).await {
             Ok(connection) => connection,
             Err(status) => {
                 self.shared.config.observer.observe(&Event::StreamFailed {
@@ -182,7 +241,10 @@ impl Client {
             }
         };
         let headers = self.options.headers(self.shared.token.get(), end);
-        Ok(Box::pin(connection.send(method, headers, body)))
+        // A download would have to start over, so it stays with its member.
+        let can_resume = matches!(body, RequestBody::Many(_)) || method == OBSERVE;
+        let member = Member::new(self, Arc::clone(&connection.liveness), can_resume);
+        Ok((Box::pin(connection.send(method, headers, body)), member))
     }
 
     /// Makes a call with many answers.
@@ -195,12 +257,13 @@ impl Client {
         let end = self.options.end();
         self.freshen_token(end).await?;
         let body = encode(request, self.shared.config.send_limit())?;
-        let head = self
+        let (head, member) = self
             .open(method, RequestBody::One(Some(body.clone())), end)
             .await?;
         Ok(Messages {
             client: self.clone(),
             state: State::Waiting(head),
+            member,
             end,
             again: Some(Again {
                 method,
@@ -219,17 +282,28 @@ impl Client {
     ) -> Result<Duplex<Q, A>, Error> {
         let end = self.options.end();
         self.freshen_token(end).await?;
+        self.open_duplex(method, end).await
+    }
+
+    /// As [`Self::duplex`], with the current token.
+    pub(crate) async fn open_duplex<Q: Message, A>(
+        &self,
+        method: &'static str,
+        end: Option<Instant>,
+    ) -> Result<Duplex<Q, A>, Error> {
         let (queue, requests) = mpsc::channel(QUEUE);
-        let head = self.open(method, RequestBody::Many(requests), end).await?;
+        let (head, member) = self.open(method, RequestBody::Many(requests), end).await?;
         Ok(Duplex {
             requests: Requests {
                 queue,
                 limit: self.shared.config.send_limit(),
+                urgent: (method == LEASE_KEEP_ALIVE).then(|| Arc::clone(&member.liveness)),
                 kind: PhantomData,
             },
             answers: Messages {
                 client: self.clone(),
                 state: State::Waiting(head),
+                member,
                 end,
                 again: None,
                 answers: PhantomData,

@@ -9,6 +9,7 @@ use http::HeaderValue;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use crate::call::before;
 use crate::retry::Repeat;
 use crate::{Client, Config, ConfigError, Error, Event, Status};
 
@@ -29,6 +30,7 @@ pub(crate) struct Token {
 #[derive(Clone, Default)]
 struct Current {
     value: Option<HeaderValue>,
+    /// When the login completed; `None` before the first login and after a stream was rejected.
     since: Option<Instant>,
 }
 
@@ -59,9 +61,10 @@ impl Token {
         current.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The token is the caller's: there is no other.
-    pub(crate) fn is_given(&self) -> bool {
-        self.given
+    /// Makes the next stream log in first.
+    pub(crate) fn invalidate(&self) {
+        let current = self.current.write();
+        current.unwrap_or_else(PoisonError::into_inner).since = None;
     }
 
     /// Whether another token, or the same one again, can make a refused call work.
@@ -79,6 +82,23 @@ impl Client {
     /// Whether a call failed for want of a good token, and getting one is this client's business.
     pub(crate) fn is_token_cause_of(&self, status: &Status) -> bool {
         !self.options.names_user() && self.shared.token.is_cause_of(status)
+    }
+
+    /// Whether a stream or a watch was rejected because of its token, and a login can replace it.
+    pub(crate) fn can_fix_by_login(&self, error: &Error) -> bool {
+        let message = match error {
+            Error::Rpc(status) => &status.message,
+            Error::Watch(canceled) => &canceled.reason,
+            _ => return false,
+        };
+        let causes = [
+            api::Error::InvalidAuthToken,
+            api::Error::AuthOldRevision,
+            api::Error::UserEmpty,
+        ];
+        self.shared.token.user.is_some()
+            && !self.options.names_user()
+            && causes.iter().any(|cause| message.ends_with(cause.text()))
     }
 
     /// As [`Self::renew_token`], for a call that was refused because of `old`; the observer is told when that fails.
@@ -108,15 +128,14 @@ impl Client {
             let Some((name, password)) = &token.user else {
                 return Ok(());
             };
-            let _renewing = token.renewal.lock().await;
+            let _renewing = before(end, async { Ok(token.renewal.lock().await) })
+                .await
+                .map_err(|_| Error::DeadlineExceeded)?;
             if token.get() != old {
                 return Ok(());
             }
             let mut client = self.clone();
-            client.options = crate::options::Options {
-                deadline: end,
-                ..Default::default()
-            };
+            client.options = self.options.for_login(end);
             let request = AuthenticateRequest {
                 name: name.clone(),
                 password: password.clone(),
@@ -139,6 +158,15 @@ impl Client {
             };
             Ok(())
         })
+    }
+
+    /// Logs in if the token was invalidated.
+    pub(crate) async fn replace_invalid_token(&self) -> Result<(), Error> {
+        let current = self.shared.token.current();
+        match current.since {
+            Some(_) => Ok(()),
+            None => self.renew_refused(current.value, None).await,
+        }
     }
 
     /// Has a token that is young enough for a stream.

@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
-use std::time::Duration;
 
-use api::Code;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
@@ -14,14 +12,11 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::watcher::{Side, WatchCanceled};
-use crate::{Client, Duplex, Error, Messages, Requests};
+use crate::{Client, Duplex, Error, Messages, Reconnect, Requests};
 
 /// Responses a watch may leave unread. Then it is taken off the stream, so that others are not held up, and put back
 /// when it has read them.
 const QUEUE: usize = 64;
-/// Pauses between attempts to open the stream again.
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// What the handles want. There is at most one per handle that waits or is dropped.
 #[derive(Debug)]
@@ -67,8 +62,6 @@ struct Entry {
     server_id: Option<i64>,
     /// Pieces of a response that is not complete.
     fragments: Vec<api::mvccpb::Event>,
-    /// A new token was got for it once already.
-    renewed: bool,
 }
 
 type Stream = Duplex<WatchRequest, WatchResponse>;
@@ -77,10 +70,8 @@ type Stream = Duplex<WatchRequest, WatchResponse>;
 enum Outcome {
     /// Nobody is left.
     Idle,
-    /// It can be opened again.
+    /// The stream failed, or the member rejected its token.
     Lost(Error),
-    /// The token is not good any more.
-    Token,
 }
 
 pub(crate) struct Hub {
@@ -112,7 +103,7 @@ impl Hub {
     }
 
     pub(crate) async fn run(mut self) {
-        let mut pause = FIRST_PAUSE;
+        let mut reconnect = Reconnect::new(&self.client);
         loop {
             while self.entries.is_empty() {
                 let Some(command) = self.commands.recv().await else {
@@ -121,26 +112,16 @@ impl Hub {
                 self.obey(command);
             }
             self.begin_stream();
-            let mut heard = false;
             let outcome = match self.open().await {
-                Some(Ok(stream)) => self.serve(stream.split(), &mut heard).await,
+                Some(Ok(stream)) => self.serve(stream.split(), &mut reconnect).await,
                 Some(Err(error)) => Outcome::Lost(error),
                 None => Outcome::Idle,
             };
-            match outcome {
-                Outcome::Idle => {}
-                Outcome::Token => {
-                    let token = self.client.shared.token.get();
-                    if let Err(error) = self.client.renew_refused(token, None).await {
-                        self.end_all(&error);
-                    }
-                }
-                Outcome::Lost(error) if is_final(&error) => self.end_all(&error),
-                Outcome::Lost(_) => {
-                    pause = if heard { FIRST_PAUSE } else { pause };
-                    tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(LONGEST_PAUSE);
-                }
+            if let Outcome::Lost(error) = outcome
+                && let Err(error) = reconnect.after(error).await
+            {
+                self.end_all(&error);
+                reconnect = Reconnect::new(&self.client);
             }
         }
     }
@@ -182,7 +163,7 @@ impl Hub {
     async fn serve(
         &mut self,
         (requests, mut answers): (Requests<WatchRequest>, Messages<WatchResponse>),
-        heard: &mut bool,
+        reconnect: &mut Reconnect,
     ) -> Outcome {
         loop {
             if self.entries.is_empty() {
@@ -196,9 +177,11 @@ impl Hub {
                 },
                 answer = answers.message() => match answer {
                     Ok(Some(response)) => {
-                        *heard = true;
                         if let Some(outcome) = self.take(response) {
                             return outcome;
+                        }
+                        if self.creating.is_none() && self.waiting.is_empty() {
+                            reconnect.succeeded();
                         }
                     }
                     Ok(None) => return Outcome::Lost(api::Error::WatchCanceled.into()),
@@ -261,7 +244,6 @@ impl Hub {
             created: Some((new.created, responses)),
             server_id: None,
             fragments: Vec::new(),
-            renewed: false,
         };
         self.entries.insert(self.next_id, entry);
         self.waiting.push_back(self.next_id);
@@ -318,10 +300,9 @@ impl Hub {
         }
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         if entry.request.start_revision == 0 {
-            entry.request.start_revision = revision + 1;
+            entry.request.start_revision = revision.saturating_add(1);
         }
         entry.server_id = Some(response.watch_id);
-        entry.renewed = false;
         self.by_server_id.insert(response.watch_id, id);
         if let Some((created, responses)) = entry.created.take() {
             let side = Arc::clone(&entry.side);
@@ -340,16 +321,11 @@ impl Hub {
 
     /// The server does not go on with a watch, or did not begin with it.
     fn canceled(&mut self, id: u64, response: &WatchResponse) -> Option<Outcome> {
-        let why = WatchCanceled::new(response);
-        let entry = self.entries.get_mut(&id)?;
-        entry.server_id = None;
-        if why.is_about_token() && !entry.renewed && !self.client.shared.token.is_given() {
-            entry.renewed = true;
-            return Some(Outcome::Token);
+        let error = Error::Watch(WatchCanceled::new(response));
+        if self.client.can_fix_by_login(&error) || self.client.is_transient_for_stream(&error) {
+            return Some(Outcome::Lost(error));
         }
-        if let Some(entry) = self.entries.remove(&id) {
-            entry.finish(Error::Watch(why));
-        }
+        self.entries.remove(&id)?.finish(error);
         None
     }
 
@@ -372,7 +348,8 @@ impl Hub {
         let go_on = match response.events.last() {
             Some(event) => event.kv.as_ref().map_or(0, api::RawKv::mod_revision),
             None => response.header.as_ref().map_or(0, |header| header.revision),
-        } + 1;
+        }
+        .saturating_add(1);
         let next = entry.request.start_revision;
         response
             .events
@@ -421,18 +398,5 @@ impl Entry {
 fn union(request: RequestUnion) -> WatchRequest {
     WatchRequest {
         request_union: Some(request),
-    }
-}
-
-/// Whether a stream that ended so would end so again.
-fn is_final(error: &Error) -> bool {
-    match error {
-        Error::Rpc(status) => {
-            let again = matches!(status.code, Code::Unavailable | Code::Internal)
-                || status.message.starts_with("stream terminated")
-                || error.is(&api::Error::WatchCanceled);
-            !again || error.is(&api::Error::NoLeader)
-        }
-        _ => true,
     }
 }

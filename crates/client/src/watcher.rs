@@ -154,13 +154,6 @@ impl WatchCanceled {
         }
     }
 
-    /// Whether another token can help.
-    pub(crate) fn is_about_token(&self) -> bool {
-        [api::Error::InvalidAuthToken, api::Error::AuthOldRevision]
-            .iter()
-            .any(|error| self.reason.ends_with(error.text()))
-    }
-
     pub(crate) fn status(&self) -> Status {
         let code = if self.compact_revision == 0 {
             Code::Cancelled

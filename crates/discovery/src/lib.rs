@@ -3,7 +3,7 @@
 //! * [`srv`]: a DNS domain lists them in SRV records (`--discovery-srv`).
 //! * [`join`]: they register with an etcd that is there already (`--discovery-token`, `--discovery-endpoints`).
 //!
-//! `docs/discovery.md` has the records, the keys and the messages. Nothing here is used once a member has a log.
+//! `docs/operating/discovery.md` has the records, the keys and the messages. Nothing here is used once a member has a log.
 //!
 //! Architecture invariant: what comes out is a list of names and URLs as in `--initial-cluster`; whether this
 //! member can be founded with it is decided elsewhere.

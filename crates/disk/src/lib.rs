@@ -8,6 +8,7 @@
 
 mod behind;
 mod nameless;
+mod owned;
 mod real;
 pub mod testing;
 
@@ -16,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use behind::WriteBehind;
+pub use owned::{for_file, for_member};
 pub use real::RealFs;
 
 /// How a file is opened.

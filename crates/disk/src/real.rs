@@ -187,22 +187,29 @@ fn ofd_lock(file: &fs::File, kind: libc::c_int) -> io::Result<()> {
     }
 }
 
+pub(crate) fn open(path: &Path, options: OpenOptions) -> io::Result<fs::File> {
+    let mode = if options.mode == 0 {
+        0o600
+    } else {
+        options.mode
+    };
+    fs::OpenOptions::new()
+        .read(true)
+        .write(options.write)
+        .create(options.create)
+        .create_new(options.create_new)
+        .truncate(options.truncate)
+        .mode(mode)
+        .open(path)
+}
+
+pub(crate) fn wrap(file: fs::File) -> Arc<dyn File> {
+    Arc::new(RealFile(Arc::new(Opened(file))))
+}
+
 impl Fs for RealFs {
     fn open(&self, path: &Path, options: OpenOptions) -> io::Result<Arc<dyn File>> {
-        let mode = if options.mode == 0 {
-            0o600
-        } else {
-            options.mode
-        };
-        let file = fs::OpenOptions::new()
-            .read(true)
-            .write(options.write)
-            .create(options.create)
-            .create_new(options.create_new)
-            .truncate(options.truncate)
-            .mode(mode)
-            .open(path)?;
-        Ok(Arc::new(RealFile(Arc::new(Opened(file)))))
+        open(path, options).map(wrap)
     }
 
     fn create_dir_all(&self, path: &Path, mode: u32) -> io::Result<()> {

@@ -25,13 +25,8 @@ fn refuse_other_encodings() {
                 .find(|(name, value)| {
                     ours(name) && (name.to_str().is_none() || value.to_str().is_none())
                 })
-                .map(|(name, value)| {
-                    format!(
-                        "environment variable {}: {}",
-                        name.display(),
-                        value.display()
-                    )
-                })
+                // The value may be a password.
+                .map(|(name, _)| format!("environment variable {}", name.display()))
         });
     if let Some(broken) = broken {
         logging::fatal(

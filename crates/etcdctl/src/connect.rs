@@ -17,8 +17,7 @@ pub async fn config(call: &mut Call) -> Result<Config, Failure> {
         dump(call)?;
     }
     let flags = &call.flags;
-    let endpoints = flags.get(&globals::ENDPOINTS);
-    let mut config = Config::new(endpoints.iter().map(|endpoint| endpoint.trim()));
+    let mut config = Config::new(flags.get(&globals::ENDPOINTS));
     config.dial_timeout = flags.get(&globals::DIAL_TIMEOUT);
     config.keepalive_time = flags.get(&globals::KEEPALIVE_TIME);
     config.keepalive_timeout = flags.get(&globals::KEEPALIVE_TIMEOUT);
@@ -44,13 +43,16 @@ pub async fn client(config: Config) -> Result<Client, Failure> {
 
 /// A client whose log does not depend on the environment; logs in.
 pub async fn quiet_client(config: Config) -> Result<Client, Failure> {
-    Client::new(config).await.map_err(|error| {
-        let code = match &error {
-            Error::Config(ConfigError::Tls(_)) => exit::BAD_ARGUMENTS,
-            _ => exit::BAD_CONNECTION,
-        };
-        Failure::new(code, error)
-    })
+    Client::new(config).await.map_err(failure)
+}
+
+/// The exit code and message for a client that could not be created.
+pub fn failure(error: Error) -> Failure {
+    let code = match &error {
+        Error::Config(ConfigError::Tls(_)) => exit::BAD_ARGUMENTS,
+        _ => exit::BAD_CONNECTION,
+    };
+    Failure::new(code, error)
 }
 
 /// `--discovery-srv`: the records of a domain take the place of `--endpoints`. Unless insecure ones are welcome, only
@@ -86,13 +88,20 @@ fn bytes(limit: i64) -> usize {
     usize::try_from(limit).unwrap_or(0)
 }
 
-/// `--debug`: all flags as the environment would have them.
+/// `--debug`: all flags as the environment would have them, without secrets.
 fn dump(call: &mut Call) -> Result<(), Failure> {
     let mut names = environment::names();
     names.sort_unstable();
     for name in names {
         let value = call.flags.iter().find(|(spec, ..)| spec.name == name);
         if let Some((_, value, _)) = value {
+            let value = match (name, value.to_string()) {
+                ("user", login) => logging::redact_login(&login),
+                ("password" | "auth-jwt-token", secret) if !secret.is_empty() => {
+                    logging::REDACTED.to_owned()
+                }
+                (_, value) => value,
+            };
             writeln!(call.err, "{}={value}", environment::variable(name))?;
         }
     }

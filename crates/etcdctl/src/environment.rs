@@ -58,7 +58,7 @@ pub fn apply(call: &mut Call, known: &[&str]) -> Result<(), Failure> {
             return Err(Failure::silent(exit::ERROR));
         }
         if variable.starts_with(PREFIX) && !used.contains(&&*variable) {
-            let entry = format!("{variable}={}", value.to_string_lossy());
+            let entry = logging::redact_variable(&variable, &value.to_string_lossy());
             let record = Record::new(Level::Warn, "unrecognized environment variable");
             log(call, &record.field("environment-variable", entry))?;
             if variable == "ETCDCTL_API" && value == "2" {

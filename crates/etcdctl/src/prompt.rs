@@ -8,9 +8,20 @@ use cli::{Call, Failure};
 
 use crate::input::Lines;
 
-/// Prints `question` and reads one line, unseen on a terminal. Blanks around it do not count, and
-/// the end of the input ends the line.
+/// The error for standard input that ends before the password.
+pub fn no_input() -> Failure {
+    Failure::arguments("failed to ask password: EOF")
+}
+
+/// Prompts for a login password. Without this error for missing input, the request would be sent
+/// anonymously.
 pub fn password(call: &mut Call, question: &str) -> Result<String, Failure> {
+    ask(call, question)?.ok_or_else(no_input)
+}
+
+/// Prints `question` and reads one line, without echo on a terminal and without surrounding
+/// whitespace. `None` if the input ends first.
+pub fn ask(call: &mut Call, question: &str) -> Result<Option<String>, Failure> {
     // First, or the beginning of what is typed at once would show.
     let hidden = Hidden::new();
     write!(call.out, "{question}")?;
@@ -28,7 +39,7 @@ pub fn password(call: &mut Call, question: &str) -> Result<String, Failure> {
     // Passwords that differ must not become the same.
     let text = String::from_utf8(line);
     let text = text.map_err(|_| Failure::arguments("the password is not UTF-8"))?;
-    Ok(text.trim().to_owned())
+    Ok((!text.is_empty()).then(|| text.trim().to_owned()))
 }
 
 /// A terminal that does not show what is typed, until this is dropped or a signal ends the program. Without a terminal,

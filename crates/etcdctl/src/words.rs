@@ -2,9 +2,34 @@
 
 use cli::{Failure, exit};
 
+/// Why a line cannot be split.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SplitError {
+    /// A quoted word has no closing quote.
+    OpenQuote,
+    /// A word in double quotes has an invalid escape sequence.
+    BadEscape,
+}
+
+impl SplitError {
+    /// The cause, for error messages.
+    pub fn message(self) -> &'static str {
+        match self {
+            Self::OpenQuote => "missing closing quote",
+            Self::BadEscape => "invalid syntax",
+        }
+    }
+}
+
+impl From<SplitError> for Failure {
+    fn from(error: SplitError) -> Self {
+        Self::new(exit::INVALID_INPUT, error.message())
+    }
+}
+
 /// Splits a line. Words in double quotes have Go's escapes, words in single quotes none; a quote inside a word is a
-/// letter like any other, and one without its partner does not count.
-pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, Failure> {
+/// letter like any other.
+pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, SplitError> {
     let mut words = Vec::new();
     let mut rest = line.trim_ascii_start();
     while let Some(first) = rest.first() {
@@ -13,15 +38,10 @@ pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, Failure> {
             b'\'' => position(&rest[1..], |byte| byte == b'\'').map(|at| at + 2),
             _ => Some(position(rest, |byte| byte.is_ascii_whitespace()).unwrap_or(rest.len())),
         };
-        let Some(length) = length else {
-            rest = rest[1..].trim_ascii_start();
-            continue;
-        };
+        let length = length.ok_or(SplitError::OpenQuote)?;
         let (word, after) = rest.split_at(length);
         words.push(match first {
-            b'"' => {
-                unquote(word).ok_or_else(|| Failure::new(exit::INVALID_INPUT, "invalid syntax"))?
-            }
+            b'"' => unquote(word).ok_or(SplitError::BadEscape)?,
             b'\'' => word[1..length - 1].into(),
             _ => word.into(),
         });
@@ -59,7 +79,7 @@ pub fn unquote(quoted: &[u8]) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use super::split;
+    use super::{SplitError, split};
 
     #[test]
     fn quotes_hold_words_together() {
@@ -68,13 +88,13 @@ mod tests {
             ("  put a  b ", vec!["put", "a", "b"]),
             (r#"put "a \"b\"\n" 'c d'"#, vec!["put", "a \"b\"\n", "c d"]),
             (r#"a"b" "" ''x"#, vec!["a\"b\"", "", "", "x"]),
-            (r#"put "a b"#, vec!["put", "a", "b"]),
         ] {
             let words = split(line.as_bytes()).unwrap();
             let want: Vec<&[u8]> = want.iter().map(|word| word.as_bytes()).collect();
             assert_eq!(words, want, "{line}");
         }
-        assert_eq!(split(br#""\z""#).unwrap_err().code, 3);
+        assert_eq!(split(br#""\z""#), Err(SplitError::BadEscape));
+        assert_eq!(split(b"put 'a b"), Err(SplitError::OpenQuote));
         let latin = split(b"put \xe4 \"\xe4\\t\"").unwrap();
         assert_eq!(latin, [&b"put"[..], b"\xe4", b"\xe4\t"]);
     }

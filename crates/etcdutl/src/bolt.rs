@@ -150,7 +150,7 @@ pub fn dump_page(path: &Path, id: u64, out: &mut dyn Write) -> Result<(), Error>
 /// Writes the content of `from` into a new database without holes. Returns both sizes.
 pub fn compact(from: &Path, to: &Path, interrupt: &Interrupt) -> Result<(u64, u64), Error> {
     files::must_exist(from)?;
-    let fs = files::real();
+    let fs = disk::for_file(to);
     let source = Database::open(fs.clone(), from, None)?;
     let size = |path: &Path| {
         let file = fs

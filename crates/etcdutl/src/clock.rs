@@ -1,4 +1,4 @@
-//! What time it is: only keys of the v2 API that end depend on it.
+//! The wall clock. Only `check` reads it, to predict whether a start would be refused for unexpired v2 keys.
 
 #![allow(clippy::disallowed_methods)] // The edge: a tool runs once, and nothing is replayed.
 

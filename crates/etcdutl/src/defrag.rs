@@ -17,8 +17,8 @@ pub fn defragment(
     let mut config = backend::Config::new(&path);
     config.bbolt.lock_timeout = timeout;
     files::log_opening(&path, timeout);
-    let (backend, _writer) =
-        backend::open(files::real(), config).map_err(files::cannot_open(&path))?;
+    let fs = disk::for_member(data_dir, None);
+    let (backend, _writer) = backend::open(fs, config).map_err(files::cannot_open(&path))?;
     let progress = Progress::new(interrupt, "defragmenting", backend.size_in_use());
     let result = backend.defrag_while(&|copied| progress.reached(copied).is_ok());
     drop(progress);

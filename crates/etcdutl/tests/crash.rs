@@ -80,13 +80,12 @@ fn save_snapshot(path: &Path) -> Records {
     backend.range(Bucket::Key, b"", None, 0).unwrap()
 }
 
-/// Where a restore puts things.
+/// The layout of a restore's destination, with paths relative to the test's directory.
 #[derive(Clone, Copy, Debug)]
 struct Place {
-    /// The data directory is there, and empty, like one that something is mounted on.
-    exists: bool,
-    /// The log gets a directory of its own.
-    has_wal_dir: bool,
+    /// Directories that exist beforehand, like mount points.
+    existing: &'static [&'static str],
+    wal_dir: Option<&'static str>,
 }
 
 impl Place {
@@ -94,7 +93,7 @@ impl Place {
         Restore {
             snapshot: home.join("snapshot"),
             data_dir: home.join("data"),
-            wal_dir: self.has_wal_dir.then(|| home.join("log")),
+            wal_dir: self.wal_dir.map(|dir| home.join(dir)),
             name: "default".to_owned(),
             initial_cluster: "default=http://localhost:2380".to_owned(),
             initial_cluster_token: "etcd-cluster".to_owned(),
@@ -110,8 +109,8 @@ impl Place {
             "etcd".to_owned(),
             format!("--data-dir={}", home.join("data").display()),
         ];
-        if self.has_wal_dir {
-            args.push(format!("--wal-dir={}", home.join("log").display()));
+        if let Some(dir) = self.wal_dir {
+            args.push(format!("--wal-dir={}", home.join(dir).display()));
         }
         let input = config::Input {
             args: &args,
@@ -131,7 +130,8 @@ impl Place {
 
     /// Whether a member would find anything.
     fn has_any(self, home: &Path) -> bool {
-        home.join("data/member").exists() || self.has_wal_dir && home.join("log").exists()
+        let wal_dir = home.join(self.wal_dir.unwrap_or("data/member/wal"));
+        home.join("data/member/snap/db").exists() || wal::exists(&RealFs, &wal_dir)
     }
 
     /// What a member finds when it starts.
@@ -157,26 +157,24 @@ impl Place {
     }
 }
 
-/// The directory after a power failure. What a restore notes of a log that has its name already is which directory it
-/// is, and that is another one here.
+/// The directory after a power failure.
 fn image_after(fs: &RecordingFs, ops: usize, seed: u64) -> TempDir {
     let image = home();
     fs.crash_image(ops, seed, image.path()).unwrap();
-    let id = |home: &Path| RealFs.id(&home.join("log")).map(|id| format!("{id:?}"));
-    let mark = image.path().join("data.restoring.restoring");
-    if let (Ok(was), Ok(is)) = (id(fs.root()), id(image.path()))
-        && std::fs::read(&mark).is_ok_and(|noted| noted == was.as_bytes())
-    {
-        std::fs::write(&mark, is).unwrap();
-    }
     image
 }
 
-fn restore_and_fail(place: Place) {
+/// `is_atomic` says that one rename publishes both the WAL and the database.
+fn restore_and_fail(
+    existing: &'static [&'static str],
+    wal_dir: Option<&'static str>,
+    is_atomic: bool,
+) {
+    let place = Place { existing, wal_dir };
     let root = home();
     let expected = save_snapshot(&root.path().join("snapshot"));
-    if place.exists {
-        std::fs::create_dir(root.path().join("data")).unwrap();
+    for dir in place.existing {
+        std::fs::create_dir_all(root.path().join(dir)).unwrap();
     }
     let recorder = RecordingFs::new(root.path()).unwrap();
     let fs: Arc<dyn Fs> = Arc::new(recorder.clone());
@@ -212,35 +210,61 @@ fn restore_and_fail(place: Place) {
         recorder.op_count()
     );
     // Two names cannot be given at once.
-    assert!(whole > 0 && (refused > 0) == place.has_wal_dir);
+    assert!(whole > 0 && (refused == 0) == is_atomic);
 }
 
 #[test]
 fn a_restore_leaves_everything_or_can_be_run_again() {
-    restore_and_fail(Place {
-        exists: false,
-        has_wal_dir: false,
-    });
+    restore_and_fail(&[], None, true);
 }
 
 #[test]
 fn a_restore_into_an_empty_directory_does_so_too() {
-    restore_and_fail(Place {
-        exists: true,
-        has_wal_dir: false,
-    });
+    restore_and_fail(&["data"], None, true);
 }
 
 #[test]
 fn a_restore_with_the_log_elsewhere_does_so_too() {
-    restore_and_fail(Place {
-        exists: true,
-        has_wal_dir: true,
-    });
-    restore_and_fail(Place {
-        exists: false,
-        has_wal_dir: true,
-    });
+    restore_and_fail(&[], Some("log"), false);
+}
+
+#[test]
+fn a_restore_accepts_volumes_with_lost_and_found() {
+    restore_and_fail(&["data/lost+found", "log/lost+found"], Some("log"), false);
+}
+
+#[test]
+fn a_restore_accepts_a_wal_dir_inside_the_data_dir() {
+    restore_and_fail(&[], Some("data/wal"), true);
+    restore_and_fail(&["data"], Some("data/wal"), false);
+}
+
+#[test]
+fn a_restore_accepts_empty_member_directories() {
+    restore_and_fail(&["data/member/snap", "data/member/wal"], None, false);
+}
+
+#[test]
+fn a_restore_into_existing_directories_does_not_write_to_their_parent() {
+    let root = home();
+    let expected = save_snapshot(&root.path().join("snapshot"));
+    let place = Place {
+        existing: &["data", "log"],
+        wal_dir: Some("log"),
+    };
+    for dir in place.existing {
+        std::fs::create_dir(root.path().join(dir)).unwrap();
+    }
+    // Permissions would not stop root; any new entry changes the modification time.
+    let parent = std::fs::File::open(root.path()).unwrap();
+    parent.set_modified(std::time::UNIX_EPOCH).unwrap();
+    let restore = place.restore(root.path());
+    let run = || restore.run_on(&real(), small(), &Interrupt::default());
+    run().unwrap();
+    let modified = parent.metadata().unwrap().modified().unwrap();
+    assert_eq!(modified, std::time::UNIX_EPOCH);
+    assert!(matches!(run(), Err(etcdutl::Error::DataDirInUse(_))));
+    assert_eq!(place.start(root.path()), Ok(expected));
 }
 
 /// The database of a member gets entries that its log does not have. Returns what is in it then.
@@ -268,7 +292,7 @@ fn replace_log_and_fail(place: Place) {
     let expected = go_on_without_log(&root.path().join("data/member/snap/db"));
     let repair = |fs: &Arc<dyn Fs>, home: &Path| {
         // As a shell completes it.
-        let log = place.has_wal_dir.then(|| home.join("log/"));
+        let log = place.wal_dir.map(|_| home.join("log/"));
         let (data, log) = (home.join("data"), log.as_deref());
         check::repair_on(fs, &small(), &data, log, None, &interrupt).unwrap()
     };
@@ -297,10 +321,10 @@ fn replace_log_and_fail(place: Place) {
 
 #[test]
 fn a_log_that_is_replaced_is_the_old_one_or_the_new_one() {
-    for has_wal_dir in [false, true] {
+    for wal_dir in [None, Some("log")] {
         replace_log_and_fail(Place {
-            exists: false,
-            has_wal_dir,
+            existing: &[],
+            wal_dir,
         });
     }
 }

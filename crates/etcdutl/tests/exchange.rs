@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use testkit::interop::{self, Version};
-use testkit::{Server, Skip, need};
+use testkit::{Server, Skip, need, own};
 
 const OURS: &str = env!("CARGO_BIN_EXE_etcdutl");
 
@@ -174,4 +174,76 @@ fn an_old_log_of_a_single_member_is_found_and_replaced() {
     assert_eq!(tool.ok(&["get", "late", "--print-value-only"]).trim(), "19");
     tool.ok(&["put", "later", "1"]);
     assert_eq!(tool.ok(&["get", "later", "--print-value-only"]).trim(), "1");
+}
+
+#[test]
+fn etcd_3_6_starts_on_a_migrated_directory() {
+    let old = need!(interop::etcd(Version::V36));
+    let etcdctl = need!(interop::etcdctl(Version::V37));
+    let wal_dir = tempfile::tempdir().unwrap();
+    let wal_flag = format!("--wal-dir={}", wal_dir.path().display());
+    let mut server = Server::builder(own::etcd()).arg(&wal_flag).start().unwrap();
+    server.wait_storage_version();
+    let tool = server.etcdctl(&etcdctl);
+    tool.ok(&["put", "key", "value"]);
+    server.stop();
+    let data_flag = format!("--data-dir={}", server.data_dir().display());
+    let migrate = ["migrate", &data_flag, &wal_flag, "--target-version=3.6"];
+    let output = testkit::etcdctl::Etcdctl::offline(OURS).run(migrate);
+    let err = output.err();
+    assert!(err.contains("updated storage version"), "{err}");
+    output.ok();
+    for program in [old, own::etcd()] {
+        server.restart_as(program).unwrap();
+        assert_eq!(tool.ok(&["get", "key"]), "key\nvalue\n");
+        tool.ok(&["put", "other", "value"]);
+        server.stop();
+    }
+}
+
+fn assert_owner(path: &Path, owner: (u32, u32)) {
+    let found = std::fs::metadata(path).unwrap();
+    assert_eq!((found.uid(), found.gid()), owner, "{}", path.display());
+    for entry in std::fs::read_dir(path).into_iter().flatten() {
+        assert_owner(&entry.unwrap().path(), owner);
+    }
+}
+
+#[test]
+fn files_that_root_creates_keep_the_owner_of_the_data_directory() {
+    let etcdctl = need!(interop::etcdctl(Version::V37));
+    let (home, backups) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let [served, restored] = ["served", "restored"].map(|name| {
+        let dir = home.path().join(name);
+        std::fs::create_dir(&dir).unwrap();
+        // An ordinary user cannot give the directory away and remains its owner.
+        let _ = chown(&dir, Some(1), Some(2));
+        dir
+    });
+    let found = std::fs::metadata(&served).unwrap();
+    let owner = (found.uid(), found.gid());
+    let mut server = Server::builder(own::etcd())
+        .data_dir(&served)
+        .start()
+        .unwrap();
+    server.wait_storage_version();
+    let file = backups.path().join("s.db");
+    let file = file.to_str().unwrap();
+    server.etcdctl(&etcdctl).ok(&["defrag"]);
+    server.etcdctl(&etcdctl).ok(&["snapshot", "save", file]);
+    server.stop();
+    assert_owner(&served, owner);
+
+    let dir = format!("--data-dir={}", restored.display());
+    let db = restored.join("member/snap/db").display().to_string();
+    let copy = format!("--output={db}.new");
+    for args in [
+        &["snapshot", "restore", file, &dir][..],
+        &["defrag", &dir],
+        &["migrate", &dir, "--target-version=3.6"],
+        &["bbolt", "compact", &copy, &db],
+    ] {
+        run(OURS, args);
+        assert_owner(&restored, owner);
+    }
 }

@@ -66,7 +66,8 @@ impl Scene {
     }
 
     fn compare(&self, args: &[&str]) {
-        let ours = self.run(Path::new(env!("CARGO_BIN_EXE_etcdutl")), args);
+        let mut ours = self.run(Path::new(env!("CARGO_BIN_EXE_etcdutl")), args);
+        ours.err = without_added_flags(args[0], &ours.err);
         let mut real = self.run(&self.real, args);
         // Only in some file systems does a folder have an end, from which the real tool wants to read.
         real.err = real
@@ -74,6 +75,13 @@ impl Scene {
             .replace("seek m1: invalid argument", "read m1: is a directory");
         assert_eq!(ours, real, "etcdutl {}", args.join(" "));
     }
+}
+
+/// Removes `migrate --wal-dir`, which the real tool lacks, from a usage text.
+fn without_added_flags(command: &str, text: &str) -> String {
+    let is_added = |line: &str| command == "migrate" && line.contains("--wal-dir string");
+    let lines = text.split_inclusive('\n');
+    lines.filter(|line| !is_added(line)).collect()
 }
 
 /// Cuts off most of the zeros that a file ends with, which are reserved space: the scene is copied often.
@@ -206,6 +214,7 @@ fn help_of_the_real_commands_is_the_real_help() {
     ] {
         let args: Vec<&str> = line.split(' ').collect();
         let ours = run(Path::new(env!("CARGO_BIN_EXE_etcdutl")), &args);
+        let ours = without_added_flags(args[0], &ours);
         assert_eq!(ours, run(&real, &args), "etcdutl {line}");
     }
 }

@@ -196,9 +196,7 @@ fn stored(tool: &Etcdctl) -> Vec<(String, String)> {
 
 fn expected(name: &str) -> Vec<(String, String)> {
     let mut keys = v2_keys();
-    if has_ttl() {
-        keys.push(("/ttl".to_owned(), "short".to_owned()));
-    }
+    keys.push(("/ttl".to_owned(), "short".to_owned()));
     if name.ends_with("-mixed") {
         keys.extend(v3_keys());
     }
@@ -283,16 +281,59 @@ fn keys_keep_their_order_and_leases_their_time() {
             );
             assert!(fields.contains("\"Version\" : 1\n"), "{fields}");
         }
-        if has_ttl() {
-            let fields = tool.ok(&["get", "/ttl", "-w", "fields"]);
-            let lease = fields
-                .lines()
-                .find_map(|line| line.strip_prefix("\"Lease\" : "));
-            let lease: i64 = lease.unwrap().parse().unwrap();
-            let left = tool.ok(&["lease", "timetolive", &format!("{lease:x}"), "--keys"]);
-            assert!(left.contains("attached keys([/ttl])"), "{left}");
-        }
+        let fields = tool.ok(&["get", "/ttl", "-w", "fields"]);
+        let lease = fields
+            .lines()
+            .find_map(|line| line.strip_prefix("\"Lease\" : "));
+        let lease: i64 = lease.unwrap().parse().unwrap();
+        let left = tool.ok(&["lease", "timetolive", &format!("{lease:x}"), "--keys"]);
+        assert!(left.contains("attached keys([/ttl])"), "{left}");
     }
+}
+
+/// Migrates a fresh copy of an archive with leases; returns the tool's output.
+fn migrate_with_leases(name: &str, args: &[&str]) -> String {
+    let unpacked = old::unpack(name);
+    let dir = unpacked.member("m1");
+    ok(&[&["migrate-v2", "--leases", text(&dir)], args].concat())
+}
+
+/// The expected values are constants, so they cannot depend on when the test runs.
+#[test]
+fn a_migration_does_not_depend_on_the_clock() {
+    // The snapshot of 3.4 covers its last SYNC; the log of 3.3 has none.
+    for (name, time, hash) in [
+        (
+            "2.3.8-v2only",
+            "2026-12-17T19:56:01.018910952Z",
+            "adff205fcf83bdd0",
+        ),
+        (
+            "3.3.27-v2only",
+            "2026-12-17T19:50:55.221Z",
+            "0afd785d9df127a5",
+        ),
+        (
+            "3.4.15-mixed",
+            "2026-12-17T19:51:05.943808221Z",
+            "077622d25b649021",
+        ),
+    ] {
+        let said = migrate_with_leases(name, &[]);
+        assert!(line(&said, "Leases").ends_with(time), "{name}: {said}");
+        assert_eq!(line(&said, "Hash"), hash, "{name}");
+    }
+}
+
+#[test]
+fn the_migration_hash_covers_the_ttls_of_leases() {
+    let at = |time| migrate_with_leases("3.4.15-mixed", &["--as-of", time]);
+    let (first, second) = (at("2026-12-20T00:00:00Z"), at("2026-12-20T00:00:01Z"));
+    assert_eq!(line(&first, "Migrated"), line(&second, "Migrated"));
+    assert_ne!(line(&first, "Hash"), line(&second, "Hash"));
+    let expired = at("2027-01-01T00:00:00Z");
+    assert_eq!(line(&expired, "Note"), "1 key with a time to live left out");
+    assert_eq!(run(&["migrate-v2", "dir", "--as-of=now"]).code, 128);
 }
 
 #[test]
@@ -304,10 +345,12 @@ fn what_is_chosen_is_left_out_or_taken_along() {
         "\
 Migrated    13 keys of the v2 API, at revisions 35 to 50
 Note        1 key with a time to live left out
+Hash        {1}
 Kept        the old data, as {0}/member.v2
 Next        start etcd on {0}
 ",
-        dir.display()
+        dir.display(),
+        line(&said, "Hash")
     );
     assert_eq!(said, want);
     assert_eq!(run(&["migrate-v2"]).code, 128);

@@ -3,7 +3,7 @@
 //! Everything here is about bytes: which method a path names ([`route`]), where a JSON value ends in a stream
 //! ([`Splitter`]), a JSON value as an encoded protobuf message ([`Schema::decode`]) and the way back ([`Renderer`]),
 //! errors as clients see them ([`error_body`], [`http_status`]). The forms and the texts of errors are those of
-//! etcd 3.7; `docs/gateway.md` describes them.
+//! etcd 3.7; `docs/reference/json-api.md` describes them.
 //!
 //! Messages go from JSON to their encoded form and back without ever being a Rust value: a table made of the
 //! `.proto` files says what the fields are called.

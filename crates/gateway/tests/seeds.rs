@@ -1,4 +1,4 @@
-//! A short run of fuzz target `gateway`, the same every time (docs/testing.md).
+//! A short run of fuzz target `gateway`, the same every time (docs/internals/testing.md).
 
 #![allow(clippy::disallowed_methods)]
 

@@ -2,14 +2,11 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
-
-use crate::wake::Ready;
 
 /// A piece that waits and is shorter than this takes the next one in: each costs memory that the windows do not count.
 const SHORT: usize = 1024;
@@ -106,7 +103,6 @@ enum End {
 #[derive(Debug)]
 pub(crate) struct Inbox {
     state: Mutex<State>,
-    ready: Arc<Ready>,
     /// Wakes the stream, so that its client may send more.
     stream: Waker,
     /// So many bytes have to be read before that is worth it.
@@ -125,10 +121,9 @@ struct State {
 }
 
 impl Inbox {
-    pub fn new(ready: &Arc<Ready>, stream: Waker, step: usize) -> Self {
+    pub fn new(stream: Waker, step: usize) -> Self {
         Self {
             state: Mutex::default(),
-            ready: Arc::clone(ready),
             stream,
             step,
         }
@@ -198,9 +193,7 @@ impl Inbox {
         };
         let before = state.read;
         state.read += bytes.len();
-        // Looked at under the lock: the connection collects after it has become hungry.
-        let hungry = self.ready.hungry.load(Ordering::Relaxed);
-        let worth_it = hungry || (before < self.step && state.read >= self.step);
+        let worth_it = before < self.step && state.read >= self.step;
         drop(state);
         if worth_it {
             self.stream.wake_by_ref();

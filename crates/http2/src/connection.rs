@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 use http::Method;
 
+use crate::backlog::Backlog;
 use crate::field::Value;
 use crate::frame::{self, HEAD, Head, MAX_PAYLOAD, Reason, flag, kind, setting};
 use crate::heads::Heads;
@@ -97,9 +98,8 @@ pub(crate) struct Connection<S: Service> {
     life: Life,
     ready: Arc<Ready>,
     woken: Vec<usize>,
-    /// Bytes the client may still send, on all streams.
-    receive_window: i64,
-    /// Bytes that were read and that it was not told of.
+    backlog: Backlog,
+    /// Received bytes for which the connection window was not returned yet.
     credit: usize,
     idle_frames: u32,
     /// Frames with data since something was last written, or could have been.
@@ -135,7 +135,7 @@ impl<S: Service> Connection<S> {
             life: Life::Open,
             ready: Arc::default(),
             woken: Vec::new(),
-            receive_window: i64::from(options.connection_window.max(DEFAULT_WINDOW)),
+            backlog: Backlog::default(),
             credit: 0,
             idle_frames: 0,
             asked: 0,
@@ -229,7 +229,7 @@ impl<S: Service> Connection<S> {
         self.sender.goaway(self.last_id, fault.reason, fault.text);
         self.life = Life::Over;
         for stream in &mut self.streams {
-            stream.close();
+            self.backlog.remove(stream.close());
         }
         self.places.clear();
         self.new.clear();
@@ -335,17 +335,9 @@ impl<S: Service> Connection<S> {
         }
         // Padding counts, too.
         let length = payload.len();
-        self.receive_window -= length as i64;
-        if self.receive_window < 0 {
-            return Err(fault(
-                Reason::FlowControl,
-                "the connection's window is exceeded",
-            ));
-        }
-        self.look_for_credit();
+        self.credit(length);
         let data = frame::without_padding(head, payload).ok_or(protocol("too much padding"))?;
         let Some(&place) = self.places.get(&head.stream) else {
-            self.credit(length);
             if !self.was_left(head) {
                 self.sender.reset(head.stream, Reason::StreamClosed);
             }
@@ -359,6 +351,7 @@ impl<S: Service> Connection<S> {
         }
         let stream = &mut self.streams[place];
         stream.unread += length;
+        self.backlog.add(length);
         stream.receive_window -= length as i64;
         if !stream.remote_open {
             self.refuse(place, Reason::StreamClosed);
@@ -385,6 +378,9 @@ impl<S: Service> Connection<S> {
         self.read(place, length - rest.len());
         if head.has(flag::END_STREAM) {
             self.end_of_request(place);
+        }
+        if self.backlog.is_over_limit() {
+            self.shed_backlog();
         }
         Ok(())
     }
@@ -590,7 +586,7 @@ impl<S: Service> Connection<S> {
         let unread = stream.close();
         self.free.push(place);
         self.calls_changed = true;
-        self.credit(unread);
+        self.backlog.remove(unread);
     }
 
     /// Tells the client that the end comes. Returns at once; see [`Self::is_over`].

@@ -13,6 +13,7 @@
 // Connections live in real time: clients are asked whether they are there, and have to go after a while.
 #![allow(clippy::disallowed_methods)]
 
+mod backlog;
 mod body;
 mod connection;
 mod encoder;

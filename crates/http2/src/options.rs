@@ -9,7 +9,7 @@ pub struct Options {
     pub max_concurrent_streams: Option<u32>,
     /// Bytes a client may send ahead of the reader of one request.
     pub stream_window: u32,
-    /// Bytes a client may send ahead of the readers of all its requests.
+    /// Bytes a client may have in flight on the connection. The window is returned on receipt.
     pub connection_window: u32,
     /// Bytes of a request's headers, each with 32 bytes more than its name and value have.
     pub max_header_list: usize,

@@ -11,8 +11,6 @@ use std::task::{Wake, Waker};
 #[derive(Debug, Default)]
 pub(crate) struct Ready {
     state: Mutex<State>,
-    /// The client may hardly send more: whoever reads something of a request says so at once.
-    pub hungry: AtomicBool,
 }
 
 #[derive(Debug, Default)]

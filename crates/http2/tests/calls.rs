@@ -573,6 +573,56 @@ fn readers_elsewhere_keep_the_connection_going() {
     });
 }
 
+/// Opens `count` calls that never read their request, and fills their stream windows.
+async fn stall(
+    client: &h2::client::SendRequest<Bytes>,
+    count: usize,
+) -> Vec<(h2::client::ResponseFuture, h2::SendStream<Bytes>)> {
+    let mut streams = Vec::new();
+    // The first response shows that the client has the server's settings.
+    call(client, "/", Vec::new()).await.unwrap();
+    for _ in 0..count {
+        let mut ready = client.clone().ready().await.unwrap();
+        let request = Request::post("http://localhost/silent").body(()).unwrap();
+        let (response, mut body) = ready.send_request(request, false).unwrap();
+        body.send_data(vec![1; 1 << 20].into(), false).unwrap();
+        streams.push((response, body));
+    }
+    streams
+}
+
+#[test]
+fn stalled_streams_do_not_block_their_connection() {
+    run(async {
+        let echo = Echo::default();
+        let client = connect(serve(&echo, Options::default(), &CancellationToken::new())).await;
+        let _stalled = stall(&client, 10).await;
+        let request = Bytes::from(vec![2; 3 << 20]);
+        let (response, _) = call(&client, "/", vec![request.clone()]).await.unwrap();
+        assert!(response == request);
+        assert_eq!(
+            echo.dropped.load(Ordering::Relaxed),
+            2,
+            "no stalled call was reset"
+        );
+    });
+}
+
+#[test]
+fn stalled_streams_are_reset_when_they_exceed_the_memory_bound() {
+    run(async {
+        let echo = Echo::default();
+        let client = connect(serve(&echo, Options::default(), &CancellationToken::new())).await;
+        let _stalled = stall(&client, 80).await;
+        // One completed call, and those of the 80 MiB that do not fit into 64 MiB.
+        while echo.dropped.load(Ordering::Relaxed) < 1 + 16 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        let (response, _) = call(&client, "/", vec!["ping".into()]).await.unwrap();
+        assert_eq!(response, "ping");
+    });
+}
+
 /// Reads requests in tasks of their own and never answers.
 #[derive(Default)]
 struct Elsewhere {

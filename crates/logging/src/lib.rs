@@ -2,7 +2,7 @@
 //!
 //! Crates log through the `tracing` macros; this crate renders what they say as the JSON or console
 //! lines operators and tools know from etcd, and writes them to the outputs the flags name. See
-//! `docs/logging.md` for the rules and for how to log lists, durations and ids.
+//! `docs/operating/logging.md` for the rules and for how to log lists, durations and ids.
 //!
 //! Architecture invariant: no crate but the programs sets logging up; everybody else only says
 //! things. A log line never fails the work it reports on.
@@ -19,6 +19,7 @@ mod level;
 mod output;
 mod queue;
 mod record;
+mod redact;
 mod rotate;
 mod sampler;
 mod subscriber;
@@ -34,4 +35,5 @@ pub use global::{
 pub use gotext::GoDuration;
 pub use level::Level;
 pub use record::Record;
+pub use redact::{REDACTED, redact_login, redact_variable};
 pub use value::{Hex, Json, Value};

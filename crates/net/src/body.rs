@@ -1,18 +1,31 @@
 //! Bodies of requests, whichever protocol they came by.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 
+use crate::parting::Activity;
+
 /// What a client sends with a request, as it arrives.
 #[derive(Debug)]
 pub enum Incoming {
     /// Over HTTP/1.
-    Http1(hyper::body::Incoming),
+    Http1(hyper::body::Incoming, Arc<Activity>),
     /// Over HTTP/2.
     Http2(http2::Body),
+}
+
+impl Incoming {
+    /// Declares that the response may be delayed indefinitely. The call is then canceled when an HTTP/1 client closes its
+    /// side of the connection. HTTP/2 clients cancel calls explicitly.
+    pub fn set_blocking(&self) {
+        if let Self::Http1(_, activity) = self {
+            activity.set_blocking();
+        }
+    }
 }
 
 /// A request whose end will not come.
@@ -35,7 +48,7 @@ impl Body for Incoming {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Interrupted>>> {
         match self.get_mut() {
-            Self::Http1(body) => {
+            Self::Http1(body, _) => {
                 let next = Pin::new(body).poll_frame(cx);
                 next.map(|next| next.map(|frame| frame.map_err(Interrupted::Http1)))
             }
@@ -48,14 +61,14 @@ impl Body for Incoming {
 
     fn is_end_stream(&self) -> bool {
         match self {
-            Self::Http1(body) => body.is_end_stream(),
+            Self::Http1(body, _) => body.is_end_stream(),
             Self::Http2(body) => body.is_end_stream(),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match self {
-            Self::Http1(body) => body.size_hint(),
+            Self::Http1(body, _) => body.size_hint(),
             Self::Http2(body) => body.size_hint(),
         }
     }

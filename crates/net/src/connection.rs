@@ -161,7 +161,7 @@ async fn serve_http1(
     let io = Repaired::new(io, first, Arc::clone(&activity));
     let service = service_fn(move |request: Request<hyper::body::Incoming>| {
         let call = activity.call();
-        let mut request = request.map(Incoming::Http1);
+        let mut request = request.map(|body| Incoming::Http1(body, Arc::clone(&activity)));
         if let Some(secured) = &requests.secured {
             request.extensions_mut().insert(Arc::clone(secured));
         }

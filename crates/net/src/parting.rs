@@ -1,12 +1,14 @@
-//! HTTP/1 clients that close their side of the connection after the request, as `printf … | nc` does. They get their
-//! answer. Whoever closed both sides looks the same until something is sent, so an answer that does not come forward
-//! is given up after a while: a watch on a quiet key would last for ever.
+//! Disconnect detection for HTTP/1 clients that are waiting for a response.
+//!
+//! A client that half-closes after its request, as `printf … | nc` does, cannot be told from one that has gone away until
+//! the server writes. Ordinary calls therefore continue, and blocking calls (locks, campaigns, watches) are canceled.
 
+use std::collections::VecDeque;
 use std::future::Future as _;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -14,32 +16,40 @@ use http_body::{Body, Frame, SizeHint};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-/// How long nothing of an answer may be sent to a client that has closed its side. Requests that wait for a leader
-/// are refused sooner.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long an ordinary call may write nothing to a half-closed client. Requests that wait for a leader time out sooner.
+const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long after its start or its last write a blocking call survives the client's end of input. This lets a half-closed
+/// client take a free lock; a call that has waited longer is canceled at once.
+const BLOCKING_GRACE: Duration = Duration::from_millis(250);
+/// Bytes that are read ahead during a blocking call, to find the end of input after pipelined data.
+const MAX_READ_AHEAD_BYTES: usize = 64 << 10;
 
-/// The requests of a connection that are not answered completely.
+/// The calls in progress on one HTTP/1 connection.
 #[derive(Debug, Default)]
-pub(super) struct Activity(AtomicUsize);
+pub struct Activity {
+    calls: AtomicUsize,
+    blocking: AtomicBool,
+}
 
 impl Activity {
-    /// A request has come; its answer ends with what is returned.
-    pub fn call(self: &Arc<Self>) -> OpenCall {
-        self.0.fetch_add(1, Ordering::Relaxed);
+    /// Registers a request. The call ends when the returned guard is dropped.
+    pub(super) fn call(self: &Arc<Self>) -> OpenCall {
+        self.calls.fetch_add(1, Ordering::Relaxed);
         OpenCall(Arc::clone(self))
     }
 
-    fn has_calls(&self) -> bool {
-        self.0.load(Ordering::Relaxed) > 0
+    /// Marks the current call as one that may wait indefinitely.
+    pub(super) fn set_blocking(&self) {
+        self.blocking.store(true, Ordering::Relaxed);
     }
 }
 
-/// A request that is not answered completely.
+/// A request whose response is not complete.
 #[derive(Debug)]
 pub(super) struct OpenCall(Arc<Activity>);
 
 impl OpenCall {
-    /// The body of this request's answer.
+    /// Ties the call to the body of its response.
     pub fn body<B>(self, body: B) -> Observed<B> {
         Observed { body, _call: self }
     }
@@ -47,11 +57,12 @@ impl OpenCall {
 
 impl Drop for OpenCall {
     fn drop(&mut self) {
-        self.0.0.fetch_sub(1, Ordering::Relaxed);
+        self.0.calls.fetch_sub(1, Ordering::Relaxed);
+        self.0.blocking.store(false, Ordering::Relaxed);
     }
 }
 
-/// A body with which a request is answered completely.
+/// A response body that ends its call when it is dropped.
 #[derive(Debug)]
 pub(super) struct Observed<B> {
     body: B,
@@ -78,64 +89,94 @@ impl<B: Body + Unpin> Body for Observed<B> {
     }
 }
 
-/// Notices that the client has closed its side while it waits for an answer.
+/// Detects that the client has closed its side while it waits for a response.
 #[derive(Debug)]
 pub(super) struct Parting {
     activity: Arc<Activity>,
-    /// A byte that came instead of the end.
-    next: Option<u8>,
-    /// Runs since the client has closed its side.
-    left: Option<Pin<Box<Sleep>>>,
+    /// Bytes that arrived instead of the end of input.
+    read_ahead: VecDeque<u8>,
+    /// When the current blocking call started or last wrote.
+    blocked_since: Option<Instant>,
+    /// Runs once the client has closed its side.
+    timeout: Option<Pin<Box<Sleep>>>,
 }
 
 impl Parting {
     pub fn new(activity: Arc<Activity>) -> Self {
         Self {
             activity,
-            next: None,
-            left: None,
+            read_ahead: VecDeque::new(),
+            blocked_since: None,
+            timeout: None,
         }
     }
 
-    /// Gives out what was read in search of the end.
+    /// Moves bytes that were read ahead into `buffer`. Returns whether there were any.
     pub fn give(&mut self, buffer: &mut ReadBuf<'_>) -> bool {
-        let next = self.next.take();
-        buffer.put_slice(next.as_slice());
-        next.is_some()
+        if self.read_ahead.is_empty() {
+            return false;
+        }
+        let count = self.read_ahead.len().min(buffer.remaining());
+        buffer.put_slice(&self.read_ahead.make_contiguous()[..count]);
+        self.read_ahead.drain(..count);
+        true
     }
 
-    /// Something was sent.
+    /// Restarts the timeouts after a write.
     pub fn progress(&mut self) {
-        if let Some(left) = &mut self.left {
-            left.as_mut().reset(Instant::now() + PATIENCE);
+        self.blocked_since = None;
+        if let Some(timeout) = &mut self.timeout {
+            timeout.as_mut().reset(Instant::now() + HALF_CLOSED_TIMEOUT);
         }
     }
 
-    /// Looks for the end, and fails when the client is gone. To be called whenever the connection is looked after:
-    /// while a request is answered the library reads nothing.
+    /// Checks for the end of input and fails when the client counts as gone. Must be called whenever the connection is
+    /// polled: hyper does not read while it waits for a response.
     pub fn poll(
         &mut self,
         io: &mut (impl AsyncRead + Unpin),
         cx: &mut Context<'_>,
     ) -> io::Result<()> {
-        if self.next.is_some() || !self.activity.has_calls() {
+        if self.activity.calls.load(Ordering::Relaxed) == 0 {
             return Ok(());
         }
-        if self.left.is_none() {
-            let mut byte = [0];
-            let mut buffer = ReadBuf::new(&mut byte);
-            if Pin::new(io).poll_read(cx, &mut buffer)?.is_pending() {
-                return Ok(());
-            }
-            self.next = buffer.filled().first().copied();
-            if self.next.is_some() {
-                return Ok(());
-            }
-            self.left = Some(Box::pin(tokio::time::sleep(PATIENCE)));
+        let blocking = self.activity.blocking.load(Ordering::Relaxed);
+        let since = blocking.then(|| *self.blocked_since.get_or_insert_with(Instant::now));
+        let limit = if blocking { MAX_READ_AHEAD_BYTES } else { 1 };
+        if self.timeout.is_none() && self.reached_end(io, cx, limit)? {
+            self.timeout = Some(Box::pin(tokio::time::sleep(HALF_CLOSED_TIMEOUT)));
         }
-        match self.left.as_mut().map(|left| left.as_mut().poll(cx)) {
-            Some(Poll::Ready(())) => Err(io::ErrorKind::ConnectionAborted.into()),
-            _ => Ok(()),
+        let Some(timeout) = &mut self.timeout else {
+            return Ok(());
+        };
+        if let Some(since) = since {
+            timeout.as_mut().reset(since + BLOCKING_GRACE);
         }
+        match timeout.as_mut().poll(cx) {
+            Poll::Ready(()) => Err(io::ErrorKind::ConnectionAborted.into()),
+            Poll::Pending => Ok(()),
+        }
+    }
+
+    /// Reads ahead until `limit` bytes are buffered. Returns whether the input has ended.
+    fn reached_end(
+        &mut self,
+        io: &mut (impl AsyncRead + Unpin),
+        cx: &mut Context<'_>,
+        limit: usize,
+    ) -> io::Result<bool> {
+        let mut bytes = [0; 256];
+        while self.read_ahead.len() < limit {
+            let room = bytes.len().min(limit - self.read_ahead.len());
+            let mut buffer = ReadBuf::new(&mut bytes[..room]);
+            if Pin::new(&mut *io).poll_read(cx, &mut buffer)?.is_pending() {
+                break;
+            }
+            if buffer.filled().is_empty() {
+                return Ok(true);
+            }
+            self.read_ahead.extend(buffer.filled());
+        }
+        Ok(false)
     }
 }

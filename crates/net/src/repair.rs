@@ -111,8 +111,10 @@ impl<I: AsyncRead + Unpin> AsyncRead for Repaired<I> {
             buffer.put_slice(&this.begun[..count]);
             this.begun.drain(..count);
         } else if this.parting.give(buffer) {
-            // More may be there; an error shows again at the next read.
-            let _ = Pin::new(&mut this.io).poll_read(cx, buffer);
+            if buffer.remaining() > 0 {
+                // More may be there; an error shows again at the next read.
+                let _ = Pin::new(&mut this.io).poll_read(cx, buffer);
+            }
         } else {
             ready!(Pin::new(&mut this.io).poll_read(cx, buffer))?;
         }

@@ -1,4 +1,4 @@
-//! Spans on their way to an OpenTelemetry collector over gRPC (`docs/observability.md`).
+//! Spans on their way to an OpenTelemetry collector over gRPC (`docs/operating/monitoring.md`).
 //!
 //! A [`Tracer`] decides whether a request is traced and takes finished [`Span`]s into a bounded queue; a thread of its
 //! own sends them in batches. What does not fit is dropped and counted: tracing never makes a request wait.

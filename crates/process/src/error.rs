@@ -1,7 +1,7 @@
 //! Why a process ends that would have gone on.
 
 /// Why a member did not start, in the form operators of etcd know: what is logged and how the process
-/// ends (docs/operations.md, exit codes).
+/// ends (docs/operating/install.md, exit codes).
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// Most failures: logged as fatal with the message `discovery failed`, exit code 1.

@@ -1,4 +1,4 @@
-//! Profiles of the running process in the format of `go tool pprof` (`docs/observability.md`).
+//! Profiles of the running process in the format of `go tool pprof` (`docs/operating/monitoring.md`).
 //!
 //! [`cpu`] samples where threads spend their time; [`Table`] writes any numbers with a path each as a profile, which
 //! is how memory and threads are shown.

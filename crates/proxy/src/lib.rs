@@ -4,7 +4,7 @@
 //! * [`grpc`] answers the client API with the words of members. Equal watchers share one watcher of a member, leases are
 //!   renewed on one stream, serializable reads are remembered for a moment.
 //!
-//! `docs/proxy.md` is the manual.
+//! `docs/operating/proxies.md` is the manual.
 //!
 //! Architecture invariant: a proxy keeps nothing that a client could miss after the proxy is gone.
 
@@ -14,6 +14,7 @@
 pub mod gateway;
 pub mod grpc;
 mod members;
+mod upstream;
 mod watch;
 
 use std::ffi::OsString;

@@ -1,4 +1,4 @@
-//! Lines about what took too long (docs/observability.md): `apply request took too long`, `request stats`.
+//! Lines about what took too long (docs/operating/monitoring.md): `apply request took too long`, `request stats`.
 //!
 //! Nothing here runs before something was slow, except taking the time. The request's text is made from its encoded
 //! form then; values, passwords and tokens are never in it.

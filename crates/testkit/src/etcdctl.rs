@@ -73,6 +73,7 @@ impl Etcdctl {
 
     /// The command, ready to be started: closed standard input, captured output.
     pub fn command<A: Into<OsString>>(&self, args: impl IntoIterator<Item = A>) -> Command {
+        crate::signals::reset_for_children();
         let mut command = Command::new(&self.program);
         if let Some(endpoint) = &self.endpoint {
             command.arg(format!("--endpoints={endpoint}"));

@@ -1,7 +1,7 @@
 //! What the integration tests are made of: real etcd programs, our own server as a child process, command
 //! line and gRPC clients, and the runner that plays the same requests to two servers and compares every answer.
 //!
-//! `docs/testing.md` says how to run and extend the tests. Nothing here is linked into a program.
+//! `docs/internals/testing.md` says how to run and extend the tests. Nothing here is linked into a program.
 //!
 //! A test that needs something the machine lacks (Go, the network, root) asks for it through [`need!`]: it then
 //! passes after printing `skipped: …`, or fails when `CI=true`, so that a pipeline cannot lose its tests silently.
@@ -38,6 +38,7 @@ pub mod rng;
 pub mod scene;
 pub mod scrape;
 pub mod server;
+pub mod signals;
 pub mod skip;
 pub mod syncs;
 pub mod tmpfs;

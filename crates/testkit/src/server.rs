@@ -520,6 +520,7 @@ impl Server {
         let mut words: Vec<std::ffi::OsString> =
             self.config.wrapper.iter().map(Into::into).collect();
         words.push(self.config.program.clone().into());
+        crate::signals::reset_for_children();
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]);
         for (name, _) in std::env::vars_os() {

@@ -442,17 +442,27 @@ async fn issue_18055_a_second_snapshot_comes_before_the_first_is_applied() {
     let mut cluster = Cluster::start_as(&vec![program; 3], &args, testkit::Builder::failpoints);
     let load = Checked::start(&cluster, Config::default()).await;
     let late = (cluster.leader().await + 1) % 3;
-    cluster.servers[late].kill();
-    load.go_on(300).await;
+    let received = |server: &Server| server.log().matches("received and saved database").count();
     let terms = "applyBeforeOpenSnapshot=1*sleep(\"50s\")";
     cluster.servers[late].set_env("GOFAIL_FAILPOINTS", terms);
-    cluster.servers[late].start_again();
-    let start = Instant::now();
-    let received = |server: &Server| server.log().matches("received and saved database").count();
-    while received(&cluster.servers[late]) == 0 {
-        assert!(start.elapsed() < wait::PATIENCE, "no snapshot comes");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    // A leader that has recently sent any snapshot keeps its log, and the member catches up from that. Then try again.
+    let first_attempt = Instant::now();
+    let start = loop {
+        let server = &mut cluster.servers[late];
+        server.kill();
+        load.go_on(300).await;
+        server.start_again();
+        let start = Instant::now();
+        while received(server) == 0 && !server.log().contains("ready to serve client requests") {
+            assert!(start.elapsed() < wait::PATIENCE, "it does not catch up");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        if received(server) > 0 {
+            break start;
+        }
+        let is_in_time = first_attempt.elapsed() < wait::PATIENCE;
+        assert!(is_in_time, "no snapshot comes");
+    };
     load.go_on(200).await;
     // It stands still until the leader, which keeps its log for half a minute after a snapshot, has gone on without it.
     cluster.servers[late].pause();

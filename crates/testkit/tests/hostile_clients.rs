@@ -1,6 +1,6 @@
 //! Clients that are broken or mean. Whatever they do, memory stays bounded and a well-behaved client is served.
 //!
-//! Each test prints what it measured (`--nocapture`); `docs/RELIABILITY.md` has the figures. `STELE_LONG=1` makes
+//! Each test prints what it measured (`--nocapture`); `docs/reference/guarantees.md` has the figures. `STELE_LONG=1` makes
 //! the crowds bigger.
 
 #![allow(clippy::disallowed_methods)]

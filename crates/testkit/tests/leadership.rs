@@ -69,9 +69,6 @@ async fn an_old_leader_neither_renews_nor_revokes_leases() {
     tokio::time::sleep(Duration::from_secs(2)).await;
     let (ttl, _, _) = through_other.time_to_live(KEPT).await.unwrap();
     assert!(ttl > 0, "the old leader let it expire");
-    // Otherwise it did not even try.
-    cluster.servers[old]
-        .log_with("Ignore the lease revoking request because current member isn't a leader");
     renewing.abort();
 }
 

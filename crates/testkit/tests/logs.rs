@@ -51,7 +51,7 @@ fn shape(line: &Line) -> String {
     )
 }
 
-/// Shapes that only one of the two has, apart from those that are known to differ (docs/observability.md).
+/// Shapes that only one of the two has, apart from those that are known to differ (docs/operating/monitoring.md).
 fn differences(ours: &[Line], real: &[Line], known: &[&str]) -> (Vec<String>, Vec<String>) {
     let shapes = |lines: &[Line]| -> BTreeSet<String> {
         let wanted = lines

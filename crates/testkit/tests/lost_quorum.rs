@@ -1,4 +1,4 @@
-//! `--force-new-cluster`: one member goes on after the others are lost.
+//! Lost members and lost quorums: `--force-new-cluster`, wiped directories, and voters missing from the database.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -248,4 +248,117 @@ async fn ours_joins_real_ones_again_without_its_files() {
 async fn a_real_one_joins_ours_again_without_its_files() {
     let real = need!(interop::etcd(Version::V37));
     joins_without_files(&[own::etcd(), real, own::etcd()], 1).await;
+}
+
+/// Member 0 rejects two learners, restarts with a higher limit and accepts another one, which becomes a voter. No single
+/// limit explains its log. Returns the cluster and the id of the new voter.
+async fn cluster_with_raised_learner_limit() -> (Cluster, u64) {
+    let ours = own::etcd();
+    let args = ["--max-learners=9", "--strict-reconfig-check=false"];
+    let mut cluster = Cluster::start(&[&ours], &args);
+    restart_with_limit(&mut cluster.servers[0], 1);
+    cluster.join(0, &ours, true).await;
+    let mut clients = Clients::new(&cluster.servers[0].url());
+    for port in [1, 2] {
+        let request = pb::MemberAddRequest {
+            peer_urls: vec![format!("http://127.0.0.1:{port}")],
+            is_learner: true,
+        };
+        let error = clients.cluster.member_add(request).await.unwrap_err();
+        assert!(error.message().contains("too many learner"), "{error}");
+    }
+    restart_with_limit(&mut cluster.servers[0], 3);
+    let id = cluster.join(0, &ours, true).await;
+    let mut clients = Clients::new(&cluster.servers[0].url());
+    let (request, start) = (pb::MemberPromoteRequest { id }, Instant::now());
+    while let Err(error) = clients.cluster.member_promote(request).await {
+        // An earlier attempt can take effect after it has timed out.
+        if error
+            .message()
+            .ends_with("can only promote a learner member")
+        {
+            break;
+        }
+        assert!(start.elapsed() < wait::PATIENCE, "{error}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    put(&mut clients, "before").await;
+    (cluster, id)
+}
+
+fn restart_with_limit(server: &mut Server, max_learners: usize) {
+    server.stop();
+    // The last occurrence of a flag wins.
+    server.add_arg(&format!("--max-learners={max_learners}"));
+    server.restart().unwrap();
+}
+
+/// Exit code and output of `etcdutl check`.
+fn check(server: &Server) -> (Option<i32>, String) {
+    let mut command = std::process::Command::new(own::etcdutl());
+    let output = command
+        .arg("check")
+        .arg(server.data_dir())
+        .output()
+        .unwrap();
+    let report = String::from_utf8_lossy(&output.stdout).into_owned();
+    (output.status.code(), report)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_keeps_the_members_whatever_the_learner_limit_is() {
+    let (mut cluster, voter) = cluster_with_raised_learner_limit().await;
+    let server = &mut cluster.servers[0];
+    let before = members_of(&mut Clients::new(&server.url())).await;
+    assert!(before.len() == 3 && before.contains(&voter));
+    for limit in [3, 1] {
+        restart_with_limit(server, limit);
+        let mut clients = Clients::new(&server.url());
+        put(&mut clients, "after").await;
+        assert_eq!(members_of(&mut clients).await, before, "limit {limit}");
+        assert!(!server.log().contains("repaired the members"));
+    }
+    server.stop();
+    let (code, report) = check(server);
+    assert_eq!(code, Some(0), "{report}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_whose_database_lost_a_voter_starts_only_when_forced() {
+    let (mut cluster, voter) = cluster_with_raised_learner_limit().await;
+    for server in cluster.servers.iter_mut().rev() {
+        server.stop();
+    }
+    let server = &mut cluster.servers[0];
+    let (path, voter) = (
+        server.data_dir().join("member/snap/db"),
+        format!("{voter:x}"),
+    );
+    let fs = std::sync::Arc::new(disk::RealFs);
+    let db = bbolt::Db::open(fs, &path, bbolt::Options::default()).unwrap();
+    let mut tx = db.write().unwrap();
+    let mut members = tx.bucket(b"members").unwrap().unwrap();
+    assert!(members.delete(voter.as_bytes()).unwrap());
+    tx.commit().unwrap();
+    db.close().unwrap();
+
+    let reason = format!("lacks voting members [{voter}]");
+    let (code, report) = check(server);
+    assert!(code == Some(1) && report.contains(&reason), "{report}");
+    let error = server
+        .restart()
+        .expect_err("it starts as a smaller cluster");
+    assert!(error.to_string().contains(&reason), "{error}");
+
+    server.add_arg("--force-new-cluster");
+    for _ in 0..2 {
+        server.restart().unwrap();
+        let mut clients = Clients::new(&server.url());
+        put(&mut clients, "after").await;
+        assert_eq!(members_of(&mut clients).await.len(), 1);
+        server.stop();
+        server.remove_arg("--force-new-cluster");
+    }
+    let (code, report) = check(server);
+    assert_eq!(code, Some(0), "{report}");
 }

@@ -15,7 +15,7 @@ use testkit::{Cluster, Server, need, own, wait, web};
 
 type Families = BTreeMap<String, Family>;
 
-/// Prefixes of what is not compared: what is ours alone (docs/observability.md).
+/// Prefixes of what is not compared: what is ours alone (docs/operating/monitoring.md).
 const APART: [&str; 1] = ["stele_"];
 
 /// Labels whose values differ between any two servers.

@@ -12,7 +12,7 @@ use testkit::raw::{
 };
 use testkit::raw_call::message;
 use testkit::raw_http::{Connection, Until, exchange, request};
-use testkit::{Server, own};
+use testkit::{Server, own, wait};
 
 const LIMIT: Duration = Duration::from_secs(30);
 const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -373,6 +373,47 @@ fn a_client_may_close_its_side_after_the_request() {
     let put = format!("POST /v3/kv/put HTTP/1.0\r\nContent-Length: {length}\r\n\r\n{put}");
     let told = half_closed(&server, &put);
     assert!(told.starts_with("200 {\"header\""), "{told}");
+}
+
+/// The limit is below the 10 s after which any silent call of a half-closed client is canceled.
+#[test]
+fn blocking_calls_end_when_their_http1_client_disconnects() {
+    let server = server();
+    let post =
+        |path: &str, body: &str| request("POST", &format!("/v3/{path}"), "", body.as_bytes());
+    let call =
+        |path, body: &str| exchange(&server.endpoint(), &post(path, body), Until::End).text();
+    let wait_for_keys = |count: u8, limit| {
+        // All keys from "L" to "M".
+        let keys = || {
+            call(
+                "kv/range",
+                r#"{"key":"TA==","range_end":"TQ==","count_only":true}"#,
+            )
+        };
+        let reached = || {
+            keys()
+                .contains(&format!(r#""count":"{count}""#))
+                .then_some(())
+        };
+        wait::until(limit, reached).unwrap_or_else(|| panic!("expected {count} keys: {}", keys()));
+    };
+    for lease in [1, 2] {
+        call("lease/grant", &format!(r#"{{"ID":{lease},"TTL":600}}"#));
+    }
+    call("lock/lock", r#"{"name":"TA==","lease":1}"#);
+    for (path, trailing) in [
+        ("lock/lock", ""),
+        ("election/campaign", ""),
+        ("lock/lock", "\r\n"),
+    ] {
+        let mut waiter = Connection::open(&server.endpoint());
+        waiter.send(&post(path, r#"{"name":"TA==","lease":2}"#));
+        wait_for_keys(2, LIMIT);
+        waiter.send(trailing.as_bytes());
+        drop(waiter);
+        wait_for_keys(1, Duration::from_secs(9));
+    }
 }
 
 #[test]

@@ -20,9 +20,33 @@ pub(crate) struct Block {
     pub(crate) der: Vec<u8>,
 }
 
+/// The file with a line break in place of each byte order mark. A bundle that was concatenated from
+/// several files has a mark at the start of each part, and the parts may differ in their encoding.
+pub(crate) fn without_marks(file: &[u8]) -> Vec<u8> {
+    let mut text = Vec::with_capacity(file.len());
+    let mut has_utf16 = false;
+    let mut rest = file;
+    loop {
+        let (byte, after) = match rest {
+            [] => return text,
+            [0xEF, 0xBB, 0xBF, after @ ..] => (b'\n', after),
+            [0xFF, 0xFE, after @ ..] | [0xFE, 0xFF, after @ ..] => {
+                has_utf16 = true;
+                (b'\n', after)
+            }
+            [byte, after @ ..] => (*byte, after),
+        };
+        // PEM is ASCII, so dropping the zero bytes decodes UTF-16 of either byte order.
+        if byte != 0 || !has_utf16 {
+            text.push(byte);
+        }
+        rest = after;
+    }
+}
+
 /// The blocks of a file in its order, without damaged ones. Text between them does not count.
 pub(crate) fn blocks(file: &[u8]) -> Vec<Block> {
-    let text = gotext::unmarked(file);
+    let text = without_marks(file);
     let mut lines = text
         .split(|byte| matches!(byte, b'\r' | b'\n'))
         .map(<[u8]>::trim_ascii_end);

@@ -1,6 +1,6 @@
 //! What can be wrong with the configuration.
 
-/// Why TLS cannot be set up. Texts are etcd's and Go's (`docs/tls.md`).
+/// Why TLS cannot be set up. Texts are etcd's and Go's (`docs/reference/tls.md`).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// Only one of certificate and key was given.

@@ -3,7 +3,7 @@
 //! [`ServerTls`] accepts connections, [`ClientTls`] makes them. Both are built from [`TlsFiles`] (paths and rules, as
 //! flags give them) and a [`Protocol`] (versions and cipher suites). Files are looked at again at every handshake;
 //! a bad new version is reported and the good old one stays in use. What is checked, in which words it is refused,
-//! and where this differs from etcd is in `docs/tls.md`.
+//! and where this differs from etcd is in `docs/reference/tls.md`.
 //!
 //! Errors are texts in Go's words, because operators and their scripts look for those.
 

@@ -5,7 +5,7 @@ use rustls::pki_types::{
     CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer,
 };
 
-use crate::blocks::blocks;
+use crate::blocks::{blocks, without_marks};
 use crate::certificate::Certificate;
 use crate::{Error, malformed};
 
@@ -13,13 +13,13 @@ type Section = (SectionKind, Vec<u8>);
 
 /// The sections of a file that have a known type. Damaged ones end the list, as in Go.
 fn sections(file: &[u8]) -> impl Iterator<Item = Section> + use<> {
-    let text = gotext::unmarked(file);
+    let text = without_marks(file);
     let sections = Section::pem_slice_iter(&text).map_while(Result::ok);
     sections.collect::<Vec<_>>().into_iter()
 }
 
 fn has_marker(file: &[u8], marker: &str) -> bool {
-    let text = gotext::unmarked(file);
+    let text = without_marks(file);
     text.windows(marker.len())
         .any(|window| window == marker.as_bytes())
 }
@@ -173,5 +173,27 @@ mod tests {
         let both = format!("{KEY}{CERTIFICATE}{CERTIFICATE}");
         assert_eq!(chain(both.as_bytes()).unwrap().len(), 2);
         assert!(key(format!("{CERTIFICATE}{KEY}").as_bytes()).is_ok());
+    }
+
+    #[test]
+    fn a_bundle_joined_from_files_with_byte_order_marks_has_every_certificate() {
+        let marked = format!("\u{feff}{CERTIFICATE}");
+        let parts: [Vec<u8>; 4] = [
+            marked.clone().into(),
+            marked.trim_end().into(),
+            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        ];
+        for first in parts
+            .iter()
+            .map(Vec::as_slice)
+            .chain([CERTIFICATE.as_bytes()])
+        {
+            for second in &parts {
+                let bundle = [first, second].concat();
+                assert_eq!(certificates(&bundle).len(), 2);
+                assert_eq!(blocks(&bundle).len(), 2);
+            }
+        }
     }
 }

@@ -11,7 +11,7 @@ const MAX_LOOKUPS: usize = 64;
 
 /// Checks that a certificate names the remote address: as an address, through the names that address has, or through
 /// the addresses its own names have. A certificate without names fits everywhere. Rules and words are etcd's
-/// (`docs/tls.md`).
+/// (`docs/reference/tls.md`).
 pub(crate) async fn check(
     names: &Names,
     remote: Option<IpAddr>,

@@ -193,7 +193,7 @@ enum TrustSource {
 pub struct ServerTls(Arc<Inner>);
 
 impl ServerTls {
-    /// Checks and loads the files. Errors are etcd's (`docs/tls.md`); a bad revocation list is none: as in etcd,
+    /// Checks and loads the files. Errors are etcd's (`docs/reference/tls.md`); a bad revocation list is none: as in etcd,
     /// connections with client certificates are refused until it is good.
     pub fn new(
         files: &TlsFiles,

@@ -1,4 +1,4 @@
-//! Which client certificates a port accepts. Every verdict here was compared with etcd 3.7.3 (`docs/tls.md`).
+//! Which client certificates a port accepts. Every verdict here was compared with etcd 3.7.3 (`docs/reference/tls.md`).
 
 mod common;
 

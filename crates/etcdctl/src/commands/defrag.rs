@@ -7,7 +7,7 @@ use api::etcdserverpb::DefragmentRequest;
 use cli::{Command, Failure, exit};
 use gotext::GoDuration;
 
-use super::endpoint::{CLUSTER, client_of, endpoints};
+use super::targets::{CLUSTER, client_of, endpoints};
 use crate::{Ctl, online};
 
 pub(super) fn command() -> Command {
@@ -22,10 +22,11 @@ pub(super) fn command() -> Command {
 /// One member after the other, so that the others can serve.
 async fn defrag(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let mut failed = false;
-    for endpoint in endpoints(ctl).await? {
-        let client = client_of(ctl, &endpoint).await?;
+    let all = endpoints(ctl).await?;
+    for endpoint in &all {
+        let client = client_of(ctl, endpoint, &all).await?;
         let begun = Instant::now();
-        let answer = client.defragment(DefragmentRequest {}).await;
+        let answer = async { client?.defragment(DefragmentRequest {}).await }.await;
         let took = GoDuration(begun.elapsed());
         match answer {
             Ok(_) => {

@@ -1,9 +1,9 @@
 //! `etcdctl elect`.
 
 use cli::{Command, Failure, Flag};
-use client::{Client, Leadership, Session};
+use client::{Client, Error, Session};
 
-use super::hold::hold;
+use super::hold::{close, lost, read_held, while_alive};
 use crate::signals::Stop;
 use crate::{Ctl, SESSION_TTL, online};
 
@@ -64,27 +64,44 @@ async fn campaign(
     let session = Session::new(client, SESSION_TTL)
         .await
         .map_err(Failure::error)?;
-    // Until here there is nothing to give back.
+    // Signal handlers are installed only now: until here there is nothing to release.
     let mut stop = Stop::new()?;
-    let election = client.election(name);
-    let elected = Box::pin(election.campaign(&session, proposal));
-    let Some((held, office)) = hold(client, &mut stop, elected, Leadership::key).await? else {
-        // What cannot be given back now goes with the lease.
-        let _ = session.close().await;
-        return Err(Failure::error("context canceled"));
+    let led = lead(ctl, &session, name, proposal, &mut stop).await;
+    close(session).await;
+    led
+}
+
+/// Waits for the election, prints the result and leads until a signal arrives.
+async fn lead(
+    ctl: &mut Ctl<'_>,
+    session: &Session,
+    name: &[u8],
+    proposal: Vec<u8>,
+    stop: &mut Stop,
+) -> Result<(), Failure> {
+    let elected = Box::pin(async {
+        let election = session.client().election(name);
+        let leadership = election.campaign(session, proposal).await?;
+        let held = read_held(session, leadership.key(), leadership.revision()).await?;
+        Ok((leadership, held.ok_or(Error::SessionExpired)?))
+    });
+    let (leadership, held) = tokio::select! {
+        elected = elected => elected.map_err(failure)?,
+        _ = stop.asked() => return Err(failure(Error::Canceled)),
     };
-    if let Err(failure) = ctl.print_now(&held) {
-        // Nobody would know of it. What cannot be given back now goes with the lease.
-        let _ = office.resign().await;
-        let _ = session.close().await;
-        return Err(failure);
-    }
+    ctl.print_now(&held)?;
     tokio::select! {
         _ = stop.asked() => {}
-        () = session.expired() => return Err(Failure::error("elect: session expired")),
+        () = lost(session, leadership.deleted()) => return Err(failure(Error::SessionExpired)),
     }
-    let resigned = office.resign().await;
-    // What is left of the session goes by itself.
-    let _ = session.close().await;
-    resigned.map_err(Failure::error)
+    while_alive(session, leadership.resign())
+        .await
+        .map_err(failure)
+}
+
+fn failure(error: Error) -> Failure {
+    match error {
+        Error::SessionExpired => Failure::error("elect: session expired"),
+        error => Failure::error(error),
+    }
 }

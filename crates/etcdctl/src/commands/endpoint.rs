@@ -4,22 +4,17 @@ use std::io::Write as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::etcdserverpb::{
-    AlarmRequest, AlarmType, HashKvRequest, MemberListRequest, RangeRequest, StatusRequest,
-};
+use api::etcdserverpb::{AlarmRequest, AlarmType, HashKvRequest, RangeRequest, StatusRequest};
 use cli::{Command, Failure, Flag, exit};
 use client::{Client, Config, Error};
 use gotext::GoDuration;
 use tokio::task::JoinSet;
 
-use crate::connect::{self, Log};
+use super::targets::{CLUSTER, client_of, endpoints};
+use crate::connect::Log;
 use crate::print::{EndpointHash, EndpointHealth, EndpointStatus, Format};
 use crate::{Ctl, online};
 
-pub(super) const CLUSTER: Flag<bool> = Flag::switch(
-    "cluster",
-    "ask all members of the cluster instead of the given endpoints",
-);
 const REV: Flag<i64> = Flag::int(
     "rev",
     0,
@@ -59,38 +54,6 @@ pub(super) fn command() -> Command {
         .flag(&REV)
         .run(online(hash_kv)),
     )
-}
-
-/// The endpoints that a command asks one by one: those that were given, or the client URLs of all members.
-pub(super) async fn endpoints(ctl: &mut Ctl<'_>) -> Result<Vec<String>, Failure> {
-    let config = ctl.config().await?;
-    if !ctl.flag(&CLUSTER) {
-        return Ok(ctl.flag(&crate::globals::ENDPOINTS));
-    }
-    let client = Client::new(config).await.map_err(Failure::error)?;
-    let request = MemberListRequest { linearizable: true };
-    let answer = client
-        .with_timeout(ctl.timeout())
-        .member_list(request)
-        .await;
-    let members = answer.map_err(|error| {
-        Failure::error(format!(
-            "failed to fetch endpoints from etcd cluster member list: {error}"
-        ))
-    })?;
-    let urls = members
-        .members
-        .into_iter()
-        .flat_map(|member| member.client_urls);
-    Ok(urls.collect())
-}
-
-/// A client of one endpoint, for short calls.
-pub(super) async fn client_of(ctl: &mut Ctl<'_>, endpoint: &str) -> Result<Client, Failure> {
-    let mut config = ctl.config().await?;
-    config.endpoints = vec![endpoint.to_owned()];
-    let client = connect::client(config).await?;
-    Ok(client.with_timeout(ctl.timeout()))
 }
 
 async fn health(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
@@ -181,9 +144,10 @@ async fn alarms(client: &Client) -> String {
 async fn status(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let mut found = Vec::new();
     let mut failed = false;
-    for endpoint in endpoints(ctl).await? {
-        let client = client_of(ctl, &endpoint).await?;
-        match client.status(StatusRequest {}).await {
+    let all = endpoints(ctl).await?;
+    for endpoint in all.clone() {
+        let client = client_of(ctl, &endpoint, &all).await?;
+        match async { client?.status(StatusRequest {}).await }.await {
             Ok(status) => found.push(EndpointStatus { endpoint, status }),
             Err(error) => {
                 failed = true;
@@ -205,9 +169,10 @@ async fn hash_kv(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let revision = ctl.flag(&REV);
     let mut found = Vec::new();
     let mut failure = None;
-    for endpoint in endpoints(ctl).await? {
-        let client = client_of(ctl, &endpoint).await?;
-        match client.hash_kv(HashKvRequest { revision }).await {
+    let all = endpoints(ctl).await?;
+    for endpoint in all.clone() {
+        let client = client_of(ctl, &endpoint, &all).await?;
+        match async { client?.hash_kv(HashKvRequest { revision }).await }.await {
             Ok(hash) => found.push(EndpointHash { endpoint, hash }),
             Err(error) => {
                 writeln!(

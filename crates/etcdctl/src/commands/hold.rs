@@ -1,29 +1,51 @@
-//! Getting what only one client has at a time: a lock, an office.
+//! Steps that `lock` and `elect` share: acquiring a key, and releasing it.
 
-use api::etcdserverpb::{RangeRequest, RangeResponse};
+use std::time::Duration;
+
+use api::etcdserverpb::RangeResponse;
 use bytes::Bytes;
-use cli::Failure;
-use client::{Client, Error};
+use client::{Error, Session, get};
 
-use crate::signals::Stop;
+/// Time limit for revoking the session's lease. After it, the lease is left to expire.
+const REVOKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Waits until it is ours, and reads its key back. `None` if somebody interrupts that.
-pub(super) async fn hold<T>(
-    client: &Client,
-    stop: &mut Stop,
-    acquired: impl Future<Output = Result<T, Error>>,
-    key: fn(&T) -> &Bytes,
-) -> Result<Option<(RangeResponse, T)>, Failure> {
-    let held = async {
-        let held = acquired.await?;
-        let request = RangeRequest {
-            key: key(&held).clone(),
-            ..Default::default()
-        };
-        Ok::<_, Error>((client.range(request).await?, held))
-    };
+/// Reads the holder's key for printing. Returns `None` if the key created at `revision` is gone.
+pub(super) async fn read_held(
+    session: &Session,
+    key: &Bytes,
+    revision: i64,
+) -> Result<Option<RangeResponse>, Error> {
+    let client = session.client().with_leader().idempotent();
+    let response = while_alive(session, client.range(get(key.clone()))).await?;
+    let is_held = response
+        .kvs
+        .iter()
+        .any(|kv| kv.create_revision() == revision);
+    Ok(is_held.then_some(response))
+}
+
+/// Runs `work` until the session expires, which bounds retries against an unreachable cluster.
+pub(super) async fn while_alive<T>(
+    session: &Session,
+    work: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
     tokio::select! {
-        held = held => held.map(Some).map_err(Failure::error),
-        _ = stop.asked() => Ok(None),
+        biased;
+        () = session.expired() => Err(Error::SessionExpired),
+        result = work => result,
     }
+}
+
+/// Waits until the holder's key is `deleted` or the session expires.
+pub(super) async fn lost(session: &Session, deleted: impl Future<Output = ()>) {
+    tokio::select! {
+        () = session.expired() => {}
+        () = deleted => {}
+    }
+}
+
+/// Revokes the session's lease, which deletes any key that the session still has.
+pub(super) async fn close(session: Session) {
+    // A lease that cannot be revoked expires by itself.
+    let _ = tokio::time::timeout(REVOKE_TIMEOUT, session.close()).await;
 }

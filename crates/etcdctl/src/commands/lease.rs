@@ -7,8 +7,8 @@ use api::etcdserverpb::{
     LeaseRevokeRequest, LeaseTimeToLiveRequest,
 };
 use cli::{Command, Failure, Flag, exit};
-use client::{Client, Code, Error};
-use tokio::time::{Instant, sleep, timeout_at};
+use client::{Client, Code, Error, Reconnect};
+use tokio::time::timeout;
 
 use super::arguments::exactly;
 use crate::globals::DIAL_TIMEOUT;
@@ -18,10 +18,12 @@ use crate::{Ctl, online};
 const KEYS: Flag<bool> = Flag::switch("keys", "show the keys of the lease, too");
 const ONCE: Flag<bool> = Flag::switch("once", "renew the lease once instead of again and again");
 
-/// A lease that nobody could ask for is given up after `--dial-timeout` and this, or after [`PATIENCE`] without one.
-const GRACE: Duration = Duration::from_secs(1);
-const PATIENCE: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(500);
+/// Time that the first renewal gets in addition to `--dial-timeout`.
+const FIRST_RENEWAL_MARGIN: Duration = Duration::from_secs(1);
+/// Time limit for the first renewal when `--dial-timeout` is zero.
+const FIRST_RENEWAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time beyond the TTL during which renewals are retried, because a new leader extends all leases.
+const FAILOVER_GRACE: Duration = Duration::from_secs(5);
 
 pub(super) fn command() -> Command {
     Command::new(
@@ -92,30 +94,23 @@ async fn keep_alive(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let id = lease_id(&id)?;
     let client = ctl.client().await?;
     if ctl.flag(&ONCE) {
-        // What a member says stands; only who has no member looks for another one.
-        let answer = renew(&client, id, |error| error.etcd().is_none()).await;
-        return ctl.print(&answer.map_err(bad_connection)?);
+        let renewal = renew_once(&client, id).await;
+        return ctl.print(&renewal.map_err(bad_connection)?);
     }
-    let first = match ctl.flag(&DIAL_TIMEOUT) {
-        Duration::ZERO => PATIENCE,
-        timeout => timeout.saturating_add(GRACE),
+    let first_timeout = match ctl.flag(&DIAL_TIMEOUT) {
+        Duration::ZERO => FIRST_RENEWAL_TIMEOUT,
+        timeout => timeout.saturating_add(FIRST_RENEWAL_MARGIN),
     };
-    let mut end = Instant::now() + first;
+    let mut lease = client.lease_keeper().renewals(id, FAILOVER_GRACE);
+    let first = timeout(first_timeout, lease.renewed()).await;
+    let mut renewal = first.unwrap_or_else(|_| Err(api::Error::LeaseNotFound.into()));
     loop {
-        match timeout_at(end, renew(&client, id, |_| true)).await {
-            Ok(Ok(answer)) => {
-                // More than that is for ever.
-                let ttl = answer.ttl.unsigned_abs().min(u32::MAX.into());
-                let ttl = Duration::from_secs(ttl);
-                end = Instant::now() + ttl;
-                ctl.print_now(&answer)?;
-                sleep(ttl / 3).await;
-            }
-            Ok(Err(error)) if !error.is(&api::Error::LeaseNotFound) => {
-                return Err(bad_connection(error));
-            }
-            _ => break,
+        match renewal {
+            Ok(renewal) => ctl.print_now(&renewal)?,
+            Err(error) if error.is(&api::Error::LeaseNotFound) => break,
+            Err(error) => return Err(bad_connection(error)),
         }
+        renewal = lease.renewed().await;
     }
     if ctl.style().format == Format::Simple {
         ctl.say(format_args!("lease {} expired or revoked.", LeaseId(id)))?;
@@ -123,21 +118,17 @@ async fn keep_alive(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Renews a lease. Tries again while no member can and `may_pass` says so of the error.
-async fn renew(
-    client: &Client,
-    id: i64,
-    may_pass: impl Fn(&Error) -> bool,
-) -> Result<LeaseKeepAliveResponse, Error> {
+/// Renews a lease once. Connection and token errors are retried.
+async fn renew_once(client: &Client, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
+    let mut reconnect = Reconnect::new(client);
     loop {
         match renew_now(client, id).await {
-            Err(error)
-                if matches!(error.code(), Code::Unavailable | Code::Internal)
-                    && may_pass(&error) =>
-            {
-                sleep(PAUSE).await;
+            // As in etcd, a member's own `no leader` or `request timed out` is final.
+            Err(error) if error.code() == Code::Unavailable && error.etcd().is_some() => {
+                return Err(error);
             }
-            answer => return answer,
+            Err(error) => reconnect.after(error).await?,
+            renewal => return renewal,
         }
     }
 }

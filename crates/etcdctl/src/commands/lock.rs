@@ -1,11 +1,14 @@
 //! `etcdctl lock`.
 
+use std::time::Duration;
+
+use api::etcdserverpb::RangeResponse;
 use cli::{Command, Failure, Flag, exit};
-use client::{Lock, Session};
+use client::{Error, Lock, Session};
 use logging::{Level, Record};
 
-use super::hold::hold;
-use crate::child::{self, ChildError};
+use super::hold::{close, lost, read_held, while_alive};
+use crate::child::{ChildError, Forwarded, Supervised};
 use crate::connect::Log;
 use crate::signals::Stop;
 use crate::{Ctl, SESSION_TTL, online};
@@ -15,6 +18,9 @@ const TTL: Flag<i64> = Flag::int(
     10,
     "seconds after which others can have the lock if this client dies",
 );
+
+/// Time that the release of the lock still gets after a signal arrives.
+const RELEASE_GRACE: Duration = Duration::from_secs(2);
 
 pub(super) fn command() -> Command {
     Command::new(
@@ -35,41 +41,105 @@ async fn lock(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let client = ctl.client().await?;
     let session = Session::new(&client, ttl(ctl)).await;
     let session = session.map_err(Failure::error)?;
-    // Until here there is nothing to give back.
-    let mut stop = Stop::new()?;
-    let locked = Box::pin(session.lock(&name));
-    let Some((held, lock)) = hold(&client, &mut stop, locked, Lock::key).await? else {
-        // What cannot be given back now goes with the lease.
-        let _ = session.close().await;
-        return Err(Failure::error("context canceled"));
-    };
-    if held.kvs.is_empty() {
-        return Err(Failure::error("lock lost on init"));
+    // Signal handlers are installed only now: until here there is nothing to release.
+    if program.is_empty() {
+        let held = hold_until_signal(ctl, &session, &name).await;
+        close(session).await;
+        return held;
     }
-    let ended = if program.is_empty() {
-        if let Err(failure) = ctl.print_now(&held) {
-            // Nobody would know of it. What cannot be given back now goes with the lease.
-            let _ = lock.unlock().await;
-            let _ = session.close().await;
-            return Err(failure);
+    let mut signals = Forwarded::new()?;
+    let finished = run_locked(&session, &name, &program, &mut signals).await;
+    unless_interrupted(&mut signals, close(session)).await;
+    finished
+}
+
+/// Waits for the lock and reads its key back, unless `interrupted` completes first.
+async fn acquire(
+    session: &Session,
+    name: &[u8],
+    interrupted: impl Future,
+) -> Result<(Lock, RangeResponse), Failure> {
+    let acquired = Box::pin(async {
+        let lock = session.lock(name).await?;
+        let held = read_held(session, lock.key(), lock.revision()).await?;
+        Ok::<_, Error>(held.map(|held| (lock, held)))
+    });
+    tokio::select! {
+        biased;
+        _ = interrupted => Err(Failure::error(Error::Canceled)),
+        acquired = acquired => {
+            acquired.map_err(Failure::error)?.ok_or_else(|| Failure::error("lock lost on init"))
         }
-        tokio::select! {
-            _ = stop.asked() => Ok(()),
-            () = session.expired() => return Err(Failure::error("session expired")),
+    }
+}
+
+async fn hold_until_signal(
+    ctl: &mut Ctl<'_>,
+    session: &Session,
+    name: &[u8],
+) -> Result<(), Failure> {
+    let mut stop = Stop::new()?;
+    let (lock, held) = acquire(session, name, stop.asked()).await?;
+    ctl.print_now(&held)?;
+    tokio::select! {
+        _ = stop.asked() => {}
+        () = lost(session, lock.deleted()) => return Err(Failure::error(Error::SessionExpired)),
+    }
+    let released = while_alive(session, lock.unlock()).await;
+    released.map_err(Failure::error)
+}
+
+/// Runs a command under the lock. Succeeds only if the lock was held for the whole run.
+async fn run_locked(
+    session: &Session,
+    name: &[u8],
+    program: &[Vec<u8>],
+    signals: &mut Forwarded,
+) -> Result<(), Failure> {
+    let (lock, held) = acquire(session, name, signals.next()).await?;
+    let revision = held.header.map_or(0, |header| header.revision).to_string();
+    let variables = vec![
+        ("ETCD_LOCK_KEY", lock.key().to_vec()),
+        ("ETCD_LOCK_REV", revision.into_bytes()),
+    ];
+    let failure = |error: ChildError| Failure::new(status(&error), error);
+    let mut child = Supervised::spawn(program, variables).map_err(failure)?;
+    let finished = tokio::select! {
+        finished = child.wait(signals) => finished,
+        () = lost(session, lock.deleted()) => {
+            child.stop().await;
+            return Err(Failure::error("lock lost: session expired; the command was stopped"));
         }
-    } else {
-        let revision = held.header.map_or(0, |header| header.revision).to_string();
-        let variables = vec![
-            ("ETCD_LOCK_KEY", lock.key().to_vec()),
-            ("ETCD_LOCK_REV", revision.into_bytes()),
-        ];
-        child::run(&program, variables).await
     };
-    let unlocked = lock.unlock().await;
-    // What is left of the session goes by itself.
-    let _ = session.close().await;
-    ended.map_err(|error| Failure::new(status(&error), error))?;
-    unlocked.map_err(Failure::error)
+    let released = unless_interrupted(signals, Box::pin(release(session, lock))).await;
+    finished.map_err(failure)?;
+    released.unwrap_or_else(|| Err(Failure::error(Error::Canceled)))
+}
+
+/// Releases the lock, after checking that it was not lost just before the command exited.
+async fn release(session: &Session, lock: Lock) -> Result<(), Failure> {
+    match read_held(session, lock.key(), lock.revision()).await {
+        Ok(Some(_)) => while_alive(session, lock.unlock())
+            .await
+            .map_err(Failure::error),
+        Ok(None) | Err(Error::SessionExpired) => Err(Failure::error("lock lost: session expired")),
+        Err(error) => Err(Failure::error(error)),
+    }
+}
+
+/// Runs cleanup work, but gives up [`RELEASE_GRACE`] after a signal.
+async fn unless_interrupted<T>(
+    signals: &mut Forwarded,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    let interrupted = async {
+        signals.next().await;
+        tokio::time::sleep(RELEASE_GRACE).await;
+    };
+    tokio::select! {
+        result = work => Some(result),
+        () = interrupted => None,
+    }
 }
 
 /// `--ttl`, or that of other sessions if it is no time.
@@ -87,7 +157,7 @@ fn ttl(ctl: &Ctl<'_>) -> i64 {
 /// The exit code is that of the program; 255 if a signal ended it.
 fn status(error: &ChildError) -> u8 {
     match error {
-        ChildError::Start(..) => exit::ERROR,
+        ChildError::NotInPath(_) | ChildError::Start(..) | ChildError::Wait(_) => exit::ERROR,
         ChildError::Status(status) => status.code().map_or(u8::MAX, |code| code as u8),
     }
 }

@@ -6,9 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::etcdserverpb::request_op::Request;
-use api::etcdserverpb::{
-    DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest,
-};
+use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, WatchCreateRequest};
 use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
@@ -16,6 +14,7 @@ use cli::{Command, Failure, Flag};
 use client::{Client, Config, Error, Tls};
 
 use super::arguments::exactly;
+use super::mirror_writer::Writer;
 use crate::range::open_range;
 use crate::{Ctl, connect, online, prompt};
 
@@ -96,14 +95,14 @@ async fn make_mirror(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
             "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one",
         ));
     }
-    // As in etcd: who begins at a revision and names no prefix gets none.
-    let begins_at = (ctl.flag(&REV) - 1).max(0);
-    if begins_at == 0 && wanted.is_empty() && !ctl.flag(&NO_DEST_PREFIX) {
+    if wanted.is_empty() && !ctl.flag(&NO_DEST_PREFIX) {
+        // etcd strips the prefix when `--rev` is given, and so overwrites unrelated keys.
         wanted.clone_from(&prefix);
     }
-    let mirror = Mirror {
-        from,
-        to,
+    let begins_at = ctl.flag(&REV).max(1) - 1;
+    let mut mirror = Mirror {
+        from: from.with_leader().idempotent(),
+        to: Writer::new(&to),
         prefix,
         wanted,
         most: usize::try_from(ctl.flag(&MAX_TXN_OPS))
@@ -162,7 +161,7 @@ fn config(
 /// Two clusters, and how keys of the one are called in the other.
 struct Mirror {
     from: Client,
-    to: Client,
+    to: Writer,
     prefix: Vec<u8>,
     wanted: Vec<u8>,
     /// Changes in one transaction.
@@ -173,7 +172,7 @@ struct Mirror {
 
 impl Mirror {
     /// Goes on until something fails.
-    async fn run(&self, mut revision: i64) -> Result<(), Error> {
+    async fn run(&mut self, mut revision: i64) -> Result<(), Error> {
         if revision == 0 {
             revision = self.copy().await?;
         }
@@ -181,7 +180,7 @@ impl Mirror {
         let request = WatchCreateRequest {
             key: key.into(),
             range_end: range_end.into(),
-            start_revision: revision + 1,
+            start_revision: revision.saturating_add(1),
             ..Default::default()
         };
         let mut watch = self.from.watch(request).await?;
@@ -201,7 +200,7 @@ impl Mirror {
     }
 
     /// Copies what there is; returns the revision it is of.
-    async fn copy(&self) -> Result<i64, Error> {
+    async fn copy(&mut self) -> Result<i64, Error> {
         let (mut key, range_end) = open_range(self.prefix.clone(), true);
         let mut revision = 0;
         loop {
@@ -217,7 +216,8 @@ impl Mirror {
                 revision = page.header.map_or(0, |header| header.revision);
             }
             for kv in &page.kvs {
-                self.to.put(self.put(kv)).await?;
+                let put = Request::RequestPut(self.put(kv));
+                self.to.write(vec![put]).await?;
                 self.total.fetch_add(1, Ordering::Relaxed);
             }
             let Some(last) = page.kvs.last().filter(|_| page.more) else {
@@ -229,25 +229,19 @@ impl Mirror {
         }
     }
 
-    async fn repeat(&self, changes: &[Event]) -> Result<(), Error> {
+    async fn repeat(&mut self, changes: &[Event]) -> Result<(), Error> {
         let operation = |event: &Event| {
             let kv = event.kv.clone().unwrap_or_default();
-            let request = match event.r#type() {
+            match event.r#type() {
                 EventType::Put => Request::RequestPut(self.put(&kv)),
                 EventType::Delete => Request::RequestDeleteRange(DeleteRangeRequest {
                     key: self.renamed(kv.key_slice()),
                     ..Default::default()
                 }),
-            };
-            RequestOp {
-                request: Some(request),
             }
         };
-        let request = TxnRequest {
-            success: changes.iter().map(operation).collect(),
-            ..Default::default()
-        };
-        self.to.txn(request).await?;
+        let operations = changes.iter().map(operation).collect();
+        self.to.write(operations).await?;
         self.total
             .fetch_add(changes.len() as u64, Ordering::Relaxed);
         Ok(())

@@ -166,5 +166,5 @@ fn peer_urls(ctl: &Ctl<'_>) -> Result<String, Failure> {
 /// The URLs as they were given, if they are some.
 fn checked(urls: &str) -> Result<Vec<String>, Failure> {
     gotext::parse_url_list(urls.split(',')).map_err(Failure::error)?;
-    Ok(urls.split(',').map(str::to_owned).collect())
+    Ok(urls.split(',').map(|url| url.trim().to_owned()).collect())
 }

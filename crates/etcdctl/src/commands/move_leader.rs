@@ -1,12 +1,13 @@
 //! `etcdctl move-leader`.
 
-use std::time::Instant;
+use std::io::Write as _;
 
 use api::etcdserverpb::{MoveLeaderRequest, StatusRequest};
 use cli::{Command, Failure};
+use client::{Client, Error};
 
 use super::arguments::exactly;
-use super::endpoint::client_of;
+use super::targets::client_of;
 use crate::print::LeaderMoved;
 use crate::{Ctl, online};
 
@@ -23,23 +24,37 @@ async fn move_leader(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [target] = exactly(ctl, "move-leader command needs 1 argument")?;
     let to = gotext::parse_uint(&target, 16, 64).map_err(Failure::arguments)?;
     let endpoints = ctl.client().await?.endpoints();
-    let deadline = Instant::now() + ctl.timeout();
+    let mut failure = None;
     for endpoint in &endpoints {
-        let client = client_of(ctl, endpoint).await?.with_deadline(deadline);
-        let status = client
-            .status(StatusRequest {})
-            .await
-            .map_err(Failure::error)?;
-        let from = status.leader;
-        if status.header.is_none_or(|header| header.member_id != from) {
-            continue;
+        let client = client_of(ctl, endpoint, &endpoints).await?;
+        match async { leader(client?).await }.await {
+            Ok(Some((client, from))) => {
+                let request = MoveLeaderRequest { target_id: to };
+                let response = client.move_leader(request).await.map_err(Failure::error)?;
+                return ctl.print(&LeaderMoved { from, to, response });
+            }
+            Ok(None) => {}
+            Err(error) => {
+                if endpoints.len() > 1 {
+                    writeln!(
+                        ctl.call.err,
+                        "Failed to get the status of endpoint {endpoint} ({error})"
+                    )?;
+                }
+                failure = Some(Failure::error(error));
+            }
         }
-        let request = MoveLeaderRequest { target_id: to };
-        let response = client.move_leader(request).await.map_err(Failure::error)?;
-        return ctl.print(&LeaderMoved { from, to, response });
     }
-    Err(Failure::arguments(format!(
-        "no leader endpoint given at [{}]",
-        endpoints.join(" ")
-    )))
+    // An endpoint that did not respond may be the leader.
+    Err(failure.unwrap_or_else(|| {
+        let endpoints = endpoints.join(" ");
+        Failure::arguments(format!("no leader endpoint given at [{endpoints}]"))
+    }))
+}
+
+/// The client and the ID of its member, if that member is the leader.
+async fn leader(client: Client) -> Result<Option<(Client, u64)>, Error> {
+    let status = client.status(StatusRequest {}).await?;
+    let id = status.header.map(|header| header.member_id);
+    Ok((id == Some(status.leader)).then_some((client, status.leader)))
 }

@@ -57,6 +57,11 @@ pub(super) fn request(
             "put command needs only 1 argument when 'ignore-value' is set",
         ));
     }
+    if args.len() > 2 {
+        return Err(Failure::arguments(
+            "put command takes a key and one value; quote a value that contains spaces",
+        ));
+    }
     let value = match args.get(1) {
         Some(value) => value.clone(),
         None if ignore_value => Vec::new(),

@@ -1,6 +1,7 @@
 //! `etcdctl txn`.
 
-use std::io::Write as _;
+use std::io::{self, IsTerminal as _, Write as _};
+use std::time::Duration;
 
 use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use api::etcdserverpb::request_op::Request;
@@ -9,10 +10,14 @@ use cli::{Command, Failure, Flag, Layout, exit};
 
 use super::{del, get, put};
 use crate::input::Lines;
-use crate::words::{closing, position, split, unquote};
+use crate::words::{SplitError, closing, position, split, unquote};
 use crate::{Ctl, online};
 
 const INTERACTIVE: Flag<bool> = Flag::switch("interactive", "say what comes next").short('i');
+
+/// How long to wait for the end of the input after a complete transaction. The writer may keep the
+/// pipe open until it has read the response.
+const TRAILING_INPUT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn command() -> Command {
     Command::new(
@@ -39,7 +44,10 @@ async fn txn(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         return Err(Failure::arguments("txn command does not accept argument"));
     }
     let client = ctl.client().await?;
-    let mut input = Lines::new();
+    let mut input = Input {
+        lines: Lines::new(),
+        number: 0,
+    };
     let prompt = |ctl: &mut Ctl<'_>, text| -> Result<(), Failure> {
         if ctl.flag(&INTERACTIVE) {
             ctl.say(text)?;
@@ -48,12 +56,17 @@ async fn txn(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         Ok(())
     };
     prompt(ctl, "compares:")?;
-    let compare = read(&mut input, compare)?;
+    let compare = input.section(false, compare)?;
     prompt(ctl, "success requests (get, put, del):")?;
-    let success = read(&mut input, |line| operation(ctl, line))?;
+    let success = input.section(false, |line| operation(ctl, line))?;
     prompt(ctl, "failure requests (get, put, del):")?;
-    let failure = read(&mut input, |line| operation(ctl, line))?;
-    drop(input);
+    let failure = input.section(true, |line| operation(ctl, line))?;
+    if !io::stdin().is_terminal() {
+        let rest = tokio::task::spawn_blocking(move || input.expect_end());
+        if let Ok(checked) = tokio::time::timeout(TRAILING_INPUT_TIMEOUT, rest).await {
+            checked.map_err(Failure::error)??;
+        }
+    }
     let request = TxnRequest {
         compare,
         success,
@@ -67,26 +80,73 @@ fn invalid(message: String) -> Failure {
     Failure::new(exit::INVALID_INPUT, message)
 }
 
-/// Reads lines up to an empty one.
-fn read<T>(
-    input: &mut Lines,
-    mut parse: impl FnMut(&[u8]) -> Result<T, Failure>,
-) -> Result<Vec<T>, Failure> {
-    let mut all = Vec::new();
-    loop {
-        let line = input.next()?;
-        if !line.ends_with(b"\n") {
-            return Err(invalid("EOF".to_owned()));
+/// A non-empty line of the input, without surrounding whitespace.
+#[derive(Clone, Copy)]
+struct Line<'a> {
+    text: &'a [u8],
+    /// Counted from 1.
+    number: usize,
+}
+
+impl Line<'_> {
+    /// The error for a line of which etcdctl would silently ignore a part.
+    fn rejected(self, what: &str, cause: &str) -> Failure {
+        let (text, number) = (cli::text(self.text), self.number);
+        invalid(format!("{what}: {text} (line {number}: {cause})"))
+    }
+}
+
+/// The three sections of a transaction.
+struct Input {
+    lines: Lines,
+    /// How many lines have been read.
+    number: usize,
+}
+
+impl Input {
+    /// Parses lines up to an empty one. Only the last section may end with the input instead: a
+    /// transaction that is cut off earlier lacks a whole branch.
+    fn section<T>(
+        &mut self,
+        is_last: bool,
+        mut parse: impl FnMut(Line<'_>) -> Result<T, Failure>,
+    ) -> Result<Vec<T>, Failure> {
+        let mut all = Vec::new();
+        loop {
+            let line = self.lines.next()?;
+            self.number += 1;
+            if !line.ends_with(b"\n") && !is_last {
+                return Err(invalid("EOF".to_owned()));
+            }
+            let number = self.number;
+            match line.trim_ascii() {
+                b"" => return Ok(all),
+                text => all.push(parse(Line { text, number })?),
+            }
         }
-        match line.trim_ascii() {
-            b"" => return Ok(all),
-            line => all.push(parse(line)?),
+    }
+
+    /// Rejects text after the last section. It usually means that an extra empty line has moved
+    /// requests into the wrong branch.
+    fn expect_end(mut self) -> Result<(), Failure> {
+        loop {
+            let line = self.lines.next()?;
+            self.number += 1;
+            if line.is_empty() {
+                return Ok(());
+            }
+            let (text, number) = (line.trim_ascii(), self.number);
+            if !text.is_empty() {
+                let cause = "text after the end of the transaction; each empty line ends a section";
+                return Err(Line { text, number }.rejected("invalid txn request", cause));
+            }
         }
     }
 }
 
 /// `mod("key") = "0"`.
-fn compare(line: &[u8]) -> Result<Compare, Failure> {
+fn compare(source: Line<'_>) -> Result<Compare, Failure> {
+    let line = source.text;
     let shown = cli::text(line);
     let malformed = |more: &str| invalid(format!("malformed comparison: {shown}{more}"));
     let open = position(line, |byte| byte == b'(').ok_or_else(|| malformed(""))?;
@@ -121,6 +181,10 @@ fn compare(line: &[u8]) -> Result<Compare, Failure> {
         ">" => CompareResult::Greater,
         other => return Err(malformed(&format!(" (unknown operator {other})"))),
     };
+    if !parts.rest.is_empty() {
+        let cause = "unexpected text after the value; write one condition per line";
+        return Err(source.rejected("malformed comparison", cause));
+    }
     Ok(Compare {
         result: result.into(),
         target: target.into(),
@@ -136,6 +200,8 @@ struct Parts<'a> {
     key: Vec<u8>,
     operator: &'a [u8],
     value: Option<Vec<u8>>,
+    /// Text after the value.
+    rest: &'a [u8],
 }
 
 impl<'a> Parts<'a> {
@@ -156,7 +222,9 @@ impl<'a> Parts<'a> {
         let end = position(rest, |byte| byte.is_ascii_whitespace());
         let (operator, rest) = rest.split_at(end.unwrap_or(rest.len()));
         parts.operator = operator;
-        parts.value = literal(rest).map(|(value, _)| value);
+        if let Some((value, rest)) = literal(rest) {
+            (parts.value, parts.rest) = (Some(value), rest);
+        }
         parts
     }
 }
@@ -174,9 +242,13 @@ fn literal(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
 }
 
 /// `put key value`, `get key`, `del key`, with the flags of those commands.
-fn operation(ctl: &mut Ctl<'_>, line: &[u8]) -> Result<RequestOp, Failure> {
-    let words = split(line)?;
-    let line = cli::text(line);
+fn operation(ctl: &mut Ctl<'_>, source: Line<'_>) -> Result<RequestOp, Failure> {
+    let rejected = |cause| source.rejected("invalid txn request", cause);
+    let words = split(source.text).map_err(|error| match error {
+        SplitError::OpenQuote => rejected(error.message()),
+        SplitError::BadEscape => error.into(),
+    })?;
+    let line = cli::text(source.text);
     if words.len() < 2 {
         return Err(invalid(format!("invalid txn compare request: {line}")));
     }
@@ -196,6 +268,11 @@ fn operation(ctl: &mut Ctl<'_>, line: &[u8]) -> Result<RequestOp, Failure> {
     };
     let (flags, args) = (&parsed.flags, &parsed.args);
     let request = match parsed.path[1].name() {
+        "put" | "get" if args.len() > 2 => {
+            return Err(rejected(
+                "too many arguments; quote a key or value that contains spaces",
+            ));
+        }
         // Standard input is the transaction.
         "put" => Request::RequestPut(put::request(flags, args, || Ok(Vec::new()))?),
         "get" => Request::RequestRange(get::request(flags, args)?),
@@ -209,6 +286,10 @@ fn operation(ctl: &mut Ctl<'_>, line: &[u8]) -> Result<RequestOp, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn compare(text: &[u8]) -> Result<Compare, Failure> {
+        super::compare(Line { text, number: 1 })
+    }
 
     #[test]
     fn conditions_are_read_or_refused_with_what_was_understood() {
@@ -225,7 +306,7 @@ mod tests {
             let want = format!("malformed comparison: {line}{want}");
             assert_eq!((failure.code, failure.message), (3, Some(want)));
         }
-        let read = compare(b"lease( \"a\\tb\")  !=  `ff` and so on").unwrap();
+        let read = compare(b"lease( \"a\\tb\")  !=  `ff`").unwrap();
         assert_eq!(read.key, "a\tb");
         assert_eq!(read.result(), CompareResult::NotEqual);
         assert_eq!(read.target_union, Some(TargetUnion::Lease(255)));

@@ -184,19 +184,21 @@ async fn revoke_role(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     ctl.print(&Done::new(text, answer.map_err(Failure::error)?.header))
 }
 
-/// A new password: asked for twice, or the first word of standard input.
+/// A new password: prompted for twice, or the whole first line of standard input.
 fn ask_password(ctl: &mut Ctl<'_>, user: &str) -> Result<String, Failure> {
     if !ctl.flag(&INTERACTIVE) {
         let line = sendable(&Lines::new().next()?)?;
-        let password = line.split_whitespace().next();
-        return Ok(password.unwrap_or_default().to_owned());
+        if line.is_empty() {
+            return Err(prompt::no_input());
+        }
+        return Ok(line.trim_end_matches(['\r', '\n']).to_owned());
     }
-    let first = prompt::password(ctl.call, &format!("Password of {user}: "))?;
+    let first = prompt::ask(ctl.call, &format!("Password of {user}: "))?.unwrap_or_default();
     if first.is_empty() {
         return Err(Failure::arguments("empty password"));
     }
     let again = format!("Type password of {user} again for confirmation: ");
-    if prompt::password(ctl.call, &again)? != first {
+    if prompt::ask(ctl.call, &again)?.as_ref() != Some(&first) {
         return Err(Failure::arguments("given passwords are different"));
     }
     Ok(first)

@@ -1,7 +1,6 @@
 //! `etcdctl watch`.
 
 use std::io::{self, Write as _};
-use std::time::Duration;
 
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{
@@ -9,7 +8,7 @@ use api::etcdserverpb::{
 };
 use api::mvccpb::event::EventType;
 use cli::{Command, Failure, Flag, Flags, Output, exit};
-use client::{Client, Code, Status};
+use client::{Client, Code, Error, Reconnect, Status, WatchCanceled};
 use tokio::sync::{broadcast, mpsc};
 
 use crate::input::Lines;
@@ -27,9 +26,6 @@ const PROGRESS_NOTIFY: Flag<bool> = Flag::switch(
     "progress-notify",
     "have the member say now and then how far it is",
 );
-
-/// Between a lost connection and the next.
-const PAUSE: Duration = Duration::from_millis(100);
 
 const KEY: &str = "ETCDCTL_WATCH_KEY";
 const RANGE_END: &str = "ETCDCTL_WATCH_RANGE_END";
@@ -156,26 +152,44 @@ impl Watcher {
         mut request: WatchCreateRequest,
         mut asked: broadcast::Receiver<()>,
     ) -> Result<(), Failure> {
-        while let Err(error) = self.connection(&client, &mut request, &mut asked).await? {
-            let is_lost = matches!(error.code(), Code::Unavailable | Code::Internal);
-            if !is_lost || error.is(&api::Error::NoLeader) {
-                return self.refused(&error.to_string()).await;
-            }
-            tokio::time::sleep(PAUSE).await;
+        let mut reconnect = Reconnect::new(&client);
+        loop {
+            let stream = self.stream(&client, &mut request, &mut asked, &mut reconnect);
+            let (error, canceled) = match stream.await? {
+                End::Closed => return Ok(()),
+                End::Failed(error) => (error, None),
+                End::Canceled(response) => {
+                    let canceled = WatchCanceled {
+                        reason: response.cancel_reason.clone(),
+                        compact_revision: response.compact_revision,
+                    };
+                    (canceled.into(), Some(response))
+                }
+            };
+            let Err(error) = reconnect.after(error).await else {
+                continue;
+            };
+            return match canceled {
+                Some(response) if !is_rejection(&response) => {
+                    let reason = reason(&response);
+                    self.show(response, &reason).await
+                }
+                _ => self.refused(&error.to_string()).await,
+            };
         }
-        Ok(())
     }
 
-    /// One connection's part of a watch. `request` becomes what is left to watch. The inner error is that of the connection.
-    async fn connection(
+    /// Runs the watch on one stream, and advances `request` past everything that was printed.
+    async fn stream(
         &mut self,
         client: &Client,
         request: &mut WatchCreateRequest,
         asked: &mut broadcast::Receiver<()>,
-    ) -> Result<Result<(), client::Error>, Failure> {
+        reconnect: &mut Reconnect,
+    ) -> Result<End, Failure> {
         let (requests, mut answers) = match client.watch_stream().await {
             Ok(stream) => stream.split(),
-            Err(error) => return Ok(Err(error)),
+            Err(error) => return Ok(End::Failed(error)),
         };
         let mut next = Some(RequestUnion::CreateRequest(request.clone()));
         loop {
@@ -193,21 +207,16 @@ impl Watcher {
             };
             let answer = match answer {
                 Ok(Some(answer)) => answer,
-                Ok(None) => return Ok(Ok(())),
-                Err(error) => return Ok(Err(error)),
+                Ok(None) => return Ok(End::Closed),
+                Err(error) => return Ok(End::Failed(error)),
             };
+            if answer.canceled || is_rejection(&answer) {
+                return Ok(End::Canceled(answer));
+            }
+            reconnect.succeeded();
             request.start_revision = go_on_at(request.start_revision, &answer);
-            if answer.created && (answer.watch_id == -1 || !answer.cancel_reason.is_empty()) {
-                self.refused(&answer.cancel_reason).await?;
-                return Ok(Ok(()));
-            }
-            if answer.created && !answer.canceled {
-                continue;
-            }
-            let (is_over, reason) = (answer.canceled, reason(&answer));
-            self.show(answer, &reason).await?;
-            if is_over {
-                return Ok(Ok(()));
+            if !answer.created {
+                self.show(answer, "").await?;
             }
         }
     }
@@ -270,17 +279,30 @@ impl Watcher {
     }
 }
 
+/// How a watch stream ended.
+enum End {
+    /// The server closed the stream without an error.
+    Closed,
+    Failed(Error),
+    /// The server canceled the watch, or rejected its creation.
+    Canceled(WatchResponse),
+}
+
+fn is_rejection(response: &WatchResponse) -> bool {
+    response.created && (response.watch_id == -1 || !response.cancel_reason.is_empty())
+}
+
 /// The revision at which a watch that was to go on at `before` goes on after an answer.
 fn go_on_at(before: i64, answer: &WatchResponse) -> i64 {
     let last = answer.events.last().and_then(|event| event.kv.as_ref());
     if let Some(kv) = last {
-        return kv.mod_revision() + 1;
+        return kv.mod_revision().saturating_add(1);
     }
     // Progress counts, too: what nothing happened in may be compacted before the watch goes on.
     let is_progress = !answer.created && !answer.canceled;
     if is_progress || answer.created && before == 0 {
         let revision = answer.header.as_ref().map_or(0, |header| header.revision);
-        return before.max(revision + 1);
+        return before.max(revision.saturating_add(1));
     }
     before
 }
@@ -297,7 +319,7 @@ fn reason(answer: &WatchResponse) -> String {
         code: Code::FailedPrecondition,
         message: answer.cancel_reason.clone(),
     };
-    client::Error::from(status).to_string()
+    Error::from(status).to_string()
 }
 
 /// `watch -i`: every line is a watch of its own, or asks all of them for their progress.

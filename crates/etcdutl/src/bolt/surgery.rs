@@ -19,7 +19,7 @@ fn on_copy(
     operate: &dyn Fn(&dyn File, u32) -> Result<(), Error>,
 ) -> Result<(), Error> {
     files::must_exist(from)?;
-    let fs = files::real();
+    let fs = disk::for_file(to);
     build(fs.as_ref(), to, &|temporary| {
         let source = fs
             .open(from, OpenOptions::read())
@@ -57,7 +57,7 @@ pub fn rebuild_freelist(from: &Path, to: &Path) -> Result<(), Error> {
                 .to_owned(),
         ));
     }
-    let fs = files::real();
+    let fs = disk::for_file(to);
     build(fs.as_ref(), to, &|temporary| {
         let source = fs
             .open(from, OpenOptions::read())

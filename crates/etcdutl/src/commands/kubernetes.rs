@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use cli::{Call, Command, Failure, Flag};
 
-use super::migrate_v2::{self, WAL_DIR, path};
+use super::migrate_v2::{self, AS_OF, WAL_DIR, as_of, path};
 use super::{interruptible, lock_timeout};
 use crate::old::{Kubernetes, MigrateV2};
 
@@ -34,6 +34,7 @@ pub(super) fn command() -> Command {
     .flag(&TARGET_VERSION)
     .flag(&TARGET_STORAGE)
     .flag(&WAL_DIR)
+    .flag(&AS_OF)
     .run(run)
 }
 
@@ -61,7 +62,7 @@ fn run(call: &mut Call) -> Result<(), Failure> {
             data_dir: PathBuf::from(data_dir),
             wal_dir: path(call, &WAL_DIR),
             leases: true,
-            now: crate::clock::now(),
+            as_of: as_of(call)?,
             timeout: lock_timeout(call),
             ..MigrateV2::default()
         },

@@ -9,6 +9,12 @@ use super::lock_timeout;
 const DATA_DIR: Flag<String> = Flag::text("data-dir", "", "Path to the etcd data dir")
     .required()
     .directory();
+const WAL_DIR: Flag<String> = Flag::text(
+    "wal-dir",
+    "",
+    "Path to the WAL directory (use --data-dir if none given)",
+)
+.directory();
 const TARGET: Flag<String> = Flag::text(
     "target-version",
     "",
@@ -26,6 +32,7 @@ pub(super) fn command() -> Command {
         "Migrates schema of etcd data dir files to make them compatible with different etcd version",
     )
     .flag(&DATA_DIR)
+    .flag(&WAL_DIR)
     .flag(&TARGET)
     .flag(&FORCE)
     .run(run)
@@ -35,5 +42,8 @@ fn run(call: &mut Call) -> Result<(), Failure> {
     let target = crate::parse_target(&call.flags.get(&TARGET)).map_err(Failure::arguments)?;
     let dir = call.flags.get(&DATA_DIR);
     let force = call.flags.get(&FORCE);
-    crate::migrate(Path::new(&dir), target, force, lock_timeout(call)).map_err(Failure::error)
+    let wal_dir = call.flags.get(&WAL_DIR);
+    let wal_dir = (!wal_dir.is_empty()).then(|| Path::new(&wal_dir));
+    crate::migrate(Path::new(&dir), wal_dir, target, force, lock_timeout(call))
+        .map_err(Failure::error)
 }

@@ -24,6 +24,12 @@ const LEASES: Flag<bool> = Flag::switch(
     "leases",
     "Give keys with a time to live a lease for what is left of it; otherwise they stay for ever",
 );
+pub(super) const AS_OF: Flag<String> = Flag::text(
+    "as-of",
+    "",
+    "Count TTLs from this RFC 3339 time and leave out keys that have expired by then; use the same value on every member \
+     (default: the time at the end of the log)",
+);
 const NO_TTL: Flag<bool> = Flag::switch("no-ttl", "Leave out keys with a time to live");
 const HIDDEN: Flag<bool> = Flag::switch(
     "hidden",
@@ -46,6 +52,7 @@ pub(super) fn command() -> Command {
     .flag(&WAL_DIR)
     .flag(&OUTPUT)
     .flag(&LEASES)
+    .flag(&AS_OF)
     .flag(&NO_TTL)
     .flag(&HIDDEN)
     .flag(&REPLACE)
@@ -66,7 +73,7 @@ fn run(call: &mut Call) -> Result<(), Failure> {
         no_ttl: call.flags.get(&NO_TTL),
         hidden: call.flags.get(&HIDDEN),
         replace: call.flags.get(&REPLACE),
-        now: crate::clock::now(),
+        as_of: as_of(call)?,
         timeout: lock_timeout(call),
     };
     match interruptible(|interrupt| migration.run(interrupt))? {
@@ -74,6 +81,19 @@ fn run(call: &mut Call) -> Result<(), Failure> {
         None => writeln!(call.out, "no v2 keys to migrate")?,
     }
     Ok(())
+}
+
+/// The value of `--as-of` in nanoseconds since 1970.
+pub(super) fn as_of(call: &Call) -> Result<Option<i64>, Failure> {
+    let text = call.flags.get(&AS_OF);
+    if text.is_empty() {
+        return Ok(None);
+    }
+    v2store::parse_time(&text).map(Some).ok_or_else(|| {
+        Failure::arguments(format!(
+            "--as-of={text}: expected an RFC 3339 time, such as 2026-01-31T12:00:00Z"
+        ))
+    })
 }
 
 /// A path that was given.
@@ -100,7 +120,11 @@ pub(super) fn print(migrated: &Migrated, out: &mut dyn Write) -> std::io::Result
     if migrated.leases > 0 {
         line(
             "Leases",
-            format!("{}, for keys with a time to live", migrated.leases),
+            format!(
+                "{}, for keys with a time to live, counted from {}",
+                migrated.leases,
+                v2store::format_time(migrated.lease_start)
+            ),
         )?;
     }
     let notes = [
@@ -126,6 +150,7 @@ pub(super) fn print(migrated: &Migrated, out: &mut dyn Write) -> std::io::Result
             ),
         )?;
     }
+    line("Hash", migrated.hash.clone())?;
     for kept in &migrated.kept {
         line("Kept", format!("the old data, as {}", kept.display()))?;
     }
@@ -134,8 +159,8 @@ pub(super) fn print(migrated: &Migrated, out: &mut dyn Write) -> std::io::Result
         line(
             "Next",
             format!(
-                "migrate the other members, too, before any is started. All must end at entry {}; remove one that does not, and add \
-                 it anew",
+                "migrate the other members, too, before any is started. All must end at entry {} and print the same hash; \
+                 remove and re-add a member that does not",
                 migrated.entry
             ),
         )

@@ -32,9 +32,7 @@ pub fn read(from: &str) -> Result<String, Error> {
     };
     let (host, path) = address.split_once('/').unwrap_or((address, "metrics"));
     let path = if path.is_empty() { "metrics" } else { path };
-    let target = host.to_socket_addrs()?.next();
-    let target = target.ok_or_else(|| Error::Other(format!("{host} has no address")))?;
-    let mut stream = TcpStream::connect_timeout(&target, PATIENCE)?;
+    let mut stream = connect(host)?;
     stream.set_read_timeout(Some(PATIENCE))?;
     // The old version is answered in one piece, until the connection ends.
     write!(
@@ -77,6 +75,18 @@ pub fn show(text: &str, out: &mut dyn Write) -> Result<(), Error> {
         )?;
     }
     Ok(())
+}
+
+/// Tries every address of `host:port` in turn.
+fn connect(host: &str) -> Result<TcpStream, Error> {
+    let mut failure = Error::Other(format!("{host} has no address"));
+    for address in host.to_socket_addrs()? {
+        match TcpStream::connect_timeout(&address, PATIENCE) {
+            Ok(stream) => return Ok(stream),
+            Err(error) => failure = error.into(),
+        }
+    }
+    Err(failure)
 }
 
 #[cfg(test)]

@@ -14,6 +14,9 @@ use lease::Lessor;
 
 use crate::{Error, Interrupt};
 
+/// etcd's minimum with the default election timeout. A member that applied a grant before it stopped used this, too.
+const MIN_LEASE_TTL_SECONDS: i64 = 2;
+
 /// Applies the entries behind what the database has, which is made if it is missing. Members and versions are left to
 /// the caller: up to 3.5 the database is not where they are decided.
 pub(super) fn catch_up(
@@ -83,7 +86,7 @@ fn machine(backend: &Arc<Backend>, mut db: backend::Writer) -> Result<StateMachi
         ..mvcc::Config::default()
     };
     let restored = mvcc::open(Arc::clone(backend), config)?;
-    let mut lessor = Lessor::new(1);
+    let mut lessor = Lessor::new(MIN_LEASE_TTL_SECONDS);
     lessor.recover(backend).map_err(|error| failed(&error))?;
     for (id, key) in restored.leases {
         // A key whose lease is gone stays without one.

@@ -2,14 +2,15 @@
 
 use api::raftpb::{Entry, HardState, Snapshot};
 use backend::Position;
+use cluster::{MemberLog, StoredMembers};
 use disk::Fs;
-use v2store::Store;
-use wal::WalSnapshot;
+use v2store::{LogClock, Store};
+use wal::{LogRecord, Scan, WalSnapshot};
 
 use crate::Error;
 use crate::files::Layout;
 
-/// A log, and the v2 store after its last entry.
+/// A log and the snapshot it begins at.
 #[derive(Debug)]
 pub(crate) struct History {
     /// Who wrote it, as the log has it.
@@ -19,8 +20,6 @@ pub(crate) struct History {
     /// Everything behind the snapshot, committed or not: the one member that may know better is asked nowhere.
     pub entries: Vec<Entry>,
     pub state: HardState,
-    /// The v2 store.
-    pub store: Store,
 }
 
 impl History {
@@ -42,22 +41,30 @@ impl History {
             )),
             other => other.into(),
         })?;
-        let mut store = match &snapshot {
-            Some(snapshot) => Store::from_document(&snapshot.data)?,
-            None => Store::new(),
-        };
-        for entry in &log.entries {
-            store.apply(entry).map_err(|error| {
-                Error::Other(format!("entry {} of the log: {error}", entry.index))
-            })?;
-        }
         Ok(Self {
             metadata: log.metadata,
             snapshot,
             entries: log.entries,
             state: log.hard_state,
-            store,
         })
+    }
+
+    /// The v2 store after the last entry. `stored` tells which learners were accepted, since the limit that applied at
+    /// the time is not recorded.
+    pub fn store(&self, stored: Option<&StoredMembers>) -> Result<Store, Error> {
+        let mut store = match &self.snapshot {
+            Some(snapshot) => Store::from_document(&snapshot.data)?,
+            None => Store::new(),
+        };
+        let mut log = MemberLog::default();
+        log.extend(&self.entries);
+        for entry in &self.entries {
+            let accepted = stored.and_then(|stored| log.learner_accepted(entry.index, stored));
+            store.apply_with(entry, accepted).map_err(|error| {
+                Error::Other(format!("entry {} of the log: {error}", entry.index))
+            })?;
+        }
+        Ok(store)
     }
 
     /// Where the log begins.
@@ -76,6 +83,21 @@ impl History {
             index: entry.index,
             term: entry.term,
         })
+    }
+}
+
+/// The time at the end of the log, in nanoseconds since 1970. Reads all segments, because members take their snapshots
+/// at different entries and the last entry with a time can precede one of them.
+pub(super) fn time_of_log(fs: &dyn Fs, layout: &Layout) -> Result<Option<i64>, Error> {
+    let mut clock = LogClock::default();
+    let mut scan = Scan::all(fs, &layout.wal)?;
+    loop {
+        match scan.next() {
+            Ok(Some(LogRecord::Entry(entry))) => clock.observe(&entry),
+            Ok(Some(_)) => {}
+            Err(error) if !error.is_unexpected_eof() => return Err(error.into()),
+            Ok(None) | Err(_) => return Ok(clock.time()),
+        }
     }
 }
 

@@ -117,7 +117,7 @@ fn read_version(dir: &Path) -> Result<Option<String>, Error> {
 
 /// Replaces the file in one step, so that it never says half of something.
 fn write_version(dir: &Path, text: &str) -> Result<(), Error> {
-    let fs = files::real();
+    let fs = disk::for_member(dir, None);
     disk::create_dir_durably(fs.as_ref(), dir, 0o700).map_err(Error::file("mkdir", dir))?;
     let (path, temporary): (PathBuf, PathBuf) = (
         dir.join(VERSION_FILE),

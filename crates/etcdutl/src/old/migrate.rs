@@ -1,17 +1,21 @@
-//! Keys of the v2 API become keys of v3: `migrate-v2`.
+//! `migrate-v2`: converts keys of the v2 API into keys of v3.
+//!
+//! Each member is migrated separately and all must end with the same database, so nothing here reads the clock.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::raftpb::{Snapshot, SnapshotMetadata};
-use cluster::Version;
+use cluster::{Membership, Settings, StoredMembers, Version};
 use disk::Fs;
 use wal::WalSnapshot;
 use wal::snap::Snapshotter;
 
+use super::hash::state_hash;
+use super::history::time_of_log;
 use super::place::Place;
-use super::records::{self, Additions, NewKey};
+use super::records::{self, Added, Additions, NewKey};
 use super::{History, begin_log, catch_up};
 use crate::files::{self, Database, Layout};
 use crate::{Error, Interrupt};
@@ -33,8 +37,9 @@ pub struct MigrateV2 {
     pub hidden: bool,
     /// Keys that are in both stores get the values of the v2 store.
     pub replace: bool,
-    /// Keys that end before this time are left out; in nanoseconds since 1970.
-    pub now: i64,
+    /// The time that TTLs count from, in nanoseconds since 1970; keys that have expired by then are left out. `None` for
+    /// the time at the end of the log.
+    pub as_of: Option<i64>,
     /// How long to wait for the lock of the database; `None` for ever.
     pub timeout: Option<Duration>,
 }
@@ -48,6 +53,8 @@ pub struct Migrated {
     pub revisions: (i64, i64),
     /// Leases that were made.
     pub leases: usize,
+    /// The time that their TTLs count from, in nanoseconds since 1970.
+    pub lease_start: i64,
     /// Keys that had a time to live and have none now.
     pub lasting: usize,
     /// Keys that were left out because their time is over, or because of [`MigrateV2::no_ttl`].
@@ -58,6 +65,8 @@ pub struct Migrated {
     pub users: usize,
     /// The last entry of the log that the data contain.
     pub entry: u64,
+    /// Equal on members that were migrated to the same state.
+    pub hash: String,
     /// Members of the cluster with a vote.
     pub voters: usize,
     /// Where the data are.
@@ -80,11 +89,13 @@ impl MigrateV2 {
             )));
         }
         let history = History::read(fs.as_ref(), &old)?;
-        if !history.store.has_custom_content() {
+        if !history.store(None)?.has_custom_content() {
             return Ok(None);
         }
         let database = database_of(fs.as_ref(), &old, &history);
-        let mut cluster = history.store.cluster()?;
+        let stored = database.as_deref().map(|path| self.stored_members(path));
+        let store = history.store(stored.transpose()?.as_ref())?;
+        let mut cluster = store.cluster()?;
         if database.is_none() && history.start().index > 0 && !is_of_v2_times(&cluster) {
             return Err(Error::Other(format!(
                 "the database {} is missing, and with it all keys of the v3 API",
@@ -100,11 +111,12 @@ impl MigrateV2 {
                 .iter()
                 .filter(|member| !member.is_learner)
                 .count(),
-            users: history.store.users(),
+            users: store.users(),
             data_dir: self.output.as_ref().unwrap_or(&self.data_dir).clone(),
             ..Migrated::default()
         };
-        let keys = self.keys(&history.store, &mut migrated);
+        let keys = self.keys(&store, &mut migrated);
+        migrated.lease_start = self.lease_start(fs.as_ref(), &old, &keys)?;
         let place = match &self.output {
             Some(dir) => Place::new(fs.as_ref(), dir, None, &old)?,
             None => Place::instead_of(fs.as_ref(), &old, self.wal_dir.as_deref())?,
@@ -113,28 +125,57 @@ impl MigrateV2 {
         if let Some(from) = database {
             copy_database(&fs, &from, &new.db(), self.timeout, interrupt)?;
         }
-        catch_up::catch_up(&fs, &new.db(), &history.entries, interrupt)?;
-        let position = WalSnapshot {
-            index: history.end().index,
-            term: history.end().term,
-            conf_state: Some(cluster.conf_state()),
-        };
         let additions = Additions {
             keys,
             cluster: &cluster,
-            position: &position,
+            position: &WalSnapshot {
+                index: history.end().index,
+                term: history.end().term,
+                conf_state: Some(cluster.conf_state()),
+            },
             replace: self.replace,
-            now: self.now,
+            now: migrated.lease_start,
         };
-        let added = records::add(&fs, &new.db(), &additions)?;
+        let added = write_member(&fs, new, &history, &additions, interrupt)?;
         (migrated.revisions, migrated.leases) = (added.revisions, added.leases);
-        save_snapshot(&fs, &new.snap, &cluster, &position)?;
-        let (metadata, state) = (&history.metadata, &history.state);
-        let options = wal::Options::for_tools();
-        begin_log(&fs, &new.wal, metadata, &position, state, options)?;
+        migrated.hash = state_hash(&new.db(), &cluster, interrupt)?;
         interrupt.check()?;
         migrated.kept = place.finish()?;
         Ok(Some(migrated))
+    }
+
+    /// The time that the TTLs of new leases count from; 0 if no key needs a lease.
+    fn lease_start(&self, fs: &dyn Fs, old: &Layout, keys: &[NewKey]) -> Result<i64, Error> {
+        if keys.iter().all(|key| key.expires.is_none()) {
+            return Ok(0);
+        }
+        if let Some(time) = self.as_of {
+            return Ok(time);
+        }
+        time_of_log(fs, old)?.ok_or_else(|| {
+            Error::Other(
+                "the log has no entry with a time, so the remaining TTLs are unknown; pass the same --as-of time on every \
+                 member"
+                    .to_owned(),
+            )
+        })
+    }
+
+    fn stored_members(&self, path: &Path) -> Result<StoredMembers, Error> {
+        let database = match Database::open(files::real(), path, self.timeout) {
+            Err(Error::Database(bbolt::Error::Timeout)) => return Err(files::locked(path)),
+            other => other?,
+        };
+        let settings = Settings {
+            local_id: 0,
+            cluster_id: 0,
+            max_learners: 0,
+            server_version: Version::RELEASE,
+        };
+        let members = Membership::load(settings, &database)
+            .map_err(|error| Error::Other(format!("{}: {error}", path.display())))?;
+        let position = backend::read_position(&database.tx)?.unwrap_or_default();
+        Ok(StoredMembers::read(members, position.index, &database))
     }
 
     /// Chooses keys, and counts what is left out.
@@ -147,7 +188,7 @@ impl MigrateV2 {
             }
             if key
                 .expires
-                .is_some_and(|end| self.no_ttl || end <= self.now)
+                .is_some_and(|end| self.no_ttl || Some(end) <= self.as_of)
             {
                 migrated.ended += 1;
                 continue;
@@ -164,6 +205,23 @@ impl MigrateV2 {
         migrated.keys = keys.len();
         keys
     }
+}
+
+/// Completes the copied database in `new`, and writes a snapshot and an empty log at its last entry.
+fn write_member(
+    fs: &Arc<dyn Fs>,
+    new: &Layout,
+    history: &History,
+    additions: &Additions<'_>,
+    interrupt: &Interrupt,
+) -> Result<Added, Error> {
+    catch_up::catch_up(fs, &new.db(), &history.entries, interrupt)?;
+    let added = records::add(fs, &new.db(), additions)?;
+    save_snapshot(fs, &new.snap, additions.cluster, additions.position)?;
+    let (metadata, state) = (&history.metadata, &history.state);
+    let options = wal::Options::for_tools();
+    begin_log(fs, &new.wal, metadata, additions.position, state, options)?;
+    Ok(added)
 }
 
 /// Whether nobody in the cluster has had a v3 store yet.

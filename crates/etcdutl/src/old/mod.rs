@@ -3,6 +3,7 @@
 
 mod backup;
 mod catch_up;
+mod hash;
 mod history;
 mod kubernetes;
 mod log;

@@ -10,7 +10,7 @@ use backend::{Bucket, CONF_STATE, Position};
 use cluster::Member;
 use disk::Fs;
 use gotext::Hex;
-use mvcc::Revision;
+use mvcc::{FINISHED_COMPACTION, Revision, SCHEDULED_COMPACTION};
 use prost::Message as _;
 use wal::WalSnapshot;
 
@@ -73,6 +73,7 @@ pub(super) fn add(
     if !living.is_empty() && !additions.replace {
         return Err(conflict(&living));
     }
+    let last = last.max(compacted(&tx)?);
     let added = add_keys(&mut tx, additions, last, &present)?;
     write_cluster(&mut tx, additions.cluster, additions.position)?;
     tx.commit()?;
@@ -88,6 +89,21 @@ fn conflict(names: &[String]) -> Error {
         "{} keys are in the v2 store and in the v3 store ({shown}{more}); --replace gives them their values of the v2 store",
         names.len()
     ))
+}
+
+/// The revision of the last compaction, finished or not. A compaction can delete the newest records, which are
+/// tombstones then, and members get through it at different times.
+fn compacted(tx: &bbolt::WriteTx) -> Result<i64, Error> {
+    let meta = tx
+        .view(Bucket::Meta.name().as_bytes())?
+        .ok_or(bbolt::Error::BucketNotFound)?;
+    let mut revision = 0;
+    for key in [FINISHED_COMPACTION, SCHEDULED_COMPACTION] {
+        if let Some(value) = meta.get(key)? {
+            revision = revision.max(Revision::parse(value)?.0.main);
+        }
+    }
+    Ok(revision)
 }
 
 /// The last revision, and what the store has under the names of the new keys.
@@ -297,6 +313,21 @@ mod tests {
             Ok(())
         })?;
         Ok(records)
+    }
+
+    #[test]
+    fn revisions_continue_after_a_compaction_that_deleted_the_newest_records() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("db");
+        let db = bbolt::Db::open(files::real(), &path, bbolt::Options::default()).unwrap();
+        let mut tx = db.write().unwrap();
+        let mut meta = tx.create_bucket(Bucket::Meta.name().as_bytes()).unwrap();
+        let compaction = Revision::new(20, 0).key(false);
+        meta.put(FINISHED_COMPACTION, compaction.as_ref()).unwrap();
+        tx.commit().unwrap();
+        db.close().unwrap();
+        let records = add_to(&path, vec![key("/a", 4, 4, None)], false).unwrap();
+        assert_eq!(records, [(24, 0, "/a".to_owned(), 24, 1, false)]);
     }
 
     #[test]

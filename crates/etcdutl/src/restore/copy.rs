@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 
-use disk::{File, Fs, LockKind, OpenOptions, WriteBehind};
+use disk::{File, Fs, OpenOptions, WriteBehind};
 use sha2::{Digest as _, Sha256};
 
 use super::stage::Stage;
@@ -57,9 +57,6 @@ pub(super) fn copy(
     let target = fs
         .open(&path, OpenOptions::create())
         .map_err(Error::file("open", &path))?;
-    target
-        .try_lock(LockKind::FlockExclusive)
-        .map_err(Error::file("lock", &path))?;
     let job = Job {
         from,
         to: &path,

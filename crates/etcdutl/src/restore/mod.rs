@@ -4,6 +4,7 @@
 //! interrupted, killed or finds a damaged snapshot leaves what was there before.
 
 mod copy;
+mod destination;
 mod rewrite;
 mod stage;
 
@@ -21,7 +22,7 @@ use prost::Message as _;
 use wal::WalSnapshot;
 use wal::snap::Snapshotter;
 
-use crate::files::{self, Layout};
+use crate::files::Layout;
 use crate::{Error, Interrupt};
 use stage::Stage;
 
@@ -56,7 +57,8 @@ struct Founding {
 impl Restore {
     /// Makes the data directory.
     pub fn run(&self, interrupt: &Interrupt) -> Result<(), Error> {
-        self.run_on(&files::real(), wal::Options::for_tools(), interrupt)
+        let fs = disk::for_member(&self.data_dir, self.wal_dir.as_deref());
+        self.run_on(&fs, wal::Options::for_tools(), interrupt)
     }
 
     /// The same on any file system, with a log of any size.

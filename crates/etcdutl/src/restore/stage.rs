@@ -1,79 +1,119 @@
-//! Where a new data directory is made before it gets its name.
+//! Staging of a restore: the files are built in locked temporary directories and then renamed.
+//!
+//! One rename suffices if the WAL and the database share a directory that does not exist yet.
+//! Otherwise the WAL is published first and the database last, because a member rejects a restored
+//! WAL without a database. A marker lets the next run recognize and remove such a WAL.
 
-use std::ffi::OsString;
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use disk::{Fs, LockKind, OpenOptions};
+use disk::{Fs, OpenOptions};
+use rustix::fs::{FlockOperation, flock};
 
+use super::destination::{Destination, Target};
 use crate::Error;
 use crate::files::Layout;
 
-/// Ends the names of what is not complete. Nobody but another restore may remove it.
-const SUFFIX: &str = ".restoring";
+/// In a staging directory: the tree that is published.
+const CONTENT: &str = "new";
+/// In the database's staging directory: a copy of the start of the staged WAL segment.
+const MARKER: &str = "wal-prefix";
+/// Length of the marker. It covers all records of a restored WAL and the place where a member
+/// appends the next ones, so a WAL that has been used no longer matches.
+const MARKER_BYTES: u64 = 64 << 10;
+const FIRST_SEGMENT: &str = "0000000000000000-0000000000000000.wal";
 
-/// The parts of a data directory in the making. Dropped before [`Stage::finish`] it removes them.
+/// A restore in progress. Dropping it removes its staging directories.
 #[derive(Debug)]
 pub(super) struct Stage<'f> {
     fs: &'f dyn Fs,
-    /// Where things are now.
+    destination: Destination,
+    /// The staged directories.
     layout: Layout,
-    /// Temporary and final names, in the order they are given: a log without its database is refused by every member,
-    /// a database without its log is not.
-    renames: Vec<(PathBuf, PathBuf)>,
-    /// Says, while one of two names is given, which log belongs to no database yet.
-    mark: PathBuf,
-    finished: bool,
+    /// Staging directories with the open handles that hold their locks.
+    locked: Vec<(PathBuf, std::fs::File)>,
+    snap: Placement,
+    wal: Placement,
+}
+
+/// How one target gets from its staging directory to its final place.
+#[derive(Debug)]
+struct Placement {
+    staging: PathBuf,
+    /// The directory that is created by a rename; `None` if files move into an existing one.
+    missing: Option<PathBuf>,
+}
+
+impl Placement {
+    fn new(fs: &dyn Fs, target: &Target) -> Self {
+        Self {
+            staging: target.staging(fs),
+            missing: target.first_missing(fs).map(Path::to_path_buf),
+        }
+    }
+
+    /// Where the target's files are written.
+    fn staged(&self, target: &Target) -> PathBuf {
+        let mut staged = self.staging.join(CONTENT);
+        if let Some(missing) = &self.missing {
+            staged.extend(target.dir.components().skip(missing.components().count()));
+        }
+        staged
+    }
+
+    /// The renames that publish the target, in order.
+    fn renames(&self, fs: &dyn Fs, target: &Target) -> Result<Vec<(PathBuf, PathBuf)>, Error> {
+        let content = self.staging.join(CONTENT);
+        if let Some(missing) = &self.missing {
+            return Ok(vec![(content, missing.clone())]);
+        }
+        let listed = fs.read_dir(&content);
+        let mut files = listed.map_err(Error::file("open", &content))?;
+        files.sort_by_key(|file| file.name == "db");
+        let names = files.into_iter().map(|file| file.name);
+        Ok(names
+            .map(|name| (content.join(&name), target.dir.join(&name)))
+            .collect())
+    }
 }
 
 impl<'f> Stage<'f> {
-    /// Checks that nothing is in the way and removes what a killed restore has left.
+    /// Checks that the destination is free and removes what an interrupted restore has left.
     pub fn begin(fs: &'f dyn Fs, data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
-        let exists = fs.exists(data_dir);
-        if exists && !is_empty(fs, data_dir) {
-            return Err(Error::DataDirInUse(data_dir.to_path_buf()));
+        let destination = Destination::new(data_dir, wal_dir);
+        destination.check_free(fs, &half_published(fs, &destination))?;
+        let snap = Placement::new(fs, &destination.snap);
+        let wal = Placement::new(fs, &destination.wal);
+        let locked = lock_stagings(fs, &destination, [&snap.staging, &wal.staging])?;
+        // Again under the locks: another restore may have finished meanwhile.
+        let leftovers = half_published(fs, &destination);
+        destination.check_free(fs, &leftovers)?;
+        if !leftovers.is_empty() {
+            let path = destination.wal.dir.display();
+            tracing::info!(%path, "removing the log of a restore that was cut short");
         }
-        let mut renames = Vec::new();
-        let mut log = None;
-        let mark = with_suffix(&with_suffix(data_dir));
-        if let Some(dir) = wal_dir {
-            if fs.exists(dir) {
-                if !is_marked(fs, &mark, dir) {
-                    return Err(Error::WalDirExists(dir.to_path_buf()));
-                }
-                let path = dir.display();
-                tracing::info!(%path, "removing the log of a restore that was cut short");
-                fs.remove_dir_all(dir).map_err(Error::file("remove", dir))?;
-            }
-            let temporary = with_suffix(dir);
-            renames.push((temporary.clone(), dir.to_path_buf()));
-            log = Some(temporary);
+        for file in &leftovers {
+            fs.remove_file(file).map_err(Error::file("remove", file))?;
+            sync(fs, &disk::parent(file))?;
         }
-        // A directory that is there may be a mount point, which cannot be replaced: its content is made inside.
-        let member = if exists {
-            let member = data_dir.join("member");
-            renames.push((with_suffix(&member), member.clone()));
-            with_suffix(&member)
-        } else {
-            renames.push((with_suffix(data_dir), data_dir.to_path_buf()));
-            with_suffix(data_dir).join("member")
-        };
-        let layout = Layout {
-            root: data_dir.to_path_buf(),
-            snap: member.join("snap"),
-            wal: log.unwrap_or_else(|| member.join("wal")),
-        };
-        refuse_second(fs, &layout)?;
         let stage = Self {
             fs,
-            layout,
-            renames,
-            mark,
-            finished: false,
+            layout: Layout {
+                root: data_dir.to_path_buf(),
+                snap: snap.staged(&destination.snap),
+                wal: wal.staged(&destination.wal),
+            },
+            destination,
+            locked,
+            snap,
+            wal,
         };
-        stage.remove();
-        disk::create_dir_durably(fs, &stage.layout.snap, 0o700)
-            .map_err(Error::file("mkdir", &stage.layout.snap))?;
+        for (staging, _) in &stage.locked {
+            clear(fs, staging).map_err(Error::file("remove", staging))?;
+        }
+        create(fs, &stage.layout.snap)?;
+        create(fs, &stage.layout.wal)?;
         Ok(stage)
     }
 
@@ -82,105 +122,131 @@ impl<'f> Stage<'f> {
         &self.layout
     }
 
-    /// Syncs the directories and gives everything its name.
+    /// Publishes the staged files durably. After an error nothing is published.
     pub fn finish(mut self) -> Result<(), Error> {
-        let synced = |dir: &Path| self.fs.sync_dir(dir).map_err(Error::file("sync", dir));
-        synced(&self.layout.snap)?;
-        synced(&disk::parent(&self.layout.snap))?;
-        if let [(log, _), _] = &self.renames[..] {
-            mark(self.fs, &self.mark, log).map_err(Error::file("write", &self.mark))?;
+        sync(self.fs, &self.layout.snap)?;
+        let mut renames = Vec::new();
+        if self.wal.staging != self.snap.staging {
+            let marker = self.snap.staging.join(MARKER);
+            write_marker(self.fs, &marker, &self.layout.wal)
+                .map_err(Error::file("write", &marker))?;
+            renames = self.wal.renames(self.fs, &self.destination.wal)?;
         }
-        for (done, (from, to)) in self.renames.iter().enumerate() {
-            let moved = self.fs.rename(from, to).map_err(Error::file("rename", to));
-            if let Err(error) = moved.and_then(|()| synced(&disk::parent(to))) {
-                for (temporary, name) in &self.renames[..=done] {
-                    // Back, so that it is removed with the rest.
-                    let _ = self.fs.rename(name, temporary);
-                }
-                return Err(error);
+        renames.extend(self.snap.renames(self.fs, &self.destination.snap)?);
+        let mut done = Vec::new();
+        let published = renames.iter().try_for_each(|(from, to)| {
+            self.fs
+                .rename(from, to)
+                .map_err(Error::file("rename", to))?;
+            done.push((from, to));
+            sync(self.fs, &disk::parent(to))
+        });
+        if published.is_err() {
+            let mut undo = done.into_iter().rev();
+            if undo.any(|(from, to)| self.fs.rename(to, from).is_err()) {
+                // The next run needs the marker.
+                self.locked.clear();
             }
         }
-        self.finished = true;
-        // It means nothing once both are there.
-        let _ = self.fs.remove_file(&self.mark);
-        Ok(())
-    }
-
-    fn remove(&self) {
-        for (temporary, _) in &self.renames {
-            if let Err(error) = self.fs.remove_dir_all(temporary) {
-                tracing::warn!(path = %temporary.display(), %error, "failed to remove an unfinished restore");
-            }
-        }
-        // Most restores have none.
-        let _ = self.fs.remove_file(&self.mark);
+        published
     }
 }
 
 impl Drop for Stage<'_> {
     fn drop(&mut self) {
-        if !self.finished {
-            self.remove();
+        for (staging, _) in &self.locked {
+            if let Err(error) = self.fs.remove_dir_all(staging) {
+                let path = staging.display();
+                tracing::warn!(%path, %error, "failed to remove an unfinished restore");
+            }
         }
     }
 }
 
-/// Writes down which directory is the log in the making.
-fn mark(fs: &dyn Fs, mark: &Path, log: &Path) -> io::Result<()> {
-    let name = format!("{:?}", fs.id(log)?);
-    let options = OpenOptions {
-        truncate: true,
-        ..OpenOptions::create()
-    };
-    let file = fs.open(mark, options)?;
-    file.write_all_at(name.as_bytes(), 0)?;
-    file.sync_all()?;
-    fs.sync_dir(&disk::parent(mark))
-}
-
-/// Whether a directory is the log of a restore that was cut short between its two names.
-fn is_marked(fs: &dyn Fs, mark: &Path, dir: &Path) -> bool {
-    let Ok(id) = fs.id(dir) else {
-        return false;
-    };
-    let name = format!("{id:?}");
-    let mut marked = vec![0; name.len()];
-    let read = fs
-        .open(mark, OpenOptions::read())
-        .and_then(|file| file.read_exact_at(&mut marked, 0));
-    read.is_ok() && marked == name.as_bytes()
-}
-
-/// Another restore to the same place keeps its database locked.
-fn refuse_second(fs: &dyn Fs, layout: &Layout) -> Result<(), Error> {
-    let Ok(file) = fs.open(&layout.db(), OpenOptions::read()) else {
-        return Ok(());
-    };
-    match file.try_lock(LockKind::FlockExclusive) {
-        Err(e) if e.kind() == io::ErrorKind::WouldBlock => Err(Error::Other(format!(
-            "another restore to {} is running",
-            layout.root.display()
-        ))),
-        _ => Ok(()),
+/// Creates the `needed` staging directories, and locks them and those of earlier runs.
+fn lock_stagings(
+    fs: &dyn Fs,
+    destination: &Destination,
+    needed: [&PathBuf; 2],
+) -> Result<Vec<(PathBuf, std::fs::File)>, Error> {
+    let existing = destination.possible_stagings().filter(|dir| fs.exists(dir));
+    let existing: Vec<PathBuf> = existing.collect();
+    let mut locked: Vec<(PathBuf, std::fs::File)> = Vec::new();
+    for dir in existing.iter().chain(needed) {
+        if locked.iter().any(|(held, _)| held == dir) {
+            continue;
+        }
+        create(fs, dir)?;
+        let handle = std::fs::File::open(dir).map_err(Error::file("open", dir))?;
+        // Other errors are ignored: some network file systems cannot lock directories.
+        let is_held = flock(&handle, FlockOperation::NonBlockingLockExclusive)
+            == Err(rustix::io::Errno::WOULDBLOCK);
+        // The previous holder removes the directory before it releases the lock.
+        let opened = handle.metadata().map_err(Error::file("stat", dir))?;
+        if is_held || !fs.id(dir).is_ok_and(|id| id.inode == opened.ino()) {
+            let root = destination.given.root.display();
+            return Err(Error::Other(format!(
+                "another restore to {root} is running"
+            )));
+        }
+        locked.push((dir.clone(), handle));
     }
+    Ok(locked)
 }
 
-/// Whether a directory holds nothing but what a killed restore has left.
-fn is_empty(fs: &dyn Fs, dir: &Path) -> bool {
-    let leftover = format!("member{SUFFIX}");
-    // Names that are no text are not listed; the other way round nobody would notice them.
-    let count = std::fs::read_dir(dir).map_or(usize::MAX, Iterator::count);
-    fs.read_dir(dir).is_ok_and(|entries| {
-        entries.len() == count && entries.iter().all(|entry| entry.name == leftover)
+/// The files that an interrupted restore published before its database, the WAL segment last.
+fn half_published(fs: &dyn Fs, destination: &Destination) -> Vec<PathBuf> {
+    let segment = destination.wal.dir.join(FIRST_SEGMENT);
+    let is_marked = read_prefix(fs, &segment).is_ok_and(|prefix| {
+        let mut stagings = destination.snap.possible_stagings();
+        let matches = |marker: Vec<u8>| !marker.is_empty() && marker == prefix;
+        stagings.any(|dir| read_prefix(fs, &dir.join(MARKER)).is_ok_and(matches))
+    });
+    if !is_marked {
+        return Vec::new();
+    }
+    let snap = &destination.snap.dir;
+    let files = fs.read_dir(snap).unwrap_or_default().into_iter();
+    files
+        .map(|file| snap.join(file.name))
+        .filter(|file| file.extension().is_some_and(|kind| kind == "snap"))
+        .chain([segment])
+        .collect()
+}
+
+fn write_marker(fs: &dyn Fs, marker: &Path, wal_dir: &Path) -> io::Result<()> {
+    let prefix = read_prefix(fs, &wal_dir.join(FIRST_SEGMENT))?;
+    let file = fs.open(marker, OpenOptions::create())?;
+    file.write_all_at(&prefix, 0)?;
+    file.sync_all()?;
+    fs.sync_dir(&disk::parent(marker))
+}
+
+fn read_prefix(fs: &dyn Fs, path: &Path) -> io::Result<Vec<u8>> {
+    let file = fs.open(path, OpenOptions::read())?;
+    let mut prefix = vec![0; file.len()?.min(MARKER_BYTES) as usize];
+    file.read_exact_at(&mut prefix, 0)?;
+    Ok(prefix)
+}
+
+/// Empties a staging directory; the directory itself carries the lock.
+fn clear(fs: &dyn Fs, staging: &Path) -> io::Result<()> {
+    fs.read_dir(staging)?.iter().try_for_each(|entry| {
+        let path = staging.join(&entry.name);
+        if entry.is_dir {
+            fs.remove_dir_all(&path)
+        } else {
+            fs.remove_file(&path)
+        }
     })
 }
 
-fn with_suffix(path: &Path) -> PathBuf {
-    // `dir/` names the same as `dir`.
-    let path: PathBuf = path.components().collect();
-    let mut name: OsString = path.into_os_string();
-    name.push(SUFFIX);
-    PathBuf::from(name)
+fn create(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
+    disk::create_dir_durably(fs, dir, 0o700).map_err(Error::file("mkdir", dir))
+}
+
+fn sync(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
+    disk::settle_dir(fs, dir).map_err(Error::file("sync", dir))
 }
 
 #[cfg(test)]
@@ -190,26 +256,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_restore_that_was_killed_between_two_names_is_begun_anew() {
+    fn a_second_restore_to_the_same_place_is_rejected_and_removes_nothing() {
         let home = tempfile::tempdir().unwrap();
         let (data, log) = (home.path().join("data"), home.path().join("log"));
+        let first = Stage::begin(&RealFs, &data, Some(&log)).unwrap();
+        let error = Stage::begin(&RealFs, &data, None).unwrap_err();
+        assert!(error.to_string().starts_with("another restore"), "{error}");
+        assert!(first.layout.snap.is_dir());
+        drop(first);
+        assert_eq!(RealFs.read_dir(home.path()).unwrap(), []);
+    }
+
+    #[test]
+    #[allow(clippy::disallowed_methods)] // the files need not be durable
+    fn only_the_unused_wal_of_an_interrupted_restore_is_removed() {
+        let home = tempfile::tempdir().unwrap();
+        let (data, log) = (home.path().join("data"), home.path().join("log"));
+        let staging = home.path().join("data.restoring");
+        for dir in [&log, &staging] {
+            std::fs::create_dir(dir).unwrap();
+        }
+        let segment = log.join(FIRST_SEGMENT);
+        std::fs::write(staging.join(MARKER), "restored").unwrap();
+        std::fs::write(&segment, "restored, then used").unwrap();
         let begin = || Stage::begin(&RealFs, &data, Some(&log));
-        let stage = begin().unwrap();
-        RealFs.create_dir_all(&stage.layout.wal, 0o700).unwrap();
-        mark(&RealFs, &stage.mark, &stage.layout.wal).unwrap();
-        RealFs.rename(&stage.layout.wal, &log).unwrap();
-        std::mem::forget(stage);
-        let stage = begin().unwrap();
-        assert!(!log.exists());
-        RealFs.create_dir_all(&stage.layout.wal, 0o700).unwrap();
-        stage.finish().unwrap();
-        let names = RealFs.read_dir(home.path()).unwrap();
-        let mut names: Vec<_> = names.into_iter().map(|entry| entry.name).collect();
-        names.sort_unstable();
-        assert_eq!(names, ["data", "log"]);
-        // A log that was not made so stays.
-        RealFs.remove_dir_all(&data).unwrap();
         assert!(matches!(begin(), Err(Error::WalDirExists(_))));
-        assert!(log.exists());
+        std::fs::write(&segment, "restored").unwrap();
+        begin().unwrap();
+        assert!(!segment.exists());
     }
 }

@@ -65,19 +65,24 @@ impl<F: Frontend> Services<F> {
     }
 
     /// Waits for those who came before. A caller that goes away resigns; one that is told an error does not, and may
-    /// campaign again.
+    /// campaign again. A candidate whose own key is gone by then has not won.
     async fn wait_to_lead(
         &self,
         caller: &Caller,
         line: &Line,
         leader: &LeaderKey,
     ) -> Result<(), Status> {
+        let caller = &self.member.pin_identity(caller).await;
         let (member, request) = (Arc::clone(&self.member), resignation(leader));
         let leaver = caller.clone();
         let leave = Leave::new(async move { member.txn(&leaver, request).await.map(drop) });
-        let waited = self.wait_for_turn(caller, line, leader.rev).await;
+        let own = match self.wait_for_turn(caller, line, leader.rev).await {
+            Ok(()) => self.read_own(caller, &leader.key, leader.rev).await,
+            Err(status) => Err(status),
+        };
         leave.never();
-        waited
+        own?.map(drop)
+            .ok_or_else(|| Status::unknown("election: session is expired"))
     }
 
     /// Changes the value of who leads, or waits to.
@@ -159,32 +164,41 @@ impl<F: Frontend> Services<F> {
     ) -> Result<(), Status> {
         let electionpb::LeaderRequest { name } = only_message(&mut call, &out.tally).await?;
         let line = Line::new(&name);
-        let caller = &call.caller();
+        let (mut caller, mut is_pinned) = (call.caller(), false);
+        let mut last = None;
         loop {
-            let found = self.recipe_range(caller, line.first()).await;
+            let found = self.recipe_range(&caller, line.first()).await;
             let found = found.map_err(|_| closed_early())?;
+            if !std::mem::replace(&mut is_pinned, true) {
+                // Only now: the first read has checked the token, including its auth revision.
+                caller = self.member.pin_identity(&caller).await;
+            }
             let leading = match found.kvs.into_iter().next() {
-                Some(kv) => electionpb::LeaderResponse {
+                Some(kv) => Some(electionpb::LeaderResponse {
                     header: found.header,
                     kv: Some(kv),
-                },
+                }),
                 None => {
                     let next = recipe::revision(found.header.as_ref()) + 1;
-                    self.next_arrival(caller, &line, next).await?
+                    self.next_arrival(&caller, &line, next).await?
                 }
             };
-            out.send(&leading).await;
-            self.follow(caller, leading, &out).await?;
+            let Some(leading) = leading else { continue };
+            // After a compaction, the read finds the leader that was already reported.
+            if leading.kv != last {
+                out.send(&leading).await;
+            }
+            last = self.follow(&caller, leading, &out).await?;
         }
     }
 
-    /// Waits for the first one to enter an empty line.
+    /// Waits for the first one to enter an empty line. Returns `None` if that event is compacted.
     async fn next_arrival(
         &self,
         caller: &Caller,
         line: &Line,
         start_revision: i64,
-    ) -> Result<electionpb::LeaderResponse, Status> {
+    ) -> Result<Option<electionpb::LeaderResponse>, Status> {
         let spec = line.arrivals(start_revision);
         let mut changes = self.changes(caller, spec, closed_early).await?;
         loop {
@@ -193,28 +207,31 @@ impl<F: Frontend> Services<F> {
                 Body::Events(events) => {
                     if let Some(event) = events.iter().next() {
                         let kv = event.kv.clone();
-                        return Ok(electionpb::LeaderResponse {
+                        return Ok(Some(electionpb::LeaderResponse {
                             header: Some(self.header_at(kv.mod_revision())),
                             kv: Some(kv),
-                        });
+                        }));
                     }
                 }
-                Body::Compacted { .. } | Body::Damaged | Body::Refused { .. } | Body::Canceled => {
+                Body::Compacted { .. } => return Ok(None),
+                Body::Damaged | Body::Refused { .. } | Body::Canceled => {
                     return Err(closed_early());
                 }
             }
         }
     }
 
-    /// Sends each new value of a leader until its key is deleted.
+    /// Sends each new value of a leader until its key is deleted or the history is compacted.
+    /// Returns the last value that the observer was sent.
     async fn follow(
         &self,
         caller: &Caller,
         leading: electionpb::LeaderResponse,
         out: &Sender,
-    ) -> Result<(), Status> {
+    ) -> Result<Option<api::RawKv>, Status> {
+        let mut last = leading.kv;
         let spec = WatchSpec {
-            key: leading.kv.map(|kv| kv.key()).unwrap_or_default(),
+            key: last.as_ref().map(api::RawKv::key).unwrap_or_default(),
             start_revision: recipe::revision(leading.header.as_ref()) + 1,
             ..WatchSpec::default()
         };
@@ -226,16 +243,18 @@ impl<F: Frontend> Services<F> {
                 Body::Events(events) => {
                     for event in events.iter() {
                         if event.kind == EventKind::Delete {
-                            return Ok(());
+                            return Ok(last);
                         }
+                        last = Some(event.kv.clone());
                         out.send(&electionpb::LeaderResponse {
                             header: Some(self.header_at(item.revision)),
-                            kv: Some(event.kv.clone()),
+                            kv: last.clone(),
                         })
                         .await;
                     }
                 }
-                Body::Compacted { .. } | Body::Damaged | Body::Refused { .. } | Body::Canceled => {
+                Body::Compacted { .. } => return Ok(last),
+                Body::Damaged | Body::Refused { .. } | Body::Canceled => {
                     return Err(closed_early());
                 }
             }
@@ -252,8 +271,7 @@ impl<F: Frontend> Services<F> {
 
 /// Deletes the key if it is still the one that was created then.
 fn resignation(leader: &LeaderKey) -> pb::TxnRequest {
-    let delete = recipe::delete(leader.key.clone());
-    recipe::if_created(leader.key.clone(), leader.rev, vec![delete], Vec::new())
+    recipe::release(&leader.key, leader.rev)
 }
 
 fn no_leader_key() -> Status {

@@ -5,7 +5,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use api::Error;
 use api::etcdserverpb as pb;
@@ -24,6 +24,9 @@ use super::tally::Tally;
 /// What an answer takes beside the pairs in it, roughly.
 const AROUND: usize = 80;
 
+/// How long a response waits before it retries a previous value that is being repaired.
+const REPAIR_RETRY: Duration = Duration::from_millis(20);
+
 /// A message, and what it is about.
 type Made = (Sent, Bytes);
 
@@ -39,6 +42,8 @@ pub(super) struct Answers<F> {
     leaving: Option<(Sent, Instant)>,
     /// The receiver was asked in the last call and has nothing more.
     quiet: bool,
+    /// An item that waits for the repair of a record, and the time of its next attempt.
+    held: Option<Box<(WatchItem, Pin<Box<tokio::time::Sleep>>)>>,
     /// Holds the next message up, in builds that have failpoints.
     failpoint: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
@@ -53,6 +58,7 @@ impl<F: Frontend> Answers<F> {
             rest: VecDeque::new(),
             leaving: None,
             quiet: false,
+            held: None,
             failpoint: None,
         }
     }
@@ -67,7 +73,11 @@ impl<F: Frontend> Answers<F> {
         let history = self.services.member.watch_hub().history();
         let limit = self.services.settings.max_receive_bytes();
         let header = self.services.member.header();
-        let responses = item.into_responses(header, &*history, limit).into_iter();
+        let Ok(responses) = item.responses(header, &*history, limit) else {
+            self.held = Some(Box::new((item, Box::pin(tokio::time::sleep(REPAIR_RETRY)))));
+            return None;
+        };
+        let responses = responses.into_iter();
         let mut messages = responses.map(|response| (what(&response), frame::encode(&response)));
         let first = messages.next();
         self.rest.extend(messages);
@@ -91,6 +101,17 @@ impl<F: Frontend> Answers<F> {
             });
         });
         message.into()
+    }
+
+    /// The next item: one that was held back, or else the receiver's.
+    fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<WatchItem>> {
+        if let Some(held) = &mut self.held {
+            ready!(held.1.as_mut().poll(cx));
+            return Poll::Ready(self.held.take().map(|held| held.0));
+        }
+        let item = ready!(self.receiver.poll_recv(cx));
+        self.quiet = self.receiver.is_quiet();
+        Poll::Ready(item)
     }
 
     /// The transport has taken the last message.
@@ -123,9 +144,7 @@ impl<F: Frontend> Feed for Answers<F> {
             self.next = self.rest.pop_front();
         }
         if self.next.is_none() {
-            let item = ready!(self.receiver.poll_recv(cx));
-            self.quiet = self.receiver.is_quiet();
-            let Some(item) = item else {
+            let Some(item) = ready!(self.poll_item(cx)) else {
                 let end = Status::from(Error::Stopped);
                 self.tally.end(Some(&end));
                 return Poll::Ready(Err(end));
@@ -135,7 +154,8 @@ impl<F: Frontend> Feed for Answers<F> {
         }
         ready!(self.pass_failpoint(cx));
         let Some((what, message)) = self.next.take() else {
-            // An answer that says nothing.
+            // The item is held back, or has no message.
+            self.quiet = false;
             cx.waker().wake_by_ref();
             return Poll::Pending;
         };

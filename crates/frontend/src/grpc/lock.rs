@@ -65,16 +65,14 @@ impl<F: Frontend> Services<F> {
         key: &Bytes,
         created: i64,
     ) -> Result<Option<pb::ResponseHeader>, Status> {
-        let (member, request) = (Arc::clone(&self.member), deletion(key.clone()));
+        let caller = &self.member.pin_identity(caller).await;
+        let (member, request) = (Arc::clone(&self.member), recipe::release(key, created));
         let leaver = caller.clone();
-        let leave =
-            Leave::new(async move { member.delete_range(&leaver, request).await.map(drop) });
+        let leave = Leave::new(async move { member.txn(&leaver, request).await.map(drop) });
         self.wait_for_turn(caller, line, created).await?;
-        let own = self.recipe_range(caller, recipe::get(key.clone())).await?;
+        let own = self.read_own(caller, key, created).await?;
         leave.never();
-        if own.kvs.is_empty() {
-            return Err(Status::unknown("mutex: session is expired"));
-        }
+        let own = own.ok_or_else(|| Status::unknown("mutex: session is expired"))?;
         Ok(own.header)
     }
 
@@ -85,7 +83,10 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<lockpb::UnlockResponse, Status> {
         let lockpb::UnlockRequest { key } = self.receive(call, tally).await?;
-        let request = deletion(key);
+        let request = pb::DeleteRangeRequest {
+            key,
+            ..Default::default()
+        };
         validate::delete_range(&request).map_err(raw)?;
         let response = self
             .member
@@ -95,12 +96,5 @@ impl<F: Frontend> Services<F> {
         Ok(lockpb::UnlockResponse {
             header: response.header,
         })
-    }
-}
-
-fn deletion(key: Bytes) -> pb::DeleteRangeRequest {
-    pb::DeleteRangeRequest {
-        key,
-        ..Default::default()
     }
 }

@@ -1,7 +1,7 @@
 //! The client API over gRPC.
 //!
 //! A request goes through here in etcd's order: size and decoding, refusals that concern any request (`services`),
-//! the quota, the fields ([`validate`]), the member behind [`service::Frontend`]. `docs/api.md` has the
+//! the quota, the fields ([`validate`]), the member behind [`service::Frontend`]. `docs/reference/grpc-api.md` has the
 //! order and the texts.
 //!
 //! The framing is our own and thin (`frame`, `body`): requests are decoded from the transport's buffers without

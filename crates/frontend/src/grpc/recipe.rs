@@ -113,7 +113,7 @@ pub(super) fn put(key: Bytes, value: Bytes, lease: i64) -> pb::RequestOp {
 }
 
 /// Deletes a key.
-pub(super) fn delete(key: Bytes) -> pb::RequestOp {
+fn delete(key: Bytes) -> pb::RequestOp {
     op(Op::RequestDeleteRange(pb::DeleteRangeRequest {
         key,
         ..Default::default()
@@ -145,6 +145,11 @@ pub(super) fn if_created(
         success,
         failure,
     }
+}
+
+/// Deletes a key if it still has this create revision.
+pub(super) fn release(key: &Bytes, created: i64) -> pb::TxnRequest {
+    if_created(key.clone(), created, vec![delete(key.clone())], Vec::new())
 }
 
 /// The pair that the operation at this place of a transaction has read.
@@ -206,9 +211,30 @@ impl<F: Frontend> Services<F> {
         caller: &Caller,
         request: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, Status> {
-        let response = self.member.range(caller, request).await.map_err(raw)?;
-        self.metrics.mvcc.ranges.inc();
-        Ok(response)
+        loop {
+            match self.member.range(caller, request.clone()).await {
+                // A failover must not cost a waiter its position.
+                Err(Error::LeaderChanged) => {}
+                response => {
+                    let response = response.map_err(raw)?;
+                    self.metrics.mvcc.ranges.inc();
+                    return Ok(response);
+                }
+            }
+        }
+    }
+
+    /// Reads the caller's own key. Returns `None` if the key created at `created` is gone: a key
+    /// that was created again has a later position in the queue.
+    pub(super) async fn read_own(
+        &self,
+        caller: &Caller,
+        key: &Bytes,
+        created: i64,
+    ) -> Result<Option<pb::RangeResponse>, Status> {
+        let own = self.recipe_range(caller, get(key.clone())).await?;
+        let exists = own.kvs.iter().any(|kv| kv.create_revision() == created);
+        Ok(exists.then_some(own))
     }
 
     /// Waits until nobody is before the key that was created at this revision.

@@ -1,7 +1,9 @@
-//! gRPC for who answers with the words of others, as a proxy does.
+//! gRPC pass-through, used by the proxy.
 //!
 //! Reading, framing, limits, times, counting and refusals are those of a member's own services; what a call asks and
 //! what it is answered stay bytes.
+
+mod budget;
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -22,6 +24,10 @@ use super::frame;
 use super::outlet::Outlet;
 use super::services::{finish, open, within};
 use super::tally::Tally;
+pub use budget::ListBudget;
+
+/// A response of more bytes than this is never queued ahead of another one.
+const LARGE_MESSAGE_BYTES: usize = 64 << 10;
 
 /// Answers calls of the client API.
 pub trait Relay: Send + Sync + 'static {
@@ -31,6 +37,9 @@ pub trait Relay: Send + Sync + 'static {
         call: &Asked,
         request: Bytes,
     ) -> impl Future<Output = Result<Bytes, Status>> + Send;
+
+    /// Whether the response to a unary request may contain any number of keys.
+    fn is_list(&self, method: Method, request: &Bytes) -> bool;
 
     /// Answers a streaming call; the stream ends with the result.
     fn stream(
@@ -84,6 +93,10 @@ impl Answers {
     pub async fn send(&self, message: &[u8]) {
         self.outlet.send(framed(message)).await;
         self.tally.sent(message.len());
+        if message.len() > LARGE_MESSAGE_BYTES {
+            // The outlet counts messages, not bytes. A stream that yields is polled again only after the outlet is empty.
+            tokio::task::yield_now().await;
+        }
     }
 }
 
@@ -105,14 +118,19 @@ impl<R: Relay> Relayed<R> {
         })
     }
 
-    /// Answers a request.
-    pub fn call(self: Arc<Self>, request: Request<Incoming>, remote: Option<SocketAddr>) -> Answer {
+    /// Responds to a request. `budget` is that of the request's connection.
+    pub fn call(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+        remote: Option<SocketAddr>,
+        budget: Arc<ListBudget>,
+    ) -> Answer {
         match open(request, self.max_receive_bytes) {
             Ok(call) => Box::pin(async move {
                 let tally = Tally::start(Arc::clone(&self.metrics), call.method);
                 let (asked, messages) = split(*call, remote);
                 if asked.method.info().kind == Kind::Unary {
-                    self.unary(asked, messages, &tally).await
+                    self.unary(asked, messages, &tally, &budget).await
                 } else {
                     self.stream(asked, messages, tally)
                 }
@@ -126,16 +144,24 @@ impl<R: Relay> Relayed<R> {
         asked: Asked,
         mut messages: frame::Messages,
         tally: &Tally,
+        budget: &Arc<ListBudget>,
     ) -> http::Response<ResponseBody> {
         let work = async {
             let Some((request, length)) = messages.next_plain().await? else {
                 return Err(Status::new(Code::Internal, "unexpected EOF"));
             };
             tally.received(length);
+            let is_list = self.relay.is_list(asked.method, &request);
+            let _permit = if is_list { budget.admit().await } else { None };
             let answer = self.relay.unary(&asked, request).await?;
             frame::check_sendable(answer.len())?;
             tally.sent(answer.len());
-            Ok(ResponseBody::message(framed(&answer)))
+            let message = framed(&answer);
+            Ok(ResponseBody::message(if is_list {
+                budget.charge(message)
+            } else {
+                message
+            }))
         };
         finish(within(asked.timeout, work).await, tally)
     }

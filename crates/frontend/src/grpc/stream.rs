@@ -72,8 +72,14 @@ impl<F: Frontend> Opened<F> {
         let work = Box::pin(work);
         let work = async move {
             services.settle(needs).await?;
-            drop(services);
-            work.await
+            if needs == Needs::Nothing {
+                return work.await;
+            }
+            tokio::select! {
+                biased;
+                error = services.member.quarantined() => Err(error.into()),
+                result = work => result,
+            }
         };
         async move {
             let result = within(timeout, while_led(leader, work)).await;

@@ -21,7 +21,7 @@ pub enum Kind {
 /// One thing that can be wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Check {
-    /// No corruption alarm.
+    /// No corruption alarm, and no unrepaired corruption in this member.
     DataCorruption,
     /// This member can read its own data.
     SerializableRead,
@@ -142,7 +142,7 @@ impl<F: Frontend> Endpoints<F> {
                 {
                     return Err("alarm activated: CORRUPT".to_owned());
                 }
-                Ok(())
+                self.member.corruption().map_or(Ok(()), Err)
             }
             Check::SerializableRead => self.read(true).await.map_err(text),
             Check::LinearizableRead => self.read(false).await.map_err(text),

@@ -1,4 +1,4 @@
-//! `/debug/*`: profiles, and what the member knows about itself (docs/observability.md).
+//! `/debug/*`: profiles, and what the member knows about itself (docs/operating/monitoring.md).
 
 use std::fmt::Write;
 use std::time::Duration;

@@ -38,6 +38,11 @@ impl<F: Frontend> Endpoints<F> {
                 return format!("ALARM {name}");
             }
         }
+        // Liveness probes use the serializable form. They must not restart a member whose vote the cluster needs.
+        if !serializable && self.member.is_quarantined() {
+            tracing::warn!("serving /health false; the member is quarantined");
+            return "QUARANTINED".to_owned();
+        }
         if !serializable && !self.member.has_leader() {
             tracing::warn!("serving /health false; no leader");
             return "RAFT NO LEADER".to_owned();

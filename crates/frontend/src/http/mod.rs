@@ -1,6 +1,6 @@
 //! What is served beside gRPC: health, versions, metrics. What members ask each other is answered by crate `peer`.
 //!
-//! `handler` decides by protocol: HTTP/2 is gRPC, HTTP/1 comes here. `docs/api.md` has the table
+//! `handler` decides by protocol: HTTP/2 is gRPC, HTTP/1 comes here. `docs/reference/grpc-api.md` has the table
 //! of paths and answers.
 
 mod checks;

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use hashbrown::HashMap;
 
@@ -19,38 +18,41 @@ impl<S: Service> Connection<S> {
             return;
         }
         let stream = &mut self.streams[place];
-        stream.unread = stream.unread.saturating_sub(count);
+        let unread = count.min(stream.unread);
+        stream.unread -= unread;
+        self.backlog.remove(unread);
         stream.credit += count;
         if stream.remote_open && stream.credit >= self.options.stream_window as usize / 4 {
             let more = std::mem::take(&mut stream.credit);
             stream.receive_window += more as i64;
             self.sender.window_update(stream.id, more as u32);
         }
-        self.credit(count);
     }
 
+    /// Returns the connection window for bytes that were received, whether or not their stream reads them.
     pub(super) fn credit(&mut self, count: usize) {
         self.credit += count;
         if self.credit >= self.options.connection_window as usize / 4 {
             let more = std::mem::take(&mut self.credit);
-            self.receive_window += more as i64;
             self.sender.window_update(0, more as u32);
-            if self.receive_window > i64::from(self.options.connection_window / 2) {
-                self.ready.hungry.store(false, Ordering::Relaxed);
-            }
         }
     }
 
-    /// Readers in other tasks tell what they read once it is worth it. When the client may hardly send more, everything is.
-    pub(super) fn look_for_credit(&mut self) {
-        if self.receive_window >= i64::from(self.options.connection_window / 4)
-            || self.ready.hungry.swap(true, Ordering::Relaxed)
-        {
-            return;
-        }
+    /// Resets the streams with the most unread bytes. Frees a quarter of the backlog, so that the scan stays rare.
+    #[cold]
+    pub(super) fn shed_backlog(&mut self) {
+        let target = self.backlog.bytes() / 4 * 3;
         self.effort += self.streams.len();
+        // Readers in other tasks report in steps, so their counts may be out of date.
         for place in 0..self.streams.len() {
             self.collect(place);
+        }
+        let mut places: Vec<usize> = self.places.values().copied().collect();
+        places.sort_unstable_by_key(|place| self.streams[*place].unread);
+        while self.backlog.bytes() > target
+            && let Some(place) = places.pop()
+        {
+            self.refuse(place, Reason::EnhanceYourCalm);
         }
     }
 
@@ -126,7 +128,7 @@ impl<S: Service> Connection<S> {
         let early = stream.take_early();
         let (body, read) = if stream.remote_open {
             let step = self.options.stream_window as usize / 4;
-            let inbox = Arc::new(Inbox::new(&self.ready, stream.waker.clone(), step));
+            let inbox = Arc::new(Inbox::new(stream.waker.clone(), step));
             if !early.is_empty() {
                 inbox.push(&early);
             }

@@ -79,20 +79,24 @@ async fn serve(
 
 /// Connects a client with a member; closes its connection if there is none.
 async fn carry(mut client: TcpStream, picker: Arc<Picker>, retry: Duration) {
-    while let Some(remote) = picker.pick() {
+    let mut member = dial_active(&picker, retry).await;
+    if member.is_none() {
+        member = dial_any(&picker).await;
+    }
+    if let Some(mut member) = member {
+        prepare(&client);
+        // Whichever side fails, the other one notices by the end of its connection.
+        let _ = tokio::io::copy_bidirectional_with_sizes(&mut client, &mut member, BUFFER, BUFFER)
+            .await;
+    }
+}
+
+/// Dials active members until one accepts, and deactivates those that do not.
+async fn dial_active(picker: &Picker, retry: Duration) -> Option<TcpStream> {
+    loop {
+        let remote = picker.pick()?;
         match dial(&remote).await {
-            Ok(mut member) => {
-                prepare(&client);
-                // Whichever side fails, the other one notices by the end of its connection.
-                let _ = tokio::io::copy_bidirectional_with_sizes(
-                    &mut client,
-                    &mut member,
-                    BUFFER,
-                    BUFFER,
-                )
-                .await;
-                return;
-            }
+            Ok(member) => return Some(member),
             Err(error) => {
                 remote.set_active(false);
                 tracing::warn!(
@@ -104,6 +108,33 @@ async fn carry(mut client: TcpStream, picker: Arc<Picker>, retry: Duration) {
             }
         }
     }
+}
+
+/// Dials all members at once and returns the first connection. With no member active, waiting for `--retry-delay` would
+/// only prolong the outage. The slower dials continue, so every member that is back gets activated.
+async fn dial_any(picker: &Picker) -> Option<TcpStream> {
+    let (connected, mut connections) = mpsc::channel(1);
+    for remote in picker.remotes() {
+        let (remote, connected) = (Arc::clone(remote), connected.clone());
+        tokio::spawn(async move {
+            if let Ok(member) = activate(&remote).await {
+                // Only the first connection is used.
+                let _ = connected.try_send(member);
+            }
+        });
+    }
+    drop(connected);
+    connections.recv().await
+}
+
+/// Dials an inactive member and activates it on success.
+async fn activate(remote: &Remote) -> Result<TcpStream, String> {
+    let member = dial(remote).await?;
+    if !remote.is_active() {
+        remote.set_active(true);
+        tracing::info!(address = remote.address(), "activated");
+    }
+    Ok(member)
 }
 
 /// The error is Go's text.
@@ -137,18 +168,13 @@ async fn revive(picker: Arc<Picker>, retry: Duration) {
         for remote in gone {
             let remote = remote.clone();
             tokio::spawn(async move {
-                let address = remote.address();
-                match dial(&remote).await {
-                    Ok(_) => {
-                        remote.set_active(true);
-                        tracing::info!(address, "activated");
-                    }
-                    Err(error) => tracing::warn!(
-                        address,
+                if let Err(error) = activate(&remote).await {
+                    tracing::warn!(
+                        address = remote.address(),
                         interval = %logging::GoDuration(retry),
                         error,
                         "failed to activate endpoint (stay inactive for another interval)"
-                    ),
+                    );
                 }
             });
         }

@@ -18,6 +18,8 @@ const MAX_ANSWERS: usize = 2048;
 const MAX_BYTES: usize = 64 << 20;
 /// A longer answer is not kept.
 const MAX_ANSWER: usize = 1 << 20;
+/// The response to a longer request is not cached: requests do not count towards the size of the cache.
+const MAX_REQUEST_BYTES: usize = 4 << 10;
 
 /// Keys from `key` on and before `end`; an empty end means the key alone, a NUL byte no end.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,7 +103,7 @@ impl Cache {
 
     /// Remembers what was answered at a revision.
     pub fn add(&self, question: Bytes, span: Span, bytes: Bytes, revision: i64) {
-        if bytes.len() > MAX_ANSWER {
+        if bytes.len() > MAX_ANSWER || question.len() > MAX_REQUEST_BYTES {
             return;
         }
         let mut answers = self.lock();

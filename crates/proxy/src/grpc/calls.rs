@@ -1,8 +1,8 @@
-//! Calls of the proxy's own.
+//! Calls that the proxy makes on its own behalf.
+
+use std::sync::Arc;
 
 use api::etcdserverpb as pb;
-use bytes::Bytes;
-use futures_util::{StreamExt as _, stream};
 use http::HeaderMap;
 use pb::watch_request::RequestUnion;
 use prost::Message;
@@ -10,7 +10,7 @@ use service::method::Method;
 use tonic::Status;
 
 use super::decode;
-use super::upstream::{Answers, Upstream};
+use crate::upstream::{MemberStream, Upstream};
 
 /// Makes a unary call with the metadata in `headers`.
 pub(super) async fn call<A: Message + Default>(
@@ -23,39 +23,39 @@ pub(super) async fn call<A: Message + Default>(
     decode(&upstream.unary(method, headers, None, request).await?)
 }
 
-/// Renews a lease; its life in seconds, 0 when it is gone.
-pub(super) async fn renew(upstream: &Upstream, id: i64) -> Result<i64, Status> {
-    let request = pb::LeaseKeepAliveRequest { id }.encode_to_vec();
-    let none = HeaderMap::new();
-    let answers = upstream.answers(Method::LeaseKeepAlive, &none, request.into());
-    let answer = answers.await?.message().await?;
-    let answer: pb::LeaseKeepAliveResponse = decode(&answer.unwrap_or_default())?;
-    Ok(answer.ttl)
+/// Renews a lease. Returns its TTL in seconds, which is 0 if it has expired.
+pub(super) async fn renew(upstream: &Arc<Upstream>, id: i64) -> Result<i64, Status> {
+    let mut stream = MemberStream::new(upstream, Method::LeaseKeepAlive, &HeaderMap::new())?;
+    stream.send_last(&pb::LeaseKeepAliveRequest { id });
+    let response: pb::LeaseKeepAliveResponse = stream.next_decoded().await?;
+    Ok(response.ttl)
 }
 
-/// A stream with one watcher.
-pub(super) struct Watching(Answers);
+/// A watch stream with one watcher, which is not resumed after a failure.
+pub(super) struct Watching(MemberStream);
 
 impl Watching {
-    /// Creates the watcher.
-    pub async fn start(
-        upstream: &Upstream,
+    pub fn start(
+        upstream: &Arc<Upstream>,
         headers: &HeaderMap,
         create: pb::WatchCreateRequest,
     ) -> Result<Self, Status> {
-        let request = pb::WatchRequest {
+        let mut stream = MemberStream::new(upstream, Method::Watch, headers)?;
+        stream.send(&pb::WatchRequest {
             request_union: Some(RequestUnion::CreateRequest(create)),
-        };
-        let request = Bytes::from(request.encode_to_vec());
-        // The stream lives as long as its request side is open.
-        let requests = stream::iter([request]).chain(stream::pending());
-        let answers = upstream.duplex(Method::Watch, headers, requests).await?;
-        Ok(Self(answers))
+        });
+        Ok(Self(stream))
     }
 
-    /// The next answer; `None` when the member has ended the stream.
-    pub async fn next(&mut self) -> Result<Option<pb::WatchResponse>, Status> {
-        let answer = self.0.message().await?;
-        answer.as_ref().map(decode).transpose()
+    /// The next response. The cancellation of the watcher is an error. Cancel-safe.
+    pub async fn next(&mut self) -> Result<pb::WatchResponse, Status> {
+        let response: pb::WatchResponse = self.0.next_decoded().await?;
+        if response.canceled {
+            let reason = response.cancel_reason;
+            return Err(Status::aborted(format!(
+                "the member canceled the watcher: {reason}"
+            )));
+        }
+        Ok(response)
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use client::Endpoint;
-use frontend::grpc::relay::Relayed;
+use frontend::grpc::relay::{ListBudget, Relayed};
 use frontend::grpc::{Answer, ResponseBody};
 use frontend::http::reply::{self, Reply};
 use frontend::http::{self as endpoints, path};
@@ -22,7 +22,7 @@ use service::method::Method;
 use tonic::Status;
 
 use super::service::Service;
-use super::upstream::Upstream;
+use crate::upstream::{MemberStream, Upstream};
 
 /// How long the read behind `/health` may take,
 const READ_LIMIT: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ const MAX_METRICS: usize = 64 << 20;
 pub(crate) struct Pages {
     pub upstream: Arc<Upstream>,
     /// This proxy as its clients reach it; `None` without an address to advertise.
-    pub proxy: Option<Upstream>,
+    pub proxy: Option<Arc<Upstream>>,
     pub metrics: Arc<Metrics>,
     /// The member whose metrics are shown.
     pub source: String,
@@ -55,6 +55,7 @@ pub(crate) struct Port {
     pub calls: Option<Arc<Relayed<Service>>>,
     pub pages: Arc<Pages>,
     pub remote: Option<SocketAddr>,
+    pub lists: Arc<ListBudget>,
 }
 
 impl Handler for Port {
@@ -62,13 +63,14 @@ impl Handler for Port {
 
     fn connected(&mut self, remote: SocketAddr) {
         self.remote = Some(remote);
+        self.lists = Arc::default();
     }
 
     fn handle(&self, request: Request<Incoming>) -> Answer {
         if let Some(calls) = &self.calls
             && frontend::is_grpc(&request)
         {
-            return Arc::clone(calls).call(request, self.remote);
+            return Arc::clone(calls).call(request, self.remote, Arc::clone(&self.lists));
         }
         let (pages, with_profiles) = (Arc::clone(&self.pages), self.calls.is_some());
         let request = request.map(drop);
@@ -170,10 +172,17 @@ async fn unreadable(upstream: &Upstream) -> Option<String> {
     let read = tokio::time::timeout(READ_LIMIT, read).await;
     let error = match read.unwrap_or_else(|_| Err(api::Error::DeadlineExceeded.into())) {
         Ok(_) => return None,
-        Err(error) if error.message() == api::Error::PermissionDenied.text() => return None,
+        Err(error) if is_auth_error(&error) => return None,
         Err(error) => error,
     };
     Some(format!("GET ERROR:{}", shown(&error)))
+}
+
+/// The probe has no credentials. Members check them after the quorum read, so such a rejection shows a healthy cluster.
+fn is_auth_error(error: &Status) -> bool {
+    [api::Error::PermissionDenied, api::Error::UserEmpty]
+        .iter()
+        .any(|known| known.text() == error.message())
 }
 
 /// As Go's client prints an error.
@@ -187,7 +196,7 @@ fn shown(error: &Status) -> String {
 }
 
 /// Why nothing can be watched, if that is so.
-async fn unwatchable(upstream: &Upstream) -> Option<String> {
+async fn unwatchable(upstream: &Arc<Upstream>) -> Option<String> {
     let create = pb::WatchCreateRequest {
         key: Bytes::from_static(b"a"),
         ..Default::default()
@@ -195,11 +204,11 @@ async fn unwatchable(upstream: &Upstream) -> Option<String> {
     let request = pb::WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(create)),
     };
-    let (headers, request) = (HeaderMap::new(), request.encode_to_vec().into());
+    // A watcher that is rejected for lack of credentials counts, too.
     let created = async {
-        let answers = upstream.answers(Method::Watch, &headers, request).await;
-        let mut answers = answers.ok()?;
-        answers.message().await.ok().flatten()
+        let mut stream = MemberStream::new(upstream, Method::Watch, &HeaderMap::new()).ok()?;
+        stream.send(&request);
+        stream.next().await.ok().flatten()
     };
     match tokio::time::timeout(WATCH_LIMIT, created).await {
         Ok(Some(_)) => None,

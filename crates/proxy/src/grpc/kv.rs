@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 use super::cache::{Cache, Span};
 use super::leasing::Leasing;
 use super::namespace::Namespace;
-use super::upstream::Upstream;
+use crate::upstream::Upstream;
 
 /// The part of any answer that tells its revision.
 #[derive(Clone, PartialEq, Message)]
@@ -65,6 +65,13 @@ impl Kv {
         }
     }
 
+    /// Drops the keys that are served without a permission check.
+    pub fn forget_owned_keys(&self) {
+        if let Some(leasing) = &self.leasing {
+            leasing.forget_all();
+        }
+    }
+
     pub async fn range(&self, asked: &Asked, request: Bytes) -> Result<Bytes, Status> {
         let mut range: pb::RangeRequest = decode(&request)?;
         let span = Span {
@@ -79,7 +86,7 @@ impl Kv {
             return Ok(answer);
         }
         if let Some(leasing) = &self.leasing
-            && let Some(answer) = leasing.read(asked, &range).await?
+            && let Some(answer) = leasing.read(asked, &range).await
         {
             return Ok(answer.encode_to_vec().into());
         }
@@ -211,7 +218,7 @@ impl Kv {
             return self.ask(asked, request).await;
         };
         let newest = order.newest();
-        let attempts = ORDER_ROUNDS * self.upstream.endpoints().len() + 1;
+        let attempts = ORDER_ROUNDS * self.upstream.member_count() + 1;
         for _ in 0..attempts {
             let answer = self.ask(asked, request.clone()).await?;
             let revision = OnlyHeader::revision(&answer);

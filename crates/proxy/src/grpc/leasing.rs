@@ -6,11 +6,13 @@
 //! clients with the prefix have to do so, those written in Go included: the keys and words are theirs.
 
 use std::collections::{HashMap, VecDeque};
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use api::RawKv;
 use api::etcdserverpb as pb;
+use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
 use frontend::grpc::relay::Asked;
@@ -18,13 +20,14 @@ use http::HeaderMap;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 use pb::response_op::Response;
+use prost::Message as _;
 use service::method::Method;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::cache::Span;
 use super::calls::{self, Watching};
 use super::namespace::Namespace;
-use super::upstream::Upstream;
+use crate::upstream::Upstream;
 
 const REVOKE: &[u8] = b"REVOKE";
 /// Life of this proxy's lease in seconds.
@@ -35,6 +38,9 @@ const MODESTY: Duration = Duration::from_secs(2);
 const MEMORY: Duration = Duration::from_secs(5);
 /// Pause before anything is tried again.
 const PAUSE: Duration = Duration::from_millis(200);
+
+/// Bytes of cached keys and values at which the cache is emptied.
+const MAX_OWNED_BYTES: usize = 64 << 20;
 
 /// The keys this proxy owns.
 pub(crate) struct Leasing {
@@ -52,6 +58,8 @@ struct State {
     until: Option<Instant>,
     /// What is known of owned keys.
     owned: HashMap<Bytes, pb::RangeResponse>,
+    /// Bytes added to `owned` since it was last emptied.
+    owned_bytes: usize,
     /// Keys that were given back, and the revision of the wish.
     revoked: HashMap<Bytes, (Instant, i64)>,
     /// Changes under way, by number.
@@ -71,6 +79,7 @@ struct Change<'a> {
 impl Drop for Change<'_> {
     fn drop(&mut self) {
         let mut state = self.leasing.lock();
+        state.trim_ended();
         if let Some(spans) = state.changes.remove(&self.number) {
             state
                 .ended
@@ -93,34 +102,36 @@ impl Leasing {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Answers a read of one key as it is now, if that can be done here. Keys are as clients know them.
-    pub async fn read(
-        &self,
-        asked: &Asked,
-        range: &pb::RangeRequest,
-    ) -> Result<Option<pb::RangeResponse>, Status> {
+    /// Empties the cache.
+    pub fn forget_all(&self) {
+        self.lock().forget_all();
+    }
+
+    /// Serves a read of one key at the current revision; `None` leaves it to a member. Keys are as clients see them.
+    pub async fn read(&self, asked: &Asked, range: &pb::RangeRequest) -> Option<pb::RangeResponse> {
         let has_user = ["token", "authorization"]
             .iter()
             .any(|name| asked.headers.contains_key(*name));
-        // What is known here was read by nobody in particular.
+        // Cached keys were read without a permission check.
         if has_user || !range.range_end.is_empty() || range.revision > 0 || range.key.is_empty() {
-            return Ok(None);
+            return None;
         }
         {
             let state = self.lock();
             if !state.is_alive() {
-                return Ok(None);
+                return None;
             }
             if let Some(known) = state.owned.get(&range.key) {
-                return Ok(Some(select(known, range)));
+                return Some(select(known, range));
             }
             let revoked = state.revoked.get(&range.key);
             if range.serializable || revoked.is_some_and(|(at, _)| at.elapsed() < MODESTY) {
-                return Ok(None);
+                return None;
             }
         }
-        let answer = self.acquire(asked, &range.key).await?;
-        Ok(Some(select(&answer, range)))
+        // Acquiring is a write and can fail where the read would not, as when the database is full.
+        let answer = self.acquire(asked, &range.key).await.ok()?;
+        Some(select(&answer, range))
     }
 
     /// Reads a key and becomes its owner, unless there is one or the key has a lease.
@@ -260,8 +271,8 @@ impl Leasing {
             ..Default::default()
         };
         // When the stream is lost, the caller looks again.
-        if let Ok(mut watching) = Watching::start(&self.upstream, &asked.headers, create).await {
-            while let Ok(Some(answer)) = watching.next().await {
+        if let Ok(mut watching) = Watching::start(&self.upstream, &asked.headers, create) {
+            while let Ok(answer) = watching.next().await {
                 let mut events = answer.events.iter();
                 if events.any(|event| event.r#type() == EventType::Delete) {
                     return Ok(());
@@ -280,67 +291,72 @@ impl Leasing {
         calls::call(&self.upstream, Method::Txn, headers, txn).await
     }
 
-    /// Has a lease as long as the proxy runs, and gives keys back when somebody asks.
+    /// Maintains a session for as long as the proxy runs.
     pub async fn keep(self: Arc<Self>) {
         loop {
-            if let Err(error) = self.session().await {
-                tracing::warn!(error = error.message(), "the leasing session ended");
-            }
-            *self.lock() = State::default();
+            let Err(error) = self.session().await;
+            tracing::warn!(error = error.message(), "the leasing session ended");
+            let lease = {
+                let mut state = self.lock();
+                state.forget_all();
+                state.until = None;
+                std::mem::take(&mut state.lease)
+            };
+            self.release(lease).await;
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    async fn session(self: &Arc<Self>) -> Result<(), Status> {
+    /// Revokes the lease of an ended session, so that writers need not wait until it expires.
+    async fn release(&self, id: i64) {
+        let (none, revoke) = (HeaderMap::new(), pb::LeaseRevokeRequest { id });
+        let call = || {
+            calls::call::<pb::LeaseRevokeResponse>(
+                &self.upstream,
+                Method::LeaseRevoke,
+                &none,
+                &revoke,
+            )
+        };
+        let is_transient = |status: Status| status.code() == Code::Unavailable;
+        while id != 0 && call().await.is_err_and(is_transient) {
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// Holds a lease and gives keys back on request. The session ends with its watch stream: the cluster may have been
+    /// restored from a snapshot by the time another stream is open.
+    async fn session(self: &Arc<Self>) -> Result<Infallible, Status> {
         let (none, begun) = (HeaderMap::new(), Instant::now());
         let grant = pb::LeaseGrantRequest { ttl: TTL, id: 0 };
         let lease: pb::LeaseGrantResponse =
             calls::call(&self.upstream, Method::LeaseGrant, &none, &grant).await?;
         let life = Duration::from_secs(lease.ttl.max(1).unsigned_abs());
-        let mut next = lease.header.unwrap_or_default().revision + 1;
         {
             let mut state = self.lock();
             (state.lease, state.until) = (lease.id, Some(begun + life));
         }
+        let (key, range_end) = self.owners.everything();
+        let create = pb::WatchCreateRequest {
+            key,
+            range_end,
+            start_revision: lease.header.unwrap_or_default().revision + 1,
+            ..Default::default()
+        };
+        let mut watching = Watching::start(&self.upstream, &none, create)?;
         let mut renewal = tokio::time::interval(life / 3);
         renewal.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         while self.lock().is_alive() {
-            let (key, range_end) = self.owners.everything();
-            let create = pb::WatchCreateRequest {
-                key,
-                range_end,
-                start_revision: next,
-                ..Default::default()
-            };
-            let Ok(mut watching) = Watching::start(&self.upstream, &none, create).await else {
-                tokio::time::sleep(PAUSE).await;
-                continue;
-            };
-            while self.lock().is_alive() {
-                tokio::select! {
-                    _ = renewal.tick() => {
-                        let asked = Instant::now();
-                        match calls::renew(&self.upstream, lease.id).await {
-                            Ok(0) => return Err(Status::not_found("the lease is gone")),
-                            Ok(_) => self.lock().until = Some(asked + life),
-                            Err(error) => tracing::debug!(error = error.message(), "the lease was not renewed"),
-                        }
-                    }
-                    answer = watching.next() => match answer {
-                        Ok(Some(answer)) if answer.canceled => {
-                            return Err(Status::out_of_range("wishes of others were compacted"));
-                        }
-                        Ok(Some(answer)) => {
-                            next = answer.header.unwrap_or_default().revision + 1;
-                            let kvs = answer.events.into_iter().filter_map(|event| event.kv);
-                            let wishes = kvs.filter(|kv| kv.lease() == lease.id && kv.value_slice() == REVOKE);
-                            for wish in wishes {
-                                tokio::spawn(Arc::clone(self).give_back(wish));
-                            }
-                        }
-                        Ok(None) | Err(_) => break,
+            tokio::select! {
+                _ = renewal.tick() => {
+                    let asked = Instant::now();
+                    match calls::renew(&self.upstream, lease.id).await {
+                        Ok(0) => return Err(Status::not_found("the lease is gone")),
+                        Ok(_) => self.lock().until = Some(asked + life),
+                        Err(error) => tracing::debug!(error = error.message(), "the lease was not renewed"),
                     }
                 }
+                response = watching.next() => self.on_owner_events(lease.id, response?.events),
             }
         }
         Err(Status::deadline_exceeded(
@@ -348,14 +364,25 @@ impl Leasing {
         ))
     }
 
-    async fn give_back(self: Arc<Self>, wish: RawKv) {
-        let (key, revision) = (self.owners.shown(&wish.key()), wish.mod_revision());
-        {
-            let mut state = self.lock();
-            state.owned.remove(&key);
-            state.revoked.retain(|_, (at, _)| at.elapsed() < MEMORY);
-            state.revoked.insert(key, (Instant::now(), revision));
+    /// Gives up keys whose ownership another writer has requested or deleted.
+    fn on_owner_events(self: &Arc<Self>, lease: i64, events: Vec<Event>) {
+        let mut state = self.lock();
+        state.revoked.retain(|_, (at, _)| at.elapsed() < MEMORY);
+        for event in events {
+            let deleted = event.r#type() == EventType::Delete;
+            let kv = event.kv.unwrap_or_default();
+            let requested = !deleted && kv.lease() == lease && kv.value_slice() == REVOKE;
+            if deleted || requested {
+                state.disown(self.owners.shown(&kv.key()), kv.mod_revision());
+            }
+            if requested {
+                tokio::spawn(Arc::clone(self).give_back(kv));
+            }
         }
+    }
+
+    async fn give_back(self: Arc<Self>, wish: RawKv) {
+        let revision = wish.mod_revision();
         let delete = pb::DeleteRangeRequest {
             key: wish.key(),
             ..Default::default()
@@ -379,15 +406,30 @@ impl State {
         self.until.is_some_and(|until| Instant::now() < until)
     }
 
+    fn trim_ended(&mut self) {
+        while self
+            .ended
+            .front()
+            .is_some_and(|(at, ..)| at.elapsed() >= MEMORY)
+        {
+            self.ended.pop_front();
+        }
+    }
+
+    fn forget_all(&mut self) {
+        (self.owned, self.owned_bytes) = (HashMap::new(), 0);
+    }
+
+    /// Stops serving a key whose ownership ends at this revision.
+    fn disown(&mut self, key: Bytes, revision: i64) {
+        self.owned.remove(&key);
+        self.revoked.insert(key, (Instant::now(), revision));
+    }
+
     /// Remembers a key that was read by its owner, unless something has happened since.
     fn own(&mut self, key: &Bytes, lease: i64, begun: Instant, found: &pb::RangeResponse) {
         let revision = found.header.unwrap_or_default().revision;
-        while let Some((at, ..)) = self.ended.front() {
-            if at.elapsed() < MEMORY {
-                break;
-            }
-            self.ended.pop_front();
-        }
+        self.trim_ended();
         let touches = |spans: &Vec<Span>| spans.iter().any(|span| span.holds(key));
         let changed = self.changes.values().any(touches)
             || self
@@ -395,8 +437,15 @@ impl State {
                 .iter()
                 .any(|(_, spans, at)| *at > revision && touches(spans));
         let revoked = self.revoked.get(key).is_some_and(|(_, at)| *at > revision);
-        if self.lease == lease && begun.elapsed() < MEMORY && !changed && !revoked {
-            self.owned.insert(key.clone(), found.clone());
+        // A key with a lease disappears without a write that would ask its owner first.
+        let may_expire = found.kvs.iter().any(|kv| kv.lease() != 0);
+        if self.lease == lease && begun.elapsed() < MEMORY && !changed && !revoked && !may_expire {
+            if self.owned_bytes > MAX_OWNED_BYTES {
+                self.forget_all();
+            }
+            self.owned_bytes += key.len() + found.encoded_len() + size_of_val(found);
+            self.owned
+                .insert(Bytes::copy_from_slice(key), found.clone());
         }
     }
 }

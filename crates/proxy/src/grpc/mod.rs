@@ -1,4 +1,4 @@
-//! `etcd grpc-proxy`: answers the client API with the words of members.
+//! `etcd grpc-proxy`: serves the client API by forwarding calls to members.
 
 mod cache;
 mod calls;
@@ -11,10 +11,8 @@ mod namespace;
 mod registry;
 mod service;
 mod start;
-mod upstream;
 
 pub(crate) use cache::{Cache, Span};
 pub use flags::command;
 pub(crate) use kv::decode;
 pub(crate) use namespace::Namespace;
-pub(crate) use upstream::{Answers, Upstream};

@@ -4,6 +4,7 @@
 //! clients which renew their endpoints stay with them.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use tonic::Status;
 
 use super::calls::{self, Watching};
 use super::namespace::Namespace;
-use super::upstream::Upstream;
+use crate::upstream::Upstream;
 
 /// Pause before anything is tried again.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -81,10 +82,9 @@ impl Registry {
         let members = Arc::clone(&upstream);
         tokio::spawn(async move {
             loop {
-                if let Err(error) = following.follow(&members).await {
-                    let error = error.message();
-                    tracing::warn!(error, "failed to establish endpoint watch");
-                }
+                let Err(error) = following.follow(&members).await;
+                let error = error.message();
+                tracing::warn!(error, "failed to establish endpoint watch");
                 tokio::time::sleep(PAUSE).await;
             }
         });
@@ -104,7 +104,7 @@ impl Registry {
     }
 
     /// Stores the key of this proxy and renews its lease until that is gone.
-    async fn register(&self, upstream: &Upstream) -> Result<(), Status> {
+    async fn register(&self, upstream: &Arc<Upstream>) -> Result<(), Status> {
         let Settings {
             prefix,
             address,
@@ -150,7 +150,7 @@ impl Registry {
     }
 
     /// Reads the keys of all proxies, then their changes until the stream ends.
-    async fn follow(&self, upstream: &Upstream) -> Result<(), Status> {
+    async fn follow(&self, upstream: &Arc<Upstream>) -> Result<Infallible, Status> {
         let none = HeaderMap::new();
         let prefix = self
             .namespace
@@ -173,11 +173,9 @@ impl Registry {
             start_revision: all.header.unwrap_or_default().revision + 1,
             ..Default::default()
         };
-        let mut watching = Watching::start(upstream, &none, create).await?;
-        while let Some(answer) = watching.next().await? {
-            if answer.canceled {
-                return Ok(());
-            }
+        let mut watching = Watching::start(upstream, &none, create)?;
+        loop {
+            let answer = watching.next().await?;
             let mut proxies = self.proxies.lock().unwrap_or_else(PoisonError::into_inner);
             for event in answer.events {
                 let kind = event.r#type();
@@ -188,7 +186,6 @@ impl Registry {
                 };
             }
         }
-        Ok(())
     }
 }
 

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;
+use client::Encoded;
 use frontend::grpc::relay::{Answers, Asked, Relay, Requests};
+use pb::request_op::Request;
 use prost::Message as _;
 use service::method::Method;
 use tonic::{Code, Status};
@@ -12,11 +14,14 @@ use tonic::{Code, Status};
 use super::cache::{Cache, Span};
 use super::decode;
 use super::kv::{Kv, OnlyHeader};
-use super::lease::Renewals;
+use super::lease;
 use super::namespace::Namespace;
 use super::registry::Registry;
-use super::upstream::Upstream;
-use crate::watch::{Hub, Who};
+use crate::upstream::{MemberStream, Upstream};
+use crate::watch::Hub;
+
+/// How often a server stream is started again while no response has arrived.
+const MAX_STREAM_RESTARTS: u32 = 100;
 
 /// The client API as the proxy serves it.
 pub(crate) struct Service {
@@ -25,7 +30,6 @@ pub(crate) struct Service {
     pub kv: Kv,
     pub cache: Arc<Cache>,
     pub watchers: Arc<Hub>,
-    pub renewals: Arc<Renewals>,
     pub registry: Arc<Registry>,
     /// `--experimental-enable-grpc-logging`.
     pub logs_calls: bool,
@@ -51,6 +55,9 @@ impl Relay for Service {
                 let answer = self.pass(asked, request).await;
                 let revision = answer.as_ref().map_or(0, OnlyHeader::revision);
                 self.cache.forget(&[Span::everything()], revision);
+                if method == Method::AuthEnable {
+                    self.kv.forget_owned_keys();
+                }
                 answer
             }
             _ => self.pass(asked, request).await,
@@ -59,6 +66,14 @@ impl Relay for Service {
             log_call(asked, length, &answer);
         }
         answer
+    }
+
+    fn is_list(&self, method: Method, request: &Bytes) -> bool {
+        match method {
+            Method::Range => decode(request).is_ok_and(|range| reads_many(&range)),
+            Method::Txn => api::decode_txn(request.clone()).is_ok_and(|txn| txn_reads_many(&txn)),
+            _ => false,
+        }
     }
 
     async fn stream(
@@ -71,13 +86,9 @@ impl Relay for Service {
             tracing::info!(method = name(&asked), "started streaming call");
         }
         match asked.method {
-            Method::Watch => {
-                let who = Who::of(&asked.headers);
-                self.watchers.serve(who, requests, answers).await
-            }
+            Method::Watch => self.watchers.serve(asked.headers, requests, answers).await,
             Method::LeaseKeepAlive => {
-                let who = Who::of(&asked.headers);
-                self.renewals.serve(who, requests, answers).await
+                lease::serve(&self.upstream, &asked.headers, requests, answers).await
             }
             _ => self.many(&asked, requests, answers).await,
         }
@@ -114,9 +125,27 @@ impl Service {
             self.namespace.range(&mut range)?;
             request = range.encode_to_vec().into();
         }
-        let answers = self.upstream.answers(asked.method, &asked.headers, request);
-        let mut answers = answers.await?;
-        while let Some(mut answer) = answers.message().await? {
+        let request = Encoded(request);
+        let mut stream = MemberStream::new(&self.upstream, asked.method, &asked.headers)?;
+        stream.send_last(&request);
+        let mut restarts = 0;
+        loop {
+            let mut answer = match stream.next().await {
+                Ok(Some(answer)) => answer,
+                Ok(None) => return Ok(()),
+                Err(status) => {
+                    if stream.has_responded()
+                        || !stream.is_retryable(&status)
+                        || restarts == MAX_STREAM_RESTARTS
+                    {
+                        return Err(status);
+                    }
+                    restarts += 1;
+                    stream.restart();
+                    stream.send_last(&request);
+                    continue;
+                }
+            };
             if in_namespace {
                 let mut range: pb::RangeStreamResponse = decode(&answer)?;
                 if let Some(part) = &mut range.range_response {
@@ -126,15 +155,28 @@ impl Service {
             }
             out.send(&answer).await;
         }
-        Ok(())
     }
+}
+
+/// Locks and elections read the first key of a range; those reads must not queue behind lists.
+fn reads_many(range: &pb::RangeRequest) -> bool {
+    !range.range_end.is_empty() && !range.count_only && range.limit != 1
+}
+
+fn txn_reads_many(txn: &pb::TxnRequest) -> bool {
+    let mut ops = txn.success.iter().chain(&txn.failure);
+    ops.any(|op| match &op.request {
+        Some(Request::RequestRange(range)) => reads_many(range),
+        Some(Request::RequestTxn(txn)) => txn_reads_many(txn),
+        _ => false,
+    })
 }
 
 /// Whether a call that is handed on as it is may change what some read is answered: keys, or who may read them.
 fn may_change_reads(method: Method) -> bool {
     match method {
         Method::Authenticate | Method::AuthStatus | Method::Leader => false,
-        Method::LeaseRevoke => true,
+        Method::LeaseRevoke | Method::Compact => true,
         _ => matches!(
             method.info().service,
             "etcdserverpb.Auth" | "v3lockpb.Lock" | "v3electionpb.Election"

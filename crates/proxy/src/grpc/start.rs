@@ -19,13 +19,12 @@ use super::cache::Cache;
 use super::calls;
 use super::http::{Pages, Port};
 use super::kv::Kv;
-use super::lease::Renewals;
 use super::leasing::Leasing;
 use super::namespace::Namespace;
 use super::registry::{self, Registry};
 use super::service::Service;
-use super::upstream::Upstream;
 use crate::members::{self, Domain};
+use crate::upstream::Upstream;
 use crate::watch::Hub;
 
 /// What the flags say.
@@ -69,7 +68,7 @@ pub(super) fn run(mut config: Config) -> Result<(), String> {
     let listener = crate::listen(&config.listen)?;
     let address = &config.listen;
     tracing::info!(address, "listening for gRPC proxy client requests");
-    // Streams to members live here, whichever thread serves their clients.
+    // Shared watchers and the connections for unary calls live here, whichever thread serves their clients.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -87,7 +86,7 @@ async fn serve(config: Config, listener: Listener, security: Security) -> Result
     members.endpoints.clone_from(&endpoints);
     // Their metrics are asked for over HTTP/1.
     let (tls, default_tls) = members_tls(&config.members_tls)?;
-    let upstream = Arc::new(Upstream::new(members).await?);
+    let upstream = Upstream::new(members).await?;
     let metrics = Arc::new(Metrics::new(SERVER_VERSION, 0));
     let service = service(&config, &upstream, &metrics);
     if config.ordered {
@@ -116,6 +115,7 @@ async fn serve(config: Config, listener: Listener, security: Security) -> Result
             calls,
             pages: Arc::clone(&pages),
             remote: None,
+            lists: Arc::default(),
         };
         let port = net::Port { listener, security };
         let served = threads.serve(port, handler, config.connections);
@@ -157,9 +157,8 @@ fn service(config: &Config, upstream: &Arc<Upstream>, metrics: &Arc<Metrics>) ->
             namespace.clone(),
             Arc::clone(&cache),
             Arc::clone(metrics),
-            runtime.clone(),
+            runtime,
         ),
-        renewals: Renewals::new(Arc::clone(upstream), runtime),
         cache,
         registry: Arc::new(Registry::new(config.registry.clone(), namespace.clone())),
         namespace,
@@ -268,7 +267,7 @@ fn members_tls(files: &TlsFiles) -> Result<(Option<ClientTls>, ClientTls), Strin
 }
 
 /// A client of this proxy itself, to see whether others could use it.
-async fn own_clients(config: &Config) -> Result<Option<Upstream>, String> {
+async fn own_clients(config: &Config) -> Result<Option<Arc<Upstream>>, String> {
     let address = &config.registry.address;
     if address.is_empty() {
         return Ok(None);

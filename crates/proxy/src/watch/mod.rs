@@ -1,19 +1,43 @@
-//! Watchers of clients, as few of members as can be.
+//! Watch streams of the gRPC proxy.
 //!
-//! Watchers of one range form a *group*, which is one watcher at a member. A new watcher is created at the member under
-//! its own name, which refuses it or tells from which revision on it sees events. Then it joins a group that still knows
-//! everything since that revision, and the member's watcher ends again. A client that does not keep up leaves its
-//! groups and comes back from where it was.
+//! Every client stream is a [`session`] with a *private* stream to a member. Watchers are created there, so the member
+//! checks permissions, replays history and reports errors to that client alone.
 //!
-//! Groups live on *trunks*, one stream to a member for each user and wish for a leader. A lost trunk is opened at another
-//! member, where all groups go on behind the last event they had.
+//! When several watchers have the same range and options, the proxy opens a [`feed`] for them: one stream with one watcher
+//! that starts at the current revision. A watcher that has caught up moves from its private stream to the feed. It moves
+//! back, at the revision it has reached, when its client falls behind or the feed fails. A feed keeps no history and is
+//! never resumed, so it cannot outlive the member's state that it came from.
 
-mod client;
-mod encode;
-mod group;
+mod batch;
+mod feed;
 mod hub;
-mod trunk;
-mod who;
+mod inbox;
+mod progress;
+mod session;
+mod watcher;
+
+use api::etcdserverpb as pb;
+use pb::watch_request::RequestUnion;
 
 pub(crate) use hub::Hub;
-pub(crate) use who::Who;
+
+/// The watch ID of responses that concern the whole stream.
+const NO_WATCHER: i64 = -1;
+
+fn request(request: RequestUnion) -> pb::WatchRequest {
+    pb::WatchRequest {
+        request_union: Some(request),
+    }
+}
+
+fn progress_request() -> pb::WatchRequest {
+    request(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}))
+}
+
+fn empty_response(header: pb::ResponseHeader, watch_id: i64) -> pb::WatchResponse {
+    pb::WatchResponse {
+        header: Some(header),
+        watch_id,
+        ..Default::default()
+    }
+}

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::{LIMIT, client_of, start};
 
 /// Waits until as many keys are below a prefix.
-async fn wait_for_keys(client: &Client, prefix: &str, count: i64) {
+pub async fn wait_for_keys(client: &Client, prefix: &str, count: i64) {
     let waiting = async {
         while client
             .range(get_prefix(prefix.to_owned()))

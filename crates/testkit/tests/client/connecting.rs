@@ -134,3 +134,18 @@ async fn tls_is_spoken_with_certificates_on_both_sides() {
     let client = Client::new(config).await.unwrap();
     client.with_timeout(LIMIT).put(put("a", "1")).await.unwrap();
 }
+
+#[tokio::test]
+async fn debug_output_shows_no_password_or_token() {
+    let mut config = Config::new(["http://ann:secret-1@127.0.0.1:1"]);
+    config.token = "secret-2".into();
+    // Without a user, the client does not connect.
+    let client = Client::new(config.clone()).await.unwrap();
+    let client = client.with_metadata("token".parse().unwrap(), "secret-3".parse().unwrap());
+    config.password = "secret-4".into();
+    let shown = format!("{config:?} {client:?}");
+    assert!(
+        shown.contains("127.0.0.1:1") && !shown.contains("secret"),
+        "{shown}"
+    );
+}

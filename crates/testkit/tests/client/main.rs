@@ -2,10 +2,14 @@
 
 #![allow(clippy::disallowed_methods)]
 
+mod commands;
 mod concurrency;
 mod connecting;
 mod errors;
+mod exclusion;
 mod leases;
+mod resilience;
+mod running;
 #[path = "../../../client/examples/tour.rs"]
 mod tour;
 mod watching;
@@ -43,6 +47,22 @@ async fn kill_each(cluster: &mut Cluster, between: impl AsyncFn()) {
         between().await;
         tokio::task::block_in_place(|| server.restart()).unwrap_or_else(|error| panic!("{error}"));
     }
+}
+
+/// Creates the user `root` with the password `pw` and enables authentication.
+fn enable_auth(server: &Server) {
+    let etcdctl = server.etcdctl(own::etcdctl());
+    etcdctl.ok(&["user", "add", "root:pw"]);
+    etcdctl.ok(&["user", "grant-role", "root", "root"]);
+    etcdctl.ok(&["auth", "enable"]);
+}
+
+/// The sum of a metric's samples whose labels contain `label`.
+fn metric(server: &Server, name: &str, label: &str) -> f64 {
+    let metrics = testkit::scrape::scrape(&server.endpoint());
+    let samples = metrics[name].samples.iter();
+    let matching = samples.filter(|((_, labels), _)| format!("{labels:?}").contains(label));
+    matching.map(|(_, value)| value).sum()
 }
 
 /// Longer than anything here takes.

@@ -49,6 +49,10 @@ fn dead_members_are_told_alike() {
     std::thread::scope(|scope| {
         for endpoints in [&dead, &both] {
             for line in LINES {
+                if *line == "move-leader 1" && endpoints == &both {
+                    // etcd's client stops at the dead member; see `several_endpoints`.
+                    continue;
+                }
                 let (ours, real, normal) = (&ours, &real, &normal);
                 scope.spawn(move || {
                     let wanted = scope.spawn(move || said(real, endpoints, line, normal));

@@ -61,7 +61,7 @@ fn who_waits_for_a_silent_member_can_be_interrupted() {
         "elect e x",
         "elect -l e",
         "lease keep-alive 1",
-        "snapshot save s",
+        "snapshot save s --dial-timeout=60s",
         "make-mirror MEMBER",
         "check datascale",
     ] {

@@ -12,6 +12,9 @@ mod mirror;
 mod odd_lines;
 mod old_commands;
 mod old_servers;
+mod several_endpoints;
+mod snapshot_save;
+mod strict_input;
 mod watch_again;
 
 use std::fmt::Write as _;
@@ -178,7 +181,7 @@ env ETCDCTL_DIAL_TIMEOUT=xx get a
 env ETCDCTL_HEX=true version
 env ETCDCTL_WATCH_RANGE_END=z watch
 env ETCDCTL_WATCH_KEY=a watch a
-env ETCDCTL_WATCH_KEY=a get a
+env ETCDCTL_WATCH_KEY=1 get a
 options
 options x
 __complete get --
@@ -243,7 +246,7 @@ fn transactions() -> String {
         add("[simple json fields]", &format!("\n{request}\n\n\n"));
     }
     add("[simple]", "");
-    add("[simple]", "\n\n");
+    add("[simple]", "\n");
     script
 }
 
@@ -476,7 +479,9 @@ user --help
 user add
 user add --help
 user add :x
-user add u --interactive=false
+user add u --interactive=false <<END
+
+END
 user add u --interactive=false <<END
   secret more
 END

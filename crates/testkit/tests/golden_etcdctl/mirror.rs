@@ -16,7 +16,7 @@ const CASES: &[(&str, &str)] = &[
     ("--dest-prefix=other/", "other/a/end"),
     ("--max-txn-ops=2", "a/end"),
     ("--rev=3", "a/end"),
-    ("--rev=3 --prefix=a/", "end"),
+    ("--rev=3 --prefix=a/ --no-dest-prefix", "end"),
     (
         "--rev=3 --prefix=a/ --dest-prefix=a/ --max-txn-ops=1",
         "a/end",

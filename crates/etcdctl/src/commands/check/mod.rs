@@ -131,6 +131,7 @@ async fn defragment(ctl: &mut Ctl<'_>, client: &Client) -> Result<(), Failure> {
     if !ctl.flag(&AUTO_DEFRAG) {
         return Ok(());
     }
+    let mut failure = None;
     for endpoint in client.endpoints() {
         let member = client.at(&endpoint).map_err(Failure::error)?;
         let endpoint = quote(&endpoint);
@@ -140,10 +141,15 @@ async fn defragment(ctl: &mut Ctl<'_>, client: &Client) -> Result<(), Failure> {
             .with_timeout(CLEANING)
             .defragment(DefragmentRequest {})
             .await;
-        answer.map_err(Failure::error)?;
-        ctl.say(format_args!("Defragmented {endpoint}"))?;
+        match answer {
+            Ok(_) => ctl.say(format_args!("Defragmented {endpoint}"))?,
+            Err(error) => {
+                writeln!(ctl.call.err, "Failed to defragment {endpoint} ({error})")?;
+                failure = Some(Failure::error(error));
+            }
+        }
     }
-    Ok(())
+    failure.map_or(Ok(()), Err)
 }
 
 /// Tells which requests failed, if any did.

@@ -1,4 +1,4 @@
-//! The JSON gateway: the client API as JSON over HTTP and WebSockets. `docs/gateway.md` says how it looks from outside.
+//! The JSON gateway: the client API as JSON over HTTP and WebSockets. `docs/reference/json-api.md` says how it looks from outside.
 //!
 //! A request becomes a call of the gRPC services in this process, and is checked, limited and counted there like any
 //! other; nothing here decides anything about its contents. Crate `gateway` translates the bytes.
@@ -102,6 +102,9 @@ impl<F: Frontend> Gateway<F> {
         let Some(body) = request.body_mut().take() else {
             return style.not_found();
         };
+        if route.is_some_and(is_blocking) {
+            body.set_blocking();
+        }
         let (method, headers) = (effective_method(request), request.headers());
         self.answer(route, &method, headers, RequestBody::Http(body), style)
             .await
@@ -173,6 +176,14 @@ impl<F: Frontend> Gateway<F> {
             Kind::ServerStream | Kind::BidiStream => Ok(answer.stream().await),
         }
     }
+}
+
+/// Whether calls of a route wait for other clients, and so must end when their own client goes away.
+fn is_blocking(route: &Route) -> bool {
+    matches!(
+        Rpc::of(route.method),
+        Some(Rpc::Lock | Rpc::Campaign | Rpc::Observe | Rpc::Watch)
+    )
 }
 
 /// How long a client waits.

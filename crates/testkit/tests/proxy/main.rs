@@ -2,6 +2,9 @@
 
 #![allow(clippy::disallowed_methods)]
 
+mod histories;
+mod isolation;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -622,7 +625,7 @@ fn suites_matter_only_to_clients_that_speak_tls() {
 
 /// A proxy that knows one member finds the others, and goes on when the first one is gone.
 #[test]
-fn endpoints_follow_the_members() {
+fn endpoints_follow_the_members_and_are_logged() {
     let program = own::etcd();
     let mut cluster = Cluster::start(&[&program, &program, &program], &[]);
     let args = ["--endpoints-auto-sync-interval", "200ms"];
@@ -630,7 +633,9 @@ fn endpoints_follow_the_members() {
     let proxy = Proxy::start(&program, Kind::Grpc, &first, &args);
     let client = proxy.etcdctl(&own::etcdctl());
     client.ok(&["put", "a", "1"]);
-    std::thread::sleep(Duration::from_secs(1));
+    for server in &cluster.servers[1..] {
+        proxy.log_with(&server.endpoint());
+    }
     cluster.servers[0].kill();
     let written = || (client.run(["put", "a", "2"]).code == 0).then_some(());
     wait::until(wait::PATIENCE, written).expect("another member takes the write");

@@ -1,16 +1,18 @@
 //! `etcdctl snapshot`.
 
+mod part;
+mod stream;
+
 use std::io::{self, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use api::etcdserverpb::SnapshotResponse;
 use bytes::Bytes;
 use cli::{Command, Failure, Output, exit, human_size};
-use client::{Error, Messages};
-use disk::{File, Fs, OpenOptions, RealFs, WriteBehind};
-use gotext::{GoDuration, os_error};
+use disk::{File, WriteBehind};
+use gotext::GoDuration;
 use logging::{Format, Level, Record};
 use signal_hook::low_level::emulate_default_handler;
 use tokio::sync::mpsc;
@@ -22,6 +24,8 @@ use crate::globals::COMMAND_TIMEOUT;
 use crate::progress::progress;
 use crate::signals::Stop;
 use crate::{Ctl, online};
+use part::{Part, unsynced};
+use stream::{DialLog, Stream};
 
 /// Pieces that wait for the disk.
 const QUEUE: usize = 64;
@@ -67,7 +71,9 @@ async fn save(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         )));
     };
     let endpoint = endpoint.clone();
-    config.observer = Arc::new(Log::of_member(ctl.call));
+    let dial_timeout = config.dial_timeout;
+    let dial_log = DialLog::new(Log::of_member(ctl.call));
+    config.observer = dial_log.clone();
     let mut client = connect::quiet_client(config).await?;
     if ctl.call.flags.is_given(&COMMAND_TIMEOUT) {
         client = client.with_timeout(ctl.timeout());
@@ -75,48 +81,17 @@ async fn save(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let mut stop = Stop::new()?;
     let err = ctl.call.err.clone();
     let work = async {
-        let part = Part::new(Arc::new(RealFs), &path).map_err(interrupted)?;
-        let temporary = part.path.display().to_string();
+        let part = Part::new(disk::for_file(Path::new(&path)), &path).map_err(interrupted)?;
+        let created = Record::new(Level::Info, "created temporary db file");
         log(
             &err,
-            &Record::new(Level::Info, "created temporary db file").field("path", temporary),
+            &created.field("path", part.path.display().to_string()),
         )?;
-        let begun = Instant::now();
-        let mut pieces = client
-            .snapshot(SnapshotRequest {})
-            .await
-            .map_err(interrupted)?;
-        let opened = Record::new(Level::Info, "opened snapshot stream; downloading");
-        log(&err, &opened.logger("client"))?;
-        let first = match pieces.message().await {
-            Ok(first) => first.unwrap_or_default(),
-            Err(error) => {
-                let error = in_full(&error);
-                let text = "failed to receive from snapshot stream; closing";
-                let record = Record::new(Level::Warn, text).field("error", error.clone());
-                log(&err, &record.logger("client"))?;
-                return Err(interrupted(error));
-            }
-        };
-        let version = first.version.clone();
-        let fetching = Record::new(Level::Info, "fetching snapshot");
-        log(&err, &fetching.field("endpoint", endpoint.clone()))?;
-        let size = fetch(first, pieces, &part, &err)
-            .await
-            .map_err(interrupted)?;
-        let completed = Record::new(Level::Info, "completed snapshot read; closing");
-        log(&err, &completed.logger("client"))?;
-        let fetched = Record::new(Level::Info, "fetched snapshot")
-            .field("endpoint", endpoint)
-            .field("size", human_size(size))
-            .field("took", GoDuration(begun.elapsed()).to_string())
-            .field("etcd-version", version.clone());
-        log(&err, &fetched)?;
+        let stream = Stream::open(&client, dial_timeout, &dial_log).await;
+        let version = download(stream.map_err(interrupted)?, &part, endpoint, &err).await?;
         part.finish(Path::new(&path)).map_err(interrupted)?;
-        log(
-            &err,
-            &Record::new(Level::Info, "saved").field("path", path.clone()),
-        )?;
+        let saved = Record::new(Level::Info, "saved");
+        log(&err, &saved.field("path", path.clone()))?;
         Ok::<_, Failure>(version)
     };
     let version = tokio::select! {
@@ -138,12 +113,38 @@ fn interrupted(message: impl std::fmt::Display) -> Failure {
     Failure::new(exit::INTERRUPTED, message)
 }
 
-/// An error of the stream: with its code, as etcdctl shows it here and nowhere else.
-fn in_full(error: &Error) -> String {
-    match error {
-        Error::Rpc(status) => status.to_string(),
-        other => other.to_string(),
-    }
+/// Writes the stream to `part` and logs each step. Returns the member's storage version.
+async fn download(
+    mut stream: Stream,
+    part: &Part,
+    endpoint: String,
+    err: &Output,
+) -> Result<String, Failure> {
+    let begun = Instant::now();
+    let opened = Record::new(Level::Info, "opened snapshot stream; downloading");
+    log(err, &opened.logger("client"))?;
+    let first = match stream.next().await {
+        Ok(first) => first.unwrap_or_default(),
+        Err(error) => {
+            let text = "failed to receive from snapshot stream; closing";
+            let record = Record::new(Level::Warn, text).field("error", error.clone());
+            log(err, &record.logger("client"))?;
+            return Err(interrupted(error));
+        }
+    };
+    let version = first.version.clone();
+    let fetching = Record::new(Level::Info, "fetching snapshot");
+    log(err, &fetching.field("endpoint", endpoint.clone()))?;
+    let size = fetch(first, stream, part, err).await.map_err(interrupted)?;
+    let completed = Record::new(Level::Info, "completed snapshot read; closing");
+    log(err, &completed.logger("client"))?;
+    let fetched = Record::new(Level::Info, "fetched snapshot")
+        .field("endpoint", endpoint)
+        .field("size", human_size(size))
+        .field("took", GoDuration(begun.elapsed()).to_string())
+        .field("etcd-version", version.clone());
+    log(err, &fetched)?;
+    Ok(version)
 }
 
 fn log(err: &Output, record: &Record) -> io::Result<()> {
@@ -151,58 +152,16 @@ fn log(err: &Output, record: &Record) -> io::Result<()> {
     err.clone().write_all(line.as_bytes())
 }
 
-/// The file under its temporary name. It is removed with this unless it was finished.
-struct Part {
-    fs: Arc<dyn Fs>,
-    path: PathBuf,
-    file: Arc<dyn File>,
-}
-
-impl Part {
-    fn new(fs: Arc<dyn Fs>, path: &str) -> Result<Self, String> {
-        let path = PathBuf::from(format!("{path}.part"));
-        let options = OpenOptions {
-            truncate: true,
-            ..OpenOptions::create()
-        };
-        let file = fs.open(&path, options).map_err(|error| {
-            let (name, error) = (path.display(), os_error(&error));
-            format!("could not open {name} (open {name}: {error})")
-        })?;
-        Ok(Self { fs, path, file })
-    }
-
-    /// Gives the file its name. Content and name are durable after this.
-    fn finish(&self, path: &Path) -> Result<(), String> {
-        self.file.sync_all().map_err(unsynced)?;
-        self.fs.rename(&self.path, path).map_err(|error| {
-            let (from, to) = (self.path.display(), path.display());
-            let error = os_error(&error);
-            format!("could not rename {from} to {to} (rename {from} {to}: {error})")
-        })?;
-        match self.fs.sync_dir(&disk::parent(path)) {
-            // Who may create names in a directory need not be allowed to open it.
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
-            synced => synced.map_err(unsynced),
-        }
-    }
-}
-
-impl Drop for Part {
-    fn drop(&mut self) {
-        // After a rename there is none.
-        let _ = self.fs.remove_file(&self.path);
-    }
-}
-
 /// Writes all pieces while the next ones arrive. Returns the size in bytes.
 async fn fetch(
     first: SnapshotResponse,
-    mut pieces: Messages<SnapshotResponse>,
+    mut stream: Stream,
     part: &Part,
     err: &Output,
 ) -> Result<u64, String> {
-    let total = first.remaining_bytes + first.blob.len() as u64;
+    let total = first
+        .remaining_bytes
+        .saturating_add(first.blob.len() as u64);
     let progress = progress(err, "saving", total, human_size);
     let (queue, waiting) = mpsc::channel(QUEUE);
     let file = Arc::clone(&part.file);
@@ -216,30 +175,22 @@ async fn fetch(
             break;
         }
         progress.reached(size);
-        next = pieces
-            .message()
+        next = stream
+            .next()
             .await
-            .map_err(|error| format!("could not write snapshot: {}", in_full(&error)))?;
+            .map_err(|error| format!("could not write snapshot: {error}"))?;
     }
     drop(queue);
     let written = writer
         .await
         .unwrap_or_else(|error| Err(io::Error::other(error)));
-    let synced = written.map_err(|error| {
-        let (name, error) = (part.path.display(), os_error(&error));
-        format!("could not write snapshot: write {name}: {error}")
-    })?;
+    let synced = written.map_err(|error| part.unwritten(&error))?;
     synced.map_err(unsynced)?;
     // Pages are multiples of a sector; a checksum follows them.
     if size % 512 != 32 {
         return Err(format!("sha256 checksum not found [bytes: {size}]"));
     }
     Ok(size)
-}
-
-#[allow(clippy::needless_pass_by_value)] // for `map_err`
-fn unsynced(error: io::Error) -> String {
-    format!("could not fsync snapshot: {}", os_error(&error))
 }
 
 /// Writes all pieces, one behind the other; then, what the disk says of them.

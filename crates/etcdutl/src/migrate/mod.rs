@@ -1,11 +1,13 @@
 //! Making a stopped member's data fit for another release: `migrate`.
 
+mod cluster_version;
+
 use std::path::Path;
 use std::time::Duration;
 
 use backend::{Bucket, Op};
 use bytes::Bytes;
-use cluster::{StorageVersionError, Version};
+use cluster::{MetaChange, StorageVersionError, Version};
 use disk::Fs;
 use gotext::quote;
 use wal::{LogRecord, Scan, WalSnapshot};
@@ -40,15 +42,17 @@ pub fn parse_target(text: &str) -> Result<Version, String> {
     Ok(version)
 }
 
-/// Brings the storage version below `data_dir` to `target`, in one commit. With `force` also where the rules forbid it.
+/// Brings the storage version below `data_dir` to `target`, and lowers a higher cluster version with it.
+/// With `force`, only the storage version is set where the rules forbid a migration.
 pub fn migrate(
     data_dir: &Path,
+    wal_dir: Option<&Path>,
     target: Version,
     force: bool,
     timeout: Option<Duration>,
 ) -> Result<(), Error> {
-    let fs = files::real();
-    let layout = Layout::new(data_dir, None);
+    let fs = disk::for_member(data_dir, wal_dir);
+    let layout = Layout::new(data_dir, wal_dir);
     let path = layout.db();
     files::must_exist(&path)?;
     let mut config = backend::Config::new(&path);
@@ -61,32 +65,50 @@ pub fn migrate(
             "failed to detect storage version. Please make sure you are using data dir from etcd v3.5 and older"
         );
     })?;
-    if current == target {
-        tracing::info!("storage-version" = %current.short(), "storage version up-to-date");
-        return Ok(());
-    }
-    let needed = wal_version(fs.as_ref(), &layout.wal)
-        .inspect_err(|error| tracing::error!(%error, "Failed to finalize config"))?;
-    let steps = match cluster::plan_storage_migration(current, target, Version::RELEASE, needed) {
-        Ok(steps) => steps,
+    let needed = if current == target {
+        None
+    } else {
+        wal_version(fs.as_ref(), &layout.wal)
+            .inspect_err(|error| tracing::error!(%error, "Failed to finalize config"))?
+    };
+    let plan = plan(current, target, needed).and_then(|steps| {
+        let changes = cluster_version::lower(&fs, &layout, &backend, target, target < current)?;
+        Ok((steps, changes))
+    });
+    let (steps, mut changes) = match plan {
+        Ok(plan) => plan,
         Err(error) if force => {
-            let error = planned(error);
             tracing::info!(%error, "normal migrate failed, trying with force");
             backend.background(vec![forced(target)]).wait()?;
             backend.close()?;
             return Ok(());
         }
-        Err(error) => return Err(planned(error)),
+        Err(error) => return Err(error),
     };
-    let versions: Vec<Version> = steps.iter().map(|step| step.version).collect();
-    backend
-        .background(steps.into_iter().map(Op::from).collect())
-        .wait()?;
-    for version in versions {
-        tracing::info!("new-storage-version" = %version, "updated storage version");
+    changes.extend(steps.iter().cloned().map(Op::from));
+    if !changes.is_empty() {
+        backend.background(changes).wait()?;
+        backend.close()?;
     }
-    backend.close()?;
+    if steps.is_empty() {
+        tracing::info!("storage-version" = %current.short(), "storage version up-to-date");
+    }
+    for step in steps {
+        tracing::info!("new-storage-version" = %step.version, "updated storage version");
+    }
     Ok(())
+}
+
+/// The steps from `current` to `target`; `needed` is the lowest version that can replay the WAL.
+fn plan(
+    current: Version,
+    target: Version,
+    needed: Option<Version>,
+) -> Result<Vec<MetaChange>, Error> {
+    if current == target {
+        return Ok(Vec::new());
+    }
+    cluster::plan_storage_migration(current, target, Version::RELEASE, needed).map_err(planned)
 }
 
 /// Rules that are not known have a text of their own in etcd.

@@ -1,0 +1,76 @@
+//! One member: its responsiveness and its pool of connections for streams.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use client::Client;
+use service::method::Method;
+use tokio::sync::watch;
+
+/// Streams that share a connection. The client's connection window is 32 stream windows, so even if all other streams
+/// of a connection are stalled, the remaining one has a full window.
+const MAX_STREAMS_PER_CONNECTION: usize = 30;
+
+/// A member of the cluster.
+pub(super) struct Member {
+    pub endpoint: String,
+    /// Sends the probes.
+    client: Client,
+    responsive: watch::Sender<bool>,
+    /// Each stream holds a reference to its connection, so the reference count is the load. Methods do not mix: a
+    /// connection that fails under a flood of watch events must not abort a snapshot.
+    pool: Mutex<Vec<(Method, Arc<Client>)>>,
+}
+
+impl Member {
+    pub fn new(cluster: &Client, endpoint: &str) -> Result<Self, client::Error> {
+        Ok(Self {
+            endpoint: endpoint.to_owned(),
+            client: cluster.at(endpoint)?,
+            responsive: watch::Sender::new(true),
+            pool: Mutex::default(),
+        })
+    }
+
+    /// A connection with room for another stream. The stream must hold it for as long as it is open.
+    pub fn connection(&self, method: Method) -> Result<Arc<Client>, client::Error> {
+        let mut pool = self.pool.lock().unwrap_or_else(PoisonError::into_inner);
+        let streams = |connection: &Arc<Client>| Arc::strong_count(connection) - 1;
+        let free = pool.iter().find(|(used_for, connection)| {
+            *used_for == method && streams(connection) < MAX_STREAMS_PER_CONNECTION
+        });
+        let connection = match free {
+            Some((_, connection)) => Arc::clone(connection),
+            None => {
+                let connection = Arc::new(self.client.at(&self.endpoint)?);
+                pool.push((method, Arc::clone(&connection)));
+                connection
+            }
+        };
+        pool.retain(|(used_for, other)| *used_for != method || streams(other) > 0);
+        Ok(connection)
+    }
+
+    /// Returns when the member has responded to a health check. An error response counts, too.
+    pub async fn probe(&self) {
+        let path = super::path(Method::HealthCheck);
+        let _ = self.client.relay(path, Bytes::new()).await;
+    }
+
+    pub fn is_responsive(&self) -> bool {
+        *self.responsive.borrow()
+    }
+
+    /// Returns whether that is a change.
+    pub fn set_responsive(&self, responsive: bool) -> bool {
+        self.responsive
+            .send_if_modified(|current| std::mem::replace(current, responsive) != responsive)
+    }
+
+    /// Returns when the member is marked unresponsive.
+    pub async fn unresponsive(&self) {
+        let mut responsive = self.responsive.subscribe();
+        // The sender lives in `self`, so this cannot fail.
+        let _ = responsive.wait_for(|responsive| !responsive).await;
+    }
+}

@@ -1,0 +1,185 @@
+//! The proxy's connections to the members.
+//!
+//! Unary calls share one connection per member, and their responses are always read at once. Streams are read at the pace
+//! of a client, so they use a separate pool of connections ([`member`]).
+
+mod member;
+mod monitor;
+mod stream;
+
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::{Client, Config, Event, Observer};
+use http::{HeaderMap, header};
+use service::method::{Info, Method};
+use tokio::sync::Notify;
+use tonic::Status;
+
+use member::Member;
+pub(crate) use stream::MemberStream;
+
+/// Largest metadata that is forwarded. A member may close the connection over large headers, which would fail the calls of
+/// other clients.
+const MAX_METADATA_BYTES: usize = 15 << 10;
+/// What HTTP/2 adds to the size of each header field.
+const FIELD_OVERHEAD_BYTES: usize = 32;
+
+/// How long a short unary call may still take after a member was found unresponsive. The balancer does not reveal which
+/// member has a call, but a healthy one responds within this time.
+const STRANDED_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The cluster behind the proxy.
+pub(crate) struct Upstream {
+    /// Balances unary calls over the responsive members.
+    client: Client,
+    members: Mutex<Vec<Arc<Member>>>,
+    /// Signaled when a member is taken out of rotation.
+    member_lost: Notify,
+}
+
+impl Upstream {
+    /// Must be called on the runtime that is to drive the connections for unary calls.
+    pub async fn new(mut config: Config) -> Result<Arc<Self>, String> {
+        config.observer = Arc::new(Log);
+        // The monitor owns the endpoint list, so the client must not update it.
+        let sync_interval = std::mem::take(&mut config.sync_interval);
+        let client = Client::new(config).await;
+        let upstream = Arc::new(Self {
+            client: client.map_err(|error| error.to_string())?,
+            members: Mutex::default(),
+            member_lost: Notify::new(),
+        });
+        let endpoints = upstream.client.endpoints();
+        let members = upstream.set_members(&endpoints);
+        members.map_err(|error| error.to_string())?;
+        tokio::spawn(Arc::clone(&upstream).probe_members());
+        if !sync_interval.is_zero() {
+            tokio::spawn(Arc::clone(&upstream).sync_members(sync_interval));
+        }
+        Ok(upstream)
+    }
+
+    fn members(&self) -> MutexGuard<'_, Vec<Arc<Member>>> {
+        self.members.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The number of known members, responsive or not.
+    pub fn member_count(&self) -> usize {
+        self.members().len()
+    }
+
+    /// Replaces the members. Those that stay keep their connections.
+    fn set_members(&self, endpoints: &[String]) -> Result<(), client::Error> {
+        let mut members = self.members();
+        let member = |endpoint: &String| match members.iter().find(|m| m.endpoint == *endpoint) {
+            Some(known) => Ok(Arc::clone(known)),
+            None => Member::new(&self.client, endpoint).map(Arc::new),
+        };
+        *members = endpoints.iter().map(member).collect::<Result<_, _>>()?;
+        drop(members);
+        self.update_balancer();
+        Ok(())
+    }
+
+    fn responsive_members(&self) -> Vec<Arc<Member>> {
+        let mut members = self.members().clone();
+        if members.iter().any(|member| member.is_responsive()) {
+            members.retain(|member| member.is_responsive());
+        }
+        members
+    }
+
+    fn update_balancer(&self) {
+        let members = self.responsive_members();
+        let endpoints: Vec<String> = members.iter().map(|m| m.endpoint.clone()).collect();
+        if endpoints != self.client.endpoints() {
+            self.client.set_endpoints(endpoints);
+        }
+    }
+
+    /// Makes a unary call with the metadata in `headers`.
+    pub async fn unary(
+        &self,
+        method: Method,
+        headers: &HeaderMap,
+        timeout: Option<Duration>,
+        message: Bytes,
+    ) -> Result<Bytes, Status> {
+        let mut client = self.client.with_headers(metadata(headers)?);
+        if let Some(timeout) = timeout {
+            client = client.with_timeout(timeout);
+        }
+        let member_lost = self.member_lost.notified();
+        let stranded = async {
+            member_lost.await;
+            tokio::time::sleep(STRANDED_TIMEOUT).await;
+        };
+        tokio::select! {
+            biased;
+            response = client.relay(path(method), message) => Ok(response?),
+            // The client's own connection is healthy, so it would wait forever for a frozen member.
+            () = stranded, if is_short(method) => Err(unresponsive()),
+        }
+    }
+}
+
+/// Whether a healthy member responds to a unary call promptly.
+fn is_short(method: Method) -> bool {
+    !matches!(method, Method::Lock | Method::Campaign | Method::Compact)
+        && method.info().service != "etcdserverpb.Maintenance"
+}
+
+fn unresponsive() -> Status {
+    Status::unavailable("grpcproxy: member is unresponsive")
+}
+
+/// Logs connection failures, which the proxy hides from its clients.
+#[derive(Debug)]
+struct Log;
+
+impl Observer for Log {
+    fn observe(&self, event: &Event<'_>) {
+        if let Event::ConnectFailed { endpoint, error } = event {
+            tracing::debug!(endpoint, error, "a member cannot be reached");
+        }
+    }
+}
+
+/// The name of a method on the wire.
+fn path(method: Method) -> &'static str {
+    static PATHS: LazyLock<Vec<String>> = LazyLock::new(|| {
+        let path = |method: &Method| {
+            let Info { service, name, .. } = method.info();
+            format!("/{service}/{name}")
+        };
+        Method::ALL.iter().map(path).collect()
+    });
+    &PATHS[method as usize]
+}
+
+/// The headers of a client that are forwarded to the member.
+fn metadata(headers: &HeaderMap) -> Result<HeaderMap, Status> {
+    let forwarded = headers.iter().filter(|(name, _)| {
+        !matches!(
+            **name,
+            header::CONTENT_TYPE
+                | header::CONTENT_LENGTH
+                | header::USER_AGENT
+                | header::TE
+                | header::HOST
+                | header::CONNECTION
+        ) && !name.as_str().starts_with("grpc-")
+    });
+    let (mut metadata, mut size) = (HeaderMap::new(), 0);
+    for (name, value) in forwarded {
+        size += name.as_str().len() + value.len() + FIELD_OVERHEAD_BYTES;
+        if size > MAX_METADATA_BYTES {
+            let text = format!("grpcproxy: metadata larger than max ({MAX_METADATA_BYTES})");
+            return Err(Status::resource_exhausted(text));
+        }
+        metadata.append(name.clone(), value.clone());
+    }
+    Ok(metadata)
+}

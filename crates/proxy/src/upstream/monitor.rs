@@ -1,0 +1,74 @@
+//! Background tasks that maintain the list of members: liveness probes and endpoint sync.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
+
+use super::Upstream;
+
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Upstream {
+    /// Takes frozen members out of rotation. Their connections stay open, so only a probe can detect them.
+    pub(super) async fn probe_members(self: Arc<Self>) {
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            let members = self.members().clone();
+            if members.len() < 2 {
+                continue;
+            }
+            let probes = members.iter().map(|m| timeout(PROBE_TIMEOUT, m.probe()));
+            let results = join_all(probes).await;
+            // If no member responds, moving streams gains nothing, and the fault may be the proxy's own.
+            let all_failed = results.iter().all(Result::is_err);
+            let mut lost = false;
+            for (member, result) in members.iter().zip(results) {
+                let (endpoint, responsive) = (&member.endpoint, result.is_ok() || all_failed);
+                match (member.set_responsive(responsive), responsive) {
+                    (true, true) => tracing::info!(endpoint, "member is back in rotation"),
+                    (true, false) => {
+                        tracing::warn!(endpoint, "member is unresponsive");
+                        lost = true;
+                    }
+                    (false, _) => {}
+                }
+            }
+            self.update_balancer();
+            if lost {
+                self.member_lost.notify_waiters();
+            }
+        }
+    }
+
+    /// `--endpoints-auto-sync-interval`.
+    pub(super) async fn sync_members(self: Arc<Self>, interval: Duration) {
+        loop {
+            sleep(interval).await;
+            if let Err(error) = self.sync_once().await {
+                tracing::info!(%error, "Auto sync endpoints failed.");
+            }
+        }
+    }
+
+    async fn sync_once(&self) -> Result<(), client::Error> {
+        let client = self.client.with_timeout(SYNC_TIMEOUT);
+        let request = pb::MemberListRequest { linearizable: true };
+        let members = client.member_list(request).await?.members;
+        let endpoints: Vec<String> = members
+            .into_iter()
+            .filter(|member| !member.name.is_empty() && !member.is_learner)
+            .flat_map(|member| member.client_urls)
+            .collect();
+        let unchanged = self.members().iter().map(|m| &m.endpoint).eq(&endpoints);
+        if !unchanged && !endpoints.is_empty() {
+            self.set_members(&endpoints)?;
+            tracing::info!(endpoints = %logging::Json(endpoints), "set etcd endpoints by autoSync");
+        }
+        Ok(())
+    }
+}

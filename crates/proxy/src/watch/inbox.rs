@@ -1,0 +1,93 @@
+//! The queue from the feeds to one client's session. A feed never waits for it.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use api::etcdserverpb as pb;
+use tokio::sync::Notify;
+
+use super::batch::Batch;
+
+/// Queued bytes at which an inbox rejects further events.
+const MAX_QUEUED_BYTES: usize = 8 << 20;
+/// What a queue entry counts for, in addition to its events.
+const ENTRY_BYTES: usize = size_of::<Entry>();
+
+/// What a feed tells a subscriber.
+#[derive(Clone)]
+pub(super) enum Update {
+    Events(Arc<Batch>),
+    /// The member's periodic progress notification.
+    Notification(pb::ResponseHeader),
+    /// The response to a progress request.
+    Progress(pb::ResponseHeader),
+    /// The subscription has ended after delivering all events up to this revision.
+    Unsubscribed(i64),
+}
+
+struct Entry {
+    route: i64,
+    update: Update,
+    bytes: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Inbox {
+    queue: Mutex<Queue>,
+    filled: Notify,
+}
+
+#[derive(Default)]
+struct Queue {
+    entries: VecDeque<Entry>,
+    bytes: usize,
+}
+
+impl Inbox {
+    fn lock(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Queues an update for a watcher, or returns `false` if the inbox is full. `Unsubscribed` is always accepted: there
+    /// is one per subscription.
+    pub fn push(&self, route: i64, update: Update) -> bool {
+        let mut queue = self.lock();
+        let previous = queue.entries.back().map(|entry| &entry.update);
+        // Watchers of one stream share a batch, so it is counted once and admitted for all of them.
+        let (bytes, always_fits) = match (&update, previous) {
+            (Update::Events(new), Some(Update::Events(old))) if Arc::ptr_eq(new, old) => (0, true),
+            (Update::Events(batch), _) => (batch.size(), false),
+            (update, _) => (0, matches!(update, Update::Unsubscribed(_))),
+        };
+        if queue.bytes >= MAX_QUEUED_BYTES && !always_fits {
+            return false;
+        }
+        let bytes = bytes + ENTRY_BYTES;
+        queue.bytes += bytes;
+        queue.entries.push_back(Entry {
+            route,
+            update,
+            bytes,
+        });
+        drop(queue);
+        self.filled.notify_one();
+        true
+    }
+
+    /// The next update and the route of its watcher. Cancel-safe.
+    pub async fn next(&self) -> (i64, Update) {
+        loop {
+            if let Some(next) = self.pop() {
+                return next;
+            }
+            self.filled.notified().await;
+        }
+    }
+
+    fn pop(&self) -> Option<(i64, Update)> {
+        let mut queue = self.lock();
+        let entry = queue.entries.pop_front()?;
+        queue.bytes -= entry.bytes;
+        Some((entry.route, entry.update))
+    }
+}

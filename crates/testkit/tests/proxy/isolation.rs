@@ -1,0 +1,382 @@
+//! Through `grpc-proxy`, no client affects another, and clients survive what happens to members.
+
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use prost::Message as _;
+use testkit::cluster::Cluster;
+use testkit::grpc::{Clients, Credentials, WatchStream, watch_key};
+use testkit::proxy::{Kind, Proxy};
+use testkit::raw::{Got, Raw, kind};
+use testkit::server::Server;
+use testkit::{own, wait};
+use tokio::task::block_in_place;
+use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Code;
+
+use super::watchers;
+
+const POLL: Duration = Duration::from_millis(50);
+
+fn start(server_args: &[&str], proxy_args: &[&str]) -> (Server, Proxy) {
+    let server = Server::builder(own::etcd())
+        .args(server_args)
+        .start()
+        .unwrap();
+    let proxy = Proxy::start(&own::etcd(), Kind::Grpc, &[server.endpoint()], proxy_args);
+    (server, proxy)
+}
+
+async fn next(stream: &mut WatchStream) -> pb::WatchResponse {
+    stream
+        .next(wait::PATIENCE)
+        .await
+        .unwrap()
+        .expect("a response")
+}
+
+async fn watch(clients: &Clients, key: &str, revision: i64) -> WatchStream {
+    let mut stream = WatchStream::open(clients, watch_key(key, revision))
+        .await
+        .unwrap();
+    let created = next(&mut stream).await;
+    assert!(created.created && !created.canceled, "{created:?}");
+    stream
+}
+
+async fn next_value(stream: &mut WatchStream) -> String {
+    let kv = next(stream).await.events.remove(0).kv.unwrap();
+    String::from_utf8(kv.value().to_vec()).unwrap()
+}
+
+fn wait_for_watchers(server: &Server, count: u8) {
+    let reached = || ((watchers(server) - f64::from(count)).abs() < 0.5).then_some(());
+    block_in_place(|| wait::until(wait::PATIENCE, reached))
+        .unwrap_or_else(|| panic!("the member has {} watchers", watchers(server)));
+}
+
+/// Requests progress until it reaches `revision`.
+async fn wait_for_progress(stream: &mut WatchStream, revision: i64) {
+    let reached = async {
+        loop {
+            stream.progress().await;
+            let response = stream.next(POLL).await.unwrap();
+            if response.is_some_and(|r| r.watch_id == -1 && r.header.unwrap().revision >= revision)
+            {
+                return;
+            }
+        }
+    };
+    timeout(wait::PATIENCE, reached)
+        .await
+        .expect("a progress response");
+}
+
+fn enable_auth(server: &Server) {
+    let etcdctl = server.etcdctl(own::etcdctl());
+    etcdctl.ok(&["user", "add", "root:pw"]);
+    etcdctl.ok(&["user", "grant-role", "root", "root"]);
+    etcdctl.ok(&["auth", "enable"]);
+}
+
+async fn login(mut clients: Clients) -> Clients {
+    let request = pb::AuthenticateRequest {
+        name: "root".into(),
+        password: "pw".into(),
+    };
+    let token = clients
+        .auth
+        .authenticate(request)
+        .await
+        .unwrap()
+        .into_inner()
+        .token;
+    clients.with(Credentials::token(&token))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unread_streams_do_not_block_other_clients() {
+    let (_server, proxy) = start(&[], &[]);
+    let mut clients = proxy.clients();
+    for number in 0..6 {
+        clients
+            .put(&format!("big{number}"), &"v".repeat(1 << 20))
+            .await
+            .unwrap();
+    }
+    let mut watcher = watch(&clients, "k", 0).await;
+    let mut stalled = Raw::http2(&proxy.endpoint()).await.unwrap();
+    // More stream windows than fit into one connection window.
+    for stream in (1..80).step_by(2) {
+        stalled
+            .call(
+                stream,
+                "/etcdserverpb.Maintenance/Snapshot",
+                Some(b""),
+                true,
+            )
+            .await
+            .unwrap();
+        let started = stalled.next_of(kind::HEADERS, wait::PATIENCE).await;
+        assert!(matches!(started, Got::Frame(_)), "{started:?}");
+    }
+    timeout(wait::PATIENCE, clients.save())
+        .await
+        .unwrap()
+        .unwrap();
+    timeout(wait::PATIENCE, clients.put("k", "v"))
+        .await
+        .unwrap()
+        .unwrap();
+    assert_eq!(next_value(&mut watcher).await, "v");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unread_lists_take_bounded_memory() {
+    const REQUESTED: u32 = 60;
+    let (_server, proxy) = start(&[], &[]);
+    let mut clients = proxy.clients();
+    for number in 0..8 {
+        clients
+            .put(&format!("big{number}"), &"v".repeat(1 << 20))
+            .await
+            .unwrap();
+    }
+    let list = pb::RangeRequest {
+        key: "big".into(),
+        range_end: "bih".into(),
+        ..Default::default()
+    };
+    let mut stalled = Raw::http2(&proxy.endpoint()).await.unwrap();
+    for number in 0..REQUESTED {
+        let (path, request) = ("/etcdserverpb.KV/Range", list.encode_to_vec());
+        stalled
+            .call(2 * number + 1, path, Some(&request), true)
+            .await
+            .unwrap();
+    }
+    // Headers show how many lists the proxy holds: 64 MiB, and at most eight more that were in flight.
+    let mut held = 0;
+    while let Got::Frame(_) = stalled
+        .next_of(
+            kind::HEADERS,
+            if held < 8 { wait::PATIENCE } else { POLL * 10 },
+        )
+        .await
+    {
+        held += 1;
+    }
+    assert!((8..=16).contains(&held), "the proxy holds {held} lists");
+    let response = timeout(wait::PATIENCE, clients.kv.range(list))
+        .await
+        .unwrap();
+    assert_eq!(response.unwrap().into_inner().count, 8);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn oversized_requests_fail_only_their_own_call() {
+    let (_server, proxy) = start(&[], &[]);
+    let mut clients = proxy.clients();
+    let mut other = watch(&clients, "k", 0).await;
+    let mut offender = watch(&clients, "k", 0).await;
+    offender.create(watch_key(&"k".repeat(2200 << 10), 0)).await;
+    let error = offender.next(wait::PATIENCE).await.unwrap_err();
+    assert_eq!(error.code(), Code::ResourceExhausted);
+    let mut verbose = proxy
+        .clients()
+        .with(Credentials::token(&"t".repeat(20_000)));
+    assert_eq!(
+        verbose.put("k", "x").await.unwrap_err().code(),
+        Code::ResourceExhausted
+    );
+    let mut later = watch(&clients, "k", 0).await;
+    clients.put("k", "v").await.unwrap();
+    assert_eq!(next_value(&mut other).await, "v");
+    assert_eq!(next_value(&mut later).await, "v");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stalled_watcher_leaves_the_shared_watch_and_misses_nothing() {
+    let (server, proxy) = start(&[], &[]);
+    let mut reader = watch(&proxy.clients(), "k", 0).await;
+    let mut stalled = watch(&proxy.clients(), "k", 0).await;
+    wait_for_watchers(&server, 1);
+    let mut clients = proxy.clients();
+    let value = |number: u8| format!("{number}{}", "v".repeat(1 << 20));
+    for number in 0..20 {
+        clients.put("k", &value(number)).await.unwrap();
+        assert!(next_value(&mut reader).await == value(number));
+    }
+    let metrics = || testkit::web::get(&proxy.endpoint(), "/proxy/metrics").text();
+    assert!(block_in_place(metrics).contains("etcd_grpc_proxy_watchers_coalescing_total 0"));
+    for number in 0..20 {
+        assert!(next_value(&mut stalled).await == value(number));
+    }
+    wait_for_watchers(&server, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compacted_and_future_watchers_do_not_suppress_the_progress_of_others() {
+    let (server, proxy) = start(&[], &[]);
+    let mut clients = proxy.clients();
+    clients.put("k", "1").await.unwrap();
+    let revision = clients.put("k", "2").await.unwrap();
+    clients.compact(revision, true).await.unwrap();
+    let mut other = watch(&clients, "k", 0).await;
+    let mut compacted = watch(&clients, "k", 1).await;
+    assert_eq!(next(&mut compacted).await.compact_revision, revision);
+    let future = watch(&clients, "k", 1_000_000).await;
+    wait_for_progress(&mut other, clients.put("unrelated", "v").await.unwrap()).await;
+    drop(future);
+    // The compacted watcher's client is still connected.
+    wait_for_watchers(&server, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_watcher_gets_only_the_history_after_a_restore() {
+    let (mut server, proxy) = start(&[], &[]);
+    let mut clients = proxy.clients();
+    let mut old = [watch(&clients, "k", 0).await, watch(&clients, "k", 0).await];
+    wait_for_watchers(&server, 1);
+    for _ in 0..5 {
+        clients.put("k", "abandoned").await.unwrap();
+        for stream in &mut old {
+            assert_eq!(next_value(stream).await, "abandoned");
+        }
+    }
+    // An empty directory is equivalent to a snapshot from before the first write.
+    server.kill();
+    std::fs::remove_dir_all(server.data_dir()).unwrap();
+    block_in_place(|| server.restart()).unwrap();
+    let mut new = watch(&clients, "k", 0).await;
+    Clients::new(&server.url())
+        .put("k", "restored")
+        .await
+        .unwrap();
+    assert_eq!(next_value(&mut new).await, "restored");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_leasing_cache_does_not_serve_a_key_after_its_lease() {
+    let (server, proxy) = start(&[], &["--experimental-leasing-prefix", "owners/"]);
+    let (mut clients, mut direct) = (proxy.clients(), Clients::new(&server.url()));
+    let owned = async {
+        while direct.get("owners/k", 0).await.unwrap().0.is_none() {
+            clients.get("k", 0).await.unwrap();
+        }
+    };
+    timeout(wait::PATIENCE, owned).await.unwrap();
+    clients.grant(7, 60).await.unwrap();
+    let put = pb::PutRequest {
+        key: "k".into(),
+        lease: 7,
+        ..Default::default()
+    };
+    clients.kv.put(put).await.unwrap();
+    assert!(clients.get("k", 0).await.unwrap().0.is_some());
+    direct
+        .lease
+        .lease_revoke(pb::LeaseRevokeRequest { id: 7 })
+        .await
+        .unwrap();
+    assert!(clients.get("k", 0).await.unwrap().0.is_none());
+}
+
+#[test]
+fn health_is_true_with_auth_enabled() {
+    let (server, proxy) = start(&["--bcrypt-cost=4"], &[]);
+    enable_auth(&server);
+    for path in ["/health", "/proxy/health"] {
+        let healthy = || (testkit::web::get(&proxy.endpoint(), path).status == 200).then_some(());
+        wait::until(wait::PATIENCE, healthy).expect(path);
+    }
+}
+
+/// Clients reconnect after `Unavailable`, and log in again when they do. A canceled watcher would be final.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_whose_token_is_lost_at_failover_ends_with_a_retryable_error() {
+    let (mut server, proxy) = start(&["--bcrypt-cost=4"], &[]);
+    block_in_place(|| enable_auth(&server));
+    let mut root = login(proxy.clients()).await;
+    let mut stream = watch(&root, "k", 0).await;
+    // Changing the password invalidates the user's tokens.
+    let change = pb::AuthUserChangePasswordRequest {
+        name: "root".into(),
+        password: "pw".into(),
+        ..Default::default()
+    };
+    root.auth.user_change_password(change).await.unwrap();
+    server.kill();
+    block_in_place(|| server.restart()).unwrap();
+    let error = stream.next(wait::PATIENCE).await.unwrap_err();
+    assert_eq!(error.code(), Code::Unavailable, "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_and_streams_leave_a_frozen_member() {
+    let program = own::etcd();
+    let cluster = block_in_place(|| Cluster::start(&[&program, &program, &program], &[]));
+    let leader = cluster.leader().await;
+    let follower = &cluster.servers[(leader + 1) % 3];
+    let mut direct = Clients::new(&cluster.servers[leader].url());
+    direct.grant(7, 600).await.unwrap();
+    let endpoints = [follower.endpoint(), cluster.servers[leader].endpoint()];
+    let proxy = Proxy::start(&program, Kind::Grpc, &endpoints, &[]);
+    let mut clients = proxy.clients();
+    // Streams choose their member at random, so several of each kind are needed.
+    let mut streams = Vec::new();
+    for number in 0..12 {
+        let (renew, requests) = tokio::sync::mpsc::channel(1);
+        renew
+            .send(pb::LeaseKeepAliveRequest { id: 7 })
+            .await
+            .unwrap();
+        let renewals = clients
+            .lease
+            .lease_keep_alive(ReceiverStream::new(requests))
+            .await;
+        let mut renewals = renewals.unwrap().into_inner();
+        renewals.message().await.unwrap();
+        let key = format!("k{}", number % 8);
+        streams.push((watch(&clients, &key, 0).await, renew, renewals));
+    }
+    follower.pause();
+    // Unary calls alternate between the members, and none may hang.
+    let writes = [0, 1].map(|_| {
+        let mut clients = clients.clone();
+        tokio::spawn(async move { clients.put("other", "v").await })
+    });
+    for number in 0..8 {
+        direct.put(&format!("k{number}"), "v").await.unwrap();
+    }
+    for (watcher, renew, renewals) in &mut streams {
+        renew
+            .send(pb::LeaseKeepAliveRequest { id: 7 })
+            .await
+            .unwrap();
+        let renewed = timeout(wait::PATIENCE, renewals.message()).await.unwrap();
+        assert_eq!(renewed.unwrap().unwrap().ttl, 600);
+        assert_eq!(next_value(watcher).await, "v");
+    }
+    for write in writes {
+        let result = timeout(wait::PATIENCE, write).await.unwrap().unwrap();
+        assert!(result.err().is_none_or(|e| e.code() == Code::Unavailable));
+    }
+    follower.resume();
+}
+
+#[test]
+fn a_gateway_retries_its_members_at_once_when_none_is_active() {
+    let mut server = Server::fresh(own::etcd());
+    let args = ["--retry-delay=1h"];
+    let gateway = Proxy::start(&own::etcd(), Kind::Gateway, &[server.endpoint()], &args);
+    server.kill();
+    let _failed = std::net::TcpStream::connect(gateway.endpoint()).unwrap();
+    gateway.log_with("deactivated endpoint");
+    server.restart().unwrap();
+    assert_eq!(
+        testkit::web::get(&gateway.endpoint(), "/version").status,
+        200
+    );
+}
