@@ -11,12 +11,12 @@ deny:
     cargo deny check licenses bans sources
     cargo deny check advisories
 
-# Side-by-side measurement with real etcd; see docs/PERFORMANCE.md.
+# Side-by-side measurement with real etcd; see docs/reference/performance.md.
 bench *args:
     cargo build --release -p etcd -p etcdctl -p etcdutl -p bench
     cargo run --release -p bench -- {{args}}
 
-# Manual pages and completions of `etcd`, `etcdctl` and `etcdutl` into a directory; the tables in docs/configuration.md.
+# Manual pages and completions of `etcd`, `etcdctl` and `etcdutl` into a directory; the tables in docs/reference/configuration.md.
 manual dir:
     cargo run --quiet -p manual -- {{dir}}
 
@@ -24,7 +24,7 @@ manual dir:
 long:
     STELE_LONG=1 cargo test --workspace
 
-# Panics at every failpoint and steps that fail, on a server built for that (docs/testing.md).
+# Panics at every failpoint and steps that fail, on a server built for that (docs/internals/testing.md).
 failpoints:
     cargo test -p testkit --test failpoints -- --ignored --nocapture --test-threads=1
 
@@ -41,7 +41,7 @@ sim *args:
 clients:
     CI=true STELE_CLIENTS=1 cargo test -p testkit --test python_etcd3 --test node_etcd3 --test java_jetcd --test rust_etcd_client --test go_clients --test http_tools
 
-# Hostile bytes for everything that reads files or frames of others (docs/testing.md); installs cargo-fuzz when missing.
+# Hostile bytes for everything that reads files or frames of others (docs/internals/testing.md); installs cargo-fuzz when missing.
 fuzz seconds="300" targets="bbolt wal snap peer http2 v2store gateway tokens entries config":
     command -v cargo-fuzz >/dev/null || cargo install --locked cargo-fuzz
     cp Cargo.lock fuzz/Cargo.lock

@@ -9,7 +9,7 @@ use config::{Flag, Kind, Section};
 /// The command line as clap describes one. It is never parsed with: etcd's rules are Go's (`config::parse`).
 pub fn command() -> Command {
     let mut command = Command::new("etcd")
-        .about("Runs a member of a cluster of key-value stores, as etcd 3.7 does")
+        .about("Distributed key-value store, compatible with etcd 3.7")
         .disable_version_flag(true)
         .disable_help_flag(true)
         .arg(switch("help", "Print the help and exit."))
@@ -19,7 +19,7 @@ pub fn command() -> Command {
                 .long("config-file")
                 .value_name("PATH")
                 .value_hint(ValueHint::FilePath)
-                .help("Take everything from this YAML or JSON file; other flags and variables are ignored."),
+                .help("Read the configuration from this YAML or JSON file; other flags and environment variables are ignored."),
         );
     for flag in config::flags().filter(|flag| is_listed(flag)) {
         command = command.arg(argument(flag));
@@ -44,6 +44,19 @@ pub(crate) fn help_of(flag: &Flag) -> String {
     help
 }
 
+/// The name of a flag's type in the manual page and the reference.
+pub(crate) fn type_name(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Text | Kind::Ignored => "string",
+        Kind::Bool => "boolean",
+        Kind::Unsigned | Kind::Unsigned32 | Kind::Signed => "integer",
+        Kind::Duration => "duration",
+        Kind::Urls => "URLs",
+        Kind::Origins | Kind::TextSet | Kind::TextList | Kind::Gates => "list",
+        Kind::Choice(_) | Kind::LoudChoice(_) => "enum",
+    }
+}
+
 fn switch(name: &'static str, help: &'static str) -> Arg {
     Arg::new(name)
         .long(name)
@@ -56,7 +69,7 @@ fn argument(flag: &'static Flag) -> Arg {
         .deprecated
         .map(|warning| format!(" Deprecated: {warning}"));
     let help = format!(
-        "{} Variable: {}.{}",
+        "{} Environment variable: {}.{}",
         help_of(flag),
         flag.variable(),
         deprecated.unwrap_or_default()
@@ -64,7 +77,7 @@ fn argument(flag: &'static Flag) -> Arg {
     let arg = Arg::new(flag.name)
         .long(flag.name)
         .help_heading(flag.section.title())
-        .value_name(flag.kind.placeholder())
+        .value_name(type_name(flag.kind))
         .help(help);
     let arg = match flag.kind {
         // The value follows after `=` only, so that none is completed for the next word.

@@ -54,7 +54,7 @@ fn entries() -> Vec<Entry> {
         entry("version", "Print the version", Value::None),
         entry(
             "config-file",
-            "Take everything from this YAML or JSON file",
+            "Read the configuration from this YAML or JSON file",
             Value::File,
         ),
     ];
@@ -135,7 +135,7 @@ fn zsh(entries: &[Entry]) -> String {
     for Entry { name, help, value } in entries {
         let (after, action) = match value {
             Value::None => ("", String::new()),
-            Value::Switch => ("=-", "::switch:(true false)".to_owned()),
+            Value::Switch => ("=-", "::boolean:(true false)".to_owned()),
             Value::Words(words) => ("=", format!(":value:({})", words.join(" "))),
             Value::File => ("=", ":file:_files".to_owned()),
             Value::Directory => ("=", ":directory:_files -/".to_owned()),

@@ -1,17 +1,19 @@
-//! What is written about the options of `etcd`, made from the one table that the program itself goes by
-//! (`config::flags`): the manual page, completions for shells, and the table of `docs/configuration.md`. The tools have
-//! theirs out of the commands they are made of.
+//! Generator for manual pages, shell completions and the reference tables in `docs/reference`.
 //!
-//! `just manual DIR` writes the files; a test keeps the document as the table says.
+//! The inputs are the tables that the binaries parse their command lines with: `config::flags` for
+//! `etcd`, and the command trees of `etcdctl` and `etcdutl`. `just manual DIR` writes the files, and
+//! a test checks that the committed pages are current.
 //!
-//! Architecture invariant: nothing about an option is written down here.
+//! Architecture invariant: descriptions and defaults come from those tables and are not repeated here.
 
 mod command;
 mod completion;
 mod document;
+mod markdown;
+mod tool_reference;
 mod tools;
 
 pub use command::{command, page};
 pub use completion::completion;
-pub use document::{put_table, table};
+pub use document::{generated_sections, replace_section};
 pub use tools::tools;

@@ -1,5 +1,5 @@
-//! `manual DIR` writes manual pages and completions of `etcd`, `etcdctl` and `etcdutl` into a directory, and brings the table in
-//! `docs/configuration.md` up to date when that is below the current directory.
+//! `manual DIR` writes the manual pages and completions of `etcd`, `etcdctl` and `etcdutl` into a
+//! directory. When run from the repository root, it also updates the pages in `docs/reference`.
 
 // A tool that writes a few files and ends.
 #![allow(clippy::disallowed_methods)]
@@ -8,8 +8,6 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap_complete::Shell;
-
-const DOCUMENT: &str = "docs/configuration.md";
 
 fn main() -> ExitCode {
     let Some(dir) = std::env::args_os().nth(1).map(PathBuf::from) else {
@@ -35,10 +33,12 @@ fn write_all(dir: &std::path::Path) -> std::io::Result<()> {
     for (name, content) in manual::tools() {
         std::fs::write(dir.join(name), content)?;
     }
-    if let Ok(document) = std::fs::read_to_string(DOCUMENT)
-        && let Some(newest) = manual::put_table(&document)
-    {
-        std::fs::write(DOCUMENT, newest)?;
+    for (path, section) in manual::generated_sections() {
+        if let Ok(document) = std::fs::read_to_string(path)
+            && let Some(updated) = manual::replace_section(&document, &section)
+        {
+            std::fs::write(path, updated)?;
+        }
     }
     Ok(())
 }

@@ -14,17 +14,53 @@ fn listed() -> Vec<&'static str> {
         .collect()
 }
 
+fn read_page(path: &str) -> String {
+    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+    std::fs::read_to_string(format!("{root}/{path}")).unwrap()
+}
+
 #[test]
-fn the_document_has_the_newest_table() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
-    let document = std::fs::read_to_string(path).unwrap();
-    let newest = manual::put_table(&document).expect("the document has both marks");
-    assert!(
-        document == newest,
-        "run `just manual target/manual` and commit docs/configuration.md"
-    );
+fn reference_pages_are_current() {
+    for (path, section) in manual::generated_sections() {
+        let document = read_page(path);
+        let updated = manual::replace_section(&document, &section);
+        assert!(
+            document == updated.expect("the page has both markers"),
+            "run `just manual target/manual` and commit {path}"
+        );
+    }
+}
+
+#[test]
+fn configuration_reference_lists_every_flag() {
+    let document = read_page("docs/reference/configuration.md");
     for name in listed() {
-        assert!(document.contains(&format!("| `{name}` |")), "{name}");
+        assert!(document.contains(&format!("| `--{name}` |")), "{name}");
+    }
+}
+
+/// The roff pages walk the command trees directly, so they are an independent list of commands and flags.
+#[test]
+fn tool_references_list_every_command_and_flag() {
+    for program in [etcdctl::program(), etcdutl::program()] {
+        let tool = program.root.name();
+        let document = read_page(&format!("docs/reference/{tool}.md"));
+        let roff = program.manual().replace("\\-", "-").replace("\\(dq", "\"");
+        let commands: Vec<&str> = roff.split("\n.SS \"").skip(1).collect();
+        assert!(commands.len() > 20, "{tool}");
+        for command in commands {
+            let usage = command.lines().next().unwrap().strip_suffix('"').unwrap();
+            let usage_line = format!("Usage:\n  {tool} {usage}");
+            assert!(document.contains(&usage_line), "{tool} {usage}");
+        }
+        for line in roff.lines().filter(|line| line.starts_with("\\fB-")) {
+            let (_, rest) = line.split_once("--").unwrap();
+            let (name, _) = rest.split_once("\\fR").unwrap();
+            assert!(
+                document.contains(&format!("`--{name}` |")),
+                "{tool} --{name}"
+            );
+        }
     }
 }
 
