@@ -1,4 +1,5 @@
-//! Tokens and passwords on whole servers: how long they live, who accepts them, and what they cost others.
+//! Token and password tests: token lifetime, token exchange between servers, and the cost of logins
+//! for other clients.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -14,13 +15,13 @@ use testkit::interop::{self, Version};
 use testkit::{Server, Skip, need, own};
 use tonic::Status;
 
-fn both() -> Result<[PathBuf; 2], Skip> {
+fn both_binaries() -> Result<[PathBuf; 2], Skip> {
     Ok([own::etcd(), interop::etcd(Version::V37)?])
 }
 
-fn start(program: &Path, args: &[String]) -> Server {
+fn start(binary: &Path, args: &[String]) -> Server {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let builder = Server::builder(program).args(&args);
+    let builder = Server::builder(binary).args(&args);
     tokio::task::block_in_place(|| builder.start()).unwrap_or_else(|error| panic!("{error}"))
 }
 
@@ -48,8 +49,8 @@ async fn grant_role(clients: &mut Clients, user: &str, role: &str) -> Result<(),
     clients.auth.user_grant_role(request).await.map(drop)
 }
 
-/// Root and authentication; the clients of root.
-async fn enable(server: &Server) -> Clients {
+/// Creates `root`, enables authentication and returns clients that are logged in as `root`.
+async fn enable_auth(server: &Server) -> Clients {
     let mut clients = Clients::new(&server.url());
     add_user(&mut clients, "root").await;
     grant_role(&mut clients, "root", "root").await.unwrap();
@@ -62,7 +63,7 @@ async fn enable(server: &Server) -> Clients {
     clients.with(Credentials::token(&token))
 }
 
-fn told<T>(result: Result<T, Status>) -> String {
+fn outcome<T>(result: Result<T, Status>) -> String {
     match result {
         Ok(_) => "done".to_owned(),
         Err(status) => format!("{:?}: {}", status.code(), status.message()),
@@ -70,37 +71,38 @@ fn told<T>(result: Result<T, Status>) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_lives_as_long_as_it_is_used() {
+async fn use_extends_simple_tokens_but_not_jwts() {
     let dir = tempfile::tempdir().unwrap();
     let key = dir.path().join("key");
     std::fs::write(&key, b"secret").unwrap();
     let signed = format!("jwt,sign-method=HS256,priv-key={},ttl=2s", key.display());
     for (kind, used) in [("simple", "done"), (&signed, "Unauthenticated")] {
-        for program in need!(both()) {
+        for binary in need!(both_binaries()) {
             let args = [
                 format!("--auth-token={kind}"),
                 "--auth-token-ttl=2".to_owned(),
                 "--bcrypt-cost=4".to_owned(),
             ];
-            let server = start(&program, &args);
-            let mut root = enable(&server).await;
+            let server = start(&binary, &args);
+            let mut root = enable_auth(&server).await;
             let mut last = String::new();
-            // Longer than its time, but never idle for so long. A signed token says itself how long it is good.
+            // Use the token for longer than its TTL, with short idle gaps. A JWT carries a fixed
+            // expiry time.
             for _ in 0..8 {
                 tokio::time::sleep(Duration::from_millis(500)).await;
-                last = told(root.get("k", 0).await);
+                last = outcome(root.get("k", 0).await);
             }
-            assert!(last.starts_with(used), "{program:?} {kind}: {last}");
+            assert!(last.starts_with(used), "{binary:?} {kind}: {last}");
             tokio::time::sleep(Duration::from_secs(5)).await;
-            let end = told(root.get("k", 0).await);
+            let end = outcome(root.get("k", 0).await);
             assert_eq!(end, "Unauthenticated: etcdserver: invalid auth token");
         }
     }
 }
 
-/// Members that share a key accept each other's tokens, whoever made them.
+/// Servers that share a signing key accept each other's tokens.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn signed_tokens_are_good_at_the_other_server() {
+async fn jwts_are_accepted_by_the_other_implementation() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).display().to_string();
     std::fs::write(path("hmac"), b"any bytes \xff").unwrap();
@@ -118,9 +120,9 @@ async fn signed_tokens_are_good_at_the_other_server() {
             format!("--auth-token=jwt,sign-method={method}"),
             "--bcrypt-cost=4".to_owned(),
         ];
-        let servers = need!(both()).map(|program| start(&program, &args));
-        enable(&servers[0]).await;
-        enable(&servers[1]).await;
+        let servers = need!(both_binaries()).map(|binary| start(&binary, &args));
+        enable_auth(&servers[0]).await;
+        enable_auth(&servers[1]).await;
         for (from, to) in [(0, 1), (1, 0)] {
             let token = login(&Clients::new(&servers[from].url()), "root", "pw")
                 .await
@@ -129,13 +131,13 @@ async fn signed_tokens_are_good_at_the_other_server() {
             let mut root = clients.with(Credentials::token(&token));
             root.put("k", "v").await.unwrap();
             let mut bytes = token.into_bytes();
-            // Somewhere in the claims.
+            // Corrupt one byte of the claims.
             let at = bytes.iter().position(|byte| *byte == b'.').unwrap() + 9;
             bytes[at] = if bytes[at] == b'x' { b'y' } else { b'x' };
             let forged = String::from_utf8(bytes).unwrap();
-            let mut nobody = clients.with(Credentials::token(&forged));
+            let mut forger = clients.with(Credentials::token(&forged));
             assert_eq!(
-                told(nobody.put("k", "v").await),
+                outcome(forger.put("k", "v").await),
                 "Unauthenticated: etcdserver: invalid auth token",
                 "{method}"
             );
@@ -143,12 +145,13 @@ async fn signed_tokens_are_good_at_the_other_server() {
     }
 }
 
-/// While rights change all the time, a write is done or told that the rights have changed, and none is lost.
+/// While permissions keep changing, each write either succeeds or fails with a stale auth revision,
+/// and no acknowledged write is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_while_rights_change() {
-    for program in need!(both()) {
-        let server = start(&program, &["--bcrypt-cost=4".to_owned()]);
-        let mut root = enable(&server).await;
+async fn writes_survive_concurrent_permission_changes() {
+    for binary in need!(both_binaries()) {
+        let server = start(&binary, &["--bcrypt-cost=4".to_owned()]);
+        let mut root = enable_auth(&server).await;
         add_user(&mut root, "alice").await;
         let request = pb::AuthRoleAddRequest { name: "r".into() };
         root.auth.role_add(request).await.unwrap();
@@ -172,7 +175,7 @@ async fn writes_while_rights_change() {
             writers.spawn(async move {
                 let mut done = 0;
                 for _ in 0..150 {
-                    match told(alice.put(&format!("a{number}"), "v").await).as_str() {
+                    match outcome(alice.put(&format!("a{number}"), "v").await).as_str() {
                         "done" => done += 1,
                         "InvalidArgument: etcdserver: revision of auth store is old" => {}
                         other => panic!("{other}"),
@@ -181,10 +184,10 @@ async fn writes_while_rights_change() {
                 (number, done)
             });
         }
-        let (mut changer, over) = (root.clone(), Arc::new(AtomicBool::new(false)));
-        let is_over = Arc::clone(&over);
+        let (mut changer, stop) = (root.clone(), Arc::new(AtomicBool::new(false)));
+        let should_stop = Arc::clone(&stop);
         let changes = tokio::spawn(async move {
-            while !is_over.load(Ordering::Relaxed) {
+            while !should_stop.load(Ordering::Relaxed) {
                 changer
                     .auth
                     .role_grant_permission(request.clone())
@@ -193,24 +196,24 @@ async fn writes_while_rights_change() {
             }
         });
         let done = writers.join_all().await;
-        over.store(true, Ordering::Relaxed);
-        // One under way would make the reads below fail.
+        stop.store(true, Ordering::Relaxed);
+        // A permission change still in flight would make the reads below fail.
         changes.await.unwrap();
         let mut versions = 0;
         for (number, done) in done {
             let (kv, _) = root.get(&format!("a{number}"), 0).await.unwrap();
             let version = kv.map_or(0, |kv| kv.version);
-            assert_eq!(version, done, "{program:?}");
+            assert_eq!(version, done, "{binary:?}");
             versions += version;
         }
-        assert!(versions > 0, "{program:?}: no write was done");
+        assert!(versions > 0, "{binary:?}: no write succeeded");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn passwords_are_hashed_as_hard_as_asked_for() {
-    for program in need!(both()) {
-        let mut server = start(&program, &["--bcrypt-cost=5".to_owned()]);
+async fn passwords_use_configured_bcrypt_cost() {
+    for binary in need!(both_binaries()) {
+        let mut server = start(&binary, &["--bcrypt-cost=5".to_owned()]);
         add_user(&mut Clients::new(&server.url()), "u").await;
         tokio::time::sleep(Duration::from_millis(500)).await;
         server.kill();
@@ -218,24 +221,24 @@ async fn passwords_are_hashed_as_hard_as_asked_for() {
         let hash = b"$2a$05$";
         assert!(
             file.windows(hash.len()).any(|window| window == hash),
-            "{program:?}"
+            "{binary:?}"
         );
     }
 }
 
-/// Each check takes a quarter of a second of a processor here; writes go on meanwhile.
+/// At this cost, each password check takes about 250 ms of CPU. Writes must continue meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn logins_do_not_hold_up_writes() {
+async fn logins_do_not_block_writes() {
     let server = start(&own::etcd(), &["--bcrypt-cost=12".to_owned()]);
-    let mut root = enable(&server).await;
+    let mut root = enable_auth(&server).await;
     let pending = Arc::new(AtomicUsize::new(0));
     let mut logins = tokio::task::JoinSet::new();
     for number in 0..24 {
         let (clients, pending) = (root.clone(), Arc::clone(&pending));
         pending.fetch_add(1, Ordering::Relaxed);
         logins.spawn(async move {
-            // Each another one, so that no two are the same check.
-            let result = told(login(&clients, "root", &format!("guess {number}")).await);
+            // Distinct passwords, so that no two checks are identical.
+            let result = outcome(login(&clients, "root", &format!("guess {number}")).await);
             pending.fetch_sub(1, Ordering::Relaxed);
             result
         });

@@ -1,5 +1,7 @@
-//! Directories, ports and flags a server must refuse, or repair: ours and real etcd are started on equal copies
-//! and must end alike, with the same message where a person or script depends on it, and leave the files alone.
+//! Data directories, ports and flags that a server must reject or repair.
+//!
+//! Stele and etcd start on identical copies. They must have the same outcome, print the same
+//! message where operators or scripts depend on it, and leave rejected files unchanged.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -16,8 +18,9 @@ use testkit::load::{Ledger, Load, LoadConfig};
 use testkit::tmpfs::Tmpfs;
 use testkit::{Builder, Server, Skip, etcdctl, files, need, own};
 
-/// A directory made by real etcd: 200 revisions, ended by SIGKILL, so that part of them is only in the WAL.
-fn directory() -> Result<TempDir, Skip> {
+/// Creates a data directory with etcd: 200 revisions, then SIGKILL, so that some are only in the
+/// WAL.
+fn etcd_data_dir() -> Result<TempDir, Skip> {
     let real = interop::etcd(Version::V37)?;
     let home = TempDir::with_prefix("stele-bad-").expect("a temporary directory");
     let dir = home.path().join("data");
@@ -38,7 +41,7 @@ fn directory() -> Result<TempDir, Skip> {
                 .await
                 .unwrap();
             if number == 150 {
-                // Real etcd commits to the database file every 100 ms.
+                // etcd commits to the database file every 100 ms.
                 tokio::time::sleep(Duration::from_millis(300)).await;
             }
         }
@@ -47,20 +50,20 @@ fn directory() -> Result<TempDir, Skip> {
     Ok(home)
 }
 
-/// How a start ended.
+/// The result of starting a server.
 #[derive(Debug)]
 struct Outcome {
-    /// None: it serves.
+    /// Exit code, or `None` if the server is serving.
     code: Option<i32>,
     log: String,
     changes: Vec<String>,
-    /// Key-value hash when it serves.
+    /// Key-value hash, if the server is serving.
     hash: Option<testkit::grpc::KvHash>,
 }
 
 impl Outcome {
-    /// Whether any line of the log holds this text.
-    fn says(&self, text: &str) -> bool {
+    /// Returns whether the log contains `text`.
+    fn logged(&self, text: &str) -> bool {
         self.log.contains(text)
     }
 
@@ -70,10 +73,10 @@ impl Outcome {
     }
 }
 
-/// Starts on a copy of `dir`.
-fn attempt(program: &Path, dir: &Path, change: impl FnOnce(Builder) -> Builder) -> Outcome {
+/// Starts `program` on a copy of `dir`.
+fn try_start(binary: &Path, dir: &Path, change: impl FnOnce(Builder) -> Builder) -> Outcome {
     let home = TempDir::with_prefix("stele-bad-").expect("a temporary directory");
-    // Others must be able to get to it for the tests without permission.
+    // The permission tests run as another user, who must be able to traverse this directory.
     fs::set_permissions(home.path(), Permissions::from_mode(0o755)).unwrap();
     let copy = home.path().join("data");
     if dir.is_dir() {
@@ -82,7 +85,7 @@ fn attempt(program: &Path, dir: &Path, change: impl FnOnce(Builder) -> Builder) 
         fs::copy(dir, &copy).unwrap();
     }
     let before = files::state(home.path());
-    let builder = Builder::new(program)
+    let builder = Builder::new(binary)
         .data_dir(&copy)
         .limit(Duration::from_secs(30));
     let mut server = change(builder).spawn();
@@ -107,16 +110,16 @@ fn attempt(program: &Path, dir: &Path, change: impl FnOnce(Builder) -> Builder) 
             changes: files::changes(&before, &files::state(home.path())),
             hash: None,
         },
-        Err(late) => panic!("{}: {late}", program.display()),
+        Err(error) => panic!("{}: {error}", binary.display()),
     }
 }
 
-/// Starts both on copies of `dir`.
-fn both(dir: &Path, change: impl Fn(Builder) -> Builder) -> Result<(Outcome, Outcome), Skip> {
+/// Starts Stele and etcd, each on a copy of `dir`.
+fn start_both(dir: &Path, change: impl Fn(Builder) -> Builder) -> Result<(Outcome, Outcome), Skip> {
     let real = interop::etcd(Version::V37)?;
     let pair = (
-        attempt(&own::etcd(), dir, &change),
-        attempt(&real, dir, &change),
+        try_start(&own::etcd(), dir, &change),
+        try_start(&real, dir, &change),
     );
     println!(
         "ours: {:?} {:?}\n{}",
@@ -133,25 +136,26 @@ fn both(dir: &Path, change: impl Fn(Builder) -> Builder) -> Result<(Outcome, Out
     Ok(pair)
 }
 
-/// Both refuse with exit code 1 and these words, and neither has touched a file.
-fn refused_alike(dir: &Path, words: &[&str], change: impl Fn(Builder) -> Builder) {
-    let (ours, real) = need!(both(dir, change));
+/// Asserts that both servers exit with code 1 and log all of `words`, and that Stele changes no
+/// file.
+fn assert_both_reject(dir: &Path, fragments: &[&str], change: impl Fn(Builder) -> Builder) {
+    let (ours, real) = need!(start_both(dir, change));
     for (name, outcome) in [("ours", &ours), ("real", &real)] {
         assert_eq!(outcome.code, Some(1), "{name}: {}", outcome.tail());
-        for word in words {
+        for fragment in fragments {
             assert!(
-                outcome.says(word),
-                "{name} does not say {word:?}:\n{}",
+                outcome.logged(fragment),
+                "{name} did not log {fragment:?}:\n{}",
                 outcome.tail()
             );
         }
     }
-    untouched(dir, &ours, &real);
+    assert_untouched(dir, &ours, &real);
 }
 
-/// A directory that is refused stays as it is (real etcd touches the database file before it looks at the log).
-/// Where there was none, ours may leave what real etcd leaves.
-fn untouched(dir: &Path, ours: &Outcome, real: &Outcome) {
+/// Asserts that Stele leaves a rejected directory unchanged; etcd modifies the database file before
+/// it reads the WAL. If the directory did not exist, Stele may create the same files as etcd.
+fn assert_untouched(dir: &Path, ours: &Outcome, real: &Outcome) {
     if own::is_real() {
         return;
     }
@@ -162,33 +166,33 @@ fn untouched(dir: &Path, ours: &Outcome, real: &Outcome) {
         .iter()
         .filter(|change| dir.exists() || !allowed.contains(&name(change)))
         .collect();
-    assert!(wrong.is_empty(), "ours changed files: {wrong:#?}");
+    assert!(wrong.is_empty(), "Stele changed files: {wrong:#?}");
 }
 
-/// Ours refuses cleanly what real etcd refuses or dies of.
-fn refused(dir: &Path, words: &[&str]) {
-    let (ours, real) = need!(both(dir, |builder| builder));
-    assert!(real.code.is_some(), "real etcd serves this");
+/// Asserts that Stele cleanly rejects a directory that etcd rejects or crashes on.
+fn assert_rejected(dir: &Path, fragments: &[&str]) {
+    let (ours, real) = need!(start_both(dir, |builder| builder));
+    assert!(real.code.is_some(), "etcd accepted this directory");
     assert!(
         matches!(ours.code, Some(1 | 2)),
         "{:?}\n{}",
         ours.code,
         ours.tail()
     );
-    assert!(!ours.says("panicked at"), "{}", ours.tail());
-    for word in words {
+    assert!(!ours.logged("panicked at"), "{}", ours.tail());
+    for fragment in fragments {
         assert!(
-            ours.says(word),
-            "ours does not say {word:?}:\n{}",
+            ours.logged(fragment),
+            "Stele did not log {fragment:?}:\n{}",
             ours.tail()
         );
     }
-    untouched(dir, &ours, &real);
+    assert_untouched(dir, &ours, &real);
 }
 
-/// Both serve the same history.
-fn repaired_alike(dir: &Path) {
-    let (ours, real) = need!(both(dir, |builder| builder));
+/// Asserts that both servers start and serve the same history.
+fn assert_both_repair(dir: &Path) {
+    let (ours, real) = need!(start_both(dir, |builder| builder));
     assert_eq!(
         (ours.code, real.code),
         (None, None),
@@ -206,7 +210,7 @@ fn wal(home: &TempDir) -> PathBuf {
     files::last_wal(&home.path().join("data"))
 }
 
-/// The offset behind the last byte of a WAL segment that is not zero.
+/// Returns the offset after the last non-zero byte of a WAL segment.
 fn wal_end(path: &Path) -> u64 {
     let bytes = fs::read(path).unwrap();
     bytes.iter().rposition(|byte| *byte != 0).unwrap() as u64 + 1
@@ -218,40 +222,40 @@ fn write_at(path: &Path, bytes: &[u8], offset: u64) {
 }
 
 #[test]
-fn a_data_dir_without_permission() {
+fn rejects_inaccessible_data_dir() {
     if Command::new("setpriv").arg("--version").output().is_err()
         || !rustix::process::getuid().is_root()
     {
         return testkit::skip::skipped(&Skip::new("needs root and setpriv"));
     }
-    let home = need!(directory());
-    let nobody = [
+    let home = need!(etcd_data_dir());
+    let unprivileged = [
         "setpriv",
         "--reuid=65534",
         "--regid=65534",
         "--clear-groups",
     ];
-    refused_alike(
+    assert_both_reject(
         &home.path().join("data"),
         &["permission denied"],
-        |builder| builder.wrapper(&nobody),
+        |builder| builder.wrapper(&unprivileged),
     );
 }
 
 #[test]
-fn a_data_dir_that_is_a_file() {
+fn rejects_data_dir_that_is_a_file() {
     let home = TempDir::new().unwrap();
     let file = home.path().join("data");
     fs::write(&file, "x").unwrap();
-    refused_alike(&file, &["not a directory"], |builder| builder);
+    assert_both_reject(&file, &["not a directory"], |builder| builder);
 }
 
-/// The second server waits for the file lock; it serves once the first one is gone.
+/// The second server waits for the file lock and starts serving once the first has exited.
 #[test]
-fn a_data_dir_in_use() {
-    for program in [own::etcd(), need!(interop::etcd(Version::V37))] {
-        let mut first = Server::fresh(&program);
-        let mut second = Builder::new(&program).data_dir(first.data_dir()).spawn();
+fn waits_for_locked_data_dir() {
+    for binary in [own::etcd(), need!(interop::etcd(Version::V37))] {
+        let mut first = Server::fresh(&binary);
+        let mut second = Builder::new(&binary).data_dir(first.data_dir()).spawn();
         std::thread::sleep(Duration::from_millis(1500));
         assert!(second.exited().is_none(), "{}", second.log());
         assert!(
@@ -272,141 +276,142 @@ fn a_data_dir_in_use() {
 }
 
 #[test]
-fn a_database_file_cut_in_the_middle() {
-    let home = need!(directory());
+fn rejects_truncated_database() {
+    let home = need!(etcd_data_dir());
     let file = OpenOptions::new().write(true).open(db(&home)).unwrap();
-    // The file is longer than what is used of it; keep the meta pages and a little.
+    // The end of the file is unused, so keep only the meta pages and two more.
     file.set_len(4 * 4096).unwrap();
-    refused(&home.path().join("data"), &[]);
+    assert_rejected(&home.path().join("data"), &[]);
 }
 
 #[test]
-fn a_database_file_of_a_hundred_bytes() {
-    let home = need!(directory());
+fn rejects_database_of_100_bytes() {
+    let home = need!(etcd_data_dir());
     OpenOptions::new()
         .write(true)
         .open(db(&home))
         .unwrap()
         .set_len(100)
         .unwrap();
-    refused(&home.path().join("data"), &["failed to open database"]);
+    assert_rejected(&home.path().join("data"), &["failed to open database"]);
 }
 
 #[test]
-fn a_database_file_with_both_meta_pages_damaged() {
-    let home = need!(directory());
+fn rejects_database_with_both_meta_pages_corrupt() {
+    let home = need!(etcd_data_dir());
     write_at(&db(&home), &[0xa5; 64], 16);
     write_at(&db(&home), &[0xa5; 64], 4096 + 16);
-    refused(&home.path().join("data"), &["failed to open database"]);
+    assert_rejected(&home.path().join("data"), &["failed to open database"]);
 }
 
-/// One damaged meta page is what a torn write leaves; the other one is used.
+/// A torn write leaves one corrupt meta page. The server uses the other one.
 #[test]
-fn a_database_file_with_one_meta_page_damaged() {
+fn recovers_from_one_corrupt_meta_page() {
     for page in [0, 4096] {
-        let home = need!(directory());
+        let home = need!(etcd_data_dir());
         write_at(&db(&home), &[0xa5; 64], page + 16);
-        repaired_alike(&home.path().join("data"));
+        assert_both_repair(&home.path().join("data"));
     }
 }
 
 #[test]
-fn a_database_file_that_is_missing() {
-    let home = need!(directory());
+fn missing_database_matches_etcd() {
+    let home = need!(etcd_data_dir());
     fs::remove_file(db(&home)).unwrap();
-    let (ours, real) = need!(both(&home.path().join("data"), |builder| builder));
+    let (ours, real) = need!(start_both(&home.path().join("data"), |builder| builder));
     assert_eq!(ours.code, real.code, "{}", ours.tail());
     assert_eq!(ours.hash, real.hash);
 }
 
 #[test]
-fn a_wal_damaged_in_the_middle() {
-    let home = need!(directory());
+fn rejects_wal_corrupt_in_the_middle() {
+    let home = need!(etcd_data_dir());
     let wal = wal(&home);
     write_at(&wal, &[0x5a, 0xa5], wal_end(&wal) / 2);
-    refused_alike(&home.path().join("data"), &["crc mismatch"], |builder| {
+    assert_both_reject(&home.path().join("data"), &["crc mismatch"], |builder| {
         builder
     });
 }
 
 #[test]
-fn a_wal_cut_in_its_last_record() {
-    let home = need!(directory());
+fn repairs_wal_with_truncated_last_record() {
+    let home = need!(etcd_data_dir());
     let wal = wal(&home);
     let file = OpenOptions::new().write(true).open(&wal).unwrap();
     file.set_len(wal_end(&wal) - 5).unwrap();
-    repaired_alike(&home.path().join("data"));
+    assert_both_repair(&home.path().join("data"));
 }
 
 #[test]
-fn a_wal_whose_last_sector_was_never_written() {
-    let home = need!(directory());
+fn repairs_wal_with_unwritten_last_sector() {
+    let home = need!(etcd_data_dir());
     let wal = wal(&home);
     let end = wal_end(&wal);
     let sector = (end - 1) / 512 * 512;
     write_at(&wal, &vec![0; (end - sector) as usize], sector);
-    repaired_alike(&home.path().join("data"));
+    assert_both_repair(&home.path().join("data"));
 }
 
 #[test]
-fn an_empty_wal_file() {
-    let home = need!(directory());
+fn empty_wal_file_matches_etcd() {
+    let home = need!(etcd_data_dir());
     OpenOptions::new()
         .write(true)
         .open(wal(&home))
         .unwrap()
         .set_len(0)
         .unwrap();
-    let (ours, real) = need!(both(&home.path().join("data"), |builder| builder));
+    let (ours, real) = need!(start_both(&home.path().join("data"), |builder| builder));
     assert_eq!(ours.code.is_some(), real.code.is_some(), "{}", ours.tail());
-    assert!(!ours.says("panicked at"), "{}", ours.tail());
+    assert!(!ours.logged("panicked at"), "{}", ours.tail());
 }
 
 #[test]
-fn a_file_with_a_strange_name_among_the_wal_segments() {
-    let home = need!(directory());
+fn ignores_unrelated_files_in_wal_dir() {
+    let home = need!(etcd_data_dir());
     fs::write(home.path().join("data/member/wal/notes.txt"), "x").unwrap();
     fs::write(home.path().join("data/notes.txt"), "x").unwrap();
-    repaired_alike(&home.path().join("data"));
+    assert_both_repair(&home.path().join("data"));
 }
 
 #[test]
-fn a_client_port_in_use() {
+fn rejects_client_port_in_use() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     let flag = format!("--listen-client-urls=http://127.0.0.1:{port}");
     let text = format!("listen tcp 127.0.0.1:{port}: bind: address already in use");
     let home = TempDir::new().unwrap();
-    refused_alike(&home.path().join("none"), &[&text], |builder| {
+    assert_both_reject(&home.path().join("none"), &[&text], |builder| {
         builder.arg(&flag)
     });
 }
 
 #[test]
-fn a_peer_port_in_use() {
+fn rejects_peer_port_in_use() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     let flag = format!("--listen-peer-urls=http://127.0.0.1:{port}");
     let text = format!("listen tcp 127.0.0.1:{port}: bind: address already in use");
     let home = TempDir::new().unwrap();
-    refused_alike(&home.path().join("none"), &[&text], |builder| {
+    assert_both_reject(&home.path().join("none"), &[&text], |builder| {
         builder.arg(&flag)
     });
 }
 
 #[test]
-fn a_cluster_the_member_is_not_part_of() {
+fn rejects_initial_cluster_without_local_member() {
     let home = TempDir::new().unwrap();
-    refused_alike(
+    assert_both_reject(
         &home.path().join("none"),
         &["couldn't find local name \\\"m1\\\" in the initial cluster configuration"],
         |builder| builder.arg("--initial-cluster=other=http://127.0.0.1:2380"),
     );
 }
 
-/// Arguments that never get as far as a directory: exit code and the first line of standard error.
+/// Compares the exit code and the first line of stderr for arguments that are rejected before the
+/// data directory is opened.
 #[test]
-fn flags_that_are_wrong() {
+fn invalid_flags_match_etcd() {
     let real = need!(interop::etcd(Version::V37));
     let cases: [&[&str]; 6] = [
         &["--nonsense"],
@@ -417,9 +422,9 @@ fn flags_that_are_wrong() {
         &["--log-level=nonsense"],
     ];
     for args in cases {
-        let run = |program: &Path| {
+        let run = |binary: &Path| {
             let home = TempDir::new().unwrap();
-            let output = Command::new(program)
+            let output = Command::new(binary)
                 .args(args)
                 .current_dir(home.path())
                 .output()
@@ -440,10 +445,10 @@ fn flags_that_are_wrong() {
     }
 }
 
-/// A small file system that fills up under load: nothing acknowledged is lost, and with more space the server
-/// goes on.
+/// A small file system fills up under load. No acknowledged write is lost, and the server resumes
+/// once there is more space.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk() {
+async fn full_disk_loses_no_acknowledged_write() {
     let mount = need!(Tmpfs::mount(150));
     let mut server = Builder::new(own::etcd())
         .data_dir(mount.path().join("data"))
@@ -458,7 +463,8 @@ async fn a_full_disk() {
         ..LoadConfig::default()
     };
     let load = Load::start(&server.url(), config, &ledger);
-    // It may stop, as real etcd does, or go on refusing; but writes are not acknowledged any more.
+    // The server may exit, as etcd does, or keep rejecting writes. Either way, acknowledgements
+    // stop.
     let mut last = load.acknowledged();
     let mut quiet = 0;
     for _ in 0..600 {
@@ -474,14 +480,14 @@ async fn a_full_disk() {
         quiet >= 20 || server.exited().is_some(),
         "the disk never filled up"
     );
-    println!("ended: {:?}", server.exited());
+    println!("exit status: {:?}", server.exited());
     server.kill();
     load.stop(&mut ledger).await;
     assert!(ledger.writes > 100, "{} writes", ledger.writes);
 
     mount.resize(600);
     server.restart().unwrap();
-    let broken = ledger.check(&server.url()).await;
-    assert!(broken.is_empty(), "{broken:#?}");
+    let violations = ledger.check(&server.url()).await;
+    assert!(violations.is_empty(), "{violations:#?}");
     Clients::new(&server.url()).put("after", "1").await.unwrap();
 }

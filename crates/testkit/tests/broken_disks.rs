@@ -1,4 +1,5 @@
-//! Disks whose syncs are slow or fail, under a checked load: one member at most goes, and nothing that was acknowledged is lost.
+//! Slow and failing disk syncs under a checked load. At most one member exits, and no acknowledged
+//! write is lost.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -11,9 +12,9 @@ fn start(members: usize) -> Cluster {
     Cluster::start_as(&vec![own::etcd(); members], &[], Builder::syncs)
 }
 
-/// A leader whose disk hardly moves gives leadership away, and the load goes on.
+/// A leader with a very slow disk transfers leadership, and the load continues.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_with_a_slow_disk_hands_over() {
+async fn leader_with_slow_disk_transfers_leadership() {
     let cluster = start(3);
     let load = Checked::start(&cluster, Config::default()).await;
     load.go_on(200).await;
@@ -22,21 +23,22 @@ async fn a_leader_with_a_slow_disk_hands_over() {
     syncs.delay("/member/", Duration::from_secs(3));
     let begin = Instant::now();
     while cluster.leader().await == slow {
-        assert!(begin.elapsed() < wait::PATIENCE, "it goes on leading");
+        assert!(begin.elapsed() < wait::PATIENCE, "the slow member is still the leader");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    println!("another one leads after {:?}", begin.elapsed());
+    println!("new leader after {:?}", begin.elapsed());
     load.go_on(500).await;
     syncs.mend();
     load.stop().await.assert_right();
     cluster.assert_same_history().await;
 }
 
-/// After a sync that failed nobody knows what the disk holds: the member ends, and starts again with all it promised.
-async fn a_failed_sync_ends_the_member(members: usize) {
+/// After a failed sync the disk state is unknown. The member exits, and restarts with every
+/// acknowledged write.
+async fn check_failed_sync(members: usize) {
     let mut cluster = start(members);
     let load = Checked::start(&cluster, Config::default()).await;
-    for (round, part) in [
+    for (iteration, path) in [
         "member/wal",
         "member/snap/db",
         "member/wal",
@@ -46,16 +48,16 @@ async fn a_failed_sync_ends_the_member(members: usize) {
     .enumerate()
     {
         load.go_on(100).await;
-        let at = if round < 2 {
+        let at = if iteration < 2 {
             cluster.leader().await
         } else {
-            round % members
+            iteration % members
         };
         let server = &mut cluster.servers[at];
-        server.syncs().fail(part);
+        server.syncs().fail(path);
         let status = tokio::task::block_in_place(|| server.wait_exit(wait::PATIENCE));
-        assert!(!status.expect("the member ends").success());
-        assert!(server.log().contains("Input/output error"), "{part}");
+        assert!(!status.expect("the member exits").success());
+        assert!(server.log().contains("Input/output error"), "{path}");
         server.syncs().mend();
         server.restart().unwrap();
     }
@@ -64,11 +66,11 @@ async fn a_failed_sync_ends_the_member(members: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failed_sync_ends_a_lone_member_and_loses_nothing() {
-    a_failed_sync_ends_the_member(1).await;
+async fn failed_sync_stops_single_member_without_data_loss() {
+    check_failed_sync(1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failed_sync_ends_one_member_of_three_and_loses_nothing() {
-    a_failed_sync_ends_the_member(3).await;
+async fn failed_sync_stops_one_of_three_members_without_data_loss() {
+    check_failed_sync(3).await;
 }

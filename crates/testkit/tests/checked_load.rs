@@ -1,5 +1,5 @@
-//! A checked load over clusters that change: members of ours and of real etcd take each other's place, leadership
-//! moves, members are killed, paused and cut off. `STELE_LONG=1` plays more rounds.
+//! Checked load on changing clusters: Stele and etcd members replace each other, leadership moves,
+//! and members are killed, paused and partitioned. `STELE_LONG=1` runs more repetitions.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -15,8 +15,8 @@ use testkit::{Cluster, Server, need, own, wait};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// Rounds of a scenario: few in CI.
-fn rounds(long: usize) -> usize {
+/// Returns how often to repeat a scenario: `long` times with `STELE_LONG`, otherwise once.
+fn repetitions(long: usize) -> usize {
     if std::env::var_os("STELE_LONG").is_some() {
         long
     } else {
@@ -24,7 +24,7 @@ fn rounds(long: usize) -> usize {
     }
 }
 
-/// A member ends, and `next` goes on with its directory.
+/// Stops a member and restarts it as the binary `next`, on the same data directory.
 async fn replace(cluster: &mut Cluster, load: &Checked, at: usize, next: &Path) {
     cluster.servers[at].stop();
     load.go_on(100).await;
@@ -33,7 +33,7 @@ async fn replace(cluster: &mut Cluster, load: &Checked, at: usize, next: &Path) 
     cluster.assert_same_history().await;
 }
 
-/// Every member in turn is replaced.
+/// Replaces each member in turn.
 async fn replace_all(cluster: &mut Cluster, load: &Checked, next: &Path) {
     for at in 0..cluster.servers.len() {
         replace(cluster, load, at, next).await;
@@ -41,12 +41,12 @@ async fn replace_all(cluster: &mut Cluster, load: &Checked, next: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn real_members_are_replaced_by_ours_and_back() {
+async fn etcd_members_are_replaced_by_stele_and_back() {
     let real = need!(interop::etcd(Version::V37));
     let mut cluster = Cluster::start(&[&real, &real, &real], &["--snapshot-count=500"]);
     let load = Checked::start(&cluster, Config::default()).await;
     load.go_on(200).await;
-    for _ in 0..rounds(3) {
+    for _ in 0..repetitions(3) {
         replace_all(&mut cluster, &load, &own::etcd()).await;
         replace_all(&mut cluster, &load, &real).await;
     }
@@ -54,12 +54,12 @@ async fn real_members_are_replaced_by_ours_and_back() {
     cluster.assert_same_history().await;
 }
 
-/// Leadership goes to every member, three times around, by MoveLeader.
-async fn every_leader(programs: &[PathBuf]) {
-    let cluster = Cluster::start(programs, &["--snapshot-count=500"]);
+/// Transfers leadership to each member in turn with `MoveLeader`.
+async fn rotate_leadership(binaries: &[PathBuf]) {
+    let cluster = Cluster::start(binaries, &["--snapshot-count=500"]);
     let load = Checked::start(&cluster, Config::default()).await;
-    for _ in 0..rounds(10) {
-        for at in 0..programs.len() {
+    for _ in 0..repetitions(10) {
+        for at in 0..binaries.len() {
             cluster.move_leader(at).await;
             load.go_on(300).await;
         }
@@ -70,30 +70,30 @@ async fn every_leader(programs: &[PathBuf]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_member_leads_ours_among_two_real_ones() {
+async fn leadership_rotates_among_stele_and_two_etcd_members() {
     let real = need!(interop::etcd(Version::V37));
-    every_leader(&[own::etcd(), real.clone(), real]).await;
+    rotate_leadership(&[own::etcd(), real.clone(), real]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_member_leads_three_and_six_and_ours() {
+async fn leadership_rotates_among_stele_3_6_and_3_7() {
     let (new, old) = (
         need!(interop::etcd(Version::V37)),
         need!(interop::etcd(Version::V36)),
     );
-    every_leader(&[old, own::etcd(), new]).await;
+    rotate_leadership(&[old, own::etcd(), new]).await;
 }
 
-/// Members are killed and started again, the leader every other time.
-async fn kills(programs: &[PathBuf], long: usize) {
-    let mut cluster = Cluster::start(programs, &["--snapshot-count=500"]);
+/// Kills and restarts members. Every second kill hits the leader.
+async fn kill_members(binaries: &[PathBuf], long: usize) {
+    let mut cluster = Cluster::start(binaries, &["--snapshot-count=500"]);
     let load = Checked::start(&cluster, Config::default()).await;
     load.go_on(200).await;
-    for round in 0..rounds(long) * 4 {
-        let at = if round % 2 == 0 {
+    for iteration in 0..repetitions(long) * 4 {
+        let at = if iteration % 2 == 0 {
             cluster.leader().await
         } else {
-            round / 2 % programs.len()
+            iteration / 2 % binaries.len()
         };
         cluster.servers[at].kill();
         load.go_on(200).await;
@@ -105,33 +105,33 @@ async fn kills(programs: &[PathBuf], long: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_of_ours_are_killed() {
-    kills(&[own::etcd(), own::etcd(), own::etcd()], 20).await;
+async fn stele_cluster_survives_kills() {
+    kill_members(&[own::etcd(), own::etcd(), own::etcd()], 20).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_of_a_mixed_cluster_are_killed() {
+async fn mixed_cluster_survives_kills() {
     let real = need!(interop::etcd(Version::V37));
-    kills(&[real.clone(), own::etcd(), real], 20).await;
+    kill_members(&[real.clone(), own::etcd(), real], 20).await;
 }
 
-/// The load for members that stand still or are cut off, leaders, too.
-fn faults(programs: &[PathBuf]) -> Config {
+/// Returns the load configuration for runs that pause or partition members, including the leader.
+fn fault_config(binaries: &[PathBuf]) -> Config {
     Config {
-        old_leaders_renew: own::is_real() || programs.iter().any(|program| *program != own::etcd()),
+        old_leaders_renew: own::is_real() || binaries.iter().any(|binary| *binary != own::etcd()),
         ..Config::default()
     }
 }
 
-/// Members stop dead and come back after longer than an election takes, leaders, too: what they answer then must not
-/// be old (upstream issue 20418).
-async fn pauses(programs: &[PathBuf], long: usize) {
-    let cluster = Cluster::start(programs, &["--snapshot-count=500"]);
-    let load = Checked::start(&cluster, faults(programs)).await;
+/// Pauses members, including the leader, for longer than an election takes. They must not serve
+/// stale data when they resume (etcd issue 20418).
+async fn pause_members(binaries: &[PathBuf], long: usize) {
+    let cluster = Cluster::start(binaries, &["--snapshot-count=500"]);
+    let load = Checked::start(&cluster, fault_config(binaries)).await;
     load.go_on(200).await;
-    for round in 0..rounds(long) * 3 {
+    for iteration in 0..repetitions(long) * 3 {
         let leader = cluster.leader().await;
-        let at = (leader + round % 3) % programs.len();
+        let at = (leader + iteration % 3) % binaries.len();
         cluster.servers[at].pause();
         tokio::time::sleep(Duration::from_secs(3)).await;
         cluster.servers[at].resume();
@@ -142,46 +142,46 @@ async fn pauses(programs: &[PathBuf], long: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn paused_members_of_ours_do_not_answer_with_the_past() {
-    pauses(&[own::etcd(), own::etcd(), own::etcd()], 15).await;
+async fn paused_stele_members_serve_no_stale_reads() {
+    pause_members(&[own::etcd(), own::etcd(), own::etcd()], 15).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn paused_members_of_a_mixed_cluster_do_not_answer_with_the_past() {
+async fn paused_members_of_mixed_cluster_serve_no_stale_reads() {
     let real = need!(interop::etcd(Version::V37));
-    pauses(&[own::etcd(), real, own::etcd()], 15).await;
+    pause_members(&[own::etcd(), real, own::etcd()], 15).await;
 }
 
-/// Messages come late, by less than what makes members look for another leader, and some seconds are enough to lose connections
-/// in the middle of one.
-const ROUGH: Weather = Weather {
+/// Link conditions with delays below the election timeout, and enough connection breaks that some
+/// occur mid-message within a few seconds.
+const UNRELIABLE_LINKS: Weather = Weather {
     delay: Duration::from_millis(20),
     breaks: 300,
 };
 
-/// Members are cut off from each other: the leader, a follower, one direction between two, in silence and loudly. What is
-/// not cut is slow meanwhile, and breaks now and then.
-async fn partitions(programs: &[PathBuf], long: usize) {
-    let cluster = Cluster::start_linked(programs, &["--snapshot-count=500"]).await;
+/// Partitions the leader, a follower, or one direction between two members, by stalling or by
+/// breaking connections. Meanwhile the other links are slow and break occasionally.
+async fn partition_members(binaries: &[PathBuf], long: usize) {
+    let cluster = Cluster::start_linked(binaries, &["--snapshot-count=500"]).await;
     let mut ids = Vec::new();
-    for at in 0..programs.len() {
+    for at in 0..binaries.len() {
         ids.push(cluster.member_id(at).await);
     }
-    let load = Checked::start(&cluster, faults(programs)).await;
+    let load = Checked::start(&cluster, fault_config(binaries)).await;
     load.go_on(200).await;
-    for round in 0..rounds(long) * 4 {
+    for iteration in 0..repetitions(long) * 4 {
         let leader = cluster.leader().await;
-        let other = (leader + 1 + round % 2) % programs.len();
-        let how = if round % 2 == 0 {
+        let other = (leader + 1 + iteration % 2) % binaries.len();
+        let cut = if iteration % 2 == 0 {
             Cut::Silent
         } else {
             Cut::Loud
         };
-        cluster.links().set_weather(ROUGH);
-        match round % 4 {
-            0 | 1 => cluster.links().isolate(leader, ids[leader], how),
-            2 => cluster.links().isolate(other, ids[other], how),
-            _ => cluster.links().cut(Some(ids[other]), leader, how),
+        cluster.links().set_weather(UNRELIABLE_LINKS);
+        match iteration % 4 {
+            0 | 1 => cluster.links().isolate(leader, ids[leader], cut),
+            2 => cluster.links().isolate(other, ids[other], cut),
+            _ => cluster.links().cut(Some(ids[other]), leader, cut),
         }
         tokio::time::sleep(Duration::from_millis(2500)).await;
         cluster.links().heal();
@@ -194,22 +194,22 @@ async fn partitions(programs: &[PathBuf], long: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_of_ours_are_cut_off() {
-    partitions(&[own::etcd(), own::etcd(), own::etcd()], 15).await;
+async fn stele_cluster_survives_partitions() {
+    partition_members(&[own::etcd(), own::etcd(), own::etcd()], 15).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_of_a_mixed_cluster_are_cut_off() {
+async fn mixed_cluster_survives_partitions() {
     let real = need!(interop::etcd(Version::V37));
-    partitions(&[real, own::etcd(), own::etcd()], 15).await;
+    partition_members(&[real, own::etcd(), own::etcd()], 15).await;
 }
 
-/// Waits until all members say that the cluster has this version.
-async fn cluster_version(cluster: &Cluster, version: &str) {
+/// Waits until all members report this cluster version.
+async fn wait_for_cluster_version(cluster: &Cluster, version: &str) {
     for server in &cluster.servers {
         let start = Instant::now();
         loop {
-            let text = version_page(server).await;
+            let text = get_version(server).await;
             if text.contains(&format!("\"etcdcluster\":\"{version}.0\"")) {
                 break;
             }
@@ -219,8 +219,8 @@ async fn cluster_version(cluster: &Cluster, version: &str) {
     }
 }
 
-/// What a server tells of its versions.
-async fn version_page(server: &Server) -> String {
+/// Returns the raw response to `GET /version`, or an empty string on failure.
+async fn get_version(server: &Server) -> String {
     let Ok(mut stream) = TcpStream::connect(server.endpoint()).await else {
         return String::new();
     };
@@ -232,7 +232,7 @@ async fn version_page(server: &Server) -> String {
     text
 }
 
-/// Has the cluster downgraded to 3.6, and waits until every member has stored what that release can read.
+/// Downgrades the cluster to 3.6 and waits until every member reports that storage version.
 async fn downgrade(cluster: &Cluster) {
     let request = pb::DowngradeRequest {
         action: pb::downgrade_request::DowngradeAction::Enable as i32,
@@ -247,67 +247,68 @@ async fn downgrade(cluster: &Cluster) {
                 break;
             }
             assert!(start.elapsed() < wait::PATIENCE, "member {at} stays at 3.7");
-            // Asked for until it is done: leadership may move, and once it is under way this is refused.
+            // Retry until done: leadership may move, and the request is rejected once the downgrade
+            // is in progress.
             let _ = clients.maintenance.downgrade(request.clone()).await;
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
 }
 
-/// A cluster of an older release is upgraded to ours, member by member. Before the last one is, everything can go back.
-/// Afterwards it is downgraded to real 3.6.
-async fn upgrade(old: &Path, version: &str, back: &Path) {
+/// Upgrades an older cluster to Stele one member at a time, with rollbacks before the last member
+/// is upgraded. Then downgrades it to etcd 3.6.
+async fn upgrade(old: &Path, version: &str, downgrade_binary: &Path) {
     let ours = own::etcd();
     let mut cluster = Cluster::start(&[old, old, old], &["--snapshot-count=500"]);
-    cluster_version(&cluster, version).await;
+    wait_for_cluster_version(&cluster, version).await;
     let load = Checked::start(&cluster, Config::default()).await;
     load.go_on(200).await;
-    for _ in 0..rounds(5) {
-        // In the long mode two of them, in the short one only the first.
+    for _ in 0..repetitions(5) {
+        // Two members in long mode, otherwise only the first.
         for next in [&*ours, old] {
-            for at in 0..rounds(2) {
+            for at in 0..repetitions(2) {
                 replace(&mut cluster, &load, at, next).await;
             }
-            cluster_version(&cluster, version).await;
+            wait_for_cluster_version(&cluster, version).await;
         }
     }
     for at in 0..3 {
         replace(&mut cluster, &load, at, &ours).await;
     }
-    cluster_version(&cluster, "3.7").await;
+    wait_for_cluster_version(&cluster, "3.7").await;
     load.go_on(200).await;
     downgrade(&cluster).await;
-    replace_all(&mut cluster, &load, back).await;
-    cluster_version(&cluster, "3.6").await;
+    replace_all(&mut cluster, &load, downgrade_binary).await;
+    wait_for_cluster_version(&cluster, "3.6").await;
     load.go_on(200).await;
     load.stop().await.assert_right();
     cluster.assert_same_history().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_of_3_6_becomes_ours_and_goes_back() {
+async fn upgrades_from_3_6_and_downgrades_back() {
     let old = need!(interop::etcd(Version::V36));
     upgrade(&old, "3.6", &old).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_of_3_5_becomes_ours_and_then_one_of_3_6() {
-    let (old, back) = (
+async fn upgrades_from_3_5_and_downgrades_to_3_6() {
+    let (old, downgrade_binary) = (
         need!(interop::etcd(Version::V35)),
         need!(interop::etcd(Version::V36)),
     );
-    upgrade(&old, "3.5", &back).await;
+    upgrade(&old, "3.5", &downgrade_binary).await;
 }
 
-/// Five members under load: each is restarted, two stand still at once, and the leader is killed.
+/// Five members under load: each is restarted, two are paused at once, and the leader is killed.
 #[tokio::test(flavor = "multi_thread")]
-async fn five_members_are_restarted_one_after_the_other() {
+async fn five_members_survive_rolling_restart() {
     let (real, ours) = (need!(interop::etcd(Version::V37)), own::etcd());
-    let programs = [&ours, &real, &ours, &real, &ours];
-    let mut cluster = Cluster::start(&programs, &["--snapshot-count=500"]);
+    let binaries = [&ours, &real, &ours, &real, &ours];
+    let mut cluster = Cluster::start(&binaries, &["--snapshot-count=500"]);
     let load = Checked::start(&cluster, Config::default()).await;
     load.go_on(200).await;
-    for _ in 0..rounds(5) {
+    for _ in 0..repetitions(5) {
         for at in 0..5 {
             cluster.servers[at].stop();
             load.go_on(50).await;
@@ -329,7 +330,7 @@ async fn five_members_are_restarted_one_after_the_other() {
     cluster.assert_same_history().await;
 }
 
-/// A learner joins when the log does not reach back any more, and becomes a voter.
+/// A learner joins after the log has been compacted, and is promoted.
 async fn learner(members: &Path, learner: &Path) {
     let args = ["--snapshot-count=50", "--snapshot-catchup-entries=5"];
     let mut cluster = Cluster::start(&[members, members, members], &args);
@@ -344,32 +345,33 @@ async fn learner(members: &Path, learner: &Path) {
     let request = pb::MemberPromoteRequest { id };
     let promoted = loop {
         match clients[1].cluster.member_promote(request).await {
-            Ok(answer) => break answer.into_inner().members,
+            Ok(response) => break response.into_inner().members,
             Err(error) => assert!(start.elapsed() < wait::PATIENCE, "{error}"),
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     };
     assert!(promoted.iter().all(|one| !one.is_learner), "{promoted:?}");
-    println!("the learner has a vote");
+    println!("the learner is promoted");
     cluster.move_leader(3).await;
-    println!("it leads");
+    println!("the former learner is the leader");
     load.go_on(200).await;
     load.stop().await.assert_right();
     cluster.assert_same_history().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_learner_of_ours_gets_a_snapshot_from_real_members() {
+async fn stele_learner_receives_snapshot_from_etcd() {
     learner(&need!(interop::etcd(Version::V37)), &own::etcd()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_real_learner_gets_a_snapshot_from_ours() {
+async fn etcd_learner_receives_snapshot_from_stele() {
     learner(&own::etcd(), &need!(interop::etcd(Version::V37))).await;
 }
 
-/// Stores this many MiB, on two members of three, and starts the third, which gets them as a snapshot.
-async fn big_snapshot(members: &Path, third: &Path, size: usize) {
+/// Writes `size` MiB to two of three members, then starts the third, which receives the data as a
+/// snapshot.
+async fn big_snapshot(members: &Path, third: &Path, size_mib: usize) {
     let args = [
         "--snapshot-count=10",
         "--snapshot-catchup-entries=5",
@@ -383,10 +385,10 @@ async fn big_snapshot(members: &Path, third: &Path, size: usize) {
         let mut clients = clients[writer % 2].clone();
         writers.push(tokio::spawn(async move {
             let value = "v".repeat(1 << 20);
-            for number in 0..size / 4 {
+            for number in 0..size_mib / 4 {
                 let key = format!("big/{writer}/{number}");
                 let start = Instant::now();
-                // The member that was killed may have been the leader.
+                // The killed member may have been the leader.
                 while let Err(error) = clients.put(&key, &value).await {
                     assert!(start.elapsed() < wait::PATIENCE, "{error}");
                 }
@@ -399,12 +401,12 @@ async fn big_snapshot(members: &Path, third: &Path, size: usize) {
     let start = Instant::now();
     cluster.servers[2].restart().unwrap();
     cluster.assert_same_history().await;
-    println!("{size} MiB came in {:.1} s", start.elapsed().as_secs_f64());
+    println!("{size_mib} MiB transferred in {:.1} s", start.elapsed().as_secs_f64());
     cluster.servers[2].log_with("applied snapshot");
 }
 
-/// MiB of the big database.
-fn size() -> usize {
+/// Returns the size of the large database in MiB.
+fn database_mib() -> usize {
     if std::env::var_os("STELE_LONG").is_some() {
         1024
     } else {
@@ -413,11 +415,11 @@ fn size() -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ours_gets_a_big_snapshot_from_a_real_leader() {
-    big_snapshot(&need!(interop::etcd(Version::V37)), &own::etcd(), size()).await;
+async fn stele_receives_large_snapshot_from_etcd() {
+    big_snapshot(&need!(interop::etcd(Version::V37)), &own::etcd(), database_mib()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_real_member_gets_a_big_snapshot_from_ours() {
-    big_snapshot(&own::etcd(), &need!(interop::etcd(Version::V37)), size()).await;
+async fn etcd_receives_large_snapshot_from_stele() {
+    big_snapshot(&own::etcd(), &need!(interop::etcd(Version::V37)), database_mib()).await;
 }

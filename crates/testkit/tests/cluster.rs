@@ -1,4 +1,4 @@
-//! Members of one cluster, ours alone and beside real releases.
+//! Multi-member clusters: Stele only, and mixed with etcd releases.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -10,7 +10,7 @@ use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
 use testkit::{Cluster, need, own, wait};
 
-/// Puts until it works: while leadership moves, requests may fail.
+/// Retries a put until it succeeds, because requests may fail while leadership moves.
 async fn put(clients: &mut Clients, key: &str, value: &str) {
     let start = Instant::now();
     loop {
@@ -22,13 +22,13 @@ async fn put(clients: &mut Clients, key: &str, value: &str) {
     }
 }
 
-/// A linearizable read through one member.
+/// Retries a linearizable read through one member until it succeeds.
 async fn get(clients: &mut Clients, key: &str) -> String {
     let start = Instant::now();
     loop {
         match clients.get(key, 0).await {
             Ok((kv, _)) => {
-                let value = kv.unwrap_or_else(|| panic!("{key} is not there")).value;
+                let value = kv.unwrap_or_else(|| panic!("{key} is missing")).value;
                 return String::from_utf8(value.to_vec()).unwrap();
             }
             Err(error) => assert!(start.elapsed() < wait::PATIENCE, "get of {key}: {error}"),
@@ -37,11 +37,11 @@ async fn get(clients: &mut Clients, key: &str) -> String {
     }
 }
 
-/// Writes through each running member and reads what it wrote through each other one.
-async fn write_and_read(cluster: &Cluster, round: usize) {
+/// Writes through each running member, and reads the value back through all of them.
+async fn write_and_read(cluster: &Cluster, phase: usize) {
     let mut all = cluster.clients();
     for at in 0..all.len() {
-        let (key, value) = (format!("k/{round}/{at}"), format!("v{round}.{at}"));
+        let (key, value) = (format!("k/{phase}/{at}"), format!("v{phase}.{at}"));
         put(&mut all[at], &key, &value).await;
         for other in &mut all {
             assert_eq!(get(other, &key).await, value);
@@ -49,8 +49,8 @@ async fn write_and_read(cluster: &Cluster, round: usize) {
     }
 }
 
-/// All running members have the same history.
-async fn same_history(cluster: &Cluster) {
+/// Asserts that all running members have the same history.
+async fn assert_same_history(cluster: &Cluster) {
     let hashes = cluster.hashes().await;
     assert!(
         hashes.iter().all(|hash| hash.hash == hashes[0].hash),
@@ -58,15 +58,15 @@ async fn same_history(cluster: &Cluster) {
     );
 }
 
-/// A lease is known, timed and renewed through every member.
-async fn leases(cluster: &Cluster, id: i64) {
+/// Checks that every member can report a lease's TTL and renew it.
+async fn check_leases(cluster: &Cluster, id: i64) {
     let mut all = cluster.clients();
     all[0].grant(id, 600).await.unwrap();
     for clients in &mut all {
         let start = Instant::now();
         let (ttl, granted, _) = loop {
             match clients.time_to_live(id).await {
-                Ok(answer) => break answer,
+                Ok(response) => break response,
                 Err(error) => assert!(start.elapsed() < wait::PATIENCE, "{error}"),
             }
         };
@@ -76,71 +76,72 @@ async fn leases(cluster: &Cluster, id: i64) {
         );
         let request = api::etcdserverpb::LeaseKeepAliveRequest { id };
         let stream = tokio_stream::iter([request]);
-        let mut answers = clients
+        let mut responses = clients
             .lease
             .lease_keep_alive(stream)
             .await
             .unwrap()
             .into_inner();
-        assert_eq!(answers.message().await.unwrap().unwrap().ttl, 600);
+        assert_eq!(responses.message().await.unwrap().unwrap().ttl, 600);
     }
 }
 
-/// What every mix of members must do: serve through all, survive a leader that is killed, and one that stops.
-async fn lives(programs: &[PathBuf]) {
-    let mut cluster = Cluster::start(programs, &[]);
+/// Checks that all members serve, and that the cluster survives both a kill and a graceful stop of
+/// its leader.
+async fn check_failover(binaries: &[PathBuf]) {
+    let mut cluster = Cluster::start(binaries, &[]);
     write_and_read(&cluster, 0).await;
-    leases(&cluster, 77).await;
-    same_history(&cluster).await;
+    check_leases(&cluster, 77).await;
+    assert_same_history(&cluster).await;
     let leader = cluster.leader().await;
     cluster.servers[leader].kill();
     write_and_read(&cluster, 1).await;
     cluster.servers[leader].restart().unwrap();
     write_and_read(&cluster, 2).await;
-    same_history(&cluster).await;
+    assert_same_history(&cluster).await;
     let leader = cluster.leader().await;
     cluster.servers[leader].stop();
     write_and_read(&cluster, 3).await;
     cluster.servers[leader].restart().unwrap();
     write_and_read(&cluster, 4).await;
-    same_history(&cluster).await;
+    assert_same_history(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_of_ours() {
-    lives(&[own::etcd(), own::etcd(), own::etcd()]).await;
+async fn failover_with_three_stele_members() {
+    check_failover(&[own::etcd(), own::etcd(), own::etcd()]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_of_ours_and_two_real_ones() {
+async fn failover_with_one_stele_and_two_etcd_members() {
     let real = need!(interop::etcd(Version::V37));
-    lives(&[real.clone(), own::etcd(), real]).await;
+    check_failover(&[real.clone(), own::etcd(), real]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_of_ours_and_a_real_one() {
+async fn failover_with_two_stele_and_one_etcd_member() {
     let real = need!(interop::etcd(Version::V37));
-    lives(&[own::etcd(), own::etcd(), real]).await;
+    check_failover(&[own::etcd(), own::etcd(), real]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ours_beside_two_of_3_6() {
+async fn failover_with_two_3_6_members() {
     let real = need!(interop::etcd(Version::V36));
-    lives(&[own::etcd(), real.clone(), real]).await;
+    check_failover(&[own::etcd(), real.clone(), real]).await;
 }
 
-/// Every member in turn becomes one of `next`, on its own directory.
-async fn replace_all(cluster: &mut Cluster, next: &Path, round: usize) {
+/// Restarts each member in turn as the binary `next`, on the same data directory.
+async fn replace_all(cluster: &mut Cluster, next: &Path, phase: usize) {
     for at in 0..cluster.servers.len() {
         cluster.servers[at].stop();
         cluster.servers[at].restart_as(next).unwrap();
-        write_and_read(cluster, round * 10 + at).await;
-        same_history(cluster).await;
+        write_and_read(cluster, phase * 10 + at).await;
+        assert_same_history(cluster).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn real_members_are_replaced_in_place_and_back() {
+async fn etcd_members_are_replaced_in_place_and_back() {
     let real = need!(interop::etcd(Version::V37));
     let mut cluster = Cluster::start(&[&real, &real, &real], &[]);
     write_and_read(&cluster, 0).await;
@@ -148,12 +149,12 @@ async fn real_members_are_replaced_in_place_and_back() {
     replace_all(&mut cluster, &real, 2).await;
 }
 
-/// A member that was away for longer than the log reaches gets the whole database.
-async fn catches_up_by_snapshot(programs: &[PathBuf], away: usize) {
+/// A member that lags behind the compacted log receives a snapshot.
+async fn catches_up_by_snapshot(binaries: &[PathBuf], lagging: usize) {
     let args = ["--snapshot-count=50", "--snapshot-catchup-entries=5"];
-    let mut cluster = Cluster::start(programs, &args);
+    let mut cluster = Cluster::start(binaries, &args);
     write_and_read(&cluster, 0).await;
-    cluster.servers[away].kill();
+    cluster.servers[lagging].kill();
     let mut all = cluster.clients();
     for number in 0..400 {
         put(
@@ -164,38 +165,39 @@ async fn catches_up_by_snapshot(programs: &[PathBuf], away: usize) {
         .await;
     }
     all[0].grant(55, 600).await.unwrap();
-    cluster.servers[away].restart().unwrap();
+    cluster.servers[lagging].restart().unwrap();
     write_and_read(&cluster, 1).await;
-    cluster.servers[away].log_with("applied snapshot");
-    same_history(&cluster).await;
-    leases(&cluster, 56).await;
-    // It still has it after a restart.
-    cluster.servers[away].kill();
-    cluster.servers[away].restart().unwrap();
+    cluster.servers[lagging].log_with("applied snapshot");
+    assert_same_history(&cluster).await;
+    check_leases(&cluster, 56).await;
+    // The snapshot survives a restart.
+    cluster.servers[lagging].kill();
+    cluster.servers[lagging].restart().unwrap();
     write_and_read(&cluster, 2).await;
-    same_history(&cluster).await;
+    assert_same_history(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ours_gets_a_snapshot_from_ours() {
+async fn stele_receives_snapshot_from_stele() {
     catches_up_by_snapshot(&[own::etcd(), own::etcd(), own::etcd()], 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ours_gets_a_snapshot_from_a_real_one() {
+async fn stele_receives_snapshot_from_etcd() {
     let real = need!(interop::etcd(Version::V37));
     catches_up_by_snapshot(&[real.clone(), real, own::etcd()], 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_real_one_gets_a_snapshot_from_ours() {
+async fn etcd_receives_snapshot_from_stele() {
     let real = need!(interop::etcd(Version::V37));
     catches_up_by_snapshot(&[own::etcd(), own::etcd(), real], 2).await;
 }
 
-/// A cluster grows from one member to three, the third as a learner first; then its founder is removed.
-async fn grows_and_shrinks(founder: &Path, second: &Path, third: &Path) {
-    let mut cluster = Cluster::start(&[founder], &["--snapshot-count=50"]);
+/// A cluster grows from one member to three, the third joining as a learner. Then the initial
+/// member is removed.
+async fn grows_and_shrinks(first: &Path, second: &Path, third: &Path) {
+    let mut cluster = Cluster::start(&[first], &["--snapshot-count=50"]);
     write_and_read(&cluster, 0).await;
     cluster.join(0, second, false).await;
     write_and_read(&cluster, 1).await;
@@ -211,8 +213,8 @@ async fn grows_and_shrinks(founder: &Path, second: &Path, third: &Path) {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     write_and_read(&cluster, 2).await;
-    same_history(&cluster).await;
-    // The member that was promoted may lead.
+    assert_same_history(&cluster).await;
+    // The promoted member can become the leader.
     let leader = cluster.leader().await;
     let mut clients = Clients::new(&cluster.servers[leader].url());
     if leader != 2 {
@@ -220,7 +222,7 @@ async fn grows_and_shrinks(founder: &Path, second: &Path, third: &Path) {
         clients.maintenance.move_leader(request).await.unwrap();
         assert_eq!(cluster.leader().await, 2);
     }
-    // The founder goes.
+    // Remove the initial member.
     let request = api::etcdserverpb::StatusRequest {};
     let mut clients = Clients::new(&cluster.servers[0].url());
     let status = clients
@@ -237,45 +239,45 @@ async fn grows_and_shrinks(founder: &Path, second: &Path, third: &Path) {
         assert!(start.elapsed() < wait::PATIENCE, "{error}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let ended = cluster.servers[0].wait_exit(wait::PATIENCE);
-    assert_eq!(ended.and_then(|status| status.code()), Some(0));
+    let exit_status = cluster.servers[0].wait_exit(wait::PATIENCE);
+    assert_eq!(exit_status.and_then(|status| status.code()), Some(0));
     write_and_read(&cluster, 3).await;
-    same_history(&cluster).await;
+    assert_same_history(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ours_grow_and_shrink() {
+async fn stele_cluster_grows_and_shrinks() {
     grows_and_shrinks(&own::etcd(), &own::etcd(), &own::etcd()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ours_and_real_ones_join_each_other() {
+async fn stele_and_etcd_join_each_other() {
     let real = need!(interop::etcd(Version::V37));
     grows_and_shrinks(&own::etcd(), &real, &own::etcd()).await;
     grows_and_shrinks(&real, &own::etcd(), &real).await;
 }
 
-/// Members that speak TLS to each other and want certificates of each other: what a cluster does, over it.
-async fn lives_over_tls(programs: &[PathBuf], more: &[&str]) {
+/// Runs the failover scenario with mutual TLS between peers.
+async fn check_failover_over_tls(binaries: &[PathBuf], extra_args: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
-    let authority = Authority::new("peers");
-    let pair = authority.issue(dir.path(), "member", "member");
+    let ca = Authority::new("peers");
+    let pair = ca.issue(dir.path(), "member", "member");
     let mut args: Vec<String> = pair.as_server("peer-").to_vec();
     args.push(format!(
         "--peer-trusted-ca-file={}",
-        authority.write(dir.path(), "ca.crt")
+        ca.write(dir.path(), "ca.crt")
     ));
     args.extend(["--peer-client-cert-auth", "--snapshot-count=50"].map(str::to_owned));
     args.push("--snapshot-catchup-entries=5".to_owned());
-    args.extend(more.iter().map(ToString::to_string));
+    args.extend(extra_args.iter().map(ToString::to_string));
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    survives(Cluster::start_secure(programs, &args)).await;
+    check_snapshot_after_failover(Cluster::start_secure(binaries, &args)).await;
 }
 
-/// A leader that is killed, and comes back so late that it gets the whole database.
-async fn survives(mut cluster: Cluster) {
+/// Kills the leader and restarts it so late that it needs a snapshot.
+async fn check_snapshot_after_failover(mut cluster: Cluster) {
     write_and_read(&cluster, 0).await;
-    leases(&cluster, 77).await;
+    check_leases(&cluster, 77).await;
     let leader = cluster.leader().await;
     cluster.servers[leader].kill();
     let mut all = cluster.clients();
@@ -285,9 +287,9 @@ async fn survives(mut cluster: Cluster) {
     cluster.servers[leader].restart().unwrap();
     write_and_read(&cluster, 1).await;
     cluster.servers[leader].log_with("applied snapshot");
-    same_history(&cluster).await;
+    assert_same_history(&cluster).await;
     for server in &cluster.servers {
-        // A connection that was refused would be a connection of a member.
+        // Only members connect, so no connection may be rejected.
         assert!(
             !server.log().contains("rejected connection"),
             "{}",
@@ -297,33 +299,33 @@ async fn survives(mut cluster: Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_of_ours_over_tls() {
-    let programs = [own::etcd(), own::etcd(), own::etcd()];
-    lives_over_tls(&programs, &["--peer-cert-allowed-cn=member"]).await;
+async fn peer_tls_with_three_stele_members() {
+    let binaries = [own::etcd(), own::etcd(), own::etcd()];
+    check_failover_over_tls(&binaries, &["--peer-cert-allowed-cn=member"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_of_ours_and_a_real_one_over_tls() {
+async fn peer_tls_with_two_stele_and_one_etcd_member() {
     let real = need!(interop::etcd(Version::V37));
-    let programs = [own::etcd(), own::etcd(), real];
-    lives_over_tls(&programs, &["--peer-cert-allowed-hostname=localhost"]).await;
+    let binaries = [own::etcd(), own::etcd(), real];
+    check_failover_over_tls(&binaries, &["--peer-cert-allowed-hostname=localhost"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ours_beside_two_of_3_6_over_tls() {
+async fn peer_tls_with_two_3_6_members() {
     let real = need!(interop::etcd(Version::V36));
-    lives_over_tls(&[own::etcd(), real.clone(), real], &[]).await;
+    check_failover_over_tls(&[own::etcd(), real.clone(), real], &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ours_and_real_ones_with_certificates_of_their_own() {
+async fn peer_auto_tls_in_mixed_cluster() {
     let real = need!(interop::etcd(Version::V37));
     let args = [
         "--peer-auto-tls",
         "--snapshot-count=50",
         "--snapshot-catchup-entries=5",
     ];
-    survives(Cluster::start_secure(
+    check_snapshot_after_failover(Cluster::start_secure(
         &[own::etcd(), real, own::etcd()],
         &args,
     ))

@@ -1,4 +1,5 @@
-//! Every script of `scripts/`, played with the real `etcdctl` 3.7 to our server and to real etcd 3.7.
+//! Differential test that runs every script in `scripts/` with etcd's `etcdctl` 3.7 against Stele
+//! and etcd 3.7.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -9,11 +10,11 @@ fn script(name: &str) -> Script {
     let path = testkit::cache::workspace()
         .join("crates/testkit/scripts")
         .join(format!("{name}.txt"));
-    let text = std::fs::read_to_string(&path).expect("the script is there");
-    Script::parse(name, &text).expect("the script can be read")
+    let text = std::fs::read_to_string(&path).expect("the script exists");
+    Script::parse(name, &text).expect("the script parses")
 }
 
-fn same(name: &str) {
+fn assert_same(name: &str) {
     let theirs = need!(Side::real());
     let ours = need!(Side::with_real_tools(own::etcd()));
     let differences = diff::run(&script(name), &ours, &theirs);
@@ -22,57 +23,57 @@ fn same(name: &str) {
 
 #[test]
 fn kv() {
-    same("kv");
+    assert_same("kv");
 }
 
 #[test]
 fn txn() {
-    same("txn");
+    assert_same("txn");
 }
 
 #[test]
 fn watch() {
-    same("watch");
+    assert_same("watch");
 }
 
 #[test]
 fn lease() {
-    same("lease");
+    assert_same("lease");
 }
 
 #[test]
 fn compaction() {
-    same("compaction");
+    assert_same("compaction");
 }
 
 #[test]
 fn quota() {
-    same("quota");
+    assert_same("quota");
 }
 
 #[test]
 fn maintenance() {
-    same("maintenance");
+    assert_same("maintenance");
 }
 
 #[test]
 
 fn members() {
-    same("members");
+    assert_same("members");
 }
 
 #[test]
 
 fn downgrade() {
-    same("downgrade");
+    assert_same("downgrade");
 }
 
 #[test]
 fn auth() {
-    same("auth");
+    assert_same("auth");
 }
 
 #[test]
 fn concurrency() {
-    same("concurrency");
+    assert_same("concurrency");
 }

@@ -1,5 +1,7 @@
-//! The Lock and Election services over the raw gRPC API: our server and real etcd 3.7 get the same calls in the same
-//! order and must tell the same: answers with their headers, codes, texts, and what is left in the store.
+//! Differential test of the Lock and Election services over gRPC.
+//!
+//! Stele and etcd 3.7 receive the same calls in the same order. Responses, headers, status codes,
+//! error messages and the remaining keys must be equal.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -22,18 +24,18 @@ use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
 
-/// How long somebody is watched who should wait.
-const WHILE: Duration = Duration::from_millis(250);
+/// How long to observe a call that is expected to block.
+const BLOCKED_WAIT: Duration = Duration::from_millis(250);
 
-/// A server, and what it told so far.
+/// Clients of one server, and a transcript of its responses.
 struct Side {
     locks: LockClient<Channel>,
     elections: ElectionClient<Channel>,
     clients: Clients,
-    told: Vec<String>,
+    transcript: Vec<String>,
 }
 
-/// A call that is not expected to be answered at once.
+/// A call that is expected to block.
 type Waiter = JoinHandle<String>;
 
 fn show<M: Debug>(result: Result<Response<M>, Status>) -> String {
@@ -63,12 +65,12 @@ impl Side {
             locks: LockClient::new(channel.clone()),
             elections: ElectionClient::new(channel),
             clients: Clients::new(&server.url()),
-            told: Vec::new(),
+            transcript: Vec::new(),
         }
     }
 
-    fn tell(&mut self, what: &str, answer: &str) {
-        self.told.push(format!("{what} -> {answer}"));
+    fn record(&mut self, label: &str, response: &str) {
+        self.transcript.push(format!("{label} -> {response}"));
     }
 
     async fn grant(&mut self, ids: &[i64]) {
@@ -84,31 +86,31 @@ impl Side {
 
     async fn lock(&mut self, name: &str, lease: i64) {
         let name = bytes(name);
-        let what = format!("lock {name:?} {lease}");
-        let answer = show(self.locks.lock(LockRequest { name, lease }).await);
-        self.tell(&what, &answer);
+        let label = format!("lock {name:?} {lease}");
+        let response = show(self.locks.lock(LockRequest { name, lease }).await);
+        self.record(&label, &response);
     }
 
     async fn unlock(&mut self, key: &str) {
         let request = UnlockRequest { key: bytes(key) };
-        let answer = show(self.locks.unlock(request).await);
-        self.tell(&format!("unlock {key}"), &answer);
+        let response = show(self.locks.unlock(request).await);
+        self.record(&format!("unlock {key}"), &response);
     }
 
-    /// Locks in the background; returns when the caller is in line.
+    /// Calls Lock in the background, and returns once the waiter's key exists.
     async fn lock_later(&mut self, name: &str, lease: i64) -> Waiter {
         let (mut locks, name_bytes) = (self.locks.clone(), bytes(name));
         let waiter = tokio::spawn(async move {
             let name = name_bytes;
             show(locks.lock(LockRequest { name, lease }).await)
         });
-        self.see(&format!("{name}/{lease:x}"), true).await;
+        self.wait_for_key(&format!("{name}/{lease:x}"), true).await;
         waiter
     }
 
     async fn campaign(&mut self, name: &str, lease: i64, value: &str) {
-        let answer = self.campaign_now(name, lease, value).await;
-        self.tell(&format!("campaign {name:?} {lease} {value:.9}"), &answer);
+        let response = self.campaign_now(name, lease, value).await;
+        self.record(&format!("campaign {name:?} {lease} {value:.9}"), &response);
     }
 
     fn campaign_now(
@@ -127,49 +129,49 @@ impl Side {
 
     async fn campaign_later(&mut self, name: &str, lease: i64, value: &str) -> Waiter {
         let waiter = tokio::spawn(self.campaign_now(name, lease, value));
-        self.see(&format!("{name}/{lease:x}"), true).await;
+        self.wait_for_key(&format!("{name}/{lease:x}"), true).await;
         waiter
     }
 
     async fn proclaim(&mut self, leader: impl Into<Option<LeaderKey>>, value: &str) {
         let leader = leader.into();
         let value = bytes(value);
-        let what = format!("proclaim {leader:?} {value:?}");
-        let answer = show(
+        let label = format!("proclaim {leader:?} {value:?}");
+        let response = show(
             self.elections
                 .proclaim(ProclaimRequest { leader, value })
                 .await,
         );
-        self.tell(&what, &answer);
+        self.record(&label, &response);
     }
 
     async fn resign(&mut self, leader: impl Into<Option<LeaderKey>>) {
         let leader = leader.into();
-        let what = format!("resign {leader:?}");
-        let answer = show(self.elections.resign(ResignRequest { leader }).await);
-        self.tell(&what, &answer);
+        let label = format!("resign {leader:?}");
+        let response = show(self.elections.resign(ResignRequest { leader }).await);
+        self.record(&label, &response);
     }
 
     async fn leader(&mut self, name: &str) {
         let request = LeaderRequest { name: bytes(name) };
-        let answer = show(self.elections.leader(request).await);
-        self.tell(&format!("leader {name}"), &answer);
+        let response = show(self.elections.leader(request).await);
+        self.record(&format!("leader {name}"), &response);
     }
 
-    /// Waits until a key is there, or is not.
-    async fn see(&mut self, key: &str, there: bool) {
+    /// Waits until the key exists or is absent, as given by `exists`.
+    async fn wait_for_key(&mut self, key: &str, exists: bool) {
         let start = std::time::Instant::now();
-        while self.clients.get(key, 0).await.unwrap().0.is_some() != there {
-            assert!(start.elapsed() < wait::PATIENCE, "{key}: not {there}");
+        while self.clients.get(key, 0).await.unwrap().0.is_some() != exists {
+            assert!(start.elapsed() < wait::PATIENCE, "{key}: not {exists}");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 
-    /// Makes sure that a call still waits.
-    async fn still(&mut self, who: &str, waiter: &Waiter) {
-        tokio::time::sleep(WHILE).await;
-        self.tell(
-            who,
+    /// Records whether a call is still blocked after a short wait.
+    async fn record_if_blocked(&mut self, label: &str, waiter: &Waiter) {
+        tokio::time::sleep(BLOCKED_WAIT).await;
+        self.record(
+            label,
             if waiter.is_finished() {
                 "answered"
             } else {
@@ -178,36 +180,36 @@ impl Side {
         );
     }
 
-    async fn answer_of(&mut self, who: &str, waiter: Waiter) {
-        let answer = tokio::time::timeout(wait::PATIENCE, waiter).await;
-        let answer = answer.expect("no answer").unwrap();
-        self.tell(who, &answer);
+    async fn record_response(&mut self, label: &str, waiter: Waiter) {
+        let response = tokio::time::timeout(wait::PATIENCE, waiter).await;
+        let response = response.expect("no response").unwrap();
+        self.record(label, &response);
     }
 
-    /// What is in the store.
-    async fn store(&mut self) {
+    /// Records the contents of the store.
+    async fn record_store(&mut self) {
         let everything = pb::RangeRequest {
             key: bytes("\0"),
             range_end: bytes("\0"),
             ..Default::default()
         };
-        let answer = show(self.clients.kv.range(everything).await);
-        self.tell("store", &answer);
+        let response = show(self.clients.kv.range(everything).await);
+        self.record("store", &response);
     }
 }
 
-/// Plays the same to both and compares line by line.
-fn same(play: &impl AsyncFn(&mut Side)) {
+/// Runs the scenario against both servers and compares the transcripts line by line.
+fn assert_same(scenario: &impl AsyncFn(&mut Side)) {
     let theirs = Server::fresh(need!(interop::etcd(Version::V37)));
     let ours = Server::fresh(own::etcd());
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let (ours, theirs) = runtime.block_on(async {
         let (mut ours, mut theirs) = (Side::new(&ours), Side::new(&theirs));
-        tokio::join!(play(&mut ours), play(&mut theirs));
-        (ours.told, theirs.told)
+        tokio::join!(scenario(&mut ours), scenario(&mut theirs));
+        (ours.transcript, theirs.transcript)
     });
     for (our, their) in ours.iter().zip(&theirs) {
-        assert_eq!(our, their, "left: ours, right: real etcd");
+        assert_eq!(our, their, "left: Stele, right: etcd");
     }
     assert_eq!(ours.len(), theirs.len());
     if std::env::var_os("STELE_SHOW").is_some() {
@@ -216,8 +218,8 @@ fn same(play: &impl AsyncFn(&mut Side)) {
 }
 
 #[test]
-fn locks_nobody_else_wants() {
-    same(&async |side| {
+fn uncontended_locks() {
+    assert_same(&async |side| {
         side.grant(&[255, -7]).await;
         side.lock("lk", 255).await;
         side.lock("lk", 255).await;
@@ -227,28 +229,28 @@ fn locks_nobody_else_wants() {
         for lease in [999, -5, i64::MIN] {
             side.lock("lk", lease).await;
         }
-        side.store().await;
+        side.record_store().await;
         side.unlock("lk/ff").await;
         side.unlock("lk/ff").await;
         side.unlock("").await;
         side.unlock("nothing").await;
-        side.store().await;
+        side.record_store().await;
     });
 }
 
 #[test]
-fn a_caller_without_lease_gets_one() {
-    same(&async |side| {
+fn caller_without_lease_is_granted_one() {
+    assert_same(&async |side| {
         let request = LockRequest {
             name: bytes("auto"),
             lease: 0,
         };
-        let answer = side.locks.lock(request).await.unwrap().into_inner();
-        let key = String::from_utf8(answer.key.to_vec()).unwrap();
-        side.tell("lock", &format!("{:?}", answer.header));
+        let response = side.locks.lock(request).await.unwrap().into_inner();
+        let key = String::from_utf8(response.key.to_vec()).unwrap();
+        side.record("lock", &format!("{:?}", response.header));
         let id = i64::from_str_radix(key.strip_prefix("auto/").unwrap(), 16).unwrap();
         let (_, granted, keys) = side.clients.time_to_live(id).await.unwrap();
-        side.tell(
+        side.record(
             "its lease",
             &format!("{granted} s, {}", keys == [key.as_str()]),
         );
@@ -257,10 +259,10 @@ fn a_caller_without_lease_gets_one() {
             lease: 0,
             value: bytes("v"),
         };
-        let answer = side.elections.campaign(request).await.unwrap().into_inner();
-        let leader = answer.leader.unwrap();
-        side.tell("campaign", &format!("{:?} {}", answer.header, leader.rev));
-        // Even here.
+        let response = side.elections.campaign(request).await.unwrap().into_inner();
+        let leader = response.leader.unwrap();
+        side.record("campaign", &format!("{:?} {}", response.header, leader.rev));
+        // Proclaim and Resign also grant a lease if the leader key has none.
         let without = LeaderKey {
             lease: 0,
             ..leader.clone()
@@ -269,64 +271,64 @@ fn a_caller_without_lease_gets_one() {
             leader: Some(without.clone()),
             value: bytes("w"),
         };
-        let answer = show(side.elections.proclaim(request).await);
-        side.tell("proclaim", &answer);
+        let response = show(side.elections.proclaim(request).await);
+        side.record("proclaim", &response);
         let (_, _, keys) = side.clients.time_to_live(leader.lease).await.unwrap();
-        side.tell("keys of the first lease", &format!("{keys:?}"));
+        side.record("keys of the first lease", &format!("{keys:?}"));
         let request = ResignRequest {
             leader: Some(without),
         };
-        let answer = show(side.elections.resign(request).await);
-        side.tell("resign", &answer);
+        let response = show(side.elections.resign(request).await);
+        side.record("resign", &response);
         let leases = side.clients.lease.lease_leases(pb::LeaseLeasesRequest {});
         let leases = leases.await.unwrap().into_inner().leases.len();
-        side.tell("leases", &leases.to_string());
+        side.record("leases", &leases.to_string());
     });
 }
 
 #[test]
-fn locks_go_from_one_to_the_next() {
-    same(&async |side| {
+fn lock_passes_to_waiters_in_order() {
+    assert_same(&async |side| {
         side.grant(&[1, 2, 3, 4]).await;
         side.lock("l", 1).await;
         let second = side.lock_later("l", 2).await;
         let third = side.lock_later("l", 3).await;
         let fourth = side.lock_later("l", 4).await;
-        side.still("second", &second).await;
-        side.store().await;
+        side.record_if_blocked("second", &second).await;
+        side.record_store().await;
         side.unlock("l/1").await;
-        side.answer_of("second", second).await;
-        side.still("third", &third).await;
-        // Nobody before the fourth but the holder, once the third has gone.
+        side.record_response("second", second).await;
+        side.record_if_blocked("third", &third).await;
+        // Once the third has left, only the holder is ahead of the fourth.
         third.abort();
-        side.see("l/3", false).await;
-        side.still("fourth", &fourth).await;
-        side.store().await;
+        side.wait_for_key("l/3", false).await;
+        side.record_if_blocked("fourth", &fourth).await;
+        side.record_store().await;
         side.revoke(2).await;
-        side.answer_of("fourth", fourth).await;
-        side.store().await;
+        side.record_response("fourth", fourth).await;
+        side.record_store().await;
     });
 }
 
 #[test]
-fn a_waiter_whose_lease_ends_does_not_get_the_lock() {
-    same(&async |side| {
+fn waiter_with_revoked_lease_does_not_acquire_lock() {
+    assert_same(&async |side| {
         side.grant(&[1, 2]).await;
         side.lock("l", 1).await;
         let second = side.lock_later("l", 2).await;
-        // A key of the same line that is no waiter's.
+        // A key under the lock's prefix that belongs to no waiter.
         side.clients.put("l/other", "x").await.unwrap();
         side.revoke(2).await;
-        side.still("second", &second).await;
+        side.record_if_blocked("second", &second).await;
         side.unlock("l/1").await;
-        side.answer_of("second", second).await;
-        side.store().await;
+        side.record_response("second", second).await;
+        side.record_store().await;
     });
 }
 
 #[test]
-fn a_waiter_out_of_time_leaves_the_line() {
-    same(&async |side| {
+fn timed_out_waiter_leaves_queue() {
+    assert_same(&async |side| {
         side.grant(&[1, 2]).await;
         side.lock("l", 1).await;
         side.campaign("e", 1, "v").await;
@@ -334,25 +336,25 @@ fn a_waiter_out_of_time_leaves_the_line() {
             name: bytes("l"),
             lease: 2,
         });
-        request.set_timeout(WHILE);
+        request.set_timeout(BLOCKED_WAIT);
         side.locks.lock(request).await.unwrap_err();
-        side.see("l/2", false).await;
+        side.wait_for_key("l/2", false).await;
         let mut request = Request::new(CampaignRequest {
             name: bytes("e"),
             lease: 2,
             value: bytes("w"),
         });
-        request.set_timeout(WHILE);
+        request.set_timeout(BLOCKED_WAIT);
         side.elections.campaign(request).await.unwrap_err();
-        side.see("e/2", false).await;
-        side.store().await;
+        side.wait_for_key("e/2", false).await;
+        side.record_store().await;
         side.lock("l", 1).await;
     });
 }
 
 #[test]
 fn elections() {
-    same(&async |side| {
+    assert_same(&async |side| {
         side.grant(&[1, 2, 3]).await;
         side.leader("e").await;
         side.campaign("e", 1, "one").await;
@@ -363,36 +365,36 @@ fn elections() {
         side.campaign("e", -1, "v").await;
         side.campaign("", 1, "").await;
         side.campaign("big", 1, &"x".repeat(1_600_000)).await;
-        side.store().await;
-        // Locks and elections share their names.
+        side.record_store().await;
+        // Locks and elections share one namespace.
         let second = side.lock_later("e", 2).await;
         let third = side.campaign_later("e", 3, "three").await;
-        side.still("second", &second).await;
+        side.record_if_blocked("second", &second).await;
         side.resign(leader_key("e", "e/1", 3, 1)).await;
-        side.still("second", &second).await;
+        side.record_if_blocked("second", &second).await;
         side.resign(leader_key("e", "e/1", 2, 1)).await;
-        side.answer_of("second", second).await;
+        side.record_response("second", second).await;
         side.leader("e").await;
         side.campaign("e", 2, "two").await;
-        side.still("third", &third).await;
+        side.record_if_blocked("third", &third).await;
         third.abort();
-        side.see("e/3", false).await;
-        side.store().await;
+        side.wait_for_key("e/3", false).await;
+        side.record_store().await;
         let third = side.campaign_later("e", 3, "drei").await;
         let fourth = tokio::spawn(side.campaign_now("e", 3, "vier"));
-        side.still("third", &third).await;
-        side.still("fourth", &fourth).await;
+        side.record_if_blocked("third", &third).await;
+        side.record_if_blocked("fourth", &fourth).await;
         side.revoke(2).await;
-        side.answer_of("third", third).await;
-        side.answer_of("fourth", fourth).await;
+        side.record_response("third", third).await;
+        side.record_response("fourth", fourth).await;
         side.leader("e").await;
-        side.store().await;
+        side.record_store().await;
     });
 }
 
 #[test]
 fn proclaiming_and_resigning() {
-    same(&async |side| {
+    assert_same(&async |side| {
         side.grant(&[1, 2]).await;
         side.campaign("e", 1, "one").await;
         let key = |rev| leader_key("e", "e/1", rev, 1);
@@ -408,19 +410,19 @@ fn proclaiming_and_resigning() {
             .await;
         side.proclaim(leader_key("e", "e/new", 0, 1), "new").await;
         side.proclaim(leader_key("e", "e/1", -1, 1), "v").await;
-        side.store().await;
+        side.record_store().await;
         side.resign(None::<LeaderKey>).await;
         side.resign(leader_key("e", "", 2, 1)).await;
         side.resign(leader_key("e", "e/1", 2, 99)).await;
         side.resign(key(2)).await;
         side.resign(key(0)).await;
         side.proclaim(key(2), "too late").await;
-        side.store().await;
+        side.record_store().await;
     });
 }
 
-/// What an observer gets. Real etcd does not even accept the call before it has something to tell, so this is done in
-/// the background.
+/// Forwards the messages of an Observe call. It runs in the background, because etcd does not send
+/// the response headers until it has a first message.
 fn observe(side: &Side, name: &str) -> mpsc::UnboundedReceiver<String> {
     let (sender, receiver) = mpsc::unbounded_channel();
     let (mut elections, name) = (side.elections.clone(), bytes(name));
@@ -431,8 +433,8 @@ fn observe(side: &Side, name: &str) -> mpsc::UnboundedReceiver<String> {
         };
         loop {
             let message = stream.message().await;
-            let over = !matches!(message, Ok(Some(_)));
-            if sender.send(format!("{message:?}")).is_err() || over {
+            let finished = !matches!(message, Ok(Some(_)));
+            if sender.send(format!("{message:?}")).is_err() || finished {
                 return;
             }
         }
@@ -440,56 +442,57 @@ fn observe(side: &Side, name: &str) -> mpsc::UnboundedReceiver<String> {
     receiver
 }
 
-/// The next message of an observer.
-async fn seen(side: &mut Side, observer: &mut mpsc::UnboundedReceiver<String>) {
+/// Records the observer's next message.
+async fn record_next(side: &mut Side, observer: &mut mpsc::UnboundedReceiver<String>) {
     let next = tokio::time::timeout(wait::PATIENCE, observer.recv()).await;
-    let answer = format!("{:?}", next.expect("nothing to observe"));
-    side.tell("observer", &answer);
+    let response = format!("{:?}", next.expect("nothing to observe"));
+    side.record("observer", &response);
 }
 
-async fn nothing(side: &mut Side, observer: &mut mpsc::UnboundedReceiver<String>) {
-    let next = tokio::time::timeout(WHILE, observer.recv()).await;
-    side.tell("observer", &format!("{:?}", next.ok()));
+async fn record_silence(side: &mut Side, observer: &mut mpsc::UnboundedReceiver<String>) {
+    let next = tokio::time::timeout(BLOCKED_WAIT, observer.recv()).await;
+    side.record("observer", &format!("{:?}", next.ok()));
 }
 
 #[test]
 fn observing() {
-    same(&async |side| {
+    assert_same(&async |side| {
         side.grant(&[1, 2]).await;
         let early = &mut observe(side, "e");
-        nothing(side, early).await;
+        record_silence(side, early).await;
         side.clients.put("e", "not in line").await.unwrap();
         side.clients.put("e0", "nor this").await.unwrap();
         side.campaign("e", 1, "one").await;
-        seen(side, early).await;
+        record_next(side, early).await;
         let second = side.campaign_later("e", 2, "two").await;
         let late = &mut observe(side, "e");
-        seen(side, late).await;
+        record_next(side, late).await;
         side.proclaim(leader_key("e", "e/1", 4, 1), "uno").await;
-        seen(side, early).await;
-        seen(side, late).await;
-        // Not the leader's.
+        record_next(side, early).await;
+        record_next(side, late).await;
+        // A candidate that is not the leader proclaims.
         side.proclaim(leader_key("e", "e/2", 5, 2), "zwei").await;
-        nothing(side, early).await;
+        record_silence(side, early).await;
         side.resign(leader_key("e", "e/1", 4, 1)).await;
-        side.answer_of("second", second).await;
-        seen(side, early).await;
-        seen(side, late).await;
+        side.record_response("second", second).await;
+        record_next(side, early).await;
+        record_next(side, late).await;
         side.revoke(2).await;
-        nothing(side, early).await;
+        record_silence(side, early).await;
         side.clients.put("e/x", "by hand").await.unwrap();
-        seen(side, early).await;
-        seen(side, late).await;
+        record_next(side, early).await;
+        record_next(side, late).await;
         let revision = side.clients.revision().await.unwrap();
         side.clients.compact(revision, true).await.unwrap();
         side.clients.put("e/x", "after compaction").await.unwrap();
-        seen(side, early).await;
+        record_next(side, early).await;
     });
 }
 
-/// Who waits is told to try elsewhere. Real etcd breaks the connections after a while instead.
+/// On shutdown, waiting callers get `Unavailable` and can fail over. etcd drops the connections
+/// after a delay instead.
 #[test]
-fn a_server_that_stops_lets_nobody_wait() {
+fn shutdown_fails_waiting_calls() {
     if own::is_real() {
         return;
     }
@@ -501,7 +504,7 @@ fn a_server_that_stops_lets_nobody_wait() {
         side.lock("l", 1).await;
         side.campaign("e", 1, "one").await;
         let mut observer = observe(&side, "e");
-        seen(&mut side, &mut observer).await;
+        record_next(&mut side, &mut observer).await;
         (side.lock_later("l", 2).await, observer)
     });
     server.stop();

@@ -1,5 +1,6 @@
-//! The space quota over the raw API: which requests are refused with what, before and after each step of its life, by
-//! our server and by real etcd 3.7. `scripts/quota.txt` has the same in the words of `etcdctl`.
+//! Differential test of the space quota over gRPC: which requests Stele and etcd 3.7 reject, and
+//! with which errors, at each stage from filling the database to recovery. `scripts/quota.txt`
+//! covers the same with `etcdctl`.
 
 // Waits for servers in real time.
 #![allow(clippy::disallowed_methods)]
@@ -13,8 +14,8 @@ use testkit::grpc::{Action, Admin, Clients, Request, Step, run_steps};
 use testkit::interop::{self, Version};
 use testkit::{Server, need, own, wait};
 
-/// The id of the only member of a test's server.
-const MEMBER: u64 = 13_195_394_291_058_371_180;
+/// Member ID of a single-member test server.
+const MEMBER_ID: u64 = 13_195_394_291_058_371_180;
 
 fn put(key: &str, length: usize) -> pb::PutRequest {
     pb::PutRequest {
@@ -52,8 +53,8 @@ fn txn(success: Vec<Op>, failure: Vec<Op>) -> Request {
     })
 }
 
-/// One of each kind of request. Nothing here frees space.
-fn everything(round: i64) -> Vec<Request> {
+/// Returns one request of each kind. None of them frees space.
+fn all_request_kinds(stage: i64) -> Vec<Request> {
     let nested = pb::TxnRequest {
         success: vec![pb::RequestOp {
             request: Some(Op::RequestPut(put("n", 1))),
@@ -76,15 +77,15 @@ fn everything(round: i64) -> Vec<Request> {
         txn(vec![Op::RequestTxn(nested)], vec![]),
         txn(vec![Op::RequestDeleteRange(delete("t"))], vec![]),
         Request::Grant(pb::LeaseGrantRequest {
-            id: 10 + round,
+            id: 10 + stage,
             ttl: 1000,
         }),
         Request::TimeToLive(pb::LeaseTimeToLiveRequest {
-            id: 10 + round,
+            id: 10 + stage,
             keys: true,
         }),
-        Request::KeepAlive(vec![10 + round]),
-        Request::Revoke(pb::LeaseRevokeRequest { id: 10 + round }),
+        Request::KeepAlive(vec![10 + stage]),
+        Request::Revoke(pb::LeaseRevokeRequest { id: 10 + stage }),
         Request::Leases,
         Request::HashKv(0),
         Request::Status,
@@ -101,17 +102,17 @@ fn everything(round: i64) -> Vec<Request> {
     ]
 }
 
-fn play(args: &[&str], steps: &[Step]) {
+fn assert_same(args: &[&str], steps: &[Step]) {
     let theirs = need!(interop::etcd(Version::V37));
     let args: Vec<String> = args.iter().map(ToString::to_string).collect();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let found = runtime.block_on(run_steps(&own::etcd(), &theirs, &args, steps));
     if let Some(mismatch) = found {
-        panic!("{args:?} (left: ours, right: real etcd): {mismatch}");
+        panic!("{args:?} (left: Stele, right: etcd): {mismatch}");
     }
 }
 
-/// What was written is in the file after this, and an alarm that it raises is known.
+/// Returns steps that commit earlier writes to the file and wait for any alarm that they raise.
 fn settle() -> [Step; 2] {
     [
         Step::send(Request::Admin(Admin::Snapshot)),
@@ -124,15 +125,15 @@ fn disarm(member: u64) -> Step {
 }
 
 #[test]
-fn the_life_of_a_quota() {
+fn quota_lifecycle_matches_etcd() {
     let mut steps = Vec::new();
-    let mut round = 0;
+    let mut stage = 0;
     let mut probe = |steps: &mut Vec<Step>| {
-        round += 1;
-        steps.extend(everything(round).into_iter().map(Step::send));
+        stage += 1;
+        steps.extend(all_request_kinds(stage).into_iter().map(Step::send));
     };
     probe(&mut steps);
-    // Two fit, the third is one too many.
+    // Two values fit; the third exceeds the quota.
     for key in ["a", "b", "c"] {
         steps.push(Step::send(Request::Put(put(key, 1_000_000))));
         steps.extend(settle());
@@ -140,15 +141,15 @@ fn the_life_of_a_quota() {
     probe(&mut steps);
     steps.push(Step::act(Action::Restart));
     probe(&mut steps);
-    // Of another member, of this one: the space is still full.
+    // Disarm for another member, then for this one. The database is still full.
     steps.push(disarm(5));
-    steps.push(disarm(MEMBER));
+    steps.push(disarm(MEMBER_ID));
     steps.push(Step::send(Request::Put(put("d", 1_000_000))));
     steps.extend(settle());
     probe(&mut steps);
-    // Room is made, but the file keeps its size until it is defragmented. The compaction takes both keys away with all
-    // that was: with either of them in the file, each commit may write a megabyte anew, and when real etcd is full again
-    // depends on when it commits.
+    // Free space; the file keeps its size until it is defragmented. The compaction must remove both
+    // keys and their history. If either remained, each commit could rewrite a megabyte, and etcd's
+    // commit timing would decide when it is full again.
     for key in ["a", "b"] {
         steps.push(Step::send(Request::Delete(delete(key))));
     }
@@ -160,42 +161,42 @@ fn the_life_of_a_quota() {
     probe(&mut steps);
     steps.push(Step::send(Request::Admin(Admin::Defragment)));
     probe(&mut steps);
-    steps.push(disarm(MEMBER));
-    steps.push(disarm(MEMBER));
+    steps.push(disarm(MEMBER_ID));
+    steps.push(disarm(MEMBER_ID));
     probe(&mut steps);
     steps.push(Step::send(Request::Put(put("again", 1_000_000))));
-    play(&["--quota-backend-bytes=2500000"], &steps);
+    assert_same(&["--quota-backend-bytes=2500000"], &steps);
 }
 
-/// An alarm that somebody raises works like one of the member's own; so does CORRUPT.
+/// A NOSPACE or CORRUPT alarm raised through the API acts like one that the member raised itself.
 #[test]
-fn alarms_raised_by_hand() {
+fn manually_raised_alarms_match_etcd() {
     let mut steps: Vec<Step> = Vec::new();
-    for (round, alarm) in [(1, 1), (2, 2)] {
+    for (stage, alarm) in [(1, 1), (2, 2)] {
         steps.push(Step::send(Request::Admin(Admin::Alarm(1, alarm))));
         steps.push(Step::send(Request::Admin(Admin::Alarm(1, alarm))));
-        steps.extend(everything(round).into_iter().map(Step::send));
+        steps.extend(all_request_kinds(stage).into_iter().map(Step::send));
         steps.push(Step::act(Action::Restart));
-        steps.extend(everything(round).into_iter().map(Step::send));
+        steps.extend(all_request_kinds(stage).into_iter().map(Step::send));
         steps.push(Step::send(Request::Admin(Admin::Alarm(2, alarm))));
-        steps.extend(everything(round).into_iter().map(Step::send));
+        steps.extend(all_request_kinds(stage).into_iter().map(Step::send));
     }
-    play(&[], &steps);
+    assert_same(&[], &steps);
 }
 
 #[test]
-fn quotas_that_are_none() {
+fn negative_zero_and_huge_quotas_match_etcd() {
     for quota in ["-1", "0", "100000000000"] {
         let mut steps = vec![Step::send(Request::Status)];
         steps.push(Step::send(Request::Put(put("a", 1_000_000))));
-        steps.extend(everything(1).into_iter().map(Step::send));
-        play(&[&format!("--quota-backend-bytes={quota}")], &steps);
+        steps.extend(all_request_kinds(1).into_iter().map(Step::send));
+        assert_same(&[&format!("--quota-backend-bytes={quota}")], &steps);
     }
 }
 
-/// Real etcd wants a defragmentation before it takes anything again.
+/// etcd needs a defragmentation before it accepts writes again; Stele does not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_compaction_frees_can_be_used_at_once() {
+async fn compacted_space_is_reusable_without_defragmentation() {
     let server = Server::builder(own::etcd())
         .arg("--quota-backend-bytes=8000000")
         .start()
@@ -204,25 +205,25 @@ async fn what_a_compaction_frees_can_be_used_at_once() {
     let value = "v".repeat(500_000);
     let fill = async |clients: &mut Clients| {
         let mut written = 0;
-        let refused = loop {
+        let rejected = loop {
             match clients.put("k", &value).await {
                 Ok(_) => written += 1,
                 Err(error) => break error,
             }
-            assert!(written < 100, "there is no end");
-            // After this it is in the file.
+            assert!(written < 100, "the quota is never reached");
+            // Saving a snapshot commits the write to the file.
             clients.save().await.unwrap();
         };
-        assert!(refused.message().contains("database space exceeded"));
+        assert!(rejected.message().contains("database space exceeded"));
         written
     };
     let first = fill(&mut clients).await;
     let disarm = pb::AlarmRequest {
         action: pb::alarm_request::AlarmAction::Deactivate as i32,
-        member_id: MEMBER,
+        member_id: MEMBER_ID,
         alarm: pb::AlarmType::Nospace as i32,
     };
-    // Without free pages that changes nothing.
+    // Without free pages, disarming has no effect.
     clients.maintenance.alarm(disarm).await.unwrap();
     assert!(clients.put("k", &value).await.is_err());
     let compaction = pb::CompactionRequest {
@@ -236,11 +237,11 @@ async fn what_a_compaction_frees_can_be_used_at_once() {
         if clients.put("k", &value).await.is_ok() {
             break;
         }
-        assert!(start.elapsed() < wait::PATIENCE, "nothing is taken");
+        assert!(start.elapsed() < wait::PATIENCE, "writes are still rejected");
     }
     let status = clients.maintenance.status(pb::StatusRequest {});
     let before = status.await.unwrap().into_inner().db_size;
-    // Most of the file is used once more, which does not grow by much, and then it is full again.
+    // Most of the file is reused, so it grows little before it is full again.
     let second = fill(&mut clients).await;
     assert!(second * 2 > first, "{second} after {first}");
     let status = clients.maintenance.status(pb::StatusRequest {});

@@ -1,4 +1,4 @@
-//! How founding members find each other: by a discovery service and by DNS, beside real etcd.
+//! Cluster bootstrap through a discovery service and through DNS, compared with etcd.
 
 #![allow(clippy::disallowed_methods)] // Tests read and write files directly.
 
@@ -13,8 +13,8 @@ use testkit::need;
 use testkit::ports::Port;
 use testkit::{Builder, Server, Skip, own, wait};
 
-/// The messages that tell how a cluster was found.
-const TOLD: &[&str] = &[
+/// Log messages about discovery and bootstrap.
+const DISCOVERY_MESSAGES: &[&str] = &[
     "Bootstrapping cluster using v3 discovery.",
     "bootstrap failed",
     "discovery URL",
@@ -30,17 +30,17 @@ const TOLD: &[&str] = &[
     "starting an etcd server",
 ];
 
-/// These follow once the cluster is found.
-const FOUND: &[&str] = &["starting local member", "restarting local member"];
+/// Log messages that follow a successful bootstrap.
+const BOOTSTRAPPED_MESSAGES: &[&str] = &["starting local member", "restarting local member"];
 
-/// What a start shows: the exit code if it ended, and the lines about how the cluster was found.
+/// The result of a start: the exit code if the server exited, and its log lines about discovery.
 #[derive(Debug, PartialEq)]
-struct Seen {
+struct Outcome {
     code: Option<i32>,
     lines: Vec<Json>,
 }
 
-/// Starts a member `m1` and ends it when its cluster is found, or when `until` is logged.
+/// A run of member `m1` that is killed once it has bootstrapped or has logged `until`.
 struct Start<'a> {
     wrapper: &'a [String],
     client: &'a Port,
@@ -50,31 +50,31 @@ struct Start<'a> {
 }
 
 impl Start<'_> {
-    fn run(&self, program: &Path) -> Seen {
-        let (code, text) = self.play(program);
-        Seen {
+    fn run(&self, binary: &Path) -> Outcome {
+        let (code, text) = self.execute(binary);
+        Outcome {
             code,
             lines: text.lines().filter_map(relevant).collect(),
         }
     }
 
-    /// The whole log.
-    fn told(&self, program: &Path) -> String {
-        self.play(program).1
+    /// Runs the member and returns its whole log.
+    fn full_log(&self, binary: &Path) -> String {
+        self.execute(binary).1
     }
 
-    fn play(&self, program: &Path) -> (Option<i32>, String) {
+    fn execute(&self, binary: &Path) -> (Option<i32>, String) {
         let home = tempfile::tempdir().unwrap();
         let log = home.path().join("log");
-        let words: Vec<String> = self
+        let argv: Vec<String> = self
             .wrapper
             .iter()
             .cloned()
-            .chain([program.display().to_string()])
+            .chain([binary.display().to_string()])
             .collect();
         let client = format!("http://127.0.0.1:{}", self.client.number());
-        let mut child = Command::new(&words[0])
-            .args(&words[1..])
+        let mut child = Command::new(&argv[0])
+            .args(&argv[1..])
             .args(["--name=m1", "--data-dir=data"])
             .arg(format!("--listen-client-urls={client}"))
             .arg(format!("--advertise-client-urls={client}"))
@@ -88,35 +88,35 @@ impl Start<'_> {
             .stderr(std::fs::File::create(&log).unwrap())
             .spawn()
             .unwrap();
-        let told = || std::fs::read_to_string(&log).unwrap_or_default();
-        let ends = |text: &String| {
-            text.contains(self.until) || FOUND.iter().any(|message| text.contains(message))
+        let read_log = || std::fs::read_to_string(&log).unwrap_or_default();
+        let is_done = |text: &String| {
+            text.contains(self.until) || BOOTSTRAPPED_MESSAGES.iter().any(|message| text.contains(message))
         };
         let status = wait::until(wait::PATIENCE, || {
             let status = child.try_wait().unwrap();
             if status.is_some() {
                 return Some(status);
             }
-            ends(&told()).then_some(None)
+            is_done(&read_log()).then_some(None)
         });
         let _ = child.kill();
         let _ = child.wait();
-        let status = status.unwrap_or_else(|| panic!("neither found nor refused:\n{}", told()));
-        (status.and_then(|status| status.code()), told())
+        let status = status.unwrap_or_else(|| panic!("the member neither bootstrapped nor exited:\n{}", read_log()));
+        (status.and_then(|status| status.code()), read_log())
     }
 }
 
-/// A log line about discovery, without what differs between any two runs.
+/// Parses a log line about discovery and removes the fields that vary between runs.
 fn relevant(line: &str) -> Option<Json> {
     let Ok(Json::Object(mut map)) = serde_json::from_str::<Json>(line) else {
         return None;
     };
     let message = map["msg"].as_str()?.to_owned();
-    if !TOLD.iter().any(|part| message.contains(part)) {
+    if !DISCOVERY_MESSAGES.iter().any(|part| message.contains(part)) {
         return None;
     }
     if message == "failed to connect to discovery service" {
-        return None; // Go's gRPC has its own, unstructured line for it.
+        return None; // Go's gRPC logs this in its own unstructured line.
     }
     for key in ["ts", "caller", "stacktrace"] {
         map.remove(key);
@@ -133,14 +133,15 @@ fn relevant(line: &str) -> Option<Json> {
     Some(Json::Object(map))
 }
 
-fn texts(args: &[&str]) -> Vec<String> {
+fn strings(args: &[&str]) -> Vec<String> {
     args.iter().map(ToString::to_string).collect()
 }
 
-/// Compares a start of real etcd with ours; `prepare` comes before each.
+/// Starts etcd and then Stele, calling `prepare` before each. Returns a description of any
+/// difference.
 fn compare(
     etcd: &Path,
-    what: &str,
+    label: &str,
     start: &Start<'_>,
     mut prepare: impl FnMut(),
 ) -> Option<String> {
@@ -148,27 +149,27 @@ fn compare(
     let want = start.run(etcd);
     prepare();
     let got = start.run(&own::etcd());
-    let show = |seen: &Seen| {
-        let lines: Vec<String> = seen
+    let show = |outcome: &Outcome| {
+        let lines: Vec<String> = outcome
             .lines
             .iter()
             .map(|line| format!("    {line}"))
             .collect();
-        format!("  {:?}\n{}", seen.code, lines.join("\n"))
+        format!("  {:?}\n{}", outcome.code, lines.join("\n"))
     };
-    (want != got).then(|| format!("{what}\n  etcd {}\n  ours {}", show(&want), show(&got)))
+    (want != got).then(|| format!("{label}\n  etcd {}\n  ours {}", show(&want), show(&got)))
 }
 
-/// Keys below the token and their values, more arguments, what ends the wait.
+/// Keys and values under the token's prefix, extra arguments, and the log message to wait for.
 type Case<'a> = (&'a [(&'a str, &'a str)], &'a [&'a str], &'a str);
 
-/// An etcd that serves as discovery service.
-fn service(program: PathBuf) -> Server {
-    Server::fresh(program)
+/// Starts a server that acts as the discovery service.
+fn service(binary: PathBuf) -> Server {
+    Server::fresh(binary)
 }
 
 #[test]
-fn a_discovery_service_is_used_as_etcd_uses_it() {
+fn discovery_service_use_matches_etcd() {
     let etcd = need!(interop::etcd(Version::V37));
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let service = service(etcd.clone());
@@ -277,13 +278,13 @@ fn a_discovery_service_is_used_as_etcd_uses_it() {
         ),
     ];
     let mut differences = Vec::new();
-    for (keys, more, until) in cases {
+    for (keys, extra_args, until) in cases {
         let mut args = vec![
             own_url.clone(),
             endpoints.clone(),
             "--discovery-token=T".into(),
         ];
-        args.extend(texts(more));
+        args.extend(strings(extra_args));
         let start = Start {
             wrapper: &[],
             client: &client,
@@ -293,7 +294,7 @@ fn a_discovery_service_is_used_as_etcd_uses_it() {
         };
         differences.extend(compare(
             &etcd,
-            &format!("{keys:?} {more:?}"),
+            &format!("{keys:?} {extra_args:?}"),
             &start,
             || {
                 ctl.run(["del", "--prefix", "/_etcd/registry"]).ok();
@@ -308,12 +309,12 @@ fn a_discovery_service_is_used_as_etcd_uses_it() {
 }
 
 #[test]
-fn a_discovery_service_may_ask_who_is_there() {
+fn discovery_service_with_auth_matches_etcd() {
     let etcd = need!(interop::etcd(Version::V37));
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let service = service(etcd.clone());
     let mut ctl = service.etcdctl(etcdctl);
-    for words in [
+    for args in [
         &["user", "add", "root:pw"][..],
         &["user", "grant-role", "root", "root"],
         &["user", "add", "u:p"],
@@ -344,7 +345,7 @@ fn a_discovery_service_may_ask_who_is_there() {
         &["user", "grant-role", "u", "r"],
         &["auth", "enable"],
     ] {
-        ctl.run(words.iter().copied()).ok();
+        ctl.run(args.iter().copied()).ok();
     }
     ctl.env.push(("ETCDCTL_USER".into(), "root:pw".into()));
     for token in ["T", "S", "R"] {
@@ -357,12 +358,12 @@ fn a_discovery_service_may_ask_who_is_there() {
             "--initial-advertise-peer-urls=http://127.0.0.1:{}",
             peer.number()
         ),
-        // Overrules what the next says.
+        // The `http` scheme overrides the next flag.
         format!("--discovery-endpoints=http://{}", service.endpoint()),
         "--discovery-insecure-transport=false".to_owned(),
     ];
     let mut differences = Vec::new();
-    for more in [
+    for extra_args in [
         &[
             "--discovery-token=T",
             "--discovery-user=u",
@@ -390,7 +391,7 @@ fn a_discovery_service_may_ask_who_is_there() {
             "--discovery-password=p",
         ],
     ] {
-        let args: Vec<String> = base.iter().cloned().chain(texts(more)).collect();
+        let args: Vec<String> = base.iter().cloned().chain(strings(extra_args)).collect();
         let until = "\"backoff\":\"2s\"";
         let start = Start {
             wrapper: &[],
@@ -399,7 +400,7 @@ fn a_discovery_service_may_ask_who_is_there() {
             args: &args,
             until,
         };
-        differences.extend(compare(&etcd, &format!("{more:?}"), &start, || {
+        differences.extend(compare(&etcd, &format!("{extra_args:?}"), &start, || {
             ctl.run(["del", "--prefix", "/_etcd/registry/T/members"])
                 .ok();
         }));
@@ -407,9 +408,9 @@ fn a_discovery_service_may_ask_who_is_there() {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-/// Starts a member that registers with a service.
-fn discovering(program: &Path, at: usize, service: &Server) -> Builder {
-    Server::builder(program)
+/// Returns a builder for a member that registers with a discovery service.
+fn discovering(binary: &Path, at: usize, service: &Server) -> Builder {
+    Server::builder(binary)
         .discovers()
         .arg(format!("--name=m{at}"))
         .arg("--discovery-token=T")
@@ -425,8 +426,8 @@ fn spawn_at(builder: Builder) -> Server {
         .spawn_at(client, peer)
 }
 
-/// Waits until all serve, and shows that they are one cluster.
-fn one_cluster(members: &mut [Server], etcdctl: &Path) {
+/// Waits until all members serve, and asserts that they form one cluster.
+fn assert_one_cluster(members: &mut [Server], etcdctl: &Path) {
     for member in &mut *members {
         member
             .wait_ready()
@@ -442,22 +443,22 @@ fn one_cluster(members: &mut [Server], etcdctl: &Path) {
 }
 
 #[test]
-fn members_found_a_cluster_through_a_discovery_service() {
+fn bootstraps_through_discovery_service() {
     let go = need!(interop::etcd(Version::V37));
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let ours = own::etcd();
-    for (service_program, programs) in [(&go, [&ours, &ours, &ours]), (&ours, [&go, &ours, &go])] {
-        let service = service(service_program.clone());
+    for (service_binary, binaries) in [(&go, [&ours, &ours, &ours]), (&ours, [&go, &ours, &go])] {
+        let service = service(service_binary.clone());
         service
             .etcdctl(&etcdctl)
             .run(["put", "/_etcd/registry/T/_config/size", "3"])
             .ok();
-        let mut members: Vec<Server> = programs
+        let mut members: Vec<Server> = binaries
             .iter()
             .zip(1..)
-            .map(|(program, at)| spawn_at(discovering(program, at, &service)))
+            .map(|(binary, at)| spawn_at(discovering(binary, at, &service)))
             .collect();
-        one_cluster(&mut members, &etcdctl);
+        assert_one_cluster(&mut members, &etcdctl);
 
         let mut late = spawn_at(discovering(&ours, 4, &service));
         assert_eq!(
@@ -471,7 +472,7 @@ fn members_found_a_cluster_through_a_discovery_service() {
             late.log()
         );
 
-        // The service is not needed any more.
+        // The discovery service is not needed after bootstrap.
         drop(service);
         members[1]
             .restart()
@@ -481,7 +482,7 @@ fn members_found_a_cluster_through_a_discovery_service() {
 }
 
 #[test]
-fn a_member_that_waits_survives_the_loss_of_the_service() {
+fn waiting_member_survives_discovery_service_restart() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let ours = own::etcd();
     let mut service = service(ours.clone());
@@ -489,14 +490,14 @@ fn a_member_that_waits_survives_the_loss_of_the_service() {
     ctl.run(["put", "/_etcd/registry/T/_config/size", "2"]).ok();
     let first = spawn_at(discovering(&ours, 1, &service).arg("--discovery-request-timeout=1s"));
     let waits = || first.log().contains("waiting for peers").then_some(());
-    wait::until(wait::PATIENCE, waits).expect("it waits for the other one");
+    wait::until(wait::PATIENCE, waits).expect("the first member waits for its peer");
     service.restart().unwrap_or_else(|error| panic!("{error}"));
     let second = spawn_at(discovering(&ours, 2, &service));
-    one_cluster(&mut [first, second], &etcdctl);
+    assert_one_cluster(&mut [first, second], &etcdctl);
 }
 
 #[test]
-fn a_name_that_is_taken_is_refused() {
+fn rejects_duplicate_member_name() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let ours = own::etcd();
     let service = service(ours.clone());
@@ -523,7 +524,7 @@ fn a_name_that_is_taken_is_refused() {
 }
 
 #[test]
-fn dns_is_asked_as_etcd_asks_it() {
+fn dns_discovery_matches_etcd() {
     let etcd = need!(interop::etcd(Version::V37));
     let (client, peer) = (Port::reserve(), Port::reserve());
     let zone = zone(&[("a.test", "m1", peer.number()), ("other.test", "m2", 1)])
@@ -538,7 +539,7 @@ fn dns_is_asked_as_etcd_asks_it() {
     let address = format!("http://127.0.0.1:{}", peer.number());
     let name = format!("http://m1.a.test:{}", peer.number());
     let mut differences = Vec::new();
-    for (domain, url, more) in [
+    for (domain, url, extra_args) in [
         ("a.test", &address, &[][..]),
         ("a.test", &name, &[]),
         ("a.test", &address, &["--discovery-srv-name=x"]),
@@ -560,7 +561,7 @@ fn dns_is_asked_as_etcd_asks_it() {
         if !domain.is_empty() {
             args.push(format!("--discovery-srv={domain}"));
         }
-        args.extend(texts(more));
+        args.extend(strings(extra_args));
         let start = Start {
             wrapper: &wrapper,
             client: &client,
@@ -573,7 +574,7 @@ fn dns_is_asked_as_etcd_asks_it() {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-/// Members of a domain (its name, the member's, its peer port), with their addresses.
+/// Returns a zone with SRV and address records for members given as domain, name and peer port.
 fn zone(members: &[(&str, &str, u16)]) -> Zone {
     let mut zone = Zone::default();
     for (domain, member, port) in members {
@@ -588,7 +589,7 @@ fn zone(members: &[(&str, &str, u16)]) -> Zone {
 }
 
 #[test]
-fn members_found_a_cluster_by_dns() {
+fn bootstraps_through_dns() {
     let go = need!(interop::etcd(Version::V37));
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let ours = own::etcd();
@@ -600,7 +601,7 @@ fn members_found_a_cluster_by_dns() {
         .map(|(name, (_, peer))| ("cluster.test", *name, peer.number()))
         .collect();
     let mut zone = zone(&members[..2]);
-    // The address of one member is in the hosts files alone.
+    // One member's address is only in the hosts file.
     let (domain, name, port) = members[2];
     let host = format!("{name}.{domain}");
     zone = zone
@@ -608,15 +609,15 @@ fn members_found_a_cluster_by_dns() {
         .service(&format!("_etcd-server._tcp.{domain}"), port, &host);
     let dns = need!(DnsServer::for_programs(&zone));
     let wrapper = dns.wrapper();
-    let words: Vec<&str> = wrapper.iter().map(String::as_str).collect();
+    let wrapper_args: Vec<&str> = wrapper.iter().map(String::as_str).collect();
     let mut servers: Vec<Server> = [&ours, &ours, &go]
         .into_iter()
         .zip(names)
         .zip(ports)
-        .map(|((program, name), (client, peer))| {
-            Server::builder(program)
+        .map(|((binary, name), (client, peer))| {
+            Server::builder(binary)
                 .discovers()
-                .wrapper(&words)
+                .wrapper(&wrapper_args)
                 .arg(format!("--name={name}"))
                 .arg("--discovery-srv=cluster.test")
                 .arg(format!(
@@ -630,8 +631,8 @@ fn members_found_a_cluster_by_dns() {
                 .spawn_at(client, peer)
         })
         .collect();
-    one_cluster(&mut servers, &etcdctl);
-    // Names are known once the members serve, whatever DNS called them.
+    assert_one_cluster(&mut servers, &etcdctl);
+    // Running members publish their own names, which replace those derived from DNS.
     let list = servers[0].etcdctl(&etcdctl).run(["member", "list"]).ok();
     assert!(
         names
@@ -641,17 +642,17 @@ fn members_found_a_cluster_by_dns() {
     );
 }
 
-/// Certificates are demanded on both sides, by the service and by the member.
+/// The discovery service and the member both require certificates.
 #[test]
-fn a_discovery_service_may_speak_tls() {
+fn discovery_service_with_tls_matches_etcd() {
     let etcd = need!(interop::etcd(Version::V37));
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let dir = tempfile::tempdir().unwrap();
-    let authority = Authority::new("authority");
-    let ca = authority.write(dir.path(), "ca.crt");
+    let issuer = Authority::new("authority");
+    let ca = issuer.write(dir.path(), "ca.crt");
     let other = Authority::new("other").write(dir.path(), "other.crt");
-    let server = authority.issue(dir.path(), "server", "server");
-    let client = authority.issue(dir.path(), "client", "");
+    let server = issuer.issue(dir.path(), "server", "server");
+    let client = issuer.issue(dir.path(), "client", "");
     let service = Server::builder(&etcd)
         .secure_clients()
         .args(&server.as_server("").each_ref().map(String::as_str))
@@ -671,11 +672,11 @@ fn a_discovery_service_may_speak_tls() {
         format!("--discovery-key={}", client.key),
     ];
     let trusted = format!("--discovery-cacert={ca}");
-    let strange = format!("--discovery-cacert={other}");
-    let careless = "--discovery-insecure-skip-tls-verify".to_owned();
+    let untrusted = format!("--discovery-cacert={other}");
+    let skip_verify = "--discovery-insecure-skip-tls-verify".to_owned();
     let secure = "--discovery-insecure-transport=false".to_owned();
     let mut differences = Vec::new();
-    for (scheme, more) in [
+    for (scheme, extra_args) in [
         (
             "",
             vec![
@@ -689,8 +690,8 @@ fn a_discovery_service_may_speak_tls() {
             "https://",
             vec![trusted.clone(), pair[0].clone(), pair[1].clone()],
         ),
-        ("", vec![careless, pair[0].clone(), pair[1].clone()]),
-        ("", vec![strange, pair[0].clone(), pair[1].clone()]),
+        ("", vec![skip_verify, pair[0].clone(), pair[1].clone()]),
+        ("", vec![untrusted, pair[0].clone(), pair[1].clone()]),
         ("", vec![trusted.clone()]),
         ("", vec![]),
     ] {
@@ -703,7 +704,7 @@ fn a_discovery_service_may_speak_tls() {
             "--discovery-token=T".to_owned(),
             "--discovery-request-timeout=1s".to_owned(),
         ];
-        args.extend(more.iter().cloned());
+        args.extend(extra_args.iter().cloned());
         let start = Start {
             wrapper: &[],
             client: &port,
@@ -715,7 +716,7 @@ fn a_discovery_service_may_speak_tls() {
         let got = start.run(&own::etcd()).lines.last().cloned();
         if want != got {
             differences.push(format!(
-                "{scheme} {more:?}\n  etcd {want:?}\n  ours {got:?}"
+                "{scheme} {extra_args:?}\n  etcd {want:?}\n  ours {got:?}"
             ));
         }
     }
@@ -723,7 +724,7 @@ fn a_discovery_service_may_speak_tls() {
 }
 
 #[test]
-fn a_list_of_members_is_read_as_etcd_reads_it() {
+fn initial_cluster_parsing_matches_etcd() {
     let etcd = need!(interop::etcd(Version::V37));
     let (client, peer) = (Port::reserve(), Port::reserve());
     let own_url = format!("http://127.0.0.1:{}", peer.number());
@@ -755,20 +756,20 @@ fn a_list_of_members_is_read_as_etcd_reads_it() {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-/// Whether programs can be started that see no network.
-fn network_of_its_own() -> Result<(), Skip> {
+/// Checks that a process can be started in its own network namespace.
+fn require_network_namespace() -> Result<(), Skip> {
     let status = Command::new("unshare").args(["--net", "true"]).status();
     match status {
         Ok(status) if status.success() => Ok(()),
-        _ => Err(Skip::new("a network namespace cannot be made")),
+        _ => Err(Skip::new("cannot create a network namespace")),
     }
 }
 
-/// What the machine is like decides, too.
+/// Log lines that depend on the host: the file descriptor limit and default host detection.
 #[test]
-fn the_machine_is_looked_at() {
+fn host_checks_match_etcd() {
     let etcd = need!(interop::etcd(Version::V37));
-    need!(network_of_its_own());
+    need!(require_network_namespace());
     let (client, peer) = (Port::reserve(), Port::reserve());
     for (wrapper, args, until) in [
         (&["prlimit", "--nofile=150"][..], vec![], "too low"),
@@ -782,7 +783,7 @@ fn the_machine_is_looked_at() {
         ),
         (&["unshare", "--net"], vec![], "failed to detect"),
     ] {
-        let wrapper = texts(wrapper);
+        let wrapper = strings(wrapper);
         let start = Start {
             wrapper: &wrapper,
             client: &client,
@@ -790,8 +791,8 @@ fn the_machine_is_looked_at() {
             args: &args,
             until,
         };
-        let told = |program: &Path| {
-            let text = start.told(program);
+        let log_line = |binary: &Path| {
+            let text = start.full_log(binary);
             let line = text.lines().find(|line| line.contains(until))?.to_owned();
             let mut map: Map<String, Json> = serde_json::from_str(&line).ok()?;
             for key in ["ts", "caller", "stacktrace"] {
@@ -799,8 +800,8 @@ fn the_machine_is_looked_at() {
             }
             Some(map)
         };
-        let want = told(&etcd);
+        let want = log_line(&etcd);
         assert!(want.is_some(), "{wrapper:?}");
-        assert_eq!(told(&own::etcd()), want, "{wrapper:?}");
+        assert_eq!(log_line(&own::etcd()), want, "{wrapper:?}");
     }
 }

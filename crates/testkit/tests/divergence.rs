@@ -1,7 +1,9 @@
-//! Members of ours and of real etcd apply the same log: afterwards they hold the same, at every revision. The log
-//! comes from random requests to random members: nested transactions, leases that end, compactions, users and roles,
-//! alarms, requests that are refused. Members are killed meanwhile. `STELE_LONG=1` plays more seeds;
-//! `STELE_SEED` and `STELE_REQUESTS` choose one.
+//! Divergence test: Stele and etcd members that apply the same log must have the same state at
+//! every revision.
+//!
+//! The log comes from random requests to random members: nested transactions, expiring leases,
+//! compactions, users and roles, alarms, and rejected requests. Members are killed along the way.
+//! `STELE_LONG=1` runs more seeds; `STELE_SEED` and `STELE_REQUESTS` select a single run.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -16,23 +18,25 @@ use testkit::interop::{self, Version};
 use testkit::rng::Rng;
 use testkit::{Cluster, need, own, wait};
 
-/// Requests between two comparisons.
-const CHECKPOINT: usize = 80;
+/// Number of requests between two comparisons.
+const REQUESTS_PER_CHECKPOINT: usize = 80;
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// The requests that change something and that all releases apply alike. Two errors of upstream are left out. Before
-/// 3.7, members on which nobody waits for a transaction leave its reads out, and with them the failure of a read at a
-/// wrong revision. And 3.5 takes a read that is to be sorted by a field which does not exist, and dies while it applies
-/// that.
-fn fits(request: &Request, old: bool) -> bool {
-    let wrong = |range: &pb::RangeRequest| {
+/// Returns whether a request changes state and is applied identically by all releases in the
+/// cluster.
+///
+/// With `old`, this avoids two etcd bugs. Before 3.7, a member with no waiter for a transaction
+/// skips its reads, and so misses the failure of a read at an invalid revision. And 3.5 accepts a
+/// read with an unknown sort target, then crashes when it applies it.
+fn is_usable(request: &Request, old: bool) -> bool {
+    let is_invalid = |range: &pb::RangeRequest| {
         range.revision != 0 || SortTarget::try_from(range.sort_target).is_err()
     };
     match request {
-        Request::Txn(txn) => !(old && has_read(txn, &wrong)),
+        Request::Txn(txn) => !(old && has_read(txn, &is_invalid)),
         Request::Put(_)
         | Request::Delete(_)
         | Request::Compact(_)
@@ -43,19 +47,19 @@ fn fits(request: &Request, old: bool) -> bool {
     }
 }
 
-/// Whether a transaction has a read like that, at any depth.
-fn has_read(txn: &pb::TxnRequest, like: &dyn Fn(&pb::RangeRequest) -> bool) -> bool {
+/// Returns whether a transaction contains a matching read, at any depth.
+fn has_read(txn: &pb::TxnRequest, predicate: &dyn Fn(&pb::RangeRequest) -> bool) -> bool {
     let mut ops = txn.success.iter().chain(&txn.failure);
     ops.any(|op| match &op.request {
-        Some(Op::RequestRange(range)) => like(range),
-        Some(Op::RequestTxn(inner)) => has_read(inner, like),
+        Some(Op::RequestRange(range)) => predicate(range),
+        Some(Op::RequestTxn(inner)) => has_read(inner, predicate),
         _ => false,
     })
 }
 
-/// What a member knows beside its keys.
+/// A member's state other than its keys.
 #[derive(Debug, PartialEq)]
-struct Known {
+struct Metadata {
     leases: Vec<i64>,
     alarms: Vec<(u64, i32)>,
     users: Vec<(String, Vec<String>)>,
@@ -64,7 +68,7 @@ struct Known {
     enabled: bool,
 }
 
-async fn known(clients: &mut Clients) -> Result<Known, tonic::Status> {
+async fn read_metadata(clients: &mut Clients) -> Result<Metadata, tonic::Status> {
     let leases = clients
         .lease
         .lease_leases(pb::LeaseLeasesRequest {})
@@ -108,14 +112,14 @@ async fn known(clients: &mut Clients) -> Result<Known, tonic::Status> {
     for role in listed.roles {
         let request = pb::AuthRoleGetRequest { role: role.clone() };
         let permissions = auth.role_get(request).await?.into_inner().perm.len();
-        // Releases before 3.6 do not show what root may do.
+        // Releases before 3.6 do not list the permissions of `root`.
         roles.push((role.clone(), if role == "root" { 0 } else { permissions }));
     }
     let status = auth
         .auth_status(pb::AuthStatusRequest {})
         .await?
         .into_inner();
-    Ok(Known {
+    Ok(Metadata {
         leases,
         alarms,
         users,
@@ -125,7 +129,8 @@ async fn known(clients: &mut Clients) -> Result<Known, tonic::Status> {
     })
 }
 
-/// All members hold the same at every revision that is left, and know the same. Gives the number of hashes compared.
+/// Asserts that all members have equal hashes at every uncompacted revision, and equal metadata.
+/// Returns the number of hashes compared.
 async fn compare(cluster: &Cluster, seed: u64) -> usize {
     cluster.assert_same_history().await;
     let mut all = cluster.clients();
@@ -144,17 +149,17 @@ async fn compare(cluster: &Cluster, seed: u64) -> usize {
     loop {
         let mut found = Vec::new();
         for clients in &mut all {
-            // What was done before is applied here, too.
+            // A linearizable read ensures that this member has applied all earlier requests.
             let _ = clients.revision().await;
-            found.push(known(clients).await);
+            found.push(read_metadata(clients).await);
         }
-        let found: Result<Vec<Known>, _> = found.into_iter().collect();
+        let found: Result<Vec<Metadata>, _> = found.into_iter().collect();
         if let Ok(found) = &found
             && found.iter().all(|one| *one == found[0])
         {
             return compared;
         }
-        // A lease may have ended meanwhile.
+        // Retry, because a lease may have expired between the reads.
         assert!(
             start.elapsed() < wait::PATIENCE / 3,
             "seed {seed}: {found:#?}"
@@ -163,12 +168,12 @@ async fn compare(cluster: &Cluster, seed: u64) -> usize {
     }
 }
 
-/// Users, roles and permissions, in random order, many of which are refused.
+/// Sends one random change of users, roles or permissions. Many are rejected.
 async fn auth_change(rng: &mut Rng, clients: &mut Clients) {
     let name = format!("u{}", rng.below(4));
     let role = format!("r{}", rng.below(3));
     let auth = &mut clients.auth;
-    // Whether it is refused is not the point here.
+    // Rejection is as good as success here.
     let _ = match rng.below(8) {
         0 | 1 => {
             let request = pb::AuthUserAddRequest {
@@ -217,7 +222,7 @@ async fn auth_change(rng: &mut Rng, clients: &mut Clients) {
     };
 }
 
-/// A lease that ends by itself, with keys.
+/// Grants a lease that expires soon, and attaches keys to it.
 async fn short_lease(rng: &mut Rng, clients: &mut Clients) {
     let id = 1_000_000 + (rng.bits() >> 40) as i64;
     if clients.grant(id, 1).await.is_err() {
@@ -234,16 +239,16 @@ async fn short_lease(rng: &mut Rng, clients: &mut Clients) {
     }
 }
 
-/// A request with a token.
-fn signed<T>(token: &str, message: T) -> tonic::Request<T> {
+/// Wraps a message in a request that carries `token`.
+fn with_token<T>(token: &str, message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
-    let token = token.parse().expect("a token is text");
+    let token = token.parse().expect("a token is ASCII");
     request.metadata_mut().insert("token", token);
     request
 }
 
-/// Switches auth on, writes as root and as somebody who may not write everything, through all members, and switches
-/// it off.
+/// Enables auth, writes through all members as `root` and as a user with limited permissions, and
+/// disables auth.
 async fn under_auth(cluster: &Cluster, rng: &mut Rng) {
     let mut all = cluster.clients();
     let auth = &mut all[rng.below(3)].auth;
@@ -262,7 +267,7 @@ async fn under_auth(cluster: &Cluster, rng: &mut Rng) {
         range_end: "k3".into(),
     };
     let name = "limited".to_owned();
-    // All but enabling may have been done in an earlier round.
+    // All but the last of these may have been done by an earlier call.
     let _ = auth.user_add(user("root")).await;
     let _ = auth
         .role_add(pb::AuthRoleAddRequest {
@@ -289,11 +294,11 @@ async fn under_auth(cluster: &Cluster, rng: &mut Rng) {
         };
         tokens.push(auth.authenticate(request).await.unwrap().into_inner().token);
     }
-    let mut refused = 0;
-    for round in 0..30 {
+    let mut rejected = 0;
+    for iteration in 0..30 {
         let put = |key: usize| pb::PutRequest {
             key: format!("k{key}").into(),
-            value: format!("auth {round}").into(),
+            value: format!("auth {iteration}").into(),
             ..Default::default()
         };
         let clients = &mut all[rng.below(3)];
@@ -301,7 +306,7 @@ async fn under_auth(cluster: &Cluster, rng: &mut Rng) {
         let result = if rng.chance(50) {
             clients
                 .kv
-                .put(signed(token, put(rng.below(5))))
+                .put(with_token(token, put(rng.below(5))))
                 .await
                 .map(drop)
         } else {
@@ -312,16 +317,16 @@ async fn under_auth(cluster: &Cluster, rng: &mut Rng) {
                 success: vec![op(rng.below(3)), op(3 + rng.below(2))],
                 ..Default::default()
             };
-            clients.kv.txn(signed(token, txn)).await.map(drop)
+            clients.kv.txn(with_token(token, txn)).await.map(drop)
         };
-        refused += usize::from(result.is_err());
+        rejected += usize::from(result.is_err());
     }
-    assert!((1..30).contains(&refused), "{refused} of 30 were refused");
-    let request = signed(&tokens[0], pb::AuthDisableRequest {});
+    assert!((1..30).contains(&rejected), "{rejected} of 30 were rejected");
+    let request = with_token(&tokens[0], pb::AuthDisableRequest {});
     all[0].auth.auth_disable(request).await.unwrap();
 }
 
-/// An alarm comes, requests are refused by all, and it goes.
+/// Raises an alarm and clears it, and sends writes in both states.
 async fn under_alarm(cluster: &Cluster, rng: &mut Rng) {
     let mut all = cluster.clients();
     let member_id = cluster.member_id(rng.below(3)).await;
@@ -335,7 +340,7 @@ async fn under_alarm(cluster: &Cluster, rng: &mut Rng) {
         all[rng.below(3)].maintenance.alarm(request).await.unwrap();
         for key in 0..5 {
             let clients = &mut all[rng.below(3)];
-            // With an alarm: refused, wholly or in part. Without: done.
+            // With the alarm, some or all writes are rejected. Without it, all succeed.
             let put = clients.put(&format!("alarm/{key}"), "x").await;
             let delete = clients.delete(&format!("alarm/{}", key + 1)).await;
             assert!(
@@ -346,20 +351,20 @@ async fn under_alarm(cluster: &Cluster, rng: &mut Rng) {
     }
 }
 
-/// Plays the requests of a seed to random members and compares them all again and again.
-async fn play(programs: &[PathBuf], seed: u64, old: bool) {
-    let mut cluster = Cluster::start(programs, &["--snapshot-count=200"]);
+/// Sends the seed's requests to random members, and compares all members at regular intervals.
+async fn run_seed(binaries: &[PathBuf], seed: u64, old: bool) {
+    let mut cluster = Cluster::start(binaries, &["--snapshot-count=200"]);
     let mut rng = Rng::new(seed);
-    let count = number("STELE_REQUESTS").unwrap_or(300) as usize;
+    let count = env_number("STELE_REQUESTS").unwrap_or(300) as usize;
     let requests: Vec<Request> = generate(seed, count * 2)
         .into_iter()
-        .filter(|request| fits(request, old))
+        .filter(|request| is_usable(request, old))
         .take(count)
         .collect();
     let mut all = cluster.clients();
     let mut watch = WatchLog::open(&all[0]);
     let mut compared = 0;
-    for (place, request) in requests.iter().enumerate() {
+    for (index, request) in requests.iter().enumerate() {
         let at = rng.below(all.len());
         request.send(&mut all[at], &mut watch).await;
         match rng.below(20) {
@@ -367,12 +372,12 @@ async fn play(programs: &[PathBuf], seed: u64, old: bool) {
             3 => short_lease(&mut rng, &mut all[at]).await,
             _ => {}
         }
-        if (place + 1) % CHECKPOINT == 0 || place + 1 == requests.len() {
+        if (index + 1) % REQUESTS_PER_CHECKPOINT == 0 || index + 1 == requests.len() {
             under_alarm(&cluster, &mut rng).await;
             under_auth(&cluster, &mut rng).await;
             compared += compare(&cluster, seed).await;
-            // What is replayed must come out the same.
-            let at = rng.below(programs.len());
+            // Replaying the log must give the same state.
+            let at = rng.below(binaries.len());
             cluster.servers[at].kill();
             cluster.servers[at].restart().unwrap();
             compared += compare(&cluster, seed).await;
@@ -382,36 +387,36 @@ async fn play(programs: &[PathBuf], seed: u64, old: bool) {
         "seed {seed}: {} requests, {compared} hashes compared",
         requests.len()
     );
-    assert!(compared > 100, "hardly anything was compared");
+    assert!(compared > 100, "too few hashes were compared");
 }
 
-async fn seeds(programs: &[PathBuf], old: bool) {
+async fn run_seeds(binaries: &[PathBuf], old: bool) {
     let long = std::env::var_os("STELE_LONG").is_some();
     let fresh = u64::from(std::process::id());
-    let seeds = match (number("STELE_SEED"), long) {
+    let seeds = match (env_number("STELE_SEED"), long) {
         (Some(seed), _) => seed..seed + 1,
         (None, true) => fresh..fresh + 15,
         (None, false) => 1..2,
     };
     for seed in seeds {
-        play(programs, seed, old).await;
+        run_seed(binaries, seed, old).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ours_and_3_7_hold_the_same_at_every_revision() {
+async fn stele_and_3_7_agree_at_every_revision() {
     let real = need!(interop::etcd(Version::V37));
-    seeds(&[own::etcd(), real.clone(), real], false).await;
+    run_seeds(&[own::etcd(), real.clone(), real], false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ours_and_3_6_hold_the_same_at_every_revision() {
+async fn stele_and_3_6_agree_at_every_revision() {
     let real = need!(interop::etcd(Version::V36));
-    seeds(&[own::etcd(), real, own::etcd()], true).await;
+    run_seeds(&[own::etcd(), real, own::etcd()], true).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ours_and_3_5_hold_the_same_at_every_revision() {
+async fn stele_and_3_5_agree_at_every_revision() {
     let real = need!(interop::etcd(Version::V35));
-    seeds(&[real, own::etcd(), own::etcd()], true).await;
+    run_seeds(&[real, own::etcd(), own::etcd()], true).await;
 }

@@ -1,7 +1,9 @@
-//! A server built with failpoints, under a checked load: it panics at each of them, goes on after a restart, and nothing
-//! that was acknowledged is lost. Steps that can fail do so with the text they are given.
+//! Failpoint tests under a checked load. The server panics at each failpoint, recovers after a
+//! restart, and loses no acknowledged write. Operations that can fail return the injected error
+//! message.
 //!
-//! `just failpoints` runs them: the server they need is built for them alone. `STELE_LONG=1` plays many rounds.
+//! Run them with `just failpoints`, because they need a separate server build. `STELE_LONG=1` runs
+//! many repetitions.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -16,40 +18,40 @@ use testkit::rng::Rng;
 use testkit::{Cluster, Server, own, wait};
 use tokio::task::JoinHandle;
 
-/// How a member is made to pass a failpoint.
+/// What makes a member reach a failpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
-    /// The load does it.
+enum Trigger {
+    /// The checked load.
     Load,
-    /// It is started.
+    /// Starting the member.
     Start,
-    /// It is defragmented.
+    /// A defragmentation.
     Defrag,
-    /// It is asked for a list in chunks.
+    /// A streaming range request.
     Stream,
-    /// All members are asked for a lease.
+    /// A lease time-to-live request to every member.
     Lease,
-    /// A member is added and removed.
-    Change,
-    /// Another member is restarted, and connects.
-    Neighbour,
-    /// It was away for so long that it gets a snapshot.
+    /// Adding and removing a member.
+    ConfChange,
+    /// Another member restarts and reconnects.
+    PeerRestart,
+    /// The member lags so far that it receives a snapshot.
     Snapshot,
 }
 
-/// Which member passes it.
+/// The role that a member needs to reach a failpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Who {
+enum Role {
     Any,
     Leader,
     Follower,
 }
 
-use Way::{Change, Defrag, Lease, Load, Neighbour, Snapshot, Start, Stream};
-use Who::{Any, Follower, Leader};
+use Trigger::{ConfChange, Defrag, Lease, Load, PeerRestart, Snapshot, Start, Stream};
+use Role::{Any, Follower, Leader};
 
-/// All failpoints that a panic can be set to.
-const PASSED: &[(&str, Way, Who)] = &[
+/// All failpoints that can be set to panic.
+const PANIC_FAILPOINTS: &[(&str, Trigger, Role)] = &[
     ("raftBeforeLeaderSend", Load, Leader),
     ("raftBeforeFollowerSend", Load, Follower),
     ("raftBeforeSaveSnap", Snapshot, Follower),
@@ -66,7 +68,7 @@ const PASSED: &[(&str, Way, Who)] = &[
     ("applyBeforeOpenSnapshot", Snapshot, Follower),
     ("applyAfterOpenSnapshot", Snapshot, Follower),
     ("beforeApplyOneEntryNormal", Load, Any),
-    ("beforeApplyOneConfChange", Change, Any),
+    ("beforeApplyOneConfChange", ConfChange, Any),
     ("beforeCommit", Load, Any),
     ("afterCommit", Load, Any),
     ("commitBeforePreCommitHook", Load, Any),
@@ -91,18 +93,18 @@ const PASSED: &[(&str, Way, Who)] = &[
     ("beforeServeHTTPLeaseRenew", Load, Leader),
     ("beforeCheckpointInLeaseRenew", Load, Leader),
     ("raftDropHeartbeat", Load, Any),
-    ("afterIsMemberExist", Neighbour, Any),
+    ("afterIsMemberExist", PeerRestart, Any),
     ("beforePublishing", Start, Any),
     ("beforeSyncDataPages", Load, Any),
     ("beforeSyncMetaPage", Load, Any),
     ("beforeBucketPut", Load, Any),
-    // Both once more, since these leave most behind.
+    // Repeat these two with other triggers, because they leave the most partial state on disk.
     ("beforeSyncMetaPage", Defrag, Any),
     ("walBeforeSync", Start, Any),
 ];
 
-/// Those that make a step fail.
-const TEXTS: [&str; 9] = [
+/// Failpoints that make an operation return an error.
+const ERROR_FAILPOINTS: [&str; 9] = [
     "defragOpenFileError",
     "defragdbFail",
     "beforeWriteMetaError",
@@ -114,14 +116,14 @@ const TEXTS: [&str; 9] = [
     "munlockError",
 ];
 
-/// Those that a member without others never passes.
-fn needs_others(name: &str, way: Way, who: Who) -> bool {
+/// Returns whether a failpoint is unreachable in a single-member cluster.
+fn needs_peers(name: &str, trigger: Trigger, role: Role) -> bool {
     let forwarded = [
         "beforeLookupWhenForwardLeaseTimeToLive",
         "beforeServeHTTPLeaseRenew",
         "raftDropHeartbeat",
     ];
-    who == Follower || matches!(way, Snapshot | Neighbour) || forwarded.contains(&name)
+    role == Follower || matches!(trigger, Snapshot | PeerRestart) || forwarded.contains(&name)
 }
 
 const ARGS: [&str; 3] = [
@@ -130,19 +132,19 @@ const ARGS: [&str; 3] = [
     "--compaction-batch-limit=20",
 ];
 
-/// Goes on provoking until it is aborted.
-fn provoke(cluster: &Cluster, at: usize, way: Way) -> JoinHandle<()> {
+/// Spawns a task that repeats the trigger until it is aborted.
+fn provoke(cluster: &Cluster, at: usize, trigger: Trigger) -> JoinHandle<()> {
     let urls: Vec<String> = cluster.servers.iter().map(Server::url).collect();
-    let nobody = Port::reserve();
+    let unused_port = Port::reserve();
     tokio::spawn(async move {
         let all: Vec<Clients> = urls.iter().map(|url| Clients::new(url)).collect();
-        let mut one = all[at].clone();
+        let mut target = all[at].clone();
         loop {
-            // It fails as soon as it has worked.
-            match way {
+            // Errors are ignored: the call fails once the failpoint has fired.
+            match trigger {
                 Defrag => {
                     let request = pb::DefragmentRequest {};
-                    let _ = one.maintenance.defragment(request).await;
+                    let _ = target.maintenance.defragment(request).await;
                 }
                 Stream => {
                     let request = pb::RangeRequest {
@@ -150,26 +152,26 @@ fn provoke(cluster: &Cluster, at: usize, way: Way) -> JoinHandle<()> {
                         range_end: vec![0].into(),
                         ..Default::default()
                     };
-                    let _ = one.kv.range_stream(request).await;
+                    let _ = target.kv.range_stream(request).await;
                 }
                 Lease => {
                     for mut clients in all.clone() {
                         let _ = clients.time_to_live(4711).await;
                     }
                 }
-                Change => {
+                ConfChange => {
                     for clients in all.clone() {
-                        change_members(clients, nobody.number()).await;
+                        change_members(clients, unused_port.number()).await;
                     }
                 }
-                Load | Start | Neighbour | Snapshot => {}
+                Load | Start | PeerRestart | Snapshot => {}
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     })
 }
 
-/// Adds a learner that never comes, and removes it.
+/// Adds a learner that never starts, and removes it.
 async fn change_members(mut clients: Clients, port: u16) {
     let request = pb::MemberAddRequest {
         peer_urls: vec![format!("http://127.0.0.1:{port}")],
@@ -179,7 +181,8 @@ async fn change_members(mut clients: Clients, port: u16) {
     remove_learners(&mut clients).await;
 }
 
-/// Removes what is no voter; how many members there were, if that is known.
+/// Removes all learners. Returns the number of members before the removal, if the list request
+/// succeeded.
 async fn remove_learners(clients: &mut Clients) -> Option<usize> {
     let request = pb::MemberListRequest { linearizable: true };
     let list = clients.cluster.member_list(request).await.ok()?;
@@ -191,11 +194,11 @@ async fn remove_learners(clients: &mut Clients) -> Option<usize> {
     Some(members.len())
 }
 
-/// Waits until a member has ended by this failpoint, and starts it again.
-fn buried(cluster: &mut Cluster, at: usize, name: &str) {
+/// Waits until a member has panicked at the failpoint `name`, and restarts it.
+fn restart_after_panic(cluster: &mut Cluster, at: usize, name: &str) {
     let server = &mut cluster.servers[at];
     let status = server.wait_exit(wait::PATIENCE);
-    let status = status.unwrap_or_else(|| panic!("member {at} never passes {name}"));
+    let status = status.unwrap_or_else(|| panic!("member {at} never reached {name}"));
     assert_eq!(status.code(), Some(2), "{name}: {status}");
     let last = format!("panic: failpoint panic: {name}");
     assert!(server.log().lines().any(|line| line == last), "{name}");
@@ -203,45 +206,46 @@ fn buried(cluster: &mut Cluster, at: usize, name: &str) {
     server.start_again();
 }
 
-/// Starts a member again with a failpoint that panics.
+/// Restarts a member with the failpoint `name` set to panic.
 fn start_with(cluster: &mut Cluster, at: usize, name: &str) {
     cluster.servers[at].kill();
     cluster.servers[at].set_env("GOFAIL_FAILPOINTS", &format!("{name}=panic"));
     cluster.servers[at].start_again();
 }
 
-/// The same after it was away for long. A leader keeps its log for half a minute after it has sent a snapshot; until then members
-/// come back without one.
+/// Like `start_with`, but after the member has lagged enough to need a snapshot. Retries, because a
+/// leader retains its log for 30 seconds after sending a snapshot, and members catch up from the
+/// log meanwhile.
 async fn get_snapshot(cluster: &mut Cluster, load: &Checked, at: usize, name: &str) {
-    const COMES_BACK: Duration = Duration::from_secs(5);
+    const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
     let start = Instant::now();
     while start.elapsed() < wait::PATIENCE {
         cluster.servers[at].kill();
         load.go_on(600).await;
         start_with(cluster, at, name);
         let server = &mut cluster.servers[at];
-        let ended = || wait::until(COMES_BACK, || server.exited());
-        if tokio::task::block_in_place(ended).is_some() {
+        let exited = || wait::until(EXIT_TIMEOUT, || server.exited());
+        if tokio::task::block_in_place(exited).is_some() {
             return;
         }
     }
 }
 
-/// A member dies at a failpoint, and comes back.
-async fn die(cluster: &mut Cluster, load: &Checked, at: usize, (name, way): (&str, Way)) {
+/// Crashes a member at a failpoint and waits until it has recovered.
+async fn crash_and_recover(cluster: &mut Cluster, load: &Checked, at: usize, (name, trigger): (&str, Trigger)) {
     let start = Instant::now();
-    match way {
+    match trigger {
         Start => start_with(cluster, at, name),
         Snapshot => get_snapshot(cluster, load, at, name).await,
         _ => cluster.servers[at].failpoints().set(name, "panic"),
     }
     let other = (at + 1) % cluster.servers.len();
-    if way == Neighbour {
+    if trigger == PeerRestart {
         cluster.servers[other].start_again();
     }
-    let provoking = provoke(cluster, at, way);
+    let provoking = provoke(cluster, at, trigger);
     tokio::task::block_in_place(|| {
-        buried(cluster, at, name);
+        restart_after_panic(cluster, at, name);
         for at in [at, other] {
             let ready = cluster.servers[at].wait_ready();
             ready.unwrap_or_else(|error| panic!("after {name}: {error}"));
@@ -250,28 +254,28 @@ async fn die(cluster: &mut Cluster, load: &Checked, at: usize, (name, way): (&st
     provoking.abort();
     load.go_on(50).await;
     let took = start.elapsed().as_secs_f64();
-    println!("member {at} died at {name} and is back after {took:.1} s");
+    println!("member {at} panicked at {name} and recovered after {took:.1} s");
 }
 
 fn start(members: usize) -> Cluster {
-    let program = own::etcd_with_failpoints();
-    Cluster::start_as(&vec![program; members], &ARGS, testkit::Builder::failpoints)
+    let binary = own::etcd_with_failpoints();
+    Cluster::start_as(&vec![binary; members], &ARGS, testkit::Builder::failpoints)
 }
 
-/// The learner that was added last may still be there.
-async fn only_voters(cluster: &Cluster) {
+/// Removes any learner that the last membership change left behind.
+async fn wait_for_only_voters(cluster: &Cluster) {
     let start = Instant::now();
     let mut clients = Clients::new(&cluster.servers[0].url());
     while remove_learners(&mut clients).await != Some(cluster.servers.len()) {
-        assert!(start.elapsed() < wait::PATIENCE, "a learner stays");
+        assert!(start.elapsed() < wait::PATIENCE, "a learner remains");
     }
 }
 
-/// The failpoints of one round: all, in long mode many times over in any order.
-fn plan(alone: bool) -> Vec<(&'static str, Way, Who)> {
-    let possible = PASSED
+/// Returns the failpoints to test: each once, followed in long mode by many random repetitions.
+fn plan(single_member: bool) -> Vec<(&'static str, Trigger, Role)> {
+    let possible = PANIC_FAILPOINTS
         .iter()
-        .filter(|(name, way, who)| !alone || !needs_others(name, *way, *who));
+        .filter(|(name, trigger, role)| !single_member || !needs_peers(name, *trigger, *role));
     let mut plan: Vec<_> = possible.copied().collect();
     if std::env::var_os("STELE_LONG").is_some() {
         let mut rng = Rng::new(u64::from(std::process::id()));
@@ -282,61 +286,61 @@ fn plan(alone: bool) -> Vec<(&'static str, Way, Who)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs a server of its own: just failpoints"]
-async fn a_lone_member_panics_at_each_failpoint() {
+#[ignore = "needs the failpoint build: just failpoints"]
+async fn single_member_recovers_from_panic_at_each_failpoint() {
     let mut cluster = start(1);
     let load = Checked::start(&cluster, Config::default()).await;
     load.go_on(200).await;
-    for (name, way, _) in plan(true) {
-        die(&mut cluster, &load, 0, (name, way)).await;
+    for (name, trigger, _) in plan(true) {
+        crash_and_recover(&mut cluster, &load, 0, (name, trigger)).await;
     }
     load.stop().await.assert_right();
-    only_voters(&cluster).await;
+    wait_for_only_voters(&cluster).await;
     let before = cluster.hashes().await;
     cluster.servers[0].restart().unwrap();
     assert_eq!(cluster.hashes().await, before);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs a server of its own: just failpoints"]
-async fn a_member_of_three_panics_at_each_failpoint() {
+#[ignore = "needs the failpoint build: just failpoints"]
+async fn three_members_recover_from_panic_at_each_failpoint() {
     let mut cluster = start(3);
     let load = Checked::start(&cluster, Config::default()).await;
     load.go_on(200).await;
-    for (turn, (name, way, who)) in plan(false).into_iter().enumerate() {
+    for (index, (name, trigger, role)) in plan(false).into_iter().enumerate() {
         let leader = cluster.leader().await;
-        let at = match who {
-            Any => turn % 3,
+        let at = match role {
+            Any => index % 3,
             Leader => leader,
-            Follower => (leader + 1 + turn % 2) % 3,
+            Follower => (leader + 1 + index % 2) % 3,
         };
-        die(&mut cluster, &load, at, (name, way)).await;
+        crash_and_recover(&mut cluster, &load, at, (name, trigger)).await;
     }
     load.stop().await.assert_right();
-    only_voters(&cluster).await;
+    wait_for_only_voters(&cluster).await;
     cluster.assert_same_history().await;
 }
 
-/// The names are those of etcd's, and each of them is tried here.
+/// The server lists exactly the failpoints that this file tests. Their names are etcd's.
 #[test]
-#[ignore = "needs a server of its own: just failpoints"]
-fn every_failpoint_is_listed_and_tried() {
+#[ignore = "needs the failpoint build: just failpoints"]
+fn every_failpoint_is_listed_and_tested() {
     let cluster = start(1);
     let listed = cluster.servers[0].failpoints().names();
-    let tried = PASSED.iter().map(|(name, ..)| *name).chain(TEXTS);
+    let tried = PANIC_FAILPOINTS.iter().map(|(name, ..)| *name).chain(ERROR_FAILPOINTS);
     let tried: BTreeSet<&str> = tried.collect();
     let listed: BTreeSet<&str> = listed.iter().map(String::as_str).collect();
     assert_eq!(listed, tried);
 }
 
-fn one() -> testkit::Builder {
+fn builder() -> testkit::Builder {
     Server::builder(own::etcd_with_failpoints()).failpoints()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs a server of its own: just failpoints"]
-async fn a_defragmentation_fails_with_its_text_and_does_no_harm() {
-    let server = one().start().unwrap();
+#[ignore = "needs the failpoint build: just failpoints"]
+async fn failed_defragmentation_reports_error_and_keeps_data() {
+    let server = builder().start().unwrap();
     let mut clients = Clients::new(&server.url());
     clients.put("a", "1").await.unwrap();
     for name in ["defragOpenFileError", "defragdbFail"] {
@@ -353,8 +357,8 @@ async fn a_defragmentation_fails_with_its_text_and_does_no_harm() {
     }
 }
 
-/// Writes until the server ends; the last value that was acknowledged.
-async fn write_until_the_end(server: &mut Server) -> Option<usize> {
+/// Writes until the server exits. Returns the number of the last acknowledged write.
+async fn write_until_exit(server: &mut Server) -> Option<usize> {
     let mut clients = Clients::new(&server.url());
     let mut last = None;
     let start = Instant::now();
@@ -366,20 +370,20 @@ async fn write_until_the_end(server: &mut Server) -> Option<usize> {
         if server.wait_exit(Duration::from_millis(20)).is_some() {
             return last;
         }
-        assert!(start.elapsed() < wait::PATIENCE, "it goes on and on");
+        assert!(start.elapsed() < wait::PATIENCE, "the server did not exit");
     }
     last
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs a server of its own: just failpoints"]
-async fn a_database_that_cannot_be_written_ends_the_member_and_loses_nothing() {
+#[ignore = "needs the failpoint build: just failpoints"]
+async fn database_write_error_stops_member_without_data_loss() {
     for name in ["beforeWriteMetaError", "lackOfDiskSpace", "resizeFileError"] {
-        let mut server = one().start().unwrap();
+        let mut server = builder().start().unwrap();
         server
             .failpoints()
             .set(name, "return(\"some random error\")");
-        let last = write_until_the_end(&mut server).await;
+        let last = write_until_exit(&mut server).await;
         let log = server.log();
         assert!(log.contains("failed to commit tx"), "{name}: {log}");
         assert!(log.contains("some random error"), "{name}");
@@ -392,21 +396,21 @@ async fn a_database_that_cannot_be_written_ends_the_member_and_loses_nothing() {
 }
 
 #[test]
-#[ignore = "needs a server of its own: just failpoints"]
-fn a_database_that_cannot_be_mapped_or_locked_is_not_served() {
+#[ignore = "needs the failpoint build: just failpoints"]
+fn mmap_or_mlock_error_prevents_start() {
     for name in ["mapError", "unmapError", "mlockError", "munlockError"] {
         let terms = format!("{name}=return(\"some random error\")");
-        let start = one().env("GOFAIL_FAILPOINTS", &terms).arg("--memory-mlock");
+        let start = builder().env("GOFAIL_FAILPOINTS", &terms).arg("--memory-mlock");
         let error = start.start().unwrap_err().to_string();
         assert!(error.contains("some random error"), "{name}: {error}");
     }
 }
 
-/// A watch whose answers are held back for an hour.
+/// Watch responses that sleep for an hour at a failpoint do not block other clients.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs a server of its own: just failpoints"]
-async fn a_task_that_sleeps_holds_up_nobody_else() {
-    let server = one().start().unwrap();
+#[ignore = "needs the failpoint build: just failpoints"]
+async fn sleeping_failpoint_does_not_block_other_clients() {
+    let server = builder().start().unwrap();
     let mut clients = Clients::new(&server.url());
     let mut streams = Vec::new();
     for _ in 0..8 {
@@ -419,33 +423,35 @@ async fn a_task_that_sleeps_holds_up_nobody_else() {
     let failpoints = server.failpoints();
     failpoints.set("beforeSendWatchResponse", "sleep(\"1h\")");
     clients.put("a", "1").await.unwrap();
-    let limit = wait::PATIENCE;
-    wait::until(limit, || {
+    let timeout = wait::PATIENCE;
+    wait::until(timeout, || {
         (failpoints.count("beforeSendWatchResponse") == 8).then_some(())
     })
-    .expect("all watches are held up");
+    .expect("all watches are blocked");
     for number in 0..100 {
-        // On new connections, so that every frontend has some.
+        // Use new connections, to reach every frontend thread.
         let mut clients = Clients::new(&server.url());
         let value = number.to_string();
         let put = clients.put("b", &value);
-        tokio::time::timeout(limit, put).await.unwrap().unwrap();
+        tokio::time::timeout(timeout, put).await.unwrap().unwrap();
     }
 }
 
-/// Upstream issue 18055: a snapshot came while the one before it waited to be applied, and its database was taken away.
+/// etcd issue 18055: a second snapshot arrived while the first was waiting to be applied, and the
+/// first one's database file was removed.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs a server of its own: just failpoints"]
-async fn issue_18055_a_second_snapshot_comes_before_the_first_is_applied() {
+#[ignore = "needs the failpoint build: just failpoints"]
+async fn issue_18055_second_snapshot_arrives_before_first_is_applied() {
     let args = ["--snapshot-count=5", "--snapshot-catchup-entries=1"];
-    let program = own::etcd_with_failpoints();
-    let mut cluster = Cluster::start_as(&vec![program; 3], &args, testkit::Builder::failpoints);
+    let binary = own::etcd_with_failpoints();
+    let mut cluster = Cluster::start_as(&vec![binary; 3], &args, testkit::Builder::failpoints);
     let load = Checked::start(&cluster, Config::default()).await;
     let late = (cluster.leader().await + 1) % 3;
     let received = |server: &Server| server.log().matches("received and saved database").count();
     let terms = "applyBeforeOpenSnapshot=1*sleep(\"50s\")";
     cluster.servers[late].set_env("GOFAIL_FAILPOINTS", terms);
-    // A leader that has recently sent any snapshot keeps its log, and the member catches up from that. Then try again.
+    // A leader that has recently sent a snapshot retains its log, and the member catches up from
+    // that. Retry in that case.
     let first_attempt = Instant::now();
     let start = loop {
         let server = &mut cluster.servers[late];
@@ -454,30 +460,31 @@ async fn issue_18055_a_second_snapshot_comes_before_the_first_is_applied() {
         server.start_again();
         let start = Instant::now();
         while received(server) == 0 && !server.log().contains("ready to serve client requests") {
-            assert!(start.elapsed() < wait::PATIENCE, "it does not catch up");
+            assert!(start.elapsed() < wait::PATIENCE, "the member does not catch up");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         if received(server) > 0 {
             break start;
         }
         let is_in_time = first_attempt.elapsed() < wait::PATIENCE;
-        assert!(is_in_time, "no snapshot comes");
+        assert!(is_in_time, "no snapshot arrived");
     };
     load.go_on(200).await;
-    // It stands still until the leader, which keeps its log for half a minute after a snapshot, has gone on without it.
+    // Pause the member until the leader has compacted its log, which it retains for 30 seconds
+    // after a snapshot.
     cluster.servers[late].pause();
     tokio::time::sleep(Duration::from_secs(32)).await;
     load.go_on(200).await;
     cluster.servers[late].resume();
     while received(&cluster.servers[late]) < 2 {
-        assert!(start.elapsed() < wait::PATIENCE, "no second one comes");
+        assert!(start.elapsed() < wait::PATIENCE, "no second snapshot arrived");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     cluster.servers[late].wait_ready().unwrap();
     let log = cluster.servers[late].log_with("applied snapshot");
     let first = log.find("applied snapshot").unwrap();
     let before = log[..first].matches("received and saved database").count();
-    assert!(before > 1, "the second one came too late to matter");
+    assert!(before > 1, "the second snapshot arrived too late");
     load.go_on(200).await;
     load.stop().await.assert_right();
     cluster.assert_same_history().await;

@@ -1,6 +1,6 @@
-//! Faults of disks and of people under a checked load: a disk that is full, members that die in the middle of
-//! maintenance, one that loses its directory and is replaced; also with users and TLS everywhere. `STELE_LONG=1` plays
-//! more rounds.
+//! Disk and operator faults under a checked load: a full disk, members killed during maintenance,
+//! and a member that loses its data directory and is replaced. Some run with auth and TLS enabled.
+//! `STELE_LONG=1` runs more repetitions.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -20,8 +20,8 @@ use tls::TlsFiles;
 use tokio::task::JoinHandle;
 use tonic::Code;
 
-/// Rounds of a scenario: few in CI.
-fn rounds(long: usize) -> usize {
+/// Returns how often to repeat a scenario: `long` times with `STELE_LONG`, otherwise once.
+fn repetitions(long: usize) -> usize {
     if std::env::var_os("STELE_LONG").is_some() {
         long
     } else {
@@ -29,7 +29,7 @@ fn rounds(long: usize) -> usize {
     }
 }
 
-/// The member goes on with its directory on another file system.
+/// Moves a member's data directory to `mount` and restarts the member.
 fn move_to(server: &mut Server, mount: &Tmpfs) {
     server.stop();
     let (old, new) = (server.data_dir().to_path_buf(), mount.path().join("data"));
@@ -39,7 +39,7 @@ fn move_to(server: &mut Server, mount: &Tmpfs) {
     server.restart().unwrap();
 }
 
-/// Writes a file that takes all the space there is.
+/// Fills all free space of `mount` with one file.
 fn fill(mount: &Tmpfs) {
     let mut file = File::create(mount.path().join("filler")).unwrap();
     for size in [1 << 20, 4096, 1] {
@@ -48,20 +48,20 @@ fn fill(mount: &Tmpfs) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_ends_one_member_and_loses_nothing() {
+async fn full_disk_stops_one_member_without_data_loss() {
     let mount = need!(Tmpfs::mount(300));
-    let program = own::etcd();
-    let mut cluster = Cluster::start(&[&program, &program, &program], &["--snapshot-count=500"]);
+    let binary = own::etcd();
+    let mut cluster = Cluster::start(&[&binary, &binary, &binary], &["--snapshot-count=500"]);
     move_to(&mut cluster.servers[0], &mount);
     let load = Checked::start(&cluster, Config::default()).await;
-    for round in 0..rounds(30) {
-        // Also while it leads.
-        cluster.move_leader(round % 2).await;
+    for iteration in 0..repetitions(30) {
+        // Test the member as both leader and follower.
+        cluster.move_leader(iteration % 2).await;
         load.go_on(200).await;
         fill(&mount);
         let server = &mut cluster.servers[0];
         let status = tokio::task::block_in_place(|| server.wait_exit(wait::PATIENCE));
-        assert!(!status.expect("it ends").success());
+        assert!(!status.expect("the member exits").success());
         load.go_on(200).await;
         fs::remove_file(mount.path().join("filler")).unwrap();
         cluster.servers[0].restart().unwrap();
@@ -71,8 +71,8 @@ async fn a_full_disk_ends_one_member_and_loses_nothing() {
     cluster.assert_same_history().await;
 }
 
-/// Three members that speak TLS with everybody and know each client by its certificate; the clients of the test are
-/// root.
+/// Three members with client and peer TLS and certificate authentication. The test's clients are
+/// `root`.
 struct Secured {
     cluster: Cluster,
     _tunnels: Tunnels,
@@ -81,10 +81,10 @@ struct Secured {
 
 async fn secured() -> Secured {
     let files = TempDir::new().unwrap();
-    let authority = Authority::new("authority");
-    let ca = authority.write(files.path(), "ca.crt");
-    let server = authority.issue(files.path(), "server", "server");
-    let root = authority.issue(files.path(), "root", "root");
+    let issuer = Authority::new("authority");
+    let ca = issuer.write(files.path(), "ca.crt");
+    let server = issuer.issue(files.path(), "server", "server");
+    let root = issuer.issue(files.path(), "root", "root");
     let mut args = vec![
         "--snapshot-count=100".to_owned(),
         "--snapshot-catchup-entries=20".to_owned(),
@@ -95,8 +95,8 @@ async fn secured() -> Secured {
         args.push(format!("--{prefix}client-cert-auth"));
     }
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let programs = vec![own::etcd(); 3];
-    let mut cluster = Cluster::start_secure_as(&programs, &args, Builder::secure_clients);
+    let binaries = vec![own::etcd(); 3];
+    let mut cluster = Cluster::start_secure_as(&binaries, &args, Builder::secure_clients);
     let certificates = TlsFiles {
         cert: root.cert,
         key: root.key,
@@ -104,7 +104,7 @@ async fn secured() -> Secured {
         ..TlsFiles::default()
     };
     let tunnels = Tunnels::before(&mut cluster, &certificates).await;
-    enable_users(&cluster).await;
+    enable_auth(&cluster).await;
     Secured {
         cluster,
         _tunnels: tunnels,
@@ -112,7 +112,7 @@ async fn secured() -> Secured {
     }
 }
 
-async fn enable_users(cluster: &Cluster) {
+async fn enable_auth(cluster: &Cluster) {
     let mut clients = Clients::new(&cluster.servers[0].url());
     let root = pb::AuthUserAddRequest {
         name: "root".into(),
@@ -129,22 +129,22 @@ async fn enable_users(cluster: &Cluster) {
     clients.auth.auth_enable(enable).await.unwrap();
 }
 
-/// Defragments a member and saves snapshots of it, again and again until this is aborted.
+/// Spawns a task that repeatedly defragments a member and saves its snapshot, until aborted.
 fn maintain(cluster: &Cluster, at: usize) -> JoinHandle<()> {
     let clients = Clients::new(&cluster.servers[at].url());
     tokio::spawn(async move {
         let (mut one, mut other) = (clients.clone(), clients);
         let defragment = async {
             loop {
-                // It fails when the member is gone, which is what it is for.
+                // This fails when the member is killed, as intended.
                 let _ = one.maintenance.defragment(pb::DefragmentRequest {}).await;
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
         let save = async {
             loop {
-                if let Ok(answer) = other.maintenance.snapshot(pb::SnapshotRequest {}).await {
-                    let mut chunks = answer.into_inner();
+                if let Ok(response) = other.maintenance.snapshot(pb::SnapshotRequest {}).await {
+                    let mut chunks = response.into_inner();
                     while matches!(chunks.message().await, Ok(Some(_))) {}
                 }
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -154,23 +154,24 @@ fn maintain(cluster: &Cluster, at: usize) -> JoinHandle<()> {
     })
 }
 
-/// A member loses its directory, is removed, and comes back as a new one at the same place.
+/// Deletes a member's data directory, removes the member, and adds it as a new member with the same
+/// URLs.
 async fn replace(cluster: &mut Cluster, at: usize) {
     let id = cluster.member_id(at).await;
     cluster.servers[at].kill();
     let other = (at + 1) % cluster.servers.len();
     let mut clients = Clients::new(&cluster.servers[other].url());
     let start = Instant::now();
-    // Refused while the others have not been connected for long enough.
+    // The request is rejected until the other members have been connected for long enough.
     let members = loop {
         let remove = pb::MemberRemoveRequest { id };
         match clients.cluster.member_remove(remove).await {
-            Ok(answer) => break answer.into_inner().members,
-            // An earlier try worked, and its answer was lost.
+            Ok(response) => break response.into_inner().members,
+            // An earlier attempt succeeded, but its response was lost.
             Err(error) if error.code() == Code::NotFound => {
                 let list = pb::MemberListRequest::default();
-                let answer = clients.cluster.member_list(list).await.unwrap();
-                break answer.into_inner().members;
+                let response = clients.cluster.member_list(list).await.unwrap();
+                break response.into_inner().members;
             }
             Err(error) => assert!(start.elapsed() < wait::PATIENCE, "{error}"),
         }
@@ -185,7 +186,7 @@ async fn replace(cluster: &mut Cluster, at: usize) {
         };
         match clients.cluster.member_add(add).await {
             Ok(_) => break,
-            // The same.
+            // An earlier attempt succeeded, but its response was lost.
             Err(error) if error.message() == "etcdserver: Peer URLs already exists" => break,
             Err(error) => assert!(start.elapsed() < wait::PATIENCE, "{error}"),
         }
@@ -198,16 +199,16 @@ async fn replace(cluster: &mut Cluster, at: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_with_users_and_tls_die_in_maintenance_and_are_replaced() {
+async fn secured_cluster_survives_kills_during_maintenance_and_replacement() {
     let mut secured = secured().await;
     let cluster = &mut secured.cluster;
     let load = Checked::start(cluster, Config::default()).await;
-    for round in 0..rounds(30) * 3 {
+    for iteration in 0..repetitions(30) * 3 {
         load.go_on(150).await;
-        let at = if round % 2 == 0 {
+        let at = if iteration % 2 == 0 {
             cluster.leader().await
         } else {
-            round % 3
+            iteration % 3
         };
         let busy = maintain(cluster, at);
         load.go_on(100).await;
@@ -215,7 +216,7 @@ async fn members_with_users_and_tls_die_in_maintenance_and_are_replaced() {
         busy.abort();
         load.go_on(100).await;
         cluster.servers[at].restart().unwrap();
-        if round % 3 == 2 {
+        if iteration % 3 == 2 {
             cluster.assert_same_history().await;
             replace(cluster, at).await;
         }

@@ -1,6 +1,8 @@
-//! Go's clientv3 of many years, each release with a gRPC library of its time, runs `interop/go/scenario.go` against our server.
+//! Go client compatibility: runs `interop/go/scenario.go` against Stele with several clientv3
+//! releases, each with its contemporary gRPC library.
 //!
-//! To build them all takes a minute, so the test command plays the oddest one, and `just clients` the others, too.
+//! Building them all takes a minute, so `cargo test` runs only the most unusual one. `just clients`
+//! runs the others too.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -11,10 +13,10 @@ use std::process::Command;
 use testkit::foreign::{self, Setting};
 use testkit::{Server, Skip, cache, need, own};
 
-/// Where the library is since 3.5, and where the scenario looks for it.
+/// The import path of clientv3 since 3.5, as written in the scenario.
 const LIBRARY: &str = "go.etcd.io/etcd/client/v3";
 
-/// The scenario, built with the pins of a release whose library has this import path.
+/// Builds the scenario with the pinned modules of `release`, whose import path is `library`.
 fn scenario(release: &str, library: &str) -> Result<PathBuf, Skip> {
     let source = cache::workspace().join("interop/go");
     let home = cache::dir(&format!("go-client-{release}"));
@@ -29,28 +31,28 @@ fn scenario(release: &str, library: &str) -> Result<PathBuf, Skip> {
     Ok(home.join("scenario"))
 }
 
-fn play(release: &str, library: &str) {
+fn run_scenario(release: &str, library: &str) {
     println!("client {release}");
-    let program = need!(scenario(release, library));
+    let binary = need!(scenario(release, library));
     for setting in [Setting::open, Setting::encrypted] {
         let parts = ["keys", "watches", "leases", "maintenance"];
-        setting(Server::builder(own::etcd())).play(Command::new(&program), &parts);
+        setting(Server::builder(own::etcd())).play(Command::new(&binary), &parts);
     }
 }
 
-/// It takes the name of its resolver for that of the server.
+/// clientv3 3.5.0 uses its resolver's name as the server name.
 #[test]
-fn the_client_of_kubernetes_1_22_does_its_work() {
-    play("3.5.0", LIBRARY);
+fn client_of_kubernetes_1_22_passes_scenario() {
+    run_scenario("3.5.0", LIBRARY);
 }
 
 #[test]
-fn clients_from_3_3_to_3_7_do_their_work() {
+fn clients_from_3_3_to_3_7_pass_scenario() {
     if !foreign::insist() {
-        return println!("skipped: played by `just clients`");
+        return println!("skipped: run by `just clients`");
     }
-    play("3.3.27", "github.com/coreos/etcd/clientv3");
-    play("3.4.15", "go.etcd.io/etcd/clientv3");
-    play("3.5.35", LIBRARY);
-    play("3.7.4", LIBRARY);
+    run_scenario("3.3.27", "github.com/coreos/etcd/clientv3");
+    run_scenario("3.4.15", "go.etcd.io/etcd/clientv3");
+    run_scenario("3.5.35", LIBRARY);
+    run_scenario("3.7.4", LIBRARY);
 }

@@ -1,5 +1,5 @@
-//! The conformance suite of HTTP/2, h2spec, played to ours and to real etcd. Where ours does not do what the suite wants,
-//! clients are served that etcd serves, and each such place has its reason here.
+//! HTTP/2 conformance: runs h2spec against Stele and etcd. Stele deviates only where etcd does, in
+//! order to serve the same clients. Each deviation is listed here with its reason.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,15 +8,15 @@ use std::process::Command;
 use testkit::interop::{self, Version};
 use testkit::{Server, Skip, need, own};
 
-/// Cases that are decided otherwise on purpose, because grpc-go decides them so, too.
-const OTHERWISE: [(&str, &str); 7] = [
+/// Cases that fail on purpose because grpc-go behaves the same way, each with the reason.
+const DEVIATIONS: [(&str, &str); 7] = [
     (
         "8.1.2.2 Sends a HEADERS frame that contains the TE header field with any value other than \"trailers\"",
-        "proxies forward what their own client said",
+        "proxies forward their client's value",
     ),
     (
         "8.1.2.3 Sends a HEADERS frame with empty \":path\" pseudo-header field",
-        "the answer says that no method has this name",
+        "the response reports an unknown method",
     ),
     (
         "8.1.2.3 Sends a HEADERS frame that omits \":scheme\" pseudo-header field",
@@ -25,12 +25,12 @@ const OTHERWISE: [(&str, &str); 7] = [
     (
         "8.1.2.6 Sends a HEADERS frame with the \"content-length\" header field which does not equal the DATA frame \
          payload length",
-        "messages have lengths of their own; proxies that change them forget this one",
+        "gRPC messages carry their own length; proxies that rewrite them leave this one stale",
     ),
     (
         "8.1.2.6 Sends a HEADERS frame with the \"content-length\" header field which does not equal the sum of the \
          multiple DATA frames payload length",
-        "the same",
+        "as above",
     ),
     (
         "2 Sends a WINDOW_UPDATE frame on half-closed (remote) stream",
@@ -38,16 +38,16 @@ const OTHERWISE: [(&str, &str); 7] = [
     ),
     (
         "2 Sends a PRIORITY frame on half-closed (remote) stream",
-        "the same",
+        "as above",
     ),
 ];
 
-/// Passes only when the second frame comes before the answer, which ends the stream.
-const RACE: &str = "6.9.1 Sends multiple WINDOW_UPDATE frames increasing the flow control window to above 2^31-1 on a stream";
+/// A racy case: it passes only if the second frame arrives before the response closes the stream.
+const RACY_CASE: &str = "6.9.1 Sends multiple WINDOW_UPDATE frames increasing the flow control window to above 2^31-1 on a stream";
 
-/// The cases that a server does not pass.
-fn failed(suite: &Path, program: &Path) -> BTreeSet<String> {
-    let server = Server::fresh(program);
+/// Runs h2spec against a server and returns the failed cases.
+fn failed(suite: &Path, binary: &Path) -> BTreeSet<String> {
+    let server = Server::fresh(binary);
     let endpoint = server.endpoint();
     let (host, port) = endpoint.rsplit_once(':').expect("host and port");
     let report = tempfile::NamedTempFile::new().expect("a temporary file");
@@ -57,8 +57,8 @@ fn failed(suite: &Path, program: &Path) -> BTreeSet<String> {
         .output()
         .expect("h2spec runs");
     let report = std::fs::read_to_string(report.path()).expect("a report");
-    let told = String::from_utf8_lossy(&output.stdout);
-    assert!(report.matches("<testcase").count() > 100, "{told}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(report.matches("<testcase").count() > 100, "{stdout}");
     let attribute = |line: &str, name: &str| {
         let (_, rest) = line.split_once(&format!(" {name}=\"")).expect("a case");
         rest.split('"')
@@ -77,25 +77,25 @@ fn failed(suite: &Path, program: &Path) -> BTreeSet<String> {
             failed.insert(case.clone());
         }
     }
-    failed.remove(RACE);
+    failed.remove(RACY_CASE);
     failed
 }
 
-fn programs() -> Result<[std::path::PathBuf; 2], Skip> {
+fn binaries() -> Result<[std::path::PathBuf; 2], Skip> {
     Ok([interop::h2spec()?, interop::etcd(Version::V37)?])
 }
 
 #[test]
-fn the_suite_passes_where_grpc_go_does_not_decide_otherwise() {
-    let [suite, real] = need!(programs());
+fn h2spec_passes_except_for_grpc_go_deviations() {
+    let [suite, real] = need!(binaries());
     let (ours, theirs) = std::thread::scope(|scope| {
         let ours = scope.spawn(|| failed(&suite, &own::etcd()));
         let theirs = scope.spawn(|| failed(&suite, &real));
         (ours.join().unwrap(), theirs.join().unwrap())
     });
     println!("{} cases fail, {} with real etcd", ours.len(), theirs.len());
-    let expected = OTHERWISE.map(|(case, _)| case.to_owned());
-    assert_eq!(ours, BTreeSet::from(expected), "not what is listed");
-    let alone: Vec<_> = ours.difference(&theirs).collect();
-    assert!(alone.is_empty(), "etcd passes: {alone:#?}");
+    let expected = DEVIATIONS.map(|(case, _)| case.to_owned());
+    assert_eq!(ours, BTreeSet::from(expected), "the failures differ from the listed deviations");
+    let only_ours: Vec<_> = ours.difference(&theirs).collect();
+    assert!(only_ours.is_empty(), "etcd passes: {only_ours:#?}");
 }

@@ -1,5 +1,5 @@
-//! `/health`, `/livez` and `/readyz` answer as real etcd 3.7.3 does, to the byte: healthy, with alarms, on a learner,
-//! without a leader.
+//! `/health`, `/livez` and `/readyz` respond byte for byte like etcd 3.7.3: when healthy, with
+//! alarms, on a learner and without a leader.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -14,19 +14,20 @@ use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
 use testkit::{Cluster, Server, need, own, wait, web};
 
-/// What an operator's tools look at: status, some headers, and the body. Checks run in any order.
-fn ask(server: &Server, method: &str, path: &str) -> String {
-    let answer = web::ask(&server.endpoint(), method, path, &[]);
+/// Sends a request and returns what monitoring tools use: status, some headers and the body. The
+/// body lines are sorted, because checks run in any order.
+fn probe(server: &Server, method: &str, path: &str) -> String {
+    let response = web::ask(&server.endpoint(), method, path, &[]);
     let headers = ["content-type", "x-content-type-options", "allow"];
-    let headers = headers.map(|name| answer.header(name).unwrap_or_default().to_owned());
-    let text = answer.text();
+    let headers = headers.map(|name| response.header(name).unwrap_or_default().to_owned());
+    let text = response.text();
     let mut lines: Vec<&str> = text.split('\n').collect();
     lines.sort_unstable();
-    format!("{method} {path}: {} {headers:?} {lines:?}", answer.status)
+    format!("{method} {path}: {} {headers:?} {lines:?}", response.status)
 }
 
-fn ask_all(server: &Server) -> Vec<String> {
-    let mut answers = Vec::new();
+fn probe_all(server: &Server) -> Vec<String> {
+    let mut responses = Vec::new();
     for path in [
         "/health",
         "/health?serializable=true",
@@ -61,7 +62,7 @@ fn ask_all(server: &Server) -> Vec<String> {
         "/readyz?exclude=non_learner,linearizable_read&verbose",
         "/readyz/non_learner?exclude=non_learner&verbose",
     ] {
-        answers.push(ask(server, "GET", path));
+        responses.push(probe(server, "GET", path));
     }
     for path in [
         "/health",
@@ -70,21 +71,21 @@ fn ask_all(server: &Server) -> Vec<String> {
         "/readyz/non_learner",
     ] {
         for method in ["POST", "PUT"] {
-            answers.push(ask(server, method, path));
+            responses.push(probe(server, method, path));
         }
     }
-    answers
+    responses
 }
 
-/// Both programs in the same state give the same answers.
-fn same(state: impl Fn(&Path) -> Vec<String> + Sync) {
+/// Runs `state` with Stele and with etcd, and asserts equal responses.
+fn assert_same(state: impl Fn(&Path) -> Vec<String> + Sync) {
     let real: PathBuf = need!(interop::etcd(Version::V37));
     let (ours, real) = std::thread::scope(|scope| {
         let ours = scope.spawn(|| state(&own::etcd()));
         let real = scope.spawn(|| state(&real));
         (ours.join(), real.join())
     });
-    let (ours, real) = (ours.expect("ours ran"), real.expect("real ran"));
+    let (ours, real) = (ours.expect("the Stele run succeeds"), real.expect("the etcd run succeeds"));
     let different: Vec<_> = ours.iter().zip(&real).filter(|(a, b)| a != b).collect();
     assert!(
         ours.len() == real.len() && different.is_empty(),
@@ -116,60 +117,60 @@ fn alarm_action(server: &Server, action: AlarmAction, alarm: AlarmType) {
 }
 
 #[test]
-fn a_healthy_member() {
-    same(|program| ask_all(&Server::fresh(program)));
+fn healthy_member_matches_etcd() {
+    assert_same(|binary| probe_all(&Server::fresh(binary)));
 }
 
 #[test]
-fn a_member_with_alarms() {
-    same(|program| {
-        let server = Server::fresh(program);
+fn member_with_alarms_matches_etcd() {
+    assert_same(|binary| {
+        let server = Server::fresh(binary);
         raise(&server, AlarmType::Nospace);
-        let mut answers = ask_all(&server);
-        // With two alarms at once etcd names any of them.
+        let mut responses = probe_all(&server);
+        // With two active alarms, etcd reports either one.
         alarm_action(&server, AlarmAction::Deactivate, AlarmType::Nospace);
         raise(&server, AlarmType::Corrupt);
-        answers.extend(ask_all(&server));
-        answers
+        responses.extend(probe_all(&server));
+        responses
     });
 }
 
 #[test]
-fn a_learner() {
-    same(|program| {
-        let mut cluster = Cluster::start(&[program], &[]);
-        runtime().block_on(cluster.join(0, program, true));
+fn learner_matches_etcd() {
+    assert_same(|binary| {
+        let mut cluster = Cluster::start(&[binary], &[]);
+        runtime().block_on(cluster.join(0, binary, true));
         let learner = &cluster.servers[1];
         wait::until(wait::PATIENCE, || {
-            let answer = web::try_ask(&learner.endpoint(), "GET", "/health", &[]);
-            answer
-                .is_ok_and(|answer| answer.status == 200)
+            let response = web::try_ask(&learner.endpoint(), "GET", "/health", &[]);
+            response
+                .is_ok_and(|response| response.status == 200)
                 .then_some(())
         })
         .expect("a learner is healthy");
-        ask_all(learner)
+        probe_all(learner)
     });
 }
 
-/// A check that needs the cluster waits for as long as any request may, which is seven seconds by default.
+/// A check that needs quorum waits for the request timeout, seven seconds by default.
 #[test]
-fn a_member_without_a_leader() {
-    same(|program| {
-        let mut cluster = Cluster::start(&[program, program], &[]);
+fn member_without_leader_matches_etcd() {
+    assert_same(|binary| {
+        let mut cluster = Cluster::start(&[binary, binary], &[]);
         wait::until(wait::PATIENCE, || {
-            let answer = web::get(&cluster.servers[0].endpoint(), "/version");
-            let text = answer.text();
+            let response = web::get(&cluster.servers[0].endpoint(), "/version");
+            let text = response.text();
             text.contains(r#""storage":"3.7.0""#).then_some(())
         })
         .expect("the cluster has a version");
         cluster.servers[1].kill();
-        let left = &cluster.servers[0];
+        let survivor = &cluster.servers[0];
         wait::until(wait::PATIENCE, || {
             std::thread::sleep(Duration::from_millis(100));
-            let answer = web::get(&left.endpoint(), "/health");
-            answer.text().contains("RAFT NO LEADER").then_some(())
+            let response = web::get(&survivor.endpoint(), "/health");
+            response.text().contains("RAFT NO LEADER").then_some(())
         })
-        .expect("the leader is missed");
+        .expect("the missing leader is reported");
         [
             "/health",
             "/health?serializable=true",
@@ -178,14 +179,15 @@ fn a_member_without_a_leader() {
             "/readyz?verbose",
             "/version",
         ]
-        .map(|path| ask(left, "GET", path))
+        .map(|path| probe(survivor, "GET", path))
         .into()
     });
 }
 
-/// The port of real etcd is silent until there is a leader, and so is every probe of the member that waits for others.
+/// etcd does not respond on its client port until there is a leader, so all probes hang. Stele
+/// serves the requests that need no leader.
 #[test]
-fn a_member_that_starts_without_a_leader_answers_what_needs_none() {
+fn member_started_without_leader_serves_local_requests() {
     const READY: &str = "ready to serve client requests";
     let ours = own::etcd();
     let mut cluster = Cluster::start(&[&ours, &ours], &[]);
@@ -197,17 +199,17 @@ fn a_member_that_starts_without_a_leader_answers_what_needs_none() {
     };
     let url = cluster.servers[0].url();
     runtime().block_on(put(&url, "before"));
-    // In good order, so that the member knows what is committed.
+    // Stop gracefully, so that the member has persisted its commit index.
     cluster.servers[0].stop();
     cluster.servers[1].kill();
-    let left = &mut cluster.servers[0];
-    left.start_again();
-    let endpoint = left.endpoint();
-    let look = || {
-        let answer = web::try_ask(&endpoint, "GET", "/health", &[]).ok()?;
-        answer.text().contains("RAFT NO LEADER").then_some(())
+    let survivor = &mut cluster.servers[0];
+    survivor.start_again();
+    let endpoint = survivor.endpoint();
+    let reports_no_leader = || {
+        let response = web::try_ask(&endpoint, "GET", "/health", &[]).ok()?;
+        response.text().contains("RAFT NO LEADER").then_some(())
     };
-    wait::until(wait::PATIENCE, look).expect("the leader is missed");
+    wait::until(wait::PATIENCE, reports_no_leader).expect("the missing leader is reported");
     assert_eq!(web::get(&endpoint, "/health?serializable=true").status, 200);
     let metrics = web::get(&endpoint, "/metrics").text();
     assert!(metrics.contains("\netcd_server_has_leader 0"));
@@ -218,19 +220,19 @@ fn a_member_that_starts_without_a_leader_answers_what_needs_none() {
             serializable: true,
             ..Default::default()
         };
-        let answer = clients.kv.range(request).await.unwrap();
-        assert_eq!(answer.into_inner().count, 1);
+        let response = clients.kv.range(request).await.unwrap();
+        assert_eq!(response.into_inner().count, 1);
         let status = clients.maintenance.status(StatusRequest {}).await.unwrap();
         assert!(status.into_inner().errors[0].contains("no leader"));
-        let known = MemberListRequest {
+        let list_request = MemberListRequest {
             linearizable: false,
         };
-        let members = clients.cluster.member_list(known).await.unwrap();
+        let members = clients.cluster.member_list(list_request).await.unwrap();
         assert_eq!(members.into_inner().members.len(), 2);
     });
-    // Whoever waits for this line waits for a member that can do everything.
-    assert!(!left.log().contains(READY), "{}", left.log());
-    // A request that came too early is answered when there is a leader.
+    // Tools that wait for this line expect a fully functional member.
+    assert!(!survivor.log().contains(READY), "{}", survivor.log());
+    // A request sent before the election completes once there is a leader.
     std::thread::scope(|scope| {
         scope.spawn(|| runtime().block_on(put(&url, "early")));
         cluster.servers[1].start_again();
@@ -253,7 +255,7 @@ fn a_learner_can_be_defragmented() {
 
 /// A probe during a rolling restart must not report a fault that no client would see.
 #[test]
-fn a_follower_that_starts_again_is_ready_from_its_first_answer_on() {
+fn restarted_follower_is_ready_from_first_response() {
     let ours = own::etcd();
     let mut cluster = Cluster::start(&[&ours, &ours, &ours], &[]);
     let leader = runtime().block_on(cluster.leader());

@@ -1,7 +1,8 @@
-//! Clients that are broken or mean. Whatever they do, memory stays bounded and a well-behaved client is served.
+//! Buggy and malicious clients. Memory must stay bounded, and a well-behaved client must still be
+//! served.
 //!
-//! Each test prints what it measured (`--nocapture`); `docs/reference/guarantees.md` has the figures. `STELE_LONG=1` makes
-//! the crowds bigger.
+//! Each test prints its measurements (`--nocapture`); `docs/reference/guarantees.md` has the
+//! figures. `STELE_LONG=1` uses more clients.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -22,15 +23,15 @@ const TXN: &str = "/etcdserverpb.KV/Txn";
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
 /// `RangeRequest { key: "\0", range_end: "\0" }`
-const EVERYTHING: &[u8] = &[0x0a, 1, 0, 0x12, 1, 0];
+const RANGE_ALL: &[u8] = &[0x0a, 1, 0, 0x12, 1, 0];
 /// `WatchRequest { create_request: { key: "\0", range_end: "\0" } }`
 const WATCH_ALL: &[u8] = &[0x0a, 6, 0x0a, 1, 0, 0x12, 1, 0];
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A connection that takes as much as it is sent, in the eyes of HTTP/2.
-async fn greedy(endpoint: &str) -> Raw {
+/// Opens a connection with maximal HTTP/2 flow-control windows.
+async fn connect_with_max_windows(endpoint: &str) -> Raw {
     let mut raw = Raw::http2(endpoint).await.unwrap();
-    // SETTINGS_INITIAL_WINDOW_SIZE and the connection's window: as large as they can be.
+    // Raise `SETTINGS_INITIAL_WINDOW_SIZE` and the connection window to their maximum.
     raw.frame(kind::SETTINGS, 0, 0, &[0, 4, 0x7f, 0xff, 0xff, 0xff])
         .await
         .unwrap();
@@ -44,10 +45,10 @@ async fn random_bytes() {
     let scene = Scene::start().await;
     let mut rng = Rng::new(7);
     let mut open = Vec::new();
-    for round in 0..crowd(300, 3000) {
+    for iteration in 0..crowd(300, 3000) {
         let mut bytes: Vec<u8> = (0..rng.below(3000)).map(|_| rng.bits() as u8).collect();
-        let mut raw = match round % 3 {
-            // Noise from the beginning, noise after the preface, and a frame's noise.
+        let mut raw = match iteration % 3 {
+            // Noise from the first byte, noise after the preface, or noise inside a frame.
             0 => Raw::connect(&scene.endpoint()).await.unwrap(),
             1 => Raw::http2(&scene.endpoint()).await.unwrap(),
             _ => {
@@ -62,8 +63,8 @@ async fn random_bytes() {
         };
         // The server may have closed already.
         let _ = raw.send(&bytes).await;
-        // Every fourth stays open, half of a request in it.
-        if round % 4 == 0 {
+        // Every fourth connection stays open with an incomplete request.
+        if iteration % 4 == 0 {
             open.push(raw);
         }
     }
@@ -71,7 +72,7 @@ async fn random_bytes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_that_come_byte_by_byte() {
+async fn requests_sent_byte_by_byte() {
     let scene = Scene::start().await;
     let headers = frame(kind::HEADERS, END_HEADERS, 1, &call_headers(RANGE, &[]));
     let http1 = b"GET /version HTTP/1.1\r\nHost: x\r\nX-Slow: ".to_vec();
@@ -129,7 +130,7 @@ async fn many_watchers_on_one_stream() {
             .await;
         stream.expect().await;
     }
-    // A hundredth of them is told.
+    // One watcher in a hundred gets the event.
     clients.clone().put("w7", "v").await.unwrap();
     for _ in 0..count / 100 {
         assert_eq!(stream.expect().await.events.len(), 1);
@@ -164,55 +165,55 @@ async fn many_watch_streams() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lists_that_nobody_reads() {
+async fn unread_range_responses() {
     let scene = Scene::start().await;
     scene.fill(1000, 20_000).await;
     let mut open = Vec::new();
     for _ in 0..crowd(30, 200) {
-        let mut raw = greedy(&scene.endpoint()).await;
+        let mut raw = connect_with_max_windows(&scene.endpoint()).await;
         for stream in [1, 3, 5, 7] {
-            raw.call(stream, RANGE, Some(EVERYTHING), true)
+            raw.call(stream, RANGE, Some(RANGE_ALL), true)
                 .await
                 .unwrap();
         }
         open.push(raw);
     }
     tokio::time::sleep(SECOND * 2).await;
-    scene.end("lists of 20 MB that nobody reads", 250.0).await;
+    scene.end("unread ranges of 20 MB", 250.0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn watches_that_nobody_reads() {
+async fn unread_watch_streams() {
     let scene = Scene::start().await;
     let mut open = Vec::new();
     for _ in 0..crowd(30, 200) {
-        let mut raw = greedy(&scene.endpoint()).await;
+        let mut raw = connect_with_max_windows(&scene.endpoint()).await;
         raw.call(1, WATCH, Some(WATCH_ALL), false).await.unwrap();
         open.push(raw);
     }
     scene.fill(2000, 20_000).await;
-    scene.end("watches of 40 MB that nobody reads", 350.0).await;
+    scene.end("unread watches of 40 MB", 350.0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshots_that_nobody_reads() {
+async fn unread_snapshots() {
     let scene = Scene::start().await;
     scene.fill(1000, 20_000).await;
     let mut open = Vec::new();
     for _ in 0..crowd(30, 200) {
-        let mut raw = greedy(&scene.endpoint()).await;
+        let mut raw = connect_with_max_windows(&scene.endpoint()).await;
         raw.call(1, SNAPSHOT, Some(&[]), true).await.unwrap();
         open.push(raw);
     }
     tokio::time::sleep(SECOND).await;
     scene
-        .end("snapshots of 20 MB that nobody reads", 250.0)
+        .end("unread snapshots of 20 MB", 250.0)
         .await;
 }
 
-/// Headers that never end: a field in each CONTINUATION.
+/// Header blocks that never end, with one field per CONTINUATION frame.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn headers_without_end() {
+async fn endless_header_blocks() {
     let scene = Scene::start().await;
     let mut attackers = Vec::new();
     for _ in 0..crowd(10, 50) {
@@ -239,20 +240,21 @@ async fn headers_without_end() {
     scene.end("headers of 48 MB", 400.0).await;
 }
 
-/// Headers that are short on their way and long when they are read: one field, and thousands of references to it.
+/// HPACK bomb: one large field and thousands of references to it, small on the wire but huge when
+/// decoded.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn headers_that_grow() {
+async fn hpack_bombs() {
     let scene = Scene::start().await;
     let mut open = Vec::new();
     for _ in 0..crowd(10, 100) {
         let mut raw = Raw::http2(&scene.endpoint()).await.unwrap();
-        // A field of 4,000 bytes that enters the table.
+        // A 4,000-byte field that is added to the dynamic table.
         let mut headers = call_headers(WATCH, &[]);
         headers.extend([0x40, 1, b'x', 0x7f, 0xa1, 0x1e]);
         headers.resize(headers.len() + 4000, b'y');
         let _ = raw.frame(kind::HEADERS, END_HEADERS, 1, &headers).await;
         for number in 1..100 {
-            // Every other list is too long, the rest is nearly so.
+            // Every second list exceeds the size limit; the others are just below it.
             let references = if number % 2 == 0 { 3800 } else { 16_000 };
             let mut headers = call_headers(WATCH, &[]);
             headers.resize(headers.len() + references, 0xbe);
@@ -268,34 +270,34 @@ async fn headers_that_grow() {
     scene.end("headers of 16 MB in 4 KB", 150.0).await;
 }
 
-/// Compressed messages that would be large, and messages that say they are.
+/// Messages that decompress to a huge size, and messages that only declare a large size.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bombs() {
+async fn decompression_bombs() {
     let scene = Scene::start().await;
     let bomb = RawCall::new(RANGE, message(1, &gzip(&vec![0; 100_000_000])))
         .header("grpc-encoding", "gzip");
-    let boast = RawCall::new(RANGE, vec![0, 0, 31, 255, 255, 1]);
+    let truncated = RawCall::new(RANGE, vec![0, 0, 31, 255, 255, 1]);
     let mut calls = tokio::task::JoinSet::new();
     for number in 0..crowd(200, 2000) {
-        let call = if number % 2 == 0 { &bomb } else { &boast };
+        let call = if number % 2 == 0 { &bomb } else { &truncated };
         let (call, endpoint) = (call.clone(), scene.endpoint());
         calls.spawn(async move { call.send(&endpoint).await });
     }
-    let answers = calls.join_all().await;
-    for (number, answer) in answers.iter().enumerate() {
-        // Too long when it is taken apart, and shorter than announced.
-        let right = ["status 8: grpc: received message after", "status 2: "];
+    let responses = calls.join_all().await;
+    for (number, response) in responses.iter().enumerate() {
+        // One kind is too large after decompression, the other is shorter than declared.
+        let expected = ["status 8: grpc: received message after", "status 2: "];
         assert!(
-            right.iter().any(|text| answer.contains(text)),
-            "{number}: {answer}"
+            expected.iter().any(|text| response.contains(text)),
+            "{number}: {response}"
         );
     }
     scene.end("bombs of 100 MB", 250.0).await;
 }
 
-/// A transaction of a megabyte that is nothing but transactions in transactions.
+/// A 1 MB transaction that consists only of nested transactions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_deepest_transaction() {
+async fn deeply_nested_transactions() {
     let scene = Scene::start().await;
     let mut reversed: Vec<u8> = Vec::new();
     while reversed.len() < 1_000_000 {
@@ -313,16 +315,16 @@ async fn the_deepest_transaction() {
     reversed.reverse();
     let call = RawCall::new(TXN, message(0, &reversed));
     for _ in 0..crowd(50, 500) {
-        let answer = call.send(&scene.endpoint()).await;
+        let response = call.send(&scene.endpoint()).await;
         assert!(
-            answer.contains("too%20many%20operations") || answer.contains("too many operations"),
-            "{answer}"
+            response.contains("too%20many%20operations") || response.contains("too many operations"),
+            "{response}"
         );
     }
     scene.end("deep transactions", 150.0).await;
 }
 
-/// Calls that are taken back at once (CVE-2023-44487).
+/// Calls that are reset immediately (CVE-2023-44487).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rapid_resets() {
     let scene = Scene::start().await;
@@ -338,9 +340,9 @@ async fn rapid_resets() {
                 kind::DATA,
                 END_STREAM,
                 stream,
-                &message(0, EVERYTHING),
+                &message(0, RANGE_ALL),
             ));
-            // Every other call is taken back so much later that it has begun.
+            // Every second call is reset late enough that it has already started.
             let late = if number % 2 == 0 { 0 } else { 2000 };
             if let Some(stream) = stream.checked_sub(late) {
                 bytes.extend(frame(kind::RST_STREAM, 0, stream, &[0, 0, 0, 8]));
@@ -357,31 +359,32 @@ async fn rapid_resets() {
     scene.end("rapid resets", 150.0).await;
 }
 
-/// A map of headers has room for 24,576 names. The server adds its own to those of a request: that of the host, the time limit.
+/// A header map holds at most 24,576 names, and the server adds its own entries for the host and
+/// the timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn headers_with_as_many_names_as_a_map_takes() {
+async fn header_names_at_map_capacity() {
     let scene = Scene::start().await;
     let names: Vec<String> = (0..24_576).map(|number| format!("x{number}")).collect();
     let mut fields = vec![("grpc-timeout", "9S")];
     fields.extend(names.iter().map(|name| (name.as_str(), "")));
     for (host, path) in [("/x.sock", RANGE), ("localhost", "/unknown")] {
         let full = (24_570..=24_576).map(|count| (count, kind::RST_STREAM));
-        for (count, answer) in full.chain([(4000, kind::HEADERS)]) {
+        for (count, frame_kind) in full.chain([(4000, kind::HEADERS)]) {
             let mut raw = Raw::http2(&scene.endpoint()).await.unwrap();
             let mut bytes = frame(kind::HEADERS, END_STREAM, 1, &[]);
-            for piece in call_headers_to(host, path, &fields[..count]).chunks(16_384) {
-                bytes.extend(frame(kind::CONTINUATION, 0, 1, piece));
+            for chunk in call_headers_to(host, path, &fields[..count]).chunks(16_384) {
+                bytes.extend(frame(kind::CONTINUATION, 0, 1, chunk));
             }
             bytes.extend(frame(kind::CONTINUATION, END_HEADERS, 1, &[]));
             raw.send(&bytes).await.unwrap();
-            let got = raw.next_of(answer, 30 * SECOND).await;
+            let got = raw.next_of(frame_kind, 30 * SECOND).await;
             assert!(matches!(got, Got::Frame(_)), "{count} names: {got:?}");
         }
     }
     scene.end("headers of 24576 names", 100.0).await;
 }
 
-/// Frames that cost an answer each, which nobody reads.
+/// Floods of small frames, from a client that never reads the responses to them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn floods_of_small_frames() {
     let scene = Scene::start().await;
@@ -395,7 +398,7 @@ async fn floods_of_small_frames() {
         frame(kind::DATA, 0, 1, &[]),
         frame(kind::DATA, END_STREAM, 1, &[]),
         frame(9, 0, 1, &[]),
-        // PRIORITY of a stream nobody knows, and a kind nobody knows.
+        // PRIORITY for an unknown stream, and an unknown frame type.
         frame(2, 0, 999, &[0, 0, 0, 0, 1]),
         frame(77, 255, 3, &[0; 100]),
     ];
@@ -405,7 +408,7 @@ async fn floods_of_small_frames() {
         raw.call(1, WATCH, Some(WATCH_ALL), false).await.unwrap();
         let bytes = flood.repeat(1000);
         for _ in 0..crowd(100, 1000) {
-            // Either the server closes, or it stops reading.
+            // The server either closes the connection or stops reading.
             let sent = tokio::time::timeout(SECOND / 4, raw.send(&bytes)).await;
             if !matches!(sent, Ok(Ok(()))) {
                 break;
@@ -416,9 +419,9 @@ async fn floods_of_small_frames() {
     scene.end("floods of small frames", 150.0).await;
 }
 
-/// Windows that are closed, opened by a byte and closed again while many answers wait for them.
+/// Flow-control windows that toggle between zero and one byte while many responses are blocked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn windows_of_nothing() {
+async fn zero_size_windows() {
     let scene = Scene::start().await;
     scene.fill(200, 20_000).await;
     let mut open = Vec::new();
@@ -427,20 +430,20 @@ async fn windows_of_nothing() {
         let window = |size: u8| frame(kind::SETTINGS, 0, 0, &[0, 4, 0, 0, 0, size]);
         raw.send(&window(0)).await.unwrap();
         for number in 0..50 {
-            raw.call(number * 2 + 1, RANGE, Some(EVERYTHING), true)
+            raw.call(number * 2 + 1, RANGE, Some(RANGE_ALL), true)
                 .await
                 .unwrap();
         }
-        let games = [window(1), window(0)].concat().repeat(1000);
-        let _ = tokio::time::timeout(SECOND, raw.send(&games)).await;
+        let toggles = [window(1), window(0)].concat().repeat(1000);
+        let _ = tokio::time::timeout(SECOND, raw.send(&toggles)).await;
         open.push(raw);
     }
-    scene.end("windows of nothing", 250.0).await;
+    scene.end("zero-size windows", 250.0).await;
 }
 
-/// Windows that are too small, and that grow beyond the allowed.
+/// Flow-control windows that are tiny, or that overflow.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn window_games() {
+async fn tiny_and_overflowing_windows() {
     let scene = Scene::start().await;
     scene.fill(200, 20_000).await;
     let mut open = Vec::new();
@@ -451,7 +454,7 @@ async fn window_games() {
             .await
             .unwrap();
         for number in 0..50 {
-            raw.call(number * 2 + 1, RANGE, Some(EVERYTHING), true)
+            raw.call(number * 2 + 1, RANGE, Some(RANGE_ALL), true)
                 .await
                 .unwrap();
         }
@@ -460,7 +463,8 @@ async fn window_games() {
         }
         open.push(raw);
     }
-    // The window of one stream overflows: that stream is reset or the client sent away, others go on.
+    // Overflow one stream's window. The server resets the stream or sends GOAWAY; other clients are
+    // unaffected.
     let mut raw = Raw::http2(&scene.endpoint()).await.unwrap();
     raw.call(1, WATCH, Some(WATCH_ALL), false).await.unwrap();
     for _ in 0..3 {
@@ -525,8 +529,8 @@ async fn thousands_of_leases() {
     scene.end(&format!("{count} leases"), 150.0).await;
 }
 
-/// Clients take no more descriptors than are left for them: files, other members and those who are there already go
-/// on, and the others are served when there is room.
+/// Client connections cannot use the reserved file descriptors. Files, peers and existing clients
+/// keep working, and new clients are served once descriptors are free.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn more_connections_than_descriptors() {
     let builder = Server::builder(own::etcd()).wrapper(&["prlimit", "--nofile=190:190"]);
@@ -535,7 +539,7 @@ async fn more_connections_than_descriptors() {
     for _ in 0..300 {
         idle.push(Raw::http2(&scene.endpoint()).await.unwrap());
     }
-    // The files of the member can still be opened.
+    // The member can still open its files.
     let mut waiting = Clients::new(&scene.server().url());
     let late = tokio::spawn(async move { waiting.put("late", "v").await });
     tokio::time::sleep(SECOND).await;
@@ -545,7 +549,7 @@ async fn more_connections_than_descriptors() {
     scene.end("more connections than descriptors", 100.0).await;
 }
 
-/// A WebSocket is a connection for as long as it is open, though it speaks HTTP only in the beginning.
+/// A WebSocket counts as a connection for as long as it is open, even after the HTTP upgrade.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn more_web_sockets_than_descriptors() {
     let builder = Server::builder(own::etcd()).wrapper(&["prlimit", "--nofile=190:190"]);
@@ -570,10 +574,10 @@ async fn more_web_sockets_than_descriptors() {
 
 #[test]
 fn too_few_descriptors_to_start() {
-    let mut programs = vec![own::etcd()];
-    programs.extend(testkit::interop::etcd(testkit::Version::V37));
-    for program in programs {
-        let builder = Server::builder(&program).wrapper(&["prlimit", "--nofile=150:150"]);
+    let mut binaries = vec![own::etcd()];
+    binaries.extend(testkit::interop::etcd(testkit::Version::V37));
+    for binary in binaries {
+        let builder = Server::builder(&binary).wrapper(&["prlimit", "--nofile=150:150"]);
         let error = builder.start().unwrap_err().to_string();
         assert!(
             error.contains("file descriptor limit of etcd process is too low; please set higher"),
@@ -587,19 +591,19 @@ fn too_few_descriptors_to_start() {
     }
 }
 
-/// Messages of a megabyte whose last byte never comes.
+/// Messages of 1 MB whose last byte is never sent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_that_never_end() {
+async fn unfinished_messages() {
     let scene = Scene::start().await;
     let mut open = Vec::new();
     for _ in 0..crowd(8, 40) {
         let endpoint = scene.endpoint();
         open.push(Unfinished::begin(&endpoint, RANGE, 80, 1_000_000).await);
     }
-    let mut refused = 0;
+    let mut rejected = 0;
     for unfinished in &mut open {
-        refused += unfinished.refused(SECOND).await;
+        rejected += unfinished.refused(SECOND).await;
     }
-    assert!(refused > 0, "all of 640 MB are held");
+    assert!(rejected > 0, "the server buffered all 640 MB");
     scene.end("unfinished messages of 640 MB", 500.0).await;
 }

@@ -1,4 +1,5 @@
-//! Garbage at the peer port: the member goes on, its memory stays bounded, and its clients notice nothing.
+//! Garbage on the peer port. The member keeps running, its memory stays bounded, and clients are
+//! unaffected.
 
 use std::time::Duration;
 
@@ -27,18 +28,19 @@ const PATHS: [&str; 18] = [
     "*",
 ];
 const METHODS: [&str; 7] = ["GET", "POST", "PUT", "HEAD", "DELETE", "PRI", "\0"];
-/// What all servers of these tests have in common.
-const CLUSTER: &str = "1c45a069f3a1d796";
-const MEMBER: &str = "b71f75320dc06a6c";
+/// Cluster ID of every single-member test server.
+const CLUSTER_ID: &str = "1c45a069f3a1d796";
+/// Member ID of every single-member test server.
+const MEMBER_ID: &str = "b71f75320dc06a6c";
 
-/// A request that is wrong somewhere, most of the time.
+/// Returns a random peer request, usually with some invalid part.
 fn request(rng: &mut Rng) -> Vec<u8> {
     let (method, path) = (rng.pick(&METHODS), rng.pick(&PATHS));
     let mut head = vec![format!("{method} {path} HTTP/1.1\r\nHost: x\r\n")];
-    for (name, right) in [
-        ("X-Etcd-Cluster-ID", CLUSTER),
+    for (name, valid) in [
+        ("X-Etcd-Cluster-ID", CLUSTER_ID),
         ("X-Server-From", "5"),
-        ("X-Raft-To", MEMBER),
+        ("X-Raft-To", MEMBER_ID),
         ("X-Server-Version", "3.7.3"),
         ("X-Min-Cluster-Version", "3.0.0"),
         ("X-Raft-Term", "1"),
@@ -49,11 +51,11 @@ fn request(rng: &mut Rng) -> Vec<u8> {
             0 => {}
             1 => head.push(format!("{name}: \u{fc}%%\r\n")),
             2 => head.push(format!("{name}: {}\r\n", rng.bits())),
-            _ => head.push(format!("{name}: {right}\r\n")),
+            _ => head.push(format!("{name}: {valid}\r\n")),
         }
     }
     let mut body: Vec<u8> = (0..rng.below(3000)).map(|_| rng.bits() as u8).collect();
-    // Something that could be the head of a message: a length, a few fields.
+    // Randomly mix in a plausible message start: a length and a few fields.
     for (at, byte) in [0, 0, 0, 0, 0, 0, 0, 9, 0x08, 3, 0x10, 1]
         .iter()
         .enumerate()
@@ -82,19 +84,19 @@ async fn garbage_at_the_peer_port() {
     let endpoint = scene.server().peer_endpoint();
     let mut rng = Rng::new(11);
     let mut open = Vec::new();
-    for round in 0..crowd(600, 6000) {
+    for iteration in 0..crowd(600, 6000) {
         let mut raw = Raw::connect(&endpoint).await.unwrap();
-        let bytes = if round % 5 == 0 {
+        let bytes = if iteration % 5 == 0 {
             (0..rng.below(3000)).map(|_| rng.bits() as u8).collect()
         } else {
             request(&mut rng)
         };
         // The server may have closed already.
         let _ = raw.send(&bytes).await;
-        if round % 3 == 0 {
+        if iteration % 3 == 0 {
             open.push(raw);
         } else {
-            // An answer, or the end; whatever it is.
+            // Wait briefly for a response or a close; either is fine.
             let _ = raw.next(Duration::from_millis(5)).await;
         }
     }

@@ -1,4 +1,5 @@
-//! curl and nghttp as clients. A machine without them skips this even with `CI=true`; `just clients` insists on them.
+//! curl and nghttp as clients. If they are missing, these tests are skipped even with `CI=true`;
+//! `just clients` requires them.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -10,10 +11,10 @@ use testkit::foreign::{self, Setting};
 use testkit::raw_call::message;
 use testkit::{Server, own};
 
-/// What a tool prints that asks for a path, with the certificates of the setting.
-fn ask(setting: &Setting, tool: &[&str], more: &[&str], path: &str) -> Vec<u8> {
+/// Requests `path` with a tool, using the setting's certificates, and returns the tool's stdout.
+fn run_tool(setting: &Setting, tool: &[&str], extra_args: &[&str], path: &str) -> Vec<u8> {
     let mut command = Command::new(tool[0]);
-    command.args(&tool[1..]).args(more);
+    command.args(&tool[1..]).args(extra_args);
     for flag in &setting.flags {
         match flag.split_once('=').unwrap() {
             ("--ca", file) => command
@@ -29,7 +30,8 @@ fn ask(setting: &Setting, tool: &[&str], more: &[&str], path: &str) -> Vec<u8> {
     foreign::prepare(&mut command).unwrap().stdout
 }
 
-/// Puts a value that is longer than the usual window twice by gRPC; the second answer has it. The tool sends the file `request`.
+/// Sends the same gRPC put twice, with a value larger than the default flow-control window, and
+/// checks `prev_kv` in the second response. `tool` must send the file `request`.
 fn put_by_grpc(setting: &Setting, tool: &[&str]) {
     let put = pb::PutRequest {
         key: "k".into(),
@@ -40,9 +42,9 @@ fn put_by_grpc(setting: &Setting, tool: &[&str]) {
     let file = setting.server.home().join("request");
     std::fs::write(file, message(0, &put.encode_to_vec())).unwrap();
     let headers = ["-H", "content-type: application/grpc", "-H", "te: trailers"];
-    let [_, answer] = [(); 2].map(|()| ask(setting, tool, &headers, "/etcdserverpb.KV/Put"));
-    assert!(answer.len() > put.value.len(), "{tool:?}: {answer:?}");
-    let before = pb::PutResponse::decode(&answer[5..]).unwrap().prev_kv;
+    let [_, response] = [(); 2].map(|()| run_tool(setting, tool, &headers, "/etcdserverpb.KV/Put"));
+    assert!(response.len() > put.value.len(), "{tool:?}: {response:?}");
+    let before = pb::PutResponse::decode(&response[5..]).unwrap().prev_kv;
     assert!(before.unwrap().value_slice() == put.value, "{tool:?}");
 }
 
@@ -51,7 +53,7 @@ fn settings() -> [Setting; 2] {
 }
 
 #[test]
-fn curl_is_served_by_both_protocols_on_one_port() {
+fn curl_uses_http1_and_http2_on_one_port() {
     if foreign::lacks(&["curl"]) {
         return;
     }
@@ -64,20 +66,20 @@ fn curl_is_served_by_both_protocols_on_one_port() {
             "-w",
             " %{http_version}",
         ];
-        let text = |more, path| String::from_utf8(ask(setting, &curl, more, path)).unwrap();
+        let text = |extra_args, path| String::from_utf8(run_tool(setting, &curl, extra_args, path)).unwrap();
         let healthy = format!(r#"{{"health":"true","reason":""}} {version}"#);
         assert_eq!(text(&[], "/health"), healthy);
         text(&["-d", r#"{"key":"YQ==","value":"Yg=="}"#], "/v3/kv/put");
         let range = text(&["-d", r#"{"key":"YQ=="}"#], "/v3/kv/range");
         assert!(range.contains(r#""Yg==""#), "{range}");
     }
-    for (setting, how) in [(&open, "--http2-prior-knowledge"), (&encrypted, "--http2")] {
-        put_by_grpc(setting, &["curl", "-sSf", how, "--data-binary", "@request"]);
+    for (setting, protocol_flag) in [(&open, "--http2-prior-knowledge"), (&encrypted, "--http2")] {
+        put_by_grpc(setting, &["curl", "-sSf", protocol_flag, "--data-binary", "@request"]);
     }
 }
 
 #[test]
-fn nghttp_is_served_whatever_it_is_set_to() {
+fn nghttp_works_with_unusual_options() {
     if foreign::lacks(&["nghttp"]) {
         return;
     }

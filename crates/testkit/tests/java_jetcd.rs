@@ -1,7 +1,7 @@
-//! A client of another language: jetcd of Java runs `interop/java` against our server.
+//! Java client compatibility: runs the jetcd scenario in `interop/java` against Stele.
 //!
-//! A machine without Java and Maven skips this even where nothing else may be skipped (`CI=true`): they are nothing a
-//! test could bring along. `just clients` insists on them.
+//! Without Java and Maven, these tests are skipped even with `CI=true`, because they cannot install
+//! them. `just clients` requires them.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -11,21 +11,21 @@ use std::process::Command;
 use testkit::foreign::{self, Setting};
 use testkit::{Server, Skip, cache, need, own};
 
-/// Compiles the scenario below `target`, when it has changed.
+/// Compiles the scenario into `target` if it has changed, and returns the command that runs it.
 fn scenario() -> Result<Command, Skip> {
     let home = cache::dir("java-jetcd");
     let lock = std::fs::File::create(home.join(".lock")).expect("a writable target directory");
     lock.lock().expect("a lock file can be locked");
     let source = cache::workspace().join("interop/java");
     let read = |file: &str| std::fs::read(source.join(file)).expect("a file of the repository");
-    let program = "src/main/java/Scenario.java";
+    let main_file = "src/main/java/Scenario.java";
     let (stamp, classpath) = (home.join(".stamp"), home.join("target/classpath"));
-    let wanted = [read("pom.xml"), read(program)].concat();
+    let wanted = [read("pom.xml"), read(main_file)].concat();
     if !std::fs::read(&stamp).is_ok_and(|made| made == wanted) {
-        let folder = home.join(program);
+        let folder = home.join(main_file);
         std::fs::create_dir_all(folder.parent().unwrap_or(Path::new("")))
             .expect("a writable target directory");
-        for file in ["pom.xml", program] {
+        for file in ["pom.xml", main_file] {
             std::fs::write(home.join(file), read(file)).expect("a writable target directory");
         }
         let mut maven = Command::new("mvn");
@@ -66,11 +66,11 @@ fn run(setting: fn(testkit::Builder) -> Setting) {
 }
 
 #[test]
-fn jetcd_does_its_work() {
+fn jetcd_passes_scenario() {
     run(Setting::open);
 }
 
 #[test]
-fn jetcd_does_its_work_over_tls() {
+fn jetcd_passes_scenario_over_tls() {
     run(Setting::encrypted);
 }

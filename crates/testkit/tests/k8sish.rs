@@ -1,5 +1,5 @@
-//! Go's clientv3, used as the storage layer of Kubernetes uses it: `interop/k8sish` prints the same about our server and
-//! about real etcd.
+//! Go's clientv3 with the access pattern of Kubernetes' storage layer. `interop/k8sish` must print
+//! the same output for Stele and etcd.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -11,12 +11,12 @@ use testkit::foreign::Setting;
 use testkit::interop::{self, Version};
 use testkit::{Cluster, Server, guard, need, own};
 
-/// How the program asks for a change of the cluster.
-const WISH: &str = "please: ";
+/// Prefix of the output lines with which `k8sish` requests a cluster action.
+const ACTION_PREFIX: &str = "please: ";
 
-/// Runs the program to its end and gives what it printed. Wishes are fulfilled.
-fn run(program: &Path, endpoints: &[String], mut fulfil: impl FnMut(&str)) -> Vec<String> {
-    let mut child = Command::new(program)
+/// Runs `k8sish` to completion and returns its output. Calls `perform` for each requested action.
+fn run(binary: &Path, endpoints: &[String], mut perform: impl FnMut(&str)) -> Vec<String> {
+    let mut child = Command::new(binary)
         .arg(endpoints.join(","))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -28,8 +28,8 @@ fn run(program: &Path, endpoints: &[String], mut fulfil: impl FnMut(&str)) -> Ve
     let mut printed = Vec::new();
     for line in BufReader::new(child.stdout.take().unwrap()).lines() {
         let line = line.unwrap();
-        if let Some(wish) = line.strip_prefix(WISH) {
-            fulfil(wish);
+        if let Some(action) = line.strip_prefix(ACTION_PREFIX) {
+            perform(action);
             writeln!(stdin, "done").unwrap();
         }
         printed.push(line);
@@ -41,77 +41,77 @@ fn run(program: &Path, endpoints: &[String], mut fulfil: impl FnMut(&str)) -> Ve
     printed
 }
 
-/// Line by line: the first difference says most.
-fn same(ours: &[String], theirs: &[String]) {
+/// Compares line by line, because the first difference is the most informative.
+fn assert_same(ours: &[String], theirs: &[String]) {
     for (at, (our, their)) in ours.iter().zip(theirs).enumerate() {
-        assert_eq!(our, their, "line {at}; left: ours, right: real etcd");
+        assert_eq!(our, their, "line {at}; left: Stele, right: etcd");
     }
     assert_eq!(ours.len(), theirs.len());
 }
 
 #[test]
 fn an_api_server_sees_no_difference() {
-    let program = need!(interop::own_program("k8sish"));
+    let binary = need!(interop::own_program("k8sish"));
     let real = need!(interop::etcd(Version::V37));
-    let play = |etcd: &Path| {
+    let run_against = |etcd: &Path| {
         let server = Server::fresh(etcd);
-        run(&program, &[server.endpoint()], |wish| panic!("{wish}"))
+        run(&binary, &[server.endpoint()], |action| panic!("{action}"))
     };
     let (ours, theirs) = std::thread::scope(|scope| {
-        let theirs = scope.spawn(|| play(&real));
-        (play(&own::etcd()), theirs.join().unwrap())
+        let theirs = scope.spawn(|| run_against(&real));
+        (run_against(&own::etcd()), theirs.join().unwrap())
     });
-    same(&ours, &theirs);
+    assert_same(&ours, &theirs);
 }
 
 #[test]
 fn an_api_server_sees_no_difference_through_a_proxy() {
-    let program = need!(interop::own_program("k8sish"));
+    let binary = need!(interop::own_program("k8sish"));
     let real = need!(interop::etcd(Version::V37));
-    let play = |setting: &Setting| run(&program, &[setting.endpoint()], |wish| panic!("{wish}"));
+    let run_against = |setting: &Setting| run(&binary, &[setting.endpoint()], |action| panic!("{action}"));
     let (ours, theirs) = std::thread::scope(|scope| {
-        let theirs = scope.spawn(|| play(&Setting::open(Server::builder(&real))));
-        let ours = play(&Setting::proxied(Server::builder(own::etcd())));
+        let theirs = scope.spawn(|| run_against(&Setting::open(Server::builder(&real))));
+        let ours = run_against(&Setting::proxied(Server::builder(own::etcd())));
         (ours, theirs.join().unwrap())
     });
-    same(&ours, &theirs);
+    assert_same(&ours, &theirs);
 }
 
-/// Three members that come and go as the program wishes.
-fn play_with_cluster(program: &Path, members: &[&Path; 3]) -> Vec<String> {
+/// Runs `k8sish` against three members, and kills and restarts them as it requests.
+fn run_with_cluster(binary: &Path, members: &[&Path; 3]) -> Vec<String> {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut cluster = Cluster::start(members, &[]);
     let endpoints: Vec<String> = cluster.servers.iter().map(Server::endpoint).collect();
-    let mut away = None;
-    run(program, &endpoints, |wish| match (wish, away.take()) {
+    let mut killed = None;
+    run(binary, &endpoints, |action| match (action, killed.take()) {
         ("start it", Some(member)) => {
             let server: &mut Server = &mut cluster.servers[member];
             server.restart().unwrap();
         }
         ("kill the leader" | "kill a follower", None) => {
             let leader = runtime.block_on(cluster.leader());
-            let member = if wish == "kill the leader" {
+            let member = if action == "kill the leader" {
                 leader
             } else {
                 (leader + 1) % cluster.servers.len()
             };
             cluster.servers[member].kill();
-            away = Some(member);
+            killed = Some(member);
         }
-        _ => panic!("{wish}, {away:?}"),
+        _ => panic!("{action}, {killed:?}"),
     })
 }
 
 #[test]
-fn an_api_server_works_on_while_members_of_a_cluster_go_away() {
-    let program = need!(interop::own_program("k8sish"));
+fn api_server_keeps_working_while_members_are_killed() {
+    let binary = need!(interop::own_program("k8sish"));
     let real = need!(interop::etcd(Version::V37));
     let own = own::etcd();
     let (ours, theirs) = std::thread::scope(|scope| {
-        let theirs = scope.spawn(|| play_with_cluster(&program, &[&real; 3]));
-        let ours = play_with_cluster(&program, &[own.as_path(); 3]);
+        let theirs = scope.spawn(|| run_with_cluster(&binary, &[&real; 3]));
+        let ours = run_with_cluster(&binary, &[own.as_path(); 3]);
         (ours, theirs.join().unwrap())
     });
-    same(&ours, &theirs);
-    same(&play_with_cluster(&program, &[&own, &real, &own]), &theirs);
+    assert_same(&ours, &theirs);
+    assert_same(&run_with_cluster(&binary, &[&own, &real, &own]), &theirs);
 }

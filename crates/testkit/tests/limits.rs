@@ -1,4 +1,5 @@
-//! Limits and malformed calls: where our server and real etcd 3.7 draw the line, and what they say there.
+//! Limits and malformed calls. Stele and etcd 3.7 must enforce the same limits with the same
+//! errors.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,12 +15,12 @@ use testkit::raw_call::{RawCall, gzip, message};
 use testkit::{Server, Skip, need, own};
 use tonic::{Response, Status};
 
-fn both() -> Result<[PathBuf; 2], Skip> {
+fn both_binaries() -> Result<[PathBuf; 2], Skip> {
     Ok([own::etcd(), interop::etcd(Version::V37)?])
 }
 
-fn start(program: &Path, args: &[&str]) -> Server {
-    let server = Server::builder(program).args(args).start();
+fn start(binary: &Path, args: &[&str]) -> Server {
+    let server = Server::builder(binary).args(args).start();
     server.unwrap_or_else(|error| panic!("{error}"))
 }
 
@@ -30,13 +31,13 @@ fn outcome<T>(result: Result<Response<T>, Status>) -> String {
     }
 }
 
-/// Compares what both told, line by line.
-fn assert_same(told: &[Vec<String>]) {
-    let [ours, theirs] = told else {
-        panic!("two servers were asked");
+/// Compares the results of both servers line by line.
+fn assert_same(results: &[Vec<String>]) {
+    let [ours, theirs] = results else {
+        panic!("expected results from two servers");
     };
     for (ours, theirs) in ours.iter().zip(theirs) {
-        assert_eq!(ours, theirs, "left: ours, right: real etcd");
+        assert_eq!(ours, theirs, "left: Stele, right: etcd");
     }
     assert_eq!(ours.len(), theirs.len());
 }
@@ -50,10 +51,10 @@ fn put(key: &str, length: usize) -> pb::PutRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_may_be_as_long_as_with_etcd() {
-    let mut told = Vec::new();
-    for program in need!(both()) {
-        let server = start(&program, &["--max-request-bytes=2000"]);
+async fn request_size_limit_matches_etcd() {
+    let mut results = Vec::new();
+    for binary in need!(both_binaries()) {
+        let server = start(&binary, &["--max-request-bytes=2000"]);
         let mut clients = Clients::new(&server.url());
         let mut lines = Vec::new();
         for length in 1940..2000 {
@@ -66,7 +67,7 @@ async fn requests_may_be_as_long_as_with_etcd() {
             let outcome = outcome(clients.kv.put(put("k", length)).await);
             lines.push(format!("{length} {outcome}"));
         }
-        // What a transaction does not do counts, too.
+        // The branch that a transaction does not take also counts toward its size.
         for length in [900, 970, 1100] {
             let op = |key: &str| pb::RequestOp {
                 request: Some(Op::RequestPut(put(key, length))),
@@ -81,14 +82,14 @@ async fn requests_may_be_as_long_as_with_etcd() {
                 outcome(clients.kv.txn(request).await)
             ));
         }
-        told.push(lines);
+        results.push(lines);
     }
-    assert_same(&told);
-    assert!(told[0][0].ends_with("done"), "{}", told[0][0]);
-    assert!(told[0][59].contains("too large"), "{}", told[0][59]);
+    assert_same(&results);
+    assert!(results[0][0].ends_with("done"), "{}", results[0][0]);
+    assert!(results[0][59].contains("too large"), "{}", results[0][59]);
 }
 
-/// So many transactions inside each other, with something to do in the last.
+/// Returns `levels` nested transactions, with `last` in the innermost one.
 fn nested(levels: usize, last: Op) -> pb::TxnRequest {
     let mut op = last;
     for _ in 1..levels {
@@ -103,20 +104,20 @@ fn nested(levels: usize, last: Op) -> pb::TxnRequest {
     }
 }
 
-/// Deep transactions are accepted as far as etcd accepts them, and are as good in the log as they were in the request:
-/// the member that wrote them starts again.
+/// The nesting limit equals etcd's, and accepted transactions can be replayed from the log after a
+/// restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transactions_may_be_as_deep_as_with_etcd() {
-    let mut told = Vec::new();
-    for program in need!(both()) {
-        let mut server = start(&program, &["--backend-batch-interval=1h"]);
+async fn txn_depth_limit_matches_etcd() {
+    let mut results = Vec::new();
+    for binary in need!(both_binaries()) {
+        let mut server = start(&binary, &["--backend-batch-interval=1h"]);
         let mut lines = Vec::new();
         for levels in [1, 2, 40, 48, 49, 50, 51, 60, 126, 127, 128, 129, 200, 900] {
             let write = nested(levels, Op::RequestPut(put(&format!("k{levels}"), 1)));
-            // The generated client cannot read answers that are so deep.
+            // The generated client cannot decode such deeply nested responses.
             let call = RawCall::new("/etcdserverpb.KV/Txn", message(0, &write.encode_to_vec()));
-            let answer = call.send(&server.endpoint()).await;
-            let (_, outcome) = answer.rsplit_once(", ").unwrap();
+            let response = call.send(&server.endpoint()).await;
+            let (_, outcome) = response.rsplit_once(", ").unwrap();
             lines.push(format!("{levels} levels: {outcome}"));
         }
         server.kill();
@@ -126,17 +127,17 @@ async fn transactions_may_be_as_deep_as_with_etcd() {
             let (kv, revision) = clients.get(&format!("k{levels}"), 0).await.unwrap();
             lines.push(format!("{levels}: {kv:?} at {revision}"));
         }
-        told.push(lines);
+        results.push(lines);
     }
-    assert_same(&told);
-    assert!(told[0][10].contains("status 0"), "{}", told[0][10]);
+    assert_same(&results);
+    assert!(results[0][10].contains("status 0"), "{}", results[0][10]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transactions_may_be_as_long_as_with_etcd() {
-    let mut told = Vec::new();
-    for program in need!(both()) {
-        let server = start(&program, &["--max-txn-ops=4"]);
+async fn txn_ops_limit_matches_etcd() {
+    let mut results = Vec::new();
+    for binary in need!(both_binaries()) {
+        let server = start(&binary, &["--max-txn-ops=4"]);
         let mut clients = Clients::new(&server.url());
         let mut lines = Vec::new();
         for (compares, success, failure, levels) in [
@@ -172,44 +173,44 @@ async fn transactions_may_be_as_long_as_with_etcd() {
             }
             lines.push(outcome(clients.kv.txn(txn).await));
         }
-        told.push(lines);
+        results.push(lines);
     }
-    assert_same(&told);
+    assert_same(&results);
 }
 
-/// One stream more than a connection may have is refused; another connection has its own.
+/// A stream above the limit is refused. The limit applies per connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connections_have_as_many_streams_as_with_etcd() {
+async fn stream_limit_matches_etcd() {
     const WATCH: &str = "/etcdserverpb.Watch/Watch";
     let create = [0x0a, 3, 0x0a, 1, b'k'];
-    let limit = Duration::from_secs(10);
-    let mut told = Vec::new();
-    for program in need!(both()) {
-        let server = start(&program, &["--max-concurrent-streams=3"]);
+    let timeout = Duration::from_secs(10);
+    let mut results = Vec::new();
+    for binary in need!(both_binaries()) {
+        let server = start(&binary, &["--max-concurrent-streams=3"]);
         let mut lines = Vec::new();
         for _ in 0..2 {
             let mut raw = Raw::http2(&server.endpoint()).await.unwrap();
             for stream in [1, 3, 5] {
                 raw.call(stream, WATCH, Some(&create), false).await.unwrap();
-                let Got::Frame(frame) = raw.next_of(kind::DATA, limit).await else {
-                    panic!("no answer on stream {stream}");
+                let Got::Frame(frame) = raw.next_of(kind::DATA, timeout).await else {
+                    panic!("no response on stream {stream}");
                 };
                 lines.push(format!("{} answers", frame.stream));
             }
             raw.call(7, WATCH, Some(&create), false).await.unwrap();
-            match raw.next_of(kind::RST_STREAM, limit).await {
+            match raw.next_of(kind::RST_STREAM, timeout).await {
                 Got::Frame(frame) => {
                     lines.push(format!("{} is refused: {:?}", frame.stream, frame.payload));
                 }
                 other => lines.push(format!("{other:?}")),
             }
         }
-        told.push(lines);
+        results.push(lines);
     }
-    assert_same(&told);
+    assert_same(&results);
 }
 
-/// Malformed calls, each with its name.
+/// Returns malformed calls, each with a label.
 fn malformed() -> Vec<(&'static str, RawCall)> {
     let range = |body: Vec<u8>| RawCall::new("/etcdserverpb.KV/Range", body);
     let good = message(0, &[0x0a, 1, b'k']);
@@ -218,14 +219,14 @@ fn malformed() -> Vec<(&'static str, RawCall)> {
     let mut get = range(Vec::new());
     get.method = http::Method::GET;
     vec![
-        ("a good one", range(good.clone())),
+        ("a valid call", range(good.clone())),
         ("two messages", range([&good[..], &good].concat())),
         (
             "a flag that does not exist",
             range(message(2, &[0x0a, 1, b'k'])),
         ),
         (
-            "compressed without saying how",
+            "compressed without an encoding",
             range(message(1, &gzip(&[0x0a, 1, b'k']))),
         ),
         ("half a header", range(vec![0, 0, 0])),
@@ -247,14 +248,14 @@ fn malformed() -> Vec<(&'static str, RawCall)> {
         ),
         ("identity", with("grpc-encoding", "identity")),
         ("an unknown compression", with("grpc-encoding", "lzw")),
-        ("time in words", with("grpc-timeout", "soon")),
-        ("time without a unit", with("grpc-timeout", "100")),
+        ("a non-numeric timeout", with("grpc-timeout", "soon")),
+        ("a timeout without a unit", with("grpc-timeout", "100")),
         ("a unit alone", with("grpc-timeout", "S")),
-        ("no time", with("grpc-timeout", "")),
+        ("an empty timeout", with("grpc-timeout", "")),
         ("nine digits", with("grpc-timeout", "123456789S")),
-        ("a negative time", with("grpc-timeout", "-1S")),
-        ("time that is up", with("grpc-timeout", "0n")),
-        ("a long time", with("grpc-timeout", "99999999H")),
+        ("a negative timeout", with("grpc-timeout", "-1S")),
+        ("an expired timeout", with("grpc-timeout", "0n")),
+        ("a long timeout", with("grpc-timeout", "99999999H")),
         ("json", with("content-type", "application/grpc+json")),
         ("no grpc", with("content-type", "application/json")),
         ("web", with("content-type", "application/grpc-web")),
@@ -272,28 +273,28 @@ fn malformed() -> Vec<(&'static str, RawCall)> {
             with("grpc-previous-rpc-attempts", "-1"),
         ),
         (
-            "a client of its own version",
+            "a client API version",
             with("client-api-version", "3.7"),
         ),
-        ("a leader wanted", with("hasleader", "true")),
+        ("a required leader", with("hasleader", "true")),
     ]
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn malformed_calls_are_told_what_etcd_tells_them() {
-    let programs = need!(both());
-    let servers = programs.map(|program| start(&program, &[]));
+async fn malformed_call_errors_match_etcd() {
+    let binaries = need!(both_binaries());
+    let servers = binaries.map(|binary| start(&binary, &[]));
     let mut different = Vec::new();
     for (name, call) in malformed() {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for server in &servers {
-            let answer = call.send(&server.endpoint()).await;
-            // etcd compresses what it answers to compressed requests. It need not.
+            let response = call.send(&server.endpoint()).await;
+            // etcd compresses its responses to compressed requests, which is optional.
             let compressed = call.headers.iter().any(|(_, value)| value == "gzip");
-            let from = answer.find("status").filter(|_| compressed);
-            answers.push(answer[from.unwrap_or(0)..].to_owned());
+            let from = response.find("status").filter(|_| compressed);
+            responses.push(response[from.unwrap_or(0)..].to_owned());
         }
-        let (ours, theirs) = (&answers[0], &answers[1]);
+        let (ours, theirs) = (&responses[0], &responses[1]);
         if ours != theirs {
             different.push(format!("{name}\n  ours:   {ours}\n  theirs: {theirs}"));
         }

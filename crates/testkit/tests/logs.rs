@@ -1,4 +1,5 @@
-//! The lines operators look for: same messages with the same fields as real etcd 3.7.3 writes in the same situation.
+//! Log lines that operators rely on. Stele writes the same messages and fields as etcd 3.7.3 in the
+//! same situations.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -11,7 +12,7 @@ use testkit::{Server, need, own};
 
 type Line = Map<String, Value>;
 
-/// The lines of a log; what is not JSON is not the server's.
+/// Parses the JSON lines of a log. Other lines do not come from the server's logger.
 fn lines(log: &str) -> Vec<Line> {
     log.lines()
         .filter_map(|line| serde_json::from_str(line).ok())
@@ -22,7 +23,7 @@ fn message(line: &Line) -> &str {
     line["msg"].as_str().unwrap_or_default()
 }
 
-/// Level, logger, message and the names of the fields of a line, the last in their order.
+/// Returns a line's level, logger, message and field names, with the field names in order.
 fn shape(line: &Line) -> String {
     let fields: Vec<&str> = line
         .keys()
@@ -31,7 +32,7 @@ fn shape(line: &Line) -> String {
         .collect();
     let logger = line.get("logger").and_then(Value::as_str);
     let level = line["level"].as_str().unwrap_or_default();
-    // Ids and terms are parts of raft's messages.
+    // Mask the IDs and terms that Raft embeds in its messages.
     let words = message(line).split(' ').map(|word| {
         let digits = word.chars().any(|c| c.is_ascii_digit());
         let hex = word
@@ -51,7 +52,8 @@ fn shape(line: &Line) -> String {
     )
 }
 
-/// Shapes that only one of the two has, apart from those that are known to differ (docs/operating/monitoring.md).
+/// Returns the shapes that only Stele logged and those that only etcd logged, ignoring the `known`
+/// differences (docs/operating/monitoring.md).
 fn differences(ours: &[Line], real: &[Line], known: &[&str]) -> (Vec<String>, Vec<String>) {
     let shapes = |lines: &[Line]| -> BTreeSet<String> {
         let wanted = lines
@@ -73,50 +75,51 @@ fn assert_same(ours: &[Line], real: &[Line], known: &[&str]) {
     );
 }
 
-/// What starts and stops of the two do not have in common.
-const KNOWN: [&str; 13] = [
-    // The libraries below etcd talk about themselves.
+/// Startup and shutdown messages that are known to differ.
+const KNOWN_DIFFERENCES: [&str; 13] = [
+    // Logged by etcd's libraries.
     "Opening db file",
     "Opening bbolt db",
     "newRaft",
     "switched to configuration voters=()",
     "became follower at term 0",
-    // Each of etcd's listeners ends with an error.
+    // Each of etcd's listeners exits with an error.
     "setting up serving from embedded etcd failed.",
     "insecure grpc server due to error",
-    // There are no monitors of their own to stop.
+    // Stele has no separate monitors to stop.
     "server has stopped; stopping",
-    // A lone voter does not write to itself.
+    // A single voter sends no messages to itself.
     "MsgPreVoteResp",
     "MsgVoteResp",
-    // How etcd's start is divided.
+    // Steps specific to etcd's bootstrap.
     "constructed a snapshot from WAL record",
     "Bootstrapping WAL from snapshot",
     "Constructed a new raft snapshot",
 ];
 
-/// What real etcd says when it looks at its storage before the first commit, as on a busy machine; it tries again.
-const TOO_EARLY: [&str; 2] = [
+/// Messages that etcd logs when it checks its storage before the first commit, as on a busy
+/// machine. It then retries.
+const STORAGE_RETRY_MESSAGES: [&str; 2] = [
     "Failed to detect schema version",
     "failed to update storage version",
 ];
 
-fn run(program: &Path, restart: bool) -> (Vec<Line>, Vec<Line>) {
-    let mut server = Server::fresh(program);
-    // The last step of a first start, which readiness does not wait for.
+fn run(binary: &Path, restart: bool) -> (Vec<Line>, Vec<Line>) {
+    let mut server = Server::fresh(binary);
+    // The last step of a first start; readiness does not wait for it.
     server.log_with("\"new-storage-version\":\"3.7.0\"");
     if restart {
         server.stop();
         server.restart().unwrap();
     }
-    // What follows readiness is written soon after it.
+    // A few lines follow shortly after readiness.
     testkit::wait::until(testkit::wait::PATIENCE, || {
         let log = server.log();
         let done = log.contains("successfully notified init daemon")
             && log.contains("serving client traffic insecurely");
         done.then_some(())
     })
-    .expect("the start ends");
+    .expect("startup completes");
     std::thread::sleep(std::time::Duration::from_millis(300));
     let before = lines(&server.log()).len();
     server.stop();
@@ -129,41 +132,41 @@ fn run(program: &Path, restart: bool) -> (Vec<Line>, Vec<Line>) {
 fn first_start_and_stop() {
     let real = need!(interop::etcd(Version::V37));
     let (ours, mut real) = (run(&own::etcd(), false), run(&real, false));
-    real.0.retain(|line| !TOO_EARLY.contains(&message(line)));
-    assert_same(&ours.0, &real.0, &KNOWN);
-    assert_same(&ours.1, &real.1, &KNOWN);
+    real.0.retain(|line| !STORAGE_RETRY_MESSAGES.contains(&message(line)));
+    assert_same(&ours.0, &real.0, &KNOWN_DIFFERENCES);
+    assert_same(&ours.1, &real.1, &KNOWN_DIFFERENCES);
 }
 
 #[test]
 fn restart() {
     let real = need!(interop::etcd(Version::V37));
     let (ours, real) = (run(&own::etcd(), true), run(&real, true));
-    assert_same(&ours.0, &real.0, &KNOWN);
+    assert_same(&ours.0, &real.0, &KNOWN_DIFFERENCES);
 }
 
-/// What the line says of the cluster's version must not depend on how soon there is a leader.
+/// The cluster version in the startup line must not depend on how soon a leader is elected.
 #[test]
-fn the_start_is_told_before_the_first_election() {
+fn start_is_logged_before_first_election() {
     let real = need!(interop::etcd(Version::V37));
-    for program in [real, own::etcd()] {
-        let log = Server::fresh(program).log_with("started as single-node");
+    for binary in [real, own::etcd()] {
+        let log = Server::fresh(binary).log_with("started as single-node");
         let (before, _) = log.split_once("started as single-node").unwrap();
-        let told = lines(before).into_iter().any(|line| {
+        let found = lines(before).into_iter().any(|line| {
             message(&line) == "starting etcd server" && line["cluster-version"] == "to_be_decided"
         });
-        assert!(told, "{log}");
+        assert!(found, "{log}");
     }
 }
 
-/// Everything is slow for these limits. The feature adds a line to a defragmentation.
-const SLOW: [&str; 3] = [
+/// Flags under which every request is slow. The feature gate adds a log line to defragmentation.
+const SLOW_FLAGS: [&str; 3] = [
     "--feature-gates=StopGRPCServiceOnDefrag=true",
     "--warning-apply-duration=1ns",
     "--warning-unary-request-duration=1ns",
 ];
 
-fn slow(program: &Path, etcdctl: &Path) -> Vec<Line> {
-    let mut server = Server::builder(program).args(&SLOW).start().unwrap();
+fn slow_request_lines(binary: &Path, etcdctl: &Path) -> Vec<Line> {
+    let mut server = Server::builder(binary).args(&SLOW_FLAGS).start().unwrap();
     let ctl = server.etcdctl(etcdctl);
     for line in [
         "put a 1",
@@ -194,7 +197,7 @@ fn slow(program: &Path, etcdctl: &Path) -> Vec<Line> {
     ] {
         ctl.run_with_input(["txn"], txn.as_bytes());
     }
-    // Lines are written some time after their answers, and all of them before the end.
+    // Lines are written asynchronously after the response, and flushed on shutdown.
     server.stop();
     let interesting = [
         "apply request took too long",
@@ -204,18 +207,18 @@ fn slow(program: &Path, etcdctl: &Path) -> Vec<Line> {
     lines(&server.log())
         .into_iter()
         .filter(|line| interesting.contains(&message(line)))
-        // The question whether the server is there yet.
+        // Ignore the harness's readiness probe.
         .filter(|line| !line.values().any(|value| *value == "key:\"\\x00\""))
         .collect()
 }
 
-/// A line without what differs between any two runs: times, addresses, ids of requests, and what is ours alone.
-fn settled(line: &Line) -> String {
+/// Formats a line without times, addresses, request IDs and Stele's extra fields.
+fn normalize(line: &Line) -> String {
     let mut out = String::new();
     for (key, value) in line {
-        let ours_alone = ["queue", "raft", "sync", "apply", "encode"].contains(&key.as_str());
+        let is_extension = ["queue", "raft", "sync", "apply", "encode"].contains(&key.as_str());
         let differs = ["ts", "caller", "took", "start time", "time spent", "remote"];
-        if ours_alone || differs.contains(&key.as_str()) {
+        if is_extension || differs.contains(&key.as_str()) {
             continue;
         }
         let mut text = value.to_string();
@@ -227,7 +230,7 @@ fn settled(line: &Line) -> String {
             text.replace_range(at + 3..at + 3 + digits, "*");
         }
         if key == "response" && text.contains("size:") {
-            // Headers are filled at different moments.
+            // Stele and etcd fill in the response header at different times, so the sizes differ.
             text = text.split("size:").next().unwrap_or_default().to_owned();
         }
         for part in [key, "=", &text, " "] {
@@ -238,11 +241,11 @@ fn settled(line: &Line) -> String {
 }
 
 #[test]
-fn slow_requests_are_told_in_etcds_words_and_with_a_breakdown() {
+fn slow_request_lines_match_etcd_and_add_breakdown() {
     let real = need!(interop::etcd(Version::V37));
     let etcdctl = need!(interop::etcdctl(Version::V37));
-    let (ours, real) = (slow(&own::etcd(), &etcdctl), slow(&real, &etcdctl));
-    let text = |lines: &[Line]| lines.iter().map(settled).collect::<Vec<_>>();
+    let (ours, real) = (slow_request_lines(&own::etcd(), &etcdctl), slow_request_lines(&real, &etcdctl));
+    let text = |lines: &[Line]| lines.iter().map(normalize).collect::<Vec<_>>();
     let (ours_text, real_text) = (text(&ours), text(&real));
     let only = |a: &[String], b: &[String]| {
         a.iter()
@@ -269,10 +272,10 @@ fn slow_requests_are_told_in_etcds_words_and_with_a_breakdown() {
 }
 
 #[test]
-fn passwords_and_tokens_are_in_no_line() {
+fn passwords_and_tokens_are_not_logged() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let server = Server::builder(own::etcd())
-        .args(&SLOW)
+        .args(&SLOW_FLAGS)
         .arg("--log-level=debug")
         .start()
         .unwrap();
@@ -302,7 +305,7 @@ fn console_lines_have_columns() {
     let line = log
         .lines()
         .find(|line| line.contains("\tserving client traffic insecurely"))
-        .expect("the line is there");
+        .expect("the line is logged");
     let columns: Vec<&str> = line.split('\t').collect();
     assert_eq!(columns.len(), 5, "{line}");
     assert_eq!(columns[1], "info");

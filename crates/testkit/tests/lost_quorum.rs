@@ -20,8 +20,8 @@ async fn put(clients: &mut Clients, key: &str) {
 
 async fn members_of(clients: &mut Clients) -> Vec<u64> {
     let request = pb::MemberListRequest { linearizable: true };
-    let answer = clients.cluster.member_list(request).await.unwrap();
-    answer.into_inner().members.iter().map(|m| m.id).collect()
+    let response = clients.cluster.member_list(request).await.unwrap();
+    response.into_inner().members.iter().map(|m| m.id).collect()
 }
 
 async fn ids(clients: &mut Clients) -> (u64, u64) {
@@ -31,22 +31,22 @@ async fn ids(clients: &mut Clients) -> (u64, u64) {
     (header.cluster_id, header.member_id)
 }
 
-/// Of three members one is left, with an entry nobody else has seen; it becomes a cluster under `survivor`, works,
-/// restarts, and is joined by another.
-async fn goes_on_alone(programs: &[PathBuf], left: usize, survivor: &Path, args: &[&str]) {
-    let mut cluster = Cluster::start(programs, args);
-    let mut clients = Clients::new(&cluster.servers[left].url());
+/// Kills two of three members, and leaves the third with an uncommitted entry. That member then
+/// forces a new cluster as the binary `survivor`, serves requests and restarts.
+async fn force_new_cluster(binaries: &[PathBuf], remaining: usize, survivor: &Path, args: &[&str]) {
+    let mut cluster = Cluster::start(binaries, args);
+    let mut clients = Clients::new(&cluster.servers[remaining].url());
     for number in 0..60 {
         put(&mut clients, &format!("k{number}")).await;
     }
     let before = ids(&mut clients).await;
-    for at in (0..programs.len()).filter(|at| *at != left) {
+    for at in (0..binaries.len()).filter(|at| *at != remaining) {
         cluster.servers[at].kill();
     }
-    // No quorum: this must never have happened.
+    // Without quorum, this put must not be acknowledged.
     let lost = tokio::time::timeout(Duration::from_secs(2), clients.put("lost", "value")).await;
     assert!(!matches!(lost, Ok(Ok(_))), "{lost:?}");
-    let server = &mut cluster.servers[left];
+    let server = &mut cluster.servers[remaining];
     server.kill();
     server.add_arg("--force-new-cluster");
     server.restart_as(survivor).unwrap();
@@ -62,7 +62,7 @@ async fn goes_on_alone(programs: &[PathBuf], left: usize, survivor: &Path, args:
         assert!(kv.is_some(), "k{number}");
     }
     put(&mut clients, "after").await;
-    // Only the first start is told to forget the others.
+    // Only the first start needs `--force-new-cluster`.
     server.stop();
     server.remove_arg("--force-new-cluster");
     server.restart().unwrap();
@@ -73,55 +73,56 @@ async fn goes_on_alone(programs: &[PathBuf], left: usize, survivor: &Path, args:
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ours_goes_on_alone() {
+async fn stele_forces_new_cluster() {
     let ours = own::etcd();
-    let programs = [ours.clone(), ours.clone(), ours.clone()];
-    goes_on_alone(&programs, 1, &ours, &[]).await;
+    let binaries = [ours.clone(), ours.clone(), ours.clone()];
+    force_new_cluster(&binaries, 1, &ours, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ours_goes_on_alone_behind_a_snapshot() {
+async fn stele_forces_new_cluster_after_snapshot() {
     let ours = own::etcd();
-    let programs = [ours.clone(), ours.clone(), ours.clone()];
+    let binaries = [ours.clone(), ours.clone(), ours.clone()];
     let args = ["--snapshot-count=20", "--snapshot-catchup-entries=5"];
-    goes_on_alone(&programs, 2, &ours, &args).await;
+    force_new_cluster(&binaries, 2, &ours, &args).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ours_goes_on_alone_on_a_real_directory() {
+async fn stele_forces_new_cluster_on_etcd_data_dir() {
     let real = need!(interop::etcd(Version::V37));
-    let programs = [real.clone(), real.clone(), real];
-    goes_on_alone(&programs, 0, &own::etcd(), &[]).await;
+    let binaries = [real.clone(), real.clone(), real];
+    force_new_cluster(&binaries, 0, &own::etcd(), &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_real_one_goes_on_alone_on_our_directory() {
+async fn etcd_forces_new_cluster_on_stele_data_dir() {
     let real = need!(interop::etcd(Version::V37));
     let ours = own::etcd();
-    let programs = [ours.clone(), ours.clone(), ours];
-    goes_on_alone(&programs, 0, &real, &["--snapshot-count=25"]).await;
+    let binaries = [ours.clone(), ours.clone(), ours];
+    force_new_cluster(&binaries, 0, &real, &["--snapshot-count=25"]).await;
 }
 
-/// A member whose files are gone is not founded a second time; one that was removed ends at once, with what etcd says.
-async fn lost_and_removed(programs: &[PathBuf], which: usize) {
-    let mut cluster = Cluster::start(programs, &[]);
-    let mut clients = Clients::new(&cluster.servers[which].url());
+/// A member that has lost its data directory is not bootstrapped again. A removed member exits
+/// immediately, with etcd's messages.
+async fn lost_and_removed(binaries: &[PathBuf], target: usize) {
+    let mut cluster = Cluster::start(binaries, &[]);
+    let mut clients = Clients::new(&cluster.servers[target].url());
     put(&mut clients, "k").await;
     let (_, id) = ids(&mut clients).await;
-    let server = &mut cluster.servers[which];
+    let server = &mut cluster.servers[target];
     server.stop();
     let dir = server.data_dir().to_path_buf();
     let aside = dir.with_extension("aside");
     std::fs::rename(&dir, &aside).unwrap();
-    let refused = server.restart().expect_err("it founds its cluster again");
+    let error = server.restart().expect_err("a second bootstrap must fail");
     let text = format!("member {id:x} has already been bootstrapped");
-    assert!(refused.to_string().contains(&text), "{refused}");
+    assert!(error.to_string().contains(&text), "{error}");
     if dir.exists() {
         std::fs::remove_dir_all(&dir).unwrap();
     }
     std::fs::rename(&aside, &dir).unwrap();
     server.restart().unwrap();
-    let other = (which + 1) % programs.len();
+    let other = (target + 1) % binaries.len();
     let mut clients = Clients::new(&cluster.servers[other].url());
     let request = pb::MemberRemoveRequest { id };
     let start = Instant::now();
@@ -129,39 +130,39 @@ async fn lost_and_removed(programs: &[PathBuf], which: usize) {
         assert!(start.elapsed() < wait::PATIENCE, "{error}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let server = &mut cluster.servers[which];
+    let server = &mut cluster.servers[target];
     for start in 0..2 {
-        let ended = server
+        let exit_code = server
             .wait_exit(wait::PATIENCE)
             .and_then(|status| status.code());
         let log = server.log();
-        // A real member that stops while it starts may call that a failed listener.
-        let fine =
-            ended == Some(0) || ended == Some(1) && start > 0 && log.contains("listener failed");
-        assert!(fine, "{ended:?} {log}");
+        // An etcd member that stops during startup may report a failed listener.
+        let is_expected =
+            exit_code == Some(0) || exit_code == Some(1) && start > 0 && log.contains("listener failed");
+        assert!(is_expected, "{exit_code:?} {log}");
         assert!(log.contains("the member has been permanently removed from the cluster"));
         assert!(log.contains("data-dir used by this member must be removed"));
-        // Started again it finds out by itself, or from the others.
+        // After a restart, it learns of its removal from its own data or from its peers.
         server.start_again();
     }
     server.kill();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ours_is_lost_and_removed_among_real_ones() {
+async fn stele_member_is_lost_and_removed_in_etcd_cluster() {
     let real = need!(interop::etcd(Version::V37));
     lost_and_removed(&[real.clone(), own::etcd(), real], 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_real_one_is_lost_and_removed_among_ours() {
+async fn etcd_member_is_lost_and_removed_in_stele_cluster() {
     let real = need!(interop::etcd(Version::V37));
     lost_and_removed(&[own::etcd(), real, own::etcd()], 1).await;
 }
 
-/// A directory restored from a snapshot is that of a member of three; it can go on without the other two.
+/// A directory restored as one of three members can force a single-member cluster.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_restored_from_a_snapshot_goes_on_alone() {
+async fn restored_member_forces_new_cluster() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let etcdutl = need!(interop::etcdutl(Version::V37));
     let source = Server::fresh(own::etcd());
@@ -203,11 +204,12 @@ async fn a_member_restored_from_a_snapshot_goes_on_alone() {
     assert!(clients.get("after", 0).await.unwrap().0.is_some());
 }
 
-/// A member without its files that is told to join its cluster again is the same member with another log. The leader
-/// counts on entries that are gone: etcd's member dies of that, ours takes no part; the next leader sends everything.
-async fn joins_without_files(programs: &[PathBuf], wiped: usize) {
-    const LOST: &str = "Was the raft log corrupted, truncated, or lost?";
-    let mut cluster = Cluster::start(programs, &[]);
+/// A member that rejoins with an empty data directory has the same ID but an empty log. The leader
+/// assumes that it still has its entries: an etcd member panics, and a Stele member stops
+/// participating. The next leader sends it everything.
+async fn rejoin_with_empty_data_dir(binaries: &[PathBuf], wiped: usize) {
+    const LOST_LOG_MESSAGE: &str = "Was the raft log corrupted, truncated, or lost?";
+    let mut cluster = Cluster::start(binaries, &[]);
     let (leader, next) = ((wiped + 1) % 3, (wiped + 2) % 3);
     cluster.move_leader(leader).await;
     let mut clients = Clients::new(&cluster.servers[leader].url());
@@ -215,21 +217,21 @@ async fn joins_without_files(programs: &[PathBuf], wiped: usize) {
         put(&mut clients, &format!("k{number}")).await;
     }
     cluster.assert_same_history().await;
-    let real = programs[wiped] != own::etcd();
+    let is_etcd = binaries[wiped] != own::etcd();
     let server = &mut cluster.servers[wiped];
     server.kill();
     std::fs::remove_dir_all(server.data_dir()).unwrap();
     server.add_arg("--initial-cluster-state=existing");
     server.start_again();
-    let told = wait::until(wait::PATIENCE, || server.log().contains(LOST).then_some(()));
-    assert!(told.is_some(), "{}", server.log());
+    let logged = wait::until(wait::PATIENCE, || server.log().contains(LOST_LOG_MESSAGE).then_some(()));
+    assert!(logged.is_some(), "{}", server.log());
     put(&mut clients, "without it").await;
-    if real {
-        let ended = server.wait_exit(wait::PATIENCE);
-        assert_eq!(ended.and_then(|status| status.code()), Some(2));
+    if is_etcd {
+        let exit_status = server.wait_exit(wait::PATIENCE);
+        assert_eq!(exit_status.and_then(|status| status.code()), Some(2));
     }
     cluster.move_leader(next).await;
-    if real {
+    if is_etcd {
         cluster.servers[wiped].start_again();
     }
     cluster.servers[wiped].wait_ready().unwrap();
@@ -239,19 +241,20 @@ async fn joins_without_files(programs: &[PathBuf], wiped: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ours_joins_real_ones_again_without_its_files() {
+async fn stele_rejoins_etcd_cluster_with_empty_data_dir() {
     let real = need!(interop::etcd(Version::V37));
-    joins_without_files(&[real.clone(), own::etcd(), real], 1).await;
+    rejoin_with_empty_data_dir(&[real.clone(), own::etcd(), real], 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_real_one_joins_ours_again_without_its_files() {
+async fn etcd_rejoins_stele_cluster_with_empty_data_dir() {
     let real = need!(interop::etcd(Version::V37));
-    joins_without_files(&[own::etcd(), real, own::etcd()], 1).await;
+    rejoin_with_empty_data_dir(&[own::etcd(), real, own::etcd()], 1).await;
 }
 
-/// Member 0 rejects two learners, restarts with a higher limit and accepts another one, which becomes a voter. No single
-/// limit explains its log. Returns the cluster and the id of the new voter.
+/// Member 0 rejects two learners, restarts with a higher limit and accepts another one, which
+/// becomes a voter. No single limit explains its log. Returns the cluster and the ID of the new
+/// voter.
 async fn cluster_with_raised_learner_limit() -> (Cluster, u64) {
     let ours = own::etcd();
     let args = ["--max-learners=9", "--strict-reconfig-check=false"];
@@ -347,7 +350,7 @@ async fn a_member_whose_database_lost_a_voter_starts_only_when_forced() {
     assert!(code == Some(1) && report.contains(&reason), "{report}");
     let error = server
         .restart()
-        .expect_err("it starts as a smaller cluster");
+        .expect_err("it must not start as a smaller cluster");
     assert!(error.to_string().contains(&reason), "{error}");
 
     server.add_arg("--force-new-cluster");

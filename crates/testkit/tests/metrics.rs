@@ -1,5 +1,6 @@
-//! Every metric of real etcd 3.7.3 has its counterpart of the same name, type, help, labels and buckets, and counts
-//! the same things; and the queries of upstream's dashboard find what they look for.
+//! Metrics compared with etcd 3.7.3. Each etcd metric has a counterpart with the same name, type,
+//! help, labels and buckets, which counts the same events. The queries of etcd's dashboard find
+//! their series.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -15,11 +16,11 @@ use testkit::{Cluster, Server, need, own, wait, web};
 
 type Families = BTreeMap<String, Family>;
 
-/// Prefixes of what is not compared: what is ours alone (docs/operating/monitoring.md).
-const APART: [&str; 1] = ["stele_"];
+/// Prefixes of Stele's own metrics, which are not compared (docs/operating/monitoring.md).
+const IGNORED_PREFIXES: [&str; 1] = ["stele_"];
 
 /// Labels whose values differ between any two servers.
-const MASKED: [&str; 7] = [
+const MASKED_LABELS: [&str; 7] = [
     "Local",
     "Remote",
     "To",
@@ -30,19 +31,19 @@ const MASKED: [&str; 7] = [
 ];
 
 fn mask(name: &str, value: &str) -> String {
-    if MASKED.contains(&name) && value != "0" {
+    if MASKED_LABELS.contains(&name) && value != "0" {
         "*".to_owned()
     } else {
         value.to_owned()
     }
 }
 
-/// What differs between the families of two servers, one line each.
+/// Returns a description of each difference between the metric families of two servers.
 fn differences(ours: &Families, real: &Families, only: impl Fn(&str) -> bool) -> String {
     let mut out = String::new();
     let names: BTreeSet<&String> = ours.keys().chain(real.keys()).collect();
     for name in names {
-        if APART.iter().any(|prefix| name.starts_with(prefix)) || !only(name) {
+        if IGNORED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) || !only(name) {
             continue;
         }
         let (Some(ours), Some(real)) = (ours.get(name), real.get(name)) else {
@@ -57,9 +58,9 @@ fn differences(ours: &Families, real: &Families, only: impl Fn(&str) -> bool) ->
             );
             continue;
         };
-        let mut compare = |what: &str, ours: String, real: String| {
+        let mut compare = |aspect: &str, ours: String, real: String| {
             if ours != real {
-                let _ = writeln!(out, "{name}: {what}\n  ours {ours}\n  real {real}");
+                let _ = writeln!(out, "{name}: {aspect}\n  ours {ours}\n  real {real}");
             }
         };
         compare("help", ours.help.clone(), real.help.clone());
@@ -69,7 +70,7 @@ fn differences(ours: &Families, real: &Families, only: impl Fn(&str) -> bool) ->
             format!("{:?}", ours.bounds()),
             format!("{:?}", real.bounds()),
         );
-        // The question whether the server is there yet comes from a client that does not tell its version.
+        // Ignore the harness's readiness probe, whose client sends no API version.
         let by_etcdctl = |labels: &scrape::Labels| !labels.values().any(|value| value == "unknown");
         let labels = |family: &Family| -> BTreeSet<scrape::Labels> {
             family.labels(mask).into_iter().filter(by_etcdctl).collect()
@@ -87,9 +88,9 @@ fn differences(ours: &Families, real: &Families, only: impl Fn(&str) -> bool) ->
     out
 }
 
-/// Some of everything a client can ask one member.
-fn work(server: &Server, etcdctl: &Path) {
-    // After a hundred entries real etcd writes its members into a store of its own, and counts that.
+/// Sends some requests of every kind to one member.
+fn run_workload(server: &Server, etcdctl: &Path) {
+    // After 100 entries, etcd writes its members to the v2 store and counts those writes.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -116,7 +117,8 @@ fn work(server: &Server, etcdctl: &Path) {
         "put a 3",
         "compaction 3 --physical",
         "compaction 3",
-        // Refused. Also what asks real etcd whether it is ready may have been, on a busy machine.
+        // Provoke these rejections on both servers: on a busy machine, etcd's readiness probe may
+        // have been rejected too.
         "get a --rev=999",
         "put a 4 --lease=77",
         "lease list",
@@ -131,11 +133,11 @@ fn work(server: &Server, etcdctl: &Path) {
         "snapshot save backup.db",
         "defrag",
         "move-leader 1",
-        // Nobody, and this member, which is no learner.
+        // An unknown member, then this member, which is not a learner.
         "member promote 5",
         "member promote b71f75320dc06a6c",
     ] {
-        // Some are refused, which counts, too.
+        // Some commands fail, which is counted too.
         ctl.run(line.split(' '));
     }
     ctl.run_with_input(["put", "a", "--ignore-value"], b"");
@@ -178,9 +180,10 @@ fn total(families: &Families, name: &str) -> f64 {
         .map_or(0.0, |family| family.samples.values().sum())
 }
 
-/// The numbers of a server that the same work must leave behind. Counts of durations are numbers, too.
-fn numbers(families: &Families) -> BTreeMap<String, f64> {
-    const WANTED: [&str; 28] = [
+/// Returns the samples that the same workload must leave equal on both servers, including histogram
+/// counts.
+fn comparable_samples(families: &Families) -> BTreeMap<String, f64> {
+    const COMPARED_METRICS: [&str; 28] = [
         "etcd_debugging_store_reads_total",
         "etcd_debugging_store_writes_total",
         "etcd_server_learner_promote_failures",
@@ -211,13 +214,13 @@ fn numbers(families: &Families) -> BTreeMap<String, f64> {
         "etcd_disk_backend_defrag_duration_seconds",
     ];
     let mut out = BTreeMap::new();
-    for name in WANTED {
+    for name in COMPARED_METRICS {
         let Some(family) = families.get(name) else {
             continue;
         };
         for ((sample, labels), value) in &family.samples {
-            let told = labels.values().all(|value| value != "unknown");
-            if !sample.ends_with("_bucket") && !sample.ends_with("_sum") && told {
+            let has_version = labels.values().all(|value| value != "unknown");
+            if !sample.ends_with("_bucket") && !sample.ends_with("_sum") && has_version {
                 out.insert(format!("{sample}{labels:?}"), *value);
             }
         }
@@ -225,46 +228,47 @@ fn numbers(families: &Families) -> BTreeMap<String, f64> {
     out
 }
 
-/// What was added to the numbers.
-fn added(before: &Families, after: &Families) -> BTreeMap<String, f64> {
-    let before = numbers(before);
-    let mut after = numbers(after);
+/// Returns the increase of each sample between two scrapes.
+fn increases(before: &Families, after: &Families) -> BTreeMap<String, f64> {
+    let before = comparable_samples(before);
+    let mut after = comparable_samples(after);
     for (name, value) in &mut after {
         *value -= before.get(name).copied().unwrap_or(0.0);
     }
     after
 }
 
-/// What a server tells once it has done what it does by itself after its start: it sets the cluster's version.
-fn settled(server: &Server) -> Families {
-    let look = || {
+/// Scrapes a server once it has set the cluster version, the last thing that it does by itself
+/// after startup.
+fn scrape_when_settled(server: &Server) -> Families {
+    let try_scrape = || {
         let families = scrape(&server.endpoint());
-        let set = numbers(&families)
+        let set = comparable_samples(&families)
             .into_iter()
             .filter(|(name, count)| name.contains("ClusterVersionSet") && *count > 0.0);
-        // Applied and answered.
+        // Both the apply and the request are counted.
         (set.count() == 2).then_some(families)
     };
-    wait::until(wait::PATIENCE, look).expect("the cluster has a version")
+    wait::until(wait::PATIENCE, try_scrape).expect("the cluster has a version")
 }
 
 #[test]
-fn a_member_tells_what_etcd_tells() {
+fn single_member_metrics_match_etcd() {
     let real = need!(interop::etcd(Version::V37));
     let etcdctl = need!(interop::etcdctl(Version::V37));
-    let scrape_after_work = |program: &Path| {
-        let server = Server::builder(program)
+    let scrape_after_work = |binary: &Path| {
+        let server = Server::builder(binary)
             .arg("--metrics=extensive")
             .start()
             .unwrap_or_else(|error| panic!("{error}"));
-        let before = settled(&server);
-        work(&server, &etcdctl);
+        let before = scrape_when_settled(&server);
+        run_workload(&server, &etcdctl);
         (before, scrape(&server.endpoint()))
     };
     let (ours, real) = (scrape_after_work(&own::etcd()), scrape_after_work(&real));
     let different = differences(&ours.1, &real.1, |_| true);
     assert!(different.is_empty(), "{different}");
-    let (ours, real) = (added(&ours.0, &ours.1), added(&real.0, &real.1));
+    let (ours, real) = (increases(&ours.0, &ours.1), increases(&real.0, &real.1));
     let different: Vec<_> = ours
         .iter()
         .filter(|(name, value)| real.get(*name) != Some(value))
@@ -277,58 +281,59 @@ fn a_member_tells_what_etcd_tells() {
 }
 
 #[test]
-fn durations_of_calls_are_told_only_if_asked_for() {
+fn grpc_latency_histogram_is_off_by_default() {
     let families = scrape(&Server::fresh(own::etcd()).endpoint());
     assert!(!families.contains_key("grpc_server_handling_seconds"));
     assert!(families.contains_key("grpc_server_handled_total"));
 }
 
-/// A cluster in which one member was away for so long that it is sent the database.
-fn shaken(program: &Path) -> Vec<Families> {
-    let few = ["--snapshot-count=10", "--snapshot-catchup-entries=5"];
-    let mut cluster = Cluster::start(&[program, program, program], &few);
+/// Runs a cluster in which one member lags enough to receive a snapshot. Returns the metrics of the
+/// leader and of that member.
+fn metrics_after_snapshot(binary: &Path) -> Vec<Families> {
+    let args = ["--snapshot-count=10", "--snapshot-catchup-entries=5"];
+    let mut cluster = Cluster::start(&[binary, binary, binary], &args);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .unwrap();
     let leader = runtime.block_on(cluster.leader());
-    let away = (leader + 1) % 3;
-    cluster.servers[away].stop();
+    let lagging = (leader + 1) % 3;
+    cluster.servers[lagging].stop();
     runtime.block_on(async {
         let mut clients = Clients::new(&cluster.servers[leader].url());
-        // The log is cut every hundred entries.
+        // The log is compacted every 100 entries.
         for count in 0..250 {
             clients.put(&format!("k{count}"), "v").await.unwrap();
         }
     });
-    cluster.servers[away].restart().unwrap();
-    // The first round trips are told after five seconds.
+    cluster.servers[lagging].restart().unwrap();
+    // The first round-trip times are reported after five seconds.
     wait::until(wait::PATIENCE, || {
         let families = scrape(&cluster.servers[leader].endpoint());
         let sent = total(&families, "etcd_network_snapshot_send_success") > 0.0;
-        let told = families.contains_key("etcd_network_peer_round_trip_time_seconds");
-        (sent && told).then_some(())
+        let has_round_trips = families.contains_key("etcd_network_peer_round_trip_time_seconds");
+        (sent && has_round_trips).then_some(())
     })
-    .expect("a snapshot is sent and round trips are told");
+    .expect("a snapshot is sent and round trips are reported");
     wait::until(wait::PATIENCE, || {
-        let families = scrape(&cluster.servers[away].endpoint());
+        let families = scrape(&cluster.servers[lagging].endpoint());
         let index = |name: &str| total(&families, &format!("etcd_server_proposals_{name}_total"));
-        let told = families.contains_key("etcd_network_peer_round_trip_time_seconds");
-        (told && index("applied") > 250.0).then_some(())
+        let has_round_trips = families.contains_key("etcd_network_peer_round_trip_time_seconds");
+        (has_round_trips && index("applied") > 250.0).then_some(())
     })
     .expect("the member catches up");
     std::thread::sleep(Duration::from_millis(200));
-    [leader, away]
+    [leader, lagging]
         .map(|at| scrape(&cluster.servers[at].endpoint()))
         .into()
 }
 
 #[test]
-fn members_tell_of_each_other_what_etcds_tell_and_dashboards_find_it() {
+fn peer_metrics_match_etcd_and_dashboard_series_exist() {
     let real = need!(interop::etcd(Version::V37));
-    let (ours, real) = (shaken(&own::etcd()), shaken(&real));
+    let (ours, real) = (metrics_after_snapshot(&own::etcd()), metrics_after_snapshot(&real));
     let network = |name: &str| {
-        // How often a connection failed is a matter of luck.
+        // The number of connection failures varies between runs.
         name.starts_with("etcd_network_")
             && !name.ends_with("peer_received_failures_total")
             && !name.ends_with("disconnected_peers_total")
@@ -338,7 +343,7 @@ fn members_tell_of_each_other_what_etcds_tell_and_dashboards_find_it() {
         let different = differences(ours, real, network);
         assert!(different.is_empty(), "{different}");
     }
-    for query in DASHBOARD {
+    for query in DASHBOARD_SELECTORS {
         let (name, labels) = query.split_once('{').unwrap_or((query, ""));
         let labels: Vec<(&str, &str)> = labels
             .trim_end_matches('}')
@@ -355,12 +360,12 @@ fn members_tell_of_each_other_what_etcds_tell_and_dashboards_find_it() {
                             .iter()
                             .all(|(label, value)| has.get(*label).is_some_and(|v| v == value))
                 });
-        assert!(found, "nothing answers {query}");
+        assert!(found, "no series matches {query}");
     }
 }
 
-/// What upstream's dashboard and alerts select.
-const DASHBOARD: [&str; 27] = [
+/// The series that etcd's dashboard and alerts select.
+const DASHBOARD_SELECTORS: [&str; 27] = [
     "etcd_server_has_leader",
     "etcd_server_leader_changes_seen_total",
     "etcd_server_heartbeat_send_failures_total",

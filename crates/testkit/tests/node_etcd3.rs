@@ -1,7 +1,7 @@
-//! A client of another language: etcd3 of Node runs `interop/node/scenario.js` against our server.
+//! Node.js client compatibility: runs the etcd3 scenario `interop/node/scenario.js` against Stele.
 //!
-//! A machine without Node skips this even where nothing else may be skipped (`CI=true`): Node is nothing a test could
-//! bring along. `just clients` insists on it.
+//! Without Node, these tests are skipped even with `CI=true`, because they cannot install it.
+//! `just clients` requires it.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -10,7 +10,7 @@ use std::process::Command;
 use testkit::foreign::{self, Setting};
 use testkit::{Server, Skip, cache, need, own};
 
-/// The scenario beside its packages in a directory below `target`, made once.
+/// Installs the scenario's packages into `target` once, and returns the command that runs it.
 fn scenario() -> Result<Command, Skip> {
     let home = cache::dir("node-etcd3");
     let lock = std::fs::File::create(home.join(".lock")).expect("a writable target directory");
@@ -27,11 +27,11 @@ fn scenario() -> Result<Command, Skip> {
         foreign::prepare(Command::new("npm").args(install).current_dir(&home))?;
         std::fs::write(stamp, wanted).expect("a writable target directory");
     }
-    // Node looks for packages beside the program.
-    let program = home.join("scenario.js");
-    std::fs::write(&program, read("scenario.js")).expect("a writable target directory");
+    // Node resolves packages relative to the script.
+    let script = home.join("scenario.js");
+    std::fs::write(&script, read("scenario.js")).expect("a writable target directory");
     let mut command = Command::new("node");
-    command.arg(program);
+    command.arg(script);
     Ok(command)
 }
 
@@ -55,16 +55,16 @@ fn run(setting: fn(testkit::Builder) -> Setting) {
 }
 
 #[test]
-fn nodes_etcd3_does_its_work() {
+fn node_etcd3_passes_scenario() {
     run(Setting::open);
 }
 
 #[test]
-fn nodes_etcd3_does_its_work_over_tls() {
+fn node_etcd3_passes_scenario_over_tls() {
     run(Setting::encrypted);
 }
 
 #[test]
-fn nodes_etcd3_does_its_work_through_a_proxy() {
+fn node_etcd3_passes_scenario_through_proxy() {
     run(Setting::proxied);
 }

@@ -1,5 +1,5 @@
-//! Clients that are odd, and served: real ones do all of this, and servers written in Go bear it.
-//! `STELE_ETCD` shows that real etcd does.
+//! Unusual clients that must be served. Real clients do all of this, and Go servers tolerate it.
+//! Set `STELE_ETCD` to verify that etcd does.
 
 use std::time::Duration;
 
@@ -14,18 +14,18 @@ use testkit::raw_call::message;
 use testkit::raw_http::{Connection, Until, exchange, request};
 use testkit::{Server, own, wait};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const RANGE: &str = "/etcdserverpb.KV/Range";
 /// `RangeRequest { key: "k" }`
 const RANGE_K: &[u8] = &[0x0a, 1, b'k'];
-/// The error of a client that does not want its answer any more.
+/// The HTTP/2 error code CANCEL.
 const CANCEL: [u8; 4] = [0, 0, 0, 8];
 
 fn server() -> Server {
     Server::fresh(own::etcd())
 }
 
-/// The frames of a call.
+/// Returns the frames of a Range call.
 fn range(stream: u32, headers: &[u8], end: bool) -> Vec<u8> {
     let flags = if end { END_STREAM } else { 0 };
     let mut bytes = frame(kind::HEADERS, END_HEADERS, stream, headers);
@@ -33,10 +33,11 @@ fn range(stream: u32, headers: &[u8], end: bool) -> Vec<u8> {
     bytes
 }
 
-/// How a call ended: `done` when an answer came, else the kind of the frame that said no.
-async fn end_of(raw: &mut Raw, stream: u32) -> String {
+/// Waits for the outcome of a call: `done` for a response, otherwise a description of the
+/// rejection.
+async fn outcome_of(raw: &mut Raw, stream: u32) -> String {
     loop {
-        match raw.next(LIMIT).await {
+        match raw.next(TIMEOUT).await {
             Got::Frame(Frame {
                 kind: kind::GOAWAY,
                 payload,
@@ -54,10 +55,10 @@ async fn end_of(raw: &mut Raw, stream: u32) -> String {
     }
 }
 
-/// Go's client 3.5.0, which API servers of Kubernetes 1.22 and 1.23 have, takes the name of its resolver for that of the
-/// server; clients of a socket in the file system take its path.
+/// Go's client 3.5.0, used by the API servers of Kubernetes 1.22 and 1.23, sends its resolver's
+/// name as `:authority`. Unix socket clients send the socket's path.
 #[tokio::test]
-async fn the_server_may_be_called_by_any_name() {
+async fn accepts_any_authority() {
     let server = server();
     for name in [
         "#initially=[127.0.0.1:2379]",
@@ -71,12 +72,12 @@ async fn the_server_may_be_called_by_any_name() {
         let mut raw = Raw::http2(&server.endpoint()).await.unwrap();
         let headers = call_headers_to(name, RANGE, &[]);
         raw.send(&range(1, &headers, true)).await.unwrap();
-        assert_eq!(end_of(&mut raw, 1).await, "done", "{name}");
+        assert_eq!(outcome_of(&mut raw, 1).await, "done", "{name}");
     }
 }
 
 #[tokio::test]
-async fn a_bad_header_ends_its_own_call() {
+async fn invalid_header_resets_only_its_stream() {
     let server = server();
     for bad in [
         ("Token", "a"),
@@ -90,17 +91,17 @@ async fn a_bad_header_ends_its_own_call() {
         let mut raw = Raw::http2(&server.endpoint()).await.unwrap();
         let headers = call_headers(RANGE, &[bad]);
         raw.send(&range(1, &headers, true)).await.unwrap();
-        assert_eq!(end_of(&mut raw, 1).await, "broken off", "{bad:?}");
+        assert_eq!(outcome_of(&mut raw, 1).await, "broken off", "{bad:?}");
         let headers = call_headers(RANGE, &[]);
         raw.send(&range(3, &headers, true)).await.unwrap();
-        assert_eq!(end_of(&mut raw, 3).await, "done", "{bad:?}");
+        assert_eq!(outcome_of(&mut raw, 3).await, "done", "{bad:?}");
     }
 }
 
-/// Proxies forward what their own client said about its connection, and lengths that were right before they changed
-/// something.
+/// Proxies forward their client's hop-by-hop headers, and lengths that are stale after they rewrote
+/// the body.
 #[tokio::test]
-async fn headers_may_be_out_of_place() {
+async fn tolerates_hop_by_hop_and_stale_headers() {
     let server = server();
     for odd in [
         ("te", "gzip, trailers"),
@@ -115,33 +116,33 @@ async fn headers_may_be_out_of_place() {
         let mut raw = Raw::http2(&server.endpoint()).await.unwrap();
         let headers = call_headers(RANGE, &[odd]);
         raw.send(&range(1, &headers, true)).await.unwrap();
-        assert_eq!(end_of(&mut raw, 1).await, "done", "{odd:?}");
+        assert_eq!(outcome_of(&mut raw, 1).await, "done", "{odd:?}");
     }
 }
 
 #[tokio::test]
-async fn headers_may_have_megabytes() {
+async fn accepts_headers_of_several_megabytes() {
     let server = server();
     for megabytes in [1, 4, 15] {
         let mut raw = Raw::http2(&server.endpoint()).await.unwrap();
         let long = "y".repeat(1 << 20);
         let headers = call_headers(RANGE, &vec![("x", &*long); megabytes]);
-        let mut pieces = headers.chunks(16_384);
-        let first = frame(kind::HEADERS, 0, 1, pieces.next().unwrap());
+        let mut chunks = headers.chunks(16_384);
+        let first = frame(kind::HEADERS, 0, 1, chunks.next().unwrap());
         raw.send(&first).await.unwrap();
-        for piece in pieces {
-            raw.frame(kind::CONTINUATION, 0, 1, piece).await.unwrap();
+        for chunk in chunks {
+            raw.frame(kind::CONTINUATION, 0, 1, chunk).await.unwrap();
         }
         let mut end = frame(kind::CONTINUATION, END_HEADERS, 1, &[]);
         end.extend(frame(kind::DATA, END_STREAM, 1, &message(0, RANGE_K)));
         raw.send(&end).await.unwrap();
-        assert_eq!(end_of(&mut raw, 1).await, "done", "{megabytes} MiB");
+        assert_eq!(outcome_of(&mut raw, 1).await, "done", "{megabytes} MiB");
     }
 }
 
-/// An API server under load, or any client while the server stood still.
+/// An API server under load does this, and so does any client while the server is stalled.
 #[tokio::test]
-async fn calls_may_be_cancelled_together() {
+async fn tolerates_burst_of_cancellations() {
     let server = server();
     let headers = call_headers(RANGE, &[]);
     for end in [true, false] {
@@ -155,40 +156,40 @@ async fn calls_may_be_cancelled_together() {
         bytes.extend(range(2001, &headers, true));
         raw.send(&bytes).await.unwrap();
         server.resume();
-        assert_eq!(end_of(&mut raw, 2001).await, "done");
+        assert_eq!(outcome_of(&mut raw, 2001).await, "done");
     }
 }
 
-/// Clients written in Rust tell the end of a request in a frame of its own, which may come after the answer.
+/// Rust clients send `END_STREAM` in a separate frame, which may arrive after the response.
 #[tokio::test]
-async fn requests_may_end_after_their_answer() {
-    const ROUND: u32 = 1500;
+async fn tolerates_end_stream_after_response() {
+    const CALLS_PER_BATCH: u32 = 1500;
     let server = server();
     let headers = call_headers(RANGE, &[]);
     let mut raw = Raw::http2(&server.endpoint()).await.unwrap();
     let window = (1_u32 << 30).to_be_bytes();
     raw.frame(kind::WINDOW_UPDATE, 0, 0, &window).await.unwrap();
-    for round in 0..3 {
-        let streams = || (0..ROUND).map(|call| 2 * (round * ROUND + call) + 1);
+    for batch in 0..3 {
+        let streams = || (0..CALLS_PER_BATCH).map(|call| 2 * (batch * CALLS_PER_BATCH + call) + 1);
         for stream in streams() {
             raw.send(&range(stream, &headers, false)).await.unwrap();
-            assert_eq!(end_of(&mut raw, stream).await, "done");
+            assert_eq!(outcome_of(&mut raw, stream).await, "done");
         }
         let ends = streams().flat_map(|stream| frame(kind::DATA, END_STREAM, stream, &[]));
         raw.send(&ends.collect::<Vec<u8>>()).await.unwrap();
     }
-    let last = 2 * 3 * ROUND + 1;
+    let last = 2 * 3 * CALLS_PER_BATCH + 1;
     raw.send(&range(last, &headers, true)).await.unwrap();
-    assert_eq!(end_of(&mut raw, last).await, "done");
+    assert_eq!(outcome_of(&mut raw, last).await, "done");
 }
 
-/// What a client may send.
+/// The client's remaining send windows, in bytes.
 struct Windows {
     stream: usize,
     connection: usize,
 }
 
-/// Go's client renews all its leases on one stream, each with a message of its own.
+/// Go's client renews all its leases on one stream, with one message per lease.
 #[tokio::test]
 async fn thousands_of_leases_may_be_renewed_together() {
     const LEASES: usize = 20_000;
@@ -202,7 +203,7 @@ async fn thousands_of_leases_may_be_renewed_together() {
         let update = raw.frame(kind::WINDOW_UPDATE, 0, stream, &window);
         update.await.unwrap();
     }
-    // Nobody has these leases; they are answered all the same.
+    // The lease does not exist, but each renewal still gets a response.
     let renewal = pb::LeaseKeepAliveRequest { id: i64::MAX }.encode_to_vec();
     let renewal = message(0, &renewal);
     let renewal_frame = frame(kind::DATA, 0, 1, &renewal);
@@ -211,19 +212,19 @@ async fn thousands_of_leases_may_be_renewed_together() {
         stream: initial,
         connection: initial,
     };
-    let (mut sent, mut answers) = (0, Vec::new());
-    let answered = |bytes: &[u8]| {
+    let (mut sent, mut responses) = (0, Vec::new());
+    let count_messages = |bytes: &[u8]| {
         let (mut rest, mut count) = (bytes, 0);
-        while let Some((head, behind)) = rest.split_first_chunk::<5>() {
+        while let Some((head, tail)) = rest.split_first_chunk::<5>() {
             let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
-            let Some(behind) = behind.get(length..) else {
+            let Some(tail) = tail.get(length..) else {
                 break;
             };
-            (rest, count) = (behind, count + 1);
+            (rest, count) = (tail, count + 1);
         }
         count
     };
-    while answered(&answers) < LEASES {
+    while count_messages(&responses) < LEASES {
         let room = windows.stream.min(windows.connection) / renewal.len();
         let count = room.min(LEASES - sent);
         if count > 0 {
@@ -232,9 +233,10 @@ async fn thousands_of_leases_may_be_renewed_together() {
             windows.stream -= count * renewal.len();
             windows.connection -= count * renewal.len();
         }
-        // Answers come in many small frames: they are counted when nothing else is at hand.
+        // Responses arrive in many small frames, so count them only when there is nothing else to
+        // do.
         loop {
-            match raw.next(LIMIT).await {
+            match raw.next(TIMEOUT).await {
                 Got::Frame(frame) if frame.kind == kind::WINDOW_UPDATE => {
                     let more = u32::from_be_bytes(*frame.payload.first_chunk().unwrap()) as usize;
                     match frame.stream {
@@ -244,13 +246,13 @@ async fn thousands_of_leases_may_be_renewed_together() {
                     break;
                 }
                 Got::Frame(frame) if frame.kind == kind::DATA => {
-                    answers.extend(frame.payload);
-                    if sent == LEASES && answered(&answers) == LEASES {
+                    responses.extend(frame.payload);
+                    if sent == LEASES && count_messages(&responses) == LEASES {
                         break;
                     }
                 }
                 Got::Frame(frame) if frame.kind == kind::SETTINGS => {
-                    // 4: the window of a stream.
+                    // Setting 4 is `SETTINGS_INITIAL_WINDOW_SIZE`.
                     let window = frame
                         .payload
                         .chunks(6)
@@ -268,11 +270,11 @@ async fn thousands_of_leases_may_be_renewed_together() {
     }
 }
 
-/// Adds the messages in `bytes` that are complete to those that came.
+/// Moves the complete messages from `bytes` to `messages`.
 fn take_messages(bytes: &mut Vec<u8>, messages: &mut Vec<pb::WatchResponse>) {
-    while let Some((head, behind)) = bytes.split_first_chunk::<5>() {
+    while let Some((head, tail)) = bytes.split_first_chunk::<5>() {
         let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
-        let Some(message) = behind.get(..length) else {
+        let Some(message) = tail.get(..length) else {
             return;
         };
         messages.push(pb::WatchResponse::decode(message).unwrap());
@@ -280,9 +282,10 @@ fn take_messages(bytes: &mut Vec<u8>, messages: &mut Vec<pb::WatchResponse>) {
     }
 }
 
-/// What waits for the client's window must not keep what comes after it: nobody would look at that again.
+/// Events queued after a response that is blocked on flow control must be sent once the window
+/// opens, because nothing else would flush them.
 #[tokio::test]
-async fn a_client_that_takes_events_bit_by_bit_gets_them_all() {
+async fn client_with_small_window_receives_all_events() {
     const WATCHERS: usize = 3;
     const PUTS: usize = 40;
     let server = server();
@@ -306,7 +309,7 @@ async fn a_client_that_takes_events_bit_by_bit_gets_them_all() {
 
     let (mut bytes, mut messages) = (Vec::new(), Vec::new());
     while messages.len() < WATCHERS {
-        match raw.next_of(kind::DATA, LIMIT).await {
+        match raw.next_of(kind::DATA, TIMEOUT).await {
             Got::Frame(frame) => bytes.extend(frame.payload),
             other => panic!("{other:?}"),
         }
@@ -319,25 +322,25 @@ async fn a_client_that_takes_events_bit_by_bit_gets_them_all() {
             ..Default::default()
         };
         clients.kv.put(put).await.unwrap();
-        // Every other one leaves the client with a part of an answer.
+        // Every second put opens the window just enough for part of a response.
         let more = if number + 1 == PUTS { 1 << 20 } else { 350 };
         if number % 2 == 1 {
-            // What was put reaches the stream before there is room for it.
+            // Let the event reach the stream before the window opens.
             tokio::time::sleep(Duration::from_millis(10)).await;
             let more = u32::to_be_bytes(more);
             raw.frame(kind::WINDOW_UPDATE, 0, 1, &more).await.unwrap();
         }
     }
     while messages.len() < WATCHERS + WATCHERS * PUTS {
-        match raw.next_of(kind::DATA, LIMIT).await {
+        match raw.next_of(kind::DATA, TIMEOUT).await {
             Got::Frame(frame) => bytes.extend(frame.payload),
             other => panic!("{other:?} after {} answers", messages.len()),
         }
         take_messages(&mut bytes, &mut messages);
     }
     for id in 0..WATCHERS as i64 {
-        let answers = messages.iter().filter(|answer| answer.watch_id == id);
-        let events = answers.flat_map(|answer| &answer.events);
+        let responses = messages.iter().filter(|response| response.watch_id == id);
+        let events = responses.flat_map(|response| &response.events);
         let seen: Vec<u8> = events
             .map(|event| event.kv.as_ref().unwrap().value()[0])
             .collect();
@@ -350,19 +353,19 @@ fn half_closed(server: &Server, request: &str) -> String {
     let mut connection = Connection::open(&server.endpoint());
     connection.send(request.as_bytes());
     connection.close_sending();
-    let answer = connection.answer(Until::End);
-    format!("{} {}", answer.status, answer.text())
+    let response = connection.answer(Until::End);
+    format!("{} {}", response.status, response.text())
 }
 
-/// As `printf … | nc` does.
+/// `printf … | nc` does this.
 #[test]
-fn a_client_may_close_its_side_after_the_request() {
+fn serves_half_closed_connections() {
     let server = server();
     for path in ["version", "livez", "metrics"] {
-        let told = half_closed(&server, &format!("GET /{path} HTTP/1.0\r\n\r\n"));
-        assert!(told.starts_with("200 "), "{path}: {told}");
+        let response = half_closed(&server, &format!("GET /{path} HTTP/1.0\r\n\r\n"));
+        assert!(response.starts_with("200 "), "{path}: {response}");
     }
-    // Real etcd gives up what takes part in the cluster when the client closes its side.
+    // etcd cancels requests that go through Raft when the client half-closes.
     if own::is_real() {
         return;
     }
@@ -371,8 +374,8 @@ fn a_client_may_close_its_side_after_the_request() {
     let put = r#"{"key":"YQ==","value":"Yg=="}"#;
     let length = put.len();
     let put = format!("POST /v3/kv/put HTTP/1.0\r\nContent-Length: {length}\r\n\r\n{put}");
-    let told = half_closed(&server, &put);
-    assert!(told.starts_with("200 {\"header\""), "{told}");
+    let response = half_closed(&server, &put);
+    assert!(response.starts_with("200 {\"header\""), "{response}");
 }
 
 /// The limit is below the 10 s after which any silent call of a half-closed client is canceled.
@@ -383,7 +386,7 @@ fn blocking_calls_end_when_their_http1_client_disconnects() {
         |path: &str, body: &str| request("POST", &format!("/v3/{path}"), "", body.as_bytes());
     let call =
         |path, body: &str| exchange(&server.endpoint(), &post(path, body), Until::End).text();
-    let wait_for_keys = |count: u8, limit| {
+    let wait_for_keys = |count: u8, timeout| {
         // All keys from "L" to "M".
         let keys = || {
             call(
@@ -396,7 +399,7 @@ fn blocking_calls_end_when_their_http1_client_disconnects() {
                 .contains(&format!(r#""count":"{count}""#))
                 .then_some(())
         };
-        wait::until(limit, reached).unwrap_or_else(|| panic!("expected {count} keys: {}", keys()));
+        wait::until(timeout, reached).unwrap_or_else(|| panic!("expected {count} keys: {}", keys()));
     };
     for lease in [1, 2] {
         call("lease/grant", &format!(r#"{{"ID":{lease},"TTL":600}}"#));
@@ -409,7 +412,7 @@ fn blocking_calls_end_when_their_http1_client_disconnects() {
     ] {
         let mut waiter = Connection::open(&server.endpoint());
         waiter.send(&post(path, r#"{"name":"TA==","lease":2}"#));
-        wait_for_keys(2, LIMIT);
+        wait_for_keys(2, TIMEOUT);
         waiter.send(trailing.as_bytes());
         drop(waiter);
         wait_for_keys(1, Duration::from_secs(9));
@@ -423,13 +426,13 @@ fn requests_may_have_many_headers_and_quotes() {
     let headers = headers.concat();
     for path in ["/version", "/health?exclude=\"NOSPACE\"&x=<y>"] {
         let request = request("GET", path, &headers, b"");
-        let told = exchange(&server.endpoint(), &request, Until::End);
-        assert_eq!(told.status, 200, "{path}: {}", told.text());
+        let response = exchange(&server.endpoint(), &request, Until::End);
+        assert_eq!(response.status, 200, "{path}: {}", response.text());
     }
 }
 
 #[tokio::test]
-async fn no_streams_mean_any_number() {
+async fn zero_max_concurrent_streams_means_unlimited() {
     let server = Server::builder(own::etcd())
         .arg("--max-concurrent-streams=0")
         .start()
@@ -437,12 +440,12 @@ async fn no_streams_mean_any_number() {
     let mut raw = Raw::http2(&server.endpoint()).await.unwrap();
     let headers = call_headers(RANGE, &[]);
     raw.send(&range(1, &headers, true)).await.unwrap();
-    assert_eq!(end_of(&mut raw, 1).await, "done");
+    assert_eq!(outcome_of(&mut raw, 1).await, "done");
 }
 
-/// A target without an order means an ascending one.
+/// A sort target without an order means ascending order.
 #[tokio::test]
-async fn a_range_stream_may_be_sorted_by_what_the_client_says() {
+async fn range_stream_honours_sort_target() {
     let server = server();
     let mut clients = Clients::new(&server.url());
     for key in ["c", "a", "b", "a", "d", "b", "a"] {

@@ -1,6 +1,7 @@
-//! Directories of every release since 2.3 are started in one step, and nothing in them is lost: what each must hold is in
-//! `data/old-directories/README.md`. Then the member is worked with, restarted, joined by another, and taken over by real
-//! etcd.
+//! Data directories of every release since 2.3 open directly and without data loss.
+//! `data/old-directories/README.md` lists their expected contents.
+//!
+//! Each member then serves writes, restarts, is joined by a second member, and is replaced by etcd.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -14,7 +15,7 @@ use testkit::old::{self, OldDirectory};
 use testkit::{Server, need, own, wait};
 use tonic::Status;
 
-/// The keys of all archives that were made by the same steps.
+/// The keys in all archives that were created by the standard request list.
 const KEYS: [(&str, &str); 20] = [
     ("k1", "v1c"),
     ("k10", "v10"),
@@ -38,7 +39,8 @@ const KEYS: [(&str, &str); 20] = [
     ("t1", "yes"),
 ];
 
-/// What servers of the archives' releases tell of their whole history (`HashKV`; there is none before 3.3).
+/// `HashKV` of the whole history, as reported by the release that wrote each archive. The call does
+/// not exist before 3.3.
 const HASHES: [(&str, u32); 6] = [
     ("3.3.27-v3", 2_056_009_835),
     ("3.3.27-zombie", 2_163_922_322),
@@ -48,7 +50,7 @@ const HASHES: [(&str, u32); 6] = [
     ("3.5.35-v3", 3_451_049_937),
 ];
 
-/// Everything a client can see of a member, and what must be equal wherever the directory goes.
+/// A member's client-visible state, which must be equal under every binary.
 #[derive(Clone, Debug, PartialEq)]
 struct State {
     keys: Vec<(String, String)>,
@@ -62,7 +64,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// All keys, as this very member has them: a learner answers to that, too.
+/// Returns all keys with a serializable read, which learners serve too.
 async fn keys(clients: &mut Clients) -> Result<Vec<(String, String)>, Status> {
     let request = pb::RangeRequest {
         key: "\0".into(),
@@ -70,8 +72,8 @@ async fn keys(clients: &mut Clients) -> Result<Vec<(String, String)>, Status> {
         serializable: true,
         ..Default::default()
     };
-    let answer = clients.kv.range(request).await?.into_inner();
-    let pairs = answer.kvs.iter().map(api::RawKv::to_kv);
+    let response = clients.kv.range(request).await?.into_inner();
+    let pairs = response.kvs.iter().map(api::RawKv::to_kv);
     Ok(pairs.map(|kv| (text(&kv.key), text(&kv.value))).collect())
 }
 
@@ -110,15 +112,15 @@ async fn state(clients: &mut Clients) -> State {
     }
 }
 
-/// What a user shows to be let in; nothing if users are off.
+/// Logs in and returns the credentials, which are empty if auth is disabled.
 async fn credentials(server: &Server, name: &str, password: &str) -> Credentials {
     let request = pb::AuthenticateRequest {
         name: name.to_owned(),
         password: password.to_owned(),
     };
-    let mut nobody = Clients::new(&server.url());
-    match nobody.auth.authenticate(request).await {
-        Ok(answer) => Credentials::token(&answer.into_inner().token),
+    let mut anonymous = Clients::new(&server.url());
+    match anonymous.auth.authenticate(request).await {
+        Ok(response) => Credentials::token(&response.into_inner().token),
         Err(error) => {
             assert!(error.message().contains("not enabled"), "{error}");
             Credentials::default()
@@ -131,20 +133,20 @@ async fn login(server: &Server, name: &str, password: &str) -> Clients {
     Clients::new(&server.url()).with(credentials)
 }
 
-/// A server on the first member of an archive.
+/// Starts a server on the data directory of the archive's first member.
 fn start(directory: &OldDirectory, args: &[&str]) -> Server {
     let builder = Server::builder(own::etcd()).data_dir(directory.member("m1"));
     builder.args(args).start().unwrap()
 }
 
-/// The history is that of the servers of that time.
+/// Asserts that the history hash equals that of the release that wrote the archive.
 fn check_hash(archive: &str, state: &State) {
     if let Some((_, hash)) = HASHES.iter().find(|(name, _)| *name == archive) {
         assert_eq!(state.hash.hash, *hash);
     }
 }
 
-/// Keys, leases and revision are as the servers of that time had them.
+/// Asserts that keys, leases and revision are as the old release left them.
 fn check_keys(archive: &str, state: &State) {
     check_hash(archive, state);
     let with_users = !state.users.is_empty();
@@ -169,12 +171,12 @@ fn check_keys(archive: &str, state: &State) {
     );
 }
 
-/// A second member joins, gets everything, and leaves.
-async fn is_joined(server: &Server, clients: &mut Clients) {
+/// Adds a second member, waits until it has all keys, and removes it.
+async fn join_second_member(server: &Server, clients: &mut Clients) {
     let request = pb::MemberListRequest { linearizable: true };
     let members = clients.cluster.member_list(request).await.unwrap();
     let own_id = members.into_inner().members[0].id;
-    // The address in the directory is that of a machine of long ago.
+    // The peer URL in the archive is stale.
     let url = format!("http://{}", server.peer_endpoint());
     let request = pb::MemberUpdateRequest {
         id: own_id,
@@ -200,7 +202,7 @@ async fn is_joined(server: &Server, clients: &mut Clients) {
     let want = keys(clients).await.unwrap();
     let start = Instant::now();
     loop {
-        // The token has to reach the new member, too.
+        // The token must have replicated to the new member too.
         let credentials = credentials(server, "root", "rootpw").await;
         let found = keys(&mut Clients::new(&joined.url()).with(credentials)).await;
         if found.as_ref().is_ok_and(|found| *found == want) {
@@ -214,8 +216,8 @@ async fn is_joined(server: &Server, clients: &mut Clients) {
     clients.cluster.member_remove(request).await.unwrap();
 }
 
-/// What follows a start: snapshots, a restart, a second member, a hand-over to real etcd.
-async fn goes_on(mut server: Server, before: State, real: &Path) {
+/// Exercises an upgraded member: snapshots, a restart, a second member, and replacement by etcd.
+async fn exercise_member(mut server: Server, before: State, real: &Path) {
     let (name, password) = ("root", "rootpw");
     let mut clients = login(&server, name, password).await;
     for number in 0..12 {
@@ -228,74 +230,74 @@ async fn goes_on(mut server: Server, before: State, real: &Path) {
     server.restart().unwrap();
     let mut clients = login(&server, name, password).await;
     assert_eq!(state(&mut clients).await, after);
-    is_joined(&server, &mut clients).await;
+    join_second_member(&server, &mut clients).await;
     server.stop();
     server.restart_as(real).unwrap();
     let mut clients = login(&server, name, password).await;
     assert_eq!(state(&mut clients).await, after, "real etcd");
 }
 
-/// Snapshots every few entries, as the archives have them.
+/// The snapshot interval with which the archives were created.
 const ARGS: [&str; 1] = ["--snapshot-count=10"];
 
-async fn keys_are_whole(archive: &str) {
+async fn assert_keys_intact(archive: &str) {
     let real = need!(interop::etcd(Version::V37));
     let directory = old::unpack(archive);
     let server = start(&directory, &ARGS);
     let state = state(&mut login(&server, "root", "rootpw").await).await;
     check_keys(archive, &state);
     assert_eq!(state.members.len(), 1);
-    goes_on(server, state, &real).await;
+    exercise_member(server, state, &real).await;
 }
 
 #[tokio::test]
-async fn a_directory_of_3_0_is_whole() {
-    keys_are_whole("3.0.17-v3").await;
+async fn opens_3_0_directory() {
+    assert_keys_intact("3.0.17-v3").await;
 }
 
 #[tokio::test]
-async fn a_directory_of_3_2_with_snapshots_is_whole() {
-    keys_are_whole("3.2.32-v3snap").await;
+async fn opens_3_2_directory_with_snapshots() {
+    assert_keys_intact("3.2.32-v3snap").await;
 }
 
 #[tokio::test]
-async fn a_directory_of_3_3_is_whole() {
-    keys_are_whole("3.3.27-v3").await;
+async fn opens_3_3_directory() {
+    assert_keys_intact("3.3.27-v3").await;
 }
 
 #[tokio::test]
-async fn a_directory_of_3_5_is_whole() {
-    keys_are_whole("3.5.35-v3").await;
+async fn opens_3_5_directory() {
+    assert_keys_intact("3.5.35-v3").await;
 }
 
-/// Users can still do what they could, and nothing else.
-async fn users_are_whole(archive: &str) {
+/// Users keep exactly the permissions that they had.
+async fn assert_users_intact(archive: &str) {
     let real = need!(interop::etcd(Version::V37));
     let directory = old::unpack(archive);
     let server = start(&directory, &ARGS);
     let mut alice = login(&server, "alice", "alicepw").await;
     assert_eq!(alice.get("k2", 0).await.unwrap().0.unwrap().value, "v2");
     assert!(alice.put("secret", "mine").await.is_err());
-    let mut nobody = Clients::new(&server.url());
-    assert!(nobody.get("k2", 0).await.is_err());
+    let mut anonymous = Clients::new(&server.url());
+    assert!(anonymous.get("k2", 0).await.is_err());
     let state = state(&mut login(&server, "root", "rootpw").await).await;
     check_keys(archive, &state);
     let user = |name: &str, role: &str| (name.to_owned(), vec![role.to_owned()]);
     assert_eq!(state.users, [user("alice", "r1"), user("root", "root")]);
-    goes_on(server, state, &real).await;
+    exercise_member(server, state, &real).await;
 }
 
 #[tokio::test]
-async fn users_of_3_2_are_whole() {
-    Box::pin(users_are_whole("3.2.32-auth")).await;
+async fn keeps_users_of_3_2() {
+    Box::pin(assert_users_intact("3.2.32-auth")).await;
 }
 
 #[tokio::test]
-async fn users_of_3_4_are_whole() {
-    Box::pin(users_are_whole("3.4.15-auth")).await;
+async fn keeps_users_of_3_4() {
+    Box::pin(assert_users_intact("3.4.15-auth")).await;
 }
 
-/// The files of a directory with their contents, but for the empty ends of log segments.
+/// Returns the names and contents of a member's files, without the trailing zeros of WAL segments.
 fn files(dir: &Path) -> Vec<(String, Vec<u8>)> {
     let mut found = Vec::new();
     for part in ["member/snap", "member/wal"] {
@@ -311,16 +313,17 @@ fn files(dir: &Path) -> Vec<(String, Vec<u8>)> {
     found
 }
 
-/// A start would drop keys of the v2 store: it is refused, with their number and both ways on.
-fn is_refused(directory: &OldDirectory) {
+/// Asserts that a start that would drop v2 keys is rejected, with the key count and both remedies,
+/// and changes no file.
+fn assert_start_rejected(directory: &OldDirectory) {
     let dir = directory.member("m1");
     let before = files(&dir);
     for _ in 0..2 {
         let mut server = Server::builder(own::etcd()).data_dir(&dir).spawn();
-        let status = server.wait_exit(wait::PATIENCE).expect("a refusal");
+        let status = server.wait_exit(wait::PATIENCE).expect("the start is rejected");
         assert_eq!(status.code(), Some(1));
         let log = server.log();
-        // One of the keys ends a few days after the archives were made.
+        // One of the keys expires a few days after the archives were created.
         let counted = ["holds 14 keys", "holds 13 keys"];
         assert!(counted.iter().any(|text| log.contains(text)), "{log}");
         for part in [
@@ -335,17 +338,17 @@ fn is_refused(directory: &OldDirectory) {
         files.iter().map(|(name, _)| name.clone()).collect()
     };
     assert_eq!(names(&before), names(&after));
-    assert!(before == after, "a refused start has changed a file");
+    assert!(before == after, "a rejected start has changed a file");
 }
 
-const DROP: &str = "--v2-deprecation=write-only-drop-data";
+const DROP_V2_FLAG: &str = "--v2-deprecation=write-only-drop-data";
 
-/// Keys of the v2 store go when that is asked for; all others stay.
+/// v2 keys are dropped only on request, and v3 keys are kept.
 async fn v2_keys_are_dropped_on_request(archive: &str) {
     let real = need!(interop::etcd(Version::V37));
     let directory = old::unpack(archive);
-    is_refused(&directory);
-    let mut server = start(&directory, &[ARGS[0], DROP]);
+    assert_start_rejected(&directory);
+    let mut server = start(&directory, &[ARGS[0], DROP_V2_FLAG]);
     server.log_with("dropped the keys of the v2 store");
     let state = state(&mut Clients::new(&server.url())).await;
     if archive.ends_with("-mixed") {
@@ -354,16 +357,17 @@ async fn v2_keys_are_dropped_on_request(archive: &str) {
         assert_eq!((state.keys.len(), state.hash.revision), (0, 1));
     }
     server.log_with("saved snapshot to disk");
-    // Once is enough.
+    // The flag is needed only once.
     server.set_args(&ARGS);
     server.stop();
     server.restart().unwrap();
-    goes_on(server, state, &real).await;
+    exercise_member(server, state, &real).await;
 }
 
-/// A user who went on with a release that does not serve these keys must not find a start refused by the next one.
+/// A directory that has already moved to a release without the v2 API must not be rejected for its
+/// v2 keys.
 #[tokio::test]
-async fn a_directory_that_3_6_has_taken_over_starts_in_spite_of_v2_keys() {
+async fn directory_migrated_to_3_6_starts_despite_v2_keys() {
     let directory = old::unpack("3.5.35-mixed");
     let dir = directory.member("m1");
     let migrated = std::process::Command::new(own::etcdutl())
@@ -399,18 +403,19 @@ async fn v2_keys_of_3_5_are_not_dropped_silently() {
 }
 
 #[tokio::test]
-async fn a_directory_of_3_3_with_v2_keys_alone_is_no_empty_store() {
+async fn v2_only_directory_of_3_3_is_not_treated_as_empty() {
     v2_keys_are_dropped_on_request("3.3.27-v2only").await;
 }
 
 #[tokio::test]
-async fn a_directory_of_2_3_is_no_empty_store() {
+async fn directory_of_2_3_is_not_treated_as_empty() {
     v2_keys_are_dropped_on_request("2.3.8-v2only").await;
 }
 
-/// `snapshot restore` up to 3.4 left the members of the old cluster in the database: no leader would ever be found.
+/// Up to 3.4, `snapshot restore` left the old cluster's members in the database. Trusting them
+/// would prevent any election.
 #[tokio::test]
-async fn a_restored_member_is_alone_whatever_the_database_says() {
+async fn restored_member_ignores_stale_members_in_database() {
     let real = need!(interop::etcd(Version::V37));
     let directory = old::unpack("3.3.27-zombie");
     let server = start(&directory, &ARGS);
@@ -429,5 +434,5 @@ async fn a_restored_member_is_alone_whatever_the_database_says() {
         (key.starts_with('k') && number <= 5) || (key.starts_with('n') && number <= 25)
     };
     assert!(keys.clone().count() == 30 && keys.clone().all(is_expected));
-    goes_on(server, state, &real).await;
+    exercise_member(server, state, &real).await;
 }

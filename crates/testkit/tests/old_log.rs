@@ -1,4 +1,4 @@
-//! A log full of requests for the v2 store, as busy clusters of 3.5 and before have it, does not hold up a start.
+//! A log full of v2 requests, as in busy clusters of 3.5 and earlier, does not delay startup.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -14,7 +14,7 @@ use wal::{Options, Wal, WalSnapshot};
 
 const REQUESTS: u64 = 100_000;
 
-/// Appends the clock's messages to the v2 store, which its leader sent twice a second.
+/// Appends v2 `SYNC` requests to the WAL. Old leaders proposed two of them per second.
 fn append(server: &Server) {
     let dir = server.data_dir().join("member/wal");
     let start = WalSnapshot::default();
@@ -41,7 +41,7 @@ fn append(server: &Server) {
 }
 
 #[tokio::test]
-async fn requests_for_the_v2_store_are_skipped_with_one_line() {
+async fn v2_requests_are_skipped_with_one_log_line() {
     let mut server = Server::fresh(own::etcd());
     Clients::new(&server.url()).put("a", "1").await.unwrap();
     server.stop();
@@ -51,8 +51,8 @@ async fn requests_for_the_v2_store_are_skipped_with_one_line() {
     assert!(clients.get("a", 0).await.unwrap().0.is_some());
     clients.put("b", "2").await.unwrap();
     let log = server.log_with("v2 store");
-    let told = log.lines().filter(|line| line.contains("v2 store")).count();
-    assert_eq!(told, 1, "{log}");
+    let mentions = log.lines().filter(|line| line.contains("v2 store")).count();
+    assert_eq!(mentions, 1, "{log}");
     assert!(log.contains(&REQUESTS.to_string()));
     assert!(log.lines().count() < 200);
 }

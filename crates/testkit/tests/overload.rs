@@ -1,5 +1,5 @@
-//! A member that commits faster than it applies: beyond 5000 entries it refuses what would be more of them, in etcd's
-//! words, and recovers by itself.
+//! Overload: when more than 5,000 committed entries await apply, a member rejects new proposals
+//! with etcd's error, and later recovers automatically.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -15,12 +15,12 @@ use testkit::{Server, need, own, wait};
 use tokio::task::{JoinHandle, JoinSet};
 use tonic::{Code, Status};
 
-/// Keys that have to be sorted again and again.
-const KEYS: usize = 20_000;
-/// How long nothing else is applied.
-const BUSY: Duration = Duration::from_secs(5);
-/// Entries that a member lets wait, and some more.
-const FLOOD: usize = 5500;
+/// Number of keys that the slow transaction sorts.
+const KEY_COUNT: usize = 20_000;
+/// How long the slow transaction blocks the apply thread.
+const APPLY_BLOCK_DURATION: Duration = Duration::from_secs(5);
+/// Number of concurrent puts, somewhat above the limit of unapplied entries.
+const FLOOD_PUTS: usize = 5500;
 
 fn operation(op: Op) -> pb::RequestOp {
     pb::RequestOp { request: Some(op) }
@@ -34,9 +34,9 @@ fn put(key: &str) -> pb::PutRequest {
     }
 }
 
-/// A transaction that is short and takes long: it sorts everything so many times. It changes something, so that it is
-/// applied and not just read.
-fn slow(times: usize) -> pb::TxnRequest {
+/// Returns a small but slow transaction that sorts all keys `times` times. It includes a put, so
+/// that it goes through the log.
+fn slow_txn(times: usize) -> pb::TxnRequest {
     let sorted = pb::RangeRequest {
         key: vec![0].into(),
         range_end: vec![0].into(),
@@ -54,11 +54,11 @@ fn slow(times: usize) -> pb::TxnRequest {
 }
 
 async fn fill(clients: &mut Clients) {
-    let keys: Vec<usize> = (0..KEYS).collect();
+    let keys: Vec<usize> = (0..KEY_COUNT).collect();
     for part in keys.chunks(1000) {
         let put = |number: &usize| {
             let mut put = put(&format!("{number:06}"));
-            put.value = format!("{:06}", number * 7919 % KEYS).into_bytes().into();
+            put.value = format!("{:06}", number * 7919 % KEY_COUNT).into_bytes().into();
             operation(Op::RequestPut(put))
         };
         let request = pb::TxnRequest {
@@ -69,39 +69,39 @@ async fn fill(clients: &mut Clients) {
     }
 }
 
-/// How many sorts keep this server busy for long enough.
-async fn sorts(clients: &mut Clients) -> usize {
+/// Measures how many sorts keep this server busy for `APPLY_BLOCK_DURATION`.
+async fn calibrate_sorts(clients: &mut Clients) -> usize {
     let mut times = 4;
     loop {
         let start = Instant::now();
-        clients.kv.txn(slow(times)).await.unwrap();
+        clients.kv.txn(slow_txn(times)).await.unwrap();
         let took = start.elapsed();
-        if took > BUSY / 40 {
-            return (times as f64 * BUSY.as_secs_f64() / took.as_secs_f64()) as usize;
+        if took > APPLY_BLOCK_DURATION / 40 {
+            return (times as f64 * APPLY_BLOCK_DURATION.as_secs_f64() / took.as_secs_f64()) as usize;
         }
         times *= 2;
     }
 }
 
-/// Entries that are committed and not applied.
-async fn waiting(clients: &mut Clients) -> u64 {
+/// Returns the number of committed entries that are not yet applied.
+async fn apply_backlog(clients: &mut Clients) -> u64 {
     let status = clients.maintenance.status(pb::StatusRequest {}).await;
     let status = status.unwrap().into_inner();
     status.raft_index - status.raft_applied_index
 }
 
-type Answer = Result<(), Status>;
+type CallResult = Result<(), Status>;
 
-/// Keeps the server busy with so many sorts and sends puts until more of them wait than it lets. `None` if the sorts were over
-/// before that: how fast a machine is changes.
+/// Blocks apply with `times` sorts, and sends puts until the backlog exceeds the limit. Returns
+/// `None` if the sorts finished first, which can happen because machine speed varies.
 async fn block(
     server: &Server,
     clients: &mut Clients,
     times: usize,
-) -> Option<(JoinHandle<Answer>, JoinSet<Answer>)> {
+) -> Option<(JoinHandle<CallResult>, JoinSet<CallResult>)> {
     let mut busy = clients.clone();
-    let busy = tokio::spawn(async move { busy.kv.txn(slow(times)).await.map(drop) });
-    while waiting(clients).await == 0 {
+    let busy = tokio::spawn(async move { busy.kv.txn(slow_txn(times)).await.map(drop) });
+    while apply_backlog(clients).await == 0 {
         if busy.is_finished() {
             return None;
         }
@@ -109,13 +109,13 @@ async fn block(
     let mut flood = JoinSet::new();
     for part in 0..10 {
         let clients = Clients::new(&server.url());
-        for number in 0..FLOOD / 10 {
+        for number in 0..FLOOD_PUTS / 10 {
             let mut clients = clients.clone();
             let key = format!("flood/{part}/{number}");
             flood.spawn(async move { clients.kv.put(put(&key)).await.map(drop) });
         }
     }
-    while waiting(clients).await <= 5001 {
+    while apply_backlog(clients).await <= 5001 {
         if busy.is_finished() {
             flood.join_all().await;
             return None;
@@ -125,23 +125,23 @@ async fn block(
     Some((busy, flood))
 }
 
-fn told<T>(what: &str, answer: Result<T, Status>) -> String {
-    match answer {
-        Ok(_) => format!("{what}: done"),
-        Err(status) => format!("{what}: {:?} {}", status.code(), status.message()),
+fn describe<T>(label: &str, result: Result<T, Status>) -> String {
+    match result {
+        Ok(_) => format!("{label}: done"),
+        Err(status) => format!("{label}: {:?} {}", status.code(), status.message()),
     }
 }
 
-/// What clients are told while too much waits, and afterwards.
-async fn overload(program: &Path) -> Vec<String> {
+/// Returns the results that clients get during and after an overload.
+async fn overload(binary: &Path) -> Vec<String> {
     let args = [
         "--max-txn-ops=1000000",
-        // Requests may take 15 seconds then.
+        // This raises the request timeout to 15 seconds.
         "--election-timeout=5000",
-        // Ends of leases are taken for longer than everything else.
+        // Lease revocations are then accepted at a higher backlog than other requests.
         "--feature-gates=PriorityRequest=true",
     ];
-    let builder = Server::builder(program).args(&args);
+    let builder = Server::builder(binary).args(&args);
     let server = tokio::task::block_in_place(|| builder.start()).unwrap();
     let mut clients = Clients::new(&server.url());
     fill(&mut clients).await;
@@ -149,7 +149,7 @@ async fn overload(program: &Path) -> Vec<String> {
     clients.lease.lease_grant(lease).await.unwrap();
     let mut blocked = None;
     for _ in 0..5 {
-        let times = sorts(&mut clients).await;
+        let times = calibrate_sorts(&mut clients).await;
         blocked = block(&server, &mut clients, times).await;
         if blocked.is_some() {
             break;
@@ -162,38 +162,38 @@ async fn overload(program: &Path) -> Vec<String> {
         let lease = pb::LeaseRevokeRequest { id: 7 };
         other.lease.lease_revoke(lease).await
     });
-    let mut heard = Vec::new();
-    heard.push(told("put", clients.kv.put(put("late")).await));
-    heard.push(told("txn", clients.kv.txn(slow(1)).await));
+    let mut results = Vec::new();
+    results.push(describe("put", clients.kv.put(put("late")).await));
+    results.push(describe("txn", clients.kv.txn(slow_txn(1)).await));
     let delete = pb::DeleteRangeRequest {
         key: b"000001".to_vec().into(),
         ..Default::default()
     };
-    heard.push(told("delete", clients.kv.delete_range(delete).await));
+    results.push(describe("delete", clients.kv.delete_range(delete).await));
     let compaction = pb::CompactionRequest {
         revision: 2,
         physical: false,
     };
-    heard.push(told("compaction", clients.kv.compact(compaction).await));
+    results.push(describe("compaction", clients.kv.compact(compaction).await));
     let lease = pb::LeaseGrantRequest { ttl: 600, id: 8 };
-    heard.push(told("grant", clients.lease.lease_grant(lease).await));
+    results.push(describe("grant", clients.lease.lease_grant(lease).await));
     let user = pb::AuthUserAddRequest {
         name: "u".into(),
         password: "p".into(),
         ..Default::default()
     };
-    heard.push(told("user", clients.auth.user_add(user).await));
+    results.push(describe("user", clients.auth.user_add(user).await));
     let read = pb::RangeRequest {
         key: b"000001".to_vec().into(),
         serializable: true,
         ..Default::default()
     };
-    heard.push(told("read", clients.kv.range(read).await));
-    assert!(!busy.is_finished(), "the member had caught up: {heard:?}");
+    results.push(describe("read", clients.kv.range(read).await));
+    assert!(!busy.is_finished(), "the member had caught up: {results:?}");
 
-    heard.push(told("busy", busy.await.unwrap()));
-    heard.push(told("revoke", revoked.await.unwrap()));
-    let refused = |result: Result<(), Status>| match result {
+    results.push(describe("busy", busy.await.unwrap()));
+    results.push(describe("revoke", revoked.await.unwrap()));
+    let rejected = |result: Result<(), Status>| match result {
         Ok(()) => 0,
         Err(status) => {
             assert_eq!(status.code(), Code::Unknown, "{status}");
@@ -201,23 +201,23 @@ async fn overload(program: &Path) -> Vec<String> {
             1
         }
     };
-    let refused: usize = flood.join_all().await.into_iter().map(refused).sum();
-    assert!(refused < FLOOD - 5000 + 1, "{refused} are refused");
+    let rejected: usize = flood.join_all().await.into_iter().map(rejected).sum();
+    assert!(rejected < FLOOD_PUTS - 5000 + 1, "{rejected} were rejected");
     let recovered = async { while clients.kv.put(put("late")).await.is_err() {} };
     tokio::time::timeout(wait::PATIENCE, recovered)
         .await
-        .expect("the member takes requests again");
-    heard.push(told("put", clients.kv.put(put("late")).await));
-    heard
+        .expect("the member accepts requests again");
+    results.push(describe("put", clients.kv.put(put("late")).await));
+    results
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_lags_refuses_more_work_as_etcd_does() {
+async fn lagging_member_rejects_proposals_like_etcd() {
     let ours = overload(&own::etcd()).await;
-    let refusals = ours
+    let rejections = ours
         .iter()
         .filter(|line| line.contains("too many requests"));
-    assert_eq!(refusals.count(), 6, "{ours:#?}");
+    assert_eq!(rejections.count(), 6, "{ours:#?}");
     let real = need!(interop::etcd(Version::V37));
     assert_eq!(ours, overload(&real).await);
 }

@@ -1,4 +1,5 @@
-//! What `just package` makes works where it is installed: the server starts as its unit says, the tools talk to it.
+//! The output of `just package` works when installed: the server starts from the path in its
+//! systemd unit, and the tools can reach it.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -8,51 +9,52 @@ use std::process::Command;
 use testkit::ports::Port;
 use testkit::{Server, cache, own, wait};
 
-/// Packs the programs of this build.
+/// Packages the binaries of this build into `out`.
 fn package(out: &Path) {
-    let programs = own::etcd();
+    let binaries = own::etcd();
     own::etcdctl();
     own::etcdutl();
     own::manual();
     let script = cache::workspace().join("packaging/build.sh");
-    let programs = programs.parent().expect("a program is in a folder");
+    let binaries = binaries.parent().expect("a binary has a parent directory");
     let args = [
         &script,
         Path::new("--programs"),
-        programs,
+        binaries,
         Path::new("--out"),
         out,
     ];
-    run("bash", &args.map(text), out);
+    run("bash", &args.map(path_str), out);
 }
 
-fn text(path: &Path) -> &str {
+fn path_str(path: &Path) -> &str {
     path.to_str().expect("a plain path")
 }
 
-fn run(program: &str, args: &[&str], dir: &Path) -> String {
-    let output = Command::new(program).args(args).current_dir(dir).output();
-    let output = output.unwrap_or_else(|error| panic!("{program}: {error}"));
-    assert!(output.status.success(), "{program} {args:?}: {output:?}");
+fn run(binary: &str, args: &[&str], dir: &Path) -> String {
+    let output = Command::new(binary).args(args).current_dir(dir).output();
+    let output = output.unwrap_or_else(|error| panic!("{binary}: {error}"));
+    assert!(output.status.success(), "{binary} {args:?}: {output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-fn only(dir: &Path, end: &str) -> PathBuf {
-    let files = std::fs::read_dir(dir).expect("the packages are there");
+fn find_by_suffix(dir: &Path, suffix: &str) -> PathBuf {
+    let files = std::fs::read_dir(dir).expect("the package directory exists");
     let mut files = files.map(|file| file.expect("a file").path());
     files
-        .find(|path| text(path).ends_with(end))
-        .unwrap_or_else(|| panic!("no {end}"))
+        .find(|path| path_str(path).ends_with(suffix))
+        .unwrap_or_else(|| panic!("no {suffix}"))
 }
 
-/// Starts the server of this folder, works with the tools beside it, and takes a snapshot.
-fn works(bin: &Path) {
+/// Starts the server in `bin`, runs the tools from the same directory against it, and takes a
+/// snapshot.
+fn check_binaries(bin: &Path) {
     let server = Server::fresh(bin.join("etcd"));
     let endpoints = format!("--endpoints={}", server.endpoint());
     let etcdctl = bin.join("etcdctl");
     let ctl = |args: &[&str]| {
         run(
-            text(&etcdctl),
+            path_str(&etcdctl),
             &[&[&*endpoints], args].concat(),
             server.home(),
         )
@@ -61,25 +63,25 @@ fn works(bin: &Path) {
     assert_eq!(ctl(&["get", "a"]), "a\n1\n");
     ctl(&["snapshot", "save", "copy.db"]);
     let status = run(
-        text(&bin.join("etcdutl")),
+        path_str(&bin.join("etcdutl")),
         &["-w", "json", "snapshot", "status", "copy.db"],
         server.home(),
     );
     assert!(status.contains("\"revision\":2,"), "{status}");
 }
 
-/// A Debian package is an archive of archives, so every machine can look into it.
-fn debian(packages: &Path, root: &Path) {
-    run("ar", &["x", text(&only(packages, ".deb"))], packages);
-    run("tar", &["xzf", text(&packages.join("data.tar.gz"))], root);
-    works(&root.join("usr/bin"));
+/// Checks the Debian package. It is an archive of archives, so this needs no `dpkg`.
+fn check_debian_package(packages: &Path, root: &Path) {
+    run("ar", &["x", path_str(&find_by_suffix(packages, ".deb"))], packages);
+    run("tar", &["xzf", path_str(&packages.join("data.tar.gz"))], root);
+    check_binaries(&root.join("usr/bin"));
     let unit = std::fs::read_to_string(root.join("usr/lib/systemd/system/etcd.service"));
-    let unit = unit.expect("the unit is there");
+    let unit = unit.expect("the unit file exists");
     let start = unit
         .lines()
         .find_map(|line| line.strip_prefix("ExecStart=/"));
-    let program = start.and_then(|line| line.split(' ').next());
-    assert_eq!(program, Some("usr/bin/etcd"));
+    let binary = start.and_then(|line| line.split(' ').next());
+    assert_eq!(binary, Some("usr/bin/etcd"));
     for file in [
         "usr/share/man/man8/etcd.8.gz",
         "usr/share/bash-completion/completions/etcd",
@@ -90,9 +92,9 @@ fn debian(packages: &Path, root: &Path) {
     }
 }
 
-/// Carries out in a plain folder what the Containerfile says.
+/// Emulates the Containerfile in a plain directory and checks the result.
 fn image(image: &Path, root: &Path) {
-    let file = std::fs::read_to_string(image.join("Containerfile")).expect("it is there");
+    let file = std::fs::read_to_string(image.join("Containerfile")).expect("the Containerfile exists");
     let mut command = None;
     for line in file.lines() {
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -101,7 +103,7 @@ fn image(image: &Path, root: &Path) {
                 let to = root.join(to.trim_start_matches('/'));
                 std::fs::create_dir_all(to.parent().expect("below the root")).expect("a folder");
                 for name in from {
-                    // Several files go into a folder.
+                    // With several sources, the target is a directory.
                     let target = if from.len() > 1 {
                         to.join(name)
                     } else {
@@ -109,25 +111,25 @@ fn image(image: &Path, root: &Path) {
                     };
                     std::fs::create_dir_all(target.parent().expect("below the root"))
                         .expect("a folder");
-                    std::fs::copy(image.join(name), target).expect("the file is there");
+                    std::fs::copy(image.join(name), target).expect("the file exists");
                 }
             }
-            ["CMD", program] => command = Some(program.trim_matches(['[', ']', '"', '/'])),
+            ["CMD", binary] => command = Some(binary.trim_matches(['[', ']', '"', '/'])),
             _ => {}
         }
     }
     assert_eq!(command, Some("usr/local/bin/etcd"));
-    works(&root.join("usr/local/bin"));
+    check_binaries(&root.join("usr/local/bin"));
 }
 
-/// An image, and a container of it, that go with this.
+/// An image and its container. Both are removed on drop.
 struct Container {
     tool: &'static str,
     name: String,
 }
 
 impl Container {
-    /// Builds the image with the first tool that has what it needs on this machine.
+    /// Builds the image with the first container tool that works on this machine.
     fn build(image: &Path) -> Option<Self> {
         let has_engine = |tool: &&str| {
             let info = Command::new(tool).arg("info").output();
@@ -139,11 +141,12 @@ impl Container {
         Some(Self { tool, name })
     }
 
-    /// The programs of a test are not static as those of `just package` are: what they load goes into a layer above.
+    /// Adds a layer with shared libraries, because test binaries are not static like those of
+    /// `just package`.
     fn add_libraries(&self, image: &Path, layer: &Path) {
         std::fs::create_dir(layer).expect("a new folder");
-        for program in ["etcd", "etcdctl", "etcdutl"] {
-            let ldd = Command::new("ldd").arg(image.join(program)).output();
+        for binary in ["etcd", "etcdctl", "etcdutl"] {
+            let ldd = Command::new("ldd").arg(image.join(binary)).output();
             let needed = ldd.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
             let needed = needed.unwrap_or_default();
             for library in needed
@@ -152,20 +155,21 @@ impl Container {
             {
                 let to = layer.join(library.trim_start_matches('/'));
                 std::fs::create_dir_all(to.parent().expect("below the root")).expect("a folder");
-                std::fs::copy(library, to).expect("the library is there");
+                std::fs::copy(library, to).expect("the library exists");
             }
         }
         let file = layer.with_extension("Containerfile");
-        let text_of_file = format!("FROM {}\nCOPY . /\n", self.name);
-        std::fs::write(&file, text_of_file).expect("a file");
+        let contents = format!("FROM {}\nCOPY . /\n", self.name);
+        std::fs::write(&file, contents).expect("a file");
         run(
             self.tool,
-            &["build", "--tag", &self.name, "--file", text(&file), "."],
+            &["build", "--tag", &self.name, "--file", path_str(&file), "."],
             layer,
         );
     }
 
-    /// Starts the server in the background; what the tool says if it cannot start any container here.
+    /// Starts the server in the background. Returns the tool's stderr if it cannot start containers
+    /// on this machine.
     fn start(&self, client: &str, peer: &str) -> Result<(), String> {
         let output = Command::new(self.tool)
             // Limits that every machine can grant.
@@ -183,19 +187,19 @@ impl Container {
             .args(["--env", &format!("ETCD_INITIAL_CLUSTER=default={peer}")])
             .arg(&self.name)
             .output()
-            .expect("the tool was there before");
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+            .expect("the container tool runs");
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
         match output.status.code() {
-            // Codes of the tool itself, not of what it starts.
-            Some(125 | 126) => Err(said),
+            // These exit codes come from the container tool, not from the server.
+            Some(125 | 126) => Err(stderr),
             code => {
-                assert_eq!(code, Some(0), "{said}");
+                assert_eq!(code, Some(0), "{stderr}");
                 Ok(())
             }
         }
     }
 
-    /// Whether a tool in the container succeeds.
+    /// Returns whether a command succeeds in the container.
     fn succeeds(&self, command: &[&str]) -> bool {
         let mut exec = Command::new(self.tool);
         let output = exec.args(["exec", &self.name]).args(command).output();
@@ -207,23 +211,23 @@ impl Drop for Container {
     fn drop(&mut self) {
         for command in [&["rm", "--force"][..], &["rmi", "--force"]] {
             let mut remove = Command::new(self.tool);
-            // What was never made cannot be removed.
+            // Removal fails if the object was never created.
             let _ = remove.args(command).arg(&self.name).output();
         }
     }
 }
 
-/// Builds and starts the image where a container tool can do that.
-fn container(image: &Path, layer: &Path) {
+/// Builds and starts the image, if a container tool is available.
+fn check_container(image: &Path, layer: &Path) {
     let Some(container) = Container::build(image) else {
-        println!("no container tool is at hand: the image was tried in a plain folder only");
+        println!("no container tool is available: the image was only tested in a plain directory");
         return;
     };
     container.add_libraries(image, layer);
     let (client, peer) = (Port::reserve(), Port::reserve());
     let [client, peer] = [&client, &peer].map(|port| format!("http://127.0.0.1:{}", port.number()));
-    if let Err(said) = container.start(&client, &peer) {
-        println!("{} cannot start containers here: {said}", container.tool);
+    if let Err(stderr) = container.start(&client, &peer) {
+        println!("{} cannot start containers here: {stderr}", container.tool);
         return;
     }
     let endpoints = format!("--endpoints={client}");
@@ -235,15 +239,15 @@ fn container(image: &Path, layer: &Path) {
 }
 
 #[test]
-fn what_is_installed_works_outside_of_the_checkout() {
+fn installed_packages_work_outside_the_checkout() {
     let dir = tempfile::tempdir().unwrap();
     let [packages, installed, unpacked] =
         ["packages", "installed", "unpacked"].map(|name| dir.path().join(name));
-    for folder in [&packages, &installed, &unpacked] {
-        std::fs::create_dir(folder).unwrap();
+    for subdir in [&packages, &installed, &unpacked] {
+        std::fs::create_dir(subdir).unwrap();
     }
     package(&packages);
-    debian(&packages, &installed);
+    check_debian_package(&packages, &installed);
     image(&packages.join("image"), &unpacked);
-    container(&packages.join("image"), &dir.path().join("libraries"));
+    check_container(&packages.join("image"), &dir.path().join("libraries"));
 }

@@ -1,4 +1,4 @@
-//! Profiles that `go tool pprof` opens, and who may ask for them.
+//! Profiles that `go tool pprof` can open, and the flags that enable the debug pages.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -7,7 +7,7 @@ use std::process::Command;
 use testkit::interop::{self, Version};
 use testkit::{Server, Skip, need, own, web};
 
-/// Opens a profile of a server and prints its biggest entries.
+/// Opens a server's profile with `go tool pprof -top` and returns the output.
 fn top(server: &Server, path: &str) -> Result<String, Skip> {
     let url = format!("{}/debug/pprof/{path}", server.url());
     let output = Command::new("go")
@@ -53,21 +53,21 @@ fn profiles_open_in_pprof() {
     );
 }
 
-/// Status, content type and what the tools behind the pages depend on.
-fn ask(server: &Server, path: &str) -> String {
-    let answer = web::get(&server.endpoint(), path);
+/// Requests a page and returns its status and the headers that tools depend on.
+fn fetch(server: &Server, path: &str) -> String {
+    let response = web::get(&server.endpoint(), path);
     let headers = [
         "content-type",
         "content-disposition",
         "location",
         "x-go-pprof",
     ];
-    let headers = headers.map(|name| answer.header(name).unwrap_or_default().to_owned());
-    format!("{path} {} {headers:?}", answer.status)
+    let headers = headers.map(|name| response.header(name).unwrap_or_default().to_owned());
+    format!("{path} {} {headers:?}", response.status)
 }
 
 #[test]
-fn debug_pages_are_where_etcd_has_them() {
+fn debug_pages_match_etcd() {
     let real = need!(interop::etcd(Version::V37));
     for (args, paths) in [
         (
@@ -99,22 +99,22 @@ fn debug_pages_are_where_etcd_has_them() {
             vec!["/debug/pprof/heap", "/debug/requests"],
         ),
     ] {
-        let answers = |program| {
-            let server = Server::builder(program).args(&args).start().unwrap();
+        let responses = |binary| {
+            let server = Server::builder(binary).args(&args).start().unwrap();
             paths
                 .iter()
-                .map(|path| ask(&server, path))
+                .map(|path| fetch(&server, path))
                 .collect::<Vec<_>>()
         };
-        assert_eq!(answers(own::etcd()), answers(real.clone()), "{args:?}");
+        assert_eq!(responses(own::etcd()), responses(real.clone()), "{args:?}");
     }
 }
 
 #[test]
 fn vars_have_the_same_fields() {
     let real = need!(interop::etcd(Version::V37));
-    let vars = |program| {
-        let server = Server::fresh(program);
+    let vars = |binary| {
+        let server = Server::fresh(binary);
         let text = web::get(&server.endpoint(), "/debug/vars").text();
         serde_json::from_str::<serde_json::Value>(&text).unwrap()
     };

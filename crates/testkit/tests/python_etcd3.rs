@@ -1,4 +1,5 @@
-//! A client of another language: python-etcd3 runs `interop/python/scenario.py` against our server.
+//! Python client compatibility: runs the python-etcd3 scenario `interop/python/scenario.py` against
+//! Stele.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -8,7 +9,7 @@ use std::process::Command;
 use testkit::foreign::{self, Setting};
 use testkit::{Server, Skip, cache, need, own};
 
-/// Pinned: an unpinned dependency would change the test from one day to the next.
+/// Packages with pinned versions, so that the test is reproducible.
 const PACKAGES: [&str; 4] = [
     "etcd3==0.12.0",
     "protobuf==3.20.3",
@@ -16,7 +17,7 @@ const PACKAGES: [&str; 4] = [
     "tenacity==6.3.1",
 ];
 
-/// A Python with etcd3 in a virtual environment below `target`, made once.
+/// Creates a virtual environment with etcd3 in `target` once, and returns its interpreter.
 fn python() -> Result<PathBuf, Skip> {
     let home = cache::dir("python-etcd3");
     let lock = std::fs::File::create(home.join(".lock")).expect("a writable target directory");
@@ -45,7 +46,7 @@ fn scenario() -> Result<Command, Skip> {
     let mut command = Command::new(python()?);
     command
         .arg(cache::workspace().join("interop/python/scenario.py"))
-        // Its generated code is older than the fast parser of protobuf.
+        // etcd3's generated code predates protobuf's native parser.
         .env("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", "python");
     Ok(command)
 }
@@ -61,19 +62,19 @@ const PARTS: [&str; 7] = [
 ];
 
 #[test]
-fn python_etcd3_does_its_work() {
+fn python_etcd3_passes_scenario() {
     let command = need!(scenario());
     Setting::open(Server::builder(own::etcd())).play(command, &PARTS);
 }
 
 #[test]
-fn python_etcd3_does_its_work_over_tls() {
+fn python_etcd3_passes_scenario_over_tls() {
     let command = need!(scenario());
     Setting::encrypted(Server::builder(own::etcd())).play(command, &PARTS);
 }
 
 #[test]
-fn python_etcd3_does_its_work_through_a_proxy() {
+fn python_etcd3_passes_scenario_through_proxy() {
     let command = need!(scenario());
     Setting::proxied(Server::builder(own::etcd())).play(command, &PARTS);
 }

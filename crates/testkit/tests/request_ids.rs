@@ -1,4 +1,5 @@
-//! Two members can draw the same request id: a member applies what stands in the log, never its own request of that id.
+//! Request ID collisions. Two members can generate the same ID, so a member must apply the entry in
+//! the log, not its own pending request with that ID.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -15,15 +16,15 @@ use testkit::{Server, own};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-/// The leader's term; the founding entries have term 1.
+/// The leader's term. The bootstrap entries have term 1.
 const TERM: u64 = 5;
-/// Both members wrote an entry for each of them when they founded the cluster.
-const FOUNDING: u64 = 2;
+/// Index of the last bootstrap entry. Each member writes one entry per initial member.
+const BOOTSTRAP_INDEX: u64 = 2;
 
-/// Raft's state of the leader.
+/// The fake leader's Raft log state.
 #[derive(Debug)]
 struct Log {
-    /// From `FOUNDING + 1` on.
+    /// The entries after the bootstrap entries.
     entries: Vec<Entry>,
     matched: u64,
     commit: u64,
@@ -31,7 +32,7 @@ struct Log {
 
 impl Log {
     fn append(&mut self, data: Vec<u8>) {
-        let index = FOUNDING + self.entries.len() as u64 + 1;
+        let index = BOOTSTRAP_INDEX + self.entries.len() as u64 + 1;
         self.entries.push(Entry {
             term: TERM,
             index,
@@ -40,7 +41,8 @@ impl Log {
         });
     }
 
-    /// Takes a proposal; before a put of `mine` comes another member's put of `foreign` that drew the same id.
+    /// Appends a proposal. A put of `mine` is preceded by a put of `foreign` with the same request
+    /// ID, as if from another member.
     fn propose(&mut self, data: Vec<u8>) {
         let mut request = InternalRaftRequest::decode(&*data).expect("a request");
         if request
@@ -59,7 +61,7 @@ impl Log {
     }
 }
 
-/// The other member of a cluster of two: as little of one as a follower needs.
+/// A fake leader for a two-member cluster, with just enough of the peer protocol for a follower.
 struct Leader {
     url: String,
     id: u64,
@@ -83,11 +85,11 @@ impl Leader {
             log: Mutex::new(Log {
                 entries: vec![Entry {
                     term: TERM,
-                    index: FOUNDING + 1,
+                    index: BOOTSTRAP_INDEX + 1,
                     ..Entry::default()
                 }],
                 matched: 0,
-                commit: FOUNDING,
+                commit: BOOTSTRAP_INDEX,
             }),
         }
     }
@@ -96,7 +98,7 @@ impl Leader {
         self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends a message; one that does not arrive is sent again by the next heartbeat.
+    /// Sends a message. If it is lost, the next heartbeat resends it.
     fn send(&self, kind: MessageType, message: Message) {
         let message = Message {
             r#type: kind as i32,
@@ -123,11 +125,11 @@ impl Leader {
     fn replicate(&self) {
         let message = {
             let log = self.log();
-            let known = log.matched.max(FOUNDING);
+            let known = log.matched.max(BOOTSTRAP_INDEX);
             Message {
                 index: known,
-                log_term: if known == FOUNDING { 1 } else { TERM },
-                entries: log.entries[(known - FOUNDING) as usize..].to_vec(),
+                log_term: if known == BOOTSTRAP_INDEX { 1 } else { TERM },
+                entries: log.entries[(known - BOOTSTRAP_INDEX) as usize..].to_vec(),
                 commit: log.commit,
                 ..Message::default()
             }
@@ -150,19 +152,19 @@ impl Leader {
             }
             Ok(MessageType::MsgReadIndex) => {
                 let index = self.log().commit;
-                let answer = Message {
+                let response = Message {
                     index,
                     entries: message.entries,
                     ..Message::default()
                 };
-                self.send(MessageType::MsgReadIndexResp, answer);
+                self.send(MessageType::MsgReadIndexResp, response);
             }
             _ => {}
         }
     }
 
-    /// Answers one connection of the follower until it ends.
-    async fn answer(self: Arc<Self>, stream: TcpStream) -> std::io::Result<()> {
+    /// Serves one connection from the follower until it closes.
+    async fn serve_connection(self: Arc<Self>, stream: TcpStream) -> std::io::Result<()> {
         let mut stream = BufReader::new(stream);
         loop {
             let (mut path, mut length, mut line) = (String::new(), 0, String::new());
@@ -187,19 +189,19 @@ impl Leader {
                     "200 OK",
                     r#"{"etcdserver":"3.7.0","etcdcluster":"3.7.0","storage":"3.7.0"}"#,
                 ),
-                // Without streams everything comes by POST.
+                // Without streams, the follower sends every message by POST.
                 _ => ("404 Not Found", "error sender not found\n"),
             };
-            let answer = format!(
+            let response = format!(
                 "HTTP/1.1 {status}\r\nX-Etcd-Cluster-ID: {:x}\r\nX-Server-Version: {}\r\nContent-Length: {}\r\n\r\n{text}",
                 self.cluster,
                 api::RELEASE,
                 text.len()
             );
-            stream.write_all(answer.as_bytes()).await?;
+            stream.write_all(response.as_bytes()).await?;
             if path == "/raft" {
                 let leader = Arc::clone(&self);
-                let message = Message::decode(&*body).expect("a message of raft");
+                let message = Message::decode(&*body).expect("a Raft message");
                 tokio::task::spawn_blocking(move || leader.receive(message));
             }
         }
@@ -207,13 +209,13 @@ impl Leader {
 
     async fn serve(self: Arc<Self>, listener: TcpListener) {
         while let Ok((stream, _)) = listener.accept().await {
-            tokio::spawn(Arc::clone(&self).answer(stream));
+            tokio::spawn(Arc::clone(&self).serve_connection(stream));
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_entry_with_the_id_of_an_own_request_is_applied_as_it_stands() {
+async fn entry_with_colliding_request_id_is_applied_as_logged() {
     let (client, peer, other) = (Port::reserve(), Port::reserve(), Port::reserve());
     let leader = Arc::new(Leader::new(&other, &peer));
     let listener = TcpListener::bind(("127.0.0.1", other.number()))
@@ -231,12 +233,12 @@ async fn an_entry_with_the_id_of_an_own_request_is_applied_as_it_stands() {
             leader.to
         ))
         .spawn_at(client, peer);
-    let heart = Arc::clone(&leader);
+    let heartbeat_sender = Arc::clone(&leader);
     tokio::spawn(async move {
         loop {
-            let leader = Arc::clone(&heart);
+            let leader = Arc::clone(&heartbeat_sender);
             let beat = tokio::task::spawn_blocking(move || leader.replicate());
-            beat.await.expect("the follower is there");
+            beat.await.expect("the follower is reachable");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     });

@@ -1,12 +1,12 @@
-//! The differential runner finds differences: two scripts that differ must not pass as equal, and only the
-//! answers that the change touches may be reported.
+//! Self-test of the differential runner. It must report every difference between two scripts, and
+//! only for the commands that a change affects.
 
 #![allow(clippy::disallowed_methods)]
 
 use testkit::diff::{self, Script, Side};
 use testkit::need;
 
-/// A script that touches every kind of output. No change below moves a revision.
+/// A script that produces every kind of output. None of the mutations shifts a revision.
 const BASE: &str = r#"
 put same 1
 [simple json fields protobuf] get same
@@ -39,7 +39,8 @@ compaction 3
 [json] get a --rev 2
 "#;
 
-/// What is changed in the second script, and the commands whose answers must differ because of it.
+/// Replacements that produce the second script, each with the commands whose output must then
+/// differ.
 const MUTATIONS: [(&str, &str, &[&str]); 8] = [
     ("put a 2 --prev-kv", "put a 2", &["put a 2 --prev-kv"]),
     (

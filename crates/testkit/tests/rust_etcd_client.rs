@@ -1,4 +1,5 @@
-//! The crate `etcd-client` 0.21: `interop/rust-client` runs against our server.
+//! Rust client compatibility: runs the `etcd-client` 0.21 scenario in `interop/rust-client` against
+//! Stele.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -8,8 +9,8 @@ use std::process::{Command, Stdio};
 use testkit::foreign::Setting;
 use testkit::{Server, Skip, cache, etcdctl, need, own};
 
-/// Builds the client program; cached by cargo.
-fn program() -> Result<PathBuf, Skip> {
+/// Builds the scenario binary. Cargo caches the build.
+fn build_scenario() -> Result<PathBuf, Skip> {
     let target = cache::dir("rust-client");
     let output = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
         .args(["build", "--quiet", "--locked", "--manifest-path"])
@@ -24,7 +25,7 @@ fn program() -> Result<PathBuf, Skip> {
         return Ok(target.join("debug/rust-client"));
     }
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
-    // Only a missing network is an excuse; code that does not compile is a failure.
+    // Skip only for network errors. A compile error fails the test.
     let offline = [
         "failed to download",
         "Could not resolve host",
@@ -42,8 +43,8 @@ fn run(parts: &[&str]) {
 }
 
 fn run_in(setting: &Setting, parts: &[&str]) {
-    let program = need!(program());
-    let mut command = Command::new(program);
+    let binary = need!(build_scenario());
+    let mut command = Command::new(binary);
     command
         .arg(setting.endpoint())
         .args(parts)
@@ -55,22 +56,22 @@ fn run_in(setting: &Setting, parts: &[&str]) {
 }
 
 #[test]
-fn the_rust_client_does_its_work() {
+fn rust_client_passes_scenario() {
     run(&["keys", "transactions", "leases", "watches", "maintenance"]);
 }
 
 #[test]
-fn the_rust_client_locks_and_elects() {
+fn rust_client_locks_and_elects() {
     run(&["locks"]);
 }
 
 #[test]
-fn the_rust_client_uses_auth() {
+fn rust_client_uses_auth() {
     run(&["keys", "auth"]);
 }
 
 #[test]
-fn the_rust_client_does_its_work_through_a_proxy() {
+fn rust_client_passes_scenario_through_proxy() {
     let setting = Setting::proxied(Server::builder(own::etcd()));
     run_in(
         &setting,

@@ -1,7 +1,8 @@
-//! SIGKILL under load, again and again: nothing that was acknowledged may be missing afterwards.
+//! Repeated SIGKILL under load. No acknowledged write may be lost.
 //!
-//! 50 kills by default; `STELE_LONG=1` makes it 1000, `STELE_KILLS=n` any number. Snapshots, compactions and
-//! defragmentations run beside the load, so that kills hit them, too.
+//! The default is 50 kills; `STELE_LONG=1` raises it to 1,000, and `STELE_KILLS=n` sets any number.
+//! Snapshots, compactions and defragmentations run concurrently with the load, so that kills
+//! interrupt them too.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -26,7 +27,7 @@ async fn no_acknowledged_write_is_lost() {
     let seed = std::process::id().into();
     println!("seed {seed}");
     let mut rng = Rng::new(seed);
-    // Small segments of history between snapshots: several kills per snapshot and the other way round.
+    // Snapshot often, so that some runs have several snapshots and some have none.
     let mut server = Server::builder(own::etcd())
         .args(&["--snapshot-count=300", "--snapshot-catchup-entries=50"])
         .start()
@@ -37,7 +38,7 @@ async fn no_acknowledged_write_is_lost() {
         let mut side = Clients::new(&server.url());
         let (compact, defrag) = (kill % 5 == 0, kill % 7 == 0);
         let revision = ledger.highest() - 20;
-        let beside = tokio::spawn(async move {
+        let maintenance_task = tokio::spawn(async move {
             if compact && revision > 1 {
                 let _ = side.compact(revision, kill % 2 == 0).await;
             }
@@ -48,24 +49,25 @@ async fn no_acknowledged_write_is_lost() {
         });
         tokio::time::sleep(Duration::from_millis(rng.between(20, 250) as u64)).await;
         server.kill();
-        beside.abort();
+        maintenance_task.abort();
         load.stop(&mut ledger).await;
         server
             .restart()
             .unwrap_or_else(|error| panic!("after kill {kill}: {error}"));
-        let broken = ledger.check(&server.url()).await;
-        assert!(broken.is_empty(), "after kill {kill}: {broken:#?}");
+        let violations = ledger.check(&server.url()).await;
+        assert!(violations.is_empty(), "after kill {kill}: {violations:#?}");
     }
     println!("{} writes acknowledged in {} runs", ledger.writes, kills());
     assert!(
         ledger.writes > 10 * kills() as u64,
-        "hardly any write was acknowledged"
+        "too few writes were acknowledged"
     );
-    same_in_real_etcd(&mut server).await;
+    assert_etcd_reads_same_history(&mut server).await;
 }
 
-/// Real etcd, started on a copy of the directory after a last kill, holds the same history.
-async fn same_in_real_etcd(server: &mut Server) {
+/// Kills the server once more and asserts that etcd reads the same history from a copy of its data
+/// directory.
+async fn assert_etcd_reads_same_history(server: &mut Server) {
     let mut ours = Clients::new(&server.url());
     let revision = ours.revision().await.unwrap();
     server.kill();
@@ -81,6 +83,6 @@ async fn same_in_real_etcd(server: &mut Server) {
             ours.hash_kv(revision - back).await.unwrap(),
             theirs.hash_kv(revision - back).await.unwrap(),
         );
-        assert_eq!(l, r, "ours and real etcd at revision {}", revision - back);
+        assert_eq!(l, r, "Stele and etcd at revision {}", revision - back);
     }
 }

@@ -1,4 +1,5 @@
-//! What signals do to a server, as supervisors, containers and operators send them: the same as to real etcd 3.7.3.
+//! Signal handling. Signals from supervisors, container runtimes and operators have the same effect
+//! as on etcd 3.7.3.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -9,15 +10,16 @@ use rustix::process::Signal;
 use testkit::interop::{self, Version};
 use testkit::{Server, need, own, wait};
 
-/// How a server ends after this signal.
-fn end(program: &Path, signal: Signal) -> ExitStatus {
-    let mut server = Server::fresh(program);
+/// Sends `signal` to a fresh server and returns its exit status.
+fn exit_status_after(binary: &Path, signal: Signal) -> ExitStatus {
+    let mut server = Server::fresh(binary);
     server.signal(signal);
     let status = server.wait_exit(wait::PATIENCE);
-    status.unwrap_or_else(|| panic!("it lives on after {signal:?}:\n{}", server.log()))
+    status.unwrap_or_else(|| panic!("the server is still running after {signal:?}:\n{}", server.log()))
 }
 
-/// Whether this process, and so every server it starts, was told to survive its terminal (`nohup`).
+/// Returns whether this process ignores SIGHUP, as under `nohup`. The servers that it starts
+/// inherit that.
 fn hangups_are_ignored() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status
@@ -28,14 +30,14 @@ fn hangups_are_ignored() -> bool {
 }
 
 #[test]
-fn signals_end_a_server_as_they_end_etcd() {
+fn exit_status_after_signals_matches_etcd() {
     let real = need!(interop::etcd(Version::V37));
     let mut signals = vec![Signal::INT, Signal::QUIT, Signal::TERM];
     if !hangups_are_ignored() {
         signals.push(Signal::HUP);
     }
     for signal in signals {
-        assert_eq!(end(&own::etcd(), signal), end(&real, signal), "{signal:?}");
+        assert_eq!(exit_status_after(&own::etcd(), signal), exit_status_after(&real, signal), "{signal:?}");
     }
 }
 
@@ -45,7 +47,7 @@ fn stray_signals_do_nothing() {
     for signal in [Signal::USR1, Signal::USR2, Signal::ALARM, Signal::XFSZ] {
         server.signal(signal);
     }
-    // They were delivered before this one.
+    // The signals above are delivered before this one.
     server.signal(Signal::TERM);
     let status = server.wait_exit(wait::PATIENCE);
     assert!(
@@ -56,10 +58,10 @@ fn stray_signals_do_nothing() {
 }
 
 #[test]
-fn a_thread_dump_is_left_behind() {
+fn sigquit_prints_thread_dump() {
     let mut server = Server::fresh(own::etcd());
     server.signal(Signal::QUIT);
-    server.wait_exit(wait::PATIENCE).expect("it ends");
+    server.wait_exit(wait::PATIENCE).expect("the server exits");
     let log = server.log();
     let threads = ["SIGQUIT: quit", " consensus [", " apply [", " backend ["];
     assert!(threads.iter().all(|part| log.contains(part)), "{log}");

@@ -1,4 +1,4 @@
-//! Snapshots taken from one server are restored by the other's tools and served by the other.
+//! Snapshot exchange. Stele and etcd restore and serve each other's snapshots.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -8,12 +8,12 @@ use testkit::grpc::{Clients, KvHash};
 use testkit::interop::{self, Version};
 use testkit::{Etcdctl, Server, need, old, own};
 
-/// Keys of several sizes, with history, a lease and a compaction behind them.
+/// Writes keys of several sizes, with history, a deletion, a compaction and a lease.
 async fn fill(clients: &mut Clients) {
     clients.grant(7001, 5000).await.unwrap();
-    for round in 0..20 {
+    for pass in 0..20 {
         for key in 0..20 {
-            let value = format!("{round}-{}", "v".repeat(key * 40));
+            let value = format!("{pass}-{}", "v".repeat(key * 40));
             clients.put(&format!("key/{key:03}"), &value).await.unwrap();
         }
     }
@@ -36,7 +36,7 @@ async fn history(clients: &mut Clients) -> Vec<KvHash> {
     hashes
 }
 
-fn restore(etcdutl: &Path, snapshot: &Path, into: &Path, more: &[&str]) {
+fn restore(etcdutl: &Path, snapshot: &Path, into: &Path, extra_args: &[&str]) {
     let snapshot = snapshot.display().to_string();
     let into = into.display().to_string();
     let mut args = vec![
@@ -49,11 +49,11 @@ fn restore(etcdutl: &Path, snapshot: &Path, into: &Path, more: &[&str]) {
         "--initial-cluster=m1=http://127.0.0.1:2380",
         "--initial-advertise-peer-urls=http://127.0.0.1:2380",
     ];
-    args.extend(more);
+    args.extend(extra_args);
     Etcdctl::offline(etcdutl).run(args).ok();
 }
 
-/// Saves a snapshot of `from`, restores it with the real tool and serves it with `to`.
+/// Saves a snapshot of `from`, restores it with etcd's `etcdutl` and serves it with `to`.
 async fn exchange(from: &Path, to: &Path) {
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let etcdutl = need!(interop::etcdutl(Version::V37));
@@ -64,9 +64,9 @@ async fn exchange(from: &Path, to: &Path) {
     let expected = history(&mut clients).await;
 
     let tool = source.etcdctl(&etcdctl);
-    let said = tool.ok(&["snapshot", "save", "s.db"]);
-    assert!(said.contains("Snapshot saved at s.db"), "{said}");
-    assert!(said.contains("Server version 3.7.0"), "{said}");
+    let printed = tool.ok(&["snapshot", "save", "s.db"]);
+    assert!(printed.contains("Snapshot saved at s.db"), "{printed}");
+    assert!(printed.contains("Server version 3.7.0"), "{printed}");
     let snapshot = source.home().join("s.db");
     let status = Etcdctl::offline(&etcdutl)
         .run([
@@ -96,7 +96,8 @@ async fn exchange(from: &Path, to: &Path) {
         "compacted before"
     );
 
-    // The way back from a disaster that clients with caches survive: revisions jump and old ones are compacted.
+    // Disaster recovery that is safe for caching clients: bump the revision and mark older ones as
+    // compacted.
     let bumped = source.home().join("bumped");
     restore(
         &etcdutl,
@@ -109,28 +110,28 @@ async fn exchange(from: &Path, to: &Path) {
     let (kv, revision) = clients.get("key/001", 0).await.unwrap();
     assert_eq!(kv.unwrap().value, format!("19-{}", "v".repeat(40)));
     assert_eq!(revision, expected[0].revision + 1_000_000);
-    let refused = clients.get("key/001", revision - 1).await.unwrap_err();
-    assert!(refused.message().contains("compacted"), "{refused}");
+    let error = clients.get("key/001", revision - 1).await.unwrap_err();
+    assert!(error.message().contains("compacted"), "{error}");
 }
 
 #[tokio::test]
-async fn ours_is_restored_by_real_etcdutl_and_served_by_real_etcd() {
+async fn stele_snapshot_is_served_by_etcd() {
     let real = need!(interop::etcd(Version::V37));
     exchange(&own::etcd(), &real).await;
 }
 
 #[tokio::test]
-async fn a_real_one_is_served_by_ours() {
+async fn etcd_snapshot_is_served_by_stele() {
     let real = need!(interop::etcd(Version::V37));
     exchange(&real, &own::etcd()).await;
 }
 
 #[tokio::test]
-async fn ours_is_served_by_ours_again() {
+async fn stele_snapshot_is_served_by_stele() {
     exchange(&own::etcd(), &own::etcd()).await;
 }
 
-/// A raw copy of the database file has no checksum behind it and is taken only when told to.
+/// A raw database file has no trailing checksum, and is restored only with `--skip-hash-check`.
 #[tokio::test]
 async fn the_database_file_itself_is_a_snapshot_without_checksum() {
     let etcdutl = need!(interop::etcdutl(Version::V37));
@@ -141,13 +142,13 @@ async fn the_database_file_itself_is_a_snapshot_without_checksum() {
     let expected = history(&mut clients).await;
     source.stop();
     let db = source.data_dir().join("member/snap/db");
-    let refused = source.home().join("refused");
+    let rejected_dir = source.home().join("refused");
     let output = Etcdctl::offline(&etcdutl).run([
         "snapshot",
         "restore",
         db.to_str().unwrap(),
         "--data-dir",
-        refused.to_str().unwrap(),
+        rejected_dir.to_str().unwrap(),
     ]);
     assert_ne!(output.code, 0);
     assert!(
@@ -161,7 +162,7 @@ async fn the_database_file_itself_is_a_snapshot_without_checksum() {
     assert_eq!(history(&mut Clients::new(&target.url())).await, expected);
 }
 
-/// A snapshot taken while clients write is one consistent state: the pairs of every transaction are whole.
+/// A snapshot taken during writes is consistent: it equals the source at the same revision.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_under_load_is_consistent() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
@@ -193,12 +194,13 @@ async fn a_snapshot_under_load_is_consistent() {
     }
 }
 
-/// What a server has: history, keys, users, leases, members. `flags` are those of its clients.
+/// Returns a server's history hash, keys, users, roles, leases and members. `flags` are passed to
+/// `etcdctl`.
 fn contents(server: &Server, etcdctl: &Path, flags: &[&str]) -> Vec<String> {
     let client = server.etcdctl(etcdctl);
-    let ask = |line: &str| client.ok(&[flags, &line.split(' ').collect::<Vec<_>>()].concat());
-    let hash = ask("endpoint hashkv");
-    // The endpoint stands in front.
+    let run = |line: &str| client.ok(&[flags, &line.split(' ').collect::<Vec<_>>()].concat());
+    let hash = run("endpoint hashkv");
+    // Strip the leading endpoint.
     let hash = hash.split_once(", ").map(|(_, hash)| hash.to_owned());
     let lines = [
         "get --from-key a",
@@ -208,37 +210,38 @@ fn contents(server: &Server, etcdctl: &Path, flags: &[&str]) -> Vec<String> {
         "member list --consistency=s",
     ];
     let hash = hash.expect("there is a hash");
-    let answers = lines.map(|line| ask(line).replace(&server.url(), ""));
-    std::iter::once(hash).chain(answers).collect()
+    let outputs = lines.map(|line| run(line).replace(&server.url(), ""));
+    std::iter::once(hash).chain(outputs).collect()
 }
 
-/// Both offline tools say the same of a snapshot, and real etcd finds the same in what they restore.
-fn same_restored(snapshot: &Path, home: &Path, flags: &[&str], more: &[&str]) -> Vec<String> {
-    let etcd = interop::etcd(Version::V37).expect("it was there before");
+/// Asserts that both `etcdutl` binaries report the same about a snapshot, and that etcd serves the
+/// same data from both restores. Returns that output.
+fn assert_same_restore(snapshot: &Path, home: &Path, flags: &[&str], extra_args: &[&str]) -> Vec<String> {
+    let etcd = interop::etcd(Version::V37).expect("the caller has checked for etcd");
     let etcdctl = interop::etcdctl(Version::V37).expect("it comes with the server");
     let real = interop::etcdutl(Version::V37).expect("it comes with the server");
-    let file = snapshot.to_str().expect("a path that can be read");
-    // A tool may write to what it reads.
+    let file = snapshot.to_str().expect("a UTF-8 path");
+    // Use a copy, because a tool may modify its input.
     let [ours, theirs] = [("ours", own::etcdutl()), ("theirs", real)].map(|(name, tool)| {
         let copy = home.join("copy.db");
         std::fs::copy(file, &copy).expect("the snapshot can be copied");
-        let copy = copy.to_str().expect("a path that can be read");
+        let copy = copy.to_str().expect("a UTF-8 path");
         let offline = Etcdctl::offline(&tool);
-        let mut said = vec![offline.ok(&["snapshot", "status", copy])];
-        said.push(offline.ok(&["hashkv", copy]));
+        let mut printed = vec![offline.ok(&["snapshot", "status", copy])];
+        printed.push(offline.ok(&["hashkv", copy]));
         let restored = home.join(name);
-        restore(&tool, Path::new(file), &restored, more);
+        restore(&tool, Path::new(file), &restored, extra_args);
         let server = Server::builder(&etcd).data_dir(&restored).start();
         let server = server.unwrap_or_else(|error| panic!("{error}"));
-        said.extend(contents(&server, &etcdctl, flags));
-        said
+        printed.extend(contents(&server, &etcdctl, flags));
+        printed
     });
     assert_eq!(ours, theirs, "{file}");
     ours
 }
 
 #[test]
-fn snapshots_of_3_4_are_restored_as_by_the_real_tool() {
+fn restore_of_3_4_snapshots_matches_etcdutl() {
     need!(interop::etcd(Version::V37));
     for (archive, flags) in [
         ("3.4.15-auth", &["--user=root:rootpw"][..]),
@@ -248,12 +251,12 @@ fn snapshots_of_3_4_are_restored_as_by_the_real_tool() {
         let directory = old::unpack(archive);
         let home = tempfile::tempdir().unwrap();
         let db = directory.member("m1").join("member/snap/db");
-        let written = same_restored(&db, home.path(), flags, &["--skip-hash-check"]);
+        let written = assert_same_restore(&db, home.path(), flags, &["--skip-hash-check"]);
         if archive == "3.4.15-two-members" {
-            // One of them alone does not lead.
+            // One member of two cannot elect a leader.
             continue;
         }
-        // Our server goes on with the directory and gives a snapshot of it.
+        // Stele takes over the directory and serves a snapshot of it.
         let server = Server::builder(own::etcd())
             .data_dir(directory.member("m1"))
             .arg("--v2-deprecation=write-only-drop-data")
@@ -262,7 +265,7 @@ fn snapshots_of_3_4_are_restored_as_by_the_real_tool() {
         let client = server.etcdctl(own::etcdctl());
         client.ok(&[flags, &["snapshot", "save", "s"]].concat());
         let home = tempfile::tempdir().unwrap();
-        let saved = same_restored(&server.home().join("s"), home.path(), flags, &[]);
+        let saved = assert_same_restore(&server.home().join("s"), home.path(), flags, &[]);
         assert_eq!(saved[1..], written[1..], "{archive}");
     }
 }

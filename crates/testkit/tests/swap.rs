@@ -1,5 +1,5 @@
-//! A data directory changes hands between our server and real releases, after clean stops and after SIGKILL.
-//! At every hand-over history, leases and alarms must be the same.
+//! Data directory exchange between Stele and etcd releases, after graceful stops and after SIGKILL.
+//! History, leases and alarms must be the same after every swap.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -11,7 +11,7 @@ use testkit::grpc::{Clients, KvHash};
 use testkit::interop::{self, Version};
 use testkit::{Etcdctl, Server, need, own, wait};
 
-/// What must be equal before and after a hand-over.
+/// The state that must be equal before and after a swap.
 #[derive(Debug, PartialEq)]
 struct State {
     hashes: Vec<KvHash>,
@@ -70,8 +70,8 @@ async fn state(clients: &mut Clients) -> State {
     }
 }
 
-/// Writes of every kind. `round` makes the content of each hand-over different.
-async fn work(clients: &mut Clients, round: i64) {
+/// Sends writes of every kind. `round` makes the data differ between swaps.
+async fn write_data(clients: &mut Clients, round: i64) {
     let lease = 1000 + round;
     clients.grant(lease, 3000 + round).await.unwrap();
     for number in 0..40 {
@@ -107,7 +107,8 @@ async fn work(clients: &mut Clients, round: i64) {
         .unwrap();
 }
 
-/// Users with their roles. Asking for them is an entry in the log, so this is not part of [`State`].
+/// Returns users with their roles. These requests append log entries, so the result is not part of
+/// [`State`].
 async fn roles_of_users(clients: &mut Clients) -> Vec<(String, Vec<String>)> {
     let request = pb::AuthUserListRequest {};
     let users = clients.auth.user_list(request).await.unwrap().into_inner();
@@ -120,8 +121,8 @@ async fn roles_of_users(clients: &mut Clients) -> Vec<(String, Vec<String>)> {
     found
 }
 
-/// More of what a directory holds: users and roles.
-async fn users_and_roles(clients: &mut Clients, round: i64) {
+/// Adds a user and a role, and grants the role.
+async fn add_user_and_role(clients: &mut Clients, round: i64) {
     let user = pb::AuthUserAddRequest {
         name: format!("user{round}"),
         password: "pw".to_owned(),
@@ -139,7 +140,7 @@ async fn users_and_roles(clients: &mut Clients, round: i64) {
     clients.auth.user_grant_role(grant).await.unwrap();
 }
 
-/// Raises or clears an alarm: it is part of the directory, too.
+/// Raises or clears an alarm, which is persisted too.
 async fn alarm(clients: &mut Clients, raise: bool) {
     let request = pb::AlarmRequest {
         action: if raise { 1 } else { 2 },
@@ -149,18 +150,19 @@ async fn alarm(clients: &mut Clients, raise: bool) {
     clients.maintenance.alarm(request).await.unwrap();
 }
 
-/// The server works, hands the directory over to the next program, which must find everything and go on.
-async fn relay(programs: &[&Path], kill: bool, args: &[&str]) {
-    relay_with(programs, kill, args, false).await;
+/// Passes one data directory through `binaries` in turn. Each must find the previous state intact
+/// and then write more.
+async fn swap(binaries: &[&Path], kill: bool, args: &[&str]) {
+    swap_with(binaries, kill, args, false).await;
 }
 
-async fn relay_with(programs: &[&Path], kill: bool, args: &[&str], users: bool) {
-    let mut server = Server::builder(programs[0]).args(args).start().unwrap();
-    for (round, next) in programs[1..].iter().chain([&programs[0]]).enumerate() {
+async fn swap_with(binaries: &[&Path], kill: bool, args: &[&str], users: bool) {
+    let mut server = Server::builder(binaries[0]).args(args).start().unwrap();
+    for (round, next) in binaries[1..].iter().chain([&binaries[0]]).enumerate() {
         let mut clients = Clients::new(&server.url());
-        work(&mut clients, round as i64).await;
+        write_data(&mut clients, round as i64).await;
         if users {
-            users_and_roles(&mut clients, round as i64).await;
+            add_user_and_role(&mut clients, round as i64).await;
         }
         alarm(&mut clients, true).await;
         let roles = if users {
@@ -193,36 +195,36 @@ async fn relay_with(programs: &[&Path], kill: bool, args: &[&str], users: bool) 
 }
 
 #[tokio::test]
-async fn ours_and_real_3_7_take_turns_after_clean_stops() {
+async fn swaps_with_3_7_after_clean_stops() {
     let real = need!(interop::etcd(Version::V37));
     let ours = own::etcd();
-    relay(&[&ours, &real, &ours, &real], false, &[]).await;
+    swap(&[&ours, &real, &ours, &real], false, &[]).await;
 }
 
 #[tokio::test]
-async fn ours_and_real_3_7_take_turns_after_sigkill() {
+async fn swaps_with_3_7_after_sigkill() {
     let real = need!(interop::etcd(Version::V37));
     let ours = own::etcd();
-    relay(&[&ours, &real, &ours, &real], true, &[]).await;
+    swap(&[&ours, &real, &ours, &real], true, &[]).await;
 }
 
 /// With snapshots every few entries: WAL segments are released, `.snap` files written and read.
 #[tokio::test]
-async fn ours_and_real_3_7_take_turns_with_many_snapshots() {
+async fn swaps_with_3_7_with_many_snapshots() {
     let real = need!(interop::etcd(Version::V37));
     let ours = own::etcd();
     let args = ["--snapshot-count=20", "--snapshot-catchup-entries=5"];
-    relay(&[&ours, &real, &ours, &real], true, &args).await;
+    swap(&[&ours, &real, &ours, &real], true, &args).await;
 }
 
 #[tokio::test]
-async fn ours_and_real_3_7_take_turns_with_users_and_roles() {
+async fn swaps_with_3_7_with_users_and_roles() {
     let real = need!(interop::etcd(Version::V37));
     let ours = own::etcd();
-    relay_with(&[&ours, &real, &ours, &real], true, &[], true).await;
+    swap_with(&[&ours, &real, &ours, &real], true, &[], true).await;
 }
 
-/// A directory of 3.6 is taken over by ours and raised to 3.7.
+/// Stele takes over a 3.6 data directory and upgrades it to 3.7.
 async fn from_3_6(kill: bool) {
     let old = need!(interop::etcd(Version::V36));
     let real = need!(interop::etcd(Version::V37));
@@ -232,25 +234,25 @@ async fn from_3_6(kill: bool) {
         .unwrap();
     let mut clients = Clients::new(&server.url());
     for round in 0..3 {
-        work(&mut clients, round).await;
+        write_data(&mut clients, round).await;
     }
     alarm(&mut clients, true).await;
     let before = state(&mut clients).await;
-    for program in [own::etcd(), real, own::etcd()] {
+    for binary in [own::etcd(), real, own::etcd()] {
         if kill {
             server.kill();
         } else {
             server.stop();
         }
-        server.restart_as(&program).unwrap();
+        server.restart_as(&binary).unwrap();
         let mut clients = Clients::new(&server.url());
-        assert_eq!(state(&mut clients).await, before, "{}", program.display());
+        assert_eq!(state(&mut clients).await, before, "{}", binary.display());
         let wanted = ("3.7.0", "storage version after the upgrade");
         wait_for_storage_version(&mut clients, wanted.0).await;
     }
     let mut clients = Clients::new(&server.url());
     alarm(&mut clients, false).await;
-    work(&mut clients, 9).await;
+    write_data(&mut clients, 9).await;
 }
 
 #[tokio::test]
@@ -284,10 +286,10 @@ async fn wait_for_storage_version(clients: &mut Clients, wanted: &str) {
     }
 }
 
-/// `downgrade enable 3.6` makes our directory one that 3.6 can start on.
+/// After `downgrade enable 3.6`, etcd 3.6 can start on Stele's data directory.
 #[tokio::test]
 
-async fn ours_is_downgraded_to_real_3_6_and_comes_back() {
+async fn downgrades_to_3_6_and_upgrades_again() {
     let old = need!(interop::etcd(Version::V36));
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let mut server = Server::builder(own::etcd())
@@ -296,7 +298,7 @@ async fn ours_is_downgraded_to_real_3_6_and_comes_back() {
         .unwrap();
     let mut clients = Clients::new(&server.url());
     for round in 0..3 {
-        work(&mut clients, round).await;
+        write_data(&mut clients, round).await;
     }
     let tool = server.etcdctl(&etcdctl);
     tool.ok(&["downgrade", "validate", "3.6"]);
@@ -307,18 +309,18 @@ async fn ours_is_downgraded_to_real_3_6_and_comes_back() {
     server.restart_as(&old).unwrap();
     let mut clients = Clients::new(&server.url());
     assert_eq!(state(&mut clients).await, before);
-    work(&mut clients, 5).await;
+    write_data(&mut clients, 5).await;
     let before = state(&mut clients).await;
     server.stop();
     server.restart_as(own::etcd()).unwrap();
     let mut clients = Clients::new(&server.url());
     assert_eq!(state(&mut clients).await, before);
-    work(&mut clients, 6).await;
+    write_data(&mut clients, 6).await;
 }
 
-/// The offline way: `etcdutl migrate`.
+/// Offline downgrade with `etcdutl migrate`.
 #[tokio::test]
-async fn ours_is_migrated_offline_to_3_6() {
+async fn migrates_offline_to_3_6() {
     let old = need!(interop::etcd(Version::V36));
     let etcdutl = need!(interop::etcdutl(Version::V37));
     let mut server = Server::builder(own::etcd())
@@ -327,7 +329,7 @@ async fn ours_is_migrated_offline_to_3_6() {
         .unwrap();
     let mut clients = Clients::new(&server.url());
     for round in 0..3 {
-        work(&mut clients, round).await;
+        write_data(&mut clients, round).await;
     }
     let before = state(&mut clients).await;
     server.stop();
@@ -337,7 +339,8 @@ async fn ours_is_migrated_offline_to_3_6() {
         tool.run(["migrate", "--data-dir", &dir, "--target-version", version])
     };
     let output = migrate("3.6");
-    // The WAL still holds the entry that set the cluster version to 3.7 unless a snapshot lies behind it.
+    // Migration fails while the WAL has the entry that set cluster version 3.7, unless a later
+    // snapshot covers it.
     if output.code != 0 {
         assert!(
             output.err().contains("cannot downgrade storage"),
@@ -347,9 +350,10 @@ async fn ours_is_migrated_offline_to_3_6() {
         println!("not migrated: {}", output.err());
         return;
     }
-    let refused = server.restart_as(&old);
-    if let Err(error) = refused {
-        // The cluster version in the database stays 3.7: 3.6 says so and stops. Migrating back must work.
+    let started = server.restart_as(&old);
+    if let Err(error) = started {
+        // The cluster version in the database stays at 3.7, so 3.6 reports that and exits.
+        // Migrating back must work.
         let log = server.log();
         assert!(
             log.contains("lower than determined cluster version"),
@@ -361,12 +365,12 @@ async fn ours_is_migrated_offline_to_3_6() {
     assert_eq!(state(&mut Clients::new(&server.url())).await, before);
 }
 
-/// 3.5 writes requests of the v2 API into its log, on which real 3.7 stops; ours takes the directory over.
+/// 3.5 writes v2 requests to its log, which make etcd 3.7 exit. Stele can take over the directory.
 #[tokio::test]
 async fn a_directory_of_3_5_is_taken_over() {
     let old = need!(interop::etcd(Version::V35));
     if own::is_real() {
-        println!("skipped: real etcd 3.7 cannot do this");
+        println!("skipped: etcd 3.7 cannot do this");
         return;
     }
     for kill in [false, true] {
@@ -376,7 +380,7 @@ async fn a_directory_of_3_5_is_taken_over() {
             .unwrap();
         let mut clients = Clients::new(&server.url());
         for round in 0..3 {
-            work(&mut clients, round).await;
+            write_data(&mut clients, round).await;
         }
         alarm(&mut clients, true).await;
         let before = state(&mut clients).await;
@@ -389,6 +393,6 @@ async fn a_directory_of_3_5_is_taken_over() {
         let mut clients = Clients::new(&server.url());
         assert_eq!(state(&mut clients).await, before, "killed: {kill}");
         alarm(&mut clients, false).await;
-        work(&mut clients, 8).await;
+        write_data(&mut clients, 8).await;
     }
 }

@@ -1,4 +1,5 @@
-//! Spans that real etcd 3.7.3 sends to a collector, ours sends, too; and a caller's trace goes on.
+//! Distributed tracing. Stele sends the same spans to a collector as etcd 3.7.3, and continues a
+//! caller's trace.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -13,8 +14,8 @@ use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
 use testkit::{Server, need, own, wait};
 
-fn server(program: &Path, collector: &Collector, rate: &str) -> Server {
-    Server::builder(program)
+fn server(binary: &Path, collector: &Collector, rate: &str) -> Server {
+    Server::builder(binary)
         .arg("--enable-distributed-tracing")
         .arg(format!(
             "--distributed-tracing-address={}",
@@ -27,7 +28,7 @@ fn server(program: &Path, collector: &Collector, rate: &str) -> Server {
         .unwrap()
 }
 
-/// What a span is, without times and ids.
+/// Describes a span without its times and IDs.
 fn shape(span: &Span, all: &[Span]) -> String {
     let parent = all
         .iter()
@@ -36,7 +37,7 @@ fn shape(span: &Span, all: &[Span]) -> String {
     let attributes = span.attributes.iter().map(|attribute| {
         let value = attribute.value.as_ref().and_then(|any| any.value.as_ref());
         let value = match value {
-            // The port differs, and leases have chance ids.
+            // Mask ports and random lease IDs.
             Some(Value::Number(number)) if *number > 1000 => "*".to_owned(),
             other => format!("{other:?}"),
         };
@@ -51,9 +52,9 @@ fn shape(span: &Span, all: &[Span]) -> String {
     )
 }
 
-fn traced(program: &Path, etcdctl: &Path) -> BTreeSet<String> {
+fn collect_span_shapes(binary: &Path, etcdctl: &Path) -> BTreeSet<String> {
     let collector = Collector::start();
-    let mut server = server(program, &collector, "1000000");
+    let mut server = server(binary, &collector, "1000000");
     let ctl = server.etcdctl(etcdctl);
     for line in [
         "put a 1",
@@ -75,7 +76,7 @@ fn traced(program: &Path, etcdctl: &Path) -> BTreeSet<String> {
     }
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        // One that fails, in the eyes of gRPC by the server's fault.
+        // A call that fails with a status that gRPC counts as a server error.
         let mut clients = Clients::new(&server.url());
         let nothing = api::v3electionpb::ResignRequest::default();
         clients.elections.resign(nothing).await.unwrap_err();
@@ -86,11 +87,11 @@ fn traced(program: &Path, etcdctl: &Path) -> BTreeSet<String> {
         .stdout(File::create(&events).unwrap())
         .spawn()
         .unwrap();
-    let came = wait::until(wait::PATIENCE, || std::fs::read(&events).unwrap().pop());
+    let received = wait::until(wait::PATIENCE, || std::fs::read(&events).unwrap().pop());
     watch.kill().unwrap();
     watch.wait().unwrap();
-    assert!(came.is_some(), "the watch has no event");
-    // A span that ended in time is sent before the server is gone.
+    assert!(received.is_some(), "the watch has no event");
+    // Let the last spans end, so that they are flushed on shutdown.
     std::thread::sleep(std::time::Duration::from_millis(500));
     server.stop();
     assert_eq!(
@@ -99,18 +100,18 @@ fn traced(program: &Path, etcdctl: &Path) -> BTreeSet<String> {
     );
     let spans = collector.spans();
     let shapes = spans.iter().map(|span| shape(span, &spans));
-    // The question whether the server is there yet, which may be given up and asked again.
-    let asked = |shape: &String| {
+    // Ignore the harness's readiness probe, which may be cancelled and retried.
+    let is_probe = |shape: &String| {
         shape.contains("\\0") || (shape.contains("KV/Range") && shape.contains("CANCELLED"))
     };
-    shapes.filter(|shape| !asked(shape)).collect()
+    shapes.filter(|shape| !is_probe(shape)).collect()
 }
 
 #[test]
-fn spans_are_those_of_etcd() {
+fn spans_match_etcd() {
     let real = need!(interop::etcd(Version::V37));
     let etcdctl = need!(interop::etcdctl(Version::V37));
-    let (ours, real) = (traced(&own::etcd(), &etcdctl), traced(&real, &etcdctl));
+    let (ours, real) = (collect_span_shapes(&own::etcd(), &etcdctl), collect_span_shapes(&real, &etcdctl));
     let only_ours: Vec<_> = ours.difference(&real).collect();
     let only_real: Vec<_> = real.difference(&ours).collect();
     assert!(
@@ -132,9 +133,9 @@ fn put(traceparent: Option<&str>) -> tonic::Request<pb::PutRequest> {
     request
 }
 
-/// Nothing is traced by chance here; only callers decide.
+/// The sampling rate is zero, so only the caller decides what is traced.
 #[tokio::test]
-async fn a_callers_trace_goes_on() {
+async fn continues_callers_trace() {
     let collector = Collector::start();
     let server = server(&own::etcd(), &collector, "0");
     let mut clients = Clients::new(&server.url());
@@ -165,7 +166,7 @@ async fn a_callers_trace_goes_on() {
 }
 
 #[tokio::test]
-async fn a_collector_that_is_not_there_hurts_nobody() {
+async fn unreachable_collector_does_not_affect_requests() {
     let server = {
         let gone = Collector::start();
         server(&own::etcd(), &gone, "1000000")

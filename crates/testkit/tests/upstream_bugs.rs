@@ -1,4 +1,4 @@
-//! Bugs of upstream's tracker, each as a test named after its thread.
+//! Regression tests for bugs from etcd's issue tracker. Each test is named after its issue.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -18,7 +18,7 @@ fn revision_of(event: &api::mvccpb::Event) -> i64 {
 
 const DELETE: i32 = 1;
 
-/// Takes far longer to write into a log than to acknowledge.
+/// Returns a value that takes much longer to write to the WAL than to acknowledge.
 fn long_value() -> String {
     "v".repeat(1_000_000)
 }
@@ -34,24 +34,25 @@ fn put(key: &str, value: &str) -> pb::RequestOp {
     }
 }
 
-/// 13766: after a crash the stored index was ahead of or behind the data, and entries were lost or applied twice.
-/// A server that is killed again and again holds the same history as one that never was.
+/// 13766: after a crash, the consistent index was ahead of or behind the data, so entries were lost
+/// or applied twice. A server that is killed repeatedly must have the same history as one that is
+/// not.
 #[tokio::test]
 async fn issue_13766_index_and_data_stay_together() {
     let args = ["--backend-batch-interval=30ms", "--backend-batch-limit=7"];
     let mut killed = Server::builder(own::etcd()).args(&args).start().unwrap();
-    let calm = Server::fresh(own::etcd());
-    let mut theirs = Clients::new(&calm.url());
-    for round in 0..6 {
+    let reference = Server::fresh(own::etcd());
+    let mut theirs = Clients::new(&reference.url());
+    for iteration in 0..6 {
         let mut ours = Clients::new(&killed.url());
         for clients in [&mut ours, &mut theirs] {
-            clients.grant(100 + round, 1000).await.unwrap();
+            clients.grant(100 + iteration, 1000).await.unwrap();
             for number in 0..20 {
                 let put = |key: String| pb::RequestOp {
                     request: Some(Op::RequestPut(pb::PutRequest {
                         key: key.into(),
-                        value: format!("{round}").into(),
-                        lease: 100 + round,
+                        value: format!("{iteration}").into(),
+                        lease: 100 + iteration,
                         ..Default::default()
                     })),
                 };
@@ -74,10 +75,10 @@ async fn issue_13766_index_and_data_stay_together() {
         ours.hash_kv(0).await.unwrap(),
         theirs.hash_kv(0).await.unwrap()
     );
-    for round in 0..6 {
+    for iteration in 0..6 {
         assert_eq!(
-            ours.time_to_live(100 + round).await.unwrap().2,
-            theirs.time_to_live(100 + round).await.unwrap().2
+            ours.time_to_live(100 + iteration).await.unwrap().2,
+            theirs.time_to_live(100 + iteration).await.unwrap().2
         );
     }
 }
@@ -85,7 +86,7 @@ async fn issue_13766_index_and_data_stay_together() {
 /// 14370: a single member acknowledged a write before it was in the log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn issue_14370_a_write_is_in_the_log_before_it_is_acknowledged() {
-    // Nothing reaches the database file in time.
+    // Nothing is committed to the database file during the test.
     let args = [
         "--backend-batch-interval=1h",
         "--backend-batch-limit=1000000",
@@ -116,9 +117,10 @@ async fn issue_14370_a_write_is_in_the_log_before_it_is_acknowledged() {
     }
 }
 
-/// 14571: a member that learned of users from its leader's snapshot refused what they wrote, and differed from the others.
+/// 14571: a member that received users in a snapshot rejected their writes, and diverged from the
+/// others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn issue_14571_users_that_came_with_a_snapshot_may_write() {
+async fn issue_14571_users_received_in_a_snapshot_can_write() {
     let args = ["--snapshot-count=10", "--snapshot-catchup-entries=1"];
     let mut cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &args);
     let absent = (cluster.leader().await + 1) % 3;
@@ -156,18 +158,18 @@ async fn issue_14571_users_that_came_with_a_snapshot_may_write() {
     let write = async |alice: &mut Clients, from: usize| {
         for number in from..from + 40 {
             alice.put(&format!("a{number}"), "v").await.unwrap();
-            // Refused by the members that know alice, so all must.
-            let refused = alice.put("b", "v").await.unwrap_err();
-            assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
+            // The members that know alice reject this, so all members must.
+            let rejected = alice.put("b", "v").await.unwrap_err();
+            assert_eq!(rejected.code(), Code::PermissionDenied, "{rejected}");
         }
     };
     write(&mut alice, 0).await;
     cluster.servers[absent].restart().unwrap();
     let log = &cluster.servers[absent];
-    let came = wait::until(wait::PATIENCE, || {
+    let applied = wait::until(wait::PATIENCE, || {
         log.log().contains("applied snapshot").then_some(())
     });
-    came.expect("it came by a snapshot");
+    applied.expect("the member caught up from a snapshot");
     write(&mut alice, 40).await;
     // The permissions are read from the database this time.
     cluster.servers[absent].restart().unwrap();
@@ -183,18 +185,18 @@ async fn login(clients: &Clients, name: &str) -> Clients {
         name: name.into(),
         password: "pw".into(),
     };
-    let answer = clients.auth.clone().authenticate(request).await.unwrap();
-    clients.with(Credentials::token(&answer.into_inner().token))
+    let response = clients.auth.clone().authenticate(request).await.unwrap();
+    clients.with(Credentials::token(&response.into_inner().token))
 }
 
-/// 14685: a kill in the middle of a defragmentation left a database that lost writes.
+/// 14685: a kill during defragmentation left a database that lost writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn issue_14685_a_kill_during_defragmentation() {
-    // Many commits fall into each rewrite of the file.
+    // Many commits happen during each defragmentation.
     let args = ["--backend-batch-interval=2ms", "--backend-batch-limit=20"];
     let mut server = Server::builder(own::etcd()).args(&args).start().unwrap();
     let mut ledger = Ledger::default();
-    for round in 0..8 {
+    for iteration in 0..8 {
         let load = Load::start(&server.url(), LoadConfig::default(), &ledger);
         let mut side = Clients::new(&server.url());
         let defrag = tokio::spawn(async move {
@@ -205,17 +207,17 @@ async fn issue_14685_a_kill_during_defragmentation() {
                 .is_ok()
             {}
         });
-        tokio::time::sleep(Duration::from_millis(60 + round * 25)).await;
+        tokio::time::sleep(Duration::from_millis(60 + iteration * 25)).await;
         server.kill();
         defrag.await.unwrap();
         load.stop(&mut ledger).await;
         server.restart().unwrap();
-        let broken = ledger.check(&server.url()).await;
-        assert!(broken.is_empty(), "{broken:#?}");
+        let violations = ledger.check(&server.url()).await;
+        assert!(violations.is_empty(), "{violations:#?}");
     }
 }
 
-/// 15220: an answer to a progress request named a revision whose events came only afterwards.
+/// 15220: a progress response reported a revision before that revision's events were sent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn issue_15220_progress_never_overtakes_events() {
     let server = Server::fresh(own::etcd());
@@ -233,19 +235,19 @@ async fn issue_15220_progress_never_overtakes_events() {
         }
         last
     });
-    let mut answers = 0;
-    while !writing.is_finished() || answers == 0 {
+    let mut progress_count = 0;
+    while !writing.is_finished() || progress_count == 0 {
         stream.progress().await;
         while let Some(response) = stream.next(Duration::from_millis(2)).await.unwrap() {
             for event in &response.events {
-                // Every revision is an event here, so none may be left out.
+                // Every revision has an event here, so there must be no gaps.
                 assert_eq!(revision_of(event), seen + 1);
                 seen += 1;
             }
             if response.events.is_empty() {
-                answers += 1;
-                let told = response.header.unwrap().revision;
-                assert_eq!(told, seen, "progress {told}, but events up to {seen}");
+                progress_count += 1;
+                let reported = response.header.unwrap().revision;
+                assert_eq!(reported, seen, "progress {reported}, but events up to {seen}");
             }
         }
     }
@@ -258,7 +260,8 @@ async fn issue_15220_progress_never_overtakes_events() {
     }
 }
 
-/// 15220, of a watcher of the past: its history takes several answers, and progress is asked for all along.
+/// 15220 for an unsynced watcher: its history spans several responses, and the client requests
+/// progress throughout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn issue_15220_progress_waits_for_history() {
     let server = Server::fresh(own::etcd());
@@ -283,39 +286,41 @@ async fn issue_15220_progress_waits_for_history() {
             seen += 1;
         }
         if response.events.is_empty() {
-            let told = response.header.unwrap().revision;
-            assert_eq!(told, seen, "progress {told}, but events up to {seen}");
+            let reported = response.header.unwrap().revision;
+            assert_eq!(reported, seen, "progress {reported}, but events up to {seen}");
             return;
         }
     }
 }
 
-/// 17507: a watcher of the past that finds no event was told of progress before its history had been read.
+/// 17507: an unsynced watcher without matching events got a progress response before its history
+/// had been read.
 #[tokio::test]
-async fn issue_17507_progress_of_a_watcher_of_the_past_without_events() {
+async fn issue_17507_progress_of_unsynced_watcher_without_events() {
     let server = Server::fresh(own::etcd());
     let mut clients = Clients::new(&server.url());
-    for round in 0..10 {
+    for iteration in 0..10 {
         let other = clients.put("other", "1").await.unwrap();
         let mut stream = WatchStream::open(&clients, watch_key("quiet", other))
             .await
             .unwrap();
         stream.progress().await;
         assert!(stream.expect().await.created);
-        // The first request may be dropped while history is read; a later one must be answered.
-        let mut told = None;
+        // The first request may be dropped while the history is read. A later one must get a
+        // response.
+        let mut progress = None;
         for _ in 0..50 {
             if let Some(response) = stream.next(Duration::from_millis(100)).await.unwrap() {
-                told = Some(response);
+                progress = Some(response);
                 break;
             }
             stream.progress().await;
         }
-        let told = told.expect("an answer to a progress request");
-        assert!(told.events.is_empty());
-        assert_eq!(told.watch_id, -1);
-        assert!(told.header.unwrap().revision >= other);
-        let written = clients.put("quiet", &round.to_string()).await.unwrap();
+        let progress = progress.expect("a progress response");
+        assert!(progress.events.is_empty());
+        assert_eq!(progress.watch_id, -1);
+        assert!(progress.header.unwrap().revision >= other);
+        let written = clients.put("quiet", &iteration.to_string()).await.unwrap();
         loop {
             let response = stream.expect().await;
             if let Some(event) = response.events.first() {
@@ -327,10 +332,10 @@ async fn issue_17507_progress_of_a_watcher_of_the_past_without_events() {
     }
 }
 
-/// 15271: a watch that was resumed after a crash went back in time. What a watcher sees in pieces, with kills in
-/// between, is what one that reads everything afterwards sees.
+/// 15271: a watch that was resumed after a crash went back in time. The events that a watcher sees
+/// across kills must equal those of a single watch afterwards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn issue_15271_a_resumed_watch_never_travels_back() {
+async fn issue_15271_a_resumed_watch_never_goes_back_in_revision() {
     let mut server = Server::fresh(own::etcd());
     let mut ledger = Ledger::default();
     let mut seen: Vec<(i64, i32, bytes::Bytes, bytes::Bytes)> = Vec::new();
@@ -340,28 +345,28 @@ async fn issue_15271_a_resumed_watch_never_travels_back() {
             seen.push((kv.mod_revision(), event.r#type, kv.key(), kv.value()));
         }
     };
-    for round in 0..5 {
+    for iteration in 0..5 {
         let clients = Clients::new(&server.url());
         let next = seen.last().map_or(2, |event| event.0 + 1);
         let mut stream = WatchStream::open(&clients, watch_prefix("load/", next))
             .await
             .unwrap();
         let load = Load::start(&server.url(), LoadConfig::default(), &ledger);
-        let end = tokio::time::Instant::now() + Duration::from_millis(150 + round * 30);
+        let end = tokio::time::Instant::now() + Duration::from_millis(150 + iteration * 30);
         while tokio::time::Instant::now() < end {
             if let Ok(Some(response)) = stream.next(Duration::from_millis(20)).await {
                 take(&mut seen, &response);
             }
         }
         server.kill();
-        // What was on its way is still delivered.
+        // Events in flight are still delivered.
         while let Ok(Some(response)) = stream.next(Duration::from_millis(200)).await {
             take(&mut seen, &response);
         }
         load.stop(&mut ledger).await;
         server.restart().unwrap();
-        let broken = ledger.check(&server.url()).await;
-        assert!(broken.is_empty(), "{broken:#?}");
+        let violations = ledger.check(&server.url()).await;
+        assert!(violations.is_empty(), "{violations:#?}");
         let last = seen.last().map_or(0, |event| event.0);
         assert!(
             last <= ledger.highest(),
@@ -378,12 +383,13 @@ async fn issue_15271_a_resumed_watch_never_travels_back() {
         let response = stream.expect().await;
         take(&mut whole, &response);
     }
-    for (pieces, whole) in seen.iter().zip(&whole) {
-        assert_eq!(pieces, whole);
+    for (resumed, whole) in seen.iter().zip(&whole) {
+        assert_eq!(resumed, whole);
     }
 }
 
-/// 15271, how it began: a watcher was shown what was not in the log, and the revision was given to something else later.
+/// The root cause of 15271: a watcher saw a write that was not yet in the WAL, and its revision was
+/// later reused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn issue_15271_nothing_is_shown_before_it_is_in_the_log() {
     let mut server = Server::fresh(own::etcd());
@@ -401,7 +407,7 @@ async fn issue_15271_nothing_is_shown_before_it_is_in_the_log() {
         let writing = tokio::spawn(async move { clients.kv.txn(request).await });
         let shown = revision_of(&stream.expect().await.events[0]);
         server.kill();
-        // Whether its answer came does not matter.
+        // Whether the write was acknowledged does not matter.
         let _ = writing.await.unwrap();
         server.restart().unwrap();
         let revision = Clients::new(&server.url()).revision().await.unwrap();
@@ -409,7 +415,7 @@ async fn issue_15271_nothing_is_shown_before_it_is_in_the_log() {
     }
 }
 
-/// 17529: events of watchers that could not keep up were lost.
+/// 17529: slow watchers lost events.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn issue_17529_slow_watchers_lose_nothing() {
     let server = Server::fresh(own::etcd());
@@ -426,7 +432,7 @@ async fn issue_17529_slow_watchers_lose_nothing() {
     for _ in 0..WATCHERS {
         assert!(stream.expect().await.created);
     }
-    // Nobody reads the stream: 40 × 300 events with 2 × 2 KiB do not fit into any buffer.
+    // The stream is not read meanwhile, and 40 × 300 events of 2 × 2 KiB exceed every buffer.
     let value = "v".repeat(2000);
     let mut first = 0;
     let mut last = 0;
@@ -456,8 +462,8 @@ async fn issue_17529_slow_watchers_lose_nothing() {
     }
 }
 
-/// 17780: the revision went back after a crash during a compaction that removed the newest revisions, which
-/// were deletions.
+/// 17780: the revision went back after a crash during a compaction that removed the newest
+/// revisions, which were tombstones.
 #[tokio::test]
 async fn issue_17780_the_revision_survives_a_crash_in_compaction() {
     let mut server = Server::builder(own::etcd())
@@ -467,7 +473,7 @@ async fn issue_17780_the_revision_survives_a_crash_in_compaction() {
         ])
         .start()
         .unwrap();
-    for round in 0..8_u64 {
+    for iteration in 0..8_u64 {
         let mut clients = Clients::new(&server.url());
         for number in 0..30 {
             clients.put(&format!("k{number}"), "v").await.unwrap();
@@ -476,24 +482,24 @@ async fn issue_17780_the_revision_survives_a_crash_in_compaction() {
         for number in 0..30 {
             last = clients.delete(&format!("k{number}")).await.unwrap();
         }
-        if round % 2 == 0 {
+        if iteration % 2 == 0 {
             // Half of these are complete when the server is killed.
-            clients.compact(last, round % 4 == 0).await.unwrap();
+            clients.compact(last, iteration % 4 == 0).await.unwrap();
         } else {
             let mut other = clients.clone();
             let compacting = tokio::spawn(async move { other.compact(last, true).await });
-            tokio::time::sleep(Duration::from_millis(round * 6)).await;
+            tokio::time::sleep(Duration::from_millis(iteration * 6)).await;
             compacting.abort();
         }
         server.kill();
         server.restart().unwrap();
         let mut clients = Clients::new(&server.url());
-        assert_eq!(clients.revision().await.unwrap(), last, "round {round}");
+        assert_eq!(clients.revision().await.unwrap(), last, "iteration {iteration}");
         assert_eq!(clients.put("next", "1").await.unwrap(), last + 1);
     }
 }
 
-/// 18089: the deletion at the compacted revision itself was missing from a watch of it.
+/// 18089: a watch from the compacted revision missed the deletion at that revision.
 #[tokio::test]
 async fn issue_18089_a_watch_from_the_compacted_revision_shows_its_deletion() {
     let mut server = Server::fresh(own::etcd());
@@ -526,17 +532,17 @@ async fn issue_18089_a_watch_from_the_compacted_revision_shows_its_deletion() {
     }
 }
 
-/// 19179: the same, with the watch opened while the compaction is being done.
+/// 19179: like 18089, but the watch is opened while the compaction is running.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn issue_19179_a_watch_beside_a_compaction_of_its_revision() {
+async fn issue_19179_watch_concurrent_with_compaction_of_its_revision() {
     let server = Server::fresh(own::etcd());
     let mut clients = Clients::new(&server.url());
-    for round in 0..25 {
-        let key = format!("k{round}");
+    for iteration in 0..25 {
+        let key = format!("k{iteration}");
         clients.put(&key, "v").await.unwrap();
         let deleted = clients.delete(&key).await.unwrap();
         let mut other = clients.clone();
-        let compacting = tokio::spawn(async move { other.compact(deleted, round % 2 == 0).await });
+        let compacting = tokio::spawn(async move { other.compact(deleted, iteration % 2 == 0).await });
         let mut stream = WatchStream::open(&clients, watch_key(&key, deleted))
             .await
             .unwrap();
@@ -548,7 +554,8 @@ async fn issue_19179_a_watch_beside_a_compaction_of_its_revision() {
     }
 }
 
-/// 18055: two snapshots right after each other. Here: snapshots every few entries, with kills.
+/// 18055: two snapshots in quick succession. This test takes a snapshot every few entries and kills
+/// the server.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn issue_18055_snapshots_in_quick_succession() {
     let mut server = Server::builder(own::etcd())
@@ -556,21 +563,21 @@ async fn issue_18055_snapshots_in_quick_succession() {
         .start()
         .unwrap();
     let mut ledger = Ledger::default();
-    for round in 0..6 {
+    for iteration in 0..6 {
         let load = Load::start(&server.url(), LoadConfig::default(), &ledger);
-        tokio::time::sleep(Duration::from_millis(100 + 20 * round)).await;
+        tokio::time::sleep(Duration::from_millis(100 + 20 * iteration)).await;
         server.kill();
         load.stop(&mut ledger).await;
         server.restart().unwrap();
-        let broken = ledger.check(&server.url()).await;
-        assert!(broken.is_empty(), "{broken:#?}");
+        let violations = ledger.check(&server.url()).await;
+        assert!(violations.is_empty(), "{violations:#?}");
     }
 }
 
-/// 18667: a transaction that reads a compacted revision put its keys on some members and not on others. It
-/// must do nothing at all, also when it is replayed.
+/// 18667: a transaction that read a compacted revision applied its puts on some members only. It
+/// must have no effect, also on replay.
 #[tokio::test]
-async fn issue_18667_a_transaction_that_reads_the_compacted_past_does_nothing() {
+async fn issue_18667_txn_reading_compacted_revision_has_no_effect() {
     let mut server = Server::fresh(own::etcd());
     let mut clients = Clients::new(&server.url());
     for number in 0..10 {
@@ -601,9 +608,9 @@ async fn issue_18667_a_transaction_that_reads_the_compacted_past_does_nothing() 
                     success,
                     ..Default::default()
                 };
-                let refused = clients.kv.txn(request).await.unwrap_err();
-                assert_eq!(refused.code(), Code::OutOfRange);
-                assert!(refused.message().contains(text), "{refused:?}");
+                let rejected = clients.kv.txn(request).await.unwrap_err();
+                assert_eq!(rejected.code(), Code::OutOfRange);
+                assert!(rejected.message().contains(text), "{rejected:?}");
             }
         }
     }
@@ -627,9 +634,9 @@ fn range(key: &'static str, revision: i64) -> pb::RequestOp {
     }
 }
 
-/// 20221: a watcher of a future revision was shown events and progress from before it.
+/// 20221: a watcher of a future revision received events and progress from before that revision.
 #[tokio::test]
-async fn issue_20221_a_watch_of_the_future_shows_nothing_earlier() {
+async fn issue_20221_watch_of_future_revision_gets_nothing_earlier() {
     let server = Server::builder(own::etcd())
         .args(&["--watch-progress-notify-interval=100ms"])
         .start()
@@ -652,7 +659,7 @@ async fn issue_20221_a_watch_of_the_future_shows_nothing_earlier() {
         let revision = response.header.unwrap().revision;
         assert!(
             revision >= start - 1,
-            "told of {revision}, asked for {start} on"
+            "got revision {revision}, but the watch starts at {start}"
         );
         for event in &response.events {
             assert_eq!(revision_of(event), next);
@@ -661,13 +668,13 @@ async fn issue_20221_a_watch_of_the_future_shows_nothing_earlier() {
     }
 }
 
-/// 20418: a leader that had been paused answered reads with the past before it learned that another one leads.
+/// 20418: a leader that had been paused served stale reads before it learned of the new leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn issue_20418_a_paused_leader_does_not_read_stale() {
     const READERS: usize = 16;
     let cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &[]);
-    let mut answered = 0;
-    for round in 0..3 {
+    let mut served = 0;
+    for iteration in 0..3 {
         let old = cluster.leader().await;
         let mut readers = Vec::new();
         for _ in 0..READERS {
@@ -677,12 +684,13 @@ async fn issue_20418_a_paused_leader_does_not_read_stale() {
         }
         cluster.servers[old].pause();
         let mut writer = Clients::new(&cluster.servers[(old + 1) % 3].url());
-        let value = format!("new {round}");
+        let value = format!("new {iteration}");
         let start = Instant::now();
         while let Err(error) = writer.put("key", &value).await {
             assert!(start.elapsed() < wait::PATIENCE, "{error}");
         }
-        // Asked for after the write was acknowledged, and waiting at the old leader when it wakes up.
+        // These reads start after the write was acknowledged, and are queued at the old leader when
+        // it resumes.
         let reads = readers
             .into_iter()
             .map(|mut clients| tokio::spawn(async move { clients.get("key", 0).await }));
@@ -692,14 +700,15 @@ async fn issue_20418_a_paused_leader_does_not_read_stale() {
         for read in reads {
             if let Ok((kv, _)) = read.await.unwrap() {
                 assert_eq!(kv.expect("the key").value, value.as_str());
-                answered += 1;
+                served += 1;
             }
         }
     }
-    assert_ne!(answered, 0, "no read was answered");
+    assert_ne!(served, 0, "no read succeeded");
 }
 
-/// Whether a snapshot is sound that is read so slowly that the database goes on meanwhile.
+/// Reads a snapshot slowly, so that the database changes meanwhile. Returns the errors of a bbolt
+/// consistency check on it.
 async fn save_slowly(clients: &mut Clients) -> Vec<String> {
     let snapshot = clients.maintenance.snapshot(pb::SnapshotRequest {}).await;
     let mut snapshot = snapshot.unwrap().into_inner();
@@ -708,7 +717,7 @@ async fn save_slowly(clients: &mut Clients) -> Vec<String> {
         bytes.extend_from_slice(&chunk.blob);
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
-    // Behind the database comes its checksum.
+    // Strip the checksum that follows the database.
     bytes.truncate(bytes.len() / 512 * 512);
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
@@ -718,13 +727,14 @@ async fn save_slowly(clients: &mut Clients) -> Vec<String> {
         ..Default::default()
     };
     let db = bbolt::Db::open(Arc::new(disk::RealFs), &path, options).unwrap();
-    let damage = db.read().unwrap().check();
-    damage.iter().map(|error| format!("{error:?}")).collect()
+    let errors = db.read().unwrap().check();
+    errors.iter().map(|error| format!("{error:?}")).collect()
 }
 
-/// 20271: reads of the database file beside writes, defragmentation and snapshots met pages of another kind.
+/// 20271: reads of the database file concurrent with writes, defragmentation and snapshots found
+/// pages of the wrong type.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn issue_20271_reads_beside_everything_that_moves_pages() {
+async fn issue_20271_reads_concurrent_with_page_moves() {
     let server = Server::builder(own::etcd())
         .args(&["--backend-batch-interval=5ms", "--backend-batch-limit=20"])
         .start()
@@ -732,12 +742,12 @@ async fn issue_20271_reads_beside_everything_that_moves_pages() {
     let mut ledger = Ledger::default();
     let load = Load::start(&server.url(), LoadConfig::default(), &ledger);
     let mut clients = Clients::new(&server.url());
-    // More than fits between a server and a client that is slow.
+    // More data than the buffers between the server and a slow client can hold.
     let value = "v".repeat(100_000);
     for number in 0..80 {
         clients.put(&format!("big{number}"), &value).await.unwrap();
     }
-    for round in 0..8 {
+    for iteration in 0..8 {
         tokio::time::sleep(Duration::from_millis(60)).await;
         let revision = clients.revision().await.unwrap();
         // Old revisions come from the file, not from memory.
@@ -750,16 +760,16 @@ async fn issue_20271_reads_beside_everything_that_moves_pages() {
             };
             let _ = clients.kv.range(request).await;
         }
-        if round % 2 == 0 {
+        if iteration % 2 == 0 {
             clients.compact((revision - 50).max(1), false).await.ok();
             let request = pb::DefragmentRequest {};
             clients.maintenance.defragment(request).await.unwrap();
         } else {
-            let damage = save_slowly(&mut clients).await;
-            assert!(damage.is_empty(), "{damage:#?}");
+            let errors = save_slowly(&mut clients).await;
+            assert!(errors.is_empty(), "{errors:#?}");
         }
     }
     load.stop(&mut ledger).await;
-    let broken = ledger.check(&server.url()).await;
-    assert!(broken.is_empty(), "{broken:#?}");
+    let violations = ledger.check(&server.url()).await;
+    assert!(violations.is_empty(), "{violations:#?}");
 }

@@ -55,13 +55,13 @@ fn a_lock_that_cannot_be_renewed_stops_the_command() {
 #[test]
 fn a_command_that_succeeds_without_its_lock_is_a_failure() {
     let (server, etcdctl) = server();
-    let (program, endpoint) = (own::etcdctl(), server.endpoint());
-    let program = program.to_str().unwrap();
+    let (binary, endpoint) = (own::etcdctl(), server.endpoint());
+    let binary = binary.to_str().unwrap();
     let delete = [
         "lock",
         "l",
         "--",
-        program,
+        binary,
         "--endpoints",
         &endpoint,
         "del",

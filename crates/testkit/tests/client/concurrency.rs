@@ -1,4 +1,4 @@
-//! Locks and elections, beside those of Go's client; transactions, namespaces, reads in order.
+//! Locks and elections shared with the Go client; transactions, namespaces and ordered reads.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -9,9 +9,9 @@ use testkit::interop::{self, Version};
 use testkit::{Server, need};
 use tokio::time::timeout;
 
-use crate::{LIMIT, client_of, start};
+use crate::{TIMEOUT, client_of, start};
 
-/// Waits until as many keys are below a prefix.
+/// Waits until exactly `count` keys have the prefix.
 pub async fn wait_for_keys(client: &Client, prefix: &str, count: i64) {
     let waiting = async {
         while client
@@ -24,11 +24,11 @@ pub async fn wait_for_keys(client: &Client, prefix: &str, count: i64) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(LIMIT, waiting).await.expect("keys come and go");
+    timeout(TIMEOUT, waiting).await.expect("the key count is reached");
 }
 
-fn spawn(server: &Server, program: &std::path::Path, args: &[&str]) -> Child {
-    Command::new(program)
+fn spawn(server: &Server, binary: &std::path::Path, args: &[&str]) -> Child {
+    Command::new(binary)
         .arg(format!("--endpoints={}", server.endpoint()))
         .args(args)
         .stdin(Stdio::null())
@@ -39,7 +39,7 @@ fn spawn(server: &Server, program: &std::path::Path, args: &[&str]) -> Child {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn locks_and_offices_are_shared_with_gos_client() {
+async fn locks_and_elections_interoperate_with_go_client() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let server = start(&[]);
     let client = client_of(&server).await;
@@ -51,8 +51,8 @@ async fn locks_and_offices_are_shared_with_gos_client() {
     assert!(other.try_wait().unwrap().is_none());
     lock.unlock().await.unwrap();
     wait_for_keys(&client, "l/", 1).await;
-    let again = timeout(LIMIT, session.lock("l")).await.unwrap().unwrap();
-    // The other one had it first, to its end.
+    let again = timeout(TIMEOUT, session.lock("l")).await.unwrap().unwrap();
+    // The Go client acquired the lock first and ran its command to completion.
     assert!(
         tokio::task::block_in_place(|| other.wait())
             .unwrap()
@@ -65,25 +65,25 @@ async fn locks_and_offices_are_shared_with_gos_client() {
 
     let election = client.election("e");
     let mut observed = election.observe();
-    let office = election.campaign(&session, "we").await.unwrap();
+    let leadership = election.campaign(&session, "we").await.unwrap();
     let mut other = spawn(&server, &etcdctl, &["elect", "e", "they"]);
     wait_for_keys(&client, "e/", 2).await;
     let mut expect = async |value: &str| {
-        let answer = timeout(LIMIT, observed.next()).await.unwrap().unwrap();
-        assert_eq!(answer.kvs[0].value(), value.as_bytes());
+        let response = timeout(TIMEOUT, observed.next()).await.unwrap().unwrap();
+        assert_eq!(response.kvs[0].value(), value.as_bytes());
     };
     expect("we").await;
-    office.proclaim("still we").await.unwrap();
+    leadership.proclaim("still we").await.unwrap();
     expect("still we").await;
-    office.clone().resign().await.unwrap();
+    leadership.clone().resign().await.unwrap();
     expect("they").await;
-    assert_eq!(office.proclaim("we").await.unwrap_err(), Error::NotElected);
+    assert_eq!(leadership.proclaim("we").await.unwrap_err(), Error::NotElected);
     other.kill().unwrap();
     other.wait().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_place_in_a_queue_is_given_up_with_the_wait() {
+async fn cancelled_lock_wait_leaves_the_queue() {
     let server = start(&[]);
     let client = client_of(&server).await;
     let first = Session::new(&client, 10).await.unwrap();
@@ -96,14 +96,14 @@ async fn a_place_in_a_queue_is_given_up_with_the_wait() {
     let waiting = tokio::spawn(async move { second.lock("l").await });
     wait_for_keys(&client, "l/", 2).await;
     drop(lock);
-    // A lock ends with its session, not with what holds it here.
+    // A lock is released with its session, not when its handle is dropped.
     assert!(!waiting.is_finished());
     first.close().await.unwrap();
-    timeout(LIMIT, waiting).await.unwrap().unwrap().unwrap();
+    timeout(TIMEOUT, waiting).await.unwrap().unwrap().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transactions_and_namespaces_are_made_word_by_word() {
+async fn txn_builder_namespaces_and_ordered_reads_work() {
     let server = start(&[]);
     let client = client_of(&server).await;
     let take = || {
@@ -115,10 +115,10 @@ async fn transactions_and_namespaces_are_made_word_by_word() {
     assert!(take().commit(&client).await.unwrap().succeeded);
     assert!(!take().commit(&client).await.unwrap().succeeded);
 
-    let space = client.namespace("n/");
-    assert!(space.txn(take().into()).await.unwrap().succeeded);
+    let namespace = client.namespace("n/");
+    assert!(namespace.txn(take().into()).await.unwrap().succeeded);
     assert_eq!(client.range(get("n/owner")).await.unwrap().count, 1);
-    let all = space.range(get_prefix("")).await.unwrap();
+    let all = namespace.range(get_prefix("")).await.unwrap();
     assert_eq!(all.kvs.len(), 1);
     assert_eq!(all.kvs[0].key(), "owner");
     let request = pb::WatchCreateRequest {
@@ -126,11 +126,11 @@ async fn transactions_and_namespaces_are_made_word_by_word() {
         start_revision: 1,
         ..Default::default()
     };
-    let mut watch = space.watch(request).await.unwrap();
+    let mut watch = namespace.watch(request).await.unwrap();
     let events = watch.next().await.unwrap().unwrap().events;
     assert_eq!(events[0].kv.as_ref().unwrap().key(), "owner");
     assert_eq!(events.len(), 1);
-    assert!(space.put(put("", "x")).await.is_err());
+    assert!(namespace.put(put("", "x")).await.is_err());
 
     let ordered = client.ordered();
     let read = pb::RangeRequest {

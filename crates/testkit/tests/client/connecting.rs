@@ -1,4 +1,4 @@
-//! Endpoints, fail-over, users, TLS.
+//! Endpoints, failover, authentication and TLS.
 
 use std::time::Duration;
 
@@ -7,19 +7,19 @@ use client::{Client, Config, Error, Tls, get, put};
 use testkit::certs::Authority;
 use testkit::{Server, own};
 
-use crate::{LIMIT, client_of, cluster, kill_each, start};
+use crate::{TIMEOUT, client_of, cluster, kill_each, start};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn calls_find_another_member_when_one_is_killed() {
+async fn calls_fail_over_when_a_member_is_killed() {
     let (mut cluster, client) = cluster().await;
-    let client = client.with_timeout(LIMIT);
+    let client = client.with_timeout(TIMEOUT);
     client.put(put("a", "0")).await.unwrap();
     kill_each(&mut cluster, async || {
         for _ in 0..20 {
-            // Reads are repeated until somebody answers.
+            // Reads are retried until a member responds.
             assert_eq!(client.range(get("a")).await.unwrap().count, 1);
         }
-        // A write is not repeated once it may have been done: the caller decides.
+        // A write that may have been applied is not retried: the caller decides.
         while let Err(error) = client.put(put("a", "1")).await {
             assert_eq!(error.code(), client::Code::Unavailable, "{error}");
         }
@@ -28,7 +28,7 @@ async fn calls_find_another_member_when_one_is_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn endpoints_follow_the_list_of_members() {
+async fn sync_updates_endpoints_from_member_list() {
     let (mut cluster, _) = cluster().await;
     let first = cluster.servers[0].endpoint();
     let client = Client::new(Config::new([first])).await.unwrap();
@@ -39,7 +39,7 @@ async fn endpoints_follow_the_list_of_members() {
     urls.sort();
     assert_eq!(known, urls);
     tokio::task::block_in_place(|| cluster.servers[0].kill());
-    let client = client.with_timeout(LIMIT);
+    let client = client.with_timeout(TIMEOUT);
     client.range(get("a")).await.unwrap();
 }
 
@@ -72,7 +72,7 @@ async fn a_token_that_expired_is_renewed() {
     config.password = "pw".into();
     let client = Client::new(config).await.unwrap();
     client.put(put("a", "1")).await.unwrap();
-    // Simple tokens live for a second after their last use here.
+    // On this server, simple tokens expire one second after their last use.
     tokio::time::sleep(Duration::from_millis(2500)).await;
     client.put(put("a", "2")).await.unwrap();
     tokio::time::sleep(Duration::from_millis(2500)).await;
@@ -87,14 +87,14 @@ async fn a_token_that_expired_is_renewed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tls_is_spoken_with_certificates_on_both_sides() {
+async fn connects_with_mutual_tls() {
     let dir = tempfile::tempdir().unwrap();
-    let authority = Authority::new("us");
-    let ca_file = authority.write(dir.path(), "ca.crt");
-    let [cert, key] = authority
+    let ca = Authority::new("us");
+    let ca_file = ca.write(dir.path(), "ca.crt");
+    let [cert, key] = ca
         .issue(dir.path(), "server", "server")
         .as_server("");
-    let pair = authority.issue(dir.path(), "client", "client");
+    let pair = ca.issue(dir.path(), "client", "client");
     let args = [
         cert,
         key,
@@ -113,10 +113,10 @@ async fn tls_is_spoken_with_certificates_on_both_sides() {
         ..Tls::default()
     };
     config.tls = Some(tls.clone());
-    let stranger = Client::new(config.clone()).await.unwrap();
-    let refused = stranger.with_timeout(Duration::from_millis(500));
+    let anonymous = Client::new(config.clone()).await.unwrap();
+    let rejected = anonymous.with_timeout(Duration::from_millis(500));
     assert_eq!(
-        refused.put(put("a", "1")).await.unwrap_err(),
+        rejected.put(put("a", "1")).await.unwrap_err(),
         Error::DeadlineExceeded
     );
 
@@ -132,7 +132,7 @@ async fn tls_is_spoken_with_certificates_on_both_sides() {
     tls.key_file = pair.key.clone();
     config.tls = Some(tls);
     let client = Client::new(config).await.unwrap();
-    client.with_timeout(LIMIT).put(put("a", "1")).await.unwrap();
+    client.with_timeout(TIMEOUT).put(put("a", "1")).await.unwrap();
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! What is told of failures: the words of Go's client, for programs that print or compare them.
+//! Error messages. They match the Go client's, because applications print or compare them.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,11 +9,11 @@ use testkit::{Server, need, own};
 
 use crate::start;
 
-/// Keeps what is told of failed attempts: peer, method, attempt, error.
+/// Records each failed attempt as peer, method, attempt number and error.
 #[derive(Debug, Default)]
-struct Told(Mutex<Vec<String>>);
+struct FailureLog(Mutex<Vec<String>>);
 
-impl Observer for Told {
+impl Observer for FailureLog {
     fn observe(&self, event: &Event<'_>) {
         if let Event::AttemptFailed {
             peer,
@@ -29,7 +29,7 @@ impl Observer for Told {
     }
 }
 
-/// The first failure that real `etcdctl get` logs, and its last words.
+/// Returns the first failed attempt that etcd's `etcdctl get` logs, and its final error message.
 fn theirs(etcdctl: &std::path::Path, endpoint: &str) -> (String, String) {
     let args = [
         "--command-timeout=500ms",
@@ -43,34 +43,35 @@ fn theirs(etcdctl: &std::path::Path, endpoint: &str) -> (String, String) {
         .output()
         .unwrap();
     let text = String::from_utf8(output.stderr).unwrap();
-    let (log, words) = text.split_once('\n').unwrap();
+    let (log, message) = text.split_once('\n').unwrap();
     let line: serde_json::Value = serde_json::from_str(log).unwrap();
     let field = |name: &str| line[name].as_str().unwrap().to_owned();
-    let told = format!(
+    let failure = format!(
         "{} {} {} {}",
         field("peer"),
         field("method"),
         line["attempt"],
         field("error")
     );
-    (told, words.trim().to_owned())
+    (failure, message.trim().to_owned())
 }
 
 async fn ours(endpoint: &str) -> (String, String) {
-    let told = Arc::new(Told::default());
+    let failures = Arc::new(FailureLog::default());
     let mut config = Config::new([endpoint]);
     (config.max_receive_bytes, config.max_send_bytes) = (20, 20);
-    config.observer = told.clone();
+    config.observer = failures.clone();
     let client = Client::new(config).await.unwrap();
     let client = client.with_timeout(Duration::from_millis(500));
     let error = client.range(get("a")).await.unwrap_err();
-    let told = told.0.lock().unwrap()[0].clone();
-    (told, format!("Error: {error}"))
+    let failures = failures.0.lock().unwrap()[0].clone();
+    (failures, format!("Error: {error}"))
 }
 
-/// Without what differs from try to try: the port of this side, and whether a server that hangs up had read all that
-/// was sent. Where it had not, the system resets the connection instead of ending it.
-fn lasting(text: &str) -> String {
+/// Removes what varies between runs: the local port, and whether the server had read all input
+/// before it closed the connection. If it had not, the kernel resets the connection instead of
+/// closing it.
+fn normalize(text: &str) -> String {
     let text = text.replace(
         "server preface: connection reset by peer",
         "server preface: EOF",
@@ -87,7 +88,7 @@ fn lasting(text: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failures_read_as_those_of_gos_client() {
+async fn error_messages_match_go_client() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let server = start(&[]);
     let secure = Server::builder(own::etcd())
@@ -100,16 +101,16 @@ async fn failures_read_as_those_of_gos_client() {
         "127.0.0.1".to_owned(),
         "unix:///nowhere".to_owned(),
         "unix:nowhere".to_owned(),
-        // The answer is longer than it may be.
+        // The response exceeds the receive limit.
         server.endpoint(),
-        // Each speaks what the other does not.
+        // TLS client with a plaintext server, and the reverse.
         format!("https://{}", server.endpoint()),
         secure.endpoint(),
     ];
     for endpoint in endpoints {
         let theirs = tokio::task::block_in_place(|| theirs(&etcdctl, &endpoint));
         let ours = ours(&endpoint).await;
-        assert_eq!(lasting(&ours.0), lasting(&theirs.0), "{endpoint}");
-        assert_eq!(lasting(&ours.1), lasting(&theirs.1), "{endpoint}");
+        assert_eq!(normalize(&ours.0), normalize(&theirs.0), "{endpoint}");
+        assert_eq!(normalize(&ours.1), normalize(&theirs.1), "{endpoint}");
     }
 }

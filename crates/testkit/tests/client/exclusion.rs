@@ -10,7 +10,7 @@ use testkit::{own, wait};
 use tokio::time::timeout;
 
 use crate::concurrency::wait_for_keys;
-use crate::{LIMIT, client_of, enable_auth, metric, start};
+use crate::{TIMEOUT, client_of, enable_auth, metric, start};
 
 #[derive(Clone, Copy, Debug)]
 enum Recipe {
@@ -54,7 +54,7 @@ async fn a_waiter_whose_key_was_deleted_or_replaced_does_not_win() {
                 client.put(put(own.clone(), "")).await.unwrap();
             }
             client.delete_range(delete("q/holder")).await.unwrap();
-            let result = timeout(LIMIT, waiter).await.unwrap().unwrap();
+            let result = timeout(TIMEOUT, waiter).await.unwrap().unwrap();
             let error = result.expect_err("`q/next` is the holder");
             assert!(
                 error.to_string().ends_with("expired"),
@@ -73,7 +73,7 @@ async fn a_stale_lock_does_not_release_its_successor() {
     let stale = session.lock("q").await.unwrap();
     stale.clone().unlock().await.unwrap();
     let current = session.lock("q").await.unwrap();
-    timeout(LIMIT, stale.deleted()).await.unwrap();
+    timeout(TIMEOUT, stale.deleted()).await.unwrap();
     stale.unlock().await.unwrap();
     assert_eq!(
         client
@@ -86,7 +86,7 @@ async fn a_stale_lock_does_not_release_its_successor() {
 }
 
 async fn next_value(observed: &mut Observed) -> String {
-    let leader = timeout(LIMIT, observed.next()).await.unwrap().unwrap();
+    let leader = timeout(TIMEOUT, observed.next()).await.unwrap().unwrap();
     String::from_utf8(leader.kvs[0].value().to_vec()).unwrap()
 }
 
@@ -156,7 +156,7 @@ async fn waiting_service_calls_outlive_their_token() {
     // Both calls have a watcher once they wait.
     let both_wait =
         || (metric(&server, "etcd_debugging_mvcc_watcher_total", "") >= 2.0).then_some(());
-    tokio::task::block_in_place(|| wait::until(LIMIT, both_wait)).unwrap();
+    tokio::task::block_in_place(|| wait::until(TIMEOUT, both_wait)).unwrap();
     // A password change invalidates the user's tokens.
     server
         .etcdctl(own::etcdctl())
@@ -173,6 +173,6 @@ async fn waiting_service_calls_outlive_their_token() {
         .ok();
     assert!(client.range(get("q")).await.is_err());
     root.delete_range(delete("q/holder")).await.unwrap();
-    timeout(LIMIT, waiter).await.unwrap().unwrap().unwrap();
+    timeout(TIMEOUT, waiter).await.unwrap().unwrap().unwrap();
     assert!(leaders.message().await.unwrap().is_some());
 }

@@ -1,4 +1,4 @@
-//! Leases that live as long as they are held.
+//! Leases that are kept alive while the application holds them.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use client::api::etcdserverpb as pb;
 use client::{KeptLease, Session};
 use tokio::time::timeout;
 
-use crate::{LIMIT, client_of, start};
+use crate::{TIMEOUT, client_of, start};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn thousands_of_leases_live_on_one_stream() {
+async fn one_stream_keeps_thousands_of_leases_alive() {
     const LEASES: i64 = 3000;
     let mut server = start(&[]);
     let client = client_of(&server).await;
@@ -30,7 +30,7 @@ async fn thousands_of_leases_live_on_one_stream() {
         let leases = client.lease_leases(pb::LeaseLeasesRequest {}).await;
         leases.unwrap().leases.len() as i64
     };
-    // The server is away for a moment, and everybody lives longer than their time.
+    // Restart the server, then wait for longer than the TTL.
     tokio::task::block_in_place(|| server.kill());
     tokio::task::block_in_place(|| server.restart()).unwrap();
     tokio::time::sleep(Duration::from_secs(7)).await;
@@ -42,21 +42,21 @@ async fn thousands_of_leases_live_on_one_stream() {
         .lease_revoke(pb::LeaseRevokeRequest { id })
         .await
         .unwrap();
-    timeout(LIMIT, revoked.lost())
+    timeout(TIMEOUT, revoked.lost())
         .await
-        .expect("it is known to be gone");
+        .expect("the revocation is detected");
     kept.truncate(10);
-    timeout(LIMIT, async {
+    timeout(TIMEOUT, async {
         while count().await != 10 {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     })
     .await
-    .expect("those nobody holds run out");
+    .expect("dropped leases expire");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_gone_cannot_be_kept_and_ends_a_session() {
+async fn unknown_lease_is_rejected_and_session_expires_without_server() {
     let mut server = start(&[]);
     let client = client_of(&server).await;
     let error = client.lease_keeper().keep(77).await.unwrap_err();
@@ -64,12 +64,12 @@ async fn what_is_gone_cannot_be_kept_and_ends_a_session() {
     let session = Session::new(&client, 2).await.unwrap();
     let pause = tokio::time::sleep(Duration::from_secs(3));
     tokio::select! {
-        () = session.expired() => panic!("the session is kept"),
+        () = session.expired() => panic!("the session expired despite keep-alives"),
         () = pause => {}
     }
     tokio::task::block_in_place(|| server.kill());
-    // Nobody can say so, but its time is over.
-    timeout(LIMIT, session.expired())
+    // No server can report the expiry, so the client detects it from the TTL.
+    timeout(TIMEOUT, session.expired())
         .await
-        .expect("it ends by itself");
+        .expect("the session expires locally");
 }

@@ -1,4 +1,4 @@
-//! The client library on whole servers: what it promises while members die, tokens expire and history is compacted.
+//! End-to-end tests of the client library, under member failures, token expiry and compaction.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -19,28 +19,28 @@ use std::time::Duration;
 use client::{Client, Config};
 use testkit::{Cluster, Server, own};
 
-/// A client of one server.
+/// Returns a client connected to one server.
 async fn client_of(server: &Server) -> Client {
     Client::new(Config::new([server.endpoint()])).await.unwrap()
 }
 
-/// A server, started without holding up the runtime.
+/// Starts a server without blocking the runtime.
 fn start(args: &[&str]) -> Server {
     let builder = Server::builder(own::etcd()).args(args);
     tokio::task::block_in_place(|| builder.start()).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// Three members and a client that knows all of them.
+/// Starts three members and a client that has all their endpoints.
 async fn cluster() -> (Cluster, Client) {
-    let program = own::etcd();
+    let binary = own::etcd();
     let cluster =
-        tokio::task::block_in_place(|| Cluster::start(&[&program, &program, &program], &[]));
+        tokio::task::block_in_place(|| Cluster::start(&[&binary, &binary, &binary], &[]));
     let endpoints = cluster.servers.iter().map(Server::endpoint);
     let client = Client::new(Config::new(endpoints)).await.unwrap();
     (cluster, client)
 }
 
-/// Kills each member in turn and starts it again; `between` is awaited while it is away.
+/// Kills and restarts each member in turn, and awaits `between` while it is down.
 async fn kill_each(cluster: &mut Cluster, between: impl AsyncFn()) {
     for server in &mut cluster.servers {
         tokio::task::block_in_place(|| server.kill());
@@ -65,8 +65,8 @@ fn metric(server: &Server, name: &str, label: &str) -> f64 {
     matching.map(|(_, value)| value).sum()
 }
 
-/// Longer than anything here takes.
-const LIMIT: Duration = Duration::from_mins(1);
+/// Upper bound for any wait in these tests.
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_example_runs() {

@@ -7,7 +7,7 @@ use crate::{enable_auth, metric};
 
 const USER: &str = "--user=root:pw";
 /// The login and the first renewal must not time out on a busy machine.
-const PATIENT: &str = "--dial-timeout=60s";
+const LONG_DIAL_TIMEOUT: &str = "--dial-timeout=60s";
 
 /// One instance of each long-running command, all as `root`.
 struct Commands {
@@ -23,11 +23,11 @@ struct Commands {
 impl Commands {
     /// `etcdctl` reaches the cluster, and `destination` the mirror's target.
     fn start(etcdctl: &Etcdctl, destination: &Server) -> Self {
-        let granted = etcdctl.ok(&[USER, PATIENT, "lease", "grant", "6"]);
+        let granted = etcdctl.ok(&[USER, LONG_DIAL_TIMEOUT, "lease", "grant", "6"]);
         let lease = granted.split(' ').nth(1).unwrap();
-        let start = |args: &[&str]| Running::start(etcdctl, &[&[USER, PATIENT], args].concat());
+        let start = |args: &[&str]| Running::start(etcdctl, &[&[USER, LONG_DIAL_TIMEOUT], args].concat());
         let keep_alive = start(&["lease", "keep-alive", lease]);
-        etcdctl.ok(&[USER, PATIENT, "put", "q/holder", "first"]);
+        etcdctl.ok(&[USER, LONG_DIAL_TIMEOUT, "put", "q/holder", "first"]);
         let watch = ["watch", "q/holder", "--rev=1"];
         let mut commands = Self {
             keep_alive,
@@ -68,9 +68,9 @@ fn retry(etcdctl: &Etcdctl, args: &[&str]) {
 
 #[test]
 fn long_running_commands_survive_each_member_freezing() {
-    let program = own::etcd();
-    let cluster = Cluster::start(&[&program; 3], &["--bcrypt-cost=4"]);
-    let destination = Server::fresh(&program);
+    let binary = own::etcd();
+    let cluster = Cluster::start(&[&binary; 3], &["--bcrypt-cost=4"]);
+    let destination = Server::fresh(&binary);
     enable_auth(&cluster.servers[0]);
     let endpoints: Vec<String> = cluster.servers.iter().map(Server::endpoint).collect();
     let etcdctl = Etcdctl::new(own::etcdctl(), endpoints.join(","));
@@ -113,9 +113,9 @@ fn keep_alive_logs_in_once_for_all_renewals() {
         .unwrap();
     enable_auth(&server);
     let etcdctl = server.etcdctl(own::etcdctl());
-    let granted = etcdctl.ok(&[USER, PATIENT, "lease", "grant", "4"]);
+    let granted = etcdctl.ok(&[USER, LONG_DIAL_TIMEOUT, "lease", "grant", "4"]);
     let lease = granted.split(' ').nth(1).unwrap();
-    let mut keep_alive = Running::start(&etcdctl, &[USER, PATIENT, "lease", "keep-alive", lease]);
+    let mut keep_alive = Running::start(&etcdctl, &[USER, LONG_DIAL_TIMEOUT, "lease", "keep-alive", lease]);
     keep_alive.wait_for("keepalived");
     let logins = || metric(&server, "grpc_server_started_total", "Authenticate") as u64;
     let before = logins();

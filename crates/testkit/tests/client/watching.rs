@@ -1,4 +1,4 @@
-//! Watches that see everything once.
+//! Watches deliver every event exactly once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
@@ -9,7 +9,7 @@ use client::{Client, Watch, get_prefix, put};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::{LIMIT, client_of, cluster, kill_each, start};
+use crate::{TIMEOUT, client_of, cluster, kill_each, start};
 
 fn watch_of(prefix: &str, start_revision: i64) -> pb::WatchCreateRequest {
     let range = get_prefix(prefix.to_owned());
@@ -21,7 +21,7 @@ fn watch_of(prefix: &str, start_revision: i64) -> pb::WatchCreateRequest {
     }
 }
 
-/// What the parts of a test know of each other.
+/// State shared by the writer and the watchers of a test.
 #[derive(Default)]
 struct Progress {
     stop: AtomicBool,
@@ -30,13 +30,14 @@ struct Progress {
     seen: Vec<AtomicI64>,
 }
 
-/// Writes until told to stop, and has history forgotten that all have seen. The number of writes that were acknowledged.
+/// Writes until `stop` is set, and compacts the history that all watches have seen. Returns the
+/// number of acknowledged writes.
 async fn write(client: &Client, progress: &Progress) -> usize {
     let mut number = 0;
     while !progress.stop.load(Ordering::Relaxed) {
         let key = format!("k/{}", number % 7);
         if client.put(put(key, number.to_string())).await.is_err() {
-            // It may have been done, and is done again.
+            // The write may have been applied. Repeat it anyway.
             continue;
         }
         number += 1;
@@ -48,7 +49,7 @@ async fn write(client: &Client, progress: &Progress) -> usize {
                 .map(|seen| seen.load(Ordering::Relaxed));
             let revision = seen.min().unwrap_or(0);
             let physical = false;
-            // It may be lost with its member, or done already.
+            // The member may be killed, or the revision may be compacted already.
             let _ = client
                 .compact(pb::CompactionRequest { revision, physical })
                 .await;
@@ -58,11 +59,11 @@ async fn write(client: &Client, progress: &Progress) -> usize {
     number
 }
 
-/// Revisions and numbers of all writes up to the last one.
+/// Returns the revision and sequence number of every write, up to the end marker.
 async fn read(mut watch: Watch, progress: &Progress, at: usize) -> Vec<(i64, usize)> {
     let mut seen: Vec<(i64, usize)> = Vec::new();
     while seen.last().is_none_or(|(_, number)| *number != usize::MAX) {
-        let next = timeout(LIMIT * 3, watch.next()).await.expect("events come");
+        let next = timeout(TIMEOUT * 3, watch.next()).await.expect("events arrive");
         for event in next.unwrap().unwrap().events {
             let kv = event.kv.unwrap();
             let value = String::from_utf8(kv.value().to_vec()).unwrap();
@@ -74,7 +75,7 @@ async fn read(mut watch: Watch, progress: &Progress, at: usize) -> Vec<(i64, usi
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn watches_have_no_gap_and_nothing_twice_while_members_are_killed() {
+async fn watches_have_no_gaps_or_duplicates_while_members_are_killed() {
     const WATCHES: usize = 20;
     let (mut cluster, client) = cluster().await;
     let watcher = client.watcher();
@@ -98,7 +99,7 @@ async fn watches_have_no_gap_and_nothing_twice_while_members_are_killed() {
         .await;
         progress.stop.store(true, Ordering::Relaxed);
     };
-    let writer = client.with_timeout(LIMIT);
+    let writer = client.with_timeout(TIMEOUT);
     let ((), last) = tokio::join!(killing, write(&writer, &progress));
     let all = reading.join_all().await;
     let first = &all[0];
@@ -106,14 +107,14 @@ async fn watches_have_no_gap_and_nothing_twice_while_members_are_killed() {
     assert!(in_order, "once, in order");
     let mut numbers: Vec<usize> = first.iter().map(|(_, number)| *number).collect();
     numbers.dedup();
-    // The last one before the end may have been done without an answer.
+    // The last write before the end marker may have been applied without an acknowledgement.
     numbers.truncate(last);
     assert_eq!(numbers, (0..last).collect::<Vec<_>>());
     assert!(all.iter().all(|seen| seen == first), "all see the same");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_watch_holds_up_no_other_and_misses_nothing() {
+async fn slow_watch_blocks_no_other_and_misses_nothing() {
     const PUTS: i64 = 500;
     let server = start(&[]);
     let client = client_of(&server).await;
@@ -122,7 +123,7 @@ async fn a_slow_watch_holds_up_no_other_and_misses_nothing() {
     let mut quick = watcher.watch(watch_of("k", 0)).await.unwrap();
     for number in 0..PUTS {
         client.put(put("k", number.to_string())).await.unwrap();
-        let events = timeout(LIMIT, quick.next())
+        let events = timeout(TIMEOUT, quick.next())
             .await
             .unwrap()
             .unwrap()
@@ -132,7 +133,7 @@ async fn a_slow_watch_holds_up_no_other_and_misses_nothing() {
     }
     let mut revision = slow.revision();
     while revision < quick.revision() + PUTS {
-        for event in timeout(LIMIT, slow.next())
+        for event in timeout(TIMEOUT, slow.next())
             .await
             .unwrap()
             .unwrap()
@@ -146,13 +147,13 @@ async fn a_slow_watch_holds_up_no_other_and_misses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn progress_refusals_and_fragments_are_as_in_gos_client() {
+async fn progress_errors_and_fragments_match_go_client() {
     let server = start(&["--max-request-bytes=4000000"]);
     let client = client_of(&server).await;
     let mut revision = 0;
     for _ in 0..5 {
-        let answer = client.put(put("k", vec![b'x'; 700_000])).await.unwrap();
-        revision = answer.header.unwrap().revision;
+        let response = client.put(put("k", vec![b'x'; 700_000])).await.unwrap();
+        revision = response.header.unwrap().revision;
     }
     let request = pb::WatchCreateRequest {
         fragment: true,
@@ -162,7 +163,7 @@ async fn progress_refusals_and_fragments_are_as_in_gos_client() {
     let mut watch = watcher.watch(request).await.unwrap();
     let mut seen = 0;
     while seen < 5 {
-        let response = timeout(LIMIT, watch.next())
+        let response = timeout(TIMEOUT, watch.next())
             .await
             .unwrap()
             .unwrap()
@@ -171,7 +172,7 @@ async fn progress_refusals_and_fragments_are_as_in_gos_client() {
         seen += response.events.len();
     }
     watcher.request_progress();
-    let response = timeout(LIMIT, watch.next())
+    let response = timeout(TIMEOUT, watch.next())
         .await
         .unwrap()
         .unwrap()
@@ -185,16 +186,16 @@ async fn progress_refusals_and_fragments_are_as_in_gos_client() {
     };
     client.compact(request).await.unwrap();
     let mut late = watcher.watch(watch_of("k", 2)).await.unwrap();
-    let error = timeout(LIMIT, late.next()).await.unwrap().unwrap_err();
+    let error = timeout(TIMEOUT, late.next()).await.unwrap().unwrap_err();
     assert_eq!(
         error.to_string(),
         "etcdserver: mvcc: required revision has been compacted"
     );
     assert!(error.is(&client::api::Error::Compacted));
-    // The other one goes on.
+    // The first watch is unaffected.
     client.put(put("k", "y")).await.unwrap();
     assert_eq!(
-        timeout(LIMIT, watch.next())
+        timeout(TIMEOUT, watch.next())
             .await
             .unwrap()
             .unwrap()

@@ -1,4 +1,5 @@
-//! Members whose data differed before they started. Only the digests of what they change can show that.
+//! Members whose data diverged before they started. Only the digests of their changes can reveal
+//! that.
 
 use api::etcdserverpb as pb;
 use testkit::{Cluster, Server, damage, own, wait};
@@ -65,20 +66,20 @@ async fn a_contradicted_voter_stops_while_the_others_are_a_quorum_and_otherwise_
         diverged.wait_exit(wait::PATIENCE).expect("it stops").code(),
         Some(1)
     );
-    let refused = diverged.restart().expect_err("it starts again").to_string();
+    let error = diverged.restart().expect_err("the restart must fail").to_string();
     assert!(
-        refused.contains("remove the member and add it again"),
-        "{refused}"
+        error.contains("remove the member and add it again"),
+        "{error}"
     );
     let check = std::process::Command::new(own::etcdutl())
         .arg("check")
         .arg(diverged.data_dir())
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&check.stdout).into_owned();
+    let stdout = String::from_utf8_lossy(&check.stdout).into_owned();
     assert!(
-        !check.status.success() && said.contains("given its data up"),
-        "{said}"
+        !check.status.success() && stdout.contains("given its data up"),
+        "{stdout}"
     );
     let notice = format!(
         "member {lost:x} has given its data up: the majority changed other data with the entries up to"

@@ -1,4 +1,5 @@
-//! etcd's own corruption checks: a member whose disk changed a value is found, by ours and by real etcd, and the alarm names it.
+//! etcd's hash-based corruption checks. Both Stele and etcd detect a member with a corrupt value,
+//! and the alarm names that member.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -8,30 +9,30 @@ use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
 use testkit::{Cluster, damage, need, own, wait};
 
-use super::{DAMAGED, HEALTHY, put};
+use super::{CORRUPTED, HEALTHY, put};
 
-/// Three members with the same data; then the disk of one of them changes a value while it is down.
-async fn with_damage(programs: &[PathBuf], damaged: usize, args: &[&str]) -> Cluster {
-    let mut cluster = Cluster::start(programs, args);
+/// Starts three members with the same data, then stops one and corrupts a value in its database.
+async fn cluster_with_corruption(binaries: &[PathBuf], corrupted: usize, args: &[&str]) -> Cluster {
+    let mut cluster = Cluster::start(binaries, args);
     let mut clients = Clients::new(&cluster.servers[0].url());
     for number in 0..20 {
         put(&mut clients, &format!("k{}", number % 7), HEALTHY).await;
     }
     cluster.hashes().await;
-    cluster.servers[damaged].stop();
-    let dir = cluster.servers[damaged].data_dir();
-    assert!(damage::replace(dir, HEALTHY, DAMAGED) > 0);
+    cluster.servers[corrupted].stop();
+    let dir = cluster.servers[corrupted].data_dir();
+    assert!(damage::replace(dir, HEALTHY, CORRUPTED) > 0);
     cluster
 }
 
-/// The members that an alarm names.
-async fn accused(cluster: &Cluster, through: usize) -> Vec<u64> {
+/// Waits for corruption alarms and returns the IDs of the members that they name.
+async fn alarmed_members(cluster: &Cluster, through: usize) -> Vec<u64> {
     let start = Instant::now();
     loop {
         let mut clients = Clients::new(&cluster.servers[through].url());
         let request = pb::AlarmRequest::default();
-        if let Ok(answer) = clients.maintenance.alarm(request).await {
-            let alarms = answer.into_inner().alarms;
+        if let Ok(response) = clients.maintenance.alarm(request).await {
+            let alarms = response.into_inner().alarms;
             if !alarms.is_empty() {
                 let corrupt = pb::AlarmType::Corrupt as i32;
                 assert!(
@@ -50,119 +51,121 @@ async fn accused(cluster: &Cluster, through: usize) -> Vec<u64> {
     }
 }
 
-/// What clients see of the alarm at every member: no writes, but reads.
-async fn only_reads(cluster: &Cluster) {
+/// Asserts that every member rejects writes and still serves reads.
+async fn assert_read_only(cluster: &Cluster) {
     for mut clients in cluster.clients() {
         let start = Instant::now();
-        let refused = loop {
+        let rejected = loop {
             match clients.put("new", "value").await {
-                Err(refused) if refused.code() != tonic::Code::Unavailable => break refused,
+                Err(rejected) if rejected.code() != tonic::Code::Unavailable => break rejected,
                 other => assert!(start.elapsed() < wait::PATIENCE, "{other:?}"),
             }
         };
-        assert_eq!(refused.code(), tonic::Code::DataLoss);
-        assert_eq!(refused.message(), "etcdserver: corrupt cluster");
+        assert_eq!(rejected.code(), tonic::Code::DataLoss);
+        assert_eq!(rejected.message(), "etcdserver: corrupt cluster");
         assert!(clients.get("k1", 0).await.is_ok());
     }
 }
 
-/// `--feature-gates=InitialCorruptCheck=true` keeps a damaged member out, and lets it in once its data are right.
-async fn refuses_to_start(programs: &[PathBuf], damaged: usize) {
+/// `--feature-gates=InitialCorruptCheck=true` stops a corrupt member from starting until its data
+/// is intact again.
+async fn initial_check_blocks_start(binaries: &[PathBuf], corrupted: usize) {
     let args = ["--feature-gates=InitialCorruptCheck=true"];
-    let mut cluster = with_damage(programs, damaged, &args).await;
-    let server = &mut cluster.servers[damaged];
-    let ended = server.restart().expect_err("it starts with damaged data");
+    let mut cluster = cluster_with_corruption(binaries, corrupted, &args).await;
+    let server = &mut cluster.servers[corrupted];
+    let error = server.restart().expect_err("a corrupt member must not start");
     assert!(
-        ended
+        error
             .to_string()
             .contains("found data inconsistency with peers"),
-        "{ended}"
+        "{error}"
     );
     assert!(
         server
             .log()
             .contains("found different hash values from remote peer")
     );
-    assert!(damage::replace(server.data_dir(), DAMAGED, HEALTHY) > 0);
+    assert!(damage::replace(server.data_dir(), CORRUPTED, HEALTHY) > 0);
     server.restart().unwrap();
     server.log_with("initial corruption checking passed");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_ours_does_not_join_real_ones() {
+async fn corrupt_stele_member_does_not_join_etcd() {
     let real = need!(interop::etcd(Version::V37));
-    refuses_to_start(&[real.clone(), real, own::etcd()], 2).await;
+    initial_check_blocks_start(&[real.clone(), real, own::etcd()], 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_real_one_does_not_join_ours() {
+async fn corrupt_etcd_member_does_not_join_stele() {
     let real = need!(interop::etcd(Version::V37));
-    refuses_to_start(&[own::etcd(), own::etcd(), real], 2).await;
+    initial_check_blocks_start(&[own::etcd(), own::etcd(), real], 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_ours_does_not_join_ours() {
-    refuses_to_start(&[own::etcd(), own::etcd(), own::etcd()], 0).await;
+async fn corrupt_stele_member_does_not_join_stele() {
+    initial_check_blocks_start(&[own::etcd(), own::etcd(), own::etcd()], 0).await;
 }
 
-/// `--corrupt-check-time`: the leader finds the follower.
-async fn is_found_in_time(programs: &[PathBuf], damaged: usize, leader: usize) {
-    let mut cluster = with_damage(programs, damaged, &["--corrupt-check-time=1s"]).await;
-    cluster.servers[damaged].restart().unwrap();
+/// `--corrupt-check-time`: the leader detects a corrupt follower.
+async fn periodic_check_detects(binaries: &[PathBuf], corrupted: usize, leader: usize) {
+    let mut cluster = cluster_with_corruption(binaries, corrupted, &["--corrupt-check-time=1s"]).await;
+    cluster.servers[corrupted].restart().unwrap();
     cluster.move_leader(leader).await;
-    let guilty = cluster.member_id(damaged).await;
-    assert_eq!(accused(&cluster, leader).await, [guilty]);
-    only_reads(&cluster).await;
+    let corrupted_id = cluster.member_id(corrupted).await;
+    assert_eq!(alarmed_members(&cluster, leader).await, [corrupted_id]);
+    assert_read_only(&cluster).await;
     cluster.servers[leader].log_with("same compact revision then hashes must match");
     cluster.servers[leader].log_with("finished peer corruption check");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ours_finds_a_damaged_real_one() {
+async fn stele_detects_corrupt_etcd_member() {
     let real = need!(interop::etcd(Version::V37));
-    is_found_in_time(&[own::etcd(), own::etcd(), real], 2, 0).await;
+    periodic_check_detects(&[own::etcd(), own::etcd(), real], 2, 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_real_one_finds_damaged_ours() {
+async fn etcd_detects_corrupt_stele_member() {
     let real = need!(interop::etcd(Version::V37));
-    is_found_in_time(&[real.clone(), own::etcd(), real], 1, 0).await;
+    periodic_check_detects(&[real.clone(), own::etcd(), real], 1, 0).await;
 }
 
-/// `CompactHashCheck`: the hashes of a compaction are compared, and the minority is named, though it leads.
-async fn is_outvoted(programs: &[PathBuf], damaged: usize, leader: usize) {
+/// `CompactHashCheck`: compaction hashes are compared, and the alarm names the minority even if
+/// that is the leader.
+async fn compact_hash_check_detects(binaries: &[PathBuf], corrupted: usize, leader: usize) {
     let args = [
         "--feature-gates=CompactHashCheck=true",
         "--compact-hash-check-time=1s",
     ];
-    let mut cluster = with_damage(programs, damaged, &args).await;
-    cluster.servers[damaged].restart().unwrap();
+    let mut cluster = cluster_with_corruption(binaries, corrupted, &args).await;
+    cluster.servers[corrupted].restart().unwrap();
     cluster.move_leader(leader).await;
     let mut clients = Clients::new(&cluster.servers[leader].url());
     put(&mut clients, "k1", "another").await;
     let revision = clients.revision().await.unwrap();
     clients.compact(revision - 1, true).await.unwrap();
-    let guilty = cluster.member_id(damaged).await;
-    assert_eq!(accused(&cluster, leader).await, [guilty]);
-    only_reads(&cluster).await;
+    let corrupted_id = cluster.member_id(corrupted).await;
+    assert_eq!(alarmed_members(&cluster, leader).await, [corrupted_id]);
+    assert_read_only(&cluster).await;
     cluster.servers[leader].log_with("Detected compaction hash mismatch");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ours_finds_a_damaged_real_one_by_a_compaction() {
+async fn stele_detects_corrupt_etcd_member_by_compaction_hash() {
     let real = need!(interop::etcd(Version::V37));
-    is_outvoted(&[own::etcd(), own::etcd(), real], 2, 0).await;
+    compact_hash_check_detects(&[own::etcd(), own::etcd(), real], 2, 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_ours_leads_and_finds_itself_by_a_compaction() {
+async fn corrupt_stele_leader_detects_itself_by_compaction_hash() {
     let real = need!(interop::etcd(Version::V37));
-    is_outvoted(&[real.clone(), own::etcd(), real], 1, 1).await;
+    compact_hash_check_detects(&[real.clone(), own::etcd(), real], 1, 1).await;
 }
 
-/// Undamaged members agree, whoever leads, also about compactions.
+/// Intact members agree under either leader, also on compaction hashes.
 #[tokio::test(flavor = "multi_thread")]
-async fn healthy_members_are_left_alone() {
+async fn healthy_members_raise_no_alarm() {
     let real = need!(interop::etcd(Version::V37));
     let args = [
         "--feature-gates=CompactHashCheck=true,InitialCorruptCheck=true",

@@ -1,5 +1,6 @@
-//! Whatever etcd writes and serves is not corruption. A generator drives real etcd into the corners of its compaction, which
-//! leaves unusual sequences of records; then ours reads all of them in every way that verifies checksums.
+//! No false positives on data that etcd wrote. A generator drives etcd into the edge cases of its
+//! compaction, which leave unusual record sequences. Stele then reads them through every path that
+//! verifies checksums.
 //!
 //! `STELE_OLD_ETCD` can name further etcd binaries, separated by colons.
 
@@ -15,8 +16,9 @@ use testkit::{Server, need, own};
 use super::{clients, eventually, metric, status};
 
 const KEYS: [&str; 4] = ["a", "b", "c", "d"];
-/// Directories per release, and requests in each of their lives.
+/// Number of data directories per release.
 const SEEDS: u64 = 3;
+/// Number of requests between two restarts.
 const REQUESTS: usize = 40;
 
 fn put(key: &'static str, lease: i64) -> Request {
@@ -28,7 +30,7 @@ fn put(key: &'static str, lease: i64) -> Request {
     })
 }
 
-/// etcd's check for overlapping operations misses a deletion without an end.
+/// Returns a deletion. etcd's check for overlapping operations misses one with an open-ended range.
 fn delete(key: &'static str, to_the_end: bool) -> Request {
     Request::RequestDeleteRange(pb::DeleteRangeRequest {
         key: key.into(),
@@ -37,7 +39,8 @@ fn delete(key: &'static str, to_the_end: bool) -> Request {
     })
 }
 
-/// Sends one random change, and sometimes compacts exactly at it. etcd may reject either, or crash on its own leftovers.
+/// Sends one random change, and sometimes compacts at exactly its revision. etcd may reject either,
+/// or crash on its own leftovers.
 async fn change(clients: &mut Clients, rng: &mut Rng, lease: i64) {
     let (key, other) = (rng.pick(&KEYS), rng.pick(&KEYS));
     let operations = match rng.below(9) {
@@ -102,22 +105,22 @@ async fn watch_history(clients: &Clients, last: i64) {
 }
 
 /// Reads everything through the paths that verify checksums.
-async fn assert_intact(server: &Server, what: &str) {
+async fn assert_intact(server: &Server, context: &str) {
     let mut clients = clients(server);
     let last = eventually(async || clients.put("last", "v").await).await;
     watch_history(&clients, last).await;
     for (revision, key) in (1..=last).flat_map(|revision| KEYS.map(|key| (revision, key))) {
         if let Err(error) = clients.get(key, revision).await {
-            assert_eq!(error.code(), tonic::Code::OutOfRange, "{what}: {error}");
+            assert_eq!(error.code(), tonic::Code::OutOfRange, "{context}: {error}");
         }
     }
     clients
         .save()
         .await
-        .unwrap_or_else(|error| panic!("{what}: {error}"));
-    assert_eq!(status(server).await.errors, [""; 0], "{what}");
-    assert_eq!(metric(server, "stele_corrupt_records"), 0, "{what}");
-    assert!(!server.log().contains("found damaged data"), "{what}");
+        .unwrap_or_else(|error| panic!("{context}: {error}"));
+    assert_eq!(status(server).await.errors, [""; 0], "{context}");
+    assert_eq!(metric(server, "stele_corrupt_records"), 0, "{context}");
+    assert!(!server.log().contains("found damaged data"), "{context}");
 }
 
 async fn leftovers_are_not_corruption(real: &Path) {
@@ -127,7 +130,7 @@ async fn leftovers_are_not_corruption(real: &Path) {
         SEEDS
     };
     for seed in 0..seeds {
-        let (mut rng, what) = (
+        let (mut rng, context) = (
             Rng::new(seed),
             format!("{} with seed {seed}", real.display()),
         );
@@ -135,13 +138,13 @@ async fn leftovers_are_not_corruption(real: &Path) {
             .args(&["--heartbeat-interval=10", "--election-timeout=100"])
             .start()
             .unwrap();
-        for life in 0..2 {
+        for run in 0..2 {
             let mut clients = clients(&server);
             let _ = clients.grant(7, 3600).await;
             for _ in 0..REQUESTS {
                 change(&mut clients, &mut rng, 7).await;
             }
-            if life == 1 && seed == 0 {
+            if run == 1 && seed == 0 {
                 leave_two_tombstones(&mut clients).await;
             }
             // A kill can interrupt a compaction. Either way etcd rebuilds its index from the leftovers.
@@ -150,23 +153,24 @@ async fn leftovers_are_not_corruption(real: &Path) {
             } else {
                 server.stop();
             }
-            if life == 0 && server.restart().is_err() {
+            if run == 0 && server.restart().is_err() {
                 break;
             }
         }
         server
             .restart_as(own::etcd())
-            .unwrap_or_else(|error| panic!("{what}: {error}"));
-        assert_intact(&server, &what).await;
+            .unwrap_or_else(|error| panic!("{context}: {error}"));
+        assert_intact(&server, &context).await;
         let mut clients = clients(&server);
         for _ in 0..REQUESTS {
             change(&mut clients, &mut rng, 7).await;
         }
-        assert_intact(&server, &what).await;
+        assert_intact(&server, &context).await;
     }
 }
 
-/// A compaction at a transaction that deletes and puts a key loses the put. The next deletion follows a tombstone then.
+/// Compacts at a transaction that deletes and puts a key, which loses the put. The next deletion
+/// then directly follows a tombstone.
 async fn leave_two_tombstones(clients: &mut Clients) {
     let _ = clients.put("d", "v").await;
     let operations = [delete("d", true), put("d", 0)].map(|request| pb::RequestOp {
@@ -185,13 +189,13 @@ async fn leave_two_tombstones(clients: &mut Clients) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_etcd_leaves_behind_is_not_corruption() {
+async fn etcd_compaction_leftovers_are_not_corruption() {
     let further = std::env::var_os("STELE_OLD_ETCD");
-    let mut programs: Vec<PathBuf> = further.iter().flat_map(std::env::split_paths).collect();
+    let mut binaries: Vec<PathBuf> = further.iter().flat_map(std::env::split_paths).collect();
     for version in [Version::V35, Version::V36, Version::V37] {
-        programs.push(need!(interop::etcd(version)));
+        binaries.push(need!(interop::etcd(version)));
     }
-    for program in programs {
-        leftovers_are_not_corruption(&program).await;
+    for binary in binaries {
+        leftovers_are_not_corruption(&binary).await;
     }
 }

@@ -17,7 +17,8 @@ fn copy(from: &Path, to: &Path) {
     assert!(copied.unwrap().success());
 }
 
-/// Three members. The last one is stopped, and has a log from before entries that it has acknowledged and applied.
+/// Starts three members, then stops the last one and gives it an old WAL that lacks entries it has
+/// acknowledged and applied.
 async fn with_an_older_log(others: PathBuf) -> Cluster {
     let mut cluster = Cluster::start(&[others.clone(), others, own::etcd()], &[]);
     cluster.move_leader(0).await;

@@ -16,7 +16,7 @@ use testkit::grpc::Clients;
 use testkit::{Server, scrape, wait, web};
 
 const HEALTHY: &str = "healthy-value";
-const DAMAGED: &str = "damaged-value";
+const CORRUPTED: &str = "damaged-value";
 
 /// Repeats `attempt` until it succeeds.
 async fn eventually<T, E: Debug>(mut attempt: impl AsyncFnMut() -> Result<T, E>) -> T {
@@ -64,8 +64,8 @@ async fn errors_until(server: &Server, wanted: impl Fn(&[String]) -> bool) -> Ve
     .await
 }
 
-async fn error_with(server: &Server, words: &str) -> String {
-    let has = |error: &String| error.contains(words);
+async fn error_with(server: &Server, fragment: &str) -> String {
+    let has = |error: &String| error.contains(fragment);
     let errors = errors_until(server, |errors| errors.iter().any(has)).await;
     errors.into_iter().find(has).unwrap()
 }

@@ -8,12 +8,13 @@ use testkit::{Cluster, Server, damage, need, own, wait};
 use tonic::{Code, Status};
 
 use super::{
-    DAMAGED, HEALTHY, assert_quarantined, clients, error_with, errors_until, eventually, metric,
+    CORRUPTED, HEALTHY, assert_quarantined, clients, error_with, errors_until, eventually, metric,
     passes, put, value,
 };
 
-/// Stores `k`, and gives the keys pages of their own: a small bucket is rewritten by every commit, and one in flight would undo
-/// what a test changes in the file. Returns the revision of `k`.
+/// Stores `k` and enough other data that the keys get their own pages. Every commit rewrites a
+/// small bucket, so a commit in flight would undo a test's change to the file. Returns the revision
+/// of `k`.
 async fn store(server: &Server) -> i64 {
     let mut clients = clients(server);
     let revision = eventually(async || clients.put("k", HEALTHY).await).await;
@@ -23,7 +24,7 @@ async fn store(server: &Server) -> i64 {
     revision
 }
 
-/// Restarts a member, so that it has no value in its cache and nothing in its log that it has not written to the database.
+/// Restarts a member, so that its value cache is empty and its whole log is in the database.
 async fn restart_cold(server: &mut Server) {
     assert!(value(server, "large-3").await.is_some());
     server.stop();
@@ -34,7 +35,7 @@ async fn restart_cold(server: &mut Server) {
 
 async fn corrupt(server: &mut Server) {
     restart_cold(server).await;
-    assert!(damage::replace(server.data_dir(), HEALTHY, DAMAGED) > 0);
+    assert!(damage::replace(server.data_dir(), HEALTHY, CORRUPTED) > 0);
 }
 
 /// Puts `paid` if `k` has its original value. No member can apply this without the record.
@@ -67,7 +68,7 @@ async fn assert_read_fails(server: &Server) {
 }
 
 /// Overwrites the corrupt record and compacts it away.
-async fn mend(server: &Server) {
+async fn overwrite_and_compact(server: &Server) {
     let mut clients = clients(server);
     let revision = eventually(async || clients.put("k", "mended").await).await;
     clients.compact(revision, true).await.unwrap();
@@ -179,7 +180,7 @@ async fn a_record_that_etcd_peers_cannot_supply_is_reported_until_it_is_compacte
         server.kill();
         server.restart().unwrap();
     }
-    mend(server).await;
+    overwrite_and_compact(server).await;
     // The hash at the compacted revision is the compaction's own, which covers the corrupt record.
     put(&mut clients(server), "later", "yes").await;
     cluster.assert_same_history().await;
@@ -220,7 +221,7 @@ async fn a_leader_repairs_its_database_before_it_sends_it() {
     for number in 0..400 {
         put(&mut leader, "other", &number.to_string()).await;
     }
-    assert!(damage::replace(cluster.servers[0].data_dir(), HEALTHY, DAMAGED) > 0);
+    assert!(damage::replace(cluster.servers[0].data_dir(), HEALTHY, CORRUPTED) > 0);
     cluster.servers[2].restart().unwrap();
     cluster.servers[2].log_with("applied snapshot");
     assert_eq!(
@@ -256,7 +257,7 @@ async fn a_single_member_fails_what_needs_a_corrupt_record_and_no_later_member_a
         };
         let rejected = clients(server).cluster.member_add(request).await;
         assert_eq!(rejected.unwrap_err().code(), Code::DataLoss);
-        mend(server).await;
+        overwrite_and_compact(server).await;
         clients(server).save().await.unwrap();
         cluster.join(0, &own::etcd(), false).await;
         for server in &cluster.servers {
@@ -271,7 +272,7 @@ async fn with_report_only_a_member_serves_what_is_stored_and_reports_it() {
     store(&cluster.servers[0]).await;
     let server = &mut cluster.servers[1];
     corrupt(server).await;
-    assert_eq!(value(server, "k").await.as_deref(), Some(DAMAGED));
+    assert_eq!(value(server, "k").await.as_deref(), Some(CORRUPTED));
     error_with(server, "unrepaired corrupt records: 1").await;
     assert_eq!(metric(server, "stele_records_repaired_total"), 0);
     assert!(passes(server, "/readyz/data_corruption"));

@@ -1,8 +1,8 @@
-//! Requests that are generated: what every route refuses, how JSON can be written, and random bodies.
+//! Generated requests: input that every route rejects, JSON encoding variants, and random bodies.
 
 use testkit::rng::Rng;
 
-use crate::play::Step;
+use crate::runner::Step;
 
 /// Every route, with the first field of its request.
 const ROUTES: [(&str, &str); 51] = [
@@ -59,8 +59,8 @@ const ROUTES: [(&str, &str); 51] = [
     ("election/resign", "leader"),
 ];
 
-/// Methods and bodies that no route takes.
-pub fn refusals() -> Vec<Step> {
+/// Returns methods and bodies that no route accepts.
+pub fn invalid_requests() -> Vec<Step> {
     let mut steps = Vec::new();
     for (route, field) in ROUTES {
         for method in ["GET", "DELETE"] {
@@ -68,7 +68,7 @@ pub fn refusals() -> Vec<Step> {
         }
         steps.push(Step::post(&format!("{route}/"), "{}"));
         if matches!(route, "watch" | "lease/keepalive") {
-            // A stream that begins with garbage is told so here; etcd says nothing.
+            // Stele reports an error for a stream that starts with garbage; etcd sends nothing.
             continue;
         }
         for body in ["null", "[]", "5", "{", "{]", "x", "\"", "{\"a\":1,}"] {
@@ -90,8 +90,8 @@ pub fn refusals() -> Vec<Step> {
     steps
 }
 
-/// The same things written in many ways, good and bad.
-pub fn ways_to_write() -> Vec<Step> {
+/// Returns valid and invalid encodings of numbers, strings and whole documents.
+pub fn encoding_variants() -> Vec<Step> {
     let mut steps = vec![Step::post("kv/put", r#"{"key":"Zm9v","value":"YmFy"}"#)];
     let numbers = [
         "5",
@@ -285,7 +285,7 @@ const DOCUMENTS: &[&str] = &[
     "\"ab\\u12",
 ];
 
-/// Long and deep ones.
+/// Returns very large and deeply nested bodies.
 fn sizes() -> Vec<Step> {
     let mut steps = Vec::new();
     for depth in [40, 9_999, 10_000, 10_001, 100_000] {
@@ -317,7 +317,7 @@ fn sizes() -> Vec<Step> {
     steps
 }
 
-/// Random requests of the KV service, most of them almost right.
+/// Returns random KV requests, most of them valid or nearly valid.
 pub fn generated(seed: u64, count: usize) -> Vec<Step> {
     let mut rng = Rng::new(seed);
     (0..count)
@@ -328,13 +328,14 @@ pub fn generated(seed: u64, count: usize) -> Vec<Step> {
                 7 => ("kv/deleterange", object(&mut rng, DELETE, 0)),
                 _ => ("kv/txn", object(&mut rng, TXN, 0)),
             };
-            Step::post(route, damaged(&mut rng, &body))
+            Step::post(route, maybe_mutate(&mut rng, &body))
         })
         .collect()
 }
 
-/// Routes that answer garbage with silence, or choose an id that no other server would choose.
-const APART: [&str; 7] = [
+/// Routes excluded from noise: they do not respond to garbage, or they generate server-specific
+/// IDs.
+const EXCLUDED_ROUTES: [&str; 7] = [
     "watch",
     "lease/grant",
     "lease/keepalive",
@@ -344,10 +345,10 @@ const APART: [&str; 7] = [
     "election/observe",
 ];
 
-/// Bodies that are no requests, or hardly any, for all routes: bytes, pieces of JSON in any order, and good requests of
-/// which some bytes have changed.
+/// Returns malformed bodies for all routes: random bytes, JSON tokens in random order, and valid
+/// requests with mutated bytes.
 pub fn noise(seed: u64, count: usize) -> Vec<Step> {
-    const PIECES: [&str; 20] = [
+    const TOKENS: [&str; 20] = [
         "{", "}", "[", "]", ":", ",", "\"", "\"key\"", "\"ID\"", "\"name\"", "1", "-", "e5", ".",
         "null", "true", "\\", "\\ud83d", "\u{1}", "é",
     ];
@@ -355,7 +356,7 @@ pub fn noise(seed: u64, count: usize) -> Vec<Step> {
     let routes: Vec<&str> = ROUTES
         .iter()
         .map(|(route, _)| *route)
-        .filter(|route| !APART.contains(route))
+        .filter(|route| !EXCLUDED_ROUTES.contains(route))
         .collect();
     (0..count)
         .map(|_| {
@@ -363,8 +364,8 @@ pub fn noise(seed: u64, count: usize) -> Vec<Step> {
             let body = match rng.below(3) {
                 0 => (0..rng.below(40)).map(|_| rng.bits() as u8).collect(),
                 1 => {
-                    let pieces: Vec<&str> = (0..rng.below(12)).map(|_| rng.pick(&PIECES)).collect();
-                    pieces.concat().into_bytes()
+                    let tokens: Vec<&str> = (0..rng.below(12)).map(|_| rng.pick(&TOKENS)).collect();
+                    tokens.concat().into_bytes()
                 }
                 _ => {
                     let mut body = object(&mut rng, TXN, 0).into_bytes();
@@ -453,13 +454,13 @@ fn object(rng: &mut Rng, fields: Fields, depth: usize) -> String {
         if out.len() > 1 {
             out.push_str(rng.pick(&[",", ", ", ",\n"]));
         }
-        out.extend(["\"", name, "\":", &one(rng, *value, depth)]);
+        out.extend(["\"", name, "\":", &random_value(rng, *value, depth)]);
     }
     out.push('}');
     out
 }
 
-fn one(rng: &mut Rng, value: Value, depth: usize) -> String {
+fn random_value(rng: &mut Rng, value: Value, depth: usize) -> String {
     if rng.chance(3) {
         let odd = [
             "null",
@@ -497,8 +498,8 @@ fn one(rng: &mut Rng, value: Value, depth: usize) -> String {
     }
 }
 
-/// Now and then something is missing or too much.
-fn damaged(rng: &mut Rng, body: &str) -> String {
+/// Occasionally removes or inserts a character, or truncates the body.
+fn maybe_mutate(rng: &mut Rng, body: &str) -> String {
     let mut chars: Vec<char> = body.chars().collect();
     if rng.chance(12) && !chars.is_empty() {
         let at = rng.below(chars.len());

@@ -1,52 +1,52 @@
-//! The JSON gateway: every request is sent to our server and to real etcd 3.7, and status, headers and bodies are
-//! compared.
+//! Differential test of the JSON gateway. Sends every request to Stele and etcd 3.7, and compares
+//! status, headers and body.
 
 // Tests measure time.
 #![allow(clippy::disallowed_methods)]
 
 mod forms;
-mod play;
+mod runner;
 mod script;
 mod sockets;
 
-use play::{Step, posts, same, same_with};
+use runner::{Step, posts, assert_same, assert_same_with};
 use testkit::raw_http::Until;
 use testkit::{Version, interop, need, own, raw_http};
 
-/// Two seconds without a byte: nothing will come.
+/// Stops reading after 700 ms without data.
 const SILENCE: Until = Until::Quiet(std::time::Duration::from_millis(700));
 
 #[test]
-fn all_services_answer_the_same() {
+fn all_services_match_etcd() {
     let real = need!(interop::etcd(Version::V37));
-    same(real, &[], &script::services());
+    assert_same(real, &[], &script::services());
 }
 
 #[test]
-fn streams_answer_the_same() {
+fn streams_match_etcd() {
     let real = need!(interop::etcd(Version::V37));
-    same(real, &[], &script::streams());
+    assert_same(real, &[], &script::streams());
 }
 
-/// Comparisons of many requests leave this out, since small files are sent in one piece.
+/// The scripted comparisons do not cover this, because a small database fits in one chunk.
 #[test]
-fn a_snapshot_in_pieces_says_how_much_is_left() {
+fn chunked_snapshot_reports_remaining_bytes() {
     let real = need!(interop::etcd(Version::V37));
-    let [ours, theirs] = [own::etcd(), real].map(|program| {
-        let server = testkit::Server::fresh(program);
+    let [ours, theirs] = [own::etcd(), real].map(|binary| {
+        let server = testkit::Server::fresh(binary);
         server.wait_storage_version();
-        let ask = |path, body: &str| {
+        let send = |path, body: &str| {
             let request = raw_http::request("POST", path, "", body.as_bytes());
             raw_http::exchange(&server.endpoint(), &request, Until::End)
         };
         let value = "YWFh".repeat(40_000);
-        let put = ask(
+        let put = send(
             "/v3/kv/put",
             &format!(r#"{{"key":"YQ==","value":"{value}"}}"#),
         );
         assert_eq!(put.status, 200);
-        let snapshot = ask("/v3/maintenance/snapshot", "");
-        let mut lines: Vec<_> = snapshot.text().lines().map(play::masked).collect();
+        let snapshot = send("/v3/maintenance/snapshot", "");
+        let mut lines: Vec<_> = snapshot.text().lines().map(runner::masked).collect();
         lines.dedup();
         lines
     });
@@ -55,49 +55,49 @@ fn a_snapshot_in_pieces_says_how_much_is_left() {
 }
 
 #[test]
-fn users_and_tokens_count_the_same() {
+fn users_and_tokens_match_etcd() {
     let real = need!(interop::etcd(Version::V37));
-    same(real, &["--bcrypt-cost=4"], &script::users());
+    assert_same(real, &["--bcrypt-cost=4"], &script::users());
 }
 
 #[test]
-fn every_route_refuses_the_same() {
+fn rejections_match_etcd_on_every_route() {
     let real = need!(interop::etcd(Version::V37));
-    same(real, &[], &forms::refusals());
+    assert_same(real, &[], &forms::invalid_requests());
 }
 
 #[test]
-fn json_is_read_the_same() {
+fn json_parsing_matches_etcd() {
     let real = need!(interop::etcd(Version::V37));
-    same(real, &[], &forms::ways_to_write());
+    assert_same(real, &[], &forms::encoding_variants());
 }
 
 #[test]
-fn noise_is_answered_the_same() {
+fn responses_to_noise_match_etcd() {
     let real = need!(interop::etcd(Version::V37));
-    same(real, &[], &forms::noise(815, 600));
+    assert_same(real, &[], &forms::noise(815, 600));
 }
 
 #[test]
-fn generated_requests_are_answered_the_same() {
+fn responses_to_generated_requests_match_etcd() {
     let real = need!(interop::etcd(Version::V37));
-    same(real.clone(), &[], &forms::generated(4711, 400));
+    assert_same(real.clone(), &[], &forms::generated(4711, 400));
     if std::env::var_os("STELE_LONG").is_some() {
         for seed in 0..10 {
-            same(real.clone(), &[], &forms::noise(seed, 2000));
-            same(real.clone(), &[], &forms::generated(seed, 2000));
+            assert_same(real.clone(), &[], &forms::noise(seed, 2000));
+            assert_same(real.clone(), &[], &forms::generated(seed, 2000));
         }
     }
 }
 
 #[test]
-fn paths_and_headers_count_the_same() {
+fn paths_and_headers_match_etcd() {
     let real = need!(interop::etcd(Version::V37));
-    same(real, &[], &script::paths_and_headers());
+    assert_same(real, &[], &script::paths_and_headers());
 }
 
 #[test]
-fn browsers_are_let_in_the_same() {
+fn cors_matches_etcd() {
     let real = need!(interop::etcd(Version::V37));
     let args = [
         "--cors=http://good.example:80",
@@ -115,66 +115,68 @@ fn browsers_are_let_in_the_same() {
             }
         }
     }
-    same(real, &args, &steps);
+    assert_same(real, &args, &steps);
 }
 
 #[test]
-fn hosts_are_refused_the_same() {
+fn host_whitelist_matches_etcd() {
     let real = need!(interop::etcd(Version::V37));
     let steps: Vec<Step> = ["/v3/kv/range", "/version", "//health", "/v3beta/watch"]
         .iter()
         .flat_map(|path| ["POST", "OPTIONS"].map(|method| Step::new(method, path, "{}")))
         .collect();
     // The requests' host is localhost.
-    same(real, &["--host-whitelist=good.example"], &steps);
+    assert_same(real, &["--host-whitelist=good.example"], &steps);
 }
 
-/// All who use the gateway share the streams of one connection, as etcd's gateway has one to its own server.
+/// All gateway clients share the stream limit of one connection, because etcd's gateway uses a
+/// single connection to its own server.
 #[test]
-fn calls_beyond_the_limit_of_streams_wait() {
+fn calls_above_stream_limit_wait() {
     let real = need!(interop::etcd(Version::V37));
     let watch = br#"{"create_request":{"key":"Zm9v"}}"#;
     let watch = raw_http::request("POST", "/v3/watch", "", watch);
-    let patience = "Grpc-Timeout: 700m\r\n";
-    let range = raw_http::request("POST", "/v3/kv/range", patience, br#"{"key":"Zm9v"}"#);
-    for program in [own::etcd(), real] {
-        let server = testkit::Server::builder(program)
+    let timeout_header = "Grpc-Timeout: 700m\r\n";
+    let range = raw_http::request("POST", "/v3/kv/range", timeout_header, br#"{"key":"Zm9v"}"#);
+    for binary in [own::etcd(), real] {
+        let server = testkit::Server::builder(binary)
             .arg("--max-concurrent-streams=2")
             .start()
             .unwrap();
-        let end = server.endpoint();
-        let ask = || raw_http::exchange(&end, &range, Until::End).status;
+        let endpoint = server.endpoint();
+        let send = || raw_http::exchange(&endpoint, &range, Until::End).status;
         let mut watchers: Vec<_> = (0..2)
             .map(|_| {
-                let mut watcher = raw_http::Connection::open(&end);
+                let mut watcher = raw_http::Connection::open(&endpoint);
                 watcher.send(&watch);
                 assert_eq!(watcher.answer(Until::Lines(1)).status, 200);
                 watcher
             })
             .collect();
-        assert_eq!(ask(), 504);
+        assert_eq!(send(), 504);
         watchers.pop();
-        let answered =
-            testkit::wait::until(testkit::wait::PATIENCE, || (ask() == 200).then_some(()));
-        assert!(answered.is_some());
+        let succeeded =
+            testkit::wait::until(testkit::wait::PATIENCE, || (send() == 200).then_some(()));
+        assert!(succeeded.is_some());
     }
 }
 
 #[test]
-fn a_gateway_that_is_switched_off_is_not_there() {
+fn disabled_gateway_matches_etcd() {
     let real = need!(interop::etcd(Version::V37));
     let mut steps = posts(&[("kv/range", "{}"), ("nope", "{}"), ("", "{}")]);
     steps.push(Step::new("GET", "/v3", ""));
     steps.push(Step::new("POST", "/v3beta/kv/range", "{}"));
     steps.push(Step::new("GET", "/health", ""));
-    same(real, &["--enable-grpc-gateway=false"], &steps);
+    assert_same(real, &["--enable-grpc-gateway=false"], &steps);
 }
 
-/// `--legacy-gateway-prefixes`. The oldest etcd at hand is 3.5, whose gateway is of the same make as that of 3.4.
+/// Tests `--legacy-gateway-prefixes` against etcd 3.5, the oldest available release. It uses the
+/// same gateway implementation as 3.4.
 #[test]
-fn old_prefixes_are_served_as_of_old() {
+fn legacy_prefixes_match_etcd_3_5() {
     if own::is_real() {
-        return; // It does not have the option.
+        return; // etcd does not have this flag.
     }
     let real = need!(interop::etcd(Version::V35));
     let old = [
@@ -202,9 +204,9 @@ fn old_prefixes_are_served_as_of_old() {
         .with("Grpc-Timeout: 900m\r\n"),
         Step::new("POST", "/v3beta/kv/range", r#"{"key":"Zm9v"}"#).with("Grpc-Timeout: 1n\r\n"),
     ]);
-    same_with(real, [&["--legacy-gateway-prefixes"], &[]], &steps);
+    assert_same_with(real, [&["--legacy-gateway-prefixes"], &[]], &steps);
 
-    // No etcd at hand serves the oldest name: it must mean the same.
+    // No available etcd release serves `/v3alpha`, so compare it with `/v3beta`.
     let server = testkit::Server::builder(own::etcd())
         .arg("--legacy-gateway-prefixes")
         .start()
@@ -218,13 +220,13 @@ fn old_prefixes_are_served_as_of_old() {
         let [alpha, beta] = ["alpha", "beta"].map(|name| {
             let request =
                 raw_http::request("POST", &format!("/v3{name}/{path}"), "", body.as_bytes());
-            let answer = play::normal(&raw_http::exchange(
+            let response = runner::normalize(&raw_http::exchange(
                 &server.endpoint(),
                 &request,
                 Until::End,
             ));
-            // Each put is a revision of its own.
-            answer
+            // Each put creates a new revision.
+            response
                 .replace("\"revision\":\"2\"", "")
                 .replace("\"revision\":\"3\"", "")
         });

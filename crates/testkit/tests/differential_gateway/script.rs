@@ -1,11 +1,11 @@
-//! Requests written by hand.
+//! Fixed request sequences.
 
 use testkit::raw_http::Until;
 
 use crate::SILENCE;
-use crate::play::{Step, posts};
+use crate::runner::{Step, posts};
 
-/// Every unary route, with what it is for and what it refuses.
+/// Returns valid and invalid requests for every unary route.
 pub fn services() -> Vec<Step> {
     let mut steps = posts(KV);
     steps.extend(posts(LEASES));
@@ -166,7 +166,7 @@ const MAINTENANCE: &[(&str, &str)] = &[
     ),
 ];
 
-/// Without authentication.
+/// Auth requests, sent while authentication is disabled.
 const USERS: &[(&str, &str)] = &[
     ("auth/status", "{}"),
     ("auth/enable", "{}"),
@@ -244,7 +244,7 @@ const RECIPES: &[(&str, &str)] = &[
     ),
 ];
 
-/// Watches, keepalives, snapshots, observers.
+/// Returns requests for the streaming routes: watch, keep-alive, snapshot and observe.
 pub fn streams() -> Vec<Step> {
     let mut steps = posts(&[
         ("kv/put", r#"{"key":"Zm9v","value":"MQ=="}"#),
@@ -288,7 +288,7 @@ pub fn streams() -> Vec<Step> {
     for (body, lines) in watches {
         steps.push(Step::post("watch", body).until(Until::Lines(lines)));
     }
-    // Nothing is asked, so nothing is said.
+    // Without a request, the stream sends nothing.
     steps.push(Step::post("watch", "").until(SILENCE));
     steps.push(Step::post("watch", "{}").until(SILENCE));
     steps.push(Step::post("watch", r#"{"create_request":{"key":"Zm9v"}}"#).until(SILENCE));
@@ -320,7 +320,7 @@ pub fn streams() -> Vec<Step> {
     steps
 }
 
-/// With authentication.
+/// Returns requests that enable authentication and then use valid and invalid tokens.
 pub fn users() -> Vec<Step> {
     let mut steps = posts(&[
         ("auth/user/add", r#"{"name":"root","password":"r"}"#),
@@ -348,8 +348,8 @@ pub fn users() -> Vec<Step> {
         ("auth/authenticate", r#"{"name":"nobody","password":"a"}"#),
     ]);
     steps.push(Step::post("watch", r#"{"create_request":{"key":"YQ=="}}"#).until(Until::Lines(1)));
-    for who in ["alice", "root"] {
-        let login = format!(r#"{{"name":"{who}","password":"{}"}}"#, &who[..1]);
+    for user in ["alice", "root"] {
+        let login = format!(r#"{{"name":"{user}","password":"{}"}}"#, &user[..1]);
         steps.push(Step::post("auth/authenticate", login));
         let headers = [
             "Authorization: {TOKEN}\r\n",
@@ -406,7 +406,7 @@ fn as_user(header: &str) -> Vec<Step> {
     steps.into_iter().map(|step| step.with(header)).collect()
 }
 
-/// Where a request goes, and what its headers change.
+/// Returns requests that test routing and the effect of headers.
 pub fn paths_and_headers() -> Vec<Step> {
     let key = r#"{"key":"Zm9v"}"#;
     let mut steps = Vec::new();
@@ -459,7 +459,7 @@ pub fn paths_and_headers() -> Vec<Step> {
     ];
     for path in paths {
         for method in ["GET", "POST", "PUT", "OPTIONS"] {
-            // Of documents, HEAD has the length only.
+            // HEAD is tested below: for a document it returns only the length.
             steps.push(Step::new(method, path, key));
         }
     }

@@ -1,11 +1,11 @@
-//! WebSockets at the gateway.
+//! WebSocket support of the JSON gateway.
 
 use std::time::{Duration, Instant};
 
 use testkit::raw_http::{Connection, Until};
 use testkit::{Server, Version, interop, need, own, wait};
 
-use crate::play::{masked, normal};
+use crate::runner::{masked, normalize};
 
 const HANDSHAKE: &str = "Host: localhost\r\nUpgrade: websocket\r\nConnection: keep-alive, Upgrade\r\n\
     Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n";
@@ -15,27 +15,28 @@ const BINARY: u8 = 2;
 const CLOSE: u8 = 8;
 const PING: u8 = 9;
 
-/// A WebSocket made by hand.
+/// A minimal WebSocket client.
 struct Socket(Connection);
 
 impl Socket {
-    /// Asks for one; what came back, and the socket if it is one.
+    /// Sends the handshake. Returns the normalized response head, and the socket if the upgrade
+    /// succeeded.
     fn open(server: &Server, method: &str, path: &str, headers: &str) -> (String, Option<Self>) {
         let mut connection = Connection::open(&server.endpoint());
         connection.send(format!("{method} {path} HTTP/1.1\r\n{headers}\r\n").as_bytes());
-        let answer = connection.answer(Until::End);
+        let response = connection.answer(Until::End);
         let head = connection
             .received()
             .windows(4)
             .position(|part| part == b"\r\n\r\n");
         connection.take(head.map_or(0, |at| at + 4));
-        // Frames that follow at once are not the answer's body.
-        let first = normal(&answer)
+        // Frames that arrive right after the head are not a response body.
+        let first = normalize(&response)
             .lines()
             .take_while(|line| !line.contains('{'))
             .collect::<Vec<_>>()
             .join("\n");
-        let socket = (answer.status == 101).then_some(Self(connection));
+        let socket = (response.status == 101).then_some(Self(connection));
         (first, socket)
     }
 
@@ -47,7 +48,7 @@ impl Socket {
                 frame.push(0x80 | 0x7e);
                 frame.extend(
                     u16::try_from(data.len())
-                        .expect("tests send little")
+                        .expect("test frames are small")
                         .to_be_bytes(),
                 );
             }
@@ -62,17 +63,17 @@ impl Socket {
         self.0.send(&frame);
     }
 
-    /// The next frame; `None` when nothing comes, or the end.
-    fn receive(&mut self, limit: Duration) -> Option<(u8, String)> {
+    /// Returns the next frame, or `None` on timeout or if the connection is closed.
+    fn receive(&mut self, timeout: Duration) -> Option<(u8, String)> {
         let start = Instant::now();
         loop {
             if let Some(frame) = self.take() {
                 return Some(frame);
             }
-            if self.0.is_closed() || start.elapsed() >= limit {
+            if self.0.is_closed() || start.elapsed() >= timeout {
                 return None;
             }
-            self.0.receive(limit.saturating_sub(start.elapsed()));
+            self.0.receive(timeout.saturating_sub(start.elapsed()));
         }
     }
 
@@ -99,10 +100,10 @@ impl Socket {
 
 const WATCH: &str = r#"{"create_request":{"key":"Zm9v"}}"#;
 
-/// What is said on a socket, and how many frames are the answer.
-type Talk = (&'static str, &'static [(u8, &'static str)], usize);
+/// A path, the frames to send, and the number of frames expected in response.
+type Exchange = (&'static str, &'static [(u8, &'static str)], usize);
 
-const TALKS: &[Talk] = &[
+const EXCHANGES: &[Exchange] = &[
     ("/v3/watch", &[(TEXT, WATCH)], 1),
     ("/v3/watch", &[(BINARY, WATCH)], 1),
     (
@@ -141,48 +142,49 @@ const TALKS: &[Talk] = &[
     ("/v3/nope", &[(TEXT, "{}")], 1),
 ];
 
-fn talk(server: &Server, (path, frames, answers): &Talk) -> String {
+fn run_exchange(server: &Server, (path, frames, response_count): &Exchange) -> String {
     let (head, socket) = Socket::open(server, "GET", path, HANDSHAKE);
-    let mut told = vec![head];
+    let mut transcript = vec![head];
     if let Some(mut socket) = socket {
-        let mut hear = |socket: &mut Socket| match socket.receive(wait::PATIENCE) {
-            Some((kind, text)) => told.push(format!("{kind} {}", masked(&text))),
-            None => told.push("nothing".to_owned()),
+        let mut receive = |socket: &mut Socket| match socket.receive(wait::PATIENCE) {
+            Some((kind, text)) => transcript.push(format!("{kind} {}", masked(&text))),
+            None => transcript.push("nothing".to_owned()),
         };
-        // Where each question has an answer, it comes before the next question: some overtake each other.
-        let in_turn = *answers == frames.len();
+        // If each request has one response, wait for it before sending the next: responses can
+        // overtake each other.
+        let lockstep = *response_count == frames.len();
         for (kind, text) in *frames {
             socket.send(*kind, text.as_bytes());
-            if in_turn {
-                hear(&mut socket);
+            if lockstep {
+                receive(&mut socket);
             }
         }
-        for _ in 0..if in_turn { 0 } else { *answers } {
-            hear(&mut socket);
+        for _ in 0..if lockstep { 0 } else { *response_count } {
+            receive(&mut socket);
         }
     }
-    told.join("\n")
+    transcript.join("\n")
 }
 
 #[test]
-fn streams_over_websockets_are_the_same() {
+fn websocket_streams_match_etcd() {
     let theirs = Server::fresh(need!(interop::etcd(Version::V37)));
     let ours = Server::fresh(own::etcd());
     for server in [&theirs, &ours] {
         let put = testkit::raw_http::request("POST", "/v3/kv/put", "", br#"{"key":"Zm9v"}"#);
         testkit::raw_http::exchange(&server.endpoint(), &put, Until::End);
     }
-    for case in TALKS {
+    for case in EXCHANGES {
         assert_eq!(
-            talk(&ours, case),
-            talk(&theirs, case),
-            "left: ours, for {case:?}"
+            run_exchange(&ours, case),
+            run_exchange(&theirs, case),
+            "left: Stele, for {case:?}"
         );
     }
 }
 
 #[test]
-fn handshakes_are_answered_the_same() {
+fn handshakes_match_etcd() {
     let theirs = Server::fresh(need!(interop::etcd(Version::V37)));
     let ours = Server::fresh(own::etcd());
     let cases = [
@@ -209,17 +211,17 @@ fn handshakes_are_answered_the_same() {
         ),
     ];
     for (method, headers) in cases {
-        let of = |server: &Server| Socket::open(server, method, "/v3/watch", &headers).0;
-        assert_eq!(of(&ours), of(&theirs), "left: ours, for {method} {headers}");
+        let handshake = |server: &Server| Socket::open(server, method, "/v3/watch", &headers).0;
+        assert_eq!(handshake(&ours), handshake(&theirs), "left: Stele, for {method} {headers}");
     }
 }
 
-/// A browser cannot set `Authorization`: it names the token as a protocol, or has it in a cookie.
+/// A browser cannot set `Authorization`, so it passes the token as a subprotocol or in a cookie.
 #[test]
-fn tokens_count_on_websockets() {
+fn websocket_tokens_match_etcd() {
     let theirs = Server::fresh(need!(interop::etcd(Version::V37)));
     let ours = Server::fresh(own::etcd());
-    let play = |server: &Server| {
+    let run = |server: &Server| {
         let post = |path: &str, body: &str| {
             let request = testkit::raw_http::request("POST", path, "", body.as_bytes());
             testkit::raw_http::exchange(&server.endpoint(), &request, Until::End).text()
@@ -229,7 +231,7 @@ fn tokens_count_on_websockets() {
         post("/v3/auth/user/grant", r#"{"user":"root","role":"root"}"#);
         post("/v3/auth/enable", "");
         let login = post("/v3/auth/authenticate", r#"{"name":"root","password":"r"}"#);
-        let token = crate::play::between(&login, "\"token\":\"", "\"").unwrap_or_default();
+        let token = crate::runner::between(&login, "\"token\":\"", "\"").unwrap_or_default();
         let forms = [
             String::new(),
             format!("Sec-WebSocket-Protocol: Bearer, {token}\r\n"),
@@ -238,23 +240,23 @@ fn tokens_count_on_websockets() {
             format!("Sec-WebSocket-Protocol: Bearer, nonsense\r\nCookie: token={token}\r\n"),
             format!("Authorization: {token}\r\n"),
         ];
-        let answers = forms.map(|headers| {
+        let responses = forms.map(|headers| {
             let headers = format!("{HANDSHAKE}{headers}");
             let (_, socket) = Socket::open(server, "GET", "/v3/watch", &headers);
-            let mut socket = socket.expect("the handshake is good");
+            let mut socket = socket.expect("the handshake succeeds");
             socket.send(TEXT, WATCH.as_bytes());
             socket
                 .receive(wait::PATIENCE)
                 .map(|(kind, text)| (kind, masked(&text)))
         });
-        answers.to_vec()
+        responses.to_vec()
     };
-    assert_eq!(play(&ours), play(&theirs), "left: ours");
+    assert_eq!(run(&ours), run(&theirs), "left: Stele");
 }
 
-/// Where etcd says nothing and lets the client wait, ours answers and closes.
+/// etcd sends nothing and leaves the client waiting. Stele responds and closes the socket.
 #[test]
-fn unary_routes_answer_websockets_too() {
+fn unary_routes_respond_over_websockets() {
     let ours = Server::fresh(own::etcd());
     for (path, text, expected) in [
         ("/v3/kv/range", "{\"key\":\"Zm9v\"}", "{\"header\":"),
@@ -274,20 +276,20 @@ fn unary_routes_answer_websockets_too() {
             return;
         }
         let (_, socket) = Socket::open(&ours, "GET", path, HANDSHAKE);
-        let mut socket = socket.expect("the handshake is good");
+        let mut socket = socket.expect("the handshake succeeds");
         socket.send(TEXT, text.as_bytes());
-        let (kind, answer) = socket.receive(wait::PATIENCE).expect("an answer");
+        let (kind, response) = socket.receive(wait::PATIENCE).expect("a response");
         assert_eq!(kind, TEXT);
-        assert!(answer.starts_with(expected), "{answer}");
+        assert!(response.starts_with(expected), "{response}");
         if !path.ends_with("snapshot") {
-            assert_eq!(socket.receive(wait::PATIENCE).expect("a farewell").0, CLOSE);
+            assert_eq!(socket.receive(wait::PATIENCE).expect("a close frame").0, CLOSE);
         }
     }
 }
 
-/// A socket that is closed takes its watchers along.
+/// Closing a socket cancels its watchers.
 #[test]
-fn a_closed_socket_leaves_nothing_behind() {
+fn closed_socket_releases_its_watchers() {
     let ours = Server::fresh(own::etcd());
     let watchers = || {
         let request = testkit::raw_http::request("GET", "/metrics", "", b"");
@@ -298,11 +300,11 @@ fn a_closed_socket_leaves_nothing_behind() {
         line.map(str::to_owned)
     };
     let (_, socket) = Socket::open(&ours, "GET", "/v3/watch", HANDSHAKE);
-    let mut socket = socket.expect("the handshake is good");
+    let mut socket = socket.expect("the handshake succeeds");
     socket.send(TEXT, WATCH.as_bytes());
     assert!(socket.receive(wait::PATIENCE).is_some());
-    let of = |count: u32| Some(format!("etcd_debugging_mvcc_watcher_total {count}"));
-    assert_eq!(watchers(), of(1));
+    let metric_line = |count: u32| Some(format!("etcd_debugging_mvcc_watcher_total {count}"));
+    assert_eq!(watchers(), metric_line(1));
     socket.send(CLOSE, b"");
-    assert!(wait::until(wait::PATIENCE, || (watchers() == of(0)).then_some(())).is_some());
+    assert!(wait::until(wait::PATIENCE, || (watchers() == metric_line(0)).then_some(())).is_some());
 }

@@ -1,4 +1,4 @@
-//! Files that are not what `--cacert`, `--cert` and `--key` want.
+//! Invalid files for `--cacert`, `--cert` and `--key`.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -8,7 +8,8 @@ use testkit::certs::{Authority, put};
 use testkit::ports::Port;
 use testkit::{Version, interop, need, own};
 
-/// Nobody listens there: good files lead to the end of the time.
+/// Returns the exit code and error message of a `get`. Nothing listens on `port`, so valid files
+/// lead to a timeout.
 fn outcome(client: &Path, port: &Port, dir: &Path, flags: &[String]) -> (Option<i32>, String) {
     let output = Command::new(client)
         .arg(format!("--endpoints=https://127.0.0.1:{}", port.number()))
@@ -23,20 +24,20 @@ fn outcome(client: &Path, port: &Port, dir: &Path, flags: &[String]) -> (Option<
     (output.status.code(), lines.collect::<Vec<_>>().join("\n"))
 }
 
-/// Files of all kinds, by name.
+/// Writes valid and invalid TLS files, and returns their names.
 fn write_files(dir: &Path) -> Vec<&'static str> {
-    let authority = Authority::new("ca");
-    authority.write(dir, "ca");
-    let pair = authority.issue(dir, "good", "good");
-    let read = |path: &str| std::fs::read_to_string(path).expect("the file is there");
+    let issuer = Authority::new("ca");
+    issuer.write(dir, "ca");
+    let pair = issuer.issue(dir, "good", "good");
+    let read = |path: &str| std::fs::read_to_string(path).expect("the file exists");
     let (certificate, key) = (read(&pair.cert), read(&pair.key));
-    let other = KeyPair::generate_for(&PKCS_ED25519).expect("keys can be made");
+    let other = KeyPair::generate_for(&PKCS_ED25519).expect("key generation succeeds");
     let request = CertificateParams::new(vec!["a".to_owned()])
         .and_then(|params| params.serialize_request(&other))
         .and_then(|request| request.pem())
-        .expect("a request can be made");
-    let ca = authority.pem();
-    let damaged = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+        .expect("CSR generation succeeds");
+    let ca = issuer.pem();
+    let corrupt = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
     let files = [
         ("empty", String::new()),
         ("text", "text\n".to_owned()),
@@ -47,7 +48,7 @@ fn write_files(dir: &Path) -> Vec<&'static str> {
         ("request", request),
         ("pair", format!("{certificate}{key}")),
         ("several", format!("text\n{ca}more text\n{certificate}")),
-        ("half-damaged", format!("{ca}{damaged}")),
+        ("half-damaged", format!("{ca}{corrupt}")),
         ("cut", ca[..ca.len() / 2].to_owned()),
         ("windows", ca.replace('\n', "\r\n")),
         (
@@ -56,11 +57,11 @@ fn write_files(dir: &Path) -> Vec<&'static str> {
         ),
         (
             "locked",
-            damaged.replace("CERTIFICATE", "ENCRYPTED PRIVATE KEY"),
+            corrupt.replace("CERTIFICATE", "ENCRYPTED PRIVATE KEY"),
         ),
     ];
     let mut names = vec!["missing", "folder"];
-    std::fs::create_dir(dir.join("folder")).expect("a folder can be made");
+    std::fs::create_dir(dir.join("folder")).expect("the directory can be created");
     for (name, content) in files {
         put(&dir.join(name), content.as_bytes());
         names.push(name);
@@ -69,13 +70,13 @@ fn write_files(dir: &Path) -> Vec<&'static str> {
 }
 
 #[test]
-fn wrong_files_for_tls_are_refused_alike() {
+fn invalid_tls_files_are_rejected_like_etcd() {
     let real = need!(interop::etcdctl(Version::V37));
     let ours = own::etcdctl();
-    let dir = tempfile::tempdir().expect("temporary files can be made");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let port = Port::reserve();
     let names = write_files(dir.path());
-    let mut refused = 0;
+    let mut rejected = 0;
     for name in &names {
         for flags in [
             vec![format!("--cacert={name}")],
@@ -87,14 +88,14 @@ fn wrong_files_for_tls_are_refused_alike() {
             vec!["--cert=certificate".to_owned(), format!("--key={name}")],
             vec![format!("--cert={name}")],
         ] {
-            let said = outcome(&ours, &port, dir.path(), &flags);
-            assert_eq!(said, outcome(&real, &port, dir.path(), &flags), "{flags:?}");
-            refused += usize::from(said.0 == Some(128));
+            let actual = outcome(&ours, &port, dir.path(), &flags);
+            assert_eq!(actual, outcome(&real, &port, dir.path(), &flags), "{flags:?}");
+            rejected += usize::from(actual.0 == Some(128));
         }
     }
     assert!(
-        refused > 2 * names.len(),
-        "{refused} of {}",
+        rejected > 2 * names.len(),
+        "{rejected} of {}",
         5 * names.len()
     );
 }

@@ -1,38 +1,39 @@
-//! `check`, to its verdict, with the smallest load.
+//! Full runs of `check`, with the smallest load.
 
 use std::path::Path;
 
 use testkit::etcdctl::Output;
 use testkit::{Server, Version, interop, need, own};
 
-/// What a client finds out about a server of its own, with numbers replaced. No key is left.
+/// Runs a check against a fresh server and asserts that it leaves no keys. Returns the exit code
+/// and the output with numbers masked.
 fn verdict(client: &Path, line: &str) -> (i32, String) {
     let server = Server::fresh(own::etcd());
     let client = server.etcdctl(client);
     let Output { code, stdout, .. } = client.run(line.split(' '));
     let count = client.ok(&["get", "", "--prefix", "--count-only", "-w", "fields"]);
     assert!(count.contains("\"Count\" : 0"), "{count}");
-    let text = String::from_utf8(stdout).expect("it says what can be read");
+    let text = String::from_utf8(stdout).expect("the output is UTF-8");
     let text = text.replace(&server.endpoint(), "<endpoint>");
     let mut text = text.replace(|c: char| c.is_ascii_digit(), "N");
     while text.contains("NN") {
         text = text.replace("NN", "N");
     }
-    // A server may need less than before.
+    // Memory use can decrease during the check.
     (code, text.replace("used : -", "used : "))
 }
 
-/// Both clients at once.
+/// Runs the check with both clients concurrently.
 fn verdicts(real: &Path, line: &str) -> [(i32, String); 2] {
     std::thread::scope(|scope| {
         let theirs = scope.spawn(|| verdict(real, line));
         let ours = verdict(&own::etcdctl(), line);
-        [ours, theirs.join().expect("the real client can be run")]
+        [ours, theirs.join().expect("etcd's client can be run")]
     })
 }
 
 #[test]
-fn the_memory_for_keys_is_told_alike() {
+fn check_datascale_matches_etcd() {
     let real = need!(interop::etcdctl(Version::V37));
     let [ours, theirs] = verdicts(&real, "check datascale --auto-compact --auto-defrag");
     assert_eq!(ours, theirs);
@@ -42,9 +43,9 @@ fn the_memory_for_keys_is_told_alike() {
     );
 }
 
-/// Takes a minute. Whether a server is fast enough depends on what else the machine does.
+/// Takes a minute. PASS or FAIL depends on the machine's load, so both are accepted.
 #[test]
-fn the_speed_of_a_cluster_is_told_alike() {
+fn check_perf_matches_etcd() {
     if std::env::var_os("STELE_LONG").is_none() {
         return;
     }

@@ -1,4 +1,4 @@
-//! Members that cannot be reached.
+//! Unreachable members.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use testkit::etcdctl::{Etcdctl, Output, finish};
 use testkit::ports::Port;
 use testkit::{Server, Version, interop, need, own};
 
-/// Asked of a dead member alone, and of a dead and a living one.
+/// Commands that run against a dead member only, and against a dead and a live member.
 const LINES: &[&str] = &[
     "endpoint health",
     "endpoint health -w json",
@@ -20,32 +20,32 @@ const LINES: &[&str] = &[
     "move-leader 1",
 ];
 
-/// What a client says, without its log.
-fn said(client: &Path, endpoints: &str, line: &str, normal: &Normaliser) -> Output {
-    let dir = tempfile::tempdir().expect("temporary files can be made");
+/// Runs a command and returns its normalized output, without log lines.
+fn run_command(client: &Path, endpoints: &str, line: &str, normaliser: &Normaliser) -> Output {
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let mut client = Etcdctl::new(client, endpoints);
     client.dir = Some(dir.path().to_path_buf());
-    // The living member has to answer in it on a busy machine, too.
-    let words = ["--command-timeout=10s"].into_iter().chain(line.split(' '));
-    let mut output = client.run(words);
+    // The live member must respond within this timeout even on a busy machine.
+    let args = ["--command-timeout=10s"].into_iter().chain(line.split(' '));
+    let mut output = client.run(args);
     let text = output.err();
     let lines = text.split_inclusive('\n');
     let lines: Vec<&str> = lines.filter(|line| !line.starts_with('{')).collect();
     output.stderr = lines.concat().into_bytes();
-    normal.output(output, false)
+    normaliser.output(output, false)
 }
 
 #[test]
-fn dead_members_are_told_alike() {
+fn dead_member_errors_match_etcd() {
     let real = need!(interop::etcdctl(Version::V37));
     let ours = own::etcdctl();
     let server = Server::fresh(own::etcd());
     let port = Port::reserve();
     let dead = format!("127.0.0.1:{}", port.number());
-    let mut normal = Normaliser::new(&server);
-    normal.also_endpoint(&dead);
+    let mut normaliser = Normaliser::new(&server);
+    normaliser.also_endpoint(&dead);
     let both = format!("{dead},{}", server.endpoint());
-    // Most of it is waiting.
+    // Run concurrently, because most of the time is spent waiting.
     std::thread::scope(|scope| {
         for endpoints in [&dead, &both] {
             for line in LINES {
@@ -53,13 +53,13 @@ fn dead_members_are_told_alike() {
                     // etcd's client stops at the dead member; see `several_endpoints`.
                     continue;
                 }
-                let (ours, real, normal) = (&ours, &real, &normal);
+                let (ours, real, normaliser) = (&ours, &real, &normaliser);
                 scope.spawn(move || {
-                    let wanted = scope.spawn(move || said(real, endpoints, line, normal));
-                    let answer = said(ours, endpoints, line, normal);
-                    let wanted = wanted.join().expect("the real client can be run");
-                    assert_eq!(answer, wanted, "{line} at {endpoints}");
-                    assert_ne!(answer.code, 0, "{line} at {endpoints}");
+                    let expected = scope.spawn(move || run_command(real, endpoints, line, normaliser));
+                    let output = run_command(ours, endpoints, line, normaliser);
+                    let expected = expected.join().expect("etcd's client can be run");
+                    assert_eq!(output, expected, "{line} at {endpoints}");
+                    assert_ne!(output.code, 0, "{line} at {endpoints}");
                 });
             }
         }
@@ -67,11 +67,11 @@ fn dead_members_are_told_alike() {
 }
 
 #[test]
-fn a_lease_is_asked_for_until_the_member_is_there() {
+fn lease_timetolive_retries_until_member_is_up() {
     let real = need!(interop::etcdctl(Version::V37));
     let port = Port::reserve();
     let endpoint = format!("127.0.0.1:{}", port.number());
-    let asking = [own::etcdctl(), real].map(|client| {
+    let handles = [own::etcdctl(), real].map(|client| {
         let command = Etcdctl::new(client, &endpoint).command(["lease", "timetolive", "1234"]);
         std::thread::spawn(move || finish(command, &[]))
     });
@@ -79,14 +79,14 @@ fn a_lease_is_asked_for_until_the_member_is_there() {
     server
         .wait_ready()
         .unwrap_or_else(|error| panic!("{error}"));
-    for answer in asking {
-        let answer = answer.join().expect("the client can be run").ok();
-        assert_eq!(answer, "lease 0000000000001234 already expired\n");
+    for output in handles {
+        let output = output.join().expect("the client can be run").ok();
+        assert_eq!(output, "lease 0000000000001234 already expired\n");
     }
 }
 
-/// Texts that name no place, or none where somebody could listen.
-const NOWHERE: &[&str] = &[
+/// Endpoints that are malformed or lack a valid port.
+const INVALID_ENDPOINTS: &[&str] = &[
     ",",
     "http://",
     "unix:",
@@ -101,17 +101,17 @@ const NOWHERE: &[&str] = &[
 ];
 
 #[test]
-fn endpoints_that_are_none_are_told_alike() {
+fn invalid_endpoint_errors_match_etcd() {
     let real = need!(interop::etcdctl(Version::V37));
-    let normal = Normaliser::new(&Server::fresh(own::etcd()));
-    for endpoint in NOWHERE {
-        // With the client's log, which has the reason.
-        let said = |client: &Path| {
+    let normaliser = Normaliser::new(&Server::fresh(own::etcd()));
+    for endpoint in INVALID_ENDPOINTS {
+        // Keep the client's log lines, which contain the cause.
+        let run_get = |client: &Path| {
             let client = Etcdctl::new(client, *endpoint);
-            normal.output(client.run(["--command-timeout=200ms", "get", "a"]), false)
+            normaliser.output(client.run(["--command-timeout=200ms", "get", "a"]), false)
         };
-        let answer = said(&own::etcdctl());
-        assert_eq!(answer, said(&real), "{endpoint}");
-        assert!(answer.err().contains("latest balancer error"), "{endpoint}");
+        let output = run_get(&own::etcdctl());
+        assert_eq!(output, run_get(&real), "{endpoint}");
+        assert!(output.err().contains("latest balancer error"), "{endpoint}");
     }
 }

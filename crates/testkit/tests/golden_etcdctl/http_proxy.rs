@@ -1,4 +1,4 @@
-//! An HTTP proxy that the environment names.
+//! HTTP proxies configured through environment variables.
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -8,31 +8,32 @@ use std::sync::mpsc::{self, Receiver, Sender};
 
 use testkit::{Server, Version, interop, need, own};
 
-/// Connects everybody to one server, whomever they ask for.
+/// A CONNECT proxy that forwards every connection to one server, whatever the requested target.
 struct HttpProxy {
     address: String,
-    /// What clients said, but for their name.
+    /// Request heads received from clients, without `User-Agent`.
     heads: Receiver<Vec<String>>,
 }
 
 impl HttpProxy {
-    /// `server` is where connections end, but for the first ones, which are refused. The proxy ends with the test.
-    fn start(server: String, refusals: usize) -> Self {
+    /// Starts a proxy that rejects the first `rejections` connections and forwards the rest to
+    /// `server`. It runs until the test process exits.
+    fn start(server: String, rejections: usize) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
         let address = listener.local_addr().expect("it is bound").to_string();
-        let (told, heads) = mpsc::channel();
+        let (sender, heads) = mpsc::channel();
         std::thread::spawn(move || {
             for (count, client) in listener.incoming().flatten().enumerate() {
-                let server = (count >= refusals).then(|| server.clone());
-                let told = told.clone();
-                // A client that goes away ends its connection.
-                std::thread::spawn(move || serve(client, server.as_deref(), &told));
+                let server = (count >= rejections).then(|| server.clone());
+                let sender = sender.clone();
+                // Errors are ignored: they only mean that the client disconnected.
+                std::thread::spawn(move || serve(client, server.as_deref(), &sender));
             }
         });
         Self { address, heads }
     }
 
-    /// What has been said so far, each thing once.
+    /// Returns the request heads received so far, without consecutive duplicates.
     fn heads(&self) -> Vec<Vec<String>> {
         let mut heads: Vec<_> = self.heads.try_iter().collect();
         heads.dedup();
@@ -40,13 +41,13 @@ impl HttpProxy {
     }
 }
 
-fn serve(client: TcpStream, server: Option<&str>, told: &Sender<Vec<String>>) -> io::Result<()> {
+fn serve(client: TcpStream, server: Option<&str>, sender: &Sender<Vec<String>>) -> io::Result<()> {
     let mut reader = BufReader::new(client.try_clone()?);
     let lines = reader.by_ref().lines().map_while(Result::ok);
     let head = lines.take_while(|line| !line.is_empty());
     let head = head.filter(|line| !line.starts_with("User-Agent: "));
-    // The test may be over.
-    let _ = told.send(head.collect());
+    // The test may have finished.
+    let _ = sender.send(head.collect());
     let mut client = client;
     let Some(server) = server else {
         return client.write_all(b"HTTP/1.1 407 Proxy Authentication Required\r\n\r\n");
@@ -62,7 +63,7 @@ fn serve(client: TcpStream, server: Option<&str>, told: &Sender<Vec<String>>) ->
     server.shutdown(Shutdown::Write)
 }
 
-/// Puts a key; exit code and what was said, without log lines.
+/// Puts a key. Returns the exit code and the output, without log lines.
 fn put(client: &Path, endpoint: &str, environment: &[(&str, &str)]) -> (Option<i32>, String) {
     let output = Command::new(client)
         .args(["--endpoints", endpoint, "--command-timeout=60s"])
@@ -78,7 +79,7 @@ fn put(client: &Path, endpoint: &str, environment: &[(&str, &str)]) -> (Option<i
 }
 
 #[test]
-fn members_are_reached_through_the_proxy_of_the_environment() {
+fn connects_through_proxy_from_environment() {
     let real = need!(interop::etcdctl(Version::V37));
     let server = Server::fresh(own::etcd());
     let proxy = HttpProxy::start(server.endpoint(), 0);
@@ -86,32 +87,32 @@ fn members_are_reached_through_the_proxy_of_the_environment() {
     let elsewhere = "etcd.invalid:2379";
     for (variable, value) in [("HTTPS_PROXY", &with_user), ("https_proxy", &proxy.address)] {
         let heads = [&own::etcdctl(), &real].map(|client| {
-            let said = put(client, elsewhere, &[(variable, value)]);
-            assert_eq!(said, (Some(0), "OK".to_owned()), "{}", client.display());
+            let result = put(client, elsewhere, &[(variable, value)]);
+            assert_eq!(result, (Some(0), "OK".to_owned()), "{}", client.display());
             proxy.heads()
         });
         assert_eq!(heads[0], heads[1]);
         assert_eq!(heads[0][0][0], "CONNECT etcd.invalid:2379 HTTP/1.1");
     }
     for client in [&own::etcdctl(), &real] {
-        let said = put(client, &server.endpoint(), &[("HTTPS_PROXY", &with_user)]);
-        assert_eq!(said, (Some(0), "OK".to_owned()));
+        let result = put(client, &server.endpoint(), &[("HTTPS_PROXY", &with_user)]);
+        assert_eq!(result, (Some(0), "OK".to_owned()));
         assert!(proxy.heads().is_empty(), "loopback needs no proxy");
     }
 }
 
 #[test]
-fn a_proxy_that_refuses_is_asked_again() {
+fn retries_after_proxy_rejection() {
     let real = need!(interop::etcdctl(Version::V37));
     let server = Server::fresh(own::etcd());
     for client in [&own::etcdctl(), &real] {
         let proxy = HttpProxy::start(server.endpoint(), 1);
-        let said = put(
+        let result = put(
             client,
             "etcd.invalid:2379",
             &[("HTTPS_PROXY", &proxy.address)],
         );
-        assert_eq!(said, (Some(0), "OK".to_owned()));
+        assert_eq!(result, (Some(0), "OK".to_owned()));
         assert!(proxy.heads.try_iter().count() > 1);
     }
 }

@@ -1,5 +1,5 @@
-//! Our `etcdctl` beside the real one: generated command lines, right and wrong, in every format, each played to servers
-//! of the same kind.
+//! Comparison of Stele's `etcdctl` with etcd's. Both run generated command lines, valid and invalid
+//! and in every output format, against servers of the same kind.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -9,13 +9,13 @@ mod dead_endpoint;
 mod http_proxy;
 mod interrupted;
 mod mirror;
-mod odd_lines;
+mod edge_cases;
 mod old_commands;
 mod old_servers;
 mod several_endpoints;
 mod snapshot_save;
 mod strict_input;
-mod watch_again;
+mod watch_resume;
 
 use std::fmt::Write as _;
 use std::io::{Read as _, Write as _};
@@ -25,7 +25,7 @@ use std::process::{Command, Stdio};
 use testkit::diff::{self, Script, Side};
 use testkit::{Server, Skip, Version, interop, need, own, skip, wait};
 
-/// Every combination of a command with one word out of each list.
+/// Returns every command line formed from one entry of each list.
 fn combine(lists: &[&[&str]]) -> Vec<String> {
     lists.iter().fold(vec![String::new()], |lines, list| {
         let longer = lines
@@ -44,7 +44,7 @@ const FORMATS: &[&str] = &[
     "--hex",
 ];
 
-/// Keys to ask for, and what it takes to see old revisions.
+/// Script lines that create keys and some history.
 const KEYS: &str = "put a 1\nput a 2\nput b two\nput ab three\nput bin \"\\x01\\xff\"\nput 'c c' \"l1\\nl2\"\ndel b\nput b 4\n";
 
 fn key_value_commands() -> String {
@@ -60,7 +60,7 @@ fn key_value_commands() -> String {
     KEYS.to_owned() + &lines.join("\n")
 }
 
-const WRONG: &str = r#"
+const INVALID_COMMANDS: &str = r#"
 get
 get a --prefix --from-key
 get a b --prefix
@@ -250,9 +250,9 @@ fn transactions() -> String {
     script
 }
 
-/// Plays lines with both clients, each to a server of its own.
-fn same(name: &str, etcd: &Path, lines: &str) {
-    let script = Script::parse(name, lines).expect("the script can be read");
+/// Runs a script with both clients, each against its own server, and asserts equal output.
+fn assert_same(name: &str, etcd: &Path, lines: &str) {
+    let script = Script::parse(name, lines).expect("the script parses");
     let theirs = need!(Side::with_real_tools(etcd));
     let ours = need!(Side::with_own_client(etcd));
     let differences = diff::run(&script, &ours, &theirs);
@@ -261,7 +261,7 @@ fn same(name: &str, etcd: &Path, lines: &str) {
 
 #[test]
 fn key_value_commands_print_the_same() {
-    same(
+    assert_same(
         "keys",
         &need!(interop::etcd(Version::V37)),
         &key_value_commands(),
@@ -269,18 +269,18 @@ fn key_value_commands_print_the_same() {
 }
 
 #[test]
-fn wrong_command_lines_are_refused_alike() {
-    let lines = format!("{KEYS}{WRONG}");
-    same("wrong", &need!(interop::etcd(Version::V37)), &lines);
+fn invalid_command_lines_are_rejected_like_etcd() {
+    let lines = format!("{KEYS}{INVALID_COMMANDS}");
+    assert_same("wrong", &need!(interop::etcd(Version::V37)), &lines);
 }
 
 #[test]
-fn transactions_are_read_alike() {
-    same("txn", &own::etcd(), &transactions());
+fn txn_parsing_matches_etcd() {
+    assert_same("txn", &own::etcd(), &transactions());
 }
 
-/// Waits until a terminal does not show what is typed. The file `name` holds its name.
-fn wait_until_hidden(name: &Path) {
+/// Waits until a terminal has echo turned off. The file `name` contains the terminal's path.
+fn wait_for_echo_off(name: &Path) {
     let hidden = || {
         let terminal = std::fs::read_to_string(name).ok()?;
         let mut stty = Command::new("stty");
@@ -289,16 +289,17 @@ fn wait_until_hidden(name: &Path) {
         let mut modes = modes.split_whitespace();
         modes.any(|mode| mode == "-echo").then_some(())
     };
-    wait::until(wait::PATIENCE, hidden).expect("a password is hidden");
+    wait::until(wait::PATIENCE, hidden).expect("echo is turned off");
 }
 
-/// What a client shows on a terminal. `script` is the terminal; an answer is typed once its question is there.
+/// Runs a client in a terminal provided by `script` and returns what it displays. `dialogue` has
+/// pairs of a prompt and the input to type once it appears.
 fn on_terminal(client: &Path, line: &str, dialogue: &[(&str, &str)]) -> String {
     let name = tempfile::NamedTempFile::new().expect("the temporary directory is writable");
     let name = name.path();
-    // Nobody waits for ever for a question that does not come.
+    // Do not hang if a prompt never appears.
     let limited = format!("timeout --foreground 60 {} {line}", client.display());
-    // A key that interrupts reaches the shell, too, which then goes on with what follows the client.
+    // Ctrl-C also reaches the shell, which must survive it to run the commands after the client.
     let commands = format!("trap : INT; tty >{}; {limited}", name.display());
     let mut child = Command::new("script")
         .args(["-qefc", &commands, "/dev/null"])
@@ -313,38 +314,38 @@ fn on_terminal(client: &Path, line: &str, dialogue: &[(&str, &str)]) -> String {
     let mut shown = Vec::new();
     let mut buffer = [0; 4096];
     let mut dialogue = dialogue.iter().peekable();
-    // What answers no question is typed at once.
-    while let Some((_, line)) = dialogue.next_if(|(question, _)| question.is_empty()) {
-        writeln!(stdin, "{line}").expect("the terminal is there");
+    // Input without a prompt is typed immediately.
+    while let Some((_, line)) = dialogue.next_if(|(prompt, _)| prompt.is_empty()) {
+        writeln!(stdin, "{line}").expect("the terminal is open");
     }
     let mut seen = 0;
     while let Ok(count @ 1..) = stdout.read(&mut buffer) {
         shown.extend_from_slice(&buffer[..count]);
         let text = String::from_utf8_lossy(&shown).into_owned();
-        while let Some((question, answer)) = dialogue.peek()
-            && let Some(at) = text[seen..].find(question)
+        while let Some((prompt, input)) = dialogue.peek()
+            && let Some(at) = text[seen..].find(prompt)
         {
-            let end = seen + at + question.len();
-            if question.to_lowercase().contains("password") {
-                // The real client asks first and hides what is typed then.
-                wait_until_hidden(name);
+            let end = seen + at + prompt.len();
+            if prompt.to_lowercase().contains("password") {
+                // etcd's client prints the prompt before it turns echo off.
+                wait_for_echo_off(name);
             } else if !text[end..].contains('\n') {
-                // What is typed would show in the middle of the line.
+                // The echo would appear in the middle of the line.
                 break;
             }
             seen = end;
-            // Nothing follows a key that interrupts or ends the input: it could be read first.
-            let enter = if matches!(*answer, "\x03" | "\x04") {
+            // No newline after Ctrl-C or Ctrl-D: the client could read it first.
+            let enter = if matches!(*input, "\x03" | "\x04") {
                 ""
             } else {
                 "\n"
             };
-            write!(stdin, "{answer}{enter}").expect("the terminal is there");
+            write!(stdin, "{input}{enter}").expect("the terminal is open");
             dialogue.next();
         }
     }
-    child.wait().expect("the terminal ends");
-    // Log lines have times, and typed letters show sooner or later.
+    child.wait().expect("script exits");
+    // Log lines contain timestamps, and the position of echoed input varies.
     let text = String::from_utf8_lossy(&shown).replace('\r', "");
     let lines = text
         .lines()
@@ -353,7 +354,7 @@ fn on_terminal(client: &Path, line: &str, dialogue: &[(&str, &str)]) -> String {
 }
 
 #[test]
-fn questions_on_a_terminal_are_the_same() {
+fn terminal_prompts_match_etcd() {
     if Command::new("script").arg("--version").output().is_err() {
         return skip::skipped(&Skip::new("`script` (util-linux) is missing"));
     }
@@ -378,25 +379,25 @@ fn questions_on_a_terminal_are_the_same() {
         "Password of w: ",
         "Type password of w again for confirmation: ",
     );
-    let right = [(first, "secret"), (again, "secret")];
+    let matching = [(first, "secret"), (again, "secret")];
     compare("user add w", &[(first, "a"), (again, "b")], "different");
     compare("user add w", &[(first, "")], "password");
-    // The end of the input.
+    // End of input.
     compare("user add w", &[(first, "\x04")], "password");
     compare("txn -i", &[("compares:", "\x04")], "EOF");
-    // The terminal shows again what is typed.
+    // After Ctrl-C, echo is restored.
     let interrupted = "user add w; echo code $?; stty -a | grep -ow -e '-*echo'";
     compare(interrupted, &[(first, "\x03")], "code 255\necho");
-    // Each client adds the user anew.
+    // Delete the user in between, so that each client creates it.
     for client in [&own::etcdctl(), &real] {
         let line = format!("{endpoint} user add w");
-        let shown = on_terminal(client, &line, &right);
+        let shown = on_terminal(client, &line, &matching);
         assert!(shown.contains("User w created"), "{shown}");
         assert!(!shown.contains("secret"), "{shown}");
         control.ok(&["user", "delete", "w"]);
     }
     control.ok(&["user", "add", "w:old"]);
-    compare("user passwd w", &right, "Password updated");
+    compare("user passwd w", &matching, "Password updated");
     compare("--user=w get a", &[("Password: ", "secret")], "1");
     let watch = [
         ("", "watch a --rev=2"),
@@ -406,8 +407,8 @@ fn questions_on_a_terminal_are_the_same() {
     compare("watch -i", &watch, "PUT");
 }
 
-/// Commands that look after a cluster, misused.
-const WRONG_CARE: &str = r#"
+/// Invalid uses of the administrative commands.
+const INVALID_ADMIN_COMMANDS: &str = r#"
 lease
 lease --help
 lease gr
@@ -560,19 +561,20 @@ check datascale
 "#;
 
 #[test]
-fn misused_commands_of_clusters_are_refused_alike() {
-    same("care", &need!(interop::etcd(Version::V37)), WRONG_CARE);
+fn invalid_admin_commands_are_rejected_like_etcd() {
+    assert_same("care", &need!(interop::etcd(Version::V37)), INVALID_ADMIN_COMMANDS);
 }
 
-/// The lines of a script of `scripts/`.
+/// Reads a script from `scripts/`.
 fn script(name: &str) -> String {
     let path = testkit::cache::workspace().join(format!("crates/testkit/scripts/{name}.txt"));
-    std::fs::read_to_string(path).expect("the script is there")
+    std::fs::read_to_string(path).expect("the script exists")
 }
 
-/// A script of `scripts/`, with our client and our server beside the real ones.
+/// Runs a script from `scripts/` with Stele's client and server and with etcd's, and asserts equal
+/// output.
 fn same_script(name: &str) {
-    let script = Script::parse(name, &script(name)).expect("the script can be read");
+    let script = Script::parse(name, &script(name)).expect("the script parses");
     let theirs = need!(Side::real());
     let ours = need!(Side::with_own_client(own::etcd()));
     let differences = diff::run(&script, &ours, &theirs);

@@ -1,4 +1,4 @@
-//! `make-mirror`: both clients copy one server, each to a server of its own.
+//! `make-mirror`: both clients mirror one source, each to its own destination.
 
 use std::path::Path;
 use std::process::{Child, Stdio};
@@ -7,7 +7,7 @@ use serde_json::Value;
 use testkit::etcdctl::Etcdctl;
 use testkit::{Server, Version, guard, interop, need, own, wait};
 
-/// Flags of a mirror, and what the key `a/end` is called at the destination.
+/// Flags for `make-mirror`, and the resulting name of the key `a/end` at the destination.
 const CASES: &[(&str, &str)] = &[
     ("", "a/end"),
     ("--prefix=a/", "a/end"),
@@ -23,15 +23,15 @@ const CASES: &[(&str, &str)] = &[
     ),
 ];
 
-/// A mirror at work; ends when dropped.
+/// A running `make-mirror` process. Killed when dropped.
 struct Mirror(Child);
 
 impl Mirror {
     fn start(client: &Path, from: &Server, to: &Etcdctl, flags: &str) -> Self {
         let to = to.endpoint.as_deref().expect("a server has an address");
-        let words = ["make-mirror", to].into_iter();
+        let args = ["make-mirror", to].into_iter();
         let flags = flags.split_whitespace();
-        let mut command = from.etcdctl(client).command(words.chain(flags));
+        let mut command = from.etcdctl(client).command(args.chain(flags));
         let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         let child = child.expect("the client can be started");
         guard::watch(&child);
@@ -41,28 +41,28 @@ impl Mirror {
 
 impl Drop for Mirror {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // It may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
         guard::release(self.0.id());
     }
 }
 
-/// Waits until the last key has this value.
+/// Waits until `key` has this value at the destination.
 fn wait_for(copy: &Etcdctl, key: &str, value: &str) {
     let read = || copy.ok(&["get", key, "--print-value-only"]);
     wait::until(wait::PATIENCE, || (read().trim() == value).then_some(()))
         .unwrap_or_else(|| panic!("{key} does not become {value}"));
 }
 
-/// All keys with their values and revisions.
+/// Returns all keys with their values and revisions.
 fn keys(copy: &Etcdctl) -> Value {
     let text = copy.ok(&["get", "", "--prefix", "-w", "json"]);
-    let mut answer: Value = serde_json::from_str(&text).expect("it is JSON");
-    answer["kvs"].take()
+    let mut response: Value = serde_json::from_str(&text).expect("it is JSON");
+    response["kvs"].take()
 }
 
-/// Changes of all kinds; the last one puts `a/end`.
+/// Makes changes of every kind. The last one puts `a/end`.
 fn change(source: &Etcdctl, end: &str) {
     source.ok(&["put", "a/1", "changed"]);
     source.ok(&["del", "a/2"]);
@@ -85,7 +85,8 @@ fn mirrors_are_the_same() {
             source.ok(&["put", key, "old"]);
         }
         let mirrors = [0, 1].map(|side| Mirror::start(&clients[side], &from, &copies[side], flags));
-        // What is changed before that would be copied by one and followed by the other.
+        // Wait for the initial sync. Otherwise one mirror could get a change from its sync and the
+        // other from its watch.
         if !flags.contains("--rev") {
             for copy in &copies {
                 wait_for(copy, end, "old");

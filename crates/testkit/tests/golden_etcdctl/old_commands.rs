@@ -1,10 +1,10 @@
-//! Commands of former releases: what the real client says, and one line of advice on standard error.
+//! Commands of former releases. The output equals that of etcd's client, plus one hint on stderr.
 
 use testkit::diff::Normaliser;
 use testkit::etcdctl::Output;
 use testkit::{Server, Version, interop, need, own};
 
-/// Command lines, whether the second API is asked for, and a word of the advice.
+/// A command line, whether to set `ETCDCTL_API=2`, and a fragment of the expected hint.
 const LINES: &[(&str, bool, &str)] = &[
     ("cluster-health", false, "endpoint health --cluster"),
     ("backup --data-dir=x", false, "snapshot save"),
@@ -24,31 +24,31 @@ const LINES: &[(&str, bool, &str)] = &[
     ("member list", true, "unset ETCDCTL_API"),
 ];
 
-/// Takes the line with these words out of standard error.
-fn without_advice(mut output: Output, words: &str) -> Output {
+/// Removes the one line that contains `fragment` from stderr.
+fn without_advice(mut output: Output, fragment: &str) -> Output {
     let text = output.err();
     let (advice, rest): (Vec<&str>, Vec<&str>) = text
         .split_inclusive('\n')
-        .partition(|line| line.contains(words));
-    assert_eq!(advice.len(), 1, "{words:?} in {text:?}");
+        .partition(|line| line.contains(fragment));
+    assert_eq!(advice.len(), 1, "{fragment:?} in {text:?}");
     output.stderr = rest.concat().into_bytes();
     output
 }
 
 #[test]
-fn old_commands_get_one_more_line() {
+fn old_commands_print_a_hint() {
     let real = need!(interop::etcdctl(Version::V37));
     let server = Server::fresh(own::etcd());
-    let normal = Normaliser::new(&server);
-    for (line, is_second_api, advice) in LINES {
+    let normaliser = Normaliser::new(&server);
+    for (line, is_v2_api, advice) in LINES {
         let [ours, theirs] = [own::etcdctl(), real.clone()].map(|client| {
             let mut client = server.etcdctl(client);
-            if *is_second_api {
+            if *is_v2_api {
                 client.env.push(("ETCDCTL_API".to_owned(), "2".to_owned()));
             }
             client.run(line.split(' '))
         });
-        let ours = normal.output(without_advice(ours, advice), false);
-        assert_eq!(ours, normal.output(theirs, false), "{line}");
+        let ours = normaliser.output(without_advice(ours, advice), false);
+        assert_eq!(ours, normaliser.output(theirs, false), "{line}");
     }
 }

@@ -1,13 +1,13 @@
-//! Both clients with servers of older releases.
+//! Both clients against servers of older releases.
 
 use std::fmt::Write as _;
 
 use testkit::{Version, interop, need};
 
-use super::{KEYS, same, script};
+use super::{KEYS, assert_same, script};
 
-/// One of each answer, in every form.
-fn answers() -> String {
+/// Returns a script that prints each response type in every output format.
+fn all_responses() -> String {
     let all = "[simple json fields protobuf table]";
     let mut script = KEYS.to_owned();
     for line in [
@@ -41,32 +41,32 @@ fn answers() -> String {
 }
 
 #[test]
-fn servers_of_3_5_are_spoken_with_alike() {
-    same("3.5", &need!(interop::etcd(Version::V35)), &answers());
+fn output_matches_against_3_5() {
+    assert_same("3.5", &need!(interop::etcd(Version::V35)), &all_responses());
 }
 
 #[test]
-fn servers_of_3_6_are_spoken_with_alike() {
-    same("3.6", &need!(interop::etcd(Version::V36)), &answers());
+fn output_matches_against_3_6() {
+    assert_same("3.6", &need!(interop::etcd(Version::V36)), &all_responses());
 }
 
-/// Scripts about what goes on for longer, played to servers of an older release.
-fn same_with(version: Version) {
+/// Runs the scripts with long-running commands against servers of an older release.
+fn assert_same_long_running(version: Version) {
     let etcd = need!(interop::etcd(version));
     std::thread::scope(|scope| {
         for name in ["txn", "watch", "lease", "concurrency"] {
             let etcd = &etcd;
-            scope.spawn(move || same(name, etcd, &script(name)));
+            scope.spawn(move || assert_same(name, etcd, &script(name)));
         }
     });
 }
 
 #[test]
-fn work_that_lasts_is_the_same_with_servers_of_3_5() {
-    same_with(Version::V35);
+fn long_running_commands_match_against_3_5() {
+    assert_same_long_running(Version::V35);
 }
 
 #[test]
-fn work_that_lasts_is_the_same_with_servers_of_3_6() {
-    same_with(Version::V36);
+fn long_running_commands_match_against_3_6() {
+    assert_same_long_running(Version::V36);
 }

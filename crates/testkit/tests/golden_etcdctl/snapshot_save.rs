@@ -1,4 +1,4 @@
-//! `snapshot save` against members that do not deliver.
+//! `snapshot save` against members that are unreachable or stall.
 
 use std::io::{self, Read as _};
 use std::net::{TcpListener, TcpStream};

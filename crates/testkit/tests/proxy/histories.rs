@@ -1,5 +1,6 @@
-//! Seeded test: several clients run random watch operations through one proxy while a writer changes the keys and restarts
-//! the member. Each client must observe a history that a member could have given it.
+//! Seeded test: several clients run random watch operations through one proxy while a writer
+//! changes the keys and restarts the member. Each client must observe a history that a member could
+//! have given it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +22,7 @@ const RESTART_REVISION: i64 = 300;
 /// Revisions whose values are large enough, together, to overflow the queue of a stalled client.
 const LARGE_REVISIONS: std::ops::Range<i64> = 100..160;
 const LARGE_VALUE_BYTES: usize = 256 << 10;
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The change that each revision made.
 type History = BTreeMap<i64, (&'static str, EventType)>;
@@ -154,7 +155,7 @@ async fn run_client(
 /// Reads until a progress response promises the whole history.
 async fn read_to_end(stream: &mut WatchStream, transcript: &mut Transcript) {
     loop {
-        let Some(response) = stream.next(POLL).await.unwrap() else {
+        let Some(response) = stream.next(POLL_INTERVAL).await.unwrap() else {
             stream.progress().await;
             continue;
         };

@@ -1,4 +1,5 @@
-//! Through `grpc-proxy`, no client affects another, and clients survive what happens to members.
+//! Client isolation in `grpc-proxy`: no client affects another, and clients survive member
+//! failures.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use tonic::Code;
 
 use super::watchers;
 
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 fn start(server_args: &[&str], proxy_args: &[&str]) -> (Server, Proxy) {
     let server = Server::builder(own::etcd())
@@ -61,7 +62,7 @@ async fn wait_for_progress(stream: &mut WatchStream, revision: i64) {
     let reached = async {
         loop {
             stream.progress().await;
-            let response = stream.next(POLL).await.unwrap();
+            let response = stream.next(POLL_INTERVAL).await.unwrap();
             if response.is_some_and(|r| r.watch_id == -1 && r.header.unwrap().revision >= revision)
             {
                 return;
@@ -161,7 +162,7 @@ async fn unread_lists_take_bounded_memory() {
     while let Got::Frame(_) = stalled
         .next_of(
             kind::HEADERS,
-            if held < 8 { wait::PATIENCE } else { POLL * 10 },
+            if held < 8 { wait::PATIENCE } else { POLL_INTERVAL * 10 },
         )
         .await
     {
@@ -315,14 +316,14 @@ async fn a_watch_whose_token_is_lost_at_failover_ends_with_a_retryable_error() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_and_streams_leave_a_frozen_member() {
-    let program = own::etcd();
-    let cluster = block_in_place(|| Cluster::start(&[&program, &program, &program], &[]));
+    let binary = own::etcd();
+    let cluster = block_in_place(|| Cluster::start(&[&binary, &binary, &binary], &[]));
     let leader = cluster.leader().await;
     let follower = &cluster.servers[(leader + 1) % 3];
     let mut direct = Clients::new(&cluster.servers[leader].url());
     direct.grant(7, 600).await.unwrap();
     let endpoints = [follower.endpoint(), cluster.servers[leader].endpoint()];
-    let proxy = Proxy::start(&program, Kind::Grpc, &endpoints, &[]);
+    let proxy = Proxy::start(&binary, Kind::Grpc, &endpoints, &[]);
     let mut clients = proxy.clients();
     // Streams choose their member at random, so several of each kind are needed.
     let mut streams = Vec::new();

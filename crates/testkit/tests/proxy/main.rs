@@ -1,4 +1,4 @@
-//! Clients of `etcd gateway` and `etcd grpc-proxy`, which shall not notice them.
+//! `etcd gateway` and `etcd grpc-proxy` must be transparent to clients.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -24,9 +24,9 @@ use testkit::scrape::scrape;
 use testkit::server::Server;
 use testkit::{need, own, wait};
 
-/// What a command line prints and ends with, without log lines.
-fn outcome(program: &Path, args: &[&str]) -> (Option<i32>, String, String) {
-    let mut command = Command::new(program);
+/// Returns the exit code, stdout and stderr of a command, without log lines.
+fn outcome(binary: &Path, args: &[&str]) -> (Option<i32>, String, String) {
+    let mut command = Command::new(binary);
     let output = command.args(args).stdin(Stdio::null()).output().unwrap();
     let text = |bytes: Vec<u8>| {
         let text = String::from_utf8(bytes).unwrap();
@@ -41,7 +41,7 @@ fn outcome(program: &Path, args: &[&str]) -> (Option<i32>, String, String) {
 }
 
 #[test]
-fn help_and_refusals_are_those_of_etcd() {
+fn help_and_errors_match_etcd() {
     let real = need!(interop::etcd(Version::V37));
     let lines: [&[&str]; 21] = [
         &["gateway"],
@@ -58,7 +58,7 @@ fn help_and_refusals_are_those_of_etcd() {
         &["grpc-proxy", "start", "--listen-addr", "nonsense"],
         &["grpc-proxy", "start", "--listen-addr", "127.0.0.1:99999"],
         &["grpc-proxy", "start", "--listen-addr", "127.0.0.1:nonsense"],
-        // A log line is all that is said.
+        // This one prints only a log line.
         &[
             "grpc-proxy",
             "start",
@@ -95,29 +95,29 @@ fn help_and_refusals_are_those_of_etcd() {
 }
 
 #[test]
-fn without_a_port_a_proxy_takes_any_free_one() {
+fn proxy_without_port_binds_a_free_one() {
     let real = need!(interop::etcd(Version::V37));
-    let nobody = Port::reserve();
-    let members = [format!("127.0.0.1:{}", nobody.number())];
-    for program in [&own::etcd(), &real] {
-        for (kind, place) in [
+    let unused_port = Port::reserve();
+    let members = [format!("127.0.0.1:{}", unused_port.number())];
+    for binary in [&own::etcd(), &real] {
+        for (kind, listen_flag) in [
             (Kind::Grpc, "--listen-addr="),
             (Kind::Grpc, "--listen-addr=127.0.0.1:"),
             (Kind::Gateway, "--listen-addr=127.0.0.1:"),
         ] {
-            // Comes back once the proxy serves.
-            Proxy::start(program, kind, &members, &[place]);
+            // Returns once the proxy is serving.
+            Proxy::start(binary, kind, &members, &[listen_flag]);
         }
     }
 }
 
 #[test]
-fn a_gateway_finds_the_members_that_are_there() {
+fn gateway_routes_to_live_members() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
-    let mut gone = Server::fresh(own::etcd());
-    let stays = Server::fresh(own::etcd());
-    let endpoints = [format!("http://{}", gone.endpoint()), stays.endpoint()];
-    gone.kill();
+    let mut failing = Server::fresh(own::etcd());
+    let healthy = Server::fresh(own::etcd());
+    let endpoints = [format!("http://{}", failing.endpoint()), healthy.endpoint()];
+    failing.kill();
     let gateway = Proxy::start(
         &own::etcd(),
         Kind::Gateway,
@@ -129,15 +129,16 @@ fn a_gateway_finds_the_members_that_are_there() {
         client.ok(&["put", "a", "1"]);
     }
     gateway.log_with("deactivated endpoint");
-    gone.restart().unwrap();
+    failing.restart().unwrap();
     gateway.log_with("\"activated\"");
-    // Each member is its own cluster here, so both kinds of answers come.
+    // The two servers are separate clusters, so an empty result shows that the restarted one was
+    // used.
     let empty = || client.ok(&["get", "a"]).is_empty().then_some(());
     wait::until(wait::PATIENCE, empty).expect("the member gets connections");
 }
 
 #[test]
-fn members_are_found_by_their_records() {
+fn members_are_discovered_by_srv_records() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let server = Server::fresh(own::etcd());
     let endpoint = server.endpoint();
@@ -156,19 +157,19 @@ fn members_are_found_by_their_records() {
         "--insecure-discovery",
     ];
     for kind in [Kind::Gateway, Kind::Grpc] {
-        let nowhere = ["127.0.0.1:1".to_owned()];
-        let proxy = Proxy::start_behind(&dns.wrapper(), &own::etcd(), kind, &nowhere, &args);
+        let unreachable = ["127.0.0.1:1".to_owned()];
+        let proxy = Proxy::start_behind(&dns.wrapper(), &own::etcd(), kind, &unreachable, &args);
         proxy.etcdctl(&etcdctl).ok(&["put", "a", "1"]);
     }
 }
 
 #[test]
-fn both_sides_of_a_proxy_can_speak_tls() {
+fn proxy_supports_tls_on_both_sides() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let dir = tempfile::tempdir().unwrap();
-    let authority = Authority::new("authority");
-    let ca = authority.write(dir.path(), "ca.crt");
-    let [cert, key] = authority
+    let issuer = Authority::new("authority");
+    let ca = issuer.write(dir.path(), "ca.crt");
+    let [cert, key] = issuer
         .issue(dir.path(), "server", "server")
         .as_server("");
     let trusted = format!("--trusted-ca-file={ca}");
@@ -177,30 +178,31 @@ fn both_sides_of_a_proxy_can_speak_tls() {
         .args(&[&cert, &key, &trusted, "--client-cert-auth"])
         .start()
         .unwrap();
-    // Members would take every client for whom the certificate names.
-    let nameless = authority.issue(dir.path(), "proxy", "").as_client();
-    let authorities = format!("--cacert={ca}");
+    // The proxy's certificate has no common name, because members would treat every client as that
+    // user.
+    let nameless = issuer.issue(dir.path(), "proxy", "").as_client();
+    let cacert = format!("--cacert={ca}");
     let args = [
         &cert,
         &key,
         &trusted,
         &nameless[0],
         &nameless[1],
-        &authorities,
+        &cacert,
     ];
     let args = args.map(String::as_str);
     let proxy = Proxy::start(&own::etcd(), Kind::Grpc, &[server.url()], &args);
     let mut client = proxy.etcdctl(&etcdctl);
     client.endpoint = Some(format!("https://{}", proxy.endpoint()));
-    let pair = authority.issue(dir.path(), "client", "client").as_client();
-    client.ok(&[&pair[0], &pair[1], &authorities, "put", "a", "1"]);
-    let got = client.ok(&[&pair[0], &pair[1], &authorities, "get", "a"]);
+    let pair = issuer.issue(dir.path(), "client", "client").as_client();
+    client.ok(&[&pair[0], &pair[1], &cacert, "put", "a", "1"]);
+    let got = client.ok(&[&pair[0], &pair[1], &cacert, "get", "a"]);
     assert_eq!(got, "a\n1\n");
-    let stranger = client.run([authorities.as_str(), "--command-timeout=1s", "get", "a"]);
-    assert_ne!(stranger.code, 0);
+    let anonymous = client.run([cacert.as_str(), "--command-timeout=1s", "get", "a"]);
+    assert_ne!(anonymous.code, 0);
 }
 
-fn same_through_proxy(name: &str) {
+fn assert_same_through_proxy(name: &str) {
     let side = need!(Side::real());
     let path = testkit::cache::workspace()
         .join("crates/testkit/scripts")
@@ -219,32 +221,32 @@ fn same_through_proxy(name: &str) {
 
 #[test]
 fn keys_are_the_same_through_a_proxy() {
-    same_through_proxy("kv");
+    assert_same_through_proxy("kv");
 }
 
 #[test]
 fn transactions_are_the_same_through_a_proxy() {
-    same_through_proxy("txn");
+    assert_same_through_proxy("txn");
 }
 
 #[test]
 fn watchers_are_the_same_through_a_proxy() {
-    same_through_proxy("watch");
+    assert_same_through_proxy("watch");
 }
 
 #[test]
 fn leases_are_the_same_through_a_proxy() {
-    same_through_proxy("lease");
+    assert_same_through_proxy("lease");
 }
 
 #[test]
 fn users_are_the_same_through_a_proxy() {
-    same_through_proxy("auth");
+    assert_same_through_proxy("auth");
 }
 
 #[test]
 fn locks_and_elections_are_the_same_through_a_proxy() {
-    same_through_proxy("concurrency");
+    assert_same_through_proxy("concurrency");
 }
 
 fn watchers(server: &Server) -> f64 {
@@ -257,16 +259,16 @@ fn watchers(server: &Server) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_thousand_equal_watchers_cost_a_member_one() {
+async fn thousand_equal_watchers_are_coalesced_into_one() {
     let real = need!(interop::etcd(Version::V37));
-    for program in [own::etcd(), real] {
-        let server = Server::fresh(program);
+    for binary in [own::etcd(), real] {
+        let server = Server::fresh(binary);
         let proxy = Proxy::start(&own::etcd(), Kind::Grpc, &[server.endpoint()], &[]);
         let mut direct = server_clients(&server);
         let revision = direct.put("k", "0").await.unwrap();
         let mut streams = Vec::new();
         for at in 0..10 {
-            // Some from now on, some from a revision that is past.
+            // Half start at the current revision, half at a past one.
             let create = watch_key("k", if at % 2 == 0 { 0 } else { revision });
             let stream = WatchStream::open(&proxy.clients(), create.clone()).await;
             let stream = stream.unwrap();
@@ -278,25 +280,25 @@ async fn a_thousand_equal_watchers_cost_a_member_one() {
         for (stream, history) in &mut streams {
             let mut seen = (0, 0);
             while seen != (100, 100 * *history) {
-                let answer = stream.expect().await;
-                assert!(!answer.canceled);
-                seen.0 += i32::from(answer.created);
-                seen.1 += answer.events.len();
+                let response = stream.expect().await;
+                assert!(!response.canceled);
+                seen.0 += i32::from(response.created);
+                seen.1 += response.events.len();
             }
         }
         let changed = direct.put("k", "1").await.unwrap();
         for (stream, _) in &mut streams {
             let mut ids = std::collections::BTreeSet::new();
             while ids.len() < 100 {
-                let answer = stream.expect().await;
-                assert_eq!(answer.events.len(), 1);
-                let kv = answer.events[0].kv.clone().unwrap();
+                let response = stream.expect().await;
+                assert_eq!(response.events.len(), 1);
+                let kv = response.events[0].kv.clone().unwrap();
                 assert_eq!((kv.mod_revision(), kv.value_slice()), (changed, &b"1"[..]));
-                assert!(ids.insert(answer.watch_id), "an event came twice");
+                assert!(ids.insert(response.watch_id), "duplicate event");
             }
         }
-        let one = || ((watchers(&server) - 1.0).abs() < 0.5).then_some(());
-        tokio::task::block_in_place(|| wait::until(wait::PATIENCE, one))
+        let is_coalesced = || ((watchers(&server) - 1.0).abs() < 0.5).then_some(());
+        tokio::task::block_in_place(|| wait::until(wait::PATIENCE, is_coalesced))
             .unwrap_or_else(|| panic!("{} watchers are left", watchers(&server)));
     }
 }
@@ -306,12 +308,12 @@ fn server_clients(server: &Server) -> testkit::grpc::Clients {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_that_die_behind_a_proxy_are_not_noticed() {
-    let program = own::etcd();
+async fn proxy_hides_member_failures() {
+    let binary = own::etcd();
     let mut cluster =
-        tokio::task::block_in_place(|| Cluster::start(&[&program, &program, &program], &[]));
+        tokio::task::block_in_place(|| Cluster::start(&[&binary, &binary, &binary], &[]));
     let endpoints: Vec<String> = cluster.servers.iter().map(Server::endpoint).collect();
-    let proxy = Proxy::start(&program, Kind::Grpc, &endpoints, &[]);
+    let proxy = Proxy::start(&binary, Kind::Grpc, &endpoints, &[]);
     let mut clients = proxy.clients();
     let mut watcher = WatchStream::open(&clients, watch_prefix("k", 0))
         .await
@@ -324,7 +326,7 @@ async fn members_that_die_behind_a_proxy_are_not_noticed() {
         for _ in 0..10 {
             number += 1;
             let value = number.to_string();
-            // The outcome of a write whose member dies is open, so it is made again with the same value.
+            // The outcome of a write is unknown if its member dies, so retry with the same value.
             while clients.put(&format!("k{value}"), &value).await.is_err() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
@@ -357,7 +359,7 @@ async fn members_that_die_behind_a_proxy_are_not_noticed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_namespace_is_a_whole_store_to_its_clients() {
+async fn namespace_looks_like_a_whole_store() {
     let server = Server::fresh(own::etcd());
     let args = ["--namespace", "app/"];
     let proxy = Proxy::start(&own::etcd(), Kind::Grpc, &[server.endpoint()], &args);
@@ -396,22 +398,22 @@ async fn a_namespace_is_a_whole_store_to_its_clients() {
     );
 }
 
-/// Proxies of both kinds own keys under the same prefix and give them back to each other.
+/// Stele's and etcd's proxies share one leasing prefix and release keys to each other.
 #[tokio::test(flavor = "multi_thread")]
-async fn owned_keys_are_read_without_a_member_and_never_old() {
+async fn leased_keys_are_served_locally_and_never_stale() {
     let real = need!(interop::etcd(Version::V37));
     let server = Server::fresh(real.clone());
     let args = ["--experimental-leasing-prefix", "owners/"];
-    let start = |program: &Path| Proxy::start(program, Kind::Grpc, &[server.endpoint()], &args);
+    let start = |binary: &Path| Proxy::start(binary, Kind::Grpc, &[server.endpoint()], &args);
     let (ours, theirs, second) = (start(&own::etcd()), start(&real), start(&own::etcd()));
     let mut clients = [ours.clients(), theirs.clients(), second.clients()];
     let key = || pb::RangeRequest {
         key: "k".into(),
         ..Default::default()
     };
-    for round in 0..6 {
-        let value = round.to_string();
-        clients[round % 3].put("k", &value).await.unwrap();
+    for iteration in 0..6 {
+        let value = iteration.to_string();
+        clients[iteration % 3].put("k", &value).await.unwrap();
         for reader in &mut clients {
             for _ in 0..2 {
                 let found = reader.kv.range(key()).await.unwrap().into_inner();
@@ -420,16 +422,16 @@ async fn owned_keys_are_read_without_a_member_and_never_old() {
         }
     }
     drop(theirs);
-    // Who owns a key can answer while the member stands still.
-    let of = |key: &str| pb::RangeRequest {
+    // The proxy that owns a key can serve it while the member is paused.
+    let range_of = |key: &str| pb::RangeRequest {
         key: key.to_owned().into(),
         ..Default::default()
     };
     let (reader, mut direct) = (&mut clients[0], server_clients(&server));
     let owned = async {
         loop {
-            reader.kv.range(of("free")).await.unwrap();
-            let owner = direct.kv.range(of("owners/free")).await.unwrap();
+            reader.kv.range(range_of("free")).await.unwrap();
+            let owner = direct.kv.range(range_of("owners/free")).await.unwrap();
             if owner.into_inner().count == 1 {
                 break;
             }
@@ -438,18 +440,18 @@ async fn owned_keys_are_read_without_a_member_and_never_old() {
     };
     tokio::time::timeout(wait::PATIENCE, owned).await.unwrap();
     server.pause();
-    let answer = tokio::time::timeout(Duration::from_secs(10), reader.kv.range(of("free"))).await;
+    let response = tokio::time::timeout(Duration::from_secs(10), reader.kv.range(range_of("free"))).await;
     server.resume();
-    assert_eq!(answer.unwrap().unwrap().into_inner().count, 0);
+    assert_eq!(response.unwrap().unwrap().into_inner().count, 0);
 }
 
 #[test]
-fn proxies_tell_of_each_other() {
+fn registered_proxies_list_each_other() {
     let real = need!(interop::etcd(Version::V37));
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let server = Server::fresh(own::etcd());
     let args = ["--resolver-prefix", "proxies", "--resolver-ttl", "10"];
-    let start = |program: &Path| Proxy::start(program, Kind::Grpc, &[server.endpoint()], &args);
+    let start = |binary: &Path| Proxy::start(binary, Kind::Grpc, &[server.endpoint()], &args);
     let (ours, theirs) = (start(&own::etcd()), start(&real));
     for proxy in [&ours, &theirs] {
         let client = proxy.etcdctl(&etcdctl);
@@ -463,12 +465,12 @@ fn proxies_tell_of_each_other() {
 }
 
 #[test]
-fn health_and_metrics_are_told_as_by_etcd() {
+fn health_and_metrics_match_etcd() {
     let real = need!(interop::etcd(Version::V37));
     let server = Server::fresh(real.clone());
-    let [ours, theirs] = [own::etcd(), real].map(|program| {
+    let [ours, theirs] = [own::etcd(), real].map(|binary| {
         Proxy::start(
-            &program,
+            &binary,
             Kind::Grpc,
             &[server.endpoint()],
             &["--enable-pprof"],
@@ -485,8 +487,8 @@ fn health_and_metrics_are_told_as_by_etcd() {
         assert_eq!((a.status, a.text()), (b.status, b.text()), "{path}");
     }
     let families = |proxy: &Proxy, path| {
-        let answer = testkit::web::get(&proxy.endpoint(), path);
-        let names = testkit::scrape::parse(&answer.text()).into_keys();
+        let response = testkit::web::get(&proxy.endpoint(), path);
+        let names = testkit::scrape::parse(&response.text()).into_keys();
         let names = names.filter(|name| name.starts_with("etcd_") || name.starts_with("grpc_"));
         names.collect::<Vec<_>>()
     };
@@ -499,50 +501,50 @@ fn health_and_metrics_are_told_as_by_etcd() {
     assert!(missing.is_empty(), "{missing:?}");
 }
 
-/// Calls to a member go through the HTTP proxy that the environment names, the question for its metrics does not.
+/// gRPC calls to a member use the HTTP proxy from the environment, but metrics requests do not.
 #[test]
-fn metrics_are_read_without_the_proxy_of_the_environment() {
+fn metrics_requests_bypass_http_proxy() {
     let real = need!(interop::etcd(Version::V37));
     let server = Server::fresh(own::etcd());
     let endpoint = server.endpoint();
     let (_, port) = endpoint.rsplit_once(':').unwrap();
-    // What is called by a name of loopback would not go through a proxy.
+    // Use a host name, because loopback names bypass the HTTP proxy.
     let zone = Zone::default().host_in_file("m1.a.test", std::net::Ipv4Addr::LOCALHOST);
     let dns = need!(DnsServer::for_programs(&zone));
-    let nowhere = ["env", "HTTPS_PROXY=http://127.0.0.1:1"].map(str::to_owned);
-    let wrapper = [&nowhere[..], &dns.wrapper()].concat();
+    let unreachable = ["env", "HTTPS_PROXY=http://127.0.0.1:1"].map(str::to_owned);
+    let wrapper = [&unreachable[..], &dns.wrapper()].concat();
     let member = [format!("m1.a.test:{port}")];
-    for program in [own::etcd(), real] {
-        let proxy = Proxy::start_behind(&wrapper, &program, Kind::Grpc, &member, &[]);
+    for binary in [own::etcd(), real] {
+        let proxy = Proxy::start_behind(&wrapper, &binary, Kind::Grpc, &member, &[]);
         let status = |path| testkit::web::get(&proxy.endpoint(), path).status;
         assert_eq!((status("/metrics"), status("/health")), (200, 503));
     }
 }
 
-/// A member that is cut off answers serializable reads with what it has. Through a proxy that keeps the order nobody sees
-/// less than before.
+/// A partitioned member serves stale serializable reads. With ordering enabled, the proxy never
+/// returns an older revision than before.
 #[tokio::test(flavor = "multi_thread")]
 async fn ordered_reads_never_go_back() {
-    let program = own::etcd();
-    let cluster = Cluster::start_linked(&[&program, &program, &program], &[]).await;
+    let binary = own::etcd();
+    let cluster = Cluster::start_linked(&[&binary, &binary, &binary], &[]).await;
     let leader = cluster.leader().await;
-    let behind = (leader + 1) % 3;
+    let lagging = (leader + 1) % 3;
     let mut writer = server_clients(&cluster.servers[leader]);
     let old = writer.put("k", "old").await.unwrap();
     cluster.hashes().await;
-    let endpoints = [leader, behind].map(|at| cluster.servers[at].endpoint());
-    let start = |args: &[&str]| Proxy::start(&program, Kind::Grpc, &endpoints, args);
+    let endpoints = [leader, lagging].map(|at| cluster.servers[at].endpoint());
+    let start = |args: &[&str]| Proxy::start(&binary, Kind::Grpc, &endpoints, args);
     let (ordered, plain) = tokio::task::block_in_place(|| {
         (start(&["--experimental-serializable-ordering"]), start(&[]))
     });
-    let id = cluster.member_id(behind).await;
-    cluster.links().isolate(behind, id, Cut::Loud);
+    let id = cluster.member_id(lagging).await;
+    cluster.links().isolate(lagging, id, Cut::Loud);
     let newest = writer.put("k", "new").await.unwrap();
-    let read = async |proxy: &Proxy, question: i64| {
+    let read = async |proxy: &Proxy, nonce: i64| {
         let request = pb::RangeRequest {
             key: "k".into(),
-            // Each read is another question, so that none is answered from memory.
-            limit: question,
+            // Make each request distinct, so that none is served from the cache.
+            limit: nonce,
             serializable: true,
             ..Default::default()
         };
@@ -550,9 +552,9 @@ async fn ordered_reads_never_go_back() {
         found.into_inner().kvs[0].mod_revision()
     };
     let (mut seen_plain, mut newest_seen) = (Vec::new(), 0);
-    for question in 1..=20 {
-        seen_plain.push(read(&plain, question).await);
-        let seen = read(&ordered, question).await;
+    for nonce in 1..=20 {
+        seen_plain.push(read(&plain, nonce).await);
+        let seen = read(&ordered, nonce).await;
         assert!(seen >= newest_seen, "{seen} after {newest_seen}");
         newest_seen = seen;
     }
@@ -560,9 +562,9 @@ async fn ordered_reads_never_go_back() {
     assert!(seen_plain.contains(&old) && seen_plain.contains(&newest));
 }
 
-/// All flags that can stand beside each other, each with a value of its own.
+/// Passes all flags that can be combined, each with a non-default value.
 #[test]
-fn every_flag_is_taken() {
+fn accepts_every_flag() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let server = Server::fresh(own::etcd());
     let port = Port::reserve();
@@ -597,15 +599,15 @@ fn every_flag_is_taken() {
     let proxy = Proxy::start(&own::etcd(), Kind::Grpc, &[server.endpoint()], &args);
     let mut client = proxy.etcdctl(&etcdctl);
     client.endpoint = Some(format!("https://{}", proxy.endpoint()));
-    let trusting = "--insecure-skip-tls-verify";
-    client.ok(&[trusting, "put", "a", "1"]);
-    assert_eq!(client.ok(&[trusting, "get", "a"]), "a\n1\n");
+    let skip_verify = "--insecure-skip-tls-verify";
+    client.ok(&[skip_verify, "put", "a", "1"]);
+    assert_eq!(client.ok(&[skip_verify, "get", "a"]), "a\n1\n");
     let long = "x".repeat(1_000_001);
-    let refused = client.run_with_input([trusting, "put", "long"], long.as_bytes());
+    let rejected = client.run_with_input([skip_verify, "put", "long"], long.as_bytes());
     assert!(
-        refused.err().contains("larger than max"),
+        rejected.err().contains("larger than max"),
         "{}",
-        refused.err()
+        rejected.err()
     );
     let direct = server.etcdctl(&etcdctl);
     assert_eq!(direct.ok(&["get", "app/a"]), "app/a\n1\n");
@@ -615,7 +617,7 @@ fn every_flag_is_taken() {
 }
 
 #[test]
-fn suites_matter_only_to_clients_that_speak_tls() {
+fn cipher_suites_are_ignored_without_tls() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let server = Server::fresh(own::etcd());
     let args = ["--listen-cipher-suites=nonsense"];
@@ -623,14 +625,15 @@ fn suites_matter_only_to_clients_that_speak_tls() {
     proxy.etcdctl(&etcdctl).ok(&["put", "a", "1"]);
 }
 
-/// A proxy that knows one member finds the others, and goes on when the first one is gone.
+/// A proxy that is given one member discovers the others, and keeps working when the first one is
+/// killed.
 #[test]
-fn endpoints_follow_the_members_and_are_logged() {
-    let program = own::etcd();
-    let mut cluster = Cluster::start(&[&program, &program, &program], &[]);
+fn auto_sync_updates_and_logs_endpoints() {
+    let binary = own::etcd();
+    let mut cluster = Cluster::start(&[&binary, &binary, &binary], &[]);
     let args = ["--endpoints-auto-sync-interval", "200ms"];
     let first = [cluster.servers[0].endpoint()];
-    let proxy = Proxy::start(&program, Kind::Grpc, &first, &args);
+    let proxy = Proxy::start(&binary, Kind::Grpc, &first, &args);
     let client = proxy.etcdctl(&own::etcdctl());
     client.ok(&["put", "a", "1"]);
     for server in &cluster.servers[1..] {
@@ -638,5 +641,5 @@ fn endpoints_follow_the_members_and_are_logged() {
     }
     cluster.servers[0].kill();
     let written = || (client.run(["put", "a", "2"]).code == 0).then_some(());
-    wait::until(wait::PATIENCE, written).expect("another member takes the write");
+    wait::until(wait::PATIENCE, written).expect("another member accepts the write");
 }

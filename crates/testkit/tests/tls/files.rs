@@ -1,4 +1,4 @@
-//! Files that change while the server runs.
+//! Reloading of certificates, CAs, CRLs and token keys while the server runs.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,11 +12,12 @@ use tokio::net::TcpStream;
 
 use super::Pki;
 
-/// Asks for metrics as `who`, trusting `ca`; the whole answer, or why there is none.
-async fn scrape(server: &Server, ca: &str, who: &Pair) -> Result<String, String> {
+/// Requests the metrics with the certificate `caller`, trusting `ca`. Returns the whole response or
+/// the error.
+async fn scrape(server: &Server, ca: &str, caller: &Pair) -> Result<String, String> {
     let files = TlsFiles {
-        cert: who.cert.clone(),
-        key: who.key.clone(),
+        cert: caller.cert.clone(),
+        key: caller.key.clone(),
         trusted_ca: ca.to_owned(),
         ..TlsFiles::default()
     };
@@ -28,29 +29,29 @@ async fn scrape(server: &Server, ca: &str, who: &Pair) -> Result<String, String>
         .connect(io, "127.0.0.1")
         .await
         .map_err(|error| error.to_string())?;
-    let ask = b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
+    let request = b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
     stream
-        .write_all(ask)
+        .write_all(request)
         .await
         .map_err(|error| error.to_string())?;
-    let mut answer = String::new();
+    let mut response = String::new();
     stream
-        .read_to_string(&mut answer)
+        .read_to_string(&mut response)
         .await
         .map_err(|error| error.to_string())?;
-    if answer.starts_with("HTTP/1.1 200") {
-        Ok(answer)
+    if response.starts_with("HTTP/1.1 200") {
+        Ok(response)
     } else {
-        Err(answer)
+        Err(response)
     }
 }
 
-/// Waits until somebody is let in, or is not any more.
-async fn until(server: &Server, ca: &str, who: &Pair, welcome: bool) {
+/// Waits until `caller` is accepted or rejected, as given by `accepted`.
+async fn wait_for_admission(server: &Server, ca: &str, caller: &Pair, accepted: bool) {
     let start = std::time::Instant::now();
     loop {
-        let outcome = scrape(server, ca, who).await;
-        if outcome.is_ok() == welcome {
+        let outcome = scrape(server, ca, caller).await;
+        if outcome.is_ok() == accepted {
             return;
         }
         assert!(start.elapsed() < wait::PATIENCE, "{:?}", outcome.err());
@@ -59,12 +60,12 @@ async fn until(server: &Server, ca: &str, who: &Pair, welcome: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificates_authorities_and_lists_are_taken_over_when_they_change() {
+async fn reloads_certificates_cas_and_crls() {
     let pki = Pki::new();
     let (alice, mallory) = (pki.issue("alice"), pki.issue("mallory"));
     let next = Authority::new("next");
     let bob = next.issue(pki.path(), "bob", "bob");
-    let crl = pki.authority.revoke(pki.path(), "crl", &[]);
+    let crl = pki.issuer.revoke(pki.path(), "crl", &[]);
     let server = pki
         .strict(&own::etcd())
         .arg(format!("--client-crl-file={crl}"))
@@ -77,38 +78,38 @@ async fn certificates_authorities_and_lists_are_taken_over_when_they_change() {
         assert!(metrics.contains(&metric), "{metric} is not in {metrics}");
     }
     assert!(scrape(&server, &pki.ca, &bob).await.is_err());
-    // A second authority.
+    // Add a second CA.
     let ca = Path::new(&pki.ca);
     put(
         ca,
-        format!("{}{}", pki.authority.pem(), next.pem()).as_bytes(),
+        format!("{}{}", pki.issuer.pem(), next.pem()).as_bytes(),
     );
-    until(&server, &pki.ca, &bob, true).await;
+    wait_for_admission(&server, &pki.ca, &bob, true).await;
     assert!(scrape(&server, &pki.ca, &alice).await.is_ok());
-    // Nonsense changes nothing, and is said although nobody connects.
-    let copy = pki.authority.write(pki.path(), "copy.crt");
+    // An invalid file is ignored, and is logged even if no client connects.
+    let copy = pki.issuer.write(pki.path(), "copy.crt");
     put(ca, b"nonsense");
     server.log_with("TLS files have changed and cannot be used; the previous ones stay in use");
     assert!(scrape(&server, &copy, &bob).await.is_ok());
-    put(ca, pki.authority.pem().as_bytes());
-    until(&server, &copy, &bob, false).await;
-    // A certificate is revoked.
+    put(ca, pki.issuer.pem().as_bytes());
+    wait_for_admission(&server, &copy, &bob, false).await;
+    // Revoke a certificate.
     assert!(scrape(&server, &pki.ca, &mallory).await.is_ok());
-    pki.authority.revoke(pki.path(), "crl", &[&mallory]);
-    until(&server, &pki.ca, &mallory, false).await;
+    pki.issuer.revoke(pki.path(), "crl", &[&mallory]);
+    wait_for_admission(&server, &pki.ca, &mallory, false).await;
     assert!(scrape(&server, &pki.ca, &alice).await.is_ok());
-    // The server's own certificate comes from another authority.
+    // Replace the server's certificate with one from another CA.
     let next_ca = next.write(pki.path(), "next.crt");
     assert!(scrape(&server, &next_ca, &alice).await.is_err());
     next.issue(pki.path(), "server", "server");
-    until(&server, &next_ca, &alice, true).await;
+    wait_for_admission(&server, &next_ca, &alice, true).await;
     let metrics = scrape(&server, &next_ca, &alice).await.unwrap();
     let failures = "stele_tls_load_failures_total{material=\"trusted-ca\",port=\"client\"} 1";
     assert!(metrics.contains(failures), "{metrics}");
 }
 
-/// A key pair for signed tokens, written to two files.
-fn keys(dir: &Path) -> [String; 2] {
+/// Writes a JWT key pair to two files and returns their paths.
+fn write_token_keys(dir: &Path) -> [String; 2] {
     let key = rcgen::KeyPair::generate().unwrap();
     [
         put(&dir.join("token.pub"), key.public_key_pem().as_bytes()),
@@ -143,9 +144,9 @@ async fn put_as(clients: &mut Clients, token: &str) -> Result<(), tonic::Status>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_of_signed_tokens_are_taken_over_when_they_change() {
+async fn reloads_jwt_keys() {
     let dir = tempfile::tempdir().unwrap();
-    let [public, private] = keys(dir.path());
+    let [public, private] = write_token_keys(dir.path());
     let server = Server::builder(own::etcd())
         .arg(format!(
             "--auth-token=jwt,pub-key={public},priv-key={private},sign-method=ES256,ttl=10m"
@@ -168,14 +169,14 @@ async fn keys_of_signed_tokens_are_taken_over_when_they_change() {
     clients.auth.auth_enable(enable).await.unwrap();
     let token = login(&mut clients).await;
     put_as(&mut clients, &token).await.unwrap();
-    // Nonsense changes nothing.
+    // An invalid key file is ignored.
     put(Path::new(&public), b"nonsense");
     server.log_with("keys of signed tokens have changed and cannot be used");
     put_as(&mut clients, &token).await.unwrap();
-    keys(dir.path());
+    write_token_keys(dir.path());
     server.log_with("keys of signed tokens have changed; the new ones are in use");
-    let refused = put_as(&mut clients, &token).await.unwrap_err();
-    assert_eq!(refused.message(), "etcdserver: invalid auth token");
+    let rejected = put_as(&mut clients, &token).await.unwrap_err();
+    assert_eq!(rejected.message(), "etcdserver: invalid auth token");
     let token = login(&mut clients).await;
     put_as(&mut clients, &token).await.unwrap();
 }

@@ -1,4 +1,4 @@
-//! The JSON gateway and clients whose certificates name users: beside the real server.
+//! The JSON gateway with client certificates that name users, compared with etcd.
 
 use std::path::Path;
 
@@ -12,13 +12,14 @@ use tokio::net::TcpStream;
 
 use super::Pki;
 
-/// Who asks what, and in whose name; `TOKEN` is the last token that was given.
+/// Client certificate, method, path, headers and body. `TOKEN` in the headers stands for the last
+/// issued token.
 type Step<'a> = (&'a Pair, &'a str, &'a str, &'a str, &'a str);
 
-async fn exchange(pki: &Pki, server: &Server, who: &Pair, request: &[u8]) -> Answer {
+async fn exchange(pki: &Pki, server: &Server, caller: &Pair, request: &[u8]) -> Answer {
     let files = TlsFiles {
-        cert: who.cert.clone(),
-        key: who.key.clone(),
+        cert: caller.cert.clone(),
+        key: caller.key.clone(),
         trusted_ca: pki.ca.clone(),
         ..TlsFiles::default()
     };
@@ -27,60 +28,62 @@ async fn exchange(pki: &Pki, server: &Server, who: &Pair, request: &[u8]) -> Ans
     let mut stream = client.connect(io, "127.0.0.1").await.unwrap();
     stream.write_all(request).await.unwrap();
     let mut bytes = Vec::new();
-    // Some close without a farewell.
+    // Some servers close without a TLS `close_notify`.
     let _ = tokio::time::timeout(wait::PATIENCE, stream.read_to_end(&mut bytes))
         .await
-        .expect("an answer ends");
+        .expect("the response completes");
     raw_http::parse(&bytes, true)
 }
 
-/// What must be the same of an answer.
-fn told(answer: &Answer) -> String {
-    let mut body = answer.text();
+/// Returns the parts of a response that must be equal on both servers.
+fn normalize(response: &Answer) -> String {
+    let mut body = response.text();
     for (mask, end) in [("\"raft_term\":\"", '"'), ("\"token\":\"", '"')] {
-        // Builds of etcd differ in whether they write blanks between members.
+        // The whitespace between JSON members varies between etcd builds.
         body = body.replace("\": \"", "\":\"").replace("\", \"", "\",\"");
         if let Some(start) = body.find(mask).map(|at| at + mask.len()) {
             let length = body[start..].find(end).unwrap_or(0);
             body.replace_range(start..start + length, "…");
         }
     }
-    let header = |name| answer.header(name).unwrap_or_default();
+    let header = |name| response.header(name).unwrap_or_default();
     let (kind, origin) = (
         header("content-type"),
         header("access-control-allow-origin"),
     );
-    format!("{} {kind:?} {origin:?} {body}", answer.status)
+    format!("{} {kind:?} {origin:?} {body}", response.status)
 }
 
-async fn play(pki: &Pki, program: &Path, steps: &[Step<'_>]) -> Vec<String> {
-    let server = pki.strict(program).start().unwrap();
+async fn run_steps(pki: &Pki, binary: &Path, steps: &[Step<'_>]) -> Vec<String> {
+    let server = pki.strict(binary).start().unwrap();
     let mut token = String::new();
-    let mut heard = Vec::new();
-    for (who, method, path, headers, body) in steps {
-        // Without `Accept`, etcd takes whoever asks for the user its own certificate names.
+    let mut transcript = Vec::new();
+    for (caller, method, path, headers, body) in steps {
+        // Without `Accept`, etcd treats the caller as the user named in the server's own
+        // certificate.
         let headers = format!("Accept: */*\r\n{}", headers.replace("TOKEN", &token));
         let request = raw_http::request(method, path, &headers, body.as_bytes());
-        let answer = exchange(pki, &server, who, &request).await;
-        let text = answer.text().replace("\": \"", "\":\"");
+        let response = exchange(pki, &server, caller, &request).await;
+        let text = response.text().replace("\": \"", "\":\"");
         if let Some((_, rest)) = text.split_once("\"token\":\"") {
             rest.split('"')
                 .next()
                 .unwrap_or_default()
                 .clone_into(&mut token);
         }
-        heard.push(format!("{method} {path} {body}: {}", told(&answer)));
+        transcript.push(format!("{method} {path} {body}: {}", normalize(&response)));
     }
-    heard
+    transcript
 }
 
-/// A name in a certificate is no user here, and whoever expects that is told so while there are users.
+/// The gateway does not map a common name to a user. While auth is enabled, it rejects certificates
+/// that have one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn common_names_are_refused_by_the_gateway_as_in_etcd() {
+async fn gateway_rejects_common_names_like_etcd() {
     let real = need!(interop::etcd(Version::V37));
     let pki = Pki::new();
     let alice = &pki.issue("alice");
-    let nobody = &pki.authority.issue(pki.path(), "nobody", "");
+    let nameless = &pki.issuer.issue(pki.path(), "nobody", "");
     let range = r#"{"key":"YQ=="}"#;
     let bearer = "Authorization: TOKEN\r\n";
     let login = r#"{"name":"root","password":"r"}"#;
@@ -117,7 +120,7 @@ async fn common_names_are_refused_by_the_gateway_as_in_etcd() {
             r#"{"user":"alice","role":"root"}"#,
         ),
         (alice, "POST", "/v3/auth/enable", "", "{}"),
-        // Now there are users.
+        // Auth is enabled from here on.
         (alice, "POST", "/v3/kv/range", "", range),
         (alice, "POST", "/v3beta/kv/range", "", range),
         (alice, "GET", "/v3/kv/range", "", ""),
@@ -127,17 +130,17 @@ async fn common_names_are_refused_by_the_gateway_as_in_etcd() {
         (alice, "POST", "//v3/kv/range", "", range),
         (alice, "POST", "/v3/auth/authenticate", "", login),
         (alice, "GET", "/health", "", ""),
-        (nobody, "POST", "/v3/kv/range", "", range),
-        (nobody, "POST", "/v3/auth/authenticate", "", login),
-        (nobody, "POST", "/v3/kv/range", bearer, range),
+        (nameless, "POST", "/v3/kv/range", "", range),
+        (nameless, "POST", "/v3/auth/authenticate", "", login),
+        (nameless, "POST", "/v3/kv/range", bearer, range),
         (alice, "POST", "/v3/kv/range", bearer, range),
-        (nobody, "POST", "/v3/auth/disable", bearer, "{}"),
+        (nameless, "POST", "/v3/auth/disable", bearer, "{}"),
         (alice, "POST", "/v3/kv/range", "", range),
     ];
-    let ours = play(&pki, &own::etcd(), steps).await;
-    let theirs = play(&pki, &real, steps).await;
+    let ours = run_steps(&pki, &own::etcd(), steps).await;
+    let theirs = run_steps(&pki, &real, steps).await;
     assert_eq!(ours, theirs);
-    let refused = "will be ignored and not used as expected";
-    let count = ours.iter().filter(|line| line.contains(refused)).count();
+    let rejection = "will be ignored and not used as expected";
+    let count = ours.iter().filter(|line| line.contains(rejection)).count();
     assert!(count >= 5, "{ours:#?}");
 }

@@ -1,4 +1,5 @@
-//! Who is let in, and in which words others are refused: beside the real server.
+//! TLS client admission: which clients are accepted, and with which errors others are rejected,
+//! compared with etcd.
 
 use std::time::Duration;
 
@@ -13,23 +14,23 @@ use tokio::net::TcpStream;
 
 use super::{Pki, lines, text};
 
-/// A client.
-struct Guest<'a> {
+/// TLS settings of a test client.
+struct TestClient<'a> {
     pair: Option<&'a Pair>,
     min: &'a str,
     max: &'a str,
     suites: &'a [&'a str],
 }
 
-impl<'a> Guest<'a> {
+impl<'a> TestClient<'a> {
     fn new(pair: &'a Pair) -> Self {
         Self {
             pair: Some(pair),
-            ..Self::nobody()
+            ..Self::anonymous()
         }
     }
 
-    fn nobody() -> Self {
+    fn anonymous() -> Self {
         Self {
             pair: None,
             min: "",
@@ -54,48 +55,49 @@ impl<'a> Guest<'a> {
     }
 }
 
-const ASK: &[u8] = b"GET /version HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
+const VERSION_REQUEST: &[u8] = b"GET /version HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
 
 async fn read_all(io: &mut (impl AsyncRead + Unpin)) -> String {
-    let mut answer = Vec::new();
-    let read = io.read_to_end(&mut answer);
+    let mut response = Vec::new();
+    let read = io.read_to_end(&mut response);
     match tokio::time::timeout(wait::PATIENCE, read).await {
         Ok(Ok(_)) => {
-            let answer = String::from_utf8_lossy(&answer).into_owned();
-            answer.lines().next().unwrap_or("closed").to_owned()
+            let response = String::from_utf8_lossy(&response).into_owned();
+            response.lines().next().unwrap_or("closed").to_owned()
         }
         Ok(Err(error)) => error.to_string(),
         Err(_) => "silence".to_owned(),
     }
 }
 
-async fn ask(io: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> String {
-    io.write_all(ASK).await.unwrap();
+async fn get_version(io: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> String {
+    io.write_all(VERSION_REQUEST).await.unwrap();
     read_all(io).await
 }
 
-/// What a guest sees: the first line of an answer, or why there is none. Who is refused says nothing, so that what it
-/// hears does not depend on what is faster.
-async fn visit(pki: &Pki, address: &str, guest: &Guest<'_>, welcome: bool) -> String {
+/// Connects and returns the first line of the response, or the error. A client that expects
+/// rejection sends nothing, so that its error does not depend on a race.
+async fn try_connect(pki: &Pki, address: &str, client: &TestClient<'_>, accepted: bool) -> String {
     let io = TcpStream::connect(address).await.unwrap();
-    let mut stream = match guest.tls(pki).connect(io, "127.0.0.1").await {
+    let mut stream = match client.tls(pki).connect(io, "127.0.0.1").await {
         Ok(stream) => stream,
         Err(error) => return error.to_string(),
     };
-    if welcome {
-        ask(&mut stream).await
+    if accepted {
+        get_version(&mut stream).await
     } else {
         read_all(&mut stream).await
     }
 }
 
-/// What a server says about those it refused, without what differs from run to run.
-fn refusals(server: &Server) -> Vec<Value> {
+/// Returns the server's log lines about rejected connections, without the parts that vary between
+/// runs.
+fn logged_rejections(server: &Server) -> Vec<Value> {
     let all = lines(&server.log());
-    let refused = all
+    let rejected = all
         .iter()
         .filter(|line| text(line, "msg").starts_with("rejected connection"));
-    refused
+    rejected
         .map(|line| {
             let error = text(line, "error").split("current time").next();
             json!({
@@ -106,71 +108,72 @@ fn refusals(server: &Server) -> Vec<Value> {
         .collect()
 }
 
-/// Two servers with the same flags.
-struct Pair2 {
+/// Stele and etcd, started with the same flags.
+struct ServerPair {
     ours: Server,
     real: Server,
 }
 
-impl Pair2 {
-    /// The same guest visits both at a port of theirs; both must say the same, to it and in their logs.
-    async fn agree(
+impl ServerPair {
+    /// Connects the same client to both servers, and asserts that its outcome and the log lines are
+    /// equal.
+    async fn assert_agree(
         &self,
         pki: &Pki,
         port: impl Fn(&Server) -> String,
-        guest: Guest<'_>,
-        welcome: bool,
+        client: TestClient<'_>,
+        accepted: bool,
     ) {
-        let mut heard = Vec::new();
+        let mut results = Vec::new();
         for server in [&self.ours, &self.real] {
-            let before = refusals(server).len();
-            let outcome = visit(pki, &port(server), &guest, welcome).await;
+            let before = logged_rejections(server).len();
+            let outcome = try_connect(pki, &port(server), &client, accepted).await;
             assert_eq!(
                 outcome.contains("200 OK"),
-                welcome,
+                accepted,
                 "{outcome}\n{}",
                 server.log()
             );
-            let said = wait::until(wait::PATIENCE, || {
-                let all = refusals(server);
-                (welcome || all.len() > before).then(|| all[before..].to_vec())
+            let logged = wait::until(wait::PATIENCE, || {
+                let all = logged_rejections(server);
+                (accepted || all.len() > before).then(|| all[before..].to_vec())
             });
-            heard.push((outcome, said.expect("a refusal is logged")));
+            results.push((outcome, logged.expect("a rejection is logged")));
         }
-        assert_eq!(heard[0], heard[1]);
+        assert_eq!(results[0], results[1]);
     }
 }
 
-fn both(build: impl Fn(&std::path::Path) -> testkit::Builder, real: &std::path::Path) -> Pair2 {
+fn start_both(build: impl Fn(&std::path::Path) -> testkit::Builder, real: &std::path::Path) -> ServerPair {
     let (mut ours, mut real) = (build(&own::etcd()).spawn(), build(real).spawn());
     ours.wait_ready().unwrap();
     real.wait_ready().unwrap();
-    Pair2 { ours, real }
+    ServerPair { ours, real }
 }
 
-/// People with certificates of all kinds.
-struct Crowd {
+/// Client certificates of all kinds.
+struct ClientCerts {
     alice: Pair,
-    /// Of another authority.
-    stranger: Pair,
+    /// Issued by another CA.
+    other_ca: Pair,
     revoked: Pair,
     expired: Pair,
-    /// Not meant for clients.
+    /// Not valid for client authentication.
     server_only: Pair,
-    /// With another address than the one they come from.
-    elsewhere: Pair,
-    /// Without any address or host name.
+    /// Names an IP address other than the client's.
+    wrong_address: Pair,
+    /// Has no subject alternative names.
     nameless: Pair,
 }
 
-impl Crowd {
+impl ClientCerts {
     fn new(pki: &Pki) -> Self {
         let issue = |name: &str, change: &dyn Fn(&mut rcgen::CertificateParams)| {
-            pki.authority.issue_as(pki.path(), name, name, change)
+            pki.issuer.issue_as(pki.path(), name, name, change)
         };
         Self {
             alice: pki.issue("alice"),
-            stranger: Authority::new("other").issue(pki.path(), "stranger", "alice"),
+            other_ca: Authority::new("other").issue(pki.path(), "stranger", "alice"),
             revoked: pki.issue("revoked"),
             expired: issue("expired", &|p| {
                 p.not_after = rcgen::date_time_ymd(2021, 1, 1);
@@ -178,20 +181,21 @@ impl Crowd {
             server_only: issue("server-only", &|p| {
                 p.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ServerAuth];
             }),
-            elsewhere: issue("elsewhere", &|p| p.subject_alt_names = vec![ip("10.9.9.9")]),
+            wrong_address: issue("elsewhere", &|p| p.subject_alt_names = vec![ip("10.9.9.9")]),
             nameless: issue("nameless", &|p| p.subject_alt_names = Vec::new()),
         }
     }
 }
 
-/// Servers with all checks on all ports; the metrics port of ours and of the real one.
-fn strictest(pki: &Pki, crowd: &Crowd, real: &std::path::Path) -> (Pair2, [Port; 2]) {
-    let crl = pki.authority.revoke(pki.path(), "crl", &[&crowd.revoked]);
+/// Starts both servers with all checks on all ports. Also returns the metrics ports of Stele and
+/// etcd.
+fn start_strictest(pki: &Pki, certs: &ClientCerts, real: &std::path::Path) -> (ServerPair, [Port; 2]) {
+    let crl = pki.issuer.revoke(pki.path(), "crl", &[&certs.revoked]);
     let scrape = [Port::reserve(), Port::reserve()];
-    let build = |program: &std::path::Path| {
-        let scrape = &scrape[usize::from(program == real)];
+    let build = |binary: &std::path::Path| {
+        let scrape = &scrape[usize::from(binary == real)];
         let [cert, key] = pki.server.as_server("peer-");
-        pki.strict(program)
+        pki.strict(binary)
             .secure_peers()
             .args(&[&cert, &key])
             .arg(format!("--peer-trusted-ca-file={}", pki.ca))
@@ -204,64 +208,64 @@ fn strictest(pki: &Pki, crowd: &Crowd, real: &std::path::Path) -> (Pair2, [Port;
                 scrape.number()
             ))
     };
-    (both(build, real), scrape)
+    (start_both(build, real), scrape)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificates_are_judged_as_by_etcd() {
+async fn certificate_checks_match_etcd() {
     let real = need!(interop::etcd(Version::V37));
     let pki = Pki::new();
-    let crowd = Crowd::new(&pki);
-    let (servers, scrape) = strictest(&pki, &crowd, &real);
+    let certs = ClientCerts::new(&pki);
+    let (servers, scrape) = start_strictest(&pki, &certs, &real);
     let at = Server::endpoint;
-    for (pair, welcome) in [
-        (&crowd.alice, true),
-        (&crowd.elsewhere, true),
-        (&crowd.nameless, true),
-        (&crowd.stranger, false),
-        (&crowd.revoked, false),
-        (&crowd.expired, false),
-        (&crowd.server_only, false),
+    for (pair, accepted) in [
+        (&certs.alice, true),
+        (&certs.wrong_address, true),
+        (&certs.nameless, true),
+        (&certs.other_ca, false),
+        (&certs.revoked, false),
+        (&certs.expired, false),
+        (&certs.server_only, false),
     ] {
-        servers.agree(&pki, at, Guest::new(pair), welcome).await;
+        servers.assert_agree(&pki, at, TestClient::new(pair), accepted).await;
     }
-    servers.agree(&pki, at, Guest::nobody(), false).await;
-    // Peer ports look at addresses and, here, at common names.
-    for (pair, welcome) in [
-        (&crowd.alice, true),
-        (&crowd.elsewhere, false),
-        (&crowd.nameless, false),
-        (&crowd.revoked, false),
+    servers.assert_agree(&pki, at, TestClient::anonymous(), false).await;
+    // Peer ports check the client's address and, with these flags, its common name.
+    for (pair, accepted) in [
+        (&certs.alice, true),
+        (&certs.wrong_address, false),
+        (&certs.nameless, false),
+        (&certs.revoked, false),
     ] {
         let at = Server::peer_endpoint;
-        servers.agree(&pki, at, Guest::new(pair), welcome).await;
+        servers.assert_agree(&pki, at, TestClient::new(pair), accepted).await;
     }
     let at = |server: &Server| {
         let port = &scrape[usize::from(server.program() == real)];
         format!("127.0.0.1:{}", port.number())
     };
-    // A metrics port does not tell the version, but answers.
+    // The metrics port accepts the client, but does not serve `/version`.
     for server in [&servers.ours, &servers.real] {
-        let guest = Guest::new(&crowd.nameless);
-        let outcome = visit(&pki, &at(server), &guest, true).await;
+        let client = TestClient::new(&certs.nameless);
+        let outcome = try_connect(&pki, &at(server), &client, true).await;
         assert_eq!(outcome, "HTTP/1.1 404 Not Found");
     }
-    let guest = Guest::new(&crowd.elsewhere);
-    servers.agree(&pki, at, guest, false).await;
+    let client = TestClient::new(&certs.wrong_address);
+    servers.assert_agree(&pki, at, client, false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn host_names_versions_and_suites_are_judged_as_by_etcd() {
+async fn hostname_version_and_cipher_checks_match_etcd() {
     let real = need!(interop::etcd(Version::V37));
     let pki = Pki::new();
     let alice = pki.issue("alice");
-    let friend = pki.authority.issue_as(pki.path(), "friend", "friend", |p| {
+    let friend = pki.issuer.issue_as(pki.path(), "friend", "friend", |p| {
         p.subject_alt_names = vec![dns("*.friends.test")];
     });
-    let servers = both(
-        |program| {
+    let servers = start_both(
+        |binary| {
             let [cert, key] = pki.server.as_server("peer-");
-            pki.strict(program)
+            pki.strict(binary)
                 .arg("--client-cert-allowed-hostname=a.friends.test")
                 .arg("--tls-min-version=TLS1.3")
                 .secure_peers()
@@ -270,58 +274,58 @@ async fn host_names_versions_and_suites_are_judged_as_by_etcd() {
         },
         &real,
     );
-    // Nobody looks where members come from.
-    let elsewhere = Crowd::new(&pki).elsewhere;
-    let member = Guest::new(&elsewhere);
+    // With SAN verification off, a peer's address is not checked.
+    let wrong_address = ClientCerts::new(&pki).wrong_address;
+    let member = TestClient::new(&wrong_address);
     servers
-        .agree(&pki, Server::peer_endpoint, member, true)
+        .assert_agree(&pki, Server::peer_endpoint, member, true)
         .await;
     let at = Server::endpoint;
-    servers.agree(&pki, at, Guest::new(&friend), true).await;
-    servers.agree(&pki, at, Guest::new(&alice), false).await;
-    let old = Guest::new(&friend).versions("", "TLS1.2");
-    servers.agree(&pki, at, old, false).await;
-    let servers = both(
-        |program| {
-            pki.open(program)
+    servers.assert_agree(&pki, at, TestClient::new(&friend), true).await;
+    servers.assert_agree(&pki, at, TestClient::new(&alice), false).await;
+    let old = TestClient::new(&friend).versions("", "TLS1.2");
+    servers.assert_agree(&pki, at, old, false).await;
+    let servers = start_both(
+        |binary| {
+            pki.open(binary)
                 .arg("--tls-max-version=TLS1.2")
                 .arg("--cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256")
         },
         &real,
     );
-    servers.agree(&pki, at, Guest::nobody(), true).await;
-    let new = Guest::nobody().versions("TLS1.3", "");
-    servers.agree(&pki, at, new, false).await;
-    let other = Guest {
+    servers.assert_agree(&pki, at, TestClient::anonymous(), true).await;
+    let new = TestClient::anonymous().versions("TLS1.3", "");
+    servers.assert_agree(&pki, at, new, false).await;
+    let other = TestClient {
         max: "TLS1.2",
         suites: &["TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"],
-        ..Guest::nobody()
+        ..TestClient::anonymous()
     };
-    servers.agree(&pki, at, other, false).await;
+    servers.assert_agree(&pki, at, other, false).await;
 }
 
-/// Writes to a port and waits for its end.
-async fn say(address: &str, words: &[u8]) -> Vec<u8> {
+/// Sends `bytes` and reads until the connection closes.
+async fn send_raw(address: &str, bytes: &[u8]) -> Vec<u8> {
     let mut io = TcpStream::connect(address).await.unwrap();
-    io.write_all(words).await.unwrap();
-    let mut answer = Vec::new();
-    // A reset is as good as an end.
-    let _ = tokio::time::timeout(wait::PATIENCE, io.read_to_end(&mut answer)).await;
-    answer
+    io.write_all(bytes).await.unwrap();
+    let mut response = Vec::new();
+    // A reset counts as a close.
+    let _ = tokio::time::timeout(wait::PATIENCE, io.read_to_end(&mut response)).await;
+    response
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn plain_text_and_tls_do_not_meet() {
+async fn plaintext_and_tls_mismatch_is_rejected() {
     let pki = Pki::new();
     let server = pki.open(&own::etcd()).start().unwrap();
-    for words in [ASK, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"] {
-        assert_eq!(say(&server.endpoint(), words).await, b"");
+    for bytes in [VERSION_REQUEST, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"] {
+        assert_eq!(send_raw(&server.endpoint(), bytes).await, b"");
     }
-    let refused = wait::until(wait::PATIENCE, || {
-        let all = refusals(&server);
+    let rejected = wait::until(wait::PATIENCE, || {
+        let all = logged_rejections(&server);
         (all.len() == 2).then_some(all)
     });
-    for line in refused.expect("both are logged") {
+    for line in rejected.expect("both are logged") {
         assert_eq!(
             line["error"],
             "tls: first record does not look like a TLS handshake"
@@ -329,21 +333,21 @@ async fn plain_text_and_tls_do_not_meet() {
     }
     let plain = Server::fresh(own::etcd());
     let hello = b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03";
-    assert_eq!(say(&plain.endpoint(), hello).await, b"");
-    let outcome = visit(&pki, &plain.endpoint(), &Guest::nobody(), false).await;
+    assert_eq!(send_raw(&plain.endpoint(), hello).await, b"");
+    let outcome = try_connect(&pki, &plain.endpoint(), &TestClient::anonymous(), false).await;
     assert_eq!(outcome, "EOF");
     // Both still serve.
-    let guest = visit(&pki, &server.endpoint(), &Guest::nobody(), true).await;
-    assert_eq!(guest, "HTTP/1.1 200 OK");
+    let outcome = try_connect(&pki, &server.endpoint(), &TestClient::anonymous(), true).await;
+    assert_eq!(outcome, "HTTP/1.1 200 OK");
     assert!(
-        say(&plain.endpoint(), ASK)
+        send_raw(&plain.endpoint(), VERSION_REQUEST)
             .await
             .starts_with(b"HTTP/1.1 200")
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn half_a_handshake_hurts_nobody() {
+async fn incomplete_handshakes_do_not_block_others() {
     let pki = Pki::new();
     let server = pki.open(&own::etcd()).start().unwrap();
     let mut open = Vec::new();
@@ -353,20 +357,20 @@ async fn half_a_handshake_hurts_nobody() {
         open.push(io);
     }
     for _ in 0..3 {
-        let guest = visit(&pki, &server.endpoint(), &Guest::nobody(), true).await;
-        assert_eq!(guest, "HTTP/1.1 200 OK");
+        let outcome = try_connect(&pki, &server.endpoint(), &TestClient::anonymous(), true).await;
+        assert_eq!(outcome, "HTTP/1.1 200 OK");
     }
-    // They are not kept for ever.
+    // Incomplete handshakes time out.
     let mut last = open.pop().unwrap();
-    let limit = tls::HANDSHAKE_LIMIT + Duration::from_secs(20);
-    let end = tokio::time::timeout(limit, last.read(&mut [0; 64])).await;
+    let timeout = tls::HANDSHAKE_LIMIT + Duration::from_secs(20);
+    let end = tokio::time::timeout(timeout, last.read(&mut [0; 64])).await;
     assert!(matches!(end.expect("it is closed in time"), Ok(0) | Err(_)));
-    let line = &refusals(&server)[0];
+    let line = &logged_rejections(&server)[0];
     assert!(text(line, "error").ends_with("i/o timeout"), "{line}");
 }
 
 #[test]
-fn members_of_different_authorities_do_not_talk() {
+fn peers_with_different_cas_cannot_connect() {
     let (pki, other) = (Pki::new(), Pki::new());
     let ports = [(); 2].map(|()| (Port::reserve(), Port::reserve()));
     let url = |port: &Port| format!("https://127.0.0.1:{}", port.number());
@@ -384,16 +388,16 @@ fn members_of_different_authorities_do_not_talk() {
         servers.push(builder.spawn_at(client, peer));
     }
     for server in servers {
-        let said = wait::until(wait::PATIENCE, || {
+        let logged = wait::until(wait::PATIENCE, || {
             let lines = lines(&server.log());
             let failed = lines
                 .iter()
                 .find(|line| text(line, "msg") == "prober detected unhealthy status");
             failed.map(|line| text(line, "error").to_owned())
         });
-        let said = said.unwrap_or_else(|| panic!("{}", server.log()));
-        let why =
+        let logged = logged.unwrap_or_else(|| panic!("{}", server.log()));
+        let expected =
             "tls: failed to verify certificate: x509: certificate signed by unknown authority";
-        assert!(said.starts_with(why), "{said}");
+        assert!(logged.starts_with(expected), "{logged}");
     }
 }

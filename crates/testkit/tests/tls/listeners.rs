@@ -1,4 +1,4 @@
-//! Ports of all kinds, in front of the real client.
+//! All kinds of listeners, tested with etcd's `etcdctl`.
 
 use testkit::interop::{self, Version};
 use testkit::ports::Port;
@@ -7,11 +7,11 @@ use testkit::{Etcdctl, Server, need, own, wait};
 use super::{Pki, lines, text};
 
 fn run(etcdctl: &Etcdctl, flags: &[String], command: &str) -> testkit::Output {
-    let words = flags.iter().map(String::as_str).chain(command.split(' '));
-    etcdctl.run(words)
+    let args = flags.iter().map(String::as_str).chain(command.split(' '));
+    etcdctl.run(args)
 }
 
-/// What client ports say they serve: address, traffic and whether it is secure.
+/// Returns what each client listener logs: its address, its traffic type and whether it uses TLS.
 fn served(server: &Server) -> Vec<(String, String, bool)> {
     let lines = lines(&server.log());
     let mut served: Vec<_> = lines
@@ -48,26 +48,26 @@ fn etcdctl_works_over_tls() {
     let db = server.home().join("copy.db");
     run(&etcdctl, &flags, &format!("snapshot save {}", db.display())).ok();
     assert!(db.metadata().unwrap().len() > 0);
-    let refused = run(
+    let rejected = run(
         &etcdctl,
         &pki.flags(None),
         "--command-timeout=1s --dial-timeout=1s get a",
     );
-    assert_ne!(refused.code, 0);
+    assert_ne!(rejected.code, 0);
 }
 
-/// `http` and `https` at one port, sockets in the file system of both kinds, gRPC and HTTP apart.
+/// `http` and `https` on one port, and Unix sockets with and without TLS.
 #[test]
-fn ports_speak_what_their_urls_say() {
+fn listeners_use_the_protocol_of_their_url() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let real = need!(interop::etcd(Version::V37));
     let pki = Pki::new();
-    for program in [own::etcd(), real] {
+    for binary in [own::etcd(), real] {
         let port = Port::reserve();
         let both = format!("127.0.0.1:{}", port.number());
         let urls = format!("http://{both},https://{both},unix://a.sock,unixs://localhost");
         let server = pki
-            .open(&program)
+            .open(&binary)
             .arg(format!("--listen-client-urls={urls}"))
             .start()
             .unwrap();
@@ -82,7 +82,7 @@ fn ports_speak_what_their_urls_say() {
             .map(|(address, secure)| (address.to_owned(), "grpc+http".to_owned(), secure))
             .collect();
         expected.sort();
-        // They are served one after the other.
+        // The listeners start one after another.
         wait::until(wait::PATIENCE, || {
             (served(&server).len() == 4).then_some(())
         });
@@ -90,7 +90,7 @@ fn ports_speak_what_their_urls_say() {
         let mut etcdctl = server.etcdctl(&etcdctl);
         for url in urls.split(',') {
             etcdctl.endpoint = Some(url.to_owned());
-            // With a CA file, etcdctl speaks TLS to every socket in the file system.
+            // With a CA file, `etcdctl` uses TLS for every Unix socket.
             let flags = if url.starts_with("unix:") {
                 Vec::new()
             } else {
@@ -127,7 +127,7 @@ fn sockets_are_removed_with_the_server_and_replaced_after_a_crash() {
 }
 
 #[test]
-fn grpc_and_http_can_be_apart_and_secure() {
+fn grpc_and_http_can_use_separate_tls_ports() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let pki = Pki::new();
     let http = Port::reserve();
@@ -152,7 +152,7 @@ fn grpc_and_http_can_be_apart_and_secure() {
 }
 
 #[test]
-fn certificates_are_made_where_none_are_given() {
+fn auto_tls_generates_and_reuses_certificates() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let mut server = Server::builder(own::etcd())
         .secure_clients()
@@ -179,7 +179,7 @@ fn processes_can_share_a_port() {
     let line = lines(&first.log_with("configuring socket options"))
         .into_iter()
         .find(|line| text(line, "msg") == "configuring socket options")
-        .expect("it is said");
+        .expect("the line is logged");
     assert_eq!(
         (&line["reuse-address"], &line["reuse-port"]),
         (&true.into(), &true.into())

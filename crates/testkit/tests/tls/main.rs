@@ -1,4 +1,4 @@
-//! TLS on all ports, in front of real clients and beside the real server.
+//! TLS on all ports, tested with etcd's clients and compared with etcd.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -7,7 +7,7 @@ mod gateway;
 mod handshakes;
 mod listeners;
 mod pings;
-mod refusals;
+mod startup_errors;
 mod users;
 
 use std::path::Path;
@@ -16,10 +16,10 @@ use serde_json::Value;
 use testkit::certs::{Authority, Pair};
 use testkit::{Builder, Server};
 
-/// An authority and a server's certificate, in a directory.
+/// A CA and a server certificate in a temporary directory.
 struct Pki {
     dir: tempfile::TempDir,
-    authority: Authority,
+    issuer: Authority,
     ca: String,
     server: Pair,
 }
@@ -27,11 +27,11 @@ struct Pki {
 impl Pki {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let authority = Authority::new("authority");
+        let issuer = Authority::new("authority");
         Self {
-            ca: authority.write(dir.path(), "ca.crt"),
-            server: authority.issue(dir.path(), "server", "server"),
-            authority,
+            ca: issuer.write(dir.path(), "ca.crt"),
+            server: issuer.issue(dir.path(), "server", "server"),
+            issuer,
             dir,
         }
     }
@@ -40,40 +40,40 @@ impl Pki {
         self.dir.path()
     }
 
-    /// A certificate of this authority.
+    /// Issues a certificate from this CA.
     fn issue(&self, name: &str) -> Pair {
-        self.authority.issue(self.path(), name, name)
+        self.issuer.issue(self.path(), name, name)
     }
 
-    /// A server whose client port wants certificates.
-    fn strict(&self, program: &Path) -> Builder {
-        self.open(program)
+    /// Returns a builder for a server that requires client certificates.
+    fn strict(&self, binary: &Path) -> Builder {
+        self.open(binary)
             .arg(format!("--trusted-ca-file={}", self.ca))
             .arg("--client-cert-auth")
     }
 
-    /// A server whose client port speaks TLS with everybody.
-    fn open(&self, program: &Path) -> Builder {
+    /// Returns a builder for a server that uses TLS and accepts any client.
+    fn open(&self, binary: &Path) -> Builder {
         let [cert, key] = self.server.as_server("");
-        Server::builder(program).secure_clients().arg(cert).arg(key)
+        Server::builder(binary).secure_clients().arg(cert).arg(key)
     }
 
-    /// Flags of etcdctl.
-    fn flags(&self, who: Option<&Pair>) -> Vec<String> {
+    /// Returns the `etcdctl` flags that trust this CA and present the certificate `caller`, if any.
+    fn flags(&self, caller: Option<&Pair>) -> Vec<String> {
         let mut flags = vec![format!("--cacert={}", self.ca)];
-        flags.extend(who.map(Pair::as_client).into_iter().flatten());
+        flags.extend(caller.map(Pair::as_client).into_iter().flatten());
         flags
     }
 }
 
-/// The lines of a log that are JSON.
+/// Parses the JSON lines of a log.
 fn lines(log: &str) -> Vec<Value> {
     log.lines()
         .filter_map(|line| serde_json::from_str(line).ok())
         .collect()
 }
 
-/// A field of a line as text.
+/// Returns a string field of a log line, or an empty string.
 fn text<'a>(line: &'a Value, name: &str) -> &'a str {
     line[name].as_str().unwrap_or_default()
 }

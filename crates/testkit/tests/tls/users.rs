@@ -1,4 +1,4 @@
-//! The common name of a certificate as the name of a user: the same commands to ours and to the real server.
+//! Certificate common names as user names, compared with etcd.
 
 use testkit::certs::Pair;
 use testkit::interop::{self, Version};
@@ -6,18 +6,18 @@ use testkit::{Etcdctl, Server, need, own};
 
 use super::Pki;
 
-/// Runs commands as different people; what each of them got, without what differs from run to run.
-fn play(pki: &Pki, server: &Server, etcdctl: &Etcdctl) -> Vec<String> {
+/// Runs commands as different users. Returns each result, with the endpoints masked.
+fn run_commands(pki: &Pki, server: &Server, etcdctl: &Etcdctl) -> Vec<String> {
     let (root, alice) = (pki.issue("root"), pki.issue("alice"));
-    let nobody = pki.authority.issue(pki.path(), "nobody", "");
+    let nameless = pki.issuer.issue(pki.path(), "nobody", "");
     let unknown = pki.issue("unknown");
-    let mut heard = Vec::new();
-    let mut run = |who: &Pair, command: &str| {
-        let mut words = pki.flags(Some(who));
-        words.extend(command.split(' ').map(str::to_owned));
-        let output = etcdctl.run(words);
+    let mut transcript = Vec::new();
+    let mut run = |caller: &Pair, command: &str| {
+        let mut args = pki.flags(Some(caller));
+        args.extend(command.split(' ').map(str::to_owned));
+        let output = etcdctl.run(args);
         let last = output.err().lines().last().unwrap_or_default().to_owned();
-        heard.push(format!("{command}: {} {}{last}", output.code, output.out()));
+        transcript.push(format!("{command}: {} {}{last}", output.code, output.out()));
     };
     for command in [
         "user add root:rp",
@@ -52,9 +52,9 @@ fn play(pki: &Pki, server: &Server, etcdctl: &Etcdctl) -> Vec<String> {
     ] {
         run(&alice, command);
     }
-    for who in [&nobody, &unknown] {
+    for caller in [&nameless, &unknown] {
         for command in ["put a 2", "get a", "lease list", "user list"] {
-            run(who, command);
+            run(caller, command);
         }
     }
     run(&root, "user list");
@@ -64,7 +64,7 @@ fn play(pki: &Pki, server: &Server, etcdctl: &Etcdctl) -> Vec<String> {
     run(&root, "auth disable");
     run(&alice, "put b 4");
     assert!(server.pid().is_some());
-    heard
+    transcript
         .iter()
         .map(|line| {
             line.replace(&server.endpoint(), "SERVER")
@@ -78,35 +78,35 @@ fn common_names_are_users_as_in_etcd() {
     let real = need!(interop::etcd(Version::V37));
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let pki = Pki::new();
-    let mut heard = Vec::new();
-    for program in [own::etcd(), real] {
-        let server = pki.strict(&program).start().unwrap();
-        heard.push(play(&pki, &server, &server.etcdctl(&etcdctl)));
+    let mut transcript = Vec::new();
+    for binary in [own::etcd(), real] {
+        let server = pki.strict(&binary).start().unwrap();
+        transcript.push(run_commands(&pki, &server, &server.etcdctl(&etcdctl)));
     }
-    let [ours, theirs] = heard.try_into().unwrap();
+    let [ours, theirs] = transcript.try_into().unwrap();
     assert_eq!(ours, theirs);
     assert!(ours.iter().any(|line| line.contains("permission denied")));
     assert!(ours.iter().any(|line| line.starts_with("get a: 0 a\n1")));
 }
 
-/// A certificate that only a trusted CA asks for names nobody.
+/// With only `--trusted-ca-file`, a certificate is required but does not identify a user.
 #[test]
-fn without_client_cert_auth_a_common_name_is_nobody() {
+fn common_name_is_ignored_without_client_cert_auth() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let pki = Pki::new();
     let root = pki.issue("root");
-    for program in [Ok(own::etcd()), interop::etcd(Version::V37)] {
-        let program = need!(program);
+    for binary in [Ok(own::etcd()), interop::etcd(Version::V37)] {
+        let binary = need!(binary);
         let server = pki
-            .open(&program)
+            .open(&binary)
             .arg(format!("--trusted-ca-file={}", pki.ca))
             .start()
             .unwrap();
         let etcdctl = server.etcdctl(&etcdctl);
         let run = |command: &str| {
-            let mut words = pki.flags(Some(&root));
-            words.extend(command.split(' ').map(str::to_owned));
-            etcdctl.run(words)
+            let mut args = pki.flags(Some(&root));
+            args.extend(command.split(' ').map(str::to_owned));
+            etcdctl.run(args)
         };
         for command in [
             "user add root:rp",
@@ -115,11 +115,11 @@ fn without_client_cert_auth_a_common_name_is_nobody() {
         ] {
             run(command).ok();
         }
-        let refused = run("put a 1");
+        let rejected = run("put a 1");
         assert!(
-            refused.err().contains("user name is empty"),
+            rejected.err().contains("user name is empty"),
             "{}",
-            refused.err()
+            rejected.err()
         );
         run("--user=root:rp put a 1").ok();
     }

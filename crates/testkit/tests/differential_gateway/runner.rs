@@ -1,16 +1,16 @@
-//! Two servers that are asked the same, and what of an answer must be the same.
+//! Runner that sends the same HTTP requests to two servers and compares the normalized responses.
 
 use std::path::PathBuf;
 
 use testkit::raw_http::{self, Answer, Until};
 use testkit::{Server, own};
 
-/// A request.
+/// One HTTP request.
 #[derive(Clone, Debug)]
 pub struct Step {
     pub method: &'static str,
     pub path: String,
-    /// Complete lines; `{TOKEN}` is the last token the server gave.
+    /// Complete header lines. `{TOKEN}` stands for the last token that the server issued.
     pub headers: String,
     pub body: Vec<u8>,
     pub until: Until,
@@ -42,7 +42,7 @@ impl Step {
     }
 }
 
-/// Steps of many bodies for a path each.
+/// Returns a POST step for each pair of path and body.
 pub fn posts(pairs: &[(&str, &str)]) -> Vec<Step> {
     let post = |(path, body): &(&str, &str)| Step::post(path, *body);
     pairs.iter().map(post).collect()
@@ -54,8 +54,8 @@ struct Side {
 }
 
 impl Side {
-    fn start(program: PathBuf, args: &[&str]) -> Self {
-        let server = Server::builder(program).args(args).start();
+    fn start(binary: PathBuf, args: &[&str]) -> Self {
+        let server = Server::builder(binary).args(args).start();
         let server = server.inspect(Server::wait_storage_version);
         Self {
             server: server.unwrap_or_else(|error| panic!("{error}")),
@@ -63,46 +63,47 @@ impl Side {
         }
     }
 
-    fn play(&mut self, step: &Step) -> String {
+    fn send(&mut self, step: &Step) -> String {
         let headers = step.headers.replace("{TOKEN}", &self.token);
         let request = raw_http::request(step.method, &step.path, &headers, &step.body);
-        let answer = raw_http::exchange(&self.server.endpoint(), &request, step.until);
-        if let Some(token) = between(&answer.text(), "\"token\":\"", "\"") {
+        let response = raw_http::exchange(&self.server.endpoint(), &request, step.until);
+        if let Some(token) = between(&response.text(), "\"token\":\"", "\"") {
             token.clone_into(&mut self.token);
         }
-        normal(&answer)
+        normalize(&response)
     }
 }
 
-/// Plays the steps to two fresh servers started with the same flags, and compares the answers.
-pub fn same(real: PathBuf, args: &[&str], steps: &[Step]) {
-    same_with(real, [args, args], steps);
+/// Sends the steps to fresh Stele and etcd servers with the same flags, and asserts equal
+/// responses.
+pub fn assert_same(real: PathBuf, args: &[&str], steps: &[Step]) {
+    assert_same_with(real, [args, args], steps);
 }
 
-/// [`same`] with flags for ours, and others for theirs.
-pub fn same_with(real: PathBuf, args: [&[&str]; 2], steps: &[Step]) {
+/// Like [`assert_same`], with separate flags for Stele and etcd, in that order.
+pub fn assert_same_with(real: PathBuf, args: [&[&str]; 2], steps: &[Step]) {
     let [our_args, their_args] = args;
     let (ours, theirs) = std::thread::scope(|scope| {
-        let play = |program: PathBuf, args: &[&str]| {
-            let mut side = Side::start(program, args);
-            steps.iter().map(|step| side.play(step)).collect::<Vec<_>>()
+        let run = |binary: PathBuf, args: &[&str]| {
+            let mut side = Side::start(binary, args);
+            steps.iter().map(|step| side.send(step)).collect::<Vec<_>>()
         };
-        let theirs = scope.spawn(move || play(real, their_args));
+        let theirs = scope.spawn(move || run(real, their_args));
         (
-            play(own::etcd(), our_args),
-            theirs.join().expect("real etcd answers"),
+            run(own::etcd(), our_args),
+            theirs.join().expect("etcd responds"),
         )
     });
     let mut differences = Vec::new();
     for ((step, ours), theirs) in steps.iter().zip(&ours).zip(&theirs) {
         let body = String::from_utf8_lossy(&step.body);
         let body: String = body.chars().take(300).collect();
-        let asked = format!("{} {} {:?} {body}", step.method, step.path, step.headers);
+        let request = format!("{} {} {:?} {body}", step.method, step.path, step.headers);
         if std::env::var_os("STELE_SHOW").is_some() {
-            println!("{asked}\n{ours}");
+            println!("{request}\n{ours}");
         }
         if ours != theirs {
-            differences.push(format!("{asked}\n--- ours\n{ours}--- real etcd\n{theirs}"));
+            differences.push(format!("{request}\n--- Stele\n{ours}--- etcd\n{theirs}"));
         }
     }
     println!("{} requests compared", steps.len());
@@ -110,12 +111,12 @@ pub fn same_with(real: PathBuf, args: [&[&str]; 2], steps: &[Step]) {
     differences.truncate(25);
     assert!(
         differences.is_empty(),
-        "{count} answers differ:\n{}",
+        "{count} responses differ:\n{}",
         differences.join("\n")
     );
 }
 
-/// Headers that mean something to clients.
+/// Response headers that matter to clients.
 const HEADERS: [&str; 13] = [
     "access-control-allow-headers",
     "access-control-allow-methods",
@@ -132,28 +133,28 @@ const HEADERS: [&str; 13] = [
     "x-content-type-options",
 ];
 
-/// What must be the same of an answer.
-pub fn normal(answer: &Answer) -> String {
-    let mut lines = vec![answer.status.to_string()];
+/// Returns the parts of a response that must be equal on both servers.
+pub fn normalize(response: &Answer) -> String {
+    let mut lines = vec![response.status.to_string()];
     for name in HEADERS {
-        lines.extend(answer.header(name).map(|value| format!("{name}: {value}")));
+        lines.extend(response.header(name).map(|value| format!("{name}: {value}")));
     }
-    if !answer.ended {
+    if !response.ended {
         lines.push("<goes on>".to_owned());
     }
-    for line in answer.text().lines() {
-        // How a snapshot is cut depends on the size of the file, and a short one is not.
+    for line in response.text().lines() {
+        // The chunking of a snapshot depends on the file size, and a small one has a single chunk.
         let line = masked(line).replace(r#""remaining_bytes":"…","#, "");
         if lines.last() != Some(&line) {
             lines.push(line);
         }
     }
-    let last = answer.text().ends_with('\n');
-    lines.push(if last { "<line ends>\n" } else { "" }.to_owned());
+    let ends_with_newline = response.text().ends_with('\n');
+    lines.push(if ends_with_newline { "<line ends>\n" } else { "" }.to_owned());
     lines.join("\n")
 }
 
-/// Values that may differ between two correct servers.
+/// JSON fields whose values may differ between two correct servers.
 const MASKED: [&str; 10] = [
     "raft_term",
     "raftTerm",
@@ -168,9 +169,9 @@ const MASKED: [&str; 10] = [
 ];
 
 pub fn masked(line: &str) -> String {
-    // Builds of etcd differ in whether they write blanks between members, and which.
-    let mut line = without_blanks(line).replace('\u{a0}', " ");
-    // Of two words for a time that is over, etcd says the one that comes first.
+    // The whitespace between JSON members, spaces or no-break spaces, varies between etcd builds.
+    let mut line = without_spaces(line).replace('\u{a0}', " ");
+    // etcd reports a timeout with one of two messages, depending on a race.
     let reset = "stream terminated by RST_STREAM with error code: CANCEL";
     line = line.replace(reset, "context deadline exceeded");
     for key in MASKED {
@@ -190,7 +191,7 @@ pub fn masked(line: &str) -> String {
     line
 }
 
-fn without_blanks(line: &str) -> String {
+fn without_spaces(line: &str) -> String {
     let mut out = String::new();
     let (mut inside, mut escaped) = (false, false);
     for char in line.chars() {

@@ -1,4 +1,4 @@
-//! Lines that say less than they should, or say it twice.
+//! Edge cases of command lines: empty, ambiguous or duplicated arguments and environment variables.
 
 use std::path::Path;
 use std::process::Command;
@@ -64,26 +64,26 @@ auth enable
 ";
 
 #[test]
-fn odd_lines_are_taken_alike() {
-    super::same("odd", &need!(interop::etcd(Version::V37)), LINES);
+fn edge_cases_match_etcd() {
+    super::assert_same("odd", &need!(interop::etcd(Version::V37)), LINES);
 }
 
 #[test]
-fn every_program_complains_of_a_wrong_level_for_clients() {
-    let said = |program: &Path, argument: &str| {
-        let mut command = Command::new(program);
+fn every_binary_warns_about_invalid_client_debug_level() {
+    let stderr_of = |binary: &Path, argument: &str| {
+        let mut command = Command::new(binary);
         let output = command.env("ETCD_CLIENT_DEBUG", "x").arg(argument).output();
-        let text = output.expect("the program can be run").stderr;
-        let text = String::from_utf8(text).expect("it says what can be read");
-        // The time stands in front.
+        let text = output.expect("the binary can be run").stderr;
+        let text = String::from_utf8(text).expect("the output is UTF-8");
+        // Skip the timestamp.
         text.get(20..).unwrap_or_default().to_owned()
     };
     for (ours, real, argument) in [
         (own::etcd(), interop::etcd(Version::V37), "--version"),
         (own::etcdutl(), interop::etcdutl(Version::V37), "version"),
     ] {
-        let line = said(&ours, argument);
-        assert_eq!(line, said(&need!(real), argument));
+        let line = stderr_of(&ours, argument);
+        assert_eq!(line, stderr_of(&need!(real), argument));
         assert!(line.starts_with("Invalid value"), "{line}");
     }
 }

@@ -1,22 +1,23 @@
-//! Servers that do not start: last words and exit code are the real server's.
+//! Invalid TLS configuration. The fatal message and the exit code are the same as etcd's.
 
 use testkit::interop::{self, Version};
 use testkit::{Builder, Server, need, own, wait};
 
 use super::{Pki, lines, text};
 
-/// How a start ended: exit code, message and cause of the last line.
-fn end(mut server: Server) -> (Option<i32>, String, String) {
+/// Waits for a server to exit. Returns its exit code, and the message and error of its fatal log
+/// line.
+fn startup_failure(mut server: Server) -> (Option<i32>, String, String) {
     let status = server
         .wait_exit(wait::PATIENCE)
-        .unwrap_or_else(|| panic!("it goes on: {}", server.log()));
+        .unwrap_or_else(|| panic!("the server did not exit: {}", server.log()));
     let lines = lines(&server.log());
     let fatal = lines
         .iter()
         .rev()
         .find(|line| text(line, "level") == "fatal");
-    let fatal = fatal.unwrap_or_else(|| panic!("no last words: {}", server.log()));
-    // The paths and ports of two servers differ.
+    let fatal = fatal.unwrap_or_else(|| panic!("no fatal log line: {}", server.log()));
+    // Mask the ports, which differ between the two servers.
     let clean = |part: &str| {
         part.replace(&server.endpoint(), "CLIENT")
             .replace(&server.peer_endpoint(), "PEER")
@@ -28,22 +29,22 @@ fn end(mut server: Server) -> (Option<i32>, String, String) {
     )
 }
 
-type Change = Box<dyn Fn(Builder) -> Builder>;
+type Configure = Box<dyn Fn(Builder) -> Builder>;
 
-/// A server whose client URLs are secure, with flags.
-fn client(flags: &[&str]) -> Change {
+/// Configures `https` client URLs and adds `flags`.
+fn client(flags: &[&str]) -> Configure {
     let flags: Vec<String> = flags.iter().map(ToString::to_string).collect();
     Box::new(move |builder| flags.iter().fold(builder.secure_clients(), Builder::arg))
 }
 
-/// A server whose peer URLs are secure, with flags.
-fn peer(flags: &[&str]) -> Change {
+/// Configures `https` peer URLs and adds `flags`.
+fn peer(flags: &[&str]) -> Configure {
     let flags: Vec<String> = flags.iter().map(ToString::to_string).collect();
     Box::new(move |builder| flags.iter().fold(builder.secure_peers(), Builder::arg))
 }
 
 #[test]
-fn bad_files_and_flags_end_a_start_in_the_same_words() {
+fn invalid_files_and_flags_fail_startup_like_etcd() {
     let real = need!(interop::etcd(Version::V37));
     let pki = Pki::new();
     let garbage = testkit::certs::put(&pki.path().join("garbage"), b"no certificate");
@@ -64,7 +65,7 @@ fn bad_files_and_flags_end_a_start_in_the_same_words() {
             port.number()
         ),
     ];
-    let cases: Vec<Change> = vec![
+    let cases: Vec<Configure> = vec![
         client(&[]),
         client(&[cert]),
         client(&["--cert-file=/nowhere/a.crt", key]),
@@ -96,15 +97,15 @@ fn bad_files_and_flags_end_a_start_in_the_same_words() {
         Box::new(|builder| builder.arg("--listen-metrics-urls=https://127.0.0.1:1")),
         Box::new(|builder| builder.arg("--listen-client-urls=unix://nowhere/a.sock")),
     ];
-    // A few at a time: they all start at once.
-    for some in cases.chunks(6) {
-        let start = |program: &std::path::Path| -> Vec<Server> {
-            let of = |change: &Change| change(Server::builder(program)).spawn();
-            some.iter().map(of).collect()
+    // Run in batches, because all servers of a batch start at once.
+    for batch in cases.chunks(6) {
+        let start = |binary: &std::path::Path| -> Vec<Server> {
+            let spawn = |configure: &Configure| configure(Server::builder(binary)).spawn();
+            batch.iter().map(spawn).collect()
         };
         let (ours, theirs) = (start(&own::etcd()), start(&real));
         for (ours, theirs) in ours.into_iter().zip(theirs) {
-            let (ours, theirs) = (end(ours), end(theirs));
+            let (ours, theirs) = (startup_failure(ours), startup_failure(theirs));
             assert_eq!(ours, theirs);
             assert_eq!(ours.0, Some(1), "{ours:?}");
         }
