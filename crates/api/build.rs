@@ -1,6 +1,6 @@
 //! Compiles our `.proto` files without `protoc`.
 
-// What is built can be built again.
+// Build output can be regenerated, so it needs no crash-safe file operations.
 #![allow(clippy::disallowed_methods)]
 
 use std::error::Error;
@@ -51,7 +51,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// What the files say, without where they say it.
+/// Returns the descriptors without source locations and comments.
 fn without_comments(files: &FileDescriptorSet) -> FileDescriptorSet {
     let mut files = files.clone();
     for file in &mut files.file {
@@ -60,8 +60,8 @@ fn without_comments(files: &FileDescriptorSet) -> FileDescriptorSet {
     files
 }
 
-/// `peerURLs` would become `peer_ur_ls` in Rust. The name on the wire does not exist (numbers do), and the
-/// JSON name is kept.
+/// Renames fields such as `peerURLs`, which would become `peer_ur_ls` in Rust. The wire format uses
+/// only field numbers, and the JSON name is unchanged.
 fn readable_name(field: &mut prost_types::FieldDescriptorProto) {
     let better = match field.name() {
         "peerURLs" => "peer_urls",

@@ -12,7 +12,7 @@ const LIMIT: usize = 1 << 20;
 /// Reads it, whole and in pieces; what comes out must be protobuf, and be the same after a way there and back.
 pub fn run(input: &[u8]) {
     static SCHEMA: OnceLock<Arc<Schema>> = OnceLock::new();
-    let schema = SCHEMA.get_or_init(|| Arc::new(Schema::of_client_api()));
+    let schema = SCHEMA.get_or_init(|| Arc::new(Schema::for_client_api()));
     let Some((which, stream)) = input.split_first() else {
         return;
     };

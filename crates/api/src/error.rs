@@ -1,28 +1,28 @@
-//! The one table of errors that clients see.
+//! The table of client-visible errors.
 
 use tonic::{Code, Status};
 
 macro_rules! table {
     ($($(#[$doc:meta])* $name:ident = $code:ident $text:literal;)*) => {
-        /// An error as a client sees it. Clients recognise these by their **text**; the code is what travels beside
-        /// it. The table is checked against etcd's in the tests of this module.
+        /// A client-visible error. Clients recognise these errors by their **message**, which is
+        /// sent with a gRPC code. The tests of this module check the table against etcd's.
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub enum Error {
             $($(#[$doc])* $name,)*
-            /// Any other error, with its code and its full text.
+            /// Any other error, with its code and full message.
             Other {
-                /// gRPC code on the wire.
+                /// The gRPC code on the wire.
                 code: Code,
-                /// Text on the wire, prefix included if it has one.
+                /// The message on the wire, including any prefix.
                 text: String,
             },
         }
 
         impl Error {
-            /// Every error with a fixed text.
+            /// All errors that have a fixed message.
             pub const ALL: &'static [Self] = &[$(Self::$name,)*];
 
-            /// The code as it travels: two errors and a few raw ones are `Unknown` in etcd, too.
+            /// Returns the gRPC code. Some errors have the code `Unknown`, as they do in etcd.
             pub const fn code(&self) -> Code {
                 match self {
                     $(Self::$name => Code::$code,)*
@@ -30,7 +30,7 @@ macro_rules! table {
                 }
             }
 
-            /// The text as it travels, prefix included.
+            /// Returns the message on the wire, including its prefix.
             pub fn text(&self) -> &str {
                 match self {
                     $(Self::$name => $text,)*
@@ -44,13 +44,14 @@ macro_rules! table {
 table! {
     /// A request, compare or nested operation has an empty key.
     EmptyKey = InvalidArgument "etcdserver: key is not provided";
-    /// The old value or lease is to be kept, but there is no such key; also an empty operation in a txn.
+    /// `ignore_value` or `ignore_lease` is set but the key does not exist, or a txn has an empty
+    /// operation.
     KeyNotFound = InvalidArgument "etcdserver: key not found";
-    /// The old value is to be kept, yet one is given.
+    /// `ignore_value` is set together with a value.
     ValueProvided = InvalidArgument "etcdserver: value is provided";
-    /// The old lease is to be kept, yet one is given.
+    /// `ignore_lease` is set together with a lease.
     LeaseProvided = InvalidArgument "etcdserver: lease is provided";
-    /// A txn is longer than `--max-txn-ops`.
+    /// A txn has more operations than `--max-txn-ops`.
     TooManyOps = InvalidArgument "etcdserver: too many operations in txn request";
     /// A txn would change one key twice.
     DuplicateKey = InvalidArgument "etcdserver: duplicate key given in txn request";
@@ -58,30 +59,30 @@ table! {
     InvalidClientApiVersion = InvalidArgument "etcdserver: invalid client api version";
     /// Unknown sort order or target.
     InvalidSortOption = InvalidArgument "etcdserver: invalid sort option";
-    /// The revision asked for is gone.
+    /// The requested revision has been compacted.
     Compacted = OutOfRange "etcdserver: mvcc: required revision has been compacted";
-    /// The revision asked for does not exist yet.
+    /// The requested revision does not exist yet.
     FutureRev = OutOfRange "etcdserver: mvcc: required revision is a future revision";
-    /// The space quota is used up.
+    /// The space quota is exhausted.
     NoSpace = ResourceExhausted "etcdserver: mvcc: database space exceeded";
 
     /// No such lease.
     LeaseNotFound = NotFound "etcdserver: requested lease not found";
-    /// The wanted lease id is taken.
+    /// The requested lease ID is in use.
     LeaseExist = FailedPrecondition "etcdserver: lease already exists";
-    /// More than 9,000,000,000 seconds.
+    /// The TTL exceeds 9,000,000,000 seconds.
     LeaseTtlTooLarge = OutOfRange "etcdserver: too large lease TTL";
-    /// This member does not time leases, another one does.
+    /// This member is not the primary lessor, which tracks lease expiry.
     NotPrimaryLessor = Unknown "not a primary lessor";
 
-    /// The client ended its watch stream.
+    /// The client canceled its watch stream.
     WatchCanceled = Cancelled "etcdserver: watch canceled";
 
-    /// A member with this id is there already.
+    /// A member with this ID already exists.
     MemberExist = FailedPrecondition "etcdserver: member ID already exist";
-    /// A member with one of these URLs is there already.
+    /// A member with one of these peer URLs already exists.
     PeerUrlExist = FailedPrecondition "etcdserver: Peer URLs already exists";
-    /// The change could cost the quorum. `Unknown` on the wire in all releases.
+    /// The membership change could break the quorum. The code is `Unknown` in all etcd releases.
     MemberNotEnoughStarted = Unknown "etcdserver: re-configuration failed due to not enough started members";
     /// Peer URLs are missing or malformed.
     MemberBadUrls = InvalidArgument "etcdserver: given member URLs are invalid";
@@ -96,101 +97,101 @@ table! {
 
     /// The encoded proposal is longer than `--max-request-bytes`.
     RequestTooLarge = InvalidArgument "etcdserver: request is too large";
-    /// Too many entries wait to be applied. `Unknown` on the wire in all releases.
+    /// Too many entries are waiting to be applied. The code is `Unknown` in all etcd releases.
     TooManyRequests = Unknown "etcdserver: too many requests";
 
     /// Auth cannot be enabled without a user `root`.
     RootUserNotExist = FailedPrecondition "etcdserver: root user does not exist";
     /// Auth cannot be enabled unless `root` has the role `root`.
     RootRoleNotExist = FailedPrecondition "etcdserver: root user does not have root role";
-    /// The user is there already.
+    /// The user already exists.
     UserAlreadyExist = FailedPrecondition "etcdserver: user name already exists";
     /// A user name or the token is missing.
     UserEmpty = InvalidArgument "etcdserver: user name is empty";
     /// No such user.
     UserNotFound = FailedPrecondition "etcdserver: user name not found";
-    /// The role is there already.
+    /// The role already exists.
     RoleAlreadyExist = FailedPrecondition "etcdserver: role name already exists";
     /// No such role.
     RoleNotFound = FailedPrecondition "etcdserver: role name not found";
     /// A role name is missing.
     RoleEmpty = InvalidArgument "etcdserver: role name is empty";
-    /// Wrong name or password.
+    /// The user name or password is wrong.
     AuthFailed = InvalidArgument "etcdserver: authentication failed, invalid user ID or password";
     /// A password was given for a user that has none.
     NoPasswordUser = Unknown "auth: authentication failed, password was given for no password user";
-    /// A grant without permission.
+    /// A grant request contains no permission.
     PermissionNotGiven = InvalidArgument "etcdserver: permission not given";
-    /// The user may not do this.
+    /// The user lacks the required permission.
     PermissionDenied = PermissionDenied "etcdserver: permission denied";
     /// The user does not have the role.
     RoleNotGranted = FailedPrecondition "etcdserver: role is not granted to the user";
     /// The role does not have the permission.
     PermissionNotGranted = FailedPrecondition "etcdserver: permission is not granted to the role";
-    /// Login while auth is off.
+    /// Authentication was attempted while auth is disabled.
     AuthNotEnabled = FailedPrecondition "etcdserver: authentication is not enabled";
     /// Unknown or expired token.
     InvalidAuthToken = Unauthenticated "etcdserver: invalid auth token";
-    /// Would break the root user or role, or a permission with a bad interval.
+    /// The change would break the root user or role, or a permission has an invalid range.
     InvalidAuthMgmt = InvalidArgument "etcdserver: invalid auth management";
-    /// Users or permissions changed since the token was made or the request began.
+    /// Users or permissions have changed since the token was issued or the request began.
     AuthOldRevision = InvalidArgument "etcdserver: revision of auth store is old";
 
     /// There is no leader and the request needs one.
     NoLeader = Unavailable "etcdserver: no leader";
-    /// Only the leader can do this.
+    /// Only the leader can serve this request.
     NotLeader = FailedPrecondition "etcdserver: not leader";
     /// The leader changed while a read waited.
     LeaderChanged = Unavailable "etcdserver: leader changed";
-    /// The cluster's version does not offer this.
+    /// The cluster version does not support this request.
     NotCapable = FailedPrecondition "etcdserver: not capable";
     /// This member is stopping.
     Stopped = Unavailable "etcdserver: server stopped";
-    /// An accepted proposal or a read got no answer in time.
+    /// An accepted proposal or a read did not complete in time.
     Timeout = Unavailable "etcdserver: request timed out";
-    /// The same, and the leader was lost meanwhile.
+    /// The request timed out, and the leader was lost meanwhile.
     TimeoutLeaderFail = Unavailable "etcdserver: request timed out, possibly due to previous leader failure";
-    /// The same, and the connection to the leader was lost meanwhile.
+    /// The request timed out, and the connection to the leader was lost meanwhile.
     TimeoutConnLost = Unavailable "etcdserver: request timed out, possibly due to connection lost";
     /// This member did not catch up in time.
     TimeoutWaitAppliedIndex =
         Unavailable "etcdserver: request timed out, waiting for the applied index took too long";
-    /// Leadership did not move in time.
+    /// The leadership transfer did not complete in time.
     TimeoutLeaderTransfer = Unknown "etcdserver: request timed out, leader transfer took too long";
     /// Too few members are connected for the change.
     Unhealthy = Unavailable "etcdserver: unhealthy cluster";
     /// The corruption alarm is raised.
     Corrupt = DataLoss "etcdserver: corrupt cluster";
-    /// Learners do not serve this.
+    /// Learners do not serve this request.
     NotSupportedForLearner = FailedPrecondition "etcdserver: rpc not supported for learner";
-    /// Leadership cannot move there.
+    /// Leadership cannot be transferred to that member.
     BadLeaderTransferee = FailedPrecondition "etcdserver: bad leader transferee";
-    /// Raft refused the proposal, as during a transfer of leadership.
+    /// Raft dropped the proposal, for example during a leadership transfer.
     ProposalDropped = Unknown "raft proposal dropped";
 
     /// The target version does not parse.
     WrongDowngradeVersionFormat = InvalidArgument "etcdserver: wrong downgrade target version format";
-    /// Only one minor version down is possible.
+    /// A downgrade must target the previous minor version.
     InvalidDowngradeTargetVersion = InvalidArgument "etcdserver: invalid downgrade target version";
     /// The cluster has not decided its version.
     ClusterVersionUnavailable = FailedPrecondition "etcdserver: cluster version not found during downgrade";
-    /// A downgrade is under way.
+    /// A downgrade is in progress.
     DowngradeInProcess = FailedPrecondition "etcdserver: cluster has a downgrade job in progress";
-    /// No downgrade is under way.
+    /// No downgrade is in progress.
     NoInflightDowngrade = FailedPrecondition "etcdserver: no inflight downgrade job";
     /// Unknown downgrade action.
     UnknownMethod = Unknown "etcdserver: unknown method";
 
-    /// The caller gave a proposal up.
+    /// The caller canceled a proposal.
     Canceled = Cancelled "etcdserver: request canceled";
-    /// The caller gave up anything else.
+    /// The caller canceled an operation other than a proposal.
     ContextCanceled = Cancelled "context canceled";
-    /// The caller's time is over, or a proposal found no leader in time.
+    /// The caller's deadline has passed, or a proposal found no leader in time.
     DeadlineExceeded = DeadlineExceeded "context deadline exceeded";
 }
 
 impl Error {
-    /// An error outside the table.
+    /// Creates an error that is not in the table.
     pub fn other(code: Code, text: impl Into<String>) -> Self {
         Self::Other {
             code,
@@ -198,14 +199,14 @@ impl Error {
         }
     }
 
-    /// Finds an error by what a server sent, as Go's client does: by text. The code stays the sender's when the
-    /// text is not in the table.
+    /// Identifies an error by the message of `status`, as Go's client does. An unknown message
+    /// keeps the code of `status`.
     pub fn from_status(status: &Status) -> Self {
         Self::from_text(status.message())
             .unwrap_or_else(|| Self::other(status.code(), status.message()))
     }
 
-    /// Finds an error by its full text.
+    /// Looks up an error by its full message.
     pub fn from_text(text: &str) -> Option<Self> {
         Self::ALL.iter().find(|error| error.text() == text).cloned()
     }
@@ -229,7 +230,7 @@ impl From<Error> for Status {
 mod tests {
     use super::*;
 
-    /// Text after the prefix, code; in the order of etcd's own documentation of its errors.
+    /// Each message without its prefix, and its code, in the order of etcd's error documentation.
     const TABLE: &[(&str, Code)] = &[
         ("key is not provided", Code::InvalidArgument),
         ("key not found", Code::InvalidArgument),
@@ -358,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_with_the_prefix_is_beyond_the_documentation() {
+    fn every_prefixed_error_is_documented() {
         let prefixed = Error::ALL
             .iter()
             .filter(|error| error.text().starts_with("etcdserver: "))
@@ -367,14 +368,14 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_unique() {
+    fn messages_are_unique() {
         let mut texts: Vec<_> = Error::ALL.iter().map(Error::text).collect();
         texts.sort_unstable();
         assert!(texts.windows(2).all(|pair| pair[0] != pair[1]));
     }
 
     #[test]
-    fn foreign_errors_keep_code_and_text() {
+    fn unknown_errors_keep_code_and_message() {
         let status = Status::new(Code::Aborted, "something else");
         assert_eq!(
             Error::from_status(&status),

@@ -1,21 +1,21 @@
-//! Everything that crosses a process boundary in protobuf: messages, gRPC clients and servers, and the table of
-//! errors clients recognise by their text.
+//! Protobuf messages, gRPC clients, and the table of errors that clients recognise by their
+//! message.
 //!
-//! The messages of the client API come from our own `.proto` files; those of raft, WAL and snapshot files are
-//! written by hand in [`raftpb`], [`walpb`] and [`snappb`], because the releases of etcd differ in which zero
-//! fields they write and protobuf's own rules cannot say that.
+//! The client API's messages are generated from this crate's `.proto` files. Those of Raft, the WAL
+//! and snapshot files are defined directly in [`raftpb`], [`walpb`] and [`snappb`], because etcd
+//! releases differ in which zero-valued fields they write, and a `.proto` file cannot express that.
 //!
-//! Three things differ from a plain `prost` tree:
+//! The types differ from plain `prost` output in three ways:
 //!
-//! * a key-value pair inside a message is a [`RawKv`]: the encoded record, shared and never parsed on its way from
-//!   the store to a client. [`mvccpb::KeyValue`] is the parsed form.
-//! * all `bytes` fields are [`bytes::Bytes`].
-//! * the fields `peerURLs` and `clientURLs` are called `peer_urls` and `client_urls` in Rust.
+//! * A key-value pair inside a message is a [`RawKv`]: the encoded record, which is shared and
+//!   never parsed between the store and the client. [`mvccpb::KeyValue`] is the parsed form.
+//! * All `bytes` fields are [`bytes::Bytes`].
+//! * The fields `peerURLs` and `clientURLs` are named `peer_urls` and `client_urls` in Rust.
 //!
-//! **Architecture invariant:** this crate knows no other crate of ours.
+//! **Architecture invariant:** this crate depends on no other crate of the workspace.
 
-mod answers;
-mod deep;
+mod fast_encode;
+mod deep_txn;
 mod error;
 mod kv;
 mod raft;
@@ -23,21 +23,21 @@ mod raw_kv;
 mod request_id;
 mod wal;
 
-pub use answers::{Headers, put_event};
-pub use deep::{TXN_LEVELS, TxnError, decode_internal, decode_txn};
+pub use fast_encode::{Headers, put_event};
+pub use deep_txn::{TXN_LEVELS, TxnError, decode_internal, decode_txn};
 pub use error::Error;
 pub use raw_kv::RawKv;
 pub use request_id::raft_request_id;
 pub use tonic::{Code, Status};
 
-/// The release of etcd that all programs behave as.
+/// The etcd release that all binaries emulate.
 pub const RELEASE: &str = "3.7.4";
 
-/// The `.proto` files as a `google.protobuf.FileDescriptorSet`: all messages with the names of their fields, for who
-/// translates between protobuf and other forms.
+/// The `.proto` files as an encoded `google.protobuf.FileDescriptorSet`, for code that transcodes
+/// between protobuf and other formats.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
-/// Generated code of one package.
+/// Declares a module with the generated code of one protobuf package.
 macro_rules! package {
     ($(#[$doc:meta])* $module:ident, $file:literal $(, $($more:tt)*)?) => {
         $(#[$doc])*
@@ -50,7 +50,8 @@ macro_rules! package {
 }
 
 package!(
-    /// The client API: KV, Watch, Lease, Cluster, Maintenance, Auth; and what travels in the raft log.
+    /// The client API (KV, Watch, Lease, Cluster, Maintenance, Auth), and the requests in the Raft
+    /// log.
     etcdserverpb, "etcdserverpb.rs", pub use crate::wal::Metadata;
 );
 package!(
@@ -62,11 +63,11 @@ package!(
     authpb, "authpb.rs"
 );
 package!(
-    /// Membership as it travels in the raft log since 3.5.
+    /// Membership requests in the Raft log, since etcd 3.5.
     membershippb, "membershippb.rs"
 );
 package!(
-    /// Records of leases, and how members ask each other about them.
+    /// Lease records, and the lease requests that members send to each other.
     leasepb, "leasepb.rs"
 );
 package!(

@@ -1,15 +1,15 @@
 //! Raft messages with the field numbers and enum values of etcd's `raftpb`.
 //!
-//! `required` below means "written even when zero", as etcd 3.5 and 3.6 do (3.7 leaves unset fields out and reads
-//! both). Decoding never demands a field.
+//! In this module, `required` means "written even when zero", as etcd 3.5 and 3.6 do. etcd 3.7
+//! omits unset fields and reads both forms. Decoding never requires a field.
 
 use bytes::Bytes;
 
-/// What a log entry carries.
+/// The type of a log entry's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum EntryType {
-    /// An encoded `InternalRaftRequest`, or nothing: the first entry of a term.
+    /// An encoded `InternalRaftRequest`, or no data in the first entry of a term.
     Normal = 0,
     /// An encoded [`ConfChange`].
     ConfChange = 1,
@@ -17,7 +17,7 @@ pub enum EntryType {
     ConfChangeV2 = 2,
 }
 
-/// One entry of the raft log.
+/// An entry of the Raft log.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Entry {
     /// An [`EntryType`].
@@ -26,21 +26,21 @@ pub struct Entry {
     /// Term of the leader that appended it.
     #[prost(uint64, required, tag = "2")]
     pub term: u64,
-    /// Place in the log, from 1 on.
+    /// Position in the log, starting at 1.
     #[prost(uint64, required, tag = "3")]
     pub index: u64,
-    /// What is proposed; empty for the first entry of a term.
+    /// The proposal; empty in the first entry of a term.
     #[prost(bytes = "bytes", tag = "4")]
     pub data: Bytes,
 }
 
-/// What a member must remember before it answers anyone.
+/// The Raft state that a member must persist before it responds to any message.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct HardState {
     /// Current term.
     #[prost(uint64, required, tag = "1")]
     pub term: u64,
-    /// Who got our vote in it; 0 if nobody.
+    /// The member voted for in this term; 0 if none.
     #[prost(uint64, required, tag = "2")]
     pub vote: u64,
     /// Highest entry known to be committed.
@@ -48,47 +48,48 @@ pub struct HardState {
     pub commit: u64,
 }
 
-/// Who takes part in consensus. The lists are written unpacked and read in both forms.
+/// The membership of the Raft group. The lists are written unpacked and read in both forms.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct ConfState {
-    /// Members that vote.
+    /// The voting members.
     #[prost(uint64, repeated, packed = "false", tag = "1")]
     pub voters: Vec<u64>,
-    /// Members that only listen.
+    /// The non-voting members.
     #[prost(uint64, repeated, packed = "false", tag = "2")]
     pub learners: Vec<u64>,
     /// Old voters of a joint configuration; etcd never has one.
     #[prost(uint64, repeated, packed = "false", tag = "3")]
     pub voters_outgoing: Vec<u64>,
-    /// Learners once the joint configuration ends.
+    /// Members that become learners when the joint configuration is left.
     #[prost(uint64, repeated, packed = "false", tag = "4")]
     pub learners_next: Vec<u64>,
-    /// Whether the joint configuration ends by itself.
+    /// Whether the joint configuration is left automatically.
     #[prost(bool, required, tag = "5")]
     pub auto_leave: bool,
 }
 
-/// Where in the log a snapshot stands.
+/// The log position and membership of a snapshot.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct SnapshotMetadata {
-    /// Members at that point.
+    /// The membership as of the snapshot.
     #[prost(message, required, tag = "1")]
     pub conf_state: ConfState,
-    /// Last entry it contains.
+    /// Index of the last entry in the snapshot.
     #[prost(uint64, required, tag = "2")]
     pub index: u64,
-    /// Term of that entry.
+    /// Term of the last entry in the snapshot.
     #[prost(uint64, required, tag = "3")]
     pub term: u64,
 }
 
-/// A raft snapshot; in etcd `data` is the JSON of the v2 store, the key-value data travel beside it.
+/// A Raft snapshot. In etcd, `data` is the v2 store as JSON, and the key-value database is sent
+/// separately.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Snapshot {
     /// The v2 store.
     #[prost(bytes = "bytes", tag = "1")]
     pub data: Bytes,
-    /// Where it stands.
+    /// The snapshot's log position and membership.
     #[prost(message, required, tag = "2")]
     pub metadata: SnapshotMetadata,
 }
@@ -105,49 +106,49 @@ pub enum MessageType {
     MsgProp = 2,
     /// Entries to append.
     MsgApp = 3,
-    /// Answer to entries.
+    /// The response to `MsgApp`.
     MsgAppResp = 4,
-    /// Asks for a vote.
+    /// A vote request.
     MsgVote = 5,
-    /// A vote.
+    /// The response to `MsgVote`.
     MsgVoteResp = 6,
     /// A snapshot instead of entries.
     MsgSnap = 7,
-    /// The leader lives.
+    /// The leader's heartbeat.
     MsgHeartbeat = 8,
-    /// Answer to a heartbeat.
+    /// The response to `MsgHeartbeat`.
     MsgHeartbeatResp = 9,
     /// Local: a peer cannot be reached.
     MsgUnreachable = 10,
-    /// Local: how the sending of a snapshot ended.
+    /// Local: the outcome of sending a snapshot.
     MsgSnapStatus = 11,
     /// Local: the leader checks its quorum.
     MsgCheckQuorum = 12,
-    /// Asks the leader to step aside.
+    /// A request to transfer leadership.
     MsgTransferLeader = 13,
-    /// Tells the next leader to campaign at once.
+    /// Makes the transferee campaign immediately.
     MsgTimeoutNow = 14,
-    /// Asks the leader for its commit index.
+    /// A request for the leader's read index.
     MsgReadIndex = 15,
-    /// The leader's commit index.
+    /// The response to `MsgReadIndex`.
     MsgReadIndexResp = 16,
-    /// Asks whether a vote could be won.
+    /// A pre-vote request, which tests whether an election could be won.
     MsgPreVote = 17,
-    /// Answer to that.
+    /// The response to `MsgPreVote`.
     MsgPreVoteResp = 18,
-    /// Local to Go's asynchronous storage; never between etcd members.
+    /// Local: an append request of Go's asynchronous storage. Never sent between etcd members.
     MsgStorageAppend = 19,
-    /// As above.
+    /// Local: the response to `MsgStorageAppend`.
     MsgStorageAppendResp = 20,
-    /// As above.
+    /// Local: an apply request of Go's asynchronous storage. Never sent between etcd members.
     MsgStorageApply = 21,
-    /// As above.
+    /// Local: the response to `MsgStorageApply`.
     MsgStorageApplyResp = 22,
     /// Not used by etcd.
     MsgForgetLeader = 23,
 }
 
-/// What members tell each other. Zero fields are left out, as 3.7 does.
+/// A Raft message between members. Zero-valued fields are omitted, as in etcd 3.7.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Message {
     /// A [`MessageType`].
@@ -165,7 +166,7 @@ pub struct Message {
     /// Term of the entry at `index`.
     #[prost(uint64, tag = "5")]
     pub log_term: u64,
-    /// The entry before `entries`, or the last one of the sender.
+    /// The index of the entry before `entries`, or of the sender's last entry.
     #[prost(uint64, tag = "6")]
     pub index: u64,
     /// Entries to append, a proposal, or the context of a read request.
@@ -177,19 +178,19 @@ pub struct Message {
     /// Only with [`MessageType::MsgSnap`]; 3.5 sends an empty one with every message.
     #[prost(message, optional, tag = "9")]
     pub snapshot: Option<Snapshot>,
-    /// The answer is no.
+    /// Whether the request was rejected.
     #[prost(bool, tag = "10")]
     pub reject: bool,
-    /// Where the leader should look for the last common entry.
+    /// The index at which the leader should start searching for the last matching entry.
     #[prost(uint64, tag = "11")]
     pub reject_hint: u64,
-    /// Context of reads, or the text that marks an election by transfer.
+    /// The context of a read request, or the string that marks a leadership transfer election.
     #[prost(bytes = "bytes", tag = "12")]
     pub context: Bytes,
-    /// Since 3.6, local to Go's asynchronous storage.
+    /// Used only by Go's asynchronous storage, since etcd 3.6.
     #[prost(uint64, tag = "13")]
     pub vote: u64,
-    /// As above.
+    /// Used only by Go's asynchronous storage, since etcd 3.6.
     #[prost(message, repeated, tag = "14")]
     pub responses: Vec<Message>,
 }
@@ -200,7 +201,7 @@ pub struct Message {
 pub enum ConfChangeType {
     /// A voter joins, or a learner becomes one.
     AddNode = 0,
-    /// A member leaves for good.
+    /// A member is removed permanently.
     RemoveNode = 1,
     /// The attributes of a member change.
     UpdateNode = 2,
@@ -208,16 +209,16 @@ pub enum ConfChangeType {
     AddLearnerNode = 3,
 }
 
-/// A change of one member, the data of an entry of type [`EntryType::ConfChange`].
+/// A membership change of one member: the data of an [`EntryType::ConfChange`] entry.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct ConfChange {
-    /// Id under which the proposer waits; 0 at bootstrap.
+    /// The request ID that the proposer waits on; 0 at bootstrap.
     #[prost(uint64, required, tag = "1")]
     pub id: u64,
     /// A [`ConfChangeType`].
     #[prost(enumeration = "ConfChangeType", required, tag = "2")]
     pub r#type: i32,
-    /// The member.
+    /// The ID of the affected member.
     #[prost(uint64, required, tag = "3")]
     pub node_id: u64,
     /// JSON of the member; empty for a removal.
@@ -229,11 +230,11 @@ pub struct ConfChange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum ConfChangeTransition {
-    /// As the changes demand.
+    /// Uses a joint configuration only if the changes require one.
     Auto = 0,
-    /// By a joint configuration that ends by itself.
+    /// Uses a joint configuration that is left automatically.
     JointImplicit = 1,
-    /// By a joint configuration that someone must end.
+    /// Uses a joint configuration that the application must leave explicitly.
     JointExplicit = 2,
 }
 
@@ -243,21 +244,21 @@ pub struct ConfChangeSingle {
     /// A [`ConfChangeType`].
     #[prost(enumeration = "ConfChangeType", required, tag = "1")]
     pub r#type: i32,
-    /// The member.
+    /// The ID of the affected member.
     #[prost(uint64, required, tag = "2")]
     pub node_id: u64,
 }
 
-/// Several changes at once; read, never written by etcd.
+/// A batch of membership changes. etcd reads but never writes it.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct ConfChangeV2 {
     /// A [`ConfChangeTransition`].
     #[prost(enumeration = "ConfChangeTransition", required, tag = "1")]
     pub transition: i32,
-    /// The steps.
+    /// The individual changes.
     #[prost(message, repeated, tag = "2")]
     pub changes: Vec<ConfChangeSingle>,
-    /// As in [`ConfChange`].
+    /// Opaque application data, as in [`ConfChange`].
     #[prost(bytes = "bytes", tag = "3")]
     pub context: Bytes,
 }

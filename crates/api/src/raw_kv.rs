@@ -1,4 +1,4 @@
-//! A key-value pair in the form in which it is stored and sent.
+//! Key-value pairs in wire format.
 
 use std::fmt;
 
@@ -19,21 +19,21 @@ const VERSION: u32 = 4;
 const VALUE: u32 = 5;
 const LEASE: u32 = 6;
 
-/// An encoded [`KeyValue`], shared: what the `key` bucket stores is what a client gets, so a pair goes from the
-/// store to the socket without being parsed or copied piece by piece.
+/// A shared, encoded [`KeyValue`]. The `key` bucket stores the same bytes that a client receives,
+/// so a pair passes from the store to the socket without being parsed or re-encoded.
 ///
-/// The accessors parse only what they are asked for. Bytes that are not an encoded pair read as zero and empty,
-/// like absent fields do; [`RawKv::check`] tells the difference.
+/// Each accessor parses only the field that it returns. Malformed bytes read as zero or empty, like
+/// absent fields; [`RawKv::check`] distinguishes the two.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct RawKv(Bytes);
 
 impl RawKv {
-    /// Takes bytes that should be an encoded [`KeyValue`]; they are not looked at.
+    /// Wraps bytes that should be an encoded [`KeyValue`], without validating them.
     pub const fn from_encoded(bytes: Bytes) -> Self {
         Self(bytes)
     }
 
-    /// Encodes a pair from its parts without owning them first.
+    /// Encodes a pair from borrowed parts.
     pub fn encode(
         key: &[u8],
         create: i64,
@@ -55,17 +55,17 @@ impl RawKv {
         Self(buffer.into())
     }
 
-    /// The encoded pair.
+    /// Returns the encoded pair.
     pub const fn encoded(&self) -> &Bytes {
         &self.0
     }
 
-    /// Gives the encoded pair away.
+    /// Converts the pair into its encoding.
     pub fn into_encoded(self) -> Bytes {
         self.0
     }
 
-    /// Whether the bytes are a well-formed message.
+    /// Checks that the bytes are a well-formed message.
     pub fn check(&self) -> Result<(), DecodeError> {
         KeyValue::decode(self.0.clone()).map(drop)
     }
@@ -75,42 +75,42 @@ impl RawKv {
         KeyValue::decode(self.0.clone()).unwrap_or_default()
     }
 
-    /// The key, sharing memory.
+    /// Returns the key, sharing this pair's memory.
     pub fn key(&self) -> Bytes {
         self.bytes_field(KEY)
     }
 
-    /// The value, sharing memory.
+    /// Returns the value, sharing this pair's memory.
     pub fn value(&self) -> Bytes {
         self.bytes_field(VALUE)
     }
 
-    /// The key, borrowed.
+    /// Returns the key as a slice.
     pub fn key_slice(&self) -> &[u8] {
         self.slice_field(KEY)
     }
 
-    /// The value, borrowed.
+    /// Returns the value as a slice.
     pub fn value_slice(&self) -> &[u8] {
         self.slice_field(VALUE)
     }
 
-    /// Revision of the put that brought the key to life; 0 in a tombstone.
+    /// Returns the revision at which the key was created; 0 in a tombstone.
     pub fn create_revision(&self) -> i64 {
         self.number_field(CREATE_REVISION)
     }
 
-    /// Revision of the change this pair describes.
+    /// Returns the revision of the change that this pair describes.
     pub fn mod_revision(&self) -> i64 {
         self.number_field(MOD_REVISION)
     }
 
-    /// Number of puts since the key came to life.
+    /// Returns the number of puts since the key was created.
     pub fn version(&self) -> i64 {
         self.number_field(VERSION)
     }
 
-    /// Lease the key is attached to; 0 means none.
+    /// Returns the ID of the key's lease; 0 means none.
     pub fn lease(&self) -> i64 {
         self.number_field(LEASE)
     }
@@ -135,15 +135,15 @@ impl RawKv {
     }
 }
 
-/// A field's content as it lies in the buffer.
+/// A field's value, borrowed from the buffer.
 enum Field<'a> {
     Number(u64),
     Bytes(&'a [u8]),
     Other,
 }
 
-/// The last occurrence of a field, as protobuf wants it. A pair has six fields at most, and long ones are skipped
-/// by their length.
+/// Returns the last occurrence of a field, as protobuf requires. The scan is cheap: a pair has at
+/// most six fields, and long ones are skipped by their length.
 fn find(mut rest: &[u8], wanted: u32) -> Option<Field<'_>> {
     let mut found = None;
     while !rest.is_empty() {
@@ -173,7 +173,7 @@ fn next_field<'a>(rest: &mut &'a [u8]) -> Option<(u32, Field<'a>)> {
     Some((tag, field))
 }
 
-/// Bytes that [`put_number`] writes.
+/// Returns the number of bytes that [`put_number`] writes.
 fn number_len(number: i64) -> usize {
     if number == 0 {
         0
@@ -182,7 +182,7 @@ fn number_len(number: i64) -> usize {
     }
 }
 
-/// Bytes that [`put_bytes`] writes.
+/// Returns the number of bytes that [`put_bytes`] writes.
 fn bytes_len(bytes: &[u8]) -> usize {
     if bytes.is_empty() {
         0
@@ -250,8 +250,8 @@ impl Message for RawKv {
         self.0 = Bytes::new();
     }
 
-    /// Appends the field in wire form. Decoding a canonical message thus gives the same bytes again; a repeated
-    /// field stays repeated, and the accessors take its last value.
+    /// Appends the field in wire format, so decoding a canonical message reproduces its bytes. A
+    /// duplicate field is kept, and the accessors return its last value.
     fn merge_field(
         &mut self,
         tag: u32,
@@ -266,7 +266,7 @@ impl Message for RawKv {
         };
         prost::encoding::check_wire_type(expected, wire)?;
         let number = decode_varint(buffer)?;
-        // Owned alone while a message is being decoded, so this does not copy.
+        // The buffer is uniquely owned during decoding, so this does not copy.
         let mut own = std::mem::take(&mut self.0)
             .try_into_mut()
             .unwrap_or_else(|shared| BytesMut::from(&shared[..]));
@@ -282,14 +282,15 @@ impl Message for RawKv {
     }
 }
 
-/// Moves `length` bytes over; refuses lengths beyond what is there before reserving anything.
+/// Moves `length` bytes from `buffer` to `own`. Rejects a length beyond the input before
+/// allocating.
 fn take_bytes(buffer: &mut impl Buf, length: u64, own: &mut BytesMut) -> Result<(), DecodeError> {
     match usize::try_from(length) {
         Ok(length) if length <= buffer.remaining() => {
             own.put(buffer.take(length));
             Ok(())
         }
-        // Let prost word the error: a length-delimited field that ends early.
+        // Obtain the error of `prost` for a truncated length-delimited field.
         _ => Bytes::decode(&[0x0a_u8, 0x7f][..]).map(drop),
     }
 }

@@ -1,4 +1,4 @@
-//! The id of a proposal, without decoding the proposal.
+//! Extraction of a proposal's request ID without decoding the proposal.
 
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
@@ -6,11 +6,11 @@ const LEGACY_ID: u32 = 1;
 const HEADER: u32 = 100;
 const HEADER_ID: u32 = 1;
 
-/// The id under which the proposer of an encoded `InternalRaftRequest` waits: its own `ID` when set, as old
-/// members do, otherwise the one in its header.
+/// Returns the request ID of an encoded `InternalRaftRequest`, on which its proposer waits: the
+/// top-level `ID` if it is set, as by old members, and otherwise the ID in the header.
 ///
-/// `None` if there is none, or if `data` is not a well-formed message (the v2 requests of old logs, for one).
-/// Reads keys and lengths only; the request itself is skipped.
+/// Returns `None` if there is no ID or `data` is malformed, as the v2 requests of old logs are.
+/// Only tags and lengths are read; the request itself is skipped.
 pub fn raft_request_id(data: &[u8]) -> Option<u64> {
     let mut legacy = 0;
     let mut header = 0;
@@ -31,7 +31,8 @@ pub fn raft_request_id(data: &[u8]) -> Option<u64> {
     [legacy, header].into_iter().find(|id| *id != 0)
 }
 
-/// The id inside an encoded request header, 0 if it has none; `None` if the header is malformed.
+/// Returns the ID in an encoded request header, 0 if it has none, or `None` if the header is
+/// malformed.
 fn header_id(mut rest: &[u8]) -> Option<u64> {
     let mut id = 0;
     while !rest.is_empty() {
@@ -85,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn published_attributes_of_a_member_are_found_by_their_observed_bytes() {
+    fn finds_id_in_observed_cluster_version_request() {
         let bytes = [
             0xa2, 0x06, 0x02, 0x08, 0x07, 0xa2, 0x51, 0x07, 0x0a, 0x05, b'3', b'.', b'7', b'.',
             b'0',

@@ -18,27 +18,27 @@ pub struct Record {
     pub data: Bytes,
 }
 
-/// Says that a snapshot of the state up to here exists.
+/// Records that a snapshot exists up to this log position.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Snapshot {
-    /// Last entry the snapshot contains.
+    /// Index of the last entry in the snapshot.
     #[prost(uint64, required, tag = "1")]
     pub index: u64,
-    /// Term of that entry.
+    /// Term of the last entry in the snapshot.
     #[prost(uint64, required, tag = "2")]
     pub term: u64,
-    /// Members at that point; absent in logs of 3.4 and at the start of a log.
+    /// The membership as of the snapshot; absent in logs of etcd 3.4 and at the start of a log.
     #[prost(message, optional, tag = "3")]
     pub conf_state: Option<ConfState>,
 }
 
-/// First record of every WAL: whose log it is.
+/// The metadata record at the start of a WAL, which identifies its owner.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct Metadata {
-    /// The member.
+    /// The member ID.
     #[prost(uint64, required, tag = "1")]
     pub node_id: u64,
-    /// Its cluster.
+    /// The cluster ID.
     #[prost(uint64, required, tag = "2")]
     pub cluster_id: u64,
 }

@@ -1,4 +1,4 @@
-//! What comes to a client port or a metrics port, and who answers it: gRPC or the endpoints.
+//! Request routing for the client and metrics ports: gRPC or the HTTP endpoints.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,23 +7,23 @@ use http::{Request, Version, header};
 use net::{Handler, Incoming, Prepared};
 use service::Frontend;
 
-use crate::grpc::{Answer, ResponseBody, Services};
+use crate::grpc::{ResponseFuture, ResponseBody, Services};
 use crate::http::{Endpoints, Filter, Gateway, reply};
 
-/// A client listener: gRPC over HTTP/2, the endpoints over HTTP/1. Either may be absent
-/// (`--listen-client-http-urls`).
+/// The handler of a client listener: gRPC over HTTP/2, and the endpoints over HTTP/1. Either may be
+/// absent (`--listen-client-http-urls`).
 #[derive(Debug)]
 pub struct ClientHandler<F> {
     services: Option<Arc<Services<F>>>,
     endpoints: Option<Arc<Endpoints<F>>>,
-    /// The JSON form of gRPC, where the endpoints are.
+    /// The JSON gateway, which is served with the endpoints.
     gateway: Option<Arc<Gateway<F>>>,
     filter: Arc<Filter>,
     remote: Option<SocketAddr>,
 }
 
 impl<F: Frontend> ClientHandler<F> {
-    /// Serves gRPC, endpoints or both.
+    /// Creates a handler for gRPC, the endpoints or both.
     pub fn new(
         services: Option<Arc<Services<F>>>,
         endpoints: Option<Arc<Endpoints<F>>>,
@@ -38,7 +38,7 @@ impl<F: Frontend> ClientHandler<F> {
         }
     }
 
-    /// Serves a gateway beside the endpoints.
+    /// Serves the JSON gateway in addition to the endpoints.
     pub fn with_gateway(self, gateway: Option<Arc<Gateway<F>>>) -> Self {
         Self { gateway, ..self }
     }
@@ -63,7 +63,7 @@ impl<F: Frontend> Handler for ClientHandler<F> {
         self.remote = Some(remote);
     }
 
-    fn handle(&self, request: Request<Incoming>) -> Answer {
+    fn handle(&self, request: Request<Incoming>) -> ResponseFuture {
         match (&self.services, &self.endpoints) {
             (Some(services), None) => Arc::clone(services).call(request, self.remote),
             (Some(services), _) if is_grpc(&request) => {
@@ -72,7 +72,7 @@ impl<F: Frontend> Handler for ClientHandler<F> {
             (_, Some(endpoints)) => {
                 let (endpoints, filter) = (Arc::clone(endpoints), Arc::clone(&self.filter));
                 let gateway = self.gateway.clone();
-                Box::pin(async move { endpoints.client(request, &filter, gateway).await })
+                Box::pin(async move { endpoints.handle_client(request, &filter, gateway).await })
             }
             (None, None) => Box::pin(std::future::ready(reply::not_found())),
         }
@@ -91,7 +91,8 @@ impl<F: Frontend> Handler for ClientHandler<F> {
     }
 }
 
-/// Whether a request is for gRPC: over TLS, the endpoints speak HTTP/2 as well.
+/// Returns whether a request is a gRPC call. Over TLS the endpoints also use HTTP/2, so the content
+/// type decides.
 pub fn is_grpc<B>(request: &Request<B>) -> bool {
     const NAME: &[u8] = b"application/grpc";
     if request.version() != Version::HTTP_2 || net::secured(request).is_none() {
@@ -101,12 +102,12 @@ pub fn is_grpc<B>(request: &Request<B>) -> bool {
     name.is_some_and(|name| name.as_bytes().windows(NAME.len()).any(|part| part == NAME))
 }
 
-/// A metrics listener: metrics and health, without the rules for browsers.
+/// The handler of a metrics listener: metrics and health, without CORS or host checks.
 #[derive(Debug)]
 pub struct MetricsHandler<F>(Arc<Endpoints<F>>);
 
 impl<F: Frontend> MetricsHandler<F> {
-    /// Serves some of the endpoints.
+    /// Creates a handler for the metrics and health endpoints.
     pub const fn new(endpoints: Arc<Endpoints<F>>) -> Self {
         Self(endpoints)
     }
@@ -121,8 +122,8 @@ impl<F> Clone for MetricsHandler<F> {
 impl<F: Frontend> Handler for MetricsHandler<F> {
     type Body = ResponseBody;
 
-    fn handle(&self, request: Request<Incoming>) -> Answer {
+    fn handle(&self, request: Request<Incoming>) -> ResponseFuture {
         let endpoints = Arc::clone(&self.0);
-        Box::pin(async move { endpoints.scraper(&request).await })
+        Box::pin(async move { endpoints.handle_metrics_port(&request).await })
     }
 }

@@ -1,10 +1,12 @@
-//! The client API: gRPC services, and beside them health, versions, metrics, profiles and the JSON gateway over HTTP.
+//! Client API: the gRPC services, and the HTTP endpoints for health, version, metrics, profiles and
+//! the JSON gateway.
 //!
-//! A member is known only through [`service::Frontend`], so that everything here runs in front of a fake, too.
+//! The member is accessed only through [`service::Frontend`], so this crate can be tested against a
+//! fake.
 //!
-//! Architecture invariant: nothing here knows raft, files or threads.
+//! Architecture invariant: this crate is independent of Raft, files and threads.
 
-// Calls have deadlines and are measured.
+// Deadlines and latency metrics need the real clock.
 #![allow(clippy::disallowed_methods)]
 
 pub mod grpc;

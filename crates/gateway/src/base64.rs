@@ -1,11 +1,11 @@
-//! Base64 as the gateway reads it: standard or for URLs, padded or not, line breaks anywhere.
+//! Lenient Base64: standard or URL-safe alphabet, optional padding, line breaks anywhere.
 
 use base64::Engine as _;
 use base64::alphabet::{Alphabet, STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
 const fn engine(alphabet: &Alphabet, padding: DecodePaddingMode) -> GeneralPurpose {
-    // Bits beyond the last byte are not looked at.
+    // Trailing bits after the last byte are ignored.
     let config = GeneralPurposeConfig::new()
         .with_decode_allow_trailing_bits(true)
         .with_decode_padding_mode(padding);
@@ -16,21 +16,21 @@ const PADDED: [GeneralPurpose; 2] = [
     engine(&STANDARD, DecodePaddingMode::RequireCanonical),
     engine(&URL_SAFE, DecodePaddingMode::RequireCanonical),
 ];
-const BARE: [GeneralPurpose; 2] = [
+const UNPADDED: [GeneralPurpose; 2] = [
     engine(&STANDARD, DecodePaddingMode::RequireNone),
     engine(&URL_SAFE, DecodePaddingMode::RequireNone),
 ];
 
-/// The bytes behind a text; `None` if it is not Base64.
+/// Decodes Base64. Returns `None` if `text` is invalid.
 ///
-/// One `-` or `_` makes it the alphabet for URLs. Padding must be there when the length of the text (line breaks
-/// counted) is a multiple of four, and must not otherwise.
+/// Any `-` or `_` selects the URL-safe alphabet. Canonical padding is required if the length of
+/// `text`, including line breaks, is a multiple of four, and padding is forbidden otherwise.
 pub fn decode(text: &str) -> Option<Vec<u8>> {
     let alphabet = usize::from(text.contains(['-', '_']));
     let engines = if text.len().is_multiple_of(4) {
         &PADDED
     } else {
-        &BARE
+        &UNPADDED
     };
     let engine = &engines[alphabet];
     if text.contains(['\r', '\n']) {
@@ -40,7 +40,7 @@ pub fn decode(text: &str) -> Option<Vec<u8>> {
     engine.decode(text).ok()
 }
 
-/// Appends the standard form, padded.
+/// Appends the padded standard encoding of `bytes`.
 pub fn encode(bytes: &[u8], out: &mut String) {
     PADDED[0].encode_string(bytes, out);
 }
@@ -49,9 +49,9 @@ pub fn encode(bytes: &[u8], out: &mut String) {
 mod tests {
     use super::*;
 
-    /// What etcd 3.7.3 answered.
+    /// The expected results are those of etcd 3.7.3.
     #[test]
-    fn texts_are_read_as_etcd_reads_them() {
+    fn decodes_like_etcd() {
         let good: [(&str, &[u8]); 12] = [
             ("", b""),
             ("Zm9v", b"foo"),

@@ -1,4 +1,4 @@
-//! From JSON to the encoded form, as protobuf's JSON mapping wants it and with etcd's leniency.
+//! JSON to encoded protobuf, following the protobuf JSON mapping with etcd's leniency.
 
 use prost::encoding::{WireType, encode_key, encode_varint};
 
@@ -7,11 +7,11 @@ use crate::number;
 use crate::schema::{Field, Kind, MessageId, Schema};
 use crate::tokens::{self, Token, Tokens, number_length};
 
-/// Messages inside one another that are read: room for more transactions in transactions than `--max-txn-ops` lets
-/// through by default.
+/// Maximum message nesting depth. It allows more nested transactions than the default
+/// `--max-txn-ops` does.
 const MAX_DEPTH: usize = 400;
 
-/// Why a JSON value is not a message.
+/// A JSON value does not match the message type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("proto: {0}")]
 pub struct DecodeError(String);
@@ -29,8 +29,9 @@ impl DecodeError {
 impl Schema {
     /// Encodes the message that a JSON value describes.
     ///
-    /// Names may be as in the `.proto` files or in camel case; unknown ones are passed over, as are unknown names of
-    /// enum values. `json` is one well-formed value, as [`crate::Splitter`] gives them; what is not ends in an error.
+    /// Field names may be as in the `.proto` files or in camel case. Unknown fields and unknown
+    /// enum value names are ignored. `json` should be one well-formed value, as [`crate::Splitter`]
+    /// returns them; malformed input yields an error.
     pub fn decode(&self, message: MessageId, json: &[u8]) -> Result<Vec<u8>, DecodeError> {
         let mut decoder = Decoder {
             schema: self,
@@ -70,12 +71,12 @@ impl Decoder<'_> {
                 tokens::Kind::Text(name) => name,
                 _ => return Err(self.tokens.unexpected(&token)),
             };
-            let Some(field) = message.named(name) else {
+            let Some(field) = message.field_by_name(name) else {
                 self.skip()?;
                 continue;
             };
             if seen.contains(&field.number) {
-                return Err(self.about(&token, "duplicate field ", ""));
+                return Err(self.token_error(&token, "duplicate field ", ""));
             }
             seen.push(field.number);
             if self.tokens.peek()?.kind == tokens::Kind::Null {
@@ -85,7 +86,7 @@ impl Decoder<'_> {
             if let Some(oneof) = &field.oneof {
                 if set.contains(&&**oneof) {
                     let set = format!(", oneof {oneof} is already set");
-                    return Err(self.about(&token, "error parsing ", &set));
+                    return Err(self.token_error(&token, "error parsing ", &set));
                 }
                 set.push(oneof);
             }
@@ -93,14 +94,14 @@ impl Decoder<'_> {
         }
     }
 
-    fn about(&self, token: &Token<'_>, before: &str, after: &str) -> DecodeError {
+    fn token_error(&self, token: &Token<'_>, before: &str, after: &str) -> DecodeError {
         let raw = String::from_utf8_lossy(token.raw);
         self.tokens.error(token, &format!("{before}{raw}{after}"))
     }
 
     fn field(&mut self, field: &Field) -> Result<(), DecodeError> {
         if !field.repeated {
-            // In a oneof, a zero says which one it is.
+            // In a oneof, even a zero value is written, because it selects the variant.
             return self.value(field, field.oneof.is_some());
         }
         let open = self.tokens.next()?;
@@ -114,8 +115,8 @@ impl Decoder<'_> {
         Ok(())
     }
 
-    /// One value of a field; a zero is only written when `zeros` says so.
-    fn value(&mut self, field: &Field, zeros: bool) -> Result<(), DecodeError> {
+    /// Encodes one value of a field. A zero value is written only if `write_zero` is set.
+    fn value(&mut self, field: &Field, write_zero: bool) -> Result<(), DecodeError> {
         match field.kind {
             Kind::Message(id) => {
                 encode_key(field.number, WireType::LengthDelimited, &mut self.out);
@@ -133,7 +134,7 @@ impl Decoder<'_> {
                 let Some(bytes) = text_value(field.kind, &token) else {
                     return Err(self.invalid(field, &token));
                 };
-                if zeros || !bytes.is_empty() {
+                if write_zero || !bytes.is_empty() {
                     encode_key(field.number, WireType::LengthDelimited, &mut self.out);
                     encode_varint(bytes.len() as u64, &mut self.out);
                     self.out.extend_from_slice(&bytes);
@@ -147,7 +148,7 @@ impl Decoder<'_> {
             | Kind::Enum(_) => {
                 let token = self.tokens.next()?;
                 match self.varint(field.kind, &token) {
-                    Varint::Value(value) if zeros || value != 0 => {
+                    Varint::Value(value) if write_zero || value != 0 => {
                         encode_key(field.number, WireType::Varint, &mut self.out);
                         encode_varint(value, &mut self.out);
                     }
@@ -165,7 +166,7 @@ impl Decoder<'_> {
             field.kind.name(),
             field.json_name
         );
-        self.about(token, &before, "")
+        self.token_error(token, &before, "")
     }
 
     fn varint(&self, kind: Kind, token: &Token<'_>) -> Varint {
@@ -183,7 +184,7 @@ impl Decoder<'_> {
             }
             (Kind::Uint32, Is::Number) => int(token.raw, 0, u32::MAX.into()),
             (Kind::Int64 | Kind::Uint64 | Kind::Int32 | Kind::Uint32, Is::Text(text)) => {
-                match number_in(text) {
+                match leading_number(text) {
                     Some(raw) => self.varint(kind, &token.with(Is::Number, raw)),
                     None => Varint::Invalid,
                 }
@@ -192,7 +193,7 @@ impl Decoder<'_> {
         }
     }
 
-    /// Passes over a value of any kind.
+    /// Skips a value of any type.
     fn skip(&mut self) -> Result<(), DecodeError> {
         let mut open = 0_usize;
         loop {
@@ -210,10 +211,10 @@ impl Decoder<'_> {
     }
 }
 
-/// A number, true or false, or the value of an enum.
+/// The result of converting a token to an integer, boolean or enum value.
 enum Varint {
     Value(u64),
-    /// The name of an enum's value that nobody knows.
+    /// An unknown enum value name.
     Ignored,
     Invalid,
 }
@@ -230,15 +231,15 @@ fn text_value<'t>(kind: Kind, token: &'t Token<'_>) -> Option<std::borrow::Cow<'
 
 fn int(raw: &[u8], min: i128, max: i128) -> Varint {
     let text = std::str::from_utf8(raw).unwrap_or_default();
-    match number::whole(text) {
+    match number::parse_integer(text) {
         Some(value) if (min..=max).contains(&value) => Varint::Value(value as u64),
         _ => Varint::Invalid,
     }
 }
 
-/// The number at the front of a text, which must not have blanks around it. As in etcd, what comes behind it does
-/// not matter unless it makes it another number.
-fn number_in(text: &str) -> Option<&[u8]> {
+/// Returns the number at the start of a string, which must have no surrounding whitespace. As in
+/// etcd, trailing characters are ignored unless they continue the number token.
+fn leading_number(text: &str) -> Option<&[u8]> {
     if text.trim() != text {
         return None;
     }
@@ -246,7 +247,7 @@ fn number_in(text: &str) -> Option<&[u8]> {
     is_number(number).then_some(number.as_bytes())
 }
 
-/// Whether a text is a JSON number and nothing else.
+/// Returns whether `text` is exactly one JSON number.
 fn is_number(text: &str) -> bool {
     let text = text.strip_prefix('-').unwrap_or(text);
     let (mantissa, exponent) = match text.split_once(['e', 'E']) {
@@ -274,7 +275,7 @@ mod tests {
     use crate::Splitter;
 
     fn encode(name: &str, json: &str) -> Result<Vec<u8>, String> {
-        let schema = Schema::of_client_api();
+        let schema = Schema::for_client_api();
         let id = schema.message(name).unwrap();
         schema
             .decode(id, json.as_bytes())
@@ -287,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_in_all_their_forms() {
+    fn accepts_all_request_spellings() {
         let expected = pb::RangeRequest {
             key: "foo".into(),
             range_end: "fop".into(),
@@ -306,7 +307,7 @@ mod tests {
         for form in forms {
             assert_eq!(range(form).unwrap(), expected, "{form}");
         }
-        // Zeros are not written.
+        // Zero values are not written.
         assert_eq!(
             encode(
                 "etcdserverpb.RangeRequest",
@@ -317,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_in_messages() {
+    fn decodes_nested_messages() {
         let json = r#"{"compare":[{"key":"YQ==","target":"CREATE","create_revision":"0"}],
             "success":[{"request_put":{"key":"YQ==","lease":-1}},{"requestTxn":{"failure":[{"request_range":{}}]}}]}"#;
         let bytes = encode("etcdserverpb.TxnRequest", json).unwrap();
@@ -362,9 +363,9 @@ mod tests {
         assert!(!add.is_learner, "the name is isLearner in both forms");
     }
 
-    /// What etcd 3.7.3 answered.
+    /// The expected messages are those of etcd 3.7.3.
     #[test]
-    fn errors_are_in_protobufs_words() {
+    fn error_messages_match_protojson() {
         let of_range = [
             (
                 "null",
@@ -457,7 +458,7 @@ mod tests {
                 "{json}"
             );
         }
-        let bad = Schema::of_client_api();
+        let bad = Schema::for_client_api();
         let id = bad.message("etcdserverpb.RangeRequest").unwrap();
         let error = bad.decode(id, b"{\"key\":\"\xff\"}").unwrap_err();
         assert_eq!(
@@ -483,10 +484,10 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever comes, the answer is a message or an error.
+        /// Any input yields a message or an error.
         #[test]
         fn nothing_panics(text in proptest::collection::vec(any::<u8>(), 0..40)) {
-            let schema = Schema::of_client_api();
+            let schema = Schema::for_client_api();
             for message in ["etcdserverpb.TxnRequest", "etcdserverpb.WatchRequest"] {
                 let id = schema.message(message).unwrap();
                 let _ = schema.decode(id, &text);
@@ -494,12 +495,12 @@ mod tests {
         }
 
         #[test]
-        fn what_is_accepted_can_be_decoded(
+        fn accepted_input_yields_valid_protobuf(
             text in r#"\{("(key|limit|success|compare|request_range|sort_order|lease|version)":([{\[]|"[A-Za-z0-9=\\u]{0,4}"|[0-9e.\-]{1,3}|null|true)[}\]]{0,2},?){0,4}\}"#
         ) {
             let mut splitter = Splitter::new(1000);
             if let Ok(Some(value)) = splitter.next(&mut text.as_bytes()) {
-                let schema = Schema::of_client_api();
+                let schema = Schema::for_client_api();
                 let id = schema.message("etcdserverpb.TxnRequest").unwrap();
                 if let Ok(bytes) = schema.decode(id, &value) {
                     prop_assert!(pb::TxnRequest::decode(&*bytes).is_ok());

@@ -1,10 +1,10 @@
-//! Errors as clients of the gateway see them.
+//! JSON error bodies and HTTP statuses.
 
 use std::fmt::Write as _;
 
 use crate::render::push_string;
 
-/// HTTP status for a gRPC code.
+/// Returns the HTTP status for a gRPC code.
 pub const fn http_status(code: i32) -> u16 {
     match code {
         0 => 200,
@@ -22,7 +22,7 @@ pub const fn http_status(code: i32) -> u16 {
     }
 }
 
-/// The body of an error: `{"code":5,"message":"…"}`.
+/// Returns the body of an error response: `{"code":5,"message":"…"}`.
 pub fn error_body(code: i32, message: &str) -> String {
     let mut out = String::from("{");
     if code != 0 {
@@ -41,12 +41,12 @@ pub fn error_body(code: i32, message: &str) -> String {
     out
 }
 
-/// An error in a stream, without the line's end: `{"error":{"code":14,"message":"…"}}`.
+/// Returns an error line of a stream, without the newline: `{"error":{"code":14,"message":"…"}}`.
 pub fn stream_error(code: i32, message: &str) -> String {
     format!("{{\"error\":{}}}", error_body(code, message))
 }
 
-/// [`http_status`] of the gateways before etcd 3.6.
+/// Like [`http_status`], for gateways before etcd 3.6.
 pub const fn legacy_http_status(code: i32) -> u16 {
     match code {
         1 => 408,
@@ -54,14 +54,14 @@ pub const fn legacy_http_status(code: i32) -> u16 {
     }
 }
 
-/// [`error_body`] of the gateways before etcd 3.6.
+/// Like [`error_body`], in the format from before etcd 3.6.
 pub fn legacy_error_body(code: i32, message: &str) -> String {
     let mut text = String::new();
     push_string(message, &mut text);
     format!("{{\"error\":{text},\"code\":{code},\"message\":{text}}}")
 }
 
-/// [`stream_error`] of the gateways before etcd 3.6; `reason` is the phrase of the HTTP status.
+/// Like [`stream_error`], in the format from before etcd 3.6. `reason` is the HTTP reason phrase.
 pub fn legacy_stream_error(code: i32, message: &str, reason: &str) -> String {
     let mut text = String::new();
     push_string(message, &mut text);
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_of_both_generations() {
+    fn formats_current_and_legacy_errors() {
         assert_eq!(
             error_body(3, "a \"b\""),
             r#"{"code":3,"message":"a \"b\""}"#

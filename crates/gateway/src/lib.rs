@@ -1,15 +1,16 @@
-//! The JSON form of the client API: what the requests and answers of a gateway look like.
+//! JSON transcoding for the client API.
 //!
-//! Everything here is about bytes: which method a path names ([`route`]), where a JSON value ends in a stream
-//! ([`Splitter`]), a JSON value as an encoded protobuf message ([`Schema::decode`]) and the way back ([`Renderer`]),
-//! errors as clients see them ([`error_body`], [`http_status`]). The forms and the texts of errors are those of
-//! etcd 3.7; `docs/reference/json-api.md` describes them.
+//! This crate works only on bytes. It maps paths to methods ([`route`]), splits a stream into JSON
+//! values ([`Splitter`]), converts JSON to encoded protobuf ([`Schema::decode`]) and back
+//! ([`Renderer`]), and formats errors ([`error_body`], [`http_status`]). Formats and error messages
+//! match etcd 3.7; `docs/reference/json-api.md` describes them.
 //!
-//! Messages go from JSON to their encoded form and back without ever being a Rust value: a table made of the
-//! `.proto` files says what the fields are called.
+//! Messages are converted directly, without building Rust values. A schema derived from the
+//! `.proto` files supplies the field names.
 //!
-//! **Architecture invariant:** this crate knows no server, no HTTP library and no clock. Whatever bytes it gets,
-//! it answers with bytes or an error; depth and size of what it keeps are bounded by its input.
+//! **Architecture invariant:** this crate is independent of the server, HTTP libraries and clocks.
+//! Any input yields either output or an error, and the depth and size of its state are bounded by
+//! the input.
 
 mod base64;
 mod decode;

@@ -1,10 +1,11 @@
-//! Integers in JSON: numbers of any form, as long as they are whole.
+//! Integer parsing for JSON numbers in any notation.
 
-/// Digits of the longest integers there are.
+/// Number of digits in the largest 64-bit integer.
 const MAX_DIGITS: usize = 20;
 
-/// The integer a valid JSON number stands for (`5`, `5.0`, `0.5e1`); `None` if it is not whole or too large.
-pub fn whole(text: &str) -> Option<i128> {
+/// Returns the integer value of a valid JSON number (`5`, `5.0`, `0.5e1`), or `None` if it is
+/// fractional or too large.
+pub fn parse_integer(text: &str) -> Option<i128> {
     let (negative, text) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
         None => (false, text),
@@ -25,14 +26,15 @@ pub fn whole(text: &str) -> Option<i128> {
     Some(if negative { -value } else { value })
 }
 
-/// The digits with the point moved; `None` if some are left behind it or there are too many.
+/// Shifts the decimal point by `exponent`. Returns `None` if a fraction remains or there are too
+/// many digits.
 fn shifted(before: &str, after: &str, exponent: i32) -> Option<String> {
     let moved = exponent.unsigned_abs() as usize;
     if exponent < 0 {
-        // No digit but zeros may be left behind the point.
+        // Only zeros may end up after the decimal point.
         let (kept, cut) = before.split_at_checked(before.len().checked_sub(moved)?)?;
-        let whole = after.is_empty() && cut.bytes().all(|digit| digit == b'0');
-        return (whole && !kept.is_empty() && kept.len() <= MAX_DIGITS).then(|| kept.to_owned());
+        let is_integer = after.is_empty() && cut.bytes().all(|digit| digit == b'0');
+        return (is_integer && !kept.is_empty() && kept.len() <= MAX_DIGITS).then(|| kept.to_owned());
     }
     if after.len() > moved || before.len().saturating_add(moved) > MAX_DIGITS {
         return None;
@@ -43,11 +45,11 @@ fn shifted(before: &str, after: &str, exponent: i32) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::whole;
+    use super::parse_integer;
 
-    /// What etcd 3.7.3 took for an int64 and what not.
+    /// The cases are what etcd 3.7.3 accepts and rejects as an int64.
     #[test]
-    fn numbers_are_read_as_etcd_reads_them() {
+    fn parses_numbers_like_etcd() {
         let good = [
             ("5", 5),
             ("5.0", 5),
@@ -66,7 +68,7 @@ mod tests {
             ("92233720368547758070e-1", i64::MAX.into()),
         ];
         for (text, value) in good {
-            assert_eq!(whole(text), Some(value), "{text}");
+            assert_eq!(parse_integer(text), Some(value), "{text}");
         }
         for text in [
             "5.5",
@@ -77,10 +79,10 @@ mod tests {
             "0.5",
             "1e-99",
         ] {
-            assert_eq!(whole(text), None, "{text}");
+            assert_eq!(parse_integer(text), None, "{text}");
         }
-        // Other bounds are the caller's.
-        assert_eq!(whole("9223372036854775808"), Some(1 << 63));
-        assert_eq!(whole("99999999999999999999999999999999999999999999"), None);
+        // The caller checks the bounds of the field's type.
+        assert_eq!(parse_integer("9223372036854775808"), Some(1 << 63));
+        assert_eq!(parse_integer("99999999999999999999999999999999999999999999"), None);
     }
 }

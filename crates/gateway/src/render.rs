@@ -1,33 +1,34 @@
-//! From the encoded form to JSON, as etcd 3.7 writes it: one line, names as in the `.proto` files, fields in the order
-//! of their numbers, 64-bit integers in quotes, zeros left out.
+//! Encoded protobuf to JSON, as etcd 3.7 writes it: one line, names as in the `.proto` files,
+//! fields in number order, 64-bit integers in quotes, and zero values omitted.
 
 use std::sync::Arc;
 
 use crate::base64;
 use crate::schema::{Field, Kind, MessageId, Schema};
 
-/// What is not an encoded message of its type.
+/// The input is not a valid encoding of the message type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a message is malformed")]
 pub struct Malformed;
 
-/// Messages inside one another that are written. No answer is deeper: what is read is not.
+/// Maximum message nesting depth. It covers the deepest transaction that the default
+/// `--max-txn-ops` allows.
 const MAX_DEPTH: usize = 300;
 
-/// Writes a message piece by piece, as its encoded form arrives. Keeps at most one field of it.
+/// Renders a message incrementally as its encoding arrives, buffering at most one field.
 ///
-/// Relies on what our encoder does: fields come by their numbers and zeros do not come at all.
+/// It relies on the server's encoder writing fields in number order and omitting zero values.
 #[derive(Debug)]
 pub struct Renderer {
     schema: Arc<Schema>,
     message: MessageId,
     object: Object,
-    /// The beginning of a field whose end has not arrived.
+    /// The received prefix of an incomplete field.
     rest: Vec<u8>,
 }
 
 impl Renderer {
-    /// For one message.
+    /// Creates a renderer for one message.
     pub const fn new(schema: Arc<Schema>, message: MessageId) -> Self {
         Self {
             schema,
@@ -37,7 +38,7 @@ impl Renderer {
         }
     }
 
-    /// All of a message at once.
+    /// Renders a complete message.
     pub fn whole(
         schema: &Arc<Schema>,
         message: MessageId,
@@ -49,7 +50,7 @@ impl Renderer {
         renderer.finish(out)
     }
 
-    /// Writes the fields that are complete with these bytes.
+    /// Consumes `encoded` and renders every field that is now complete.
     pub fn push(&mut self, encoded: &[u8], out: &mut String) -> Result<(), Malformed> {
         let mut rest = std::mem::take(&mut self.rest);
         let bytes = if rest.is_empty() {
@@ -68,7 +69,7 @@ impl Renderer {
         Ok(())
     }
 
-    /// Writes the end; all of the message must have been pushed.
+    /// Closes the JSON object. The whole message must have been pushed.
     pub fn finish(mut self, out: &mut String) -> Result<(), Malformed> {
         if !self.rest.is_empty() {
             return Err(Malformed);
@@ -78,20 +79,20 @@ impl Renderer {
     }
 }
 
-/// A value on the wire.
+/// A field value in wire format.
 #[derive(Clone, Copy, Debug)]
 enum Value<'a> {
     Varint(u64),
     Bytes(&'a [u8]),
-    /// Of fixed width; no field of ours has it.
+    /// A fixed-width value, which no field of the API uses.
     Other,
 }
 
-/// A field's number, its value, and what comes behind it.
-type Read<'a> = (u32, Value<'a>, &'a [u8]);
+/// A field's number, its value, and the remaining input.
+type ParsedField<'a> = (u32, Value<'a>, &'a [u8]);
 
-/// The field at the front and what comes behind it; `None` if it is not all here.
-fn read_field(bytes: &[u8]) -> Result<Option<Read<'_>>, Malformed> {
+/// Reads the first field. Returns `None` if it is incomplete.
+fn read_field(bytes: &[u8]) -> Result<Option<ParsedField<'_>>, Malformed> {
     let Some((key, rest)) = read_varint(bytes)? else {
         return Ok(None);
     };
@@ -128,11 +129,11 @@ fn read_varint(bytes: &[u8]) -> Result<Option<(u64, &[u8])>, Malformed> {
     }
 }
 
-/// An object that is being written.
+/// The state of a JSON object that is being written.
 #[derive(Debug)]
 struct Object {
     opened: bool,
-    /// The list that is being written.
+    /// The number of the repeated field whose array is open.
     list: Option<u32>,
 }
 
@@ -163,7 +164,7 @@ impl Object {
         out: &mut String,
         depth: usize,
     ) -> Result<(), Malformed> {
-        let Some(field) = schema.messages[message.0].numbered(number) else {
+        let Some(field) = schema.messages[message.0].field_by_number(number) else {
             return Ok(());
         };
         if self.list == Some(number) {
@@ -242,7 +243,7 @@ fn message(
     Ok(())
 }
 
-/// A string with its quotes. Only what must be escaped is: quotes, backslashes, control characters.
+/// Appends a quoted string, escaping only quotes, backslashes and control characters.
 pub fn push_string(text: &str, out: &mut String) {
     use std::fmt::Write as _;
     out.push('"');
@@ -275,7 +276,7 @@ mod tests {
     use super::*;
 
     fn json(name: &str, message: &impl prost::Message) -> String {
-        let schema = Arc::new(Schema::of_client_api());
+        let schema = Arc::new(Schema::for_client_api());
         let id = schema.message(name).unwrap();
         let mut out = String::new();
         Renderer::whole(&schema, id, &message.encode_to_vec(), &mut out).unwrap();
@@ -305,7 +306,7 @@ mod tests {
     );
 
     #[test]
-    fn answers_as_etcd_writes_them() {
+    fn renders_responses_like_etcd() {
         assert_eq!(json("etcdserverpb.RangeResponse", &list()), LIST);
         assert_eq!(
             json("etcdserverpb.RangeResponse", &pb::RangeResponse::default()),
@@ -355,18 +356,18 @@ mod tests {
     }
 
     #[test]
-    fn pieces_make_the_whole() {
-        let schema = Arc::new(Schema::of_client_api());
+    fn chunked_input_renders_identically() {
+        let schema = Arc::new(Schema::for_client_api());
         let id = schema.message("etcdserverpb.RangeResponse").unwrap();
         let encoded = list().encode_to_vec();
         for size in 1..encoded.len() {
             let mut renderer = Renderer::new(Arc::clone(&schema), id);
             let mut out = String::new();
-            for piece in encoded.chunks(size) {
-                renderer.push(piece, &mut out).unwrap();
+            for chunk in encoded.chunks(size) {
+                renderer.push(chunk, &mut out).unwrap();
             }
             renderer.finish(&mut out).unwrap();
-            assert_eq!(out, LIST, "pieces of {size}");
+            assert_eq!(out, LIST, "chunks of {size}");
         }
         let mut cut = Renderer::new(Arc::clone(&schema), id);
         cut.push(&encoded[..encoded.len() - 1], &mut String::new())
@@ -377,17 +378,17 @@ mod tests {
     proptest! {
         #[test]
         fn nothing_panics(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
-            let schema = Arc::new(Schema::of_client_api());
+            let schema = Arc::new(Schema::for_client_api());
             let id = schema.message("etcdserverpb.TxnResponse").unwrap();
             let _ = Renderer::whole(&schema, id, &bytes, &mut String::new());
         }
 
-        /// What is read and written again means the same.
+        /// Rendering a message and decoding the JSON yields the same message.
         #[test]
-        fn there_and_back(key in "[a-z]{0,4}", value in proptest::collection::vec(any::<u8>(), 0..9), lease in any::<i64>(), prev_kv in any::<bool>()) {
+        fn round_trips(key in "[a-z]{0,4}", value in proptest::collection::vec(any::<u8>(), 0..9), lease in any::<i64>(), prev_kv in any::<bool>()) {
             let put = pb::PutRequest { key: key.into(), value: value.into(), lease, prev_kv, ..Default::default() };
             let text = json("etcdserverpb.PutRequest", &put);
-            let schema = Schema::of_client_api();
+            let schema = Schema::for_client_api();
             let id = schema.message("etcdserverpb.PutRequest").unwrap();
             let bytes = schema.decode(id, text.as_bytes()).unwrap();
             prop_assert_eq!(pb::PutRequest::decode(&*bytes).unwrap(), put);

@@ -1,15 +1,15 @@
-//! Which method a path names.
+//! Route table: maps paths to gRPC methods.
 
-/// A path below `/v3/` and what it stands for.
+/// A path under `/v3/` and the method that it calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// As `kv/range`.
+    /// The path without the prefix, such as `kv/range`.
     pub path: &'static str,
-    /// As `/etcdserverpb.KV/Range`.
+    /// The full method name, such as `/etcdserverpb.KV/Range`.
     pub method: &'static str,
-    /// Full name of the request.
+    /// The full name of the request message.
     pub request: &'static str,
-    /// Full name of an answer.
+    /// The full name of the response message.
     pub response: &'static str,
 }
 
@@ -95,7 +95,7 @@ routes! {
     }
 }
 
-/// The route of a path below `/v3/`.
+/// Returns the route for a path relative to `/v3/`.
 pub fn route(path: &str) -> Option<&'static Route> {
     ROUTES.iter().find(|route| route.path == path)
 }
@@ -106,8 +106,8 @@ mod tests {
     use crate::Schema;
 
     #[test]
-    fn every_route_has_its_messages_and_its_own_path() {
-        let schema = Schema::of_client_api();
+    fn routes_have_known_messages_and_unique_paths() {
+        let schema = Schema::for_client_api();
         assert_eq!(ROUTES.len(), 51);
         for known in ROUTES {
             assert!(schema.message(known.request).is_some(), "{}", known.request);

@@ -1,4 +1,4 @@
-//! What there is to know about messages, from the descriptors of the `.proto` files.
+//! Message schema, built from the descriptors of the `.proto` files.
 
 use std::collections::HashMap;
 
@@ -6,7 +6,7 @@ use prost::Message as _;
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 
-/// Names a message of a [`Schema`].
+/// Identifies a message type in a [`Schema`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MessageId(pub(crate) usize);
 
@@ -18,12 +18,12 @@ pub struct Schema {
     by_name: HashMap<String, MessageId>,
 }
 
-/// A message.
+/// A message type.
 #[derive(Debug, Default)]
 pub(crate) struct Message {
-    /// By number.
+    /// The fields, sorted by number.
     pub fields: Vec<Field>,
-    /// Fields by every name JSON may use.
+    /// Maps every accepted JSON name to an index into `fields`.
     names: HashMap<String, usize>,
 }
 
@@ -31,17 +31,17 @@ pub(crate) struct Message {
 #[derive(Debug)]
 pub(crate) struct Field {
     pub number: u32,
-    /// As in the `.proto` file; what answers use.
+    /// The name in the `.proto` file, which responses use.
     pub name: String,
-    /// In camel case; what errors use.
+    /// The camel case name, which error messages use.
     pub json_name: String,
     pub kind: Kind,
     pub repeated: bool,
-    /// Full name of the oneof it belongs to.
+    /// The full name of the containing oneof, if any.
     pub oneof: Option<String>,
 }
 
-/// What the values of a field are.
+/// The type of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Bool,
@@ -55,48 +55,48 @@ pub(crate) enum Kind {
     Message(MessageId),
 }
 
-/// An enum.
+/// An enum type.
 #[derive(Debug)]
 pub(crate) struct Enum {
     pub values: Vec<(String, i32)>,
 }
 
 impl Schema {
-    /// The messages of the client API.
+    /// Builds the schema of the client API.
     ///
     /// # Panics
-    /// When the descriptors compiled into the program are not what the build wrote.
-    pub fn of_client_api() -> Self {
-        let files = FileDescriptorSet::decode(api::DESCRIPTORS).expect("the build encoded them");
+    /// If the descriptors embedded in the binary are invalid.
+    pub fn for_client_api() -> Self {
+        let files = FileDescriptorSet::decode(api::DESCRIPTORS).expect("the embedded descriptors are valid");
         Self::new(&files)
     }
 
-    /// The message of this full name, as `etcdserverpb.RangeRequest`.
+    /// Looks up a message by its full name, such as `etcdserverpb.RangeRequest`.
     pub fn message(&self, name: &str) -> Option<MessageId> {
         self.by_name.get(name).copied()
     }
 
     fn new(files: &FileDescriptorSet) -> Self {
-        let mut found = Found::default();
+        let mut descriptor = Descriptors::default();
         for file in &files.file {
-            found.file(file.package(), &file.message_type, &file.enum_type);
+            descriptor.collect(file.package(), &file.message_type, &file.enum_type);
         }
-        let by_name: HashMap<String, MessageId> = (found.messages.iter().enumerate())
+        let by_name: HashMap<String, MessageId> = (descriptor.messages.iter().enumerate())
             .map(|(at, (name, _))| (name.clone(), MessageId(at)))
             .collect();
-        let enums: HashMap<String, usize> = (found.enums.iter().enumerate())
+        let enums: HashMap<String, usize> = (descriptor.enums.iter().enumerate())
             .map(|(at, (name, _))| (name.clone(), at))
             .collect();
-        let messages = found
+        let messages = descriptor
             .messages
             .iter()
             .map(|(name, message)| Message::new(name, message, &by_name, &enums));
         Self {
             messages: messages.collect(),
-            enums: found
+            enums: descriptor
                 .enums
                 .iter()
-                .map(|(_, found)| Enum::new(found))
+                .map(|(_, descriptor)| Enum::new(descriptor))
                 .collect(),
             by_name,
         }
@@ -105,25 +105,25 @@ impl Schema {
 
 /// Descriptors with their full names.
 #[derive(Default)]
-struct Found<'a> {
+struct Descriptors<'a> {
     messages: Vec<(String, &'a DescriptorProto)>,
     enums: Vec<(String, &'a EnumDescriptorProto)>,
 }
 
-impl<'a> Found<'a> {
-    fn file(
+impl<'a> Descriptors<'a> {
+    fn collect(
         &mut self,
         scope: &str,
         messages: &'a [DescriptorProto],
         enums: &'a [EnumDescriptorProto],
     ) {
-        for found in enums {
+        for descriptor in enums {
             self.enums
-                .push((format!("{scope}.{}", found.name()), found));
+                .push((format!("{scope}.{}", descriptor.name()), descriptor));
         }
         for message in messages {
             let name = format!("{scope}.{}", message.name());
-            self.file(&name, &message.nested_type, &message.enum_type);
+            self.collect(&name, &message.nested_type, &message.enum_type);
             self.messages.push((name, message));
         }
     }
@@ -155,7 +155,7 @@ impl Message {
             })
             .collect();
         fields.sort_by_key(|field| field.number);
-        // Where a name in camel case is another field's own name, camel case wins.
+        // If a camel case name equals another field's `.proto` name, the camel case name wins.
         let own = fields
             .iter()
             .enumerate()
@@ -168,13 +168,13 @@ impl Message {
         Self { fields, names }
     }
 
-    /// The field JSON means by this name.
-    pub fn named(&self, name: &str) -> Option<&Field> {
+    /// Looks up a field by either of its JSON names.
+    pub fn field_by_name(&self, name: &str) -> Option<&Field> {
         self.names.get(name).map(|at| &self.fields[*at])
     }
 
-    /// The field with this number.
-    pub fn numbered(&self, number: u32) -> Option<&Field> {
+    /// Looks up a field by number.
+    pub fn field_by_number(&self, number: u32) -> Option<&Field> {
         let at = self
             .fields
             .binary_search_by_key(&number, |field| field.number);
@@ -182,7 +182,7 @@ impl Message {
     }
 }
 
-/// The kind of a field; `None` for kinds the client API does not use.
+/// Returns the type of a field, or `None` for types that the client API does not use.
 fn kind(
     field: &FieldDescriptorProto,
     messages: &HashMap<String, MessageId>,
@@ -204,7 +204,7 @@ fn kind(
 }
 
 impl Kind {
-    /// As errors call it.
+    /// Returns the type's name in error messages.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Bool => "bool",
@@ -221,8 +221,8 @@ impl Kind {
 }
 
 impl Enum {
-    fn new(found: &EnumDescriptorProto) -> Self {
-        let values = found.value.iter();
+    fn new(descriptor: &EnumDescriptorProto) -> Self {
+        let values = descriptor.value.iter();
         Self {
             values: values
                 .map(|value| (value.name().to_owned(), value.number()))
@@ -251,18 +251,18 @@ mod tests {
 
     #[test]
     fn fields_are_found_under_both_names() {
-        let schema = Schema::of_client_api();
+        let schema = Schema::for_client_api();
         let range = schema.message("etcdserverpb.RangeRequest").unwrap();
         let range = &schema.messages[range.0];
-        assert_eq!(range.named("range_end").unwrap().number, 2);
-        assert_eq!(range.named("rangeEnd").unwrap().number, 2);
-        assert!(range.named("RangeEnd").is_none());
-        assert_eq!(range.numbered(13).unwrap().name, "max_create_revision");
+        assert_eq!(range.field_by_name("range_end").unwrap().number, 2);
+        assert_eq!(range.field_by_name("rangeEnd").unwrap().number, 2);
+        assert!(range.field_by_name("RangeEnd").is_none());
+        assert_eq!(range.field_by_number(13).unwrap().name, "max_create_revision");
         let add = schema.message("etcdserverpb.MemberAddRequest").unwrap();
-        let add = schema.messages[add.0].named("peerURLs").unwrap();
+        let add = schema.messages[add.0].field_by_name("peerURLs").unwrap();
         assert_eq!((add.number, add.repeated), (1, true));
         let op = schema.message("etcdserverpb.RequestOp").unwrap();
-        let put = schema.messages[op.0].named("requestPut").unwrap();
+        let put = schema.messages[op.0].field_by_name("requestPut").unwrap();
         assert_eq!(put.oneof.as_deref(), Some("etcdserverpb.RequestOp.request"));
     }
 }

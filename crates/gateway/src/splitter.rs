@@ -1,39 +1,40 @@
-//! Cuts a stream of bytes into JSON values, with the words of Go's `encoding/json` for what is none.
+//! JSON stream splitter. Its syntax errors match those of Go's `encoding/json`.
 
-/// Objects and arrays inside one another.
+/// Maximum nesting depth of objects and arrays.
 const MAX_DEPTH: usize = 10_000;
 
-/// Why a stream has no next value.
+/// An error that prevents reading the next value of a stream.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SplitError {
-    /// A byte that no JSON value has there.
+    /// A byte that is invalid at its position.
     #[error("invalid character {} {context}", quoted(*.byte))]
     Syntax {
-        /// The byte.
+        /// The offending byte.
         byte: u8,
-        /// Where it stands.
+        /// A description of the position, in Go's wording.
         context: String,
     },
     /// The stream ends inside a value.
     #[error("unexpected EOF")]
     UnexpectedEnd,
-    /// The value has more bytes than are kept.
+    /// The value exceeds the size limit.
     #[error("the value is longer than {0} bytes")]
     TooLong(usize),
 }
 
-/// Cuts a stream into values. Keeps the bytes of one value that is not complete yet, up to a limit.
+/// Splits a byte stream into JSON values, buffering one incomplete value up to a size limit.
 ///
-/// Objects and arrays are complete with their last byte, other values with the byte behind them.
+/// Objects and arrays are complete at their last byte, and other values at the byte that follows
+/// them.
 #[derive(Debug)]
 pub struct Splitter {
     state: State,
-    inside: Vec<Inside>,
+    stack: Vec<Container>,
     value: Vec<u8>,
     limit: usize,
 }
 
-/// What the next byte is part of.
+/// The scanner state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// Before a value.
@@ -48,7 +49,7 @@ enum State {
     After,
     Text,
     Escape,
-    /// So many digits of `\u` are missing.
+    /// Inside a `\u` escape, with the number of digits still missing.
     Hex(u8),
     Minus,
     Zero,
@@ -64,79 +65,79 @@ enum State {
 
 /// The part of a container that is being read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Inside {
+enum Container {
     Key,
     Value,
     Array,
 }
 
-/// What a byte did.
+/// The effect of scanning one byte.
 enum Step {
-    /// It is part of the value or a blank.
+    /// The byte is part of the value, or whitespace.
     More,
-    /// It is the last one of the value.
+    /// The byte is the last one of the value.
     Last,
-    /// The value ended before it.
-    Behind,
+    /// The value ended before this byte.
+    Past,
 }
 
 impl Splitter {
-    /// For values of up to `limit` bytes.
+    /// Creates a splitter for values of at most `limit` bytes.
     pub const fn new(limit: usize) -> Self {
         Self {
             state: State::Value,
-            inside: Vec::new(),
+            stack: Vec::new(),
             value: Vec::new(),
             limit,
         }
     }
 
-    /// How many bytes are kept of a value that is not complete.
-    pub const fn kept(&self) -> usize {
+    /// Returns the number of buffered bytes of the incomplete value.
+    pub const fn buffered_bytes(&self) -> usize {
         self.value.len()
     }
 
-    /// Reads on until a value is complete, and takes what it has read off the front of `input`. After an error
-    /// nothing more is to be had.
+    /// Consumes `input` until a value is complete, and advances `input` past the consumed bytes.
+    /// The splitter must not be used after an error.
     pub fn next(&mut self, input: &mut &[u8]) -> Result<Option<Vec<u8>>, SplitError> {
         let all = *input;
-        // Where the part of the value begins that is in `input`.
+        // The offset in `input` at which the value starts.
         let mut start = 0;
         for (at, &byte) in all.iter().enumerate() {
-            if self.is_before() && is_blank(byte) {
+            if self.is_between_values() && is_whitespace(byte) {
                 start = at + 1;
                 continue;
             }
             let end = match self.step(byte)? {
                 Step::More => continue,
                 Step::Last => at + 1,
-                Step::Behind => at,
+                Step::Past => at,
             };
             *input = &all[end..];
             return self.take(&all[start..end]).map(Some);
         }
         *input = &[];
-        self.keep(&all[start..])?;
+        self.buffer(&all[start..])?;
         Ok(None)
     }
 
-    /// The end of the stream: the last value if one ends there.
+    /// Signals the end of the stream. Returns the last value if it ends there.
     pub fn end(&mut self) -> Result<Option<Vec<u8>>, SplitError> {
-        if self.is_before() {
+        if self.is_between_values() {
             return Ok(None);
         }
         match self.step(b' ') {
-            Ok(Step::Behind) => self.take(&[]).map(Some),
+            Ok(Step::Past) => self.take(&[]).map(Some),
             _ => Err(SplitError::UnexpectedEnd),
         }
     }
 
-    /// Whether no byte of the next value was read.
-    fn is_before(&self) -> bool {
-        self.state == State::Value && self.inside.is_empty() && self.value.is_empty()
+    /// Returns whether no byte of the next value has been read.
+    fn is_between_values(&self) -> bool {
+        self.state == State::Value && self.stack.is_empty() && self.value.is_empty()
     }
 
-    fn keep(&mut self, bytes: &[u8]) -> Result<(), SplitError> {
+    fn buffer(&mut self, bytes: &[u8]) -> Result<(), SplitError> {
         if self.value.len() + bytes.len() > self.limit {
             return Err(SplitError::TooLong(self.limit));
         }
@@ -145,35 +146,35 @@ impl Splitter {
     }
 
     fn take(&mut self, rest: &[u8]) -> Result<Vec<u8>, SplitError> {
-        self.keep(rest)?;
+        self.buffer(rest)?;
         self.state = State::Value;
         Ok(std::mem::take(&mut self.value))
     }
 
     fn step(&mut self, byte: u8) -> Result<Step, SplitError> {
         self.state = match (self.state, byte) {
-            (State::Value | State::FirstItem | State::FirstKey | State::Key, b) if is_blank(b) => {
+            (State::Value | State::FirstItem | State::FirstKey | State::Key, b) if is_whitespace(b) => {
                 return Ok(Step::More);
             }
             (State::FirstItem, b']') | (State::FirstKey, b'}') => return Ok(self.close()),
             (State::FirstKey | State::Key, b'"') => State::Text,
             (State::FirstKey | State::Key, _) => {
-                return Err(wrong(byte, "looking for beginning of object key string"));
+                return Err(syntax_error(byte, "looking for beginning of object key string"));
             }
             (State::Value | State::FirstItem, _) => self.begin(byte)?,
             (State::After, _) => return self.after(byte),
             (State::Text, b'"') => State::After,
             (State::Text, b'\\') => State::Escape,
-            (State::Text, 0..0x20) => return Err(wrong(byte, "in string literal")),
+            (State::Text, 0..0x20) => return Err(syntax_error(byte, "in string literal")),
             (State::Text, _)
             | (State::Escape, b'b' | b'f' | b'n' | b'r' | b't' | b'\\' | b'/' | b'"') => {
                 State::Text
             }
             (State::Escape, b'u') => State::Hex(4),
-            (State::Escape, _) => return Err(wrong(byte, "in string escape code")),
+            (State::Escape, _) => return Err(syntax_error(byte, "in string escape code")),
             (State::Hex(1), b) if b.is_ascii_hexdigit() => State::Text,
             (State::Hex(missing), b) if b.is_ascii_hexdigit() => State::Hex(missing - 1),
-            (State::Hex(_), _) => return Err(wrong(byte, "in \\u hexadecimal character escape")),
+            (State::Hex(_), _) => return Err(syntax_error(byte, "in \\u hexadecimal character escape")),
             (State::Literal(word, seen), _) => literal(word, seen, byte)?,
             (number, _) => match in_number(number, byte)? {
                 Some(state) => state,
@@ -183,11 +184,11 @@ impl Splitter {
         Ok(Step::More)
     }
 
-    /// The first byte of a value.
+    /// Handles the first byte of a value.
     fn begin(&mut self, byte: u8) -> Result<State, SplitError> {
         Ok(match byte {
-            b'{' => self.open(byte, Inside::Key, State::FirstKey)?,
-            b'[' => self.open(byte, Inside::Array, State::FirstItem)?,
+            b'{' => self.open(byte, Container::Key, State::FirstKey)?,
+            b'[' => self.open(byte, Container::Array, State::FirstItem)?,
             b'"' => State::Text,
             b'-' => State::Minus,
             b'0' => State::Zero,
@@ -195,51 +196,51 @@ impl Splitter {
             b't' => State::Literal("true", 1),
             b'f' => State::Literal("false", 1),
             b'n' => State::Literal("null", 1),
-            _ => return Err(wrong(byte, "looking for beginning of value")),
+            _ => return Err(syntax_error(byte, "looking for beginning of value")),
         })
     }
 
-    fn open(&mut self, byte: u8, inside: Inside, state: State) -> Result<State, SplitError> {
-        if self.inside.len() == MAX_DEPTH {
-            return Err(wrong(byte, "exceeded max depth"));
+    fn open(&mut self, byte: u8, container: Container, state: State) -> Result<State, SplitError> {
+        if self.stack.len() == MAX_DEPTH {
+            return Err(syntax_error(byte, "exceeded max depth"));
         }
-        self.inside.push(inside);
+        self.stack.push(container);
         Ok(state)
     }
 
     fn close(&mut self) -> Step {
-        self.inside.pop();
+        self.stack.pop();
         self.state = State::After;
-        if self.inside.is_empty() {
+        if self.stack.is_empty() {
             Step::Last
         } else {
             Step::More
         }
     }
 
-    /// A byte behind a value or key.
+    /// Handles a byte that follows a value or key.
     fn after(&mut self, byte: u8) -> Result<Step, SplitError> {
-        let Some(inside) = self.inside.last_mut() else {
-            return Ok(Step::Behind);
+        let Some(container) = self.stack.last_mut() else {
+            return Ok(Step::Past);
         };
         self.state = State::After;
-        if is_blank(byte) {
+        if is_whitespace(byte) {
             return Ok(Step::More);
         }
-        self.state = match (*inside, byte) {
-            (Inside::Key, b':') => {
-                *inside = Inside::Value;
+        self.state = match (*container, byte) {
+            (Container::Key, b':') => {
+                *container = Container::Value;
                 State::Value
             }
-            (Inside::Value, b',') => {
-                *inside = Inside::Key;
+            (Container::Value, b',') => {
+                *container = Container::Key;
                 State::Key
             }
-            (Inside::Array, b',') => State::Value,
-            (Inside::Value, b'}') | (Inside::Array, b']') => return Ok(self.close()),
-            (Inside::Key, _) => return Err(wrong(byte, "after object key")),
-            (Inside::Value, _) => return Err(wrong(byte, "after object key:value pair")),
-            (Inside::Array, _) => return Err(wrong(byte, "after array element")),
+            (Container::Array, b',') => State::Value,
+            (Container::Value, b'}') | (Container::Array, b']') => return Ok(self.close()),
+            (Container::Key, _) => return Err(syntax_error(byte, "after object key")),
+            (Container::Value, _) => return Err(syntax_error(byte, "after object key:value pair")),
+            (Container::Array, _) => return Err(syntax_error(byte, "after array element")),
         };
         Ok(Step::More)
     }
@@ -249,7 +250,7 @@ fn literal(word: &'static str, seen: u8, byte: u8) -> Result<State, SplitError> 
     let expected = word.as_bytes()[usize::from(seen)];
     if byte != expected {
         let context = format!("in literal {word} (expecting {})", quoted(expected));
-        return Err(wrong(byte, &context));
+        return Err(syntax_error(byte, &context));
     }
     let seen = seen + 1;
     Ok(if usize::from(seen) == word.len() {
@@ -259,39 +260,39 @@ fn literal(word: &'static str, seen: u8, byte: u8) -> Result<State, SplitError> 
     })
 }
 
-/// The state after one more byte of a number; `None` if the number ended before it.
+/// Returns the state after the next byte of a number, or `None` if the number ended before it.
 fn in_number(state: State, byte: u8) -> Result<Option<State>, SplitError> {
     Ok(Some(match (state, byte) {
         (State::Minus, b'0') => State::Zero,
         (State::Minus, b'1'..=b'9') | (State::Digits, b'0'..=b'9') => State::Digits,
-        (State::Minus, _) => return Err(wrong(byte, "in numeric literal")),
+        (State::Minus, _) => return Err(syntax_error(byte, "in numeric literal")),
         (State::Zero | State::Digits, b'.') => State::Point,
         (State::Point | State::Fraction, b'0'..=b'9') => State::Fraction,
-        (State::Point, _) => return Err(wrong(byte, "after decimal point in numeric literal")),
+        (State::Point, _) => return Err(syntax_error(byte, "after decimal point in numeric literal")),
         (State::Zero | State::Digits | State::Fraction, b'e' | b'E') => State::Exponent,
         (State::Exponent, b'+' | b'-') => State::ExponentSign,
         (State::Exponent | State::ExponentSign | State::ExponentDigits, b'0'..=b'9') => {
             State::ExponentDigits
         }
         (State::Exponent | State::ExponentSign, _) => {
-            return Err(wrong(byte, "in exponent of numeric literal"));
+            return Err(syntax_error(byte, "in exponent of numeric literal"));
         }
         _ => return Ok(None),
     }))
 }
 
-const fn is_blank(byte: u8) -> bool {
+const fn is_whitespace(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\r' | b'\n')
 }
 
-fn wrong(byte: u8, context: &str) -> SplitError {
+fn syntax_error(byte: u8, context: &str) -> SplitError {
     SplitError::Syntax {
         byte,
         context: context.to_owned(),
     }
 }
 
-/// A byte as Go quotes it; one beyond ASCII is taken for a Latin-1 character.
+/// Quotes a byte as Go does, treating a non-ASCII byte as Latin-1.
 fn quoted(byte: u8) -> String {
     match byte {
         b'\'' => r"'\''".to_owned(),
@@ -309,13 +310,13 @@ mod tests {
 
     use super::*;
 
-    /// All values of a text, and how it ends.
-    fn split(text: &[u8], piece: usize) -> (Vec<String>, Option<String>) {
+    /// Returns all values in `text`, and the final error if there is one.
+    fn split(text: &[u8], chunk: usize) -> (Vec<String>, Option<String>) {
         let mut splitter = Splitter::new(1 << 20);
         let mut values = Vec::new();
-        for mut piece in text.chunks(piece.max(1)) {
+        for mut chunk in text.chunks(chunk.max(1)) {
             loop {
-                match splitter.next(&mut piece) {
+                match splitter.next(&mut chunk) {
                     Ok(Some(value)) => values.push(String::from_utf8_lossy(&value).into_owned()),
                     Ok(None) => break,
                     Err(error) => return (values, Some(error.to_string())),
@@ -332,14 +333,14 @@ mod tests {
     }
 
     #[test]
-    fn values_are_cut_wherever_the_pieces_end() {
+    fn splits_values_at_any_chunk_size() {
         let text = b" {\"a\":[1,{}]}{} \n[]7 \"x\"true nul";
-        for piece in 1..text.len() {
-            let (values, error) = split(text, piece);
+        for chunk in 1..text.len() {
+            let (values, error) = split(text, chunk);
             assert_eq!(
                 values,
                 ["{\"a\":[1,{}]}", "{}", "[]", "7", "\"x\"", "true"],
-                "{piece}"
+                "{chunk}"
             );
             assert_eq!(error.as_deref(), Some("unexpected EOF"));
         }
@@ -347,9 +348,9 @@ mod tests {
         assert_eq!(split(b"-1.5e+3", 2), (vec!["-1.5e+3".to_owned()], None));
     }
 
-    /// What etcd 3.7.3 answered.
+    /// The expected messages are those of etcd 3.7.3.
     #[test]
-    fn errors_are_in_gos_words() {
+    fn error_messages_match_go() {
         let cases: [(&[u8], &str); 22] = [
             (b"{", "unexpected EOF"),
             (b"-", "unexpected EOF"),
@@ -433,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn long_values_are_refused_and_blanks_before_them_do_not_count() {
+    fn rejects_long_values_excluding_leading_whitespace() {
         let mut splitter = Splitter::new(8);
         let blanks = [b' '; 100];
         assert_eq!(splitter.next(&mut &blanks[..]), Ok(None));
@@ -449,8 +450,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_serde_reads_is_one_value(text in r#"[\[\]{}":,0-9eE.+\-a-u\\ ]{0,20}"#, piece in 1..20usize) {
-            let (values, error) = split(text.as_bytes(), piece);
+        fn valid_json_is_one_value(text in r#"[\[\]{}":,0-9eE.+\-a-u\\ ]{0,20}"#, chunk in 1..20usize) {
+            let (values, error) = split(text.as_bytes(), chunk);
             if serde_json::from_str::<serde::de::IgnoredAny>(&text).is_ok() {
                 prop_assert_eq!(values, [text.trim_matches(' ')]);
                 prop_assert_eq!(error, None);
@@ -458,8 +459,8 @@ mod tests {
         }
 
         #[test]
-        fn what_is_cut_out_is_json(text in r#"[\[\]{}":,0-9e.\- ]{0,20}"#, piece in 1..20usize) {
-            for value in split(text.as_bytes(), piece).0 {
+        fn every_split_value_is_valid_json(text in r#"[\[\]{}":,0-9e.\- ]{0,20}"#, chunk in 1..20usize) {
+            for value in split(text.as_bytes(), chunk).0 {
                 prop_assert!(serde_json::from_str::<serde::de::IgnoredAny>(&value).is_ok());
             }
         }

@@ -1,10 +1,11 @@
-//! The tokens of a JSON value that is known to be well-formed, in Go's words where it is not good protobuf.
+//! Tokenizer for a JSON value that is known to be well-formed. Its errors match those of Go's
+//! `protojson`.
 
 use std::borrow::Cow;
 
 use crate::decode::DecodeError;
 
-/// What a token is.
+/// The type and value of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind<'a> {
     ObjectOpen,
@@ -17,7 +18,7 @@ pub enum Kind<'a> {
     Text(Cow<'a, str>),
 }
 
-/// A token, with what it looks like and where it is.
+/// A token with its source bytes and position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token<'a> {
     pub kind: Kind<'a>,
@@ -26,7 +27,7 @@ pub struct Token<'a> {
 }
 
 impl Token<'_> {
-    /// A token in its place that looks otherwise.
+    /// Returns a different token at the same position.
     pub fn with<'b>(&self, kind: Kind<'b>, raw: &'b [u8]) -> Token<'b> {
         Token {
             kind,
@@ -36,7 +37,7 @@ impl Token<'_> {
     }
 }
 
-/// Reads tokens. Commas and colons are where they must be, so they are passed over like blanks.
+/// The tokenizer. The input is well-formed, so commas and colons are skipped like whitespace.
 #[derive(Debug)]
 pub struct Tokens<'a> {
     text: &'a [u8],
@@ -53,7 +54,7 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// The next token without taking it.
+    /// Returns the next token without consuming it.
     pub fn peek(&mut self) -> Result<&Token<'a>, DecodeError> {
         let token = match self.peeked.take() {
             Some(token) => token,
@@ -62,7 +63,7 @@ impl<'a> Tokens<'a> {
         Ok(self.peeked.insert(token))
     }
 
-    /// The next token.
+    /// Consumes and returns the next token.
     pub fn next(&mut self) -> Result<Token<'a>, DecodeError> {
         match self.peeked.take() {
             Some(token) => Ok(token),
@@ -70,12 +71,12 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// An error that names the place of a token.
+    /// Returns an error that includes the position of `token`.
     pub fn error(&self, token: &Token<'_>, text: &str) -> DecodeError {
         DecodeError::new(format!("({}): {text}", self.position(token.start)))
     }
 
-    /// The error for a token that must not be there.
+    /// Returns the error for an unexpected token.
     pub fn unexpected(&self, token: &Token<'_>) -> DecodeError {
         let text = format!("unexpected token {}", String::from_utf8_lossy(token.raw));
         self.syntax_error(token.start, &text)
@@ -126,7 +127,7 @@ impl<'a> Tokens<'a> {
         })
     }
 
-    /// The text in the quotes at `start`, and the length of the whole token.
+    /// Returns the contents of the string at `start`, and the length of the whole token.
     fn text_at(&self, start: usize) -> Result<(Cow<'a, str>, usize), DecodeError> {
         let inner = &self.text[start + 1..];
         let mut end = 0;
@@ -152,7 +153,7 @@ impl<'a> Tokens<'a> {
         Ok((text, end + 2))
     }
 
-    /// Replaces the escapes in the first `end` bytes of `inner`, which are UTF-8.
+    /// Unescapes the first `end` bytes of `inner`, which are valid UTF-8.
     fn unescape(&self, start: usize, inner: &[u8], end: usize) -> Result<String, DecodeError> {
         let mut out = Vec::with_capacity(end);
         let mut at = 0;
@@ -181,7 +182,8 @@ impl<'a> Tokens<'a> {
         String::from_utf8(out).map_err(|_| DecodeError::unexpected_end())
     }
 
-    /// The character that begins with four hexadecimal digits, and how many bytes it has here.
+    /// Decodes the hex digits of a `\u` escape. Returns the character and the number of bytes
+    /// consumed.
     fn escaped(&self, start: usize, rest: &[u8]) -> Result<(char, usize), DecodeError> {
         let first = rest
             .get(..4)
@@ -190,7 +192,7 @@ impl<'a> Tokens<'a> {
         if let Some(char) = char::from_u32(u32::from(first)) {
             return Ok((char, 4));
         }
-        // Half of a pair; the other half must follow.
+        // A surrogate must be followed by the other half of its pair.
         let second = rest.get(4..10).ok_or_else(DecodeError::unexpected_end)?;
         let low = second.strip_prefix(b"\\u").and_then(hex);
         let pair = low.and_then(|low| char::decode_utf16([first, low]).next()?.ok());
@@ -205,7 +207,7 @@ fn hex(digits: &[u8]) -> Option<u16> {
     u16::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()
 }
 
-/// Length of the number at the front.
+/// Returns the length of the number token at the start of `text`.
 pub fn number_length(text: &[u8]) -> usize {
     let of_number = |byte: &&u8| byte.is_ascii_alphanumeric() || b"+-._".contains(byte);
     text.iter().take_while(of_number).count().max(1)

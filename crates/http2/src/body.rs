@@ -1,4 +1,4 @@
-//! Bodies of requests.
+//! Request bodies.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -8,10 +8,11 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 
-/// A piece that waits and is shorter than this takes the next one in: each costs memory that the windows do not count.
-const SHORT: usize = 1024;
+/// A queued chunk shorter than this absorbs the next one, because each chunk has memory overhead
+/// that flow control does not count.
+const COALESCE_BELOW_BYTES: usize = 1024;
 
-/// What a client sends with a request, as it arrives. What is not read keeps the client from sending more.
+/// A streaming request body. Unread data applies backpressure to the client.
 #[derive(Debug, Default)]
 pub struct Body(Kind);
 
@@ -19,18 +20,18 @@ pub struct Body(Kind);
 enum Kind {
     #[default]
     Empty,
-    /// All of it came before the request was looked at, as with nearly every call.
+    /// The whole body arrived before the call started, as it does for nearly every call.
     Whole(Bytes),
-    Arriving(Reader),
+    Streaming(Reader),
 }
 
-/// The client took its request back, or the connection broke.
+/// The client reset the stream, or the connection broke.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Aborted;
 
 impl std::fmt::Display for Aborted {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("the request was taken back")
+        f.write_str("the request was canceled")
     }
 }
 
@@ -45,8 +46,8 @@ impl Body {
         })
     }
 
-    pub(crate) const fn arriving(inbox: Arc<Inbox>) -> Self {
-        Self(Kind::Arriving(Reader(inbox)))
+    pub(crate) const fn streaming(inbox: Arc<Inbox>) -> Self {
+        Self(Kind::Streaming(Reader(inbox)))
     }
 }
 
@@ -65,7 +66,7 @@ impl http_body::Body for Body {
                 self.0 = Kind::Empty;
                 Poll::Ready(Some(Ok(Frame::data(bytes))))
             }
-            Kind::Arriving(reader) => reader.0.poll(cx).map(|next| match next {
+            Kind::Streaming(reader) => reader.0.poll(cx).map(|next| match next {
                 Some(Ok(bytes)) => Some(Ok(Frame::data(bytes))),
                 Some(Err(error)) => Some(Err(error)),
                 None => None,
@@ -77,7 +78,7 @@ impl http_body::Body for Body {
         match &self.0 {
             Kind::Empty => true,
             Kind::Whole(_) => false,
-            Kind::Arriving(reader) => {
+            Kind::Streaming(reader) => {
                 let state = reader.0.lock();
                 state.chunks.is_empty() && state.end == Some(End::Complete)
             }
@@ -88,7 +89,7 @@ impl http_body::Body for Body {
         match &self.0 {
             Kind::Empty => SizeHint::with_exact(0),
             Kind::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Kind::Arriving(_) => SizeHint::default(),
+            Kind::Streaming(_) => SizeHint::default(),
         }
     }
 }
@@ -99,14 +100,14 @@ enum End {
     Aborted,
 }
 
-/// What stands between a connection and the reader of one of its requests. The windows of the protocol bound it.
+/// The buffer between a connection and the reader of one request. Flow control bounds its size.
 #[derive(Debug)]
 pub(crate) struct Inbox {
     state: Mutex<State>,
-    /// Wakes the stream, so that its client may send more.
+    /// Wakes the stream so that it can send a window update.
     stream: Waker,
-    /// So many bytes have to be read before that is worth it.
-    step: usize,
+    /// Number of consumed bytes at which the stream is woken.
+    wake_threshold: usize,
 }
 
 #[derive(Debug, Default)]
@@ -114,46 +115,46 @@ struct State {
     chunks: VecDeque<Vec<u8>>,
     end: Option<End>,
     reader: Option<Waker>,
-    /// Bytes that were read since the connection last asked.
+    /// Bytes consumed since the last call to [`Inbox::take_read`].
     read: usize,
-    /// The reader is gone: what comes is thrown away.
-    unread: bool,
+    /// Whether the reader was dropped, in which case incoming data is discarded.
+    reader_dropped: bool,
 }
 
 impl Inbox {
-    pub fn new(stream: Waker, step: usize) -> Self {
+    pub fn new(stream: Waker, wake_threshold: usize) -> Self {
         Self {
             state: Mutex::default(),
             stream,
-            step,
+            wake_threshold,
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Each change is complete by itself.
+        // Every update leaves the state consistent, so poisoning can be ignored.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// More has come.
+    /// Appends received data.
     pub fn push(&self, bytes: &[u8]) {
         let mut state = self.lock();
-        if state.unread {
+        if state.reader_dropped {
             state.read += bytes.len();
             return;
         }
         match state.chunks.back_mut() {
-            Some(last) if last.len() < SHORT => last.extend_from_slice(bytes),
+            Some(last) if last.len() < COALESCE_BELOW_BYTES => last.extend_from_slice(bytes),
             _ => state.chunks.push_back(bytes.to_vec()),
         }
         wake(state);
     }
 
-    /// Nothing more will come.
+    /// Marks the request as complete.
     pub fn complete(&self) {
         self.end(End::Complete);
     }
 
-    /// The request is taken back.
+    /// Marks the request as canceled.
     pub fn abort(&self) {
         self.end(End::Aborted);
     }
@@ -164,14 +165,14 @@ impl Inbox {
         wake(state);
     }
 
-    /// Whether everything that came was read, and more is waited for.
+    /// Returns whether the reader has consumed all data and is waiting for more.
     pub fn is_awaited(&self) -> bool {
         let state = self.lock();
-        // Whatever comes takes the reader's waker.
+        // New data always takes the reader's waker, so a stored waker implies an empty queue.
         state.reader.is_some() && state.end.is_none()
     }
 
-    /// How many bytes were read since the last call.
+    /// Returns the number of bytes consumed since the last call.
     pub fn take_read(&self) -> usize {
         std::mem::take(&mut self.lock().read)
     }
@@ -193,9 +194,9 @@ impl Inbox {
         };
         let before = state.read;
         state.read += bytes.len();
-        let worth_it = before < self.step && state.read >= self.step;
+        let should_wake = before < self.wake_threshold && state.read >= self.wake_threshold;
         drop(state);
-        if worth_it {
+        if should_wake {
             self.stream.wake_by_ref();
         }
         Poll::Ready(Some(Ok(bytes.into())))
@@ -210,18 +211,18 @@ fn wake(mut state: MutexGuard<'_, State>) {
     }
 }
 
-/// The reading side; when it goes, what was not read counts as read.
+/// The reading half. Dropping it counts all unread bytes as consumed.
 #[derive(Debug)]
 struct Reader(Arc<Inbox>);
 
 impl Drop for Reader {
     fn drop(&mut self) {
         let mut state = self.0.lock();
-        state.unread = true;
-        let left: usize = state.chunks.drain(..).map(|chunk| chunk.len()).sum();
-        state.read += left;
+        state.reader_dropped = true;
+        let discarded: usize = state.chunks.drain(..).map(|chunk| chunk.len()).sum();
+        state.read += discarded;
         drop(state);
-        if left > 0 {
+        if discarded > 0 {
             self.0.stream.wake_by_ref();
         }
     }

@@ -1,4 +1,5 @@
-//! The state of a connection: frames in, calls run, frames out. Nothing here reads or writes.
+//! Connection state machine: parses frames, runs calls and queues frames to send. It performs no
+//! I/O.
 
 mod calls;
 mod control;
@@ -12,103 +13,104 @@ use http::Method;
 
 use crate::backlog::Backlog;
 use crate::field::Value;
-use crate::frame::{self, HEAD, Head, MAX_PAYLOAD, Reason, flag, kind, setting};
-use crate::heads::Heads;
-use crate::held::Block;
+use crate::frame::{self, HEADER_BYTES, FrameHeader, MAX_PAYLOAD_BYTES, Reason, flag, kind, setting};
+use crate::head_cache::HeadCache;
+use crate::header_memory::PartialBlock;
 use crate::hpack::Decoder;
 use crate::options::Options;
 use crate::pings::Strikes;
-use crate::request::{Fields, Refusal};
+use crate::request::{RequestBuilder, Rejection};
 use crate::sender::Sender;
 use crate::stream::{Opening, Stream};
 use crate::trace::Trace;
-use crate::wake::Ready;
-use crate::{Came, Service};
+use crate::wake::ReadyQueue;
+use crate::{ReceivedData, Service};
 
-/// The window of a connection that nothing was said of.
+/// The protocol's initial connection window.
 const DEFAULT_WINDOW: u32 = 65_535;
-/// Largest window.
+/// The protocol's maximum window size.
 const MAX_WINDOW: i64 = (1 << 31) - 1;
-/// Frames that neither ask for anything nor bring anything, since the last one that did.
+/// Maximum number of consecutive frames that neither open a stream nor carry data.
 const MAX_IDLE_FRAMES: u32 = 10_000;
-/// Calls whose client may not know yet that they were answered early.
-const MAX_LEFT: usize = 1024;
-/// Calls that a connection looks at before others on the thread get their turn,
-pub(crate) const TURNS: usize = 128;
-/// and bytes of an answer that cost as much as a call.
-const TURN_BYTES: usize = 4096;
-/// Frames that it reads, and streams that it looks through, before they do.
-const MAX_EFFORT: usize = 2048;
-/// Places for calls that a connection keeps while it has none.
-const KEPT: usize = 64;
-/// Marks the ping that says when a client knows that the connection is going to end.
-const DRAINING: [u8; 8] = *b"draining";
-/// Marks pings that ask whether the client is there.
-const ALIVE: [u8; 8] = *b"alive?\0\0";
+/// Maximum number of remembered streams that were closed while the client was still sending.
+const MAX_ABANDONED_STREAMS: usize = 1024;
+/// Number of calls that a connection polls before it yields to other tasks on the thread.
+pub(crate) const POLL_BUDGET: usize = 128;
+/// Number of response bytes that count as one poll toward [`POLL_BUDGET`].
+const BYTES_PER_POLL: usize = 4096;
+/// Number of frames read plus streams scanned after which a connection yields.
+const READ_BUDGET: usize = 2048;
+/// Maximum number of stream slots that an idle connection retains.
+const MAX_IDLE_SLOTS: usize = 64;
+/// Payload of the ping whose acknowledgement shows that the client has seen the first GOAWAY.
+const DRAIN_PING: [u8; 8] = *b"draining";
+/// Payload of keep-alive pings.
+const KEEPALIVE_PING: [u8; 8] = *b"alive?\0\0";
 
-/// Why a connection ends.
+/// A connection error, with the debug data for its GOAWAY frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Fault {
+pub(crate) struct ConnectionError {
     pub reason: Reason,
     pub text: &'static str,
 }
 
-const fn fault(reason: Reason, text: &'static str) -> Fault {
-    Fault { reason, text }
+const fn connection_error(reason: Reason, text: &'static str) -> ConnectionError {
+    ConnectionError { reason, text }
 }
 
-const fn protocol(text: &'static str) -> Fault {
-    fault(Reason::Protocol, text)
+const fn protocol_error(text: &'static str) -> ConnectionError {
+    connection_error(Reason::Protocol, text)
 }
 
-/// How a connection ends.
+/// The shutdown state of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Life {
+enum State {
     Open,
-    /// The client was told that the end comes; what it has sent until then is served.
-    Warned,
-    /// No more calls.
-    Leaving,
-    /// Nothing counts any more but telling the client why.
-    Over,
+    /// The first GOAWAY was sent. Calls that the client sent before seeing it are still accepted.
+    Draining,
+    /// The final GOAWAY was sent. New calls are not accepted.
+    Closing,
+    /// A connection error occurred. Only its GOAWAY remains to be sent.
+    Failed,
 }
 
-/// A client's connection.
+/// The state of one client connection.
 pub(crate) struct Connection<S: Service> {
     service: S,
     options: Options,
     trace: Trace,
     decoder: Decoder,
-    known: Heads<S::Head>,
+    head_cache: HeadCache<S::Head>,
     pub sender: Sender,
-    /// When what is received was read.
+    /// When the data being processed was read from the socket.
     pub read_at: Instant,
-    /// The beginning of a frame whose end has not come.
+    /// The received prefix of an incomplete frame.
     partial: Vec<u8>,
-    block: Option<Block>,
+    block: Option<PartialBlock>,
     streams: Vec<Stream<S>>,
-    places: HashMap<u32, usize>,
-    free: Vec<usize>,
-    /// Calls nobody has looked at, with their places.
-    new: VecDeque<(usize, u32)>,
-    /// Answered before their requests were complete.
-    left: VecDeque<u32>,
+    slots: HashMap<u32, usize>,
+    free_slots: Vec<usize>,
+    /// The slots and stream IDs of calls that have not been started.
+    unstarted: VecDeque<(usize, u32)>,
+    /// Streams that were closed before their request was complete.
+    abandoned: VecDeque<u32>,
     last_id: u32,
-    greeted: bool,
-    life: Life,
-    ready: Arc<Ready>,
+    settings_received: bool,
+    state: State,
+    ready: Arc<ReadyQueue>,
     woken: Vec<usize>,
     backlog: Backlog,
-    /// Received bytes for which the connection window was not returned yet.
+    /// Received bytes for which the connection window has not been returned yet.
     credit: usize,
     idle_frames: u32,
-    /// Frames with data since something was last written, or could have been.
-    asked: usize,
-    /// Frames that were read and streams that were looked through since others had their turn.
-    effort: usize,
-    /// A call has begun or ended since then.
+    /// DATA frames received since the last write attempt.
+    data_frames: usize,
+    /// Frames read plus streams scanned since the connection last yielded.
+    read_cost: usize,
+    /// Whether a call has started or finished since the connection last yielded.
     calls_changed: bool,
-    /// Settings have given all streams more room, and those that wait do not know yet.
+    /// Whether SETTINGS has enlarged all stream windows and the blocked streams have yet to be
+    /// woken.
     windows_grew: bool,
     strikes: Strikes,
 }
@@ -119,36 +121,36 @@ impl<S: Service> Connection<S> {
             service,
             options,
             decoder: Decoder::default(),
-            known: Heads::default(),
+            head_cache: HeadCache::default(),
             sender: Sender::new(trace.clone()),
             trace,
             read_at: Instant::now(),
             partial: Vec::new(),
             block: None,
             streams: Vec::new(),
-            places: HashMap::new(),
-            free: Vec::new(),
-            new: VecDeque::new(),
-            left: VecDeque::new(),
+            slots: HashMap::new(),
+            free_slots: Vec::new(),
+            unstarted: VecDeque::new(),
+            abandoned: VecDeque::new(),
             last_id: 0,
-            greeted: false,
-            life: Life::Open,
+            settings_received: false,
+            state: State::Open,
             ready: Arc::default(),
             woken: Vec::new(),
             backlog: Backlog::default(),
             credit: 0,
             idle_frames: 0,
-            asked: 0,
-            effort: 0,
+            data_frames: 0,
+            read_cost: 0,
             calls_changed: false,
             windows_grew: false,
             strikes: Strikes::default(),
         };
-        connection.greet();
+        connection.send_preface();
         connection
     }
 
-    fn greet(&mut self) {
+    fn send_preface(&mut self) {
         let mut settings = vec![
             (setting::INITIAL_WINDOW_SIZE, self.options.stream_window),
             (
@@ -156,8 +158,8 @@ impl<S: Service> Connection<S> {
                 self.options.max_header_list as u32,
             ),
         ];
-        if let Some(most) = self.options.max_concurrent_streams {
-            settings.push((setting::MAX_CONCURRENT_STREAMS, most));
+        if let Some(limit) = self.options.max_concurrent_streams {
+            settings.push((setting::MAX_CONCURRENT_STREAMS, limit));
         }
         self.sender.output.frame(kind::SETTINGS, 0, 0, |out| {
             for (name, value) in settings {
@@ -165,84 +167,86 @@ impl<S: Service> Connection<S> {
                 out.extend(value.to_be_bytes());
             }
         });
-        let more = self
+        let increment = self
             .options
             .connection_window
             .saturating_sub(DEFAULT_WINDOW);
-        if more > 0 {
-            self.sender.window_update(0, more);
+        if increment > 0 {
+            self.sender.window_update(0, increment);
         }
     }
 
-    /// Who is woken when a call has something to do.
-    pub const fn ready(&self) -> &Arc<Ready> {
+    /// Returns the queue of woken streams.
+    pub const fn ready(&self) -> &Arc<ReadyQueue> {
         &self.ready
     }
 
-    /// Whether there is nothing left to do but to write what waits.
-    pub fn is_over(&self) -> bool {
-        self.life == Life::Over || (self.life == Life::Leaving && self.places.is_empty())
+    /// Returns whether only queued output remains to be written.
+    pub fn is_finished(&self) -> bool {
+        self.state == State::Failed || (self.state == State::Closing && self.slots.is_empty())
     }
 
-    /// Whether the connection ended because of the client.
-    pub fn is_broken(&self) -> bool {
-        self.life == Life::Over
+    /// Returns whether the client caused a connection error.
+    pub fn has_failed(&self) -> bool {
+        self.state == State::Failed
     }
 
-    /// Takes what was read. Calls in it are begun by the next [`Self::run`], so that one that is taken back at once
-    /// costs nothing.
+    /// Processes received bytes. New calls start only in the next [`Self::run`], so a call that is
+    /// reset immediately costs nothing.
     pub fn receive(&mut self, bytes: &[u8]) {
-        if let Err(fault) = self.frames(bytes).and_then(|()| self.use_grown_windows()) {
-            self.end(fault);
+        if let Err(error) = self.frames(bytes).and_then(|()| self.wake_unblocked_streams()) {
+            self.fail(error);
         }
     }
 
-    /// Others on the thread have had their turn.
-    pub const fn begin_turn(&mut self) {
-        (self.effort, self.calls_changed) = (0, false);
+    /// Resets the fairness counters after the connection has yielded.
+    pub const fn reset_budget(&mut self) {
+        (self.read_cost, self.calls_changed) = (0, false);
     }
 
-    /// Whether what was read in this turn is enough for one.
-    pub const fn has_read_enough(&self) -> bool {
-        self.effort > MAX_EFFORT
+    /// Returns whether the read budget is used up until the connection yields.
+    pub const fn is_read_budget_spent(&self) -> bool {
+        self.read_cost > READ_BUDGET
     }
 
-    /// Whether this turn went to answers that go on, and may do so for long. What the client has to say does not wait for those. It
-    /// does wait for calls that begin and end, or ever more of them would pile up.
+    /// Returns whether only ongoing responses have run since the last yield. These can continue
+    /// indefinitely, so reading must not wait for them. Reading does wait while calls start and
+    /// finish, or new calls would pile up.
     pub const fn is_streaming(&self) -> bool {
         !self.calls_changed
     }
 
-    /// Everything that could be answered was, and `written` says whether that was anything.
-    pub fn had_turn(&mut self, written: bool) {
-        let asked = std::mem::take(&mut self.asked);
-        if written && asked > 0 {
-            self.service.answered(asked);
+    /// Reports the end of a write attempt to the service. `written` is whether any bytes were
+    /// written.
+    pub fn after_write(&mut self, written: bool) {
+        let data_frames = std::mem::take(&mut self.data_frames);
+        if written && data_frames > 0 {
+            self.service.on_responded(data_frames);
         }
     }
 
-    fn end(&mut self, fault: Fault) {
-        if self.life == Life::Over {
+    fn fail(&mut self, fault: ConnectionError) {
+        if self.state == State::Failed {
             return;
         }
         tracing::debug!(remote = %self.trace, reason = ?fault.reason, "{}", fault.text);
         self.sender.goaway(self.last_id, fault.reason, fault.text);
-        self.life = Life::Over;
+        self.state = State::Failed;
         for stream in &mut self.streams {
             self.backlog.remove(stream.close());
         }
-        self.places.clear();
-        self.new.clear();
+        self.slots.clear();
+        self.unstarted.clear();
     }
 
-    fn frames(&mut self, mut bytes: &[u8]) -> Result<(), Fault> {
-        while !bytes.is_empty() && self.life != Life::Over {
+    fn frames(&mut self, mut bytes: &[u8]) -> Result<(), ConnectionError> {
+        while !bytes.is_empty() && self.state != State::Failed {
             if self.partial.is_empty()
-                && let Some(head) = bytes.first_chunk::<HEAD>()
+                && let Some(head) = bytes.first_chunk::<HEADER_BYTES>()
             {
-                let head = self.head(head)?;
-                if let Some(payload) = bytes[HEAD..].get(..head.length) {
-                    bytes = &bytes[HEAD + head.length..];
+                let head = self.parse_frame_header(head)?;
+                if let Some(payload) = bytes[HEADER_BYTES..].get(..head.length) {
+                    bytes = &bytes[HEADER_BYTES + head.length..];
                     self.frame(head, payload)?;
                     continue;
                 }
@@ -252,23 +256,23 @@ impl<S: Service> Connection<S> {
         Ok(())
     }
 
-    /// Moves bytes to the frame whose end has not come, and takes it once it has.
-    fn complete_partial(&mut self, bytes: &mut &[u8]) -> Result<(), Fault> {
-        let wanted = match self.partial.first_chunk::<HEAD>() {
-            Some(head) => HEAD + self.head(head)?.length,
-            None => HEAD,
+    /// Appends bytes to the partial frame, and processes the frame once it is complete.
+    fn complete_partial(&mut self, bytes: &mut &[u8]) -> Result<(), ConnectionError> {
+        let wanted = match self.partial.first_chunk::<HEADER_BYTES>() {
+            Some(head) => HEADER_BYTES + self.parse_frame_header(head)?.length,
+            None => HEADER_BYTES,
         };
         let take = (wanted - self.partial.len()).min(bytes.len());
         self.partial.extend_from_slice(&bytes[..take]);
         *bytes = &bytes[take..];
-        let Some(head) = self.partial.first_chunk::<HEAD>() else {
+        let Some(head) = self.partial.first_chunk::<HEADER_BYTES>() else {
             return Ok(());
         };
-        let head = self.head(head)?;
-        if self.partial.len() == HEAD + head.length {
+        let head = self.parse_frame_header(head)?;
+        if self.partial.len() == HEADER_BYTES + head.length {
             let mut frame = std::mem::take(&mut self.partial);
-            let result = self.frame(head, &frame[HEAD..]);
-            // Most frames come whole: an idle connection keeps nothing.
+            let result = self.frame(head, &frame[HEADER_BYTES..]);
+            // Most frames arrive whole, so do not retain a large buffer on an idle connection.
             if frame.capacity() <= 1024 {
                 frame.clear();
                 self.partial = frame;
@@ -278,25 +282,25 @@ impl<S: Service> Connection<S> {
         Ok(())
     }
 
-    fn head(&self, bytes: &[u8; HEAD]) -> Result<Head, Fault> {
-        let head = Head::parse(bytes);
-        if head.length > MAX_PAYLOAD {
-            return Err(fault(Reason::FrameSize, "a frame is too long"));
+    fn parse_frame_header(&self, bytes: &[u8; HEADER_BYTES]) -> Result<FrameHeader, ConnectionError> {
+        let head = FrameHeader::parse(bytes);
+        if head.length > MAX_PAYLOAD_BYTES {
+            return Err(connection_error(Reason::FrameSize, "a frame is too long"));
         }
-        if !self.greeted && (head.kind != kind::SETTINGS || head.has(flag::ACK)) {
-            return Err(protocol("the first frame is no SETTINGS"));
+        if !self.settings_received && (head.kind != kind::SETTINGS || head.has(flag::ACK)) {
+            return Err(protocol_error("the first frame is no SETTINGS"));
         }
         Ok(head)
     }
 
-    fn frame(&mut self, head: Head, payload: &[u8]) -> Result<(), Fault> {
+    fn frame(&mut self, head: FrameHeader, payload: &[u8]) -> Result<(), ConnectionError> {
         if let Some(block) = &self.block
             && (head.kind != kind::CONTINUATION || head.stream != block.stream)
         {
-            return Err(protocol("headers are interrupted"));
+            return Err(protocol_error("headers are interrupted"));
         }
         self.trace.received(head, payload);
-        self.effort += 1;
+        self.read_cost += 1;
         match head.kind {
             kind::DATA => self.data(head, payload),
             kind::HEADERS => self.headers(head, payload),
@@ -306,17 +310,18 @@ impl<S: Service> Connection<S> {
             kind::PING => self.ping(head, payload),
             kind::SETTINGS => self.settings(head, payload),
             kind::PRIORITY => self.priority(head, payload),
-            kind::GOAWAY if head.stream != 0 => Err(protocol("GOAWAY on a stream")),
-            kind::PUSH_PROMISE => Err(protocol("a client pushes")),
-            // The client goes when its calls are answered; of other kinds nothing is known.
+            kind::GOAWAY if head.stream != 0 => Err(protocol_error("GOAWAY on a stream")),
+            kind::PUSH_PROMISE => Err(protocol_error("a client pushes")),
+            // After its GOAWAY, the client closes once its calls finish. Unknown frame types are
+            // ignored.
             _ => self.idle_frame(),
         }
     }
 
-    fn idle_frame(&mut self) -> Result<(), Fault> {
+    fn idle_frame(&mut self) -> Result<(), ConnectionError> {
         self.idle_frames += 1;
         if self.idle_frames > MAX_IDLE_FRAMES {
-            return Err(fault(
+            return Err(connection_error(
                 Reason::EnhanceYourCalm,
                 "too many frames for nothing",
             ));
@@ -324,21 +329,21 @@ impl<S: Service> Connection<S> {
         Ok(())
     }
 
-    /// Whether a stream's number was never used.
+    /// Returns whether a stream is idle in the protocol's sense: it was never opened.
     const fn is_idle(&self, stream: u32) -> bool {
         stream > self.last_id || stream.is_multiple_of(2)
     }
 
-    fn data(&mut self, head: Head, payload: &[u8]) -> Result<(), Fault> {
+    fn data(&mut self, head: FrameHeader, payload: &[u8]) -> Result<(), ConnectionError> {
         if self.is_idle(head.stream) {
-            return Err(protocol("DATA on a stream that was never opened"));
+            return Err(protocol_error("DATA on a stream that was never opened"));
         }
-        // Padding counts, too.
+        // Padding counts toward flow control.
         let length = payload.len();
-        self.credit(length);
-        let data = frame::without_padding(head, payload).ok_or(protocol("too much padding"))?;
-        let Some(&place) = self.places.get(&head.stream) else {
-            if !self.was_left(head) {
+        self.return_connection_window(length);
+        let data = frame::without_padding(head, payload).ok_or(protocol_error("too much padding"))?;
+        let Some(&slot) = self.slots.get(&head.stream) else {
+            if !self.is_abandoned(head) {
                 self.sender.reset(head.stream, Reason::StreamClosed);
             }
             return Ok(());
@@ -347,37 +352,37 @@ impl<S: Service> Connection<S> {
             self.idle_frame()?;
         } else {
             self.idle_frames = 0;
-            self.asked += 1;
+            self.data_frames += 1;
         }
-        let stream = &mut self.streams[place];
+        let stream = &mut self.streams[slot];
         stream.unread += length;
         self.backlog.add(length);
         stream.receive_window -= length as i64;
         if !stream.remote_open {
-            self.refuse(place, Reason::StreamClosed);
+            self.reset_stream(slot, Reason::StreamClosed);
             return Ok(());
         }
         if stream.receive_window < 0 {
-            self.refuse(place, Reason::FlowControl);
+            self.reset_stream(slot, Reason::FlowControl);
             return Ok(());
         }
-        let answered = match &stream.inbox {
+        let consumed = match &stream.inbox {
             Some(inbox) if !data.is_empty() && inbox.is_awaited() => {
                 let at = self.read_at;
-                self.sender.answer_at_once(stream, Came { data, at })
+                self.sender.respond_inline(stream, ReceivedData { data, at })
             }
             _ => 0,
         };
-        let rest = &data[answered..];
+        let rest = &data[consumed..];
         match &stream.inbox {
             Some(inbox) if !rest.is_empty() => inbox.push(rest),
             Some(_) => {}
-            None => stream.keep_early(data),
+            None => stream.buffer_early(data),
         }
-        // Nobody reads padding either.
-        self.read(place, length - rest.len());
+        // Padding is consumed immediately, like the bytes handled inline.
+        self.consume(slot, length - rest.len());
         if head.has(flag::END_STREAM) {
-            self.end_of_request(place);
+            self.end_of_request(slot);
         }
         if self.backlog.is_over_limit() {
             self.shed_backlog();
@@ -385,58 +390,58 @@ impl<S: Service> Connection<S> {
         Ok(())
     }
 
-    /// Whether a frame belongs to a call that was answered before its request was complete.
-    fn was_left(&mut self, head: Head) -> bool {
-        let Some(at) = self.left.iter().position(|left| *left == head.stream) else {
+    /// Returns whether a frame belongs to a stream that was closed before its request was complete.
+    fn is_abandoned(&mut self, head: FrameHeader) -> bool {
+        let Some(at) = self.abandoned.iter().position(|id| *id == head.stream) else {
             return false;
         };
         if head.has(flag::END_STREAM) {
-            self.left.remove(at);
+            self.abandoned.remove(at);
         }
         true
     }
 
-    fn end_of_request(&mut self, place: usize) {
-        let stream = &mut self.streams[place];
+    fn end_of_request(&mut self, slot: usize) {
+        let stream = &mut self.streams[slot];
         stream.remote_open = false;
         if let Some(inbox) = &stream.inbox {
             inbox.complete();
         }
     }
 
-    fn headers(&mut self, head: Head, payload: &[u8]) -> Result<(), Fault> {
+    fn headers(&mut self, head: FrameHeader, payload: &[u8]) -> Result<(), ConnectionError> {
         if head.stream.is_multiple_of(2) {
-            return Err(protocol("a client opens a stream of ours"));
+            return Err(protocol_error("a client opens a stream of ours"));
         }
         let mut block =
-            frame::without_padding(head, payload).ok_or(protocol("too much padding"))?;
+            frame::without_padding(head, payload).ok_or(protocol_error("too much padding"))?;
         if head.has(flag::PRIORITY) {
-            let on = frame::number(block).ok_or(fault(Reason::FrameSize, "no priority"))?;
-            if on & (u32::MAX >> 1) == head.stream {
-                return Err(protocol("a stream depends on itself"));
+            let dependency = frame::read_u32(block).ok_or(connection_error(Reason::FrameSize, "no priority"))?;
+            if dependency & (u32::MAX >> 1) == head.stream {
+                return Err(protocol_error("a stream depends on itself"));
             }
             block = block
                 .get(5..)
-                .ok_or(fault(Reason::FrameSize, "no priority"))?;
+                .ok_or(connection_error(Reason::FrameSize, "no priority"))?;
         }
         let end_stream = head.has(flag::END_STREAM);
         if head.has(flag::END_HEADERS) {
             return self.header_block(head.stream, end_stream, block);
         }
-        self.block = Some(Block::new(head.stream, end_stream, block));
+        self.block = Some(PartialBlock::new(head.stream, end_stream, block));
         Ok(())
     }
 
-    fn continuation(&mut self, head: Head, payload: &[u8]) -> Result<(), Fault> {
+    fn continuation(&mut self, head: FrameHeader, payload: &[u8]) -> Result<(), ConnectionError> {
         if payload.is_empty() {
             self.idle_frame()?;
         }
         let limit = self.options.max_header_list;
         let Some(block) = &mut self.block else {
-            return Err(protocol("CONTINUATION of nothing"));
+            return Err(protocol_error("CONTINUATION of nothing"));
         };
         if block.extend(payload, limit).is_err() {
-            return Err(fault(Reason::EnhanceYourCalm, "headers are too long"));
+            return Err(connection_error(Reason::EnhanceYourCalm, "headers are too long"));
         }
         if !head.has(flag::END_HEADERS) {
             return Ok(());
@@ -450,169 +455,171 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    fn header_block(&mut self, id: u32, end_stream: bool, block: &[u8]) -> Result<(), Fault> {
+    fn header_block(&mut self, id: u32, end_stream: bool, block: &[u8]) -> Result<(), ConnectionError> {
         let read = self.read_head(block)?;
         if id <= self.last_id {
             return self.trailers(id, end_stream);
         }
         self.last_id = id;
         self.idle_frames = 0;
-        if self.life == Life::Leaving {
-            // The client was told, and asks another server.
-            self.leave(id, end_stream);
+        if self.state == State::Closing {
+            // The client has received GOAWAY and retries on another server.
+            self.abandon(id, end_stream);
             return Ok(());
         }
-        let most = self.options.max_concurrent_streams;
-        if most.is_some_and(|most| self.places.len() >= most as usize) {
+        let limit = self.options.max_concurrent_streams;
+        if limit.is_some_and(|limit| self.slots.len() >= limit as usize) {
             self.sender.reset(id, Reason::RefusedStream);
-            self.leave(id, end_stream);
+            self.abandon(id, end_stream);
             return Ok(());
         }
         let opening = match read {
             Ok(opening) => opening,
-            Err(refusal) => {
-                let reason = match refusal {
-                    Refusal::Malformed => Reason::Protocol,
-                    Refusal::TooLarge => Reason::FrameSize,
-                    Refusal::NoRoom => Reason::EnhanceYourCalm,
+            Err(rejection) => {
+                let reason = match rejection {
+                    Rejection::Malformed => Reason::Protocol,
+                    Rejection::TooLarge => Reason::FrameSize,
+                    Rejection::OutOfMemory => Reason::EnhanceYourCalm,
                 };
                 self.sender.reset(id, reason);
-                self.leave(id, end_stream);
+                self.abandon(id, end_stream);
                 return Ok(());
             }
         };
-        let place = self.free.pop().unwrap_or_else(|| {
-            let place = self.streams.len();
-            self.streams.push(Stream::new(&self.ready, place));
-            place
+        let slot = self.free_slots.pop().unwrap_or_else(|| {
+            let slot = self.streams.len();
+            self.streams.push(Stream::new(&self.ready, slot));
+            slot
         });
-        let stream = &mut self.streams[place];
+        let stream = &mut self.streams[slot];
         stream.open(id, opening, self.options.stream_window);
-        self.places.insert(id, place);
-        self.new.push_back((place, id));
+        self.slots.insert(id, slot);
+        self.unstarted.push_back((slot, id));
         if end_stream {
-            self.end_of_request(place);
+            self.end_of_request(slot);
         }
         Ok(())
     }
 
-    /// Reads headers, or finds out that they were read before.
-    fn read_head(&mut self, block: &[u8]) -> Result<Result<Opening<S::Head>, Refusal>, Fault> {
+    /// Parses a header block, or reuses the cached result of an equivalent one.
+    fn read_head(&mut self, block: &[u8]) -> Result<Result<Opening<S::Head>, Rejection>, ConnectionError> {
         let varying = self.options.varying;
         let repeated = varying.and_then(|varying| {
-            let key = &mut self.known.key;
+            let key = &mut self.head_cache.key;
             self.decoder.repeated(block, varying, key)
         });
         let repeats = repeated.is_some();
         if let Some(repetition) = repeated
-            && let Some(known) = self.known.find()
+            && let Some(cached) = self.head_cache.find()
         {
-            return Ok(match self.decoder.note(repetition) {
-                None => Ok(known.opening(None)),
-                Some(Value::Header(_, value)) => Ok(known.opening(Some(value))),
-                Some(_) => Err(Refusal::Malformed),
+            return Ok(match self.decoder.apply(repetition) {
+                None => Ok(cached.opening(None)),
+                Some(Value::Header(_, value)) => Ok(cached.opening(Some(value))),
+                Some(_) => Err(Rejection::Malformed),
             });
         }
         let limit = self.options.max_header_list;
-        let mut fields = Fields::new(varying);
+        let mut fields = RequestBuilder::new(varying);
         self.decoder
             .decode(block, |field| fields.add(field, limit))
-            .map_err(|_| fault(Reason::Compression, "headers cannot be decompressed"))?;
+            .map_err(|_| connection_error(Reason::Compression, "headers cannot be decompressed"))?;
         Ok(fields.finish().map(|complete| {
             let head_only = complete.request.method() == Method::HEAD;
             let head = self.service.read(complete.request);
             if repeats {
-                self.known.keep(&head, head_only);
+                self.head_cache.insert(&head, head_only);
             }
             Opening {
                 head,
                 varying: complete.varying,
                 head_only,
-                held: complete.held,
+                reservation: complete.reservation,
             }
         }))
     }
 
-    /// Headers behind a request's body.
-    fn trailers(&mut self, id: u32, end_stream: bool) -> Result<(), Fault> {
-        let Some(&place) = self.places.get(&id) else {
-            let head = Head {
+    /// Handles a header block that follows a request's body.
+    fn trailers(&mut self, id: u32, end_stream: bool) -> Result<(), ConnectionError> {
+        let Some(&slot) = self.slots.get(&id) else {
+            let head = FrameHeader {
                 length: 0,
                 kind: kind::HEADERS,
                 flags: u8::from(end_stream),
                 stream: id,
             };
-            if !self.was_left(head) {
-                return Err(fault(Reason::StreamClosed, "HEADERS on a closed stream"));
+            if !self.is_abandoned(head) {
+                return Err(connection_error(Reason::StreamClosed, "HEADERS on a closed stream"));
             }
             if !end_stream {
                 self.sender.reset(id, Reason::Protocol);
             }
             return Ok(());
         };
-        if !self.streams[place].remote_open {
-            self.refuse(place, Reason::StreamClosed);
+        if !self.streams[slot].remote_open {
+            self.reset_stream(slot, Reason::StreamClosed);
         } else if end_stream {
-            self.end_of_request(place);
+            self.end_of_request(slot);
         } else {
-            self.refuse(place, Reason::Protocol);
+            self.reset_stream(slot, Reason::Protocol);
         }
         Ok(())
     }
 
-    /// Ends a call because its client broke a rule.
-    fn refuse(&mut self, place: usize, reason: Reason) {
-        let stream = &self.streams[place];
+    /// Resets a stream with a stream error.
+    fn reset_stream(&mut self, slot: usize, reason: Reason) {
+        let stream = &self.streams[slot];
         let (id, open) = (stream.id, stream.remote_open);
         self.sender.reset(id, reason);
-        self.leave(id, !open);
-        self.close(place);
+        self.abandon(id, !open);
+        self.close(slot);
     }
 
-    /// Remembers that more of a request may come of which nobody wants to know.
-    fn leave(&mut self, id: u32, complete: bool) {
+    /// Remembers a closed stream on which the client may still send frames, so that they are
+    /// ignored.
+    fn abandon(&mut self, id: u32, complete: bool) {
         if complete {
             return;
         }
-        if self.left.len() == MAX_LEFT {
-            self.left.pop_front();
+        if self.abandoned.len() == MAX_ABANDONED_STREAMS {
+            self.abandoned.pop_front();
         }
-        self.left.push_back(id);
+        self.abandoned.push_back(id);
     }
 
-    fn close(&mut self, place: usize) {
-        let stream = &mut self.streams[place];
-        self.places.remove(&stream.id);
+    fn close(&mut self, slot: usize) {
+        let stream = &mut self.streams[slot];
+        self.slots.remove(&stream.id);
         let unread = stream.close();
-        self.free.push(place);
+        self.free_slots.push(slot);
         self.calls_changed = true;
         self.backlog.remove(unread);
     }
 
-    /// Tells the client that the end comes. Returns at once; see [`Self::is_over`].
+    /// Starts a graceful shutdown with the first GOAWAY. Returns immediately; see
+    /// [`Self::is_finished`].
     pub fn drain(&mut self) {
-        if self.life != Life::Open {
+        if self.state != State::Open {
             return;
         }
-        self.life = Life::Warned;
+        self.state = State::Draining;
         self.sender
             .goaway(u32::MAX >> 1, Reason::NoError, "graceful_stop");
-        self.sender.ping(0, DRAINING);
+        self.sender.ping(0, DRAIN_PING);
     }
 
-    /// Takes no more calls: the client knows, or does not want to.
-    pub fn leave_now(&mut self) {
-        if self.life == Life::Warned {
-            self.life = Life::Leaving;
+    /// Sends the final GOAWAY, once the client has acknowledged the first one or has timed out.
+    pub fn finish_drain(&mut self) {
+        if self.state == State::Draining {
+            self.state = State::Closing;
             self.sender.goaway(self.last_id, Reason::NoError, "");
         }
     }
 
-    /// Asks whether the client is there.
-    pub fn probe(&mut self) {
-        self.sender.ping(0, ALIVE);
+    /// Sends a keep-alive ping.
+    pub fn send_keepalive(&mut self) {
+        self.sender.ping(0, KEEPALIVE_PING);
     }
 }
 
-/// How long a client that was told that the end comes may take to answer that.
-pub(crate) const WARNING: Duration = Duration::from_secs(1);
+/// How long a client may take to acknowledge the first GOAWAY of a graceful shutdown.
+pub(crate) const DRAIN_ACK_TIMEOUT: Duration = Duration::from_secs(1);

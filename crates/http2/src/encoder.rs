@@ -1,69 +1,69 @@
-//! Headers and trailers of answers, compressed.
+//! HPACK encoder for response headers and trailers.
 //!
-//! What nearly every answer says is put into the client's table once and is a byte from then on. Nothing ever leaves
-//! that table, because little enough is put there.
+//! Fields that nearly every response has are added to the dynamic table once and then take one byte
+//! each. The encoder adds so little that nothing is ever evicted.
 
 use http::{HeaderMap, StatusCode};
 
-use crate::Usual;
+use crate::StaticHeaders;
 use crate::hpack::static_name;
 
-/// The size of a client's table unless it says otherwise.
-const DEFAULT_TABLE: usize = 4096;
-/// What is taken of it at most; clients with smaller tables are sent everything in full.
-const USED: usize = 1024;
-/// Fields of the table that everybody knows.
-const STATIC: usize = 61;
-/// What a field costs beside its bytes.
-const OVERHEAD: usize = 32;
+/// The protocol's default size of the dynamic table.
+const DEFAULT_TABLE_BYTES: usize = 4096;
+/// Maximum table space that the encoder uses. Clients with smaller tables get literals only.
+const MAX_INDEXED_BYTES: usize = 1024;
+/// Number of entries in the static table.
+const STATIC_TABLE_LEN: usize = 61;
+/// Per-entry overhead in the table size (RFC 7541, section 4.1).
+const ENTRY_OVERHEAD_BYTES: usize = 32;
 
-/// Names whose values repeat from answer to answer.
-const REPEATED: [&str; 4] = [
+/// Names whose values repeat across responses and are worth indexing.
+const INDEXED_NAMES: [&str; 4] = [
     "content-type",
     "grpc-status",
     "grpc-message",
     "grpc-accept-encoding",
 ];
 
-/// What a client's table holds of ours.
+/// The encoder's copy of the client's dynamic table.
 #[derive(Debug)]
 pub(crate) struct Encoder {
-    kept: Vec<(&'static str, Box<[u8]>)>,
+    entries: Vec<(&'static str, Box<[u8]>)>,
     size: usize,
-    /// How large the table is.
+    /// The maximum table size.
     limit: usize,
-    /// The client has still to be told of that.
+    /// Whether a table size update has yet to be sent.
     is_resized: bool,
 }
 
 impl Default for Encoder {
     fn default() -> Self {
         Self {
-            kept: Vec::new(),
+            entries: Vec::new(),
             size: 0,
-            limit: DEFAULT_TABLE,
+            limit: DEFAULT_TABLE_BYTES,
             is_resized: false,
         }
     }
 }
 
 impl Encoder {
-    /// The client says how large its table may be.
+    /// Applies the client's `SETTINGS_HEADER_TABLE_SIZE`.
     pub fn limit_table(&mut self, size: usize) {
         if size >= self.limit {
             return;
         }
         (self.limit, self.is_resized) = (size, true);
-        if size < USED {
+        if size < MAX_INDEXED_BYTES {
             self.limit = 0;
-            self.kept.clear();
+            self.entries.clear();
         }
     }
 
-    /// Headers of an answer.
+    /// Encodes the status and headers of a response.
     pub fn headers(&mut self, status: StatusCode, headers: &HeaderMap, out: &mut Vec<u8>) {
         self.begin(out);
-        // The common ones have a place in the table that everybody knows.
+        // Common statuses are in the static table.
         match status.as_u16() {
             200 => out.push(0x88),
             204 => out.push(0x89),
@@ -78,7 +78,7 @@ impl Encoder {
         self.fields(headers, out);
     }
 
-    /// Trailers of an answer.
+    /// Encodes the trailers of a response.
     pub fn trailers(&mut self, trailers: &HeaderMap, out: &mut Vec<u8>) {
         self.begin(out);
         self.fields(trailers, out);
@@ -96,8 +96,8 @@ impl Encoder {
         }
     }
 
-    /// Fields that go with the headers or trailers before them, or are all there is.
-    pub fn usual(&mut self, fields: Usual, out: &mut Vec<u8>) {
+    /// Encodes constant fields, either appended to the current block or as a block of their own.
+    pub fn static_fields(&mut self, fields: StaticHeaders, out: &mut Vec<u8>) {
         self.begin(out);
         for (name, value) in fields {
             self.field(name, value.as_bytes(), out);
@@ -105,32 +105,32 @@ impl Encoder {
     }
 
     fn field(&mut self, name: &str, value: &[u8], out: &mut Vec<u8>) {
-        let kept = |(n, v): &(&str, Box<[u8]>)| **v == *value && *n == name;
-        if let Some(place) = self.kept.iter().position(kept) {
-            // The newest has the lowest number.
-            integer(STATIC + self.kept.len() - place, 0x80, 7, out);
+        let is_match = |(n, v): &(&str, Box<[u8]>)| **v == *value && *n == name;
+        if let Some(index) = self.entries.iter().position(is_match) {
+            // The newest entry has the lowest index.
+            integer(STATIC_TABLE_LEN + self.entries.len() - index, 0x80, 7, out);
             return;
         }
-        let size = name.len() + value.len() + OVERHEAD;
-        let room = self.size + size <= USED.min(self.limit);
-        let mut repeated = REPEATED.into_iter();
-        let repeated = repeated.find(|known| room && *known == name);
-        let (mark, bits) = if repeated.is_some() {
+        let size = name.len() + value.len() + ENTRY_OVERHEAD_BYTES;
+        let fits = self.size + size <= MAX_INDEXED_BYTES.min(self.limit);
+        let mut repeated = INDEXED_NAMES.into_iter();
+        let repeated = repeated.find(|known| fits && *known == name);
+        let (pattern, bits) = if repeated.is_some() {
             (0x40, 6)
         } else {
             (0, 4)
         };
         match static_name(name) {
-            Some(place) => integer(place, mark, bits, out),
+            Some(index) => integer(index, pattern, bits, out),
             None => {
-                out.push(mark);
+                out.push(pattern);
                 string(name.as_bytes(), out);
             }
         }
         string(value, out);
         if let Some(name) = repeated {
             self.size += size;
-            self.kept.push((name, value.into()));
+            self.entries.push((name, value.into()));
         }
     }
 }
@@ -140,15 +140,16 @@ fn string(text: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(text);
 }
 
-/// A number in the last `bits` of a byte that begins with `mark`, and in what follows.
-fn integer(number: usize, mark: u8, bits: u32, out: &mut Vec<u8>) {
-    let most = (1usize << bits) - 1;
-    if number < most {
-        out.push(mark | number as u8);
+/// Encodes an HPACK integer with a `bits`-bit prefix. `pattern` supplies the high bits of the first
+/// byte.
+fn integer(number: usize, pattern: u8, bits: u32, out: &mut Vec<u8>) {
+    let prefix_max = (1usize << bits) - 1;
+    if number < prefix_max {
+        out.push(pattern | number as u8);
         return;
     }
-    out.push(mark | most as u8);
-    let mut rest = number - most;
+    out.push(pattern | prefix_max as u8);
+    let mut rest = number - prefix_max;
     while rest >= 0x80 {
         out.push(rest as u8 | 0x80);
         rest >>= 7;
@@ -175,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_repeats_becomes_a_byte_and_is_read_as_it_was() {
+    fn repeated_fields_are_indexed_and_round_trip() {
         let (mut encoder, mut decoder) = (Encoder::default(), Decoder::default());
         let mut trailers = HeaderMap::new();
         trailers.insert("grpc-status", "0".parse().unwrap());
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_with_a_small_table_gets_everything_in_full() {
+    fn small_table_disables_indexing() {
         let (mut encoder, mut decoder) = (Encoder::default(), Decoder::default());
         let mut headers = HeaderMap::new();
         headers.insert("content-type", "application/grpc".parse().unwrap());
@@ -215,22 +216,22 @@ mod tests {
                 [("content-type".to_owned(), b"application/grpc".to_vec())]
             );
         }
-        assert!(encoder.kept.is_empty());
+        assert!(encoder.entries.is_empty());
     }
 
-    /// nghttp2 ends a connection on which it is not (RFC 9113, section 4.3.1).
+    /// nghttp2 closes the connection if the size update is missing (RFC 9113, section 4.3.1).
     #[test]
     fn a_smaller_table_is_confirmed_once() {
         let mut encoder = Encoder::default();
-        let mut answer = |limit| {
+        let mut encode = |limit| {
             let mut block = Vec::new();
             encoder.limit_table(limit);
             encoder.headers(StatusCode::OK, &HeaderMap::new(), &mut block);
             block
         };
-        assert_eq!(answer(65_536), [0x88]);
-        assert_eq!(answer(2048), [0x3f, 0xe1, 0x0f, 0x88]);
-        assert_eq!(answer(2048), [0x88]);
-        assert_eq!(answer(100), [0x20, 0x88]);
+        assert_eq!(encode(65_536), [0x88]);
+        assert_eq!(encode(2048), [0x3f, 0xe1, 0x0f, 0x88]);
+        assert_eq!(encode(2048), [0x88]);
+        assert_eq!(encode(100), [0x20, 0x88]);
     }
 }

@@ -1,13 +1,14 @@
-//! Header fields in the form in which requests hold them.
+//! Parsed request header fields.
 //!
-//! A field is parsed once, when it enters the table of its connection; each request that names it again shares it.
+//! A field is parsed once, when it enters the connection's dynamic table. Every request that
+//! references it shares the result.
 
 use bytes::Bytes;
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderName, HeaderValue, Method};
 
-/// What a field costs beside its bytes, in tables and lists (RFC 7541, section 4.1).
-const OVERHEAD: usize = 32;
+/// Per-field overhead in table and header list sizes (RFC 7541, section 4.1).
+const FIELD_OVERHEAD_BYTES: usize = 32;
 
 /// The name of a field.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,11 +17,11 @@ pub(crate) enum Name {
     Scheme,
     Path,
     Authority,
-    /// `:status` and others that no request may have.
-    Strange,
+    /// `:status`, or another pseudo-header that is not allowed in requests.
+    UnknownPseudo,
     Header(HeaderName),
-    /// No name at all: upper case, blanks.
-    Bad,
+    /// An invalid name, for example one with upper case letters or spaces.
+    Invalid,
 }
 
 impl Name {
@@ -30,50 +31,50 @@ impl Name {
             b":scheme" => Self::Scheme,
             b":path" => Self::Path,
             b":authority" => Self::Authority,
-            [b':', ..] => Self::Strange,
-            _ if name.iter().any(u8::is_ascii_uppercase) => Self::Bad,
-            _ => HeaderName::from_bytes(name).map_or(Self::Bad, Self::Header),
+            [b':', ..] => Self::UnknownPseudo,
+            _ if name.iter().any(u8::is_ascii_uppercase) => Self::Invalid,
+            _ => HeaderName::from_bytes(name).map_or(Self::Invalid, Self::Header),
         }
     }
 }
 
-/// A field whose value was parsed.
+/// The parsed value of a field.
 #[derive(Clone, Debug)]
 pub(crate) enum Value {
     Method(Method),
     Scheme(Option<Scheme>),
     Path(PathAndQuery, Option<Target>),
-    /// Clients send there whatever they were given as a target, such as `#initially=[https://host:2379]`. What is no
-    /// authority is still known by its text.
+    /// The parsed authority, if it is valid, and the raw value. Clients send their dial target
+    /// verbatim, such as `#initially=[https://host:2379]`.
     Authority(Option<Authority>, HeaderValue),
     Header(HeaderName, HeaderValue),
-    /// The request that has this field is malformed.
-    Bad,
+    /// An invalid field, which makes its request malformed.
+    Invalid,
 }
 
-/// A field and what it counts.
+/// A parsed field and its sizes.
 #[derive(Clone, Debug)]
 pub(crate) struct Field {
     pub name: Name,
     pub value: Value,
-    /// Bytes of the name on the wire.
+    /// Length of the name in bytes.
     pub name_length: usize,
-    /// What it takes of the table's limit.
+    /// The size that counts toward the table limit.
     pub size: usize,
 }
 
 impl Field {
     /// Parses a value.
     pub fn new(name: Name, name_length: usize, value: Bytes) -> Self {
-        let size = name_length + value.len() + OVERHEAD;
+        let size = name_length + value.len() + FIELD_OVERHEAD_BYTES;
         let value = match &name {
-            Name::Method => Method::from_bytes(&value).map_or(Value::Bad, Value::Method),
+            Name::Method => Method::from_bytes(&value).map_or(Value::Invalid, Value::Method),
             Name::Scheme => Value::Scheme(Scheme::try_from(&*value).ok()),
             Name::Path => path(value),
             Name::Authority => authority(value),
             Name::Header(name) => HeaderValue::from_maybe_shared(value)
-                .map_or(Value::Bad, |value| Value::Header(name.clone(), value)),
-            Name::Strange | Name::Bad => Value::Bad,
+                .map_or(Value::Invalid, |value| Value::Header(name.clone(), value)),
+            Name::UnknownPseudo | Name::Invalid => Value::Invalid,
         };
         Self {
             name,
@@ -84,11 +85,11 @@ impl Field {
     }
 }
 
-/// What a request asks for, where that is no path by the rules of URLs. Requests carry it as an extension.
+/// The raw `:path` of a request, attached as an extension if it is not a valid URL path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target(pub Bytes);
 
-/// Go's servers take anything for a path.
+/// Parses `:path`. Like Go's servers, accepts any value.
 fn path(value: Bytes) -> Value {
     let rooted = value.starts_with(b"/");
     if rooted && let Ok(path) = PathAndQuery::from_maybe_shared(value.clone()) {
@@ -100,7 +101,7 @@ fn path(value: Bytes) -> Value {
     Value::Path(path, Some(Target(value)))
 }
 
-/// Escapes what may not stand in a path or query.
+/// Percent-encodes the bytes that are not allowed in a path or query.
 fn escape(text: &[u8]) -> Vec<u8> {
     let plain = |byte: u8| byte.is_ascii_graphic() && !b"\"<>\\^`{|}#".contains(&byte);
     let mut out = Vec::with_capacity(text.len() + 16);
@@ -117,7 +118,7 @@ fn escape(text: &[u8]) -> Vec<u8> {
 
 fn authority(value: Bytes) -> Value {
     let parsed = Authority::from_maybe_shared(value.clone()).ok();
-    HeaderValue::from_maybe_shared(value).map_or(Value::Bad, |text| Value::Authority(parsed, text))
+    HeaderValue::from_maybe_shared(value).map_or(Value::Invalid, |text| Value::Authority(parsed, text))
 }
 
 #[cfg(test)]
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_that_is_no_host_is_known_by_its_text() {
+    fn invalid_authority_keeps_its_raw_value() {
         for target in ["#initially=[https://host:2379]", "/tmp/x.sock", ""] {
             match field(":authority", target) {
                 Value::Authority(None, text) => assert_eq!(text, target),
@@ -149,28 +150,28 @@ mod tests {
 
     #[test]
     fn paths_with_unusual_characters_are_escaped() {
-        for (asked, expected) in [
+        for (raw, expected) in [
             ("/health?exclude=\"a b\"", "/health?exclude=%22a%20b%22"),
             ("health", "/"),
             ("", "/"),
         ] {
-            let Value::Path(path, Some(Target(text))) = field(":path", asked) else {
-                panic!("refused");
+            let Value::Path(path, Some(Target(text))) = field(":path", raw) else {
+                panic!("the path was rejected");
             };
-            assert_eq!((path.as_str(), &*text), (expected, asked.as_bytes()));
+            assert_eq!((path.as_str(), &*text), (expected, raw.as_bytes()));
         }
         let Value::Path(path, None) = field(":path", "/a?b=c") else {
-            panic!("refused");
+            panic!("the path was rejected");
         };
         assert_eq!(path, "/a?b=c");
     }
 
     #[test]
     fn names_are_lower_case() {
-        assert_eq!(Name::parse(b"Te"), Name::Bad);
-        assert_eq!(Name::parse(b"a b"), Name::Bad);
-        assert_eq!(Name::parse(b""), Name::Bad);
-        assert_eq!(Name::parse(b":status"), Name::Strange);
+        assert_eq!(Name::parse(b"Te"), Name::Invalid);
+        assert_eq!(Name::parse(b"a b"), Name::Invalid);
+        assert_eq!(Name::parse(b""), Name::Invalid);
+        assert_eq!(Name::parse(b":status"), Name::UnknownPseudo);
         assert_eq!(Name::parse(b"te"), Name::Header(http::header::TE));
     }
 }

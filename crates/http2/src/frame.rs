@@ -1,12 +1,12 @@
-//! Frames as they stand on the wire (RFC 9113, sections 4 and 6).
+//! Frame wire format (RFC 9113, sections 4 and 6).
 
-/// What every client begins with.
+/// The client connection preface.
 pub const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Bytes in front of each frame.
-pub(crate) const HEAD: usize = 9;
-/// The longest payload that is accepted: the protocol's default.
-pub(crate) const MAX_PAYLOAD: usize = 16_384;
+/// Size of a frame header.
+pub(crate) const HEADER_BYTES: usize = 9;
+/// Maximum accepted payload size, which is the protocol's default.
+pub(crate) const MAX_PAYLOAD_BYTES: usize = 16_384;
 
 pub(crate) mod kind {
     pub const DATA: u8 = 0;
@@ -29,7 +29,7 @@ pub(crate) mod flag {
     pub const PRIORITY: u8 = 0x20;
 }
 
-/// Settings that mean something here.
+/// Identifiers of the supported settings.
 pub(crate) mod setting {
     pub const HEADER_TABLE_SIZE: u16 = 1;
     pub const ENABLE_PUSH: u16 = 2;
@@ -39,41 +39,41 @@ pub(crate) mod setting {
     pub const MAX_HEADER_LIST_SIZE: u16 = 6;
 }
 
-/// Why a stream or a connection ends.
+/// The error code of a `RST_STREAM` or `GOAWAY` frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Reason {
-    /// Nothing is wrong.
+    /// A graceful close.
     NoError = 0,
-    /// The other side broke a rule.
+    /// The peer violated the protocol.
     Protocol = 1,
-    /// More was sent than the window allowed.
+    /// The peer exceeded the flow-control window.
     FlowControl = 3,
-    /// A frame on a stream that its sender had ended.
+    /// The peer sent a frame on a stream that it had closed.
     StreamClosed = 5,
-    /// A frame, or a list of headers, has the wrong size.
+    /// A frame or header list has an invalid size.
     FrameSize = 6,
-    /// The stream was not looked at.
+    /// The stream was rejected before any processing.
     RefusedStream = 7,
-    /// Nobody waits for the answer any more.
+    /// The response is no longer needed.
     Cancel = 8,
-    /// Headers that cannot be decompressed.
+    /// A header block could not be decompressed.
     Compression = 9,
-    /// The other side makes work for nothing.
+    /// The peer is generating excessive load.
     EnhanceYourCalm = 11,
 }
 
-/// The head of a frame.
+/// A frame header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Head {
+pub(crate) struct FrameHeader {
     pub length: usize,
     pub kind: u8,
     pub flags: u8,
     pub stream: u32,
 }
 
-impl Head {
-    pub fn parse(bytes: &[u8; HEAD]) -> Self {
+impl FrameHeader {
+    pub fn parse(bytes: &[u8; HEADER_BYTES]) -> Self {
         let [l1, l2, l3, kind, flags, s1, s2, s3, s4] = *bytes;
         Self {
             length: u32::from_be_bytes([0, l1, l2, l3]) as usize,
@@ -94,8 +94,8 @@ impl Head {
     }
 }
 
-/// What is left of a payload without its padding; `None` if there is more padding than payload.
-pub(crate) fn without_padding(head: Head, payload: &[u8]) -> Option<&[u8]> {
+/// Strips the padding from a payload. Returns `None` if the padding is longer than the payload.
+pub(crate) fn without_padding(head: FrameHeader, payload: &[u8]) -> Option<&[u8]> {
     if !head.has(flag::PADDED) {
         return Some(payload);
     }
@@ -103,7 +103,7 @@ pub(crate) fn without_padding(head: Head, payload: &[u8]) -> Option<&[u8]> {
     rest.get(..rest.len().checked_sub(usize::from(padding))?)
 }
 
-/// The number in the first four bytes.
-pub(crate) fn number(payload: &[u8]) -> Option<u32> {
+/// Reads a big-endian `u32` from the first four bytes.
+pub(crate) fn read_u32(payload: &[u8]) -> Option<u32> {
     payload.first_chunk().copied().map(u32::from_be_bytes)
 }

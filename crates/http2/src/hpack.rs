@@ -1,4 +1,4 @@
-//! Compressed header lists of clients (RFC 7541).
+//! HPACK decoder for request headers (RFC 7541).
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -9,14 +9,15 @@ use bytes::Bytes;
 use crate::field::{Field, Name, Value};
 use crate::huffman;
 
-/// The size of the table that clients may fill: the protocol's default, which nobody was told otherwise.
-const TABLE_SIZE: usize = 4096;
+/// Maximum size of the dynamic table. This is the protocol's default, and the server advertises no
+/// other.
+const MAX_TABLE_BYTES: usize = 4096;
 
-/// Memory that is kept for the next texts.
-const KEPT: usize = 4096;
+/// Maximum capacity of the scratch buffer that is retained between strings.
+const MAX_SCRATCH_BYTES: usize = 4096;
 
-/// The fields everybody knows (RFC 7541, appendix A).
-const STATIC: [(&str, &str); 61] = [
+/// The static table (RFC 7541, appendix A).
+const STATIC_TABLE: [(&str, &str); 61] = [
     (":authority", ""),
     (":method", "GET"),
     (":method", "POST"),
@@ -80,83 +81,84 @@ const STATIC: [(&str, &str); 61] = [
     ("www-authenticate", ""),
 ];
 
-static KNOWN: LazyLock<Vec<Field>> = LazyLock::new(|| {
+static STATIC_FIELDS: LazyLock<Vec<Field>> = LazyLock::new(|| {
     let field = |&(name, value): &(&'static str, &'static str)| {
         let value = Bytes::from_static(value.as_bytes());
         Field::new(Name::parse(name.as_bytes()), name.len(), value)
     };
-    STATIC.iter().map(field).collect()
+    STATIC_TABLE.iter().map(field).collect()
 });
 
-/// The place of a name in the table everybody knows, from 1.
+/// Returns the 1-based index of a name in the static table.
 pub(crate) fn static_name(name: &str) -> Option<usize> {
-    let place = STATIC.iter().position(|(known, _)| *known == name);
-    place.map(|place| place + 1)
+    let index = STATIC_TABLE.iter().position(|(known, _)| *known == name);
+    index.map(|index| index + 1)
 }
 
-/// A block that cannot be understood. Nothing on its connection can be, from then on.
+/// A header block cannot be decoded. This is fatal to the connection, because the table state is
+/// lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Incomprehensible;
+pub(crate) struct DecodeError;
 
-/// What a connection's client has said of its headers so far.
+/// The HPACK decoding state of a connection.
 #[derive(Debug)]
 pub(crate) struct Decoder {
-    /// The newest first.
+    /// The dynamic table, newest entry first.
     table: VecDeque<Entry>,
-    /// Fields that were ever in the table, and those that everybody knows.
+    /// Number of entries ever inserted, plus the size of the static table.
     count: u64,
     size: usize,
-    /// What the client limited the table to, at most [`TABLE_SIZE`].
+    /// The table size that the client chose, at most [`MAX_TABLE_BYTES`].
     limit: usize,
-    /// For names and values that are coded.
+    /// Buffer for Huffman decoding.
     scratch: Vec<u8>,
 }
 
 #[derive(Debug)]
 struct Entry {
     field: Field,
-    /// No other field of the connection has or had this number.
+    /// Identifies the entry for the lifetime of the connection. Numbers are never reused.
     number: u64,
 }
 
-/// A block that says what was said before, but for one field at most.
+/// A header block that adds nothing to the table, except possibly its varying field.
 #[derive(Debug, Default)]
 pub(crate) struct Repetition {
     varying: Option<Field>,
-    /// That field belongs into the table.
-    kept: bool,
+    /// Whether the varying field must be inserted into the table.
+    inserts: bool,
 }
 
-/// What needs a longer key is never taken for a repetition.
-const LONGEST_KEY: usize = 2048;
+/// Maximum size of a cache key. A block that needs a longer one is not treated as a repetition.
+const MAX_KEY_BYTES: usize = 2048;
 
 impl Default for Decoder {
     fn default() -> Self {
         Self {
             table: VecDeque::new(),
-            count: STATIC.len() as u64,
+            count: STATIC_TABLE.len() as u64,
             size: 0,
-            limit: TABLE_SIZE,
+            limit: MAX_TABLE_BYTES,
             scratch: Vec::new(),
         }
     }
 }
 
 impl Decoder {
-    /// Reads a whole block and gives each field to `each`; those that are in a table only to look at, so that a block of
-    /// many references costs no more than somebody makes of them.
+    /// Decodes a complete block and passes each field to `each`. Indexed fields are borrowed, so a
+    /// block of many references costs only what the callback does with them.
     pub fn decode(
         &mut self,
         mut block: &[u8],
         mut each: impl FnMut(Cow<'_, Field>),
-    ) -> Result<(), Incomprehensible> {
+    ) -> Result<(), DecodeError> {
         let mut first = true;
         while let Some(&byte) = block.first() {
             if byte & 0xe0 == 0x20 {
-                // The limit may change at the beginning only.
+                // A table size update is allowed only at the start of a block.
                 let limit = integer(&mut block, 5)?;
-                if !first || limit > TABLE_SIZE {
-                    return Err(Incomprehensible);
+                if !first || limit > MAX_TABLE_BYTES {
+                    return Err(DecodeError);
                 }
                 self.limit = limit;
                 self.shrink(limit);
@@ -168,27 +170,28 @@ impl Decoder {
                 each(Cow::Borrowed(self.get(index)?));
                 continue;
             }
-            let kept = byte & 0x40 != 0;
-            let index = integer(&mut block, if kept { 6 } else { 4 })?;
+            let inserts = byte & 0x40 != 0;
+            let index = integer(&mut block, if inserts { 6 } else { 4 })?;
             let (name, length) = if index == 0 {
-                let name = text(&mut block, &mut self.scratch)?;
+                let name = decode_string(&mut block, &mut self.scratch)?;
                 (Name::parse(&name), name.len())
             } else {
                 let known = self.get(index)?;
                 (known.name.clone(), known.name_length)
             };
-            let field = Field::new(name, length, text(&mut block, &mut self.scratch)?);
-            if kept {
-                self.keep(field.clone());
+            let field = Field::new(name, length, decode_string(&mut block, &mut self.scratch)?);
+            if inserts {
+                self.insert(field.clone());
             }
             each(Cow::Owned(field));
         }
         Ok(())
     }
 
-    /// Finds out whether a block only says what was said before, but for one field whose name is `varying`: `key` is the same
-    /// for blocks that mean the same then. `None`: the block adds something to the table, and has to be decoded. The
-    /// table is as before, until [`Self::note`].
+    /// Checks whether a block can be a repetition of an earlier one, ignoring the field named
+    /// `varying`. If so, writes a `key` that is equal for equivalent blocks. Returns `None` if the
+    /// block has to be decoded, for example because it adds another field to the table. The table
+    /// is not modified until [`Self::apply`].
     pub fn repeated(
         &mut self,
         mut block: &[u8],
@@ -199,19 +202,19 @@ impl Decoder {
         key.clear();
         let mut found = Repetition::default();
         while let Some(&byte) = block.first() {
-            if key.len() > LONGEST_KEY || byte & 0xe0 == 0x20 {
+            if key.len() > MAX_KEY_BYTES || byte & 0xe0 == 0x20 {
                 return None;
             }
-            let (bits, kept) = match byte {
+            let (bits, inserts) = match byte {
                 0x80.. => (7, false),
                 0x40.. => (6, true),
                 _ => (4, false),
             };
             let index = integer(&mut block, bits).ok()?;
-            // What comes into the table stands before all others.
-            let dynamic = index.checked_sub(STATIC.len() + 1);
+            // A pending insertion shifts the indices of all dynamic entries by one.
+            let dynamic = index.checked_sub(STATIC_TABLE.len() + 1);
             let entry = match dynamic {
-                Some(at) => Some(self.table.get(at.checked_sub(usize::from(found.kept))?)?),
+                Some(at) => Some(self.table.get(at.checked_sub(usize::from(found.inserts))?)?),
                 None => None,
             };
             if let Some(entry) = entry.filter(|entry| varies(&entry.field)) {
@@ -222,56 +225,56 @@ impl Decoder {
                     entry.field.clone()
                 } else {
                     let (name, length) = (entry.field.name.clone(), entry.field.name_length);
-                    Field::new(name, length, text(&mut block, &mut self.scratch).ok()?)
+                    Field::new(name, length, decode_string(&mut block, &mut self.scratch).ok()?)
                 };
                 found = Repetition {
                     varying: Some(field),
-                    kept,
+                    inserts,
                 };
                 continue;
             }
-            if kept {
+            if inserts {
                 return None;
             }
             key.push(byte & 0x80);
             let number = entry.map_or(index as u64, |entry| entry.number);
             key.extend_from_slice(&number.to_le_bytes());
             if byte & 0x80 == 0 {
-                // Some clients never let the table have a path. The texts are compared as they are coded.
+                // Some clients never index the path. Literals are compared in their encoded form.
                 if index == 0 {
-                    let mut name = coded(&mut block)?;
+                    let mut name = raw_string(&mut block)?;
                     key.extend_from_slice(name);
-                    if text(&mut name, &mut self.scratch).ok()? == varying.as_bytes() {
+                    if decode_string(&mut name, &mut self.scratch).ok()? == varying.as_bytes() {
                         return None;
                     }
                 }
-                key.extend_from_slice(coded(&mut block)?);
+                key.extend_from_slice(raw_string(&mut block)?);
             }
         }
         Some(found)
     }
 
-    /// Takes note of a repetition. Returns the value of the field that varies.
-    pub fn note(&mut self, repetition: Repetition) -> Option<Value> {
+    /// Applies a repetition to the table and returns the value of its varying field.
+    pub fn apply(&mut self, repetition: Repetition) -> Option<Value> {
         let field = repetition.varying?;
         let value = field.value.clone();
-        if repetition.kept {
-            self.keep(field);
+        if repetition.inserts {
+            self.insert(field);
         }
         Some(value)
     }
 
-    fn get(&self, index: usize) -> Result<&Field, Incomprehensible> {
-        let index = index.checked_sub(1).ok_or(Incomprehensible)?;
-        let found = match index.checked_sub(STATIC.len()) {
-            None => KNOWN.get(index),
+    fn get(&self, index: usize) -> Result<&Field, DecodeError> {
+        let index = index.checked_sub(1).ok_or(DecodeError)?;
+        let found = match index.checked_sub(STATIC_TABLE.len()) {
+            None => STATIC_FIELDS.get(index),
             Some(index) => self.table.get(index).map(|entry| &entry.field),
         };
-        found.ok_or(Incomprehensible)
+        found.ok_or(DecodeError)
     }
 
-    /// A field that is larger than the table empties it.
-    fn keep(&mut self, field: Field) {
+    /// Inserts a field into the table. A field that is larger than the table empties it.
+    fn insert(&mut self, field: Field) {
         self.shrink(self.limit.saturating_sub(field.size));
         if field.size <= self.limit {
             self.size += field.size;
@@ -291,14 +294,14 @@ impl Decoder {
     }
 }
 
-/// A number that begins in the last `bits` of the next byte.
-fn integer(block: &mut &[u8], bits: u32) -> Result<usize, Incomprehensible> {
-    let most = (1u32 << bits) - 1;
-    let mut number = u32::from(next(block)?) & most;
-    if number < most {
+/// Decodes an HPACK integer with a `bits`-bit prefix.
+fn integer(block: &mut &[u8], bits: u32) -> Result<usize, DecodeError> {
+    let prefix_max = (1u32 << bits) - 1;
+    let mut number = u32::from(next(block)?) & prefix_max;
+    if number < prefix_max {
         return Ok(number as usize);
     }
-    // Nothing has a size of more than four further bytes.
+    // No valid size or index needs more than four continuation bytes.
     for shift in [0, 7, 14, 21] {
         let byte = next(block)?;
         number += u32::from(byte & 0x7f) << shift;
@@ -306,39 +309,39 @@ fn integer(block: &mut &[u8], bits: u32) -> Result<usize, Incomprehensible> {
             return Ok(number as usize);
         }
     }
-    Err(Incomprehensible)
+    Err(DecodeError)
 }
 
-fn next(block: &mut &[u8]) -> Result<u8, Incomprehensible> {
-    let (first, rest) = block.split_first().ok_or(Incomprehensible)?;
+fn next(block: &mut &[u8]) -> Result<u8, DecodeError> {
+    let (first, rest) = block.split_first().ok_or(DecodeError)?;
     *block = rest;
     Ok(*first)
 }
 
-/// A name or value with its length, as they came.
-fn coded<'a>(block: &mut &'a [u8]) -> Option<&'a [u8]> {
+/// Consumes a string literal and returns it undecoded, including its length prefix.
+fn raw_string<'a>(block: &mut &'a [u8]) -> Option<&'a [u8]> {
     let whole = *block;
     let length = integer(block, 7).ok()?;
-    if length > LONGEST_KEY {
+    if length > MAX_KEY_BYTES {
         return None;
     }
     *block = block.get(length..)?;
     Some(&whole[..whole.len() - block.len()])
 }
 
-/// A name or value. Its length is believed only as far as there are bytes.
-fn text(block: &mut &[u8], scratch: &mut Vec<u8>) -> Result<Bytes, Incomprehensible> {
-    let coded = block.first().is_some_and(|byte| byte & 0x80 != 0);
+/// Decodes a string literal. Its length is checked against the remaining input.
+fn decode_string(block: &mut &[u8], scratch: &mut Vec<u8>) -> Result<Bytes, DecodeError> {
+    let is_huffman = block.first().is_some_and(|byte| byte & 0x80 != 0);
     let length = integer(block, 7)?;
-    let (text, rest) = block.split_at_checked(length).ok_or(Incomprehensible)?;
+    let (text, rest) = block.split_at_checked(length).ok_or(DecodeError)?;
     *block = rest;
-    if !coded {
+    if !is_huffman {
         return Ok(Bytes::copy_from_slice(text));
     }
     scratch.clear();
-    huffman::decode(text, scratch).ok_or(Incomprehensible)?;
+    huffman::decode(text, scratch).ok_or(DecodeError)?;
     let text = Bytes::copy_from_slice(scratch);
-    if scratch.capacity() > KEPT {
+    if scratch.capacity() > MAX_SCRATCH_BYTES {
         *scratch = Vec::new();
     }
     Ok(text)
@@ -348,7 +351,7 @@ fn text(block: &mut &[u8], scratch: &mut Vec<u8>) -> Result<Bytes, Incomprehensi
 mod tests {
     use super::*;
 
-    fn fields(decoder: &mut Decoder, block: &[u8]) -> Result<Vec<String>, Incomprehensible> {
+    fn fields(decoder: &mut Decoder, block: &[u8]) -> Result<Vec<String>, DecodeError> {
         let mut out = Vec::new();
         decoder.decode(block, |field| {
             out.push(match field.into_owned().value {
@@ -357,15 +360,15 @@ mod tests {
                 Value::Path(path, _) => format!(":path {path}"),
                 Value::Authority(_, text) => format!(":authority {}", text.to_str().unwrap()),
                 Value::Header(name, value) => format!("{name} {}", value.to_str().unwrap()),
-                Value::Bad => "bad".into(),
+                Value::Invalid => "bad".into(),
             });
         })?;
         Ok(out)
     }
 
-    /// Three requests on one connection, coded (RFC 7541, C.4).
+    /// Three Huffman-coded requests on one connection (RFC 7541, C.4).
     #[test]
-    fn the_examples_of_the_standard() {
+    fn decodes_rfc_examples() {
         let mut decoder = Decoder::default();
         let first = [
             0x82, 0x86, 0x84, 0x41, 0x8c, 0xf1, 0xe3, 0xc2, 0xe5, 0xf2, 0x3a, 0x6b, 0xa0, 0xab,
@@ -408,48 +411,48 @@ mod tests {
     }
 
     #[test]
-    fn what_no_table_holds_is_incomprehensible() {
+    fn rejects_invalid_blocks() {
         for block in [
             &[0x80][..],         // index 0
             &[0xbe],             // an empty table
-            &[0x82, 0x20],       // a limit after a field
-            &[0x3f, 0xe2, 0x1f], // a limit of 4097
-            &[0x40, 0x05, b'a'], // shorter than it says
+            &[0x82, 0x20], // a size update after a field
+            &[0x3f, 0xe2, 0x1f], // a table size of 4097
+            &[0x40, 0x05, b'a'], // a truncated literal
             &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01],
         ] {
             assert_eq!(
                 fields(&mut Decoder::default(), block),
-                Err(Incomprehensible),
+                Err(DecodeError),
                 "{block:x?}"
             );
         }
     }
 
-    /// As Go's client sends calls that have deadlines.
+    /// This is how Go's client encodes calls with deadlines.
     #[test]
-    fn a_repetition_with_another_time_is_recognised() {
+    fn recognises_repetition_with_different_timeout() {
         let mut decoder = Decoder::default();
         let mut key = Vec::new();
         let first = b"\x83\x86\x44\x02/a\x40\x04time\x015\x40\x01x\x01y";
         assert!(decoder.repeated(first, "time", &mut key).is_none());
         fields(&mut decoder, first).unwrap();
-        // In the table now: x, time, the path.
-        let told = decoder.repeated(&[0x83, 0x86, 0xc0, 0xbf, 0xbe], "time", &mut key);
-        assert!(told.unwrap().varying.is_some());
+        // The table now holds x, time and the path.
+        let repetition = decoder.repeated(&[0x83, 0x86, 0xc0, 0xbf, 0xbe], "time", &mut key);
+        assert!(repetition.unwrap().varying.is_some());
         let expected = key.clone();
-        // Another time enters the table before x is referred to, again and again.
+        // Each block inserts a new time before it references x.
         for (block, time) in [
             (&b"\x83\x86\xc0\x7f\x00\x017\xbf"[..], "7"),
             (b"\x83\x86\xc1\x7e\x018\xc0", "8"),
         ] {
-            let told = decoder.repeated(block, "time", &mut key).unwrap();
+            let repetition = decoder.repeated(block, "time", &mut key).unwrap();
             assert_eq!(key, expected, "{time}");
-            let Some(Value::Header(_, value)) = decoder.note(told) else {
+            let Some(Value::Header(_, value)) = decoder.apply(repetition) else {
                 panic!("no header");
             };
             assert_eq!(value, time);
         }
-        // Texts that no table has belong to the key.
+        // Literals that are not indexed are part of the key.
         let mut keys = Vec::new();
         for block in [
             &b"\x83\x86\x04\x02/a"[..],
@@ -457,12 +460,12 @@ mod tests {
             b"\x83\x86\x04\x02/b\x00\x01x\x01y",
             b"\x83\x86\x04\x02/b\x10\x01x\x01z",
         ] {
-            let told = decoder.repeated(block, "time", &mut key).unwrap();
-            assert!(told.varying.is_none());
+            let repetition = decoder.repeated(block, "time", &mut key).unwrap();
+            assert!(repetition.varying.is_none());
             assert!(!keys.contains(&key));
             keys.push(key.clone());
         }
-        // A time that no table knows is for the decoder.
+        // A time with a literal name requires a full decode.
         let block = b"\x83\x86\x04\x02/a\x00\x04time\x015";
         assert!(decoder.repeated(block, "time", &mut key).is_none());
     }
@@ -475,9 +478,9 @@ mod tests {
             let mut block = vec![0x40, 1, b'a', 100];
             block.extend(value.map(|byte| byte % 26 + b'a'));
             fields(&mut decoder, &block).unwrap();
-            assert!(decoder.size <= TABLE_SIZE);
+            assert!(decoder.size <= MAX_TABLE_BYTES);
         }
-        assert_eq!(decoder.table.len(), TABLE_SIZE / 133);
+        assert_eq!(decoder.table.len(), MAX_TABLE_BYTES / 133);
         assert_eq!(
             fields(&mut decoder, &[0x20, 0x82]).unwrap(),
             [":method GET"]

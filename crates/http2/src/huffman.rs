@@ -1,11 +1,11 @@
-//! The Huffman code of header fields (RFC 7541, appendix B).
+//! HPACK Huffman decoding (RFC 7541, appendix B).
 //!
-//! The code is canonical: codes of one length are consecutive, in the order of their bytes, and shorter ones come
-//! first. So the lengths say everything.
+//! The code is canonical: codes of equal length are consecutive and ordered by symbol, and shorter
+//! codes come first. The code lengths therefore define it completely.
 
 use std::sync::LazyLock;
 
-/// How many bits each byte takes.
+/// Code length in bits of each byte value.
 const LENGTHS: [u8; 256] = [
     13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28,
     28, 28, 28, 28, 28, 28, 28, 28, 6, 10, 10, 12, 13, 6, 8, 11, 10, 10, 8, 11, 8, 6, 6, 6, 5, 5,
@@ -19,29 +19,30 @@ const LENGTHS: [u8; 256] = [
     22, 25, 25, 24, 24, 26, 23, 26, 27, 26, 26, 27, 27, 27, 27, 27, 28, 27, 27, 27, 27, 27, 26,
 ];
 
-/// The longest code of a byte; the end mark is as long, and must not occur.
-const LONGEST: usize = 30;
-/// Codes up to this length, which are those of all usual characters, are found by one look.
-const QUICK: u32 = 9;
+/// Length of the longest code. The EOS symbol is as long, and must not occur.
+const MAX_CODE_BITS: usize = 30;
+/// Codes up to this length, which cover all common characters, are decoded with one table lookup.
+const FAST_BITS: u32 = 9;
 
-/// What decoding needs, made at the first use.
+/// Decoding tables, built on first use.
 struct Table {
-    /// By the next [`QUICK`] bits: the byte and the length of its code; length 0 where that is longer.
-    quick: [(u8, u8); 1 << QUICK],
-    /// By length: the first code, how many there are, and where their bytes stand.
-    lengths: [(u32, u32, usize); LONGEST + 1],
-    /// All bytes in the order of their codes.
+    /// The symbol and its code length, indexed by the next [`FAST_BITS`] bits. Length 0 means a
+    /// longer code.
+    fast: [(u8, u8); 1 << FAST_BITS],
+    /// For each code length: the first code, the number of codes, and their offset in `bytes`.
+    lengths: [(u32, u32, usize); MAX_CODE_BITS + 1],
+    /// All symbols, ordered by code.
     bytes: Vec<u8>,
 }
 
 static TABLE: LazyLock<Table> = LazyLock::new(|| {
     let mut table = Table {
-        quick: [(0, 0); 1 << QUICK],
-        lengths: [(0, 0, 0); LONGEST + 1],
+        fast: [(0, 0); 1 << FAST_BITS],
+        lengths: [(0, 0, 0); MAX_CODE_BITS + 1],
         bytes: Vec::with_capacity(256),
     };
     let mut code = 0u32;
-    for length in 1..=LONGEST {
+    for length in 1..=MAX_CODE_BITS {
         code <<= 1;
         let start = table.bytes.len();
         let first = code;
@@ -50,10 +51,10 @@ static TABLE: LazyLock<Table> = LazyLock::new(|| {
                 continue;
             }
             table.bytes.push(byte);
-            if length as u32 <= QUICK {
-                let spare = QUICK - length as u32;
+            if length as u32 <= FAST_BITS {
+                let spare = FAST_BITS - length as u32;
                 let from = (code << spare) as usize;
-                table.quick[from..from + (1 << spare)].fill((byte, length as u8));
+                table.fast[from..from + (1 << spare)].fill((byte, length as u8));
             }
             code += 1;
         }
@@ -62,10 +63,10 @@ static TABLE: LazyLock<Table> = LazyLock::new(|| {
     table
 });
 
-/// Appends what `coded` stands for to `out`. `None` when it is no proper text of this code.
+/// Decodes `coded` and appends the result to `out`. Returns `None` if the input is invalid.
 pub(crate) fn decode(coded: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let table = &*TABLE;
-    // The bits that are not decoded yet stand at the top.
+    // The undecoded bits are left-aligned in `bits`.
     let (mut bits, mut count) = (0u64, 0u32);
     let mut rest = coded.iter();
     loop {
@@ -77,13 +78,13 @@ pub(crate) fn decode(coded: &[u8], out: &mut Vec<u8>) -> Option<()> {
         if count == 0 {
             return Some(());
         }
-        let (byte, length) = table.quick[(bits >> (64 - QUICK)) as usize];
+        let (byte, length) = table.fast[(bits >> (64 - FAST_BITS)) as usize];
         let (byte, length) = if length > 0 {
             (byte, u32::from(length))
         } else {
-            match long(table, bits) {
+            match decode_long_code(table, bits) {
                 Some(found) => found,
-                // Nothing but the beginning of the end mark: padding of up to seven bits.
+                // Only a prefix of EOS remains, which is valid as padding of up to seven bits.
                 None => return (count < 8 && is_padding(bits, count)).then_some(()),
             }
         };
@@ -100,9 +101,9 @@ fn is_padding(bits: u64, count: u32) -> bool {
     bits >> (64 - count) == (1 << count) - 1
 }
 
-/// A byte whose code is longer than [`QUICK`] bits.
-fn long(table: &Table, bits: u64) -> Option<(u8, u32)> {
-    for length in QUICK as usize + 1..=LONGEST {
+/// Decodes a symbol whose code is longer than [`FAST_BITS`] bits.
+fn decode_long_code(table: &Table, bits: u64) -> Option<(u8, u32)> {
+    for length in FAST_BITS as usize + 1..=MAX_CODE_BITS {
         let code = (bits >> (64 - length)) as u32;
         let (first, count, start) = table.lengths[length];
         if code.checked_sub(first).is_some_and(|nth| nth < count) {
@@ -122,9 +123,9 @@ mod tests {
         Some(String::from_utf8(out).unwrap())
     }
 
-    /// The texts in appendix C of the RFC.
+    /// The strings from appendix C of RFC 7541.
     #[test]
-    fn the_examples_of_the_standard() {
+    fn decodes_rfc_examples() {
         let cases: [(&[u8], &str); 5] = [
             (
                 &[
@@ -152,9 +153,9 @@ mod tests {
     }
 
     #[test]
-    fn wrong_padding_and_the_end_mark_are_refused() {
+    fn rejects_bad_padding_and_eos() {
         assert_eq!(decoded(&[]).as_deref(), Some(""));
-        // "a" with zeros behind it, "302" with a whole byte of ones, and the end mark.
+        // "a" padded with zeros, "302" padded with a whole byte of ones, and EOS.
         assert_eq!(decoded(&[0x18]), None);
         assert_eq!(decoded(&[0x64, 0x02, 0xff]), None);
         assert_eq!(decoded(&[0xff, 0xff, 0xff, 0xff]), None);

@@ -1,16 +1,17 @@
-//! The server side of HTTP/2, made for gRPC (RFC 9113, RFC 7541).
+//! HTTP/2 server for gRPC (RFC 9113, RFC 7541).
 //!
-//! [`serve`] runs a connection and all its calls in one task: one read gives every frame that came, the calls in them
-//! are begun together, and their answers leave in one write. A call that can be answered at once needs no wake-up, and
-//! its answer no copy if it is large.
+//! [`serve`] runs a connection and all its calls in one task. One read yields all pending frames,
+//! the calls in them start together, and their responses are sent in one write. A call that
+//! completes immediately needs no wake-up, and a large response is not copied.
 //!
-//! Clients are believed as far as they behave like those that exist. What is limited is what a connection costs, never
-//! what is merely unusual: bytes of headers, bytes that nobody reads, frames that ask for nothing. A call that is
-//! malformed ends by itself; only what leaves the state of the connection unknown ends that.
+//! The server accepts whatever real clients send. Its limits bound the cost of a connection (header
+//! bytes, unread bytes, frames that make no progress) and never reject behaviour that is merely
+//! unusual. A malformed call is a stream error. Only a fault that leaves the connection's state
+//! unknown closes the connection.
 //!
-//! Architecture invariant: nothing here knows gRPC's messages or etcd.
+//! Architecture invariant: this crate is independent of gRPC messages and of etcd.
 
-// Connections live in real time: clients are asked whether they are there, and have to go after a while.
+// Keep-alive pings and shutdown timeouts need the real clock.
 #![allow(clippy::disallowed_methods)]
 
 mod backlog;
@@ -19,8 +20,8 @@ mod connection;
 mod encoder;
 mod field;
 mod frame;
-mod heads;
-mod held;
+mod head_cache;
+mod header_memory;
 mod hpack;
 mod huffman;
 mod options;
@@ -47,72 +48,75 @@ pub use options::Options;
 pub use serve::serve;
 pub use trace::Trace;
 
-/// Header fields that many answers have: sent without a map that has to be built and compared.
-pub type Usual = &'static [(&'static str, &'static str)];
+/// Constant header fields, which are sent without building and comparing a header map.
+pub type StaticHeaders = &'static [(&'static str, &'static str)];
 
-/// A piece of a request.
+/// A chunk of a request body.
 #[derive(Clone, Copy, Debug)]
-pub struct Came<'a> {
-    /// The bytes.
+pub struct ReceivedData<'a> {
+    /// The received bytes.
     pub data: &'a [u8],
-    /// When they were read.
+    /// When the bytes were read from the socket.
     pub at: Instant,
 }
 
-/// What an answer consists of.
+/// A response body, with optional fast paths.
 pub trait Content: http_body::Body<Data = Bytes, Error = Infallible> + Unpin {
-    /// Headers beside those of the response.
-    fn usual_headers(&self) -> Usual {
+    /// Returns constant headers to send in addition to those of the response.
+    fn static_headers(&self) -> StaticHeaders {
         &[]
     }
 
-    /// The trailers, when they are all that is left and these. They are not given again.
-    fn usual_trailers(&mut self) -> Option<Usual> {
+    /// Takes the trailers if they are constant and nothing else remains of the body. They are
+    /// returned only once.
+    fn take_static_trailers(&mut self) -> Option<StaticHeaders> {
         None
     }
 
-    /// Whether nothing comes after what [`http_body::Body::poll_frame`] has just given before the waker is woken that it got.
-    fn is_quiet(&self) -> bool {
+    /// Returns whether the frame just returned by [`http_body::Body::poll_frame`] is the last one
+    /// until the waker of that poll is woken.
+    fn is_idle(&self) -> bool {
         false
     }
 
-    /// Answers what came on the stream before its reader is woken for it: appends up to `room` bytes to `out`, and returns
-    /// how many of those that came they answer. The rest goes to the reader, who waits and has read all that came before.
-    fn answer_at_once(&mut self, came: Came<'_>, room: usize, out: &mut Vec<u8>) -> usize {
-        let _ = (came, room, out);
+    /// Responds to request data without waking the request's reader. Appends at most `room` bytes
+    /// to `out` and returns the number of request bytes consumed. The rest goes to the reader,
+    /// which is waiting and has read all earlier data.
+    fn respond_inline(&mut self, received: ReceivedData<'_>, room: usize, out: &mut Vec<u8>) -> usize {
+        let _ = (received, room, out);
         0
     }
 }
 
-/// Answers the calls of a connection.
+/// The handler for the calls of a connection.
 pub trait Service {
-    /// What an answer consists of.
+    /// The response body.
     type Body: Content;
-    /// An answer to come. It is dropped when the client does not want it any more.
-    type Answer: Future<Output = Response<Self::Body>> + Unpin;
-    /// What is made of a request's headers.
+    /// A pending response. It is dropped if the client cancels the call.
+    type ResponseFuture: Future<Output = Response<Self::Body>> + Unpin;
+    /// The parsed form of a request's headers.
     type Head: Clone + Unpin;
 
-    /// Reads the headers of a request. Clients send the same ones again and again, so a connection keeps what came out for
-    /// the next calls that have them; see [`Options::varying`].
+    /// Parses the headers of a request. Clients repeat the same headers, so the connection caches
+    /// the result for later calls; see [`Options::varying`].
     fn read(&mut self, headers: Request<()>) -> Self::Head;
 
-    /// Answers left as soon as so many frames with data had been read.
-    fn answered(&mut self, frames: usize) {
+    /// Reports that responses were written immediately after `frames` DATA frames were read.
+    fn on_responded(&mut self, frames: usize) {
         let _ = frames;
     }
 
-    /// Begins to answer a call.
-    fn call(&mut self, call: Call<Self::Head>) -> Self::Answer;
+    /// Starts handling a call.
+    fn call(&mut self, call: Call<Self::Head>) -> Self::ResponseFuture;
 }
 
-/// A call as it begins.
+/// A newly opened call.
 #[derive(Debug)]
 pub struct Call<H> {
-    /// What was made of its headers.
+    /// The parsed request headers.
     pub head: H,
-    /// The header that was left out of them, see [`Options::varying`].
+    /// The value of the header that is excluded from `head`; see [`Options::varying`].
     pub varying: Option<HeaderValue>,
-    /// What it sends.
+    /// The request body.
     pub body: Body,
 }

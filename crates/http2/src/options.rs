@@ -1,25 +1,27 @@
-//! How connections are treated.
+//! Connection options.
 
 use std::time::Duration;
 
 /// Settings of a connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Calls that may be open at a time; `None` means no limit.
+    /// Maximum number of open streams; `None` means no limit.
     pub max_concurrent_streams: Option<u32>,
-    /// Bytes a client may send ahead of the reader of one request.
+    /// Bytes that a client may send ahead of the reader of one request.
     pub stream_window: u32,
     /// Bytes a client may have in flight on the connection. The window is returned on receipt.
     pub connection_window: u32,
-    /// Bytes of a request's headers, each with 32 bytes more than its name and value have.
+    /// Maximum size of a request's header list, counting 32 bytes of overhead per field.
     pub max_header_list: usize,
-    /// A header whose value differs between calls that are alike otherwise. It is given to the service beside what is made
-    /// of the others. `None`: headers are read anew for each call.
+    /// A header whose value differs between otherwise identical calls. It is passed to the service
+    /// separately from the cached result of parsing the others. With `None`, the headers of every
+    /// call are parsed.
     pub varying: Option<&'static str>,
-    /// The least time between pings while a call is open; `None` does not count them. Clients that ping more often are
-    /// sent away as gRPC does it.
+    /// Minimum interval between client pings while a call is open; `None` disables the check. As in
+    /// gRPC, clients that ping more often are disconnected.
     pub ping_interval: Option<Duration>,
-    /// After so much silence the client is asked whether it is there, and how long the answer may take.
+    /// The idle time after which the server pings the client, and the timeout for the
+    /// acknowledgement.
     pub keepalive: Option<(Duration, Duration)>,
 }
 

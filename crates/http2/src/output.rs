@@ -1,32 +1,32 @@
-//! What waits to be written.
+//! Output buffer of a connection.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::{Buf, Bytes};
 
-use crate::frame::{HEAD, Head};
+use crate::frame::{HEADER_BYTES, FrameHeader};
 
-/// Payloads from this size on are written from where they are instead of being copied.
-const SHARED: usize = 2048;
-/// Pieces that are written at once.
-pub(crate) const PIECES: usize = 32;
-/// Memory that is kept for the next answers.
-const KEPT: usize = 16 * 1024;
+/// Payloads of at least this size are written from their own buffer instead of being copied.
+const MIN_ZERO_COPY_BYTES: usize = 2048;
+/// Maximum number of slices in one vectored write.
+pub(crate) const MAX_IO_SLICES: usize = 32;
+/// Maximum buffer capacity that is retained once everything is written.
+const MAX_RETAINED_BYTES: usize = 16 * 1024;
 
-/// Frames on their way out, in order.
+/// The queue of frames to write.
 #[derive(Debug, Default)]
 pub(crate) struct Output {
-    pieces: VecDeque<Bytes>,
-    /// What comes behind the pieces.
+    chunks: VecDeque<Bytes>,
+    /// The bytes that follow `chunks`.
     tail: Vec<u8>,
-    /// How much of the tail is written; only while there are no pieces.
+    /// The written prefix of `tail`. Non-zero only while `chunks` is empty.
     written: usize,
     length: usize,
 }
 
 impl Output {
-    /// Bytes that are not written.
+    /// Returns the number of unwritten bytes.
     pub const fn len(&self) -> usize {
         self.length
     }
@@ -40,7 +40,8 @@ impl Output {
         self.put(kind, flags, stream, fill);
     }
 
-    /// Adds a frame without flags whose payload `fill` writes, or none if that is nothing. The length of the payload.
+    /// Adds a frame without flags whose payload `fill` writes, unless the payload is empty. Returns
+    /// the payload length.
     pub fn frame_if_any(
         &mut self,
         kind: u8,
@@ -49,15 +50,15 @@ impl Output {
     ) -> usize {
         let length = self.put(kind, 0, stream, fill);
         if length == 0 {
-            self.tail.truncate(self.tail.len() - HEAD);
-            self.length -= HEAD;
+            self.tail.truncate(self.tail.len() - HEADER_BYTES);
+            self.length -= HEADER_BYTES;
         }
         length
     }
 
     fn put(&mut self, kind: u8, flags: u8, stream: u32, fill: impl FnOnce(&mut Vec<u8>)) -> usize {
         let start = self.tail.len();
-        let head = |length| Head {
+        let head = |length| FrameHeader {
             length,
             kind,
             flags,
@@ -73,57 +74,57 @@ impl Output {
         length
     }
 
-    /// Adds a frame around bytes that stay where they are if they are many.
-    pub fn frame_around(&mut self, kind: u8, flags: u8, stream: u32, payload: Bytes) {
-        if payload.len() < SHARED {
+    /// Adds a frame with an existing payload, which is not copied if it is large.
+    pub fn frame_with_payload(&mut self, kind: u8, flags: u8, stream: u32, payload: Bytes) {
+        if payload.len() < MIN_ZERO_COPY_BYTES {
             self.frame(kind, flags, stream, |out| out.extend_from_slice(&payload));
             return;
         }
         self.frame(kind, flags, stream, |_| ());
-        let at = self.tail.len() - HEAD;
+        let at = self.tail.len() - HEADER_BYTES;
         let [_, lengths @ ..] = (payload.len() as u32).to_be_bytes();
         self.tail[at..at + 3].copy_from_slice(&lengths);
         let mut before = Bytes::from(std::mem::take(&mut self.tail));
         before.advance(std::mem::take(&mut self.written));
-        self.pieces.push_back(before);
+        self.chunks.push_back(before);
         self.length += payload.len();
-        self.pieces.push_back(payload);
+        self.chunks.push_back(payload);
     }
 
-    /// What to write next.
-    pub fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>; PIECES]) -> usize {
+    /// Fills `slices` with the next bytes to write and returns the number of slices used.
+    pub fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>; MAX_IO_SLICES]) -> usize {
         let mut count = 0;
-        for piece in self.pieces.iter().take(PIECES) {
-            slices[count] = IoSlice::new(piece);
+        for chunk in self.chunks.iter().take(MAX_IO_SLICES) {
+            slices[count] = IoSlice::new(chunk);
             count += 1;
         }
-        if count < PIECES && self.tail.len() > self.written {
+        if count < MAX_IO_SLICES && self.tail.len() > self.written {
             slices[count] = IoSlice::new(&self.tail[self.written..]);
             count += 1;
         }
         count
     }
 
-    /// So much was written.
+    /// Discards `count` bytes that have been written.
     pub fn advance(&mut self, mut count: usize) {
         self.length -= count;
-        while let Some(piece) = self.pieces.front_mut() {
-            if count < piece.len() {
-                piece.advance(count);
+        while let Some(chunk) = self.chunks.front_mut() {
+            if count < chunk.len() {
+                chunk.advance(count);
                 return;
             }
-            count -= piece.len();
-            self.pieces.pop_front();
+            count -= chunk.len();
+            self.chunks.pop_front();
         }
         self.written += count;
         if self.written == self.tail.len() {
             self.written = 0;
             self.tail.clear();
-            if self.tail.capacity() > KEPT {
+            if self.tail.capacity() > MAX_RETAINED_BYTES {
                 self.tail = Vec::new();
             }
-        } else if self.written > self.length.max(KEPT) {
-            // The tail of a client that always lags is never empty.
+        } else if self.written > self.length.max(MAX_RETAINED_BYTES) {
+            // The buffer of a client that always lags never empties, so drop its written prefix.
             self.tail.drain(..std::mem::take(&mut self.written));
         }
     }
@@ -135,7 +136,7 @@ mod tests {
     use crate::frame::kind;
 
     #[test]
-    fn everything_leaves_in_order_whatever_is_written_at_once() {
+    fn preserves_order_for_any_write_size() {
         for step in [1, 7, 100, 3000, 1 << 20] {
             let (mut output, mut expected, mut written) =
                 (Output::default(), Vec::new(), Vec::new());
@@ -153,7 +154,7 @@ mod tests {
                     1,
                 ]);
                 expected.extend(&payload);
-                output.frame_around(kind::DATA, 0, 1, payload.into());
+                output.frame_with_payload(kind::DATA, 0, 1, payload.into());
                 if number == 3 {
                     take(&mut output, step, &mut written);
                 }
@@ -167,21 +168,21 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_not_kept_for_a_client_that_always_lags() {
+    fn lagging_client_does_not_grow_the_buffer() {
         let (mut output, mut written) = (Output::default(), Vec::new());
-        output.frame_around(kind::DATA, 0, 1, vec![0; 100].into());
+        output.frame_with_payload(kind::DATA, 0, 1, vec![0; 100].into());
         for number in 1..=10_000_usize {
-            output.frame_around(kind::DATA, 0, 1, vec![number as u8; 100].into());
-            take(&mut output, HEAD + 100, &mut written);
+            output.frame_with_payload(kind::DATA, 0, 1, vec![number as u8; 100].into());
+            take(&mut output, HEADER_BYTES + 100, &mut written);
         }
-        assert!(output.tail.capacity() < 4 * KEPT);
-        for (number, frame) in written.chunks(HEAD + 100).enumerate() {
-            assert_eq!(frame[HEAD..], [number as u8; 100]);
+        assert!(output.tail.capacity() < 4 * MAX_RETAINED_BYTES);
+        for (number, frame) in written.chunks(HEADER_BYTES + 100).enumerate() {
+            assert_eq!(frame[HEADER_BYTES..], [number as u8; 100]);
         }
     }
 
     fn take(output: &mut Output, step: usize, written: &mut Vec<u8>) {
-        let mut slices = [IoSlice::new(&[]); PIECES];
+        let mut slices = [IoSlice::new(&[]); MAX_IO_SLICES];
         let count = output.slices(&mut slices);
         let all: Vec<u8> = slices[..count].iter().flat_map(|s| s.to_vec()).collect();
         let step = step.min(all.len());

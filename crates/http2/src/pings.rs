@@ -1,17 +1,18 @@
-//! Clients that ping too often.
+//! Ping rate enforcement.
 //!
-//! The rule is gRPC's: a ping that comes too soon after the last one is a strike, unless an answer or a part of one went
-//! out in between; without an open call "too soon" is two hours. A client with more than two strikes is sent away
-//! with GOAWAY, error `ENHANCE_YOUR_CALM`, text `too_many_pings`, which makes gRPC clients ping less often.
+//! The policy is gRPC's. A ping that follows the previous one too closely is a strike, unless
+//! response headers or data were sent in between. Without an open call, the minimum interval is two
+//! hours. After more than two strikes the server sends GOAWAY with `ENHANCE_YOUR_CALM` and
+//! `too_many_pings`, which makes gRPC clients ping less often.
 
 use std::time::{Duration, Instant};
 
-/// The least time between pings while no call is open.
-const IDLE: Duration = Duration::from_hours(2);
-/// Strikes that are forgiven.
-const FORGIVEN: u32 = 2;
+/// Minimum interval between pings while no call is open.
+const IDLE_MIN_INTERVAL: Duration = Duration::from_hours(2);
+/// Number of strikes that are tolerated.
+const MAX_STRIKES: u32 = 2;
 
-/// Counts strikes.
+/// The ping strikes of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Strikes {
     last: Option<Instant>,
@@ -19,18 +20,19 @@ pub(crate) struct Strikes {
 }
 
 impl Strikes {
-    /// Takes note of a ping; whether it is one too many. `answered`: something of an answer was sent since the last one.
-    pub fn ping(&mut self, now: Instant, least: Duration, open: bool, answered: bool) -> bool {
+    /// Records a ping and returns whether the client has exceeded the limit. `responded` is whether
+    /// response headers or data were sent since the previous ping.
+    pub fn ping(&mut self, now: Instant, min_interval: Duration, open: bool, responded: bool) -> bool {
         let since = self.last.replace(now).map(|last| now - last);
-        if answered {
+        if responded {
             self.count = 0;
             return false;
         }
-        let least = if open { least } else { IDLE };
-        if since.is_some_and(|since| since < least) {
+        let min_interval = if open { min_interval } else { IDLE_MIN_INTERVAL };
+        if since.is_some_and(|since| since < min_interval) {
             self.count += 1;
         }
-        self.count > FORGIVEN
+        self.count > MAX_STRIKES
     }
 }
 
@@ -42,16 +44,16 @@ mod tests {
     fn strikes_are_counted_as_grpc_counts_them() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        let least = Duration::from_secs(5);
+        let min_interval = Duration::from_secs(5);
         let mut strikes = Strikes::default();
-        // With a call open, every five seconds is right.
-        assert!((0..100).all(|n| !strikes.ping(at(n * 5), least, true, false)));
-        // Without one it is not.
+        // With an open call, a ping every five seconds is allowed.
+        assert!((0..100).all(|n| !strikes.ping(at(n * 5), min_interval, true, false)));
+        // Without an open call, the same rate earns strikes.
         let mut strikes = Strikes::default();
-        let borne = (0..10).take_while(|n| !strikes.ping(at(n * 5), least, false, false));
-        assert_eq!(borne.count(), 3);
-        // Answers in between make up for everything.
+        let tolerated = (0..10).take_while(|n| !strikes.ping(at(n * 5), min_interval, false, false));
+        assert_eq!(tolerated.count(), 3);
+        // A response between pings resets the strikes.
         let mut strikes = Strikes::default();
-        assert!((0..100).all(|n| !strikes.ping(at(0), least, true, n % 3 == 0)));
+        assert!((0..100).all(|n| !strikes.ping(at(0), min_interval, true, n % 3 == 0)));
     }
 }

@@ -1,4 +1,4 @@
-//! A request's headers, put together from their fields.
+//! Assembly of a request head from decoded header fields.
 
 use std::borrow::Cow;
 
@@ -7,21 +7,21 @@ use http::uri::{Authority, PathAndQuery, Scheme, Uri};
 use http::{Method, Request, Version};
 
 use crate::field::{Field, Target, Value};
-use crate::held::Held;
+use crate::header_memory::HeaderReservation;
 
-/// Why a stream is refused.
+/// The reason for rejecting a request's headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
-    /// Fields that no request may have, or too few.
+pub(crate) enum Rejection {
+    /// A field is forbidden, or a required one is missing.
     Malformed,
-    /// More than the limit.
+    /// The header list exceeds the limit.
     TooLarge,
-    /// Others have long headers, too.
-    NoRoom,
+    /// The process-wide header memory budget is exhausted.
+    OutOfMemory,
 }
 
-/// Fields that concern one connection and have no place in an answer.
-pub(crate) const OF_CONNECTIONS: [HeaderName; 5] = [
+/// Connection-specific header fields, which HTTP/2 forbids in responses.
+pub(crate) const CONNECTION_HEADERS: [HeaderName; 5] = [
     header::CONNECTION,
     header::TRANSFER_ENCODING,
     header::UPGRADE,
@@ -29,44 +29,45 @@ pub(crate) const OF_CONNECTIONS: [HeaderName; 5] = [
     HeaderName::from_static("proxy-connection"),
 ];
 
-/// Fields of a request as they come.
+/// A builder that collects the fields of a request.
 #[derive(Debug, Default)]
-pub(crate) struct Fields {
-    /// The header that is set aside, and its value.
+pub(crate) struct RequestBuilder {
+    /// The name of the header that is extracted into `varying_value`.
     varying: Option<&'static str>,
-    varied: Option<HeaderValue>,
+    varying_value: Option<HeaderValue>,
     method: Option<Method>,
-    /// What is none by the rules of URLs counts as the usual one.
+    /// An invalid scheme is treated as `http`.
     scheme: Option<Scheme>,
     path: Option<(PathAndQuery, Option<Target>)>,
     authority: Option<(Option<Authority>, HeaderValue)>,
     headers: HeaderMap,
-    /// What the limit counts.
+    /// The header list size, as the limit counts it.
     size: usize,
-    /// What they take.
+    /// The estimated memory use of the fields.
     memory: usize,
-    held: Held,
-    refused: Option<Refusal>,
+    reservation: HeaderReservation,
+    rejection: Option<Rejection>,
 }
 
-/// What a field takes in memory beside its bytes.
-const OVERHEAD: usize = 96;
-/// Different names in a request. Who adds to a [`HeaderMap`] that cannot grow panics, and names whose hashes collide bring one
-/// that far from 6,554 on. Below this, everybody can copy a request's headers and add their own.
+/// Estimated memory overhead of a field.
+const FIELD_OVERHEAD_BYTES: usize = 96;
+/// Maximum number of distinct header names in a request. Inserting into a [`HeaderMap`] that cannot
+/// grow panics, and colliding names can cause that from 6,554 names on. Below this limit, any code
+/// can safely copy a request's headers and add its own.
 const MAX_NAMES: usize = 4096;
 
 /// A request whose headers are complete.
 #[derive(Debug)]
-pub(crate) struct Complete {
+pub(crate) struct RequestHead {
     pub request: Request<()>,
-    /// The header that was set aside.
+    /// The value of the varying header.
     pub varying: Option<HeaderValue>,
-    /// The memory the headers take.
-    pub held: Held,
+    /// The reservation for the headers' memory.
+    pub reservation: HeaderReservation,
 }
 
-impl Fields {
-    /// None yet. The header `varying` is going to be set aside.
+impl RequestBuilder {
+    /// Creates an empty builder that extracts the header named `varying`.
     pub fn new(varying: Option<&'static str>) -> Self {
         Self {
             varying,
@@ -74,35 +75,36 @@ impl Fields {
         }
     }
 
-    /// Takes the next field. Once the request is refused nothing is kept.
+    /// Adds a field. Once the request is rejected, further fields are discarded.
     pub fn add(&mut self, field: Cow<'_, Field>, limit: usize) {
-        if self.refused.is_some() {
+        if self.rejection.is_some() {
             return;
         }
         self.size += field.size;
         if self.size > limit {
-            self.refuse(Refusal::TooLarge);
+            self.reject(Rejection::TooLarge);
             return;
         }
-        // What the table has is shared with it.
+        // An indexed field shares its bytes with the table.
         let (value, own) = match field {
             Cow::Borrowed(field) => (field.value.clone(), 0),
             Cow::Owned(field) => (field.value, field.size),
         };
-        self.memory += own + OVERHEAD;
-        if self.held.grow(self.memory).is_err() {
-            self.refuse(Refusal::NoRoom);
+        self.memory += own + FIELD_OVERHEAD_BYTES;
+        if self.reservation.grow(self.memory).is_err() {
+            self.reject(Rejection::OutOfMemory);
             return;
         }
         let malformed = match value {
-            // Others that have no place in HTTP/2 mean nothing here, and are borne as gRPC bears them.
+            // Like gRPC, reject only `connection`. The other fields that HTTP/2 forbids have no
+            // effect.
             Value::Header(name, _) if name == header::CONNECTION => true,
             Value::Header(name, value) if Some(name.as_str()) == self.varying => {
-                self.varied.get_or_insert(value);
+                self.varying_value.get_or_insert(value);
                 false
             }
             Value::Header(name, value) => self.headers.try_append(name, value).is_err(),
-            // Those that describe the request come first, and once.
+            // Pseudo-headers must precede all other fields and occur only once.
             _ if !self.headers.is_empty() => true,
             Value::Method(method) => self.method.replace(method).is_some(),
             Value::Scheme(scheme) => self
@@ -111,28 +113,29 @@ impl Fields {
                 .is_some(),
             Value::Path(path, target) => self.path.replace((path, target)).is_some(),
             Value::Authority(name, text) => self.authority.replace((name, text)).is_some(),
-            Value::Bad => true,
+            Value::Invalid => true,
         };
         if malformed {
-            self.refuse(Refusal::Malformed);
+            self.reject(Rejection::Malformed);
         } else if self.headers.keys_len() > MAX_NAMES {
-            self.refuse(Refusal::TooLarge);
+            self.reject(Rejection::TooLarge);
         }
     }
 
-    fn refuse(&mut self, refusal: Refusal) {
-        self.refused = Some(refusal);
+    fn reject(&mut self, reason: Rejection) {
+        self.rejection = Some(reason);
         self.headers = HeaderMap::new();
-        self.held = Held::default();
+        self.reservation = HeaderReservation::default();
     }
 
-    /// The request. A name of the server that is none by the rules of URLs is left to the header `host`, where HTTP/1 has it.
-    pub fn finish(mut self) -> Result<Complete, Refusal> {
-        if let Some(refusal) = self.refused {
-            return Err(refusal);
+    /// Builds the request. An `:authority` that is not a valid URL authority goes into the `host`
+    /// header, as in HTTP/1.
+    pub fn finish(mut self) -> Result<RequestHead, Rejection> {
+        if let Some(reason) = self.rejection {
+            return Err(reason);
         }
         let (Some(method), Some((path, target))) = (self.method, self.path) else {
-            return Err(Refusal::Malformed);
+            return Err(Rejection::Malformed);
         };
         let mut uri = http::uri::Parts::default();
         uri.path_and_query = Some(path);
@@ -149,15 +152,15 @@ impl Fields {
         let mut request = Request::new(());
         *request.method_mut() = method;
         *request.version_mut() = Version::HTTP_2;
-        *request.uri_mut() = Uri::from_parts(uri).map_err(|_| Refusal::Malformed)?;
+        *request.uri_mut() = Uri::from_parts(uri).map_err(|_| Rejection::Malformed)?;
         *request.headers_mut() = self.headers;
         if let Some(target) = target {
             request.extensions_mut().insert(target);
         }
-        Ok(Complete {
+        Ok(RequestHead {
             request,
-            varying: self.varied,
-            held: self.held,
+            varying: self.varying_value,
+            reservation: self.reservation,
         })
     }
 }

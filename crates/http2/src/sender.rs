@@ -1,4 +1,5 @@
-//! What goes to the client: answers as far as its windows and the queue allow, and words about the connection.
+//! Sending side of a connection: control frames, and responses subject to flow control and the
+//! output limit.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -11,23 +12,24 @@ use http::header::{self, HeaderMap, HeaderValue};
 use http_body::Body as _;
 
 use crate::encoder::Encoder;
-use crate::frame::{MAX_PAYLOAD, Reason, flag, kind};
+use crate::frame::{MAX_PAYLOAD_BYTES, Reason, flag, kind};
 use crate::output::Output;
-use crate::request::OF_CONNECTIONS;
-use crate::stream::{Phase, Sending, Stream, Then};
+use crate::request::CONNECTION_HEADERS;
+use crate::stream::{Phase, Sending, Stream, AfterData};
 use crate::trace::Trace;
-use crate::{Came, Content, Service};
+use crate::{ReceivedData, Content, Service};
 
-/// The window of a stream that nothing was said of.
+/// The protocol's initial window size.
 const DEFAULT_WINDOW: i64 = 65_535;
-/// Bodies are asked for more only while less than this waits to be written.
-const ENOUGH: usize = 128 * 1024;
-/// While more than this waits, nothing is read: whoever asks without listening makes no more work.
-const TOO_MUCH: usize = 2 * ENOUGH;
-/// A stream sends so much before it is another one's turn.
-const TURN: usize = 64 * 1024;
-/// The longest frame that is sent, whatever the client would take.
-const LONGEST: usize = 64 * 1024;
+/// Response bodies are polled only while less than this is waiting to be written.
+const POLL_PAUSE_BYTES: usize = 128 * 1024;
+/// Reading pauses while more than this is waiting to be written, so that a client that does not
+/// read cannot create more work.
+const READ_PAUSE_BYTES: usize = 2 * POLL_PAUSE_BYTES;
+/// Bytes that one stream sends before the next stream is served.
+const STREAM_QUANTUM_BYTES: usize = 64 * 1024;
+/// Maximum payload of a sent frame, even if the client accepts more.
+const MAX_SEND_PAYLOAD_BYTES: usize = 64 * 1024;
 
 /// The sending side of a connection.
 #[derive(Debug)]
@@ -35,18 +37,18 @@ pub(crate) struct Sender {
     trace: Trace,
     pub output: Output,
     pub encoder: Encoder,
-    /// Bytes the client takes on all streams.
+    /// The connection's send window.
     pub window: i64,
-    /// What a new stream may send.
+    /// The initial send window of a stream.
     pub initial_window: i64,
-    /// Something of an answer was sent; for who counts pings.
-    pub answered: bool,
+    /// Whether response headers or data were sent since the last ping, for the ping policy.
+    pub responded: bool,
     max_payload: usize,
-    /// Streams that wait for room in the queue.
-    crowded: VecDeque<usize>,
-    /// Streams that wait for the connection's window.
-    starved: VecDeque<usize>,
-    /// For headers, which are as long as they are.
+    /// Streams that are waiting for space in the output buffer.
+    blocked_on_output: VecDeque<usize>,
+    /// Streams that are waiting for the connection window.
+    blocked_on_window: VecDeque<usize>,
+    /// Buffer for an encoded header block, which may span several frames.
     scratch: Vec<u8>,
 }
 
@@ -58,32 +60,32 @@ impl Sender {
             encoder: Encoder::default(),
             window: DEFAULT_WINDOW,
             initial_window: DEFAULT_WINDOW,
-            answered: false,
-            max_payload: MAX_PAYLOAD,
-            crowded: VecDeque::new(),
-            starved: VecDeque::new(),
+            responded: false,
+            max_payload: MAX_PAYLOAD_BYTES,
+            blocked_on_output: VecDeque::new(),
+            blocked_on_window: VecDeque::new(),
             scratch: Vec::new(),
         }
     }
 
-    /// The client takes frames of this length.
+    /// Applies the client's `SETTINGS_MAX_FRAME_SIZE`.
     pub fn limit_payload(&mut self, limit: usize) {
-        self.max_payload = limit.min(LONGEST);
+        self.max_payload = limit.min(MAX_SEND_PAYLOAD_BYTES);
     }
 
-    /// Whether the client has to listen before it is listened to again.
+    /// Returns whether reading must pause until the client has read some output.
     pub const fn is_full(&self) -> bool {
-        self.output.len() > TOO_MUCH
+        self.output.len() > READ_PAUSE_BYTES
     }
 
-    /// Bytes that may be sent now on a stream with this balance.
+    /// Returns how many bytes a stream with this window balance may send now.
     fn window_for(&self, balance: i64) -> usize {
         self.window.min(self.initial_window + balance).max(0) as usize
     }
 
-    pub fn window_update(&mut self, stream: u32, more: u32) {
+    pub fn window_update(&mut self, stream: u32, increment: u32) {
         self.output.frame(kind::WINDOW_UPDATE, 0, stream, |out| {
-            out.extend(more.to_be_bytes());
+            out.extend(increment.to_be_bytes());
         });
     }
 
@@ -108,114 +110,115 @@ impl Sender {
         });
     }
 
-    /// Lets an answer's body answer what came, if nothing else of it waits to be sent. Returns how much that took.
-    pub fn answer_at_once<S: Service>(&mut self, stream: &mut Stream<S>, came: Came<'_>) -> usize {
+    /// Lets a response body respond to request data inline, unless it has unsent output. Returns
+    /// the number of request bytes consumed.
+    pub fn respond_inline<S: Service>(&mut self, stream: &mut Stream<S>, received: ReceivedData<'_>) -> usize {
         let Phase::Sending(sending) = &mut stream.phase else {
             return 0;
         };
         let window = self.window_for(stream.send_balance);
-        let waits = !sending.rest.is_empty() || !matches!(sending.then, Then::More);
-        if waits || window == 0 || self.output.len() >= ENOUGH {
+        let has_unsent = !sending.rest.is_empty() || !matches!(sending.after_data, AfterData::More);
+        if has_unsent || window == 0 || self.output.len() >= POLL_PAUSE_BYTES {
             return 0;
         }
         let room = window.min(self.max_payload);
-        let mut answered = 0;
+        let mut consumed = 0;
         let length = self.output.frame_if_any(kind::DATA, stream.id, |out| {
-            answered = sending.body.answer_at_once(came, room, out);
+            consumed = sending.body.respond_inline(received, room, out);
         });
         if length > 0 {
             self.window -= length as i64;
             stream.send_balance -= length as i64;
-            self.answered = true;
+            self.responded = true;
             self.trace.sent(kind::DATA, 0, stream.id);
         }
-        answered
+        consumed
     }
 
-    /// The next stream that waits for room or for the connection's window, if there is some.
+    /// Returns the next blocked stream that can continue, if any.
     pub fn next_waiting<S: Service>(&mut self, streams: &mut [Stream<S>]) -> Option<usize> {
-        if self.output.len() >= ENOUGH {
+        if self.output.len() >= POLL_PAUSE_BYTES {
             return None;
         }
-        if let Some(place) = self.crowded.pop_front() {
-            streams[place].crowded = false;
-            return Some(place);
+        if let Some(slot) = self.blocked_on_output.pop_front() {
+            streams[slot].blocked_on_output = false;
+            return Some(slot);
         }
         if self.window <= 0 {
             return None;
         }
-        let place = self.starved.pop_front()?;
-        streams[place].starved = false;
-        Some(place)
+        let slot = self.blocked_on_window.pop_front()?;
+        streams[slot].blocked_on_window = false;
+        Some(slot)
     }
 
-    /// No stream waits for anything.
-    pub fn forget_places(&mut self) {
-        self.crowded = VecDeque::new();
-        self.starved = VecDeque::new();
+    /// Frees the wait queues. Call this only when no stream is open.
+    pub fn release_slots(&mut self) {
+        self.blocked_on_output = VecDeque::new();
+        self.blocked_on_window = VecDeque::new();
     }
 
-    fn crowd<S: Service>(&mut self, stream: &mut Stream<S>, place: usize) {
-        if !std::mem::replace(&mut stream.crowded, true) {
-            self.crowded.push_back(place);
+    fn block_on_output<S: Service>(&mut self, stream: &mut Stream<S>, slot: usize) {
+        if !std::mem::replace(&mut stream.blocked_on_output, true) {
+            self.blocked_on_output.push_back(slot);
         }
     }
 
-    /// Goes on with a call as far as possible. Whether its answer is complete.
-    pub fn advance<S: Service>(&mut self, stream: &mut Stream<S>, place: usize) -> bool {
-        let mut turn = TURN;
-        let mut quiet = false;
+    /// Advances a call as far as possible. Returns whether its response is complete.
+    pub fn advance<S: Service>(&mut self, stream: &mut Stream<S>, slot: usize) -> bool {
+        let mut quantum = STREAM_QUANTUM_BYTES;
+        let mut idle = false;
         loop {
             match &mut stream.phase {
                 Phase::Free | Phase::New(..) => return false,
-                Phase::Answering(answer) => {
+                Phase::Handling(future) => {
                     let cx = &mut Context::from_waker(&stream.waker);
-                    let Poll::Ready(response) = Pin::new(answer).poll(cx) else {
+                    let Poll::Ready(response) = Pin::new(future).poll(cx) else {
                         return false;
                     };
-                    let Some(sending) = self.begin(stream.id, stream.head_only, response) else {
+                    let Some(sending) = self.send_head(stream.id, stream.head_only, response) else {
                         return true;
                     };
                     stream.phase = Phase::Sending(sending);
                 }
                 Phase::Sending(sending) if !sending.rest.is_empty() => {
-                    if self.output.len() >= ENOUGH || turn == 0 {
-                        self.crowd(stream, place);
+                    if self.output.len() >= POLL_PAUSE_BYTES || quantum == 0 {
+                        self.block_on_output(stream, slot);
                         return false;
                     }
                     let window = self.window_for(stream.send_balance);
                     if window == 0 {
-                        let alone = self.initial_window + stream.send_balance > 0;
-                        if alone && !std::mem::replace(&mut stream.starved, true) {
-                            self.starved.push_back(place);
+                        let has_stream_window = self.initial_window + stream.send_balance > 0;
+                        if has_stream_window && !std::mem::replace(&mut stream.blocked_on_window, true) {
+                            self.blocked_on_window.push_back(slot);
                         }
                         return false;
                     }
                     let length = sending.rest.len().min(window).min(self.max_payload);
-                    let piece = sending.rest.split_to(length);
-                    let end = sending.rest.is_empty() && matches!(sending.then, Then::End);
+                    let chunk = sending.rest.split_to(length);
+                    let end = sending.rest.is_empty() && matches!(sending.after_data, AfterData::End);
                     self.window -= length as i64;
                     stream.send_balance -= length as i64;
-                    turn = turn.saturating_sub(length);
-                    self.answered = true;
+                    quantum = quantum.saturating_sub(length);
+                    self.responded = true;
                     let flags = if end { flag::END_STREAM } else { 0 };
                     self.trace.sent(kind::DATA, flags, stream.id);
                     self.output
-                        .frame_around(kind::DATA, flags, stream.id, piece);
+                        .frame_with_payload(kind::DATA, flags, stream.id, chunk);
                     if end {
                         return true;
                     }
                 }
-                Phase::Sending(sending) => match &sending.then {
-                    Then::More if quiet => return false,
-                    Then::More => {
-                        if self.output.len() >= ENOUGH {
-                            self.crowd(stream, place);
+                Phase::Sending(sending) => match &sending.after_data {
+                    AfterData::More if idle => return false,
+                    AfterData::More => {
+                        if self.output.len() >= POLL_PAUSE_BYTES {
+                            self.block_on_output(stream, slot);
                             return false;
                         }
-                        if let Some(trailers) = sending.body.usual_trailers() {
+                        if let Some(trailers) = sending.body.take_static_trailers() {
                             self.scratch.clear();
-                            self.encoder.usual(trailers, &mut self.scratch);
+                            self.encoder.static_fields(trailers, &mut self.scratch);
                             self.header_frames(stream.id, true);
                             return true;
                         }
@@ -223,16 +226,16 @@ impl Sender {
                         let Poll::Ready(frame) = Pin::new(&mut sending.body).poll_frame(cx) else {
                             return false;
                         };
-                        quiet = sending.body.is_quiet();
-                        take(sending, frame);
+                        idle = sending.body.is_idle();
+                        store_frame(sending, frame);
                     }
-                    Then::Trailers(trailers) => {
+                    AfterData::Trailers(trailers) => {
                         self.scratch.clear();
                         self.encoder.trailers(trailers, &mut self.scratch);
                         self.header_frames(stream.id, true);
                         return true;
                     }
-                    Then::End => {
+                    AfterData::End => {
                         self.output
                             .frame(kind::DATA, flag::END_STREAM, stream.id, |_| ());
                         return true;
@@ -242,8 +245,8 @@ impl Sender {
         }
     }
 
-    /// Sends the headers of an answer; the rest of it, if there is some.
-    fn begin<B: Content>(
+    /// Sends the headers of a response. Returns the state for sending its body, if it has one.
+    fn send_head<B: Content>(
         &mut self,
         stream: u32,
         head_only: bool,
@@ -251,28 +254,28 @@ impl Sender {
     ) -> Option<Sending<B>> {
         let (mut parts, body) = response.into_parts();
         let end = head_only || body.is_end_stream();
-        complete(&mut parts.headers, body.size_hint().exact(), end);
+        fix_headers(&mut parts.headers, body.size_hint().exact(), end);
         self.scratch.clear();
         self.encoder
             .headers(parts.status, &parts.headers, &mut self.scratch);
-        self.encoder.usual(body.usual_headers(), &mut self.scratch);
+        self.encoder.static_fields(body.static_headers(), &mut self.scratch);
         self.header_frames(stream, end);
         (!end).then(|| Sending {
             body,
             rest: Bytes::new(),
-            then: Then::More,
+            after_data: AfterData::More,
         })
     }
 
-    /// Sends the headers in `scratch`, in as many frames as they need.
+    /// Sends the header block in `scratch`, split into as many frames as needed.
     fn header_frames(&mut self, stream: u32, end: bool) {
-        self.answered = true;
+        self.responded = true;
         let end = if end { flag::END_STREAM } else { 0 };
         self.trace.sent(kind::HEADERS, end, stream);
         let mut rest = self.scratch.as_slice();
         let mut first = true;
         while first || !rest.is_empty() {
-            let (piece, more) = rest.split_at(rest.len().min(self.max_payload));
+            let (chunk, more) = rest.split_at(rest.len().min(self.max_payload));
             rest = more;
             let last = if rest.is_empty() {
                 flag::END_HEADERS
@@ -285,41 +288,41 @@ impl Sender {
                 (kind::CONTINUATION, last)
             };
             self.output
-                .frame(kind, flags, stream, |out| out.extend_from_slice(piece));
+                .frame(kind, flags, stream, |out| out.extend_from_slice(chunk));
             first = false;
         }
     }
 }
 
-/// Takes what a body gives next.
-fn take<B>(
+/// Stores the next frame of a body in `sending`.
+fn store_frame<B>(
     sending: &mut Sending<B>,
     frame: Option<Result<http_body::Frame<Bytes>, std::convert::Infallible>>,
 ) where
     B: http_body::Body<Data = Bytes, Error = std::convert::Infallible>,
 {
     let Some(Ok(frame)) = frame else {
-        sending.then = Then::End;
+        sending.after_data = AfterData::End;
         return;
     };
     match frame.into_data() {
         Ok(data) => {
             sending.rest = data;
             if sending.body.is_end_stream() {
-                sending.then = Then::End;
+                sending.after_data = AfterData::End;
             }
         }
         Err(frame) => {
             let trailers = frame.into_trailers().unwrap_or_default();
-            sending.then = Then::Trailers(trailers);
+            sending.after_data = AfterData::Trailers(trailers);
         }
     }
 }
 
-/// Says how long the body is where that is known, and leaves out what HTTP/2 has no place for.
-fn complete(headers: &mut HeaderMap, length: Option<u64>, end: bool) {
-    if headers.keys().any(|name| OF_CONNECTIONS.contains(name)) {
-        for name in OF_CONNECTIONS {
+/// Adds `content-length` if it is known, and removes the headers that HTTP/2 forbids.
+fn fix_headers(headers: &mut HeaderMap, length: Option<u64>, end: bool) {
+    if headers.keys().any(|name| CONNECTION_HEADERS.contains(name)) {
+        for name in CONNECTION_HEADERS {
             headers.remove(name);
         }
     }

@@ -1,4 +1,4 @@
-//! A connection on its socket.
+//! Connection I/O loop.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -13,29 +13,30 @@ use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use crate::Service;
-use crate::connection::{Connection, TURNS, WARNING};
+use crate::connection::{Connection, POLL_BUDGET, DRAIN_ACK_TIMEOUT};
 use crate::options::Options;
-use crate::output::PIECES;
+use crate::output::MAX_IO_SLICES;
 use crate::trace::Trace;
-use crate::wake::Alarm;
+use crate::wake::SlotWaker;
 
-/// Bytes that are read at once.
-const READ: usize = 64 * 1024;
-/// How long what a client has sent already is read, after it was told to go: were it left unread, the kernel would
-/// break the connection before the client knows why.
-const FAREWELL: Duration = Duration::from_secs(1);
+/// Size of the read buffer.
+const READ_BUFFER_BYTES: usize = 64 * 1024;
+/// How long incoming data is discarded after the final GOAWAY. Closing with unread data would make
+/// the kernel reset the connection before the client has read the reason.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
 thread_local! {
-    /// What is read is taken apart at once, so one buffer serves all connections of a thread.
-    static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; READ]);
+    /// Received data is parsed immediately, so all connections of a thread share one buffer.
+    static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BUFFER_BYTES]);
 }
 
-/// Serves a connection until the client or `stop` ends it; then calls that were begun are answered first.
+/// Serves a connection until the client closes it or `stop` is canceled. On `stop`, calls in
+/// progress finish first.
 ///
-/// `received` is what was read of the connection already, beginning with [`crate::PREFACE`].
+/// `received` holds the bytes already read from the connection, starting with [`crate::PREFACE`].
 ///
 /// # Errors
-/// The connection broke, or its client broke the protocol.
+/// The connection failed, or the client violated the protocol.
 pub async fn serve<I, S>(
     io: I,
     received: &[u8],
@@ -57,103 +58,105 @@ where
             connection.receive(received);
         }
         None if preface.starts_with(received) => rest -= received.len(),
-        None => return Err(io::Error::new(io::ErrorKind::InvalidData, "no HTTP/2")),
+        None => return Err(io::Error::new(io::ErrorKind::InvalidData, "invalid HTTP/2 preface")),
     }
-    // No stream has this place.
-    let clock = Alarm::new(connection.ready(), usize::MAX);
-    clock.wake_by_ref();
-    let serving = Serving {
+    // The timers use a slot index that no stream has.
+    let timer_waker = SlotWaker::new(connection.ready(), usize::MAX);
+    timer_waker.wake_by_ref();
+    let serving = ConnectionFuture {
         io,
         connection,
-        clock: Waker::from(Arc::clone(&clock)),
-        rung: clock,
+        timer_waker: Waker::from(Arc::clone(&timer_waker)),
+        timer_signal: timer_waker,
         preface: rest,
         stop: Some(Box::pin(stop.cancelled_owned())),
-        warning: None,
+        drain_timer: None,
         keepalive: options.keepalive.map(|(interval, timeout)| Keepalive {
             timer: Box::pin(sleep(interval)),
             interval,
             timeout,
-            heard: Instant::now(),
-            asked: None,
+            last_read: Instant::now(),
+            ping_sent: None,
         }),
         unflushed: false,
-        farewell: None,
-        shut: false,
+        linger: None,
+        write_closed: false,
     };
     serving.await
 }
 
-/// Finds out whether a silent client is there.
+/// Keep-alive state, which detects an unresponsive client.
 struct Keepalive {
     timer: Pin<Box<Sleep>>,
     interval: Duration,
     timeout: Duration,
-    /// When something came.
-    heard: Instant,
-    /// When the client was asked, if it has not answered.
-    asked: Option<Instant>,
+    /// When data was last received.
+    last_read: Instant,
+    /// When the outstanding ping was sent, if there is one.
+    ping_sent: Option<Instant>,
 }
 
-struct Serving<I, S: Service> {
+struct ConnectionFuture<I, S: Service> {
     io: I,
     connection: Connection<S>,
-    /// Wakes this task when one of the timers has something to say, which are looked at only then.
-    clock: Waker,
-    rung: Arc<Alarm>,
-    /// Bytes of the preface that have not come.
+    /// The waker of the timers, which are polled only after it has fired.
+    timer_waker: Waker,
+    timer_signal: Arc<SlotWaker>,
+    /// Number of preface bytes that have yet to arrive.
     preface: usize,
-    /// Until it is over.
+    /// The shutdown signal, until it fires.
     stop: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
-    /// Set while a client that was told of the end has not answered.
-    warning: Option<Pin<Box<Sleep>>>,
+    /// The timeout for the client's acknowledgement of the first GOAWAY.
+    drain_timer: Option<Pin<Box<Sleep>>>,
     keepalive: Option<Keepalive>,
-    /// Something was written that TLS may keep back.
+    /// Whether written data may still be buffered by TLS.
     unflushed: bool,
-    /// Everything is said, or nothing counts any more; the client's words are read and forgotten until the time is over.
-    farewell: Option<Pin<Box<Sleep>>>,
-    /// The sending side is closed.
-    shut: bool,
+    /// Set once the connection is closing. Incoming data is discarded until this timer expires.
+    linger: Option<Pin<Box<Sleep>>>,
+    /// Whether the write half is shut down.
+    write_closed: bool,
 }
 
-impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> Future for Serving<I, S> {
+impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> Future for ConnectionFuture<I, S> {
     type Output = io::Result<()>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        if this.farewell.is_some() {
-            return this.farewell(cx);
+        if this.linger.is_some() {
+            return this.poll_linger(cx);
         }
         this.connection.ready().set_task(cx.waker());
-        this.connection.begin_turn();
-        if this.rung.reset() {
-            this.timers()?;
+        this.connection.reset_budget();
+        if this.timer_signal.reset() {
+            this.poll_timers()?;
         }
-        // Answers that were woken meanwhile wait for the next time, so that long ones do not hold up other connections.
-        let (mut woken, mut turns) = (true, TURNS);
+        // Streams woken during this poll wait for the next one, so that long responses do not
+        // starve other connections.
+        let (mut woken, mut budget) = (true, POLL_BUDGET);
         loop {
-            let more = this.connection.run(woken, &mut turns);
+            let more = this.connection.run(woken, &mut budget);
             let written = this.write(cx)?;
-            this.connection.had_turn(written);
-            let said = this.connection.sender.output.is_empty();
-            if this.connection.is_broken() || (this.connection.is_over() && said) {
-                this.farewell = Some(Box::pin(sleep(FAREWELL)));
-                return this.farewell(cx);
+            this.connection.after_write(written);
+            let flushed = this.connection.sender.output.is_empty();
+            if this.connection.has_failed() || (this.connection.is_finished() && flushed) {
+                this.linger = Some(Box::pin(sleep(LINGER_TIMEOUT)));
+                return this.poll_linger(cx);
             }
-            let is_spent = more || this.connection.has_read_enough();
-            let read = !this.connection.is_over()
+            let is_spent = more || this.connection.is_read_budget_spent();
+            let read = !this.connection.is_finished()
                 && !this.connection.sender.is_full()
-                && !this.connection.has_read_enough()
+                && !this.connection.is_read_budget_spent()
                 && (!more || this.connection.is_streaming());
             match this.read(cx, read)? {
                 Poll::Ready(0) => return Poll::Ready(Ok(())),
-                // Others on this thread have work, too. A timer that rang while streams were woken has not woken this task.
-                _ if is_spent || this.rung.has_rung() => {
+                // Yield to the other tasks on this thread. A timer that fired while streams were
+                // already queued has not woken this task.
+                _ if is_spent || this.timer_signal.is_woken() => {
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }
                 Poll::Ready(_) => woken = true,
-                // What was written may have made room for more.
+                // The write may have freed space for more output.
                 Poll::Pending if written => woken = false,
                 Poll::Pending => return Poll::Pending,
             }
@@ -161,12 +164,12 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> Future for Serving<I
     }
 }
 
-impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> Serving<I, S> {
-    /// Writes what waits, as far as it can be written. Whether anything was.
+impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> ConnectionFuture<I, S> {
+    /// Writes as much queued output as the socket accepts. Returns whether anything was written.
     fn write(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         let mut any = false;
         while !self.connection.sender.output.is_empty() {
-            let mut slices = [IoSlice::new(&[]); PIECES];
+            let mut slices = [IoSlice::new(&[]); MAX_IO_SLICES];
             let count = self.connection.sender.output.slices(&mut slices);
             let io = Pin::new(&mut self.io);
             let written = if count == 1 {
@@ -191,7 +194,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> Serving<I, S> {
         Ok(any)
     }
 
-    /// Reads once, if wanted.
+    /// Reads from the socket once if `wanted` is set.
     fn read(&mut self, cx: &mut Context<'_>, wanted: bool) -> io::Result<Poll<usize>> {
         if !wanted {
             return Ok(Poll::Pending);
@@ -207,10 +210,10 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> Serving<I, S> {
                     let now = Instant::now();
                     self.connection.read_at = now.into_std();
                     if let Some(keepalive) = &mut self.keepalive {
-                        keepalive.heard = now;
+                        keepalive.last_read = now;
                     }
                     if self.preface > 0 {
-                        bytes = self.preface(bytes)?;
+                        bytes = self.strip_preface(bytes)?;
                     }
                     self.connection.receive(bytes);
                     Ok(Poll::Ready(count))
@@ -219,48 +222,48 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> Serving<I, S> {
         })
     }
 
-    /// Takes the rest of the preface away.
-    fn preface<'a>(&mut self, bytes: &'a [u8]) -> io::Result<&'a [u8]> {
+    /// Verifies and strips the remaining bytes of the preface.
+    fn strip_preface<'a>(&mut self, bytes: &'a [u8]) -> io::Result<&'a [u8]> {
         let expected = &crate::PREFACE[crate::PREFACE.len() - self.preface..];
         let (now, rest) = bytes.split_at(bytes.len().min(expected.len()));
         if !expected.starts_with(now) {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "no HTTP/2"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "invalid HTTP/2 preface"));
         }
         self.preface -= now.len();
         Ok(rest)
     }
 
-    fn timers(&mut self) -> io::Result<()> {
-        let cx = &mut Context::from_waker(&self.clock);
+    fn poll_timers(&mut self) -> io::Result<()> {
+        let cx = &mut Context::from_waker(&self.timer_waker);
         if let Some(stop) = &mut self.stop
             && stop.as_mut().poll(cx).is_ready()
         {
             self.stop = None;
             self.connection.drain();
-            self.warning = Some(Box::pin(sleep(WARNING)));
+            self.drain_timer = Some(Box::pin(sleep(DRAIN_ACK_TIMEOUT)));
         }
-        if let Some(warning) = &mut self.warning
-            && warning.as_mut().poll(cx).is_ready()
+        if let Some(drain_timer) = &mut self.drain_timer
+            && drain_timer.as_mut().poll(cx).is_ready()
         {
-            self.warning = None;
-            self.connection.leave_now();
+            self.drain_timer = None;
+            self.connection.finish_drain();
         }
         let Some(keepalive) = &mut self.keepalive else {
             return Ok(());
         };
         while keepalive.timer.as_mut().poll(cx).is_ready() {
-            if keepalive.asked.is_some_and(|asked| keepalive.heard < asked) {
+            if keepalive.ping_sent.is_some_and(|sent| keepalive.last_read < sent) {
                 return Err(io::Error::new(
                     io::ErrorKind::TimedOut,
-                    "the client does not answer pings",
+                    "keep-alive ping timed out",
                 ));
             }
             let now = Instant::now();
-            let mut next = keepalive.heard + keepalive.interval;
-            keepalive.asked = None;
+            let mut next = keepalive.last_read + keepalive.interval;
+            keepalive.ping_sent = None;
             if next <= now {
-                self.connection.probe();
-                keepalive.asked = Some(now);
+                self.connection.send_keepalive();
+                keepalive.ping_sent = Some(now);
                 next = now + keepalive.timeout;
             }
             keepalive.timer.as_mut().reset(next);
@@ -268,16 +271,16 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> Serving<I, S> {
         Ok(())
     }
 
-    /// Says what is left to say, ends the sending side and waits until the client has ended its own.
-    fn farewell(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if let Some(limit) = &mut self.farewell
+    /// Flushes the remaining output, shuts down the write half and waits for the client to close.
+    fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if let Some(limit) = &mut self.linger
             && limit.as_mut().poll(cx).is_ready()
         {
             return Poll::Ready(Ok(()));
         }
         self.write(cx)?;
-        if !self.shut && self.connection.sender.output.is_empty() {
-            self.shut = Pin::new(&mut self.io).poll_shutdown(cx)?.is_ready();
+        if !self.write_closed && self.connection.sender.output.is_empty() {
+            self.write_closed = Pin::new(&mut self.io).poll_shutdown(cx)?.is_ready();
         }
         BUFFER.with_borrow_mut(|buffer| {
             loop {

@@ -1,4 +1,4 @@
-//! One call.
+//! Per-stream state.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -8,141 +8,143 @@ use http::{HeaderMap, HeaderValue};
 
 use crate::Service;
 use crate::body::Inbox;
-use crate::held::Held;
-use crate::wake::{Alarm, Ready};
+use crate::header_memory::HeaderReservation;
+use crate::wake::{SlotWaker, ReadyQueue};
 
-/// The memory of a request that is no longer than this serves the next one in its place.
-const REUSED: usize = 512;
+/// Maximum capacity of a request buffer that is reused by the next call in the same slot.
+const MAX_REUSED_BYTES: usize = 512;
 
-/// A place in a connection's list, and the call that has it.
+/// A slot in a connection's stream table, and the call that occupies it.
 pub(crate) struct Stream<S: Service> {
-    /// The stream's number; 0 while the place is free.
+    /// The stream ID, or 0 while the slot is free.
     pub id: u32,
     pub phase: Phase<S>,
-    /// Wakes this stream; it goes with the place, not with the call.
+    /// Wakes this stream. It belongs to the slot and outlives the call.
     pub waker: Waker,
-    pub alarm: Arc<Alarm>,
-    /// The client may send more of its request.
+    pub signal: Arc<SlotWaker>,
+    /// Whether the client may send more request data.
     pub remote_open: bool,
-    /// What came of the request before it was looked at.
+    /// Request data that arrived before the call started.
     early: BytesMut,
-    /// Where the rest goes.
+    /// The buffer for request data that arrives after the call has started.
     pub inbox: Option<Arc<Inbox>>,
-    /// What the headers take.
-    pub held: Held,
-    /// Bytes that came and were not read.
+    /// The reservation for the headers' memory.
+    pub reservation: HeaderReservation,
+    /// Bytes received but not yet consumed.
     pub unread: usize,
-    /// Bytes that were read and that the client was not told of.
+    /// Bytes consumed but not yet returned in a window update.
     pub credit: usize,
     /// Bytes that the client may still send.
     pub receive_window: i64,
-    /// Bytes that the client takes, less what it takes of a new stream: when it changes that, it does so for all.
+    /// The send window minus the initial window. It is relative because SETTINGS changes the
+    /// initial window of all streams at once.
     pub send_balance: i64,
-    /// The client wants headers only.
+    /// Whether this is a HEAD request.
     pub head_only: bool,
-    /// The place stands in the queue of those that wait for room. As the next one, this survives the call.
-    pub crowded: bool,
-    /// The place is among those that wait for the connection's window.
-    pub starved: bool,
+    /// Whether the slot is queued for space in the output buffer. This outlives the call.
+    pub blocked_on_output: bool,
+    /// Whether the slot is queued for the connection window. This outlives the call.
+    pub blocked_on_window: bool,
 }
 
-/// A call as its headers have it.
+/// The initial state of a call, derived from its headers.
 pub(crate) struct Opening<H> {
     pub head: H,
     pub varying: Option<HeaderValue>,
-    /// The client wants headers only.
+    /// Whether this is a HEAD request.
     pub head_only: bool,
-    pub held: Held,
+    pub reservation: HeaderReservation,
 }
 
-/// How far a call is.
+/// The progress of a call.
 pub(crate) enum Phase<S: Service> {
     Free,
-    /// The request is here and nobody has looked at it.
+    /// The headers have arrived, but the call has not started.
     New(S::Head, Option<HeaderValue>),
-    Answering(S::Answer),
+    Handling(S::ResponseFuture),
     Sending(Sending<S::Body>),
 }
 
-/// An answer whose headers are sent.
+/// A response whose headers have been sent.
 pub(crate) struct Sending<B> {
     pub body: B,
-    /// Not sent yet.
+    /// Data taken from the body but not yet sent.
     pub rest: Bytes,
-    /// What comes behind `rest`.
-    pub then: Then,
+    /// What follows `rest`.
+    pub after_data: AfterData,
 }
 
-pub(crate) enum Then {
-    /// More from the body.
+pub(crate) enum AfterData {
+    /// More frames from the body.
     More,
     /// Trailers, which end the stream.
     Trailers(HeaderMap),
-    /// Nothing: the last bytes end the stream.
+    /// Nothing: the last DATA frame ends the stream.
     End,
 }
 
 impl<S: Service> Stream<S> {
-    pub fn new(ready: &Arc<Ready>, place: usize) -> Self {
-        let alarm = Alarm::new(ready, place);
+    pub fn new(ready: &Arc<ReadyQueue>, slot: usize) -> Self {
+        let signal = SlotWaker::new(ready, slot);
         Self {
             id: 0,
             phase: Phase::Free,
-            waker: Waker::from(Arc::clone(&alarm)),
-            alarm,
+            waker: Waker::from(Arc::clone(&signal)),
+            signal,
             remote_open: false,
             early: BytesMut::new(),
             inbox: None,
-            held: Held::default(),
+            reservation: HeaderReservation::default(),
             unread: 0,
             credit: 0,
             receive_window: 0,
             send_balance: 0,
             head_only: false,
-            crowded: false,
-            starved: false,
+            blocked_on_output: false,
+            blocked_on_window: false,
         }
     }
 
-    /// Takes the place for a call.
+    /// Assigns the slot to a new call.
     pub fn open(&mut self, id: u32, opening: Opening<S::Head>, receive_window: u32) {
         self.id = id;
         self.head_only = opening.head_only;
-        self.held = opening.held;
+        self.reservation = opening.reservation;
         self.phase = Phase::New(opening.head, opening.varying);
         self.remote_open = true;
         self.receive_window = i64::from(receive_window);
         self.send_balance = 0;
     }
 
-    /// More has come of a request that nobody has looked at.
-    pub fn keep_early(&mut self, data: &[u8]) {
+    /// Buffers request data that arrives before the call has started.
+    pub fn buffer_early(&mut self, data: &[u8]) {
         if self.early.is_empty() && !self.early.try_reclaim(data.len()) {
             self.early = BytesMut::with_capacity(data.len());
         }
         self.early.extend_from_slice(data);
     }
 
-    /// What came of the request before it was looked at.
+    /// Takes the request data that arrived before the call started.
     pub fn take_early(&mut self) -> Bytes {
         if self.early.is_empty() {
             return Bytes::new();
         }
-        if self.early.capacity() > REUSED {
+        if self.early.capacity() > MAX_REUSED_BYTES {
             return std::mem::take(&mut self.early).freeze();
         }
         self.early.split().freeze()
     }
 
-    /// Whether a piece of the answer waits to be sent.
+    /// Returns whether response data is waiting to be sent.
     pub fn has_unsent(&self) -> bool {
         matches!(&self.phase, Phase::Sending(sending) if !sending.rest.is_empty())
     }
 
-    /// Frees the place. Returns how many bytes nobody will read any more.
+    /// Frees the slot. Returns the number of unread bytes that are discarded.
     pub fn close(&mut self) -> usize {
         if let Some(inbox) = self.inbox.take() {
-            // Who still reads in a task of its own learns that the client is gone; at a proper end this changes nothing.
+            // Notify a reader in another task that the stream is gone. This has no effect if the
+            // request was complete.
             inbox.abort();
         }
         self.id = 0;
@@ -151,7 +153,7 @@ impl<S: Service> Stream<S> {
         if !self.early.is_empty() {
             self.early = BytesMut::new();
         }
-        self.held = Held::default();
+        self.reservation = HeaderReservation::default();
         self.credit = 0;
         std::mem::take(&mut self.unread)
     }

@@ -1,16 +1,16 @@
-//! What happens on connections, for logs of the level `debug`. Without it, this costs a look at the level.
+//! Debug logging of connection events. At other log levels, it costs only a level check.
 
 use std::fmt;
 use std::net::SocketAddr;
 
-use crate::frame::{Head, flag, kind};
+use crate::frame::{FrameHeader, flag, kind};
 
-/// Names a connection in log lines.
+/// Identifies a connection in log lines.
 #[derive(Clone, Debug, Default)]
 pub struct Trace(Option<SocketAddr>);
 
 impl fmt::Display for Trace {
-    /// The client's address; a socket in the file system has none.
+    /// Formats the client's address, or `@` for a Unix socket.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Some(remote) => remote.fmt(f),
@@ -19,26 +19,26 @@ impl fmt::Display for Trace {
     }
 }
 
-fn wanted() -> bool {
+fn is_enabled() -> bool {
     tracing::event_enabled!(tracing::Level::DEBUG)
 }
 
 impl Trace {
-    /// Names a connection by where it comes from.
+    /// Identifies a connection by its remote address.
     pub fn new(remote: Option<SocketAddr>) -> Self {
         Self(remote.map(|remote| (remote.ip().to_canonical(), remote.port()).into()))
     }
 
-    /// Something that is no frame.
+    /// Logs an event that is not a frame.
     pub fn debug(&self, what: &str) {
-        if wanted() {
+        if is_enabled() {
             tracing::debug!(remote = %self, "{what}");
         }
     }
 
-    /// A frame that came, with what is here of its content. Those that carry messages and windows are not told.
-    pub(crate) fn received(&self, head: Head, content: &[u8]) {
-        if !wanted() {
+    /// Logs a received frame. `DATA` and `WINDOW_UPDATE` frames are not logged.
+    pub(crate) fn received(&self, head: FrameHeader, content: &[u8]) {
+        if !is_enabled() {
             return;
         }
         let stream = head.stream;
@@ -60,13 +60,13 @@ impl Trace {
         }
     }
 
-    /// A frame that is being sent.
+    /// Logs a frame that is being sent.
     pub(crate) fn sent(&self, kind: u8, flags: u8, stream: u32) {
-        if !wanted() {
+        if !is_enabled() {
             return;
         }
         match kind {
-            // Data may follow: only the last frame of a call tells its end.
+            // Only the last frame of a response is logged.
             kind::HEADERS | kind::DATA if flags & flag::END_STREAM != 0 => {
                 tracing::debug!(remote = %self, stream, "a call is answered");
             }
@@ -77,7 +77,7 @@ impl Trace {
     }
 }
 
-/// The error that a frame tells, by the name it has in HTTP/2.
+/// Returns the HTTP/2 name of the error code in a frame's payload.
 fn code(content: &[u8]) -> String {
     const NAMES: [&str; 14] = [
         "NO_ERROR",
@@ -103,7 +103,7 @@ fn code(content: &[u8]) -> String {
     name.map_or_else(|| code.to_string(), |name| (*name).to_owned())
 }
 
-/// Numbers and values, as `3=100 4=65535`.
+/// Formats settings as identifier-value pairs, such as `3=100 4=65535`.
 fn settings(content: &[u8]) -> String {
     let settings = content.chunks_exact(6).map(|setting| {
         let [n1, n2, v1, v2, v3, v4] = *setting else {
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn contents_are_told_in_the_words_of_the_standard() {
+    fn formats_error_codes_and_settings() {
         assert_eq!(code(&[0, 0, 0, 8]), "CANCEL");
         assert_eq!(code(&[0, 0, 1, 0]), "256");
         assert_eq!(code(&[0]), "");

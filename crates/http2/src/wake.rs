@@ -1,15 +1,15 @@
-//! Which streams of a connection have something to do.
+//! Per-stream wakers and the ready queue.
 //!
-//! All calls of a connection run in its one task. Each stream has a waker of its own, so that an answer that is ready
-//! costs a look at one stream and not at all of them.
+//! All calls of a connection run in one task. Each stream has its own waker, so a ready response
+//! costs one poll of that stream instead of a scan of all streams.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Wake, Waker};
 
-/// The streams that were woken.
+/// The queue of woken streams.
 #[derive(Debug, Default)]
-pub(crate) struct Ready {
+pub(crate) struct ReadyQueue {
     state: Mutex<State>,
 }
 
@@ -19,13 +19,13 @@ struct State {
     task: Option<Waker>,
 }
 
-impl Ready {
+impl ReadyQueue {
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Each change is complete by itself.
+        // Every update leaves the state consistent, so poisoning can be ignored.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Says which task is to be woken from now on.
+    /// Registers the task to wake.
     pub fn set_task(&self, task: &Waker) {
         let mut state = self.lock();
         match &mut state.task {
@@ -34,8 +34,8 @@ impl Ready {
         }
     }
 
-    /// Moves the streams that were woken into `streams`, before those that wait there already: the last ones get their turn
-    /// first. Nothing may be left here, since only the first one that comes wakes the task.
+    /// Moves the woken streams to the front of `streams`, which is processed from the back. The
+    /// queue must be left empty, because only its first entry wakes the task.
     pub fn take(&self, streams: &mut Vec<usize>) {
         let mut state = self.lock();
         state.streams.append(streams);
@@ -43,47 +43,48 @@ impl Ready {
     }
 }
 
-/// The waker of one place in a connection's list of streams.
+/// The waker of one slot in a connection's stream table.
 #[derive(Debug)]
-pub(crate) struct Alarm {
-    ready: Arc<Ready>,
-    place: usize,
-    /// Woken and not looked at.
-    rung: AtomicBool,
+pub(crate) struct SlotWaker {
+    ready: Arc<ReadyQueue>,
+    slot: usize,
+    /// Whether the slot was woken and has not been polled since.
+    woken: AtomicBool,
 }
 
-impl Alarm {
-    pub fn new(ready: &Arc<Ready>, place: usize) -> Arc<Self> {
+impl SlotWaker {
+    pub fn new(ready: &Arc<ReadyQueue>, slot: usize) -> Arc<Self> {
         Arc::new(Self {
             ready: Arc::clone(ready),
-            place,
-            rung: AtomicBool::new(false),
+            slot,
+            woken: AtomicBool::new(false),
         })
     }
 
-    /// Whether it was woken and not looked at.
-    pub fn has_rung(&self) -> bool {
-        self.rung.load(Ordering::Acquire)
+    /// Returns whether the slot was woken and has not been polled since.
+    pub fn is_woken(&self) -> bool {
+        self.woken.load(Ordering::Acquire)
     }
 
-    /// The stream is being looked at; whatever happens from now on wakes it again. Whether it was woken.
+    /// Clears the flag before a poll, so that later events wake the stream again. Returns whether
+    /// it was set.
     pub fn reset(&self) -> bool {
-        self.rung.swap(false, Ordering::AcqRel)
+        self.woken.swap(false, Ordering::AcqRel)
     }
 }
 
-impl Wake for Alarm {
+impl Wake for SlotWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        if self.rung.swap(true, Ordering::AcqRel) {
+        if self.woken.swap(true, Ordering::AcqRel) {
             return;
         }
         let mut state = self.ready.lock();
-        state.streams.push(self.place);
-        // The task takes all at once; the first one wakes it.
+        state.streams.push(self.slot);
+        // The task takes the whole queue at once, so only the first entry needs to wake it.
         let task = (state.streams.len() == 1).then(|| state.task.clone());
         drop(state);
         if let Some(Some(task)) = task {

@@ -1,4 +1,4 @@
-//! Bodies that answer what comes before their reader is woken for it.
+//! Tests of inline responses, which bypass the request's reader.
 
 #![allow(missing_docs)]
 
@@ -11,13 +11,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body::Frame;
-use http2::{Body, Call, Came, Content, Options, Service, Trace};
+use http2::{Body, Call, ReceivedData, Content, Options, Service, Trace};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio_util::sync::CancellationToken;
 
 mod wire;
 
-/// Answers in capitals at once, up to an exclamation mark; what is left comes back as it is.
+/// Responds inline in upper case up to the first `!`, and echoes the rest unchanged through the
+/// reader.
 struct Shout(Body);
 
 impl http_body::Body for Shout {
@@ -34,8 +35,8 @@ impl http_body::Body for Shout {
 }
 
 impl Content for Shout {
-    fn answer_at_once(&mut self, came: Came<'_>, room: usize, out: &mut Vec<u8>) -> usize {
-        let words = came.data.split(|byte| *byte == b'!').next().unwrap();
+    fn respond_inline(&mut self, received: ReceivedData<'_>, room: usize, out: &mut Vec<u8>) -> usize {
+        let words = received.data.split(|byte| *byte == b'!').next().unwrap();
         let words = &words[..words.len().min(room)];
         out.extend(words.to_ascii_uppercase());
         words.len()
@@ -46,12 +47,12 @@ struct Shouting;
 
 impl Service for Shouting {
     type Body = Shout;
-    type Answer = Ready<Response<Shout>>;
+    type ResponseFuture = Ready<Response<Shout>>;
     type Head = ();
 
     fn read(&mut self, _: Request<()>) {}
 
-    fn call(&mut self, call: Call<()>) -> Self::Answer {
+    fn call(&mut self, call: Call<()>) -> Self::ResponseFuture {
         ready(Response::new(Shout(call.body)))
     }
 }
@@ -64,7 +65,7 @@ impl Client {
         self.0.write_all(&bytes).await.unwrap();
     }
 
-    /// The next frame of stream 1: kind and payload.
+    /// Returns the type and payload of the next frame on stream 1.
     async fn next(&mut self) -> (u8, Vec<u8>) {
         loop {
             let mut head = [0; 9];
@@ -78,7 +79,7 @@ impl Client {
         }
     }
 
-    /// Data of stream 1, so many bytes.
+    /// Reads `length` bytes of data from stream 1.
     async fn data(&mut self, length: usize) -> String {
         let mut data = Vec::new();
         while data.len() < length {
@@ -90,7 +91,7 @@ impl Client {
     }
 }
 
-/// A client whose streams take `window` bytes, with a call that has begun.
+/// Connects a client with a stream window of `window` bytes and opens one call.
 async fn begin(window: u32) -> Client {
     let (client, server) = tokio::io::duplex(1 << 16);
     tokio::task::spawn_local(async move {
@@ -98,7 +99,7 @@ async fn begin(window: u32) -> Client {
         let _ = http2::serve(server, b"", Shouting, &options, Trace::default(), stop).await;
     });
     let mut client = Client(client);
-    client.0.write_all(&wire::greeting()).await.unwrap();
+    client.0.write_all(&wire::client_preface()).await.unwrap();
     let mut settings = vec![0, 4];
     settings.extend(window.to_be_bytes());
     client.send(4, 0, 0, &settings).await;
@@ -120,12 +121,12 @@ fn run(test: impl Future<Output = ()>) {
 }
 
 #[test]
-fn what_is_answered_at_once_keeps_its_place_among_the_answers() {
+fn inline_responses_preserve_order() {
     run(async {
         let mut client = begin(1 << 20).await;
         client.send(0, 0, 1, b"one").await;
         assert_eq!(client.data(3).await, "ONE");
-        // What comes behind something the reader has to answer waits for that.
+        // Data that follows input for the reader must not overtake it.
         client.send(0, 0, 1, b"two!three").await;
         client.send(0, 0, 1, b"four").await;
         assert!(["TWO!threefour", "TWO!threeFOUR"].contains(&&*client.data(13).await));
@@ -140,13 +141,14 @@ fn what_is_answered_at_once_keeps_its_place_among_the_answers() {
 }
 
 #[test]
-fn answers_at_once_take_no_more_than_the_client_has_room_for() {
+fn inline_responses_respect_flow_control() {
     run(async {
         let mut client = begin(4).await;
         client.send(0, 0, 1, b"abcdefgh").await;
         client.send(0, 0, 1, b"ij").await;
         assert_eq!(client.data(4).await, "ABCD");
-        // Nothing comes before there is room; this is answered behind whatever else there is.
+        // No data may be sent while the window is closed. The ping acknowledgement would follow any
+        // such data.
         client.send(6, 0, 0, b"is there").await;
         let mut head = [0; 9];
         client.0.read_exact(&mut head).await.unwrap();

@@ -1,4 +1,4 @@
-//! Calls of a client that knows HTTP/2 well, and of clients that do strange things, over a pipe.
+//! Tests with conforming and misbehaving clients over an in-memory pipe.
 
 #![allow(missing_docs)]
 
@@ -19,14 +19,14 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 mod wire;
-use wire::{frame, greeting};
+use wire::{frame, client_preface};
 
-type Pieces = std::vec::IntoIter<Result<Frame<Bytes>, Infallible>>;
+type Frames = std::vec::IntoIter<Result<Frame<Bytes>, Infallible>>;
 
-/// An answer in pieces that are all there.
-struct Answer(Pieces);
+/// A response body whose frames are all ready.
+struct ReadyBody(Frames);
 
-impl http_body::Body for Answer {
+impl http_body::Body for ReadyBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -42,14 +42,14 @@ impl http_body::Body for Answer {
     }
 }
 
-impl Content for Answer {}
+impl Content for ReadyBody {}
 
-/// Answers with what came, and a trailer; `/silent` is never answered, `/early` before its request is read, and
-/// `/large/N` is N bytes.
+/// Echoes the request body and adds a trailer. `/silent` never responds, `/early` responds before
+/// reading its request, and `/large/N` returns N bytes.
 #[derive(Clone, Default)]
 struct Echo {
     read: Arc<AtomicUsize>,
-    begun: Arc<AtomicUsize>,
+    started: Arc<AtomicUsize>,
     dropped: Arc<AtomicUsize>,
 }
 
@@ -61,7 +61,7 @@ impl Drop for Guard {
     }
 }
 
-fn reply(body: Bytes) -> Response<Answer> {
+fn reply(body: Bytes) -> Response<ReadyBody> {
     let mut trailers = HeaderMap::new();
     trailers.insert("grpc-status", "0".parse().unwrap());
     let mut frames = Vec::new();
@@ -71,11 +71,11 @@ fn reply(body: Bytes) -> Response<Answer> {
     frames.push(Ok(Frame::trailers(trailers)));
     Response::builder()
         .header("content-type", "application/grpc")
-        .body(Answer(frames.into_iter()))
+        .body(ReadyBody(frames.into_iter()))
         .unwrap()
 }
 
-/// A call as if its headers had been read for it alone.
+/// Rebuilds the full request of a call, including its varying header.
 fn request(call: Call<Request<()>>) -> Request<Body> {
     let mut request = call.head.map(|()| call.body);
     if let Some(value) = call.varying {
@@ -85,8 +85,8 @@ fn request(call: Call<Request<()>>) -> Request<Body> {
 }
 
 impl Service for Echo {
-    type Body = Answer;
-    type Answer = Pin<Box<dyn Future<Output = Response<Answer>>>>;
+    type Body = ReadyBody;
+    type ResponseFuture = Pin<Box<dyn Future<Output = Response<ReadyBody>>>>;
     type Head = Request<()>;
 
     fn read(&mut self, headers: Request<()>) -> Request<()> {
@@ -94,9 +94,9 @@ impl Service for Echo {
         headers
     }
 
-    fn call(&mut self, call: Call<Request<()>>) -> Self::Answer {
+    fn call(&mut self, call: Call<Request<()>>) -> Self::ResponseFuture {
         let request = request(call);
-        self.begun.fetch_add(1, Ordering::Relaxed);
+        self.started.fetch_add(1, Ordering::Relaxed);
         let guard = Guard(Arc::clone(&self.dropped));
         Box::pin(async move {
             let _guard = guard;
@@ -129,18 +129,18 @@ fn runtime() -> tokio::runtime::Runtime {
         .unwrap()
 }
 
-/// Serves one end of a pipe and gives the other.
+/// Serves one end of a pipe and returns the other.
 fn serve(echo: &Echo, options: Options, stop: &CancellationToken) -> DuplexStream {
     let (client, server) = tokio::io::duplex(1 << 16);
     let (echo, stop) = (echo.clone(), stop.clone());
     tokio::task::spawn_local(async move {
-        // Strange clients end theirs with errors.
+        // Connections of misbehaving clients are expected to fail.
         let _ = http2::serve(server, b"", echo, &options, Trace::default(), stop).await;
     });
     client
 }
 
-/// Runs a test with everything on one thread.
+/// Runs a test on a single thread.
 fn run(test: impl Future<Output = ()>) {
     let local = tokio::task::LocalSet::new();
     let limited = async {
@@ -152,7 +152,7 @@ fn run(test: impl Future<Output = ()>) {
 }
 
 async fn connect(io: DuplexStream) -> h2::client::SendRequest<Bytes> {
-    // By its window this library decides how many small frames it bears; this is what gRPC's clients have.
+    // `h2` derives its limit for small frames from the window size. Use the window of gRPC clients.
     let mut builder = h2::client::Builder::new();
     builder.initial_connection_window_size(5 << 20);
     let (client, connection) = builder.handshake(io).await.unwrap();
@@ -162,45 +162,45 @@ async fn connect(io: DuplexStream) -> h2::client::SendRequest<Bytes> {
     client
 }
 
-/// A call from beginning to end: body and trailers.
+/// Makes a call and returns the response body and trailers.
 async fn call(
     client: &h2::client::SendRequest<Bytes>,
     path: &str,
-    pieces: Vec<Bytes>,
+    chunks: Vec<Bytes>,
 ) -> Result<(Bytes, Option<HeaderMap>), h2::Error> {
     let mut client = client.clone().ready().await?;
     let request = Request::post(format!("http://localhost{path}"))
         .header("te", "trailers")
         .body(())
         .unwrap();
-    let (response, mut body) = client.send_request(request, pieces.is_empty())?;
-    let count = pieces.len();
-    for (at, piece) in pieces.into_iter().enumerate() {
-        body.send_data(piece, at + 1 == count)?;
+    let (response, mut body) = client.send_request(request, chunks.is_empty())?;
+    let count = chunks.len();
+    for (at, chunk) in chunks.into_iter().enumerate() {
+        body.send_data(chunk, at + 1 == count)?;
     }
-    let mut answer = response.await?.into_body();
+    let mut response_body = response.await?.into_body();
     let mut bytes = Vec::new();
-    while let Some(data) = answer.data().await {
+    while let Some(data) = response_body.data().await {
         let data = data?;
-        answer.flow_control().release_capacity(data.len())?;
+        response_body.flow_control().release_capacity(data.len())?;
         bytes.extend_from_slice(&data);
     }
-    Ok((bytes.into(), answer.trailers().await?))
+    Ok((bytes.into(), response_body.trailers().await?))
 }
 
 #[test]
-fn calls_are_answered_with_what_they_sent() {
+fn echoes_request_bodies() {
     run(async {
         let echo = Echo::default();
         let client = connect(serve(&echo, Options::default(), &CancellationToken::new())).await;
-        for pieces in [
+        for chunks in [
             vec![],
             vec![Bytes::from_static(b"hello")],
             vec![Bytes::from_static(b"hello"), Bytes::new()],
             (0..40).map(|n| vec![n; 50_000].into()).collect(),
         ] {
-            let expected: Vec<u8> = pieces.iter().flat_map(|piece| piece.to_vec()).collect();
-            let (body, trailers) = call(&client, "/echo", pieces).await.unwrap();
+            let expected: Vec<u8> = chunks.iter().flat_map(|chunk| chunk.to_vec()).collect();
+            let (body, trailers) = call(&client, "/echo", chunks).await.unwrap();
             assert!(
                 body == expected,
                 "{} bytes of {}",
@@ -213,7 +213,7 @@ fn calls_are_answered_with_what_they_sent() {
 }
 
 #[test]
-fn thousands_of_calls_at_once_and_large_answers_beside_them() {
+fn serves_thousands_of_calls_alongside_large_responses() {
     run(async {
         let echo = Echo::default();
         let client = connect(serve(&echo, Options::default(), &CancellationToken::new())).await;
@@ -238,7 +238,7 @@ fn thousands_of_calls_at_once_and_large_answers_beside_them() {
 }
 
 #[test]
-fn calls_that_are_taken_back_end_and_harm_no_other() {
+fn canceled_calls_are_dropped_without_affecting_others() {
     run(async {
         let echo = Echo::default();
         let client = connect(serve(&echo, Options::default(), &CancellationToken::new())).await;
@@ -261,18 +261,19 @@ fn calls_that_are_taken_back_end_and_harm_no_other() {
             let (body, _) = call(&client, "/echo", vec![text.clone()]).await.unwrap();
             assert_eq!(body, text);
         }
-        let (begun, dropped) = (
-            echo.begun.load(Ordering::Relaxed),
+        let (started, dropped) = (
+            echo.started.load(Ordering::Relaxed),
             echo.dropped.load(Ordering::Relaxed),
         );
-        assert!(begun - dropped <= 1, "{begun} begun, {dropped} ended");
+        assert!(started - dropped <= 1, "{started} begun, {dropped} ended");
         assert!(!kept.is_finished());
     });
 }
 
-/// Rust's clients say that a request ends in a frame of its own, which arrives when the answer has left already.
+/// Rust clients send `END_STREAM` in a separate frame, which can arrive after the response has been
+/// sent.
 #[test]
-fn any_number_of_answers_may_leave_before_their_requests_end() {
+fn allows_unlimited_early_responses() {
     run(async {
         let echo = Echo::default();
         let client = connect(serve(&echo, Options::default(), &CancellationToken::new())).await;
@@ -280,16 +281,16 @@ fn any_number_of_answers_may_leave_before_their_requests_end() {
             let mut ready = client.clone().ready().await.unwrap();
             let request = Request::post("http://localhost/early").body(()).unwrap();
             let (response, mut body) = ready.send_request(request, false).unwrap();
-            let mut answer = response.await.unwrap().into_body();
-            assert_eq!(answer.data().await.unwrap().unwrap(), "early");
-            // The server may have ended the stream already.
+            let mut response_body = response.await.unwrap().into_body();
+            assert_eq!(response_body.data().await.unwrap().unwrap(), "early");
+            // The server may have reset the stream already.
             let _ = body.send_data(Bytes::new(), true);
         }
     });
 }
 
 #[test]
-fn a_stop_answers_what_was_begun_and_nothing_more() {
+fn shutdown_finishes_open_calls_and_rejects_new_ones() {
     run(async {
         let (echo, stop) = (Echo::default(), CancellationToken::new());
         let client = connect(serve(&echo, Options::default(), &stop)).await;
@@ -302,12 +303,12 @@ fn a_stop_answers_what_was_begun_and_nothing_more() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         body.send_data(Bytes::from_static(b"late"), true).unwrap();
-        let mut answer = response.await.unwrap().into_body();
-        assert_eq!(answer.data().await.unwrap().unwrap(), "late");
+        let mut response_body = response.await.unwrap().into_body();
+        assert_eq!(response_body.data().await.unwrap().unwrap(), "late");
     });
 }
 
-/// Headers of a POST to a path, with a server's name.
+/// Encodes the headers of a POST with the given path and authority.
 fn headers(path: &str, authority: &str) -> Vec<u8> {
     let mut block = vec![0x83, 0x86, 0x04, path.len() as u8];
     block.extend(path.as_bytes());
@@ -316,10 +317,11 @@ fn headers(path: &str, authority: &str) -> Vec<u8> {
     block
 }
 
-/// Sends bytes in pieces and returns the kinds of frames that came, with stream and payload, until `enough`.
+/// Sends `sent` in chunks, and collects received frames (type, stream, payload) until `enough`
+/// returns true.
 async fn exchange(
     sent: &[u8],
-    piece: usize,
+    chunk: usize,
     enough: impl Fn(&[(u8, u32, Vec<u8>)]) -> bool,
 ) -> Vec<(u8, u32, Vec<u8>)> {
     let io = serve(
@@ -330,7 +332,7 @@ async fn exchange(
     let (mut reader, mut writer) = tokio::io::split(io);
     let sent = sent.to_vec();
     let writing = tokio::task::spawn_local(async move {
-        for part in sent.chunks(piece) {
+        for part in sent.chunks(chunk) {
             if writer.write_all(part).await.is_err() {
                 break;
             }
@@ -355,9 +357,9 @@ async fn exchange(
 }
 
 #[test]
-fn frames_cut_anywhere_give_the_same_answers() {
+fn parses_frames_split_at_any_offset() {
     run(async {
-        let mut sent = greeting();
+        let mut sent = client_preface();
         for stream in [1, 3, 5] {
             let block = headers("/echo", "localhost:2379");
             let (first, rest) = block.split_at(7);
@@ -368,22 +370,22 @@ fn frames_cut_anywhere_give_the_same_answers() {
         }
         let ends =
             |frames: &[(u8, u32, Vec<u8>)]| frames.iter().filter(|frame| frame.0 == 1).count() == 6;
-        for piece in 1..sent.len() {
-            let frames = exchange(&sent, piece, ends).await;
+        for chunk in 1..sent.len() {
+            let frames = exchange(&sent, chunk, ends).await;
             for stream in [1, 3, 5] {
                 let data: Vec<_> = frames
                     .iter()
                     .filter(|frame| frame.0 == 0 && frame.1 == stream)
                     .flat_map(|frame| frame.2.clone())
                     .collect();
-                assert_eq!(data, b"some words", "pieces of {piece}");
+                assert_eq!(data, b"some words", "chunks of {chunk}");
             }
         }
     });
 }
 
 #[test]
-fn whatever_a_client_calls_the_server_it_is_served() {
+fn accepts_any_authority() {
     run(async {
         for name in [
             "#initially=[https://host:2379]",
@@ -392,26 +394,26 @@ fn whatever_a_client_calls_the_server_it_is_served() {
             "etcd_1",
             "a b",
         ] {
-            let mut sent = greeting();
+            let mut sent = client_preface();
             sent.extend(frame(1, 5, 1, &headers("/echo", name)));
             let frames = exchange(&sent, 1 << 16, |frames| {
                 frames.iter().any(|frame| frame.1 == 1)
             })
             .await;
-            let answer = frames.iter().find(|frame| frame.1 == 1).unwrap();
-            assert_eq!(answer.0, 1, "{name}: {frames:?}");
+            let response_body = frames.iter().find(|frame| frame.1 == 1).unwrap();
+            assert_eq!(response_body.0, 1, "{name}: {frames:?}");
         }
     });
 }
 
 #[test]
-fn a_malformed_call_ends_by_itself() {
+fn malformed_call_resets_only_its_stream() {
     run(async {
-        let mut sent = greeting();
+        let mut sent = client_preface();
         let mut bad = headers("/echo", "localhost");
         bad.extend(b"\x00\x03A b\x01x");
         sent.extend(frame(1, 5, 1, &bad));
-        // Without a path.
+        // A request without `:path`.
         sent.extend(frame(1, 5, 3, &[0x83, 0x86]));
         sent.extend(frame(1, 5, 5, &headers("/echo", "localhost")));
         let frames = exchange(&sent, 1 << 16, |frames| {
@@ -424,7 +426,7 @@ fn a_malformed_call_ends_by_itself() {
 }
 
 #[test]
-fn work_for_nothing_ends_the_connection() {
+fn flood_of_empty_frames_closes_the_connection() {
     run(async {
         let floods: [(&str, Vec<u8>); 3] = [
             ("empty data", {
@@ -440,22 +442,22 @@ fn work_for_nothing_ends_the_connection() {
             }),
         ];
         for (name, flood) in floods {
-            let mut sent = greeting();
+            let mut sent = client_preface();
             sent.extend(flood);
             let frames = exchange(&sent, 1 << 14, |frames| {
                 frames.iter().any(|frame| frame.0 == 7)
             })
             .await;
             let goaway = frames.iter().find(|frame| frame.0 == 7);
-            let goaway = goaway.unwrap_or_else(|| panic!("{name} are borne for ever"));
+            let goaway = goaway.unwrap_or_else(|| panic!("a flood of {name} did not close the connection"));
             assert_eq!(goaway.2[4..8], [0, 0, 0, 11], "{name}");
         }
     });
 }
 
-/// Whether calls with these headers are served, in the order of the list.
+/// Sends one call per set of extra headers and returns whether each was served.
 async fn served(more: &[&[u8]]) -> Vec<bool> {
-    let mut sent = greeting();
+    let mut sent = client_preface();
     for (number, more) in more.iter().enumerate() {
         let mut block = headers("/echo", "localhost");
         block.extend(*more);
@@ -464,22 +466,22 @@ async fn served(more: &[&[u8]]) -> Vec<bool> {
         sent.extend(frame(0, 1, stream, b"text"));
     }
     let count = more.len();
-    let answered = |frames: &[(u8, u32, Vec<u8>)]| {
+    let all_responded = |frames: &[(u8, u32, Vec<u8>)]| {
         let first = |stream| frames.iter().position(|frame| frame.1 == stream);
         (0..count).all(|number| first(2 * number as u32 + 1).is_some())
     };
-    let frames = exchange(&sent, 1 << 16, answered).await;
+    let frames = exchange(&sent, 1 << 16, all_responded).await;
     let kind = |stream| frames.iter().find(|frame| frame.1 == stream).unwrap().0;
     (0..count)
         .map(|number| kind(2 * number as u32 + 1) == 1)
         .collect()
 }
 
-/// Proxies leave in what concerned another connection, and count what they changed.
+/// Proxies may forward connection-specific headers, or a `content-length` that does not match.
 #[test]
-fn headers_without_a_meaning_are_borne() {
+fn tolerates_irrelevant_headers() {
     run(async {
-        let told = served(&[
+        let results = served(&[
             b"\x00\x02te\x04gzip",
             b"\x00\x0econtent-length\x012",
             b"\x00\x0econtent-length\x0299",
@@ -490,11 +492,11 @@ fn headers_without_a_meaning_are_borne() {
             b"\x00\x01x\x03a\nb",
         ])
         .await;
-        assert_eq!(told, [true, true, true, true, true, true, false, false]);
+        assert_eq!(results, [true, true, true, true, true, true, false, false]);
     });
 }
 
-/// Headers of so many fields with 16,000 bytes, in frames of one field each.
+/// Encodes a header block with `fields` fields of 16,000 bytes, one per frame.
 fn long_headers(stream: u32, fields: usize) -> Vec<u8> {
     let mut sent = frame(1, 1, stream, &headers("/echo", "localhost"));
     for number in 1..=fields {
@@ -509,12 +511,12 @@ fn long_headers(stream: u32, fields: usize) -> Vec<u8> {
 #[test]
 fn headers_may_have_sixteen_megabytes() {
     run(async {
-        let mut sent = greeting();
+        let mut sent = client_preface();
         sent.extend(long_headers(1, 1000));
         let seen = |frames: &[(u8, u32, Vec<u8>)]| frames.iter().any(|frame| frame.1 == 1);
         let frames = exchange(&sent, 1 << 16, seen).await;
         assert_eq!(frames.iter().find(|frame| frame.1 == 1).unwrap().0, 1);
-        let mut sent = greeting();
+        let mut sent = client_preface();
         sent.extend(long_headers(1, 1100));
         let ended = |frames: &[(u8, u32, Vec<u8>)]| frames.iter().any(|frame| frame.0 == 7);
         let frames = exchange(&sent, 1 << 16, ended).await;
@@ -522,14 +524,14 @@ fn headers_may_have_sixteen_megabytes() {
     });
 }
 
-/// A list of gigabytes in a few bytes: references to one long field.
+/// An HPACK bomb: references to one long field expand to gigabytes.
 #[test]
-fn a_block_that_grows_ends_its_call_alone() {
+fn hpack_bomb_resets_only_its_stream() {
     run(async {
         let mut block = headers("/echo", "localhost");
         block.extend([0x40, 1, b'x', 0x7f, 0xa1, 0x1e]);
         block.resize(block.len() + 4000, b'y');
-        let mut sent = greeting();
+        let mut sent = client_preface();
         sent.extend(frame(1, 1, 1, &block));
         for _ in 0..60 {
             sent.extend(frame(9, 0, 1, &[0xbe; 16_000]));
@@ -543,13 +545,13 @@ fn a_block_that_grows_ends_its_call_alone() {
     });
 }
 
-/// Requests that are read by other tasks, each a little: nobody tells the connection before it asks.
+/// Other tasks each read a little, too little to wake the connection.
 #[test]
-fn readers_elsewhere_keep_the_connection_going() {
+fn readers_in_other_tasks_do_not_stall_the_connection() {
     const STREAMS: u32 = 40;
     run(async {
         let (client, server) = tokio::io::duplex(1 << 16);
-        let service = Elsewhere::default();
+        let service = SpawnedReader::default();
         let read = Arc::clone(&service.read);
         tokio::task::spawn_local(async move {
             let stop = CancellationToken::new();
@@ -563,7 +565,7 @@ fn readers_elsewhere_keep_the_connection_going() {
             let request = Request::post("http://localhost/").body(()).unwrap();
             bodies.push(ready.send_request(request, false).unwrap());
         }
-        // Less than a stream tells by itself, but more than the connection may have.
+        // Each stream stays below its wake threshold, but the total exceeds the connection window.
         for (_, body) in &mut bodies {
             body.send_data(vec![1; 200_000].into(), false).unwrap();
         }
@@ -623,20 +625,20 @@ fn stalled_streams_are_reset_when_they_exceed_the_memory_bound() {
     });
 }
 
-/// Reads requests in tasks of their own and never answers.
+/// Reads requests in separate tasks and never responds.
 #[derive(Default)]
-struct Elsewhere {
+struct SpawnedReader {
     read: Arc<AtomicUsize>,
 }
 
-impl Service for Elsewhere {
-    type Body = Answer;
-    type Answer = Pin<Box<dyn Future<Output = Response<Answer>>>>;
+impl Service for SpawnedReader {
+    type Body = ReadyBody;
+    type ResponseFuture = Pin<Box<dyn Future<Output = Response<ReadyBody>>>>;
     type Head = ();
 
     fn read(&mut self, _: Request<()>) {}
 
-    fn call(&mut self, call: Call<()>) -> Self::Answer {
+    fn call(&mut self, call: Call<()>) -> Self::ResponseFuture {
         let read = Arc::clone(&self.read);
         tokio::task::spawn_local(async move {
             let mut body = call.body;
@@ -649,24 +651,24 @@ impl Service for Elsewhere {
     }
 }
 
-/// Answers each call when somebody lets it.
-struct Held {
+/// Responds to each call once the gate grants a permit.
+struct Gated {
     gate: Arc<Semaphore>,
-    begun: Arc<AtomicUsize>,
+    started: Arc<AtomicUsize>,
 }
 
-impl Service for Held {
-    type Body = Answer;
-    type Answer = Pin<Box<dyn Future<Output = Response<Answer>>>>;
+impl Service for Gated {
+    type Body = ReadyBody;
+    type ResponseFuture = Pin<Box<dyn Future<Output = Response<ReadyBody>>>>;
     type Head = ();
 
     fn read(&mut self, _: Request<()>) {}
 
-    fn call(&mut self, _: Call<()>) -> Self::Answer {
+    fn call(&mut self, _: Call<()>) -> Self::ResponseFuture {
         let gate = Arc::clone(&self.gate);
-        self.begun.fetch_add(1, Ordering::Relaxed);
+        self.started.fetch_add(1, Ordering::Relaxed);
         Box::pin(async move {
-            // What tokio counts for its own fairness would wake the connection once more.
+            // tokio's cooperative budget would cause an extra wake-up of the connection.
             tokio::task::unconstrained(gate.acquire())
                 .await
                 .unwrap()
@@ -676,22 +678,22 @@ impl Service for Held {
     }
 }
 
-/// More answers are ready than a connection sends at a time. Those that come while the rest waits for its turn wake
-/// nobody, for the connection is about to go on anyway.
+/// More responses are ready than the poll budget allows. Those that become ready meanwhile must
+/// still be sent, although the connection is already scheduled and is not woken again.
 #[test]
-fn answers_that_are_ready_while_others_wait_for_their_turn_are_sent() {
+fn sends_responses_that_become_ready_while_yielding() {
     const CALLS: usize = 400;
     run(async {
         let (client, server) = tokio::io::duplex(1 << 20);
-        let (gate, begun) = (Arc::new(Semaphore::new(0)), Arc::<AtomicUsize>::default());
-        let held = Held {
+        let (gate, started) = (Arc::new(Semaphore::new(0)), Arc::<AtomicUsize>::default());
+        let service = Gated {
             gate: Arc::clone(&gate),
-            begun: Arc::clone(&begun),
+            started: Arc::clone(&started),
         };
         tokio::task::spawn_local(async move {
             let stop = CancellationToken::new();
             let options = Options::default();
-            let _ = http2::serve(server, b"", held, &options, Trace::default(), stop).await;
+            let _ = http2::serve(server, b"", service, &options, Trace::default(), stop).await;
         });
         let client = connect(client).await;
         let mut calls = tokio::task::JoinSet::new();
@@ -699,11 +701,11 @@ fn answers_that_are_ready_while_others_wait_for_their_turn_are_sent() {
             let client = client.clone();
             calls.spawn_local(async move { call(&client, "/", vec![]).await.map(drop) });
         }
-        while begun.load(Ordering::Relaxed) < CALLS {
+        while started.load(Ordering::Relaxed) < CALLS {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         gate.add_permits(CALLS - 100);
-        // Its turn comes when the connection has had one.
+        // This task runs after the connection has been polled once.
         tokio::task::spawn_local(async move { gate.add_permits(100) });
         while let Some(done) = calls.join_next().await {
             done.unwrap().unwrap();
@@ -711,9 +713,9 @@ fn answers_that_are_ready_while_others_wait_for_their_turn_are_sent() {
     });
 }
 
-/// As over TLS, where what is written leaves when it is flushed.
+/// As with TLS, written data is sent only when it is flushed.
 #[test]
-fn what_is_kept_back_below_is_flushed() {
+fn flushes_buffered_transport() {
     run(async {
         let (client, server) = tokio::io::duplex(100);
         let server = tokio::io::BufStream::with_capacity(1000, 50_000, server);
@@ -733,7 +735,7 @@ fn what_is_kept_back_below_is_flushed() {
 }
 
 #[test]
-fn who_is_sent_away_and_does_not_listen_is_left() {
+fn closes_client_that_does_not_read_goaway() {
     run(async {
         let (mut client, server) = tokio::io::duplex(1000);
         let serving = tokio::task::spawn_local(async move {
@@ -741,18 +743,18 @@ fn who_is_sent_away_and_does_not_listen_is_left() {
             let options = Options::default();
             let _ = http2::serve(server, b"", echo, &options, Trace::default(), stop).await;
         });
-        let mut sent = greeting();
+        let mut sent = client_preface();
         sent.extend(frame(1, 5, 1, &headers("/large/50000", "localhost")));
-        // No frame has stream 2.
+        // A client cannot open stream 2, so this is a connection error.
         sent.extend(frame(0, 0, 2, b"x"));
         client.write_all(&sent).await.unwrap();
         let ended = tokio::time::timeout(Duration::from_secs(10), serving).await;
-        assert!(ended.is_ok(), "the connection is held for ever");
+        assert!(ended.is_ok(), "the connection was never closed");
     });
 }
 
 #[test]
-fn silent_clients_are_asked_whether_they_are_there() {
+fn pings_idle_clients() {
     run(async {
         let options = Options {
             keepalive: Some((Duration::from_millis(100), Duration::from_millis(50))),
@@ -760,24 +762,24 @@ fn silent_clients_are_asked_whether_they_are_there() {
         };
         let echo = Echo::default();
         let stop = CancellationToken::new();
-        // This client answers.
+        // This client acknowledges pings.
         let client = connect(serve(&echo, options, &stop)).await;
-        // This one does not.
+        // This client does not acknowledge pings.
         let mut silent = serve(&echo, options, &stop);
-        silent.write_all(&greeting()).await.unwrap();
-        let mut heard = Vec::new();
-        let reading = silent.read_to_end(&mut heard);
+        silent.write_all(&client_preface()).await.unwrap();
+        let mut received = Vec::new();
+        let reading = silent.read_to_end(&mut received);
         let closed = tokio::time::timeout(Duration::from_secs(5), reading).await;
-        closed.expect("it is held for ever").unwrap();
-        assert!(heard.windows(6).any(|bytes| bytes == b"alive?"));
+        closed.expect("the connection was never closed").unwrap();
+        assert!(received.windows(6).any(|bytes| bytes == b"alive?"));
         tokio::time::sleep(Duration::from_millis(400)).await;
         call(&client, "/echo", vec![]).await.unwrap();
     });
 }
 
-/// Clients with deadlines say the same in every call but for the time.
+/// Clients with deadlines send identical headers except for the timeout.
 #[test]
-fn headers_that_repeat_are_read_once() {
+fn repeated_headers_are_parsed_once() {
     run(async {
         let options = Options {
             varying: Some("time"),
@@ -795,10 +797,10 @@ fn headers_that_repeat_are_read_once() {
                 .body(())
                 .unwrap();
             let (response, _) = ready.send_request(request, true).unwrap();
-            let mut answer = response.await.unwrap().into_body();
-            assert_eq!(answer.data().await.unwrap().unwrap(), time);
+            let mut response_body = response.await.unwrap().into_body();
+            assert_eq!(response_body.data().await.unwrap().unwrap(), time);
         }
-        // The table forgets what has not been said for long, so some are read again.
+        // The table evicts old entries, so some headers are parsed again.
         let read = echo.read.load(Ordering::Relaxed);
         assert!(read < 50, "{read}");
     });

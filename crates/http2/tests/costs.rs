@@ -1,4 +1,4 @@
-//! What calls cost, counted on a connection that gets its turns by hand: writes, wake-ups, allocations, and how long others wait.
+//! Cost tests on a manually polled connection: writes, wake-ups, allocations and fairness.
 
 #![allow(missing_docs)]
 
@@ -17,12 +17,12 @@ use std::task::{Context, Poll, Wake, Waker};
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body::Frame;
-use http2::{Body, Call, Content, Options, Service, Trace, Usual};
+use http2::{Body, Call, Content, Options, Service, Trace, StaticHeaders};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
 mod wire;
-use wire::{frame, greeting};
+use wire::{frame, client_preface};
 
 thread_local! {
     static ALLOCATIONS: Cell<usize> = const { Cell::new(0) };
@@ -33,31 +33,33 @@ struct Counting;
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-// SAFETY: everything is left to the system's allocator; the counter needs no memory and has no destructor.
+// SAFETY: all requests are forwarded to the system allocator. The counter does not allocate and has
+// no destructor.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
-        // SAFETY: the caller promises what the system's allocator asks for.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`, which is also the system
+        // allocator's.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
-        // SAFETY: it came from the system's allocator, with this layout.
+        // SAFETY: `memory` was allocated by the system allocator with this layout.
         unsafe { System.dealloc(memory, layout) }
     }
 }
 
-/// Headers of a POST, which is answered with what it sent,
+/// Headers of a POST, whose body is echoed.
 const ECHO: &[u8] = b"\x83\x86\x84";
-/// and of a GET, whose answer has no end and which nobody reads.
+/// Headers of a GET, whose response is endless and whose request body is never read.
 const ENDLESS: &[u8] = b"\x82\x86\x84";
 
-struct Answer {
+struct TestBody {
     request: Body,
     is_endless: bool,
 }
 
-impl http_body::Body for Answer {
+impl http_body::Body for TestBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -73,30 +75,30 @@ impl http_body::Body for Answer {
     }
 }
 
-impl Content for Answer {
-    fn usual_headers(&self) -> Usual {
+impl Content for TestBody {
+    fn static_headers(&self) -> StaticHeaders {
         &[("content-type", "application/grpc")]
     }
 
-    fn usual_trailers(&mut self) -> Option<Usual> {
+    fn take_static_trailers(&mut self) -> Option<StaticHeaders> {
         let is_over = !self.is_endless && http_body::Body::is_end_stream(&self.request);
         is_over.then_some(&[("grpc-status", "0")])
     }
 }
 
-struct Answers;
+struct TestService;
 
-impl Service for Answers {
-    type Body = Answer;
-    type Answer = Ready<Response<Answer>>;
+impl Service for TestService {
+    type Body = TestBody;
+    type ResponseFuture = Ready<Response<TestBody>>;
     type Head = bool;
 
     fn read(&mut self, headers: Request<()>) -> bool {
         headers.method() == "GET"
     }
 
-    fn call(&mut self, call: Call<bool>) -> Self::Answer {
-        ready(Response::new(Answer {
+    fn call(&mut self, call: Call<bool>) -> Self::ResponseFuture {
+        ready(Response::new(TestBody {
             request: call.body,
             is_endless: call.head,
         }))
@@ -110,7 +112,7 @@ struct Traffic {
     writes: usize,
 }
 
-/// Takes everything at once, and wakes nobody.
+/// A socket that accepts every write immediately and never wakes its task.
 struct Socket(Rc<RefCell<Traffic>>);
 
 impl AsyncRead for Socket {
@@ -160,10 +162,10 @@ impl Wake for Woken {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct Turn {
+struct PollCost {
     writes: usize,
     allocations: usize,
-    wants_another: bool,
+    woke_itself: bool,
 }
 
 struct Connection {
@@ -172,7 +174,7 @@ struct Connection {
     streams: u32,
 }
 
-/// Settings that give every stream this window.
+/// Encodes a SETTINGS frame that sets the initial stream window.
 fn windows(size: u32) -> Vec<u8> {
     frame(4, 0, 0, &[&[0, 4], &size.to_be_bytes()[..]].concat())
 }
@@ -187,15 +189,15 @@ impl Connection {
                 ..Options::default()
             };
             let stop = CancellationToken::new();
-            http2::serve(socket, b"", Answers, &options, Trace::default(), stop).await
+            http2::serve(socket, b"", TestService, &options, Trace::default(), stop).await
         });
         let mut connection = Self {
             serving,
             traffic,
             streams: 0,
         };
-        connection.send(&[greeting(), windows(size), frame(8, 0, 0, &[64, 0, 0, 0])].concat());
-        connection.settle();
+        connection.send(&[client_preface(), windows(size), frame(8, 0, 0, &[64, 0, 0, 0])].concat());
+        connection.poll_until_idle();
         connection
     }
 
@@ -203,7 +205,7 @@ impl Connection {
         self.traffic.borrow_mut().unread.extend(bytes);
     }
 
-    /// Sends the headers of a call; returns its stream.
+    /// Sends the headers of a call and returns its stream ID.
     fn open(&mut self, headers: &[u8]) -> u32 {
         self.streams += 1;
         let stream = 2 * self.streams - 1;
@@ -211,13 +213,13 @@ impl Connection {
         stream
     }
 
-    fn ask(&mut self) {
+    fn send_echo(&mut self) {
         let stream = self.open(ECHO);
         self.send(&frame(0, 1, stream, b"question"));
     }
 
-    /// How many questions were answered since this was last asked.
-    fn answers(&self) -> usize {
+    /// Returns the number of echo responses since the last call.
+    fn take_responses(&self) -> usize {
         let written = &mut self.traffic.borrow_mut().written;
         let count = written
             .windows(8)
@@ -227,84 +229,84 @@ impl Connection {
         count
     }
 
-    fn turn(&mut self) -> Turn {
+    fn poll_once(&mut self) -> PollCost {
         let woken = Arc::new(Woken::default());
         let waker = Waker::from(Arc::clone(&woken));
         ALLOCATIONS.set(0);
         let served = self.serving.as_mut().poll(&mut Context::from_waker(&waker));
         assert!(served.is_pending());
-        Turn {
+        PollCost {
             allocations: ALLOCATIONS.get(),
             writes: std::mem::take(&mut self.traffic.borrow_mut().writes),
-            wants_another: woken.0.load(Ordering::Relaxed),
+            woke_itself: woken.0.load(Ordering::Relaxed),
         }
     }
 
-    /// Gives turns until none is wanted; returns their allocations.
-    fn settle(&mut self) -> usize {
-        let turn = self.turn();
-        turn.allocations + if turn.wants_another { self.settle() } else { 0 }
+    /// Polls until the connection is idle and returns the number of allocations.
+    fn poll_until_idle(&mut self) -> usize {
+        let cost = self.poll_once();
+        cost.allocations + if cost.woke_itself { self.poll_until_idle() } else { 0 }
     }
 }
 
 #[test]
-fn calls_that_come_together_take_one_write_and_no_allocation_or_wake_up() {
+fn batched_calls_take_one_write_and_no_allocation_or_wake_up() {
     let mut connection = Connection::with_windows(1 << 20);
-    let mut round = || {
-        (0..50).for_each(|_| connection.ask());
-        let turn = connection.turn();
-        assert_eq!(connection.answers(), 50);
-        turn
+    let mut run_batch = || {
+        (0..50).for_each(|_| connection.send_echo());
+        let cost = connection.poll_once();
+        assert_eq!(connection.take_responses(), 50);
+        cost
     };
-    // The first calls make room for those that follow.
-    (0..10).for_each(|_| _ = round());
-    let cheap = Turn {
+    // The first calls allocate the buffers that later calls reuse.
+    (0..10).for_each(|_| _ = run_batch());
+    let cheap = PollCost {
         writes: 1,
         allocations: 0,
-        wants_another: false,
+        woke_itself: false,
     };
-    assert_eq!(round(), cheap);
+    assert_eq!(run_batch(), cheap);
 }
 
 #[test]
-fn bytes_that_come_one_by_one_and_are_not_read_are_kept_together() {
+fn coalesces_tiny_unread_frames() {
     let mut connection = Connection::with_windows(0);
     let stream = connection.open(ENDLESS);
-    connection.settle();
+    connection.poll_until_idle();
     connection.send(&frame(0, 0, stream, b"x").repeat(100_000));
-    let allocations = connection.settle();
+    let allocations = connection.poll_until_idle();
     assert!(allocations < 2000, "{allocations}");
 }
 
 #[test]
-fn a_client_is_heard_while_many_long_answers_flow() {
+fn reads_resets_while_sending_long_responses() {
     let mut connection = Connection::with_windows(1 << 30);
     let streams: Vec<u32> = (0..300).map(|_| connection.open(ENDLESS)).collect();
-    (0..10).for_each(|_| assert!(connection.turn().wants_another));
+    (0..10).for_each(|_| assert!(connection.poll_once().woke_itself));
     for stream in streams {
         connection.send(&frame(3, 0, stream, &[0, 0, 0, 8]));
     }
-    assert!((0..10).any(|_| !connection.turn().wants_another));
+    assert!((0..10).any(|_| !connection.poll_once().woke_itself));
 }
 
 #[test]
-fn others_have_their_turn_between_frames_that_ask_for_nothing() {
+fn yields_during_a_flood_of_control_frames() {
     let mut connection = Connection::with_windows(0);
     let flood = frame(8, 0, 0, &[0, 0, 0, 1]).repeat(100_000);
     connection.send(&flood);
-    assert!(connection.turn().wants_another);
+    assert!(connection.poll_once().woke_itself);
     assert!(connection.traffic.borrow().unread.len() > flood.len() * 9 / 10);
 }
 
 #[test]
-fn of_windows_that_change_together_the_last_one_counts() {
+fn applies_only_the_last_window_setting_of_a_read() {
     let mut connection = Connection::with_windows(0);
-    (0..1000).for_each(|_| connection.ask());
-    connection.settle();
+    (0..1000).for_each(|_| connection.send_echo());
+    connection.poll_until_idle();
     connection.send(&[windows(8), windows(0)].concat().repeat(100));
-    assert!(!connection.turn().wants_another, "no answer is woken");
-    assert_eq!(connection.answers(), 0);
+    assert!(!connection.poll_once().woke_itself, "no response may be woken");
+    assert_eq!(connection.take_responses(), 0);
     connection.send(&[windows(1), windows(8)].concat());
-    connection.settle();
-    assert_eq!(connection.answers(), 1000);
+    connection.poll_until_idle();
+    assert_eq!(connection.take_responses(), 1000);
 }

@@ -1,4 +1,4 @@
-//! Bodies of requests, whichever protocol they came by.
+//! Request bodies, independent of the HTTP version.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -7,14 +7,14 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 
-use crate::parting::Activity;
+use crate::half_close::Activity;
 
-/// What a client sends with a request, as it arrives.
+/// A streaming request body.
 #[derive(Debug)]
 pub enum Incoming {
-    /// Over HTTP/1.
+    /// An HTTP/1 body.
     Http1(hyper::body::Incoming, Arc<Activity>),
-    /// Over HTTP/2.
+    /// An HTTP/2 body.
     Http2(http2::Body),
 }
 
@@ -28,13 +28,13 @@ impl Incoming {
     }
 }
 
-/// A request whose end will not come.
+/// The error of a request body that ended prematurely.
 #[derive(Debug, thiserror::Error)]
 pub enum Interrupted {
-    /// The connection broke, or what came over it was no HTTP/1.
+    /// The connection broke, or the client sent invalid HTTP/1.
     #[error(transparent)]
     Http1(hyper::Error),
-    /// The client took it back, or the connection broke.
+    /// The client reset the stream, or the connection broke.
     #[error(transparent)]
     Http2(http2::Aborted),
 }

@@ -1,4 +1,4 @@
-//! One connection.
+//! Protocol detection and serving of one connection.
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -17,25 +17,26 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
 use super::listener::Raw;
-use super::parting::Activity;
-use super::repair::Repaired;
+use super::half_close::Activity;
+use super::normalize::Normalized;
 use super::security::{Secured, Security, Stream};
-use super::{Answer, Handler, Incoming, Prepared, VARYING, fields, manners};
+use super::{ResponseFuture, Handler, Incoming, Prepared, VARYING_HEADER, header_dump, yield_policy};
 
-/// How connections are treated.
+/// Connection options of a listener.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Connections of a listener; more have to wait until one ends.
+    /// Maximum number of connections per listener. Further clients wait until one closes.
     pub max_connections: usize,
-    /// `--max-concurrent-streams` of a connection; the largest number means no limit, and so does zero.
+    /// `--max-concurrent-streams` per connection. Both 0 and `u32::MAX` mean no limit.
     pub max_concurrent_streams: u32,
-    /// `--grpc-keepalive-min-time`: clients may ping so often while a call is open.
+    /// `--grpc-keepalive-min-time`: the minimum interval between client pings while a call is open.
     pub keepalive_min_time: Duration,
-    /// Whether that holds over TLS, too. As in etcd it does where a port serves nothing but gRPC.
-    pub secure_pings_count: bool,
-    /// `--grpc-keepalive-interval`: a silent connection is probed; zero switches that off.
+    /// Whether `keepalive_min_time` is also enforced over TLS. As in etcd, it is on ports that
+    /// serve only gRPC.
+    pub limit_tls_pings: bool,
+    /// `--grpc-keepalive-interval`: the idle time before the server pings. Zero disables pings.
     pub keepalive_interval: Duration,
-    /// `--grpc-keepalive-timeout`: how long the answer may take; zero switches probing off.
+    /// `--grpc-keepalive-timeout`: the timeout for a ping's acknowledgement. Zero disables pings.
     pub keepalive_timeout: Duration,
 }
 
@@ -45,29 +46,29 @@ impl Default for Options {
             max_connections: 100,
             max_concurrent_streams: u32::MAX,
             keepalive_min_time: Duration::from_secs(5),
-            secure_pings_count: false,
+            limit_tls_pings: false,
             keepalive_interval: Duration::from_hours(2),
             keepalive_timeout: Duration::from_secs(20),
         }
     }
 }
 
-/// Headers of a request over HTTP/1; room for them is made for each.
+/// Maximum number of headers in an HTTP/1 request. Space for all of them is reserved per request.
 const MAX_HEADERS: usize = 1000;
-/// Time to send a request's headers over HTTP/1, and to say what a client speaks.
+/// Timeout for the headers of an HTTP/1 request, and for the bytes that identify the protocol.
 const HEADER_TIMEOUT: Duration = Duration::from_mins(5);
-/// The least time between pings that gRPC asks for where `--grpc-keepalive-min-time` is 0.
-const DEFAULT_MIN_TIME: Duration = Duration::from_mins(5);
+/// gRPC's minimum interval between pings if `--grpc-keepalive-min-time` is 0.
+const DEFAULT_KEEPALIVE_MIN_TIME: Duration = Duration::from_mins(5);
 
 impl Options {
     fn http1() -> http1::Builder {
         let mut builder = http1::Builder::new();
         builder
             .timer(TokioTimer::new())
-            // As Go writes them: scripts look for `Content-Type`.
+            // Match Go's capitalization, because scripts search for `Content-Type`.
             .title_case_headers(true)
             .max_headers(MAX_HEADERS)
-            // Clients that are gone are noticed below ([`super::parting`]).
+            // Disconnects are detected by a lower layer (`half_close`).
             .half_close(true)
             .header_read_timeout(HEADER_TIMEOUT);
         builder
@@ -75,72 +76,74 @@ impl Options {
 
     fn http2(&self, secure: bool) -> http2::Options {
         let streams = self.max_concurrent_streams;
-        // Where etcd serves both gRPC and HTTP over TLS, it does so through an HTTP server that counts no pings.
-        let counted = !secure || self.secure_pings_count;
-        let least = if self.keepalive_min_time.is_zero() {
-            DEFAULT_MIN_TIME
+        // If a port serves both gRPC and HTTP over TLS, etcd uses an HTTP server that does not
+        // limit pings.
+        let counted = !secure || self.limit_tls_pings;
+        let min_interval = if self.keepalive_min_time.is_zero() {
+            DEFAULT_KEEPALIVE_MIN_TIME
         } else {
             self.keepalive_min_time
         };
         let probing = !self.keepalive_interval.is_zero() && !self.keepalive_timeout.is_zero();
         http2::Options {
             max_concurrent_streams: Some(streams).filter(|limit| !matches!(*limit, 0 | u32::MAX)),
-            // What is to be shown has to be read.
-            varying: (!fields::are_wanted()).then_some(VARYING),
-            ping_interval: counted.then_some(least),
+            // Dumping headers requires parsing them for every call, so disable the cache.
+            varying: (!header_dump::is_enabled()).then_some(VARYING_HEADER),
+            ping_interval: counted.then_some(min_interval),
             keepalive: probing.then_some((self.keepalive_interval, self.keepalive_timeout)),
             ..http2::Options::default()
         }
     }
 }
 
-/// Serves a connection until it ends; when `stop` is cancelled, until its requests are answered. Its place among the
-/// connections of its port is taken for as long as the socket is open, which may be longer: a WebSocket goes on by itself.
+/// Serves a connection until it closes or, once `stop` is canceled, until its requests have
+/// finished. `permit` counts toward the port's connection limit for as long as the socket is open,
+/// which a WebSocket can extend beyond this call.
 pub(super) async fn serve(
     raw: Raw,
     security: Security,
     options: Options,
     handler: impl Handler,
     stop: CancellationToken,
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 ) {
     let trace = Trace::new(raw.ends().remote);
-    let settled = tokio::select! {
-        // Only a handshake is big.
-        settled = Box::pin(settle(raw, security)) => settled,
+    let detected = tokio::select! {
+        // Only the handshake needs a large future, so box it.
+        detected = Box::pin(detect_protocol(raw, security)) => detected,
         () = stop.cancelled() => None,
     };
-    let Some((mut io, first)) = settled else {
+    let Some((mut io, first)) = detected else {
         return;
     };
-    io.place = Some(place);
-    let requests = Requests {
+    io.permit = Some(permit);
+    let connection_service = ConnectionService {
         handler,
         secured: io.secured.clone(),
     };
     trace.debug("a client has connected");
     let result = if first.starts_with(b"PRI ") {
-        let options = options.http2(requests.secured.is_some());
-        let connection = http2::serve(io, &first, requests, &options, trace.clone(), stop);
+        let options = options.http2(connection_service.secured.is_some());
+        let connection = http2::serve(io, &first, connection_service, &options, trace.clone(), stop);
         connection.await.map_err(Into::into)
     } else {
-        Box::pin(serve_http1(io, &first, requests, stop)).await
+        Box::pin(serve_http1(io, &first, connection_service, stop)).await
     };
     match result {
         Ok(()) => trace.debug("a connection ended"),
-        // Clients come and go as they like.
+        // Clients may disconnect at any time, so this is not a warning.
         Err(error) => tracing::debug!(remote = %trace, error, "a connection ended"),
     }
 }
 
-/// Finds out what a connection speaks, and returns what was read for that.
-async fn settle(raw: Raw, security: Security) -> Option<(Stream, Vec<u8>)> {
-    let mut io = security.settle(raw).await?;
+/// Performs the TLS handshake, if any, and reads the bytes that identify the HTTP version.
+async fn detect_protocol(raw: Raw, security: Security) -> Option<(Stream, Vec<u8>)> {
+    let mut io = security.establish(raw).await?;
     let first = tokio::time::timeout(HEADER_TIMEOUT, first_bytes(&mut io)).await;
     Some((io, first.ok()?.ok()?))
 }
 
-/// Reads until it is clear whether a client speaks HTTP/2.
+/// Reads until it is known whether the client uses HTTP/2.
 async fn first_bytes(io: &mut Stream) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(PREFACE.len());
     while bytes.len() < PREFACE.len() && PREFACE.starts_with(&bytes) {
@@ -154,19 +157,19 @@ async fn first_bytes(io: &mut Stream) -> io::Result<Vec<u8>> {
 async fn serve_http1(
     io: Stream,
     first: &[u8],
-    requests: Requests<impl Handler>,
+    connection_service: ConnectionService<impl Handler>,
     stop: CancellationToken,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let activity = Arc::new(Activity::default());
-    let io = Repaired::new(io, first, Arc::clone(&activity));
+    let io = Normalized::new(io, first, Arc::clone(&activity));
     let service = service_fn(move |request: Request<hyper::body::Incoming>| {
         let call = activity.call();
         let mut request = request.map(|body| Incoming::Http1(body, Arc::clone(&activity)));
-        if let Some(secured) = &requests.secured {
+        if let Some(secured) = &connection_service.secured {
             request.extensions_mut().insert(Arc::clone(secured));
         }
-        let answer = requests.handler.handle(request);
-        async move { Ok::<_, Infallible>(answer.await.map(|body| call.body(body))) }
+        let response = connection_service.handler.handle(request);
+        async move { Ok::<_, Infallible>(response.await.map(|body| call.body(body))) }
     });
     let connection = Options::http1().serve_connection(TokioIo::new(io), service);
     let mut connection = pin!(connection.with_upgrades());
@@ -177,19 +180,19 @@ async fn serve_http1(
     Ok(connection.await?)
 }
 
-/// The requests of a connection, on their way to who answers them.
-struct Requests<H> {
+/// Adapts a [`Handler`] to the requests of one connection.
+struct ConnectionService<H> {
     handler: H,
     secured: Option<Arc<Secured>>,
 }
 
-impl<H: Handler> http2::Service for Requests<H> {
+impl<H: Handler> http2::Service for ConnectionService<H> {
     type Body = H::Body;
-    type Answer = Answer<H::Body>;
+    type ResponseFuture = ResponseFuture<H::Body>;
     type Head = Head<H::Body>;
 
     fn read(&mut self, mut headers: Request<()>) -> Head<H::Body> {
-        fields::show(&headers);
+        header_dump::dump(&headers);
         if let Some(secured) = &self.secured {
             headers.extensions_mut().insert(Arc::clone(secured));
         }
@@ -199,11 +202,11 @@ impl<H: Handler> http2::Service for Requests<H> {
         }
     }
 
-    fn answered(&mut self, frames: usize) {
-        manners::answered(frames);
+    fn on_responded(&mut self, frames: usize) {
+        yield_policy::record_responses(frames);
     }
 
-    fn call(&mut self, call: http2::Call<Head<H::Body>>) -> Answer<H::Body> {
+    fn call(&mut self, call: http2::Call<Head<H::Body>>) -> ResponseFuture<H::Body> {
         let body = Incoming::Http2(call.body);
         let headers = match call.head {
             Head::Prepared(prepared) => return prepared.call(call.varying, body),
@@ -211,13 +214,13 @@ impl<H: Handler> http2::Service for Requests<H> {
         };
         let mut request = Request::clone(&headers).map(|()| body);
         if let Some(value) = call.varying {
-            request.headers_mut().insert(VARYING, value);
+            request.headers_mut().insert(VARYING_HEADER, value);
         }
         self.handler.handle(request)
     }
 }
 
-/// What is made of the headers of a request over HTTP/2.
+/// The cached form of an HTTP/2 request's headers.
 enum Head<B> {
     Prepared(Arc<dyn Prepared<B>>),
     Request(Arc<Request<()>>),

@@ -1,21 +1,23 @@
-//! Connections of clients: listeners, TLS, and the threads that serve HTTP/1 and HTTP/2 on them.
+//! Client connections: listeners, TLS, and the threads that serve HTTP/1 and HTTP/2.
 //!
-//! Each thread runs a tokio runtime of its own; a connection stays on one of them. One listener accepts for all and
-//! hands connections out in turn, so that binding a port has one result.
+//! Each thread runs its own tokio runtime, and a connection stays on one thread. A single listener
+//! per port accepts connections and assigns them round-robin, so binding a port either succeeds or
+//! fails as a whole.
 //!
-//! Architecture invariant: nothing here knows what is asked and answered; that is a [`Handler`]'s matter.
+//! Architecture invariant: this crate is independent of request and response contents, which are
+//! left to a [`Handler`].
 
-// Connections live in real time.
+// Connection timeouts need the real clock.
 #![allow(clippy::disallowed_methods)]
 
 mod body;
 mod connection;
-mod fields;
+mod header_dump;
 mod listen;
 mod listener;
-mod manners;
-mod parting;
-mod repair;
+mod yield_policy;
+mod half_close;
+mod normalize;
 mod security;
 mod threads;
 
@@ -33,25 +35,28 @@ pub use listener::{Listener, SocketFile, UnixSocket};
 pub use security::{Port, Secured, Security, Tls, secured};
 pub use threads::Threads;
 
-/// An answer to come. A dropped one means that the client is gone.
+/// A pending response. It is dropped if the client disconnects.
 ///
-/// On the heap, because it is moved several times before it runs, and those that carry the load are large.
-pub type Answer<B> = Pin<Box<dyn Future<Output = Response<B>> + Send>>;
+/// It is boxed because it is moved several times before it runs, and the futures of the hot methods
+/// are large.
+pub type ResponseFuture<B> = Pin<Box<dyn Future<Output = Response<B>> + Send>>;
 
-/// Answers the requests of a listener.
+/// The request handler of a listener.
 pub trait Handler: Clone + Send + Sync + Unpin + 'static {
-    /// What its answers consist of.
+    /// The response body.
     type Body: http2::Content + Send + 'static;
 
-    /// Says from where the requests of this clone come, before the first of them.
+    /// Passes the client's address to a connection's clone of the handler, before its first
+    /// request.
     fn connected(&mut self, remote: SocketAddr) {
         let _ = remote;
     }
 
-    /// Answers one request.
-    fn handle(&self, request: Request<Incoming>) -> Answer<Self::Body>;
+    /// Handles one request.
+    fn handle(&self, request: Request<Incoming>) -> ResponseFuture<Self::Body>;
 
-    /// Reads the headers of a request over HTTP/2 for all that have the same. Those that come back are read each time.
+    /// Parses HTTP/2 request headers once for all requests that repeat them. Requests whose headers
+    /// are returned as `Err` go to [`Self::handle`] instead.
     fn prepare(
         &self,
         headers: Request<()>,
@@ -60,11 +65,11 @@ pub trait Handler: Clone + Send + Sync + Unpin + 'static {
     }
 }
 
-/// A header that clients change from call to call while they repeat the others.
-pub const VARYING: &str = "grpc-timeout";
+/// The header that clients change from call to call while they repeat all others.
+pub const VARYING_HEADER: &str = "grpc-timeout";
 
-/// Calls that have the same headers, but for [`VARYING`].
+/// A handler for calls whose headers are identical except for [`VARYING_HEADER`].
 pub trait Prepared<B>: Send + Sync {
-    /// Answers one of them.
-    fn call(&self, timeout: Option<HeaderValue>, body: Incoming) -> Answer<B>;
+    /// Handles one such call.
+    fn call(&self, timeout: Option<HeaderValue>, body: Incoming) -> ResponseFuture<B>;
 }

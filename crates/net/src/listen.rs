@@ -1,4 +1,4 @@
-//! Opening the ports.
+//! Binding of listen addresses.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::Path;
@@ -8,10 +8,11 @@ use rustix::io::Errno;
 
 use super::{Listener, UnixSocket};
 
-/// Pending connections a listener holds.
+/// Maximum number of pending connections per listener.
 const BACKLOG: i32 = 4096;
 
-/// Where a URL listens: `host:port`, or a file. etcd's client URLs count the path to the file's name, its others do not.
+/// Returns the listen address of a URL: `host:port` or a socket file. In etcd, the URL's path is
+/// part of the file name for client URLs (`with_path`), but not for others.
 pub fn address(url: &Url, with_path: bool) -> String {
     if url.is_unix() && with_path {
         format!("{}{}", url.host, url.path)
@@ -20,8 +21,8 @@ pub fn address(url: &Url, with_path: bool) -> String {
     }
 }
 
-/// Opens the port of a URL, whose place is `address`. The error is in Go's words, which operators look for.
-/// `reuse_port` lets other processes listen there, too.
+/// Binds `address`, the listen address of `url`. Errors use Go's wording, which operators search
+/// for. `reuse_port` lets other processes bind the same port.
 pub fn listen(url: &Url, address: &str, reuse_port: bool) -> Result<Listener, String> {
     if url.is_unix() {
         return UnixSocket::bind(Path::new(address))
@@ -34,19 +35,20 @@ pub fn listen(url: &Url, address: &str, reuse_port: bool) -> Result<Listener, St
 fn tcp(host_port: &str, reuse_port: bool) -> Result<TcpListener, String> {
     let address = resolve(host_port)?;
     if !address.ip().is_unspecified() {
-        return bind(address, reuse_port).map_err(|e| cannot_bind(&address, &e));
+        return bind(address, reuse_port).map_err(|e| bind_error(&address, &e));
     }
     let port = address.port();
-    // Go's words name no host where none was given.
+    // Go's message omits the host if none was given.
     let host = if host_port.starts_with(':') {
         ""
     } else {
         "0.0.0.0"
     };
-    everywhere(port, reuse_port).map_err(|e| cannot_bind(&format_args!("{host}:{port}"), &e))
+    bind_dual_stack(port, reuse_port).map_err(|e| bind_error(&format_args!("{host}:{port}"), &e))
 }
 
-/// The address that Go listens on: the first IPv4 address of a name, and all addresses if there is no host.
+/// Resolves an address as Go's listener does: the first IPv4 address of a name, or all addresses if
+/// there is no host.
 fn resolve(host_port: &str) -> Result<SocketAddr, String> {
     let (host, port) = parse_host_port(host_port).map_err(|e| format!("listen tcp: {e}"))?;
     let host = if host.is_empty() { "0.0.0.0" } else { host };
@@ -59,16 +61,16 @@ fn resolve(host_port: &str) -> Result<SocketAddr, String> {
         .find(|a| a.is_ipv4())
         .or(addresses.first())
         .ok_or_else(|| format!("listen tcp: lookup {host_port}: no such host"))?;
-    // `::ffff:10.0.0.1` is `10.0.0.1`. Others stay as they are, with their zone.
+    // Unmap `::ffff:10.0.0.1` to `10.0.0.1`. Other addresses keep their form, including the zone.
     if let IpAddr::V4(ip) = address.ip().to_canonical() {
         address.set_ip(ip.into());
     }
     Ok(address)
 }
 
-/// All addresses of the machine, of both families, whichever `0.0.0.0` or `[::]` says: Go does not tell them apart, and
-/// clients of `localhost` come from either.
-fn everywhere(port: u16, reuse_port: bool) -> std::io::Result<TcpListener> {
+/// Binds all IPv4 and IPv6 addresses. Go treats `0.0.0.0` and `[::]` alike, and clients of
+/// `localhost` may use either family.
+fn bind_dual_stack(port: u16, reuse_port: bool) -> std::io::Result<TcpListener> {
     bind((Ipv6Addr::UNSPECIFIED, port).into(), reuse_port).or_else(|error| {
         match Errno::from_io_error(&error) {
             // This machine has no IPv6.
@@ -80,7 +82,7 @@ fn everywhere(port: u16, reuse_port: bool) -> std::io::Result<TcpListener> {
     })
 }
 
-fn cannot_bind(address: &dyn std::fmt::Display, error: &std::io::Error) -> String {
+fn bind_error(address: &dyn std::fmt::Display, error: &std::io::Error) -> String {
     format!("listen tcp {address}: bind: {}", os_error(error))
 }
 
@@ -88,7 +90,7 @@ fn bind(address: SocketAddr, reuse_port: bool) -> std::io::Result<TcpListener> {
     let domain = socket2::Domain::for_address(address);
     let socket = socket2::Socket::new(domain, socket2::Type::STREAM, None)?;
     if address.is_ipv6() {
-        // As Go does, whatever the system's default is.
+        // Like Go, ignore the system's default.
         socket.set_only_v6(!address.ip().is_unspecified())?;
     }
     // Go sets this for every listener, so `--socket-reuse-address` changes nothing.
@@ -110,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_in_use_is_named_as_go_names_it() {
+    fn port_in_use_error_matches_go() {
         let first = tcp("127.0.0.1:0", false).unwrap();
         let address = first.local_addr().unwrap();
         let error = tcp(&address.to_string(), false).unwrap_err();
@@ -121,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_refused_in_gos_words() {
+    fn invalid_address_errors_match_go() {
         for (address, expected) in [
             ("bad", "address bad: missing port in address"),
             ("", "address : missing port in address"),
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_may_be_spelled_in_any_way() {
+    fn accepts_non_canonical_addresses() {
         for host in ["[::ffff:127.0.0.1]", "[::ffff:7f00:1]"] {
             let address = tcp(&format!("{host}:0"), false).unwrap().local_addr();
             assert_eq!(address.unwrap().ip(), Ipv4Addr::LOCALHOST);
@@ -149,15 +151,15 @@ mod tests {
 
     #[test]
     fn no_host_means_all_addresses() {
-        let everywhere = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 23790));
-        assert_eq!(resolve(":23790"), Ok(everywhere));
-        // As `--metrics-addr` has it.
+        let wildcard = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 23790));
+        assert_eq!(resolve(":23790"), Ok(wildcard));
+        // The form that `--metrics-addr` uses.
         let url = url("http://:23790");
-        assert_eq!(resolve(&address(&url, false)), Ok(everywhere));
+        assert_eq!(resolve(&address(&url, false)), Ok(wildcard));
     }
 
     #[test]
-    fn a_port_is_shared_when_both_want_it() {
+    fn port_is_shared_only_if_both_set_reuse_port() {
         let first = tcp("127.0.0.1:0", true).unwrap();
         let address = first.local_addr().unwrap().to_string();
         assert!(tcp(&address, true).is_ok());
@@ -165,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn all_addresses_are_those_of_both_families() {
+    fn wildcard_binds_ipv4_and_ipv6() {
         for host in ["0.0.0.0", "[::]"] {
             let listener = tcp(&format!("{host}:0"), false).unwrap();
             let address = listener.local_addr().unwrap();
@@ -182,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn sockets_in_the_file_system_are_named_as_etcd_names_them() {
+    fn unix_socket_paths_match_etcd() {
         let client = url("unix://dir/a.sock");
         assert_eq!(address(&client, true), "dir/a.sock");
         assert_eq!(address(&client, false), "dir");
@@ -190,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_left_socket_is_replaced_but_no_other_file() {
+    fn replaces_stale_socket_but_not_regular_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a.sock");
         let name = path.to_str().unwrap();

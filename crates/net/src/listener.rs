@@ -1,4 +1,4 @@
-//! Sockets that take connections, of both kinds.
+//! TCP and Unix socket listeners.
 
 use std::fmt;
 use std::fs;
@@ -10,35 +10,36 @@ use rustix::net::{RecvFlags, recv};
 use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
-/// A socket that takes connections.
+/// A bound listening socket.
 #[derive(Debug)]
 pub enum Listener {
-    /// At an address.
+    /// A TCP socket.
     Tcp(std::net::TcpListener),
-    /// In the file system.
+    /// A Unix domain socket.
     Unix(UnixSocket),
 }
 
-/// A socket in the file system; its file goes with it.
+/// A listening Unix domain socket. Dropping it removes its file.
 #[derive(Debug)]
 pub struct UnixSocket {
     listener: std::os::unix::net::UnixListener,
     file: SocketFile,
 }
 
-/// The file of a socket, removed when nobody listens any more.
+/// A guard that removes a socket's file on drop.
 #[derive(Debug)]
 pub struct SocketFile(PathBuf);
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
-        // Somebody may have removed it already.
+        // The file may have been removed already.
         let _ = fs::remove_file(&self.0);
     }
 }
 
 impl UnixSocket {
-    /// Listens at `path`. A socket that a process left there is removed; a file of another kind is not.
+    /// Binds `path`. A stale socket at that path is removed first, but any other kind of file is
+    /// not.
     pub fn bind(path: &Path) -> io::Result<Self> {
         if fs::symlink_metadata(path).is_ok_and(|meta| meta.file_type().is_socket()) {
             fs::remove_file(path)?;
@@ -49,7 +50,7 @@ impl UnixSocket {
         })
     }
 
-    /// The listener without its file, which stays when it closes.
+    /// Splits off the file guard, so that closing the listener does not remove the file.
     pub fn into_parts(self) -> (std::os::unix::net::UnixListener, SocketFile) {
         (self.listener, self.file)
     }
@@ -62,7 +63,7 @@ impl From<std::net::TcpListener> for Listener {
 }
 
 impl fmt::Display for Listener {
-    /// The address, or the file's name.
+    /// Formats the address or the file name.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Tcp(listener) => match listener.local_addr() {
@@ -74,18 +75,18 @@ impl fmt::Display for Listener {
     }
 }
 
-/// A [`Listener`] at work.
-pub(super) enum Accepting {
+/// A [`Listener`] that is registered with a runtime.
+pub(super) enum AsyncListener {
     Tcp(TcpListener),
     Unix {
         listener: UnixListener,
-        /// Removed when this ends.
+        /// Removes the socket file on drop.
         _file: SocketFile,
     },
 }
 
-impl Accepting {
-    /// Must be called on a runtime.
+impl AsyncListener {
+    /// Registers the listener. Must be called inside a runtime.
     pub fn start(listener: Listener) -> io::Result<Self> {
         Ok(match listener {
             Listener::Tcp(listener) => {
@@ -103,43 +104,43 @@ impl Accepting {
         })
     }
 
-    /// The next connection, off the runtime it came from.
-    pub async fn accept(&self) -> io::Result<Arrived> {
+    /// Accepts the next connection and detaches it from the current runtime.
+    pub async fn accept(&self) -> io::Result<DetachedStream> {
         match self {
             Self::Tcp(listener) => {
                 let (stream, _) = listener.accept().await?;
-                // A client that is gone already is noticed when its connection is served.
+                // If the client has already disconnected, serving the connection will detect it.
                 let _ = stream.set_nodelay(true);
-                Ok(Arrived::Tcp(stream.into_std()?))
+                Ok(DetachedStream::Tcp(stream.into_std()?))
             }
             Self::Unix { listener, .. } => {
-                Ok(Arrived::Unix(listener.accept().await?.0.into_std()?))
+                Ok(DetachedStream::Unix(listener.accept().await?.0.into_std()?))
             }
         }
     }
 }
 
-/// A connection between two runtimes.
-pub(super) enum Arrived {
+/// An accepted connection that is not registered with any runtime.
+pub(super) enum DetachedStream {
     Tcp(std::net::TcpStream),
     Unix(std::os::unix::net::UnixStream),
 }
 
-impl Arrived {
-    /// Who is at the other end, if that has an address.
+impl DetachedStream {
+    /// Returns the client's address, or `None` for a Unix socket.
     pub fn remote(&self) -> Option<std::net::SocketAddr> {
         match self {
             Self::Tcp(stream) => {
                 let address = stream.peer_addr().ok()?;
-                // A listener of both families gives IPv4 addresses in the clothes of IPv6.
+                // A dual-stack listener reports IPv4 clients as IPv4-mapped IPv6 addresses.
                 Some((address.ip().to_canonical(), address.port()).into())
             }
             Self::Unix(_) => None,
         }
     }
 
-    /// Puts it on the current runtime.
-    pub fn settle(self) -> io::Result<Raw> {
+    /// Registers the connection with the current runtime.
+    pub fn attach(self) -> io::Result<Raw> {
         Ok(match self {
             Self::Tcp(stream) => Raw::Tcp(TcpStream::from_std(stream)?),
             Self::Unix(stream) => Raw::Unix(UnixStream::from_std(stream)?),
@@ -147,7 +148,7 @@ impl Arrived {
     }
 }
 
-/// A connection before it is known what it speaks.
+/// A connection whose protocol is not known yet.
 #[derive(Debug)]
 pub(super) enum Raw {
     Tcp(TcpStream),
@@ -155,7 +156,7 @@ pub(super) enum Raw {
 }
 
 impl Raw {
-    /// Its ends, for checks and log lines.
+    /// Returns the connection's addresses, for certificate checks and log lines.
     pub fn ends(&self) -> tls::Ends {
         match self {
             Self::Tcp(stream) => tls::Ends::of(stream),
@@ -163,7 +164,7 @@ impl Raw {
         }
     }
 
-    /// Waits for the first byte without taking it; `None` if the other side closed before.
+    /// Peeks at the first byte. Returns `None` if the client closed without sending any.
     pub async fn first_byte(&self) -> io::Result<Option<u8>> {
         let mut byte = [0];
         let count = match self {

@@ -1,4 +1,4 @@
-//! What a port speaks: plain text, TLS or both.
+//! Transport security of a port: plaintext, TLS or both.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,27 +14,27 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::Listener;
 use super::listener::Raw;
 
-/// How long a connection may stay without a byte before it is closed; the same time etcd gives a request's headers.
-const FIRST_BYTE_LIMIT: Duration = Duration::from_mins(5);
+/// Timeout for the first byte of a connection. It equals etcd's timeout for request headers.
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// What a port speaks.
+/// The transport security that a port accepts.
 #[derive(Clone, Default)]
 pub enum Security {
-    /// Plain text.
+    /// Plaintext only.
     #[default]
     Plain,
-    /// TLS.
+    /// TLS only.
     Tls(Tls),
-    /// Either, by the first byte of each connection.
+    /// Plaintext or TLS, selected by the first byte of each connection.
     Both(Tls),
 }
 
-/// A listener and what it speaks. A TCP listener by itself speaks plain text.
+/// A listener and its transport security. A bare TCP listener converts to a plaintext port.
 #[derive(Debug)]
 pub struct Port {
-    /// Where connections come from.
+    /// The listening socket.
     pub listener: Listener,
-    /// What they speak.
+    /// The transport security of its connections.
     pub security: Security,
 }
 
@@ -47,13 +47,13 @@ impl From<std::net::TcpListener> for Port {
     }
 }
 
-/// A port's side of TLS.
+/// The TLS configuration of a port.
 #[derive(Clone)]
 pub struct Tls {
-    /// Certificates and checks.
+    /// The server's certificates and its client verification.
     pub server: ServerTls,
-    /// `--client-cert-auth`: a certificate's common name is the name of a user.
-    pub names_users: bool,
+    /// `--client-cert-auth`: whether a certificate's common name identifies a user.
+    pub client_cert_auth: bool,
 }
 
 impl fmt::Debug for Security {
@@ -66,52 +66,52 @@ impl fmt::Debug for Security {
     }
 }
 
-/// What is known of the other end of a connection that speaks TLS. Requests carry it as an extension, those that came
-/// in plain text carry none: [`secured`] finds it.
+/// The client identity of a TLS connection. Requests over TLS carry it as an extension, and
+/// plaintext requests do not; see [`secured`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Secured {
-    /// The common name of the client's verified certificate, where that names users (`--client-cert-auth`). Who asks
-    /// without a token is that user; not so through the JSON gateway.
+    /// The common name of the client's verified certificate, if `--client-cert-auth` is set. A
+    /// request without a token runs as that user, except through the JSON gateway.
     pub common_name: Option<Arc<str>>,
 }
 
-/// What is known of the connection a request came by; `None` if that was plain text.
+/// Returns the TLS identity of a request's connection, or `None` for plaintext.
 pub fn secured<B>(request: &Request<B>) -> Option<&Secured> {
     request.extensions().get::<Arc<Secured>>().map(Arc::as_ref)
 }
 
 impl Security {
-    /// Finds out what a connection speaks and does the handshake. `None`: it was closed, refused (which was logged),
-    /// or speaks what this port does not.
-    pub(super) async fn settle(&self, raw: Raw) -> Option<Stream> {
+    /// Detects plaintext or TLS and performs the handshake. Returns `None` if the connection was
+    /// closed, was rejected (which is logged), or uses a transport that this port does not accept.
+    pub(super) async fn establish(&self, raw: Raw) -> Option<Stream> {
         let tls = match self {
-            // The handshake has a limit of its own.
+            // The handshake has its own timeout.
             Self::Tls(tls) => return tls.accept(raw).await.ok(),
             Self::Plain => None,
             Self::Both(tls) => Some(tls),
         };
-        let first = tokio::time::timeout(FIRST_BYTE_LIMIT, raw.first_byte()).await;
+        let first = tokio::time::timeout(FIRST_BYTE_TIMEOUT, raw.first_byte()).await;
         let first = first.ok()?.ok()??;
         match tls {
             _ if !tls::looks_like_tls(first) => Some(Stream {
                 kind: Kind::Plain(raw),
                 secured: None,
-                place: None,
+                permit: None,
             }),
             Some(tls) => tls.accept(raw).await.ok(),
             None => {
-                refuse_tls(raw).await;
+                reject_tls(raw).await;
                 None
             }
         }
     }
 }
 
-/// Closes a connection that speaks TLS to a port that does not. What it said is read first: else the system would reset
-/// the connection instead of ending it.
-async fn refuse_tls(mut raw: Raw) {
-    let mut words = [0; 4096];
-    let _ = raw.read(&mut words).await;
+/// Closes a TLS connection to a plaintext port. Pending input is read first, so that the kernel
+/// sends FIN instead of RST.
+async fn reject_tls(mut raw: Raw) {
+    let mut discarded = [0; 4096];
+    let _ = raw.read(&mut discarded).await;
     tracing::debug!("closed a connection that speaks TLS to a port that does not");
 }
 
@@ -120,23 +120,23 @@ impl Tls {
         let ends = raw.ends();
         let accepted = self.server.accept(raw, &ends).await?;
         let identity = accepted.identity;
-        let common_name = (self.names_users && identity.is_verified())
+        let common_name = (self.client_cert_auth && identity.is_verified())
             .then(|| Arc::from(identity.common_name.as_str()));
         Ok(Stream {
             kind: Kind::Tls(Box::new(accepted.stream)),
             secured: Some(Arc::new(Secured { common_name })),
-            place: None,
+            permit: None,
         })
     }
 }
 
-/// A connection whose requests can be read.
+/// An established connection, plaintext or TLS.
 pub(super) struct Stream {
     kind: Kind,
-    /// Set for TLS.
+    /// The client identity, if the connection uses TLS.
     pub secured: Option<Arc<Secured>>,
-    /// Its place among the connections of its port, which is free when this is closed.
-    pub place: Option<OwnedSemaphorePermit>,
+    /// Counts the connection toward its port's limit until it is closed.
+    pub permit: Option<OwnedSemaphorePermit>,
 }
 
 enum Kind {
@@ -144,7 +144,7 @@ enum Kind {
     Tls(Box<ServerStream<Raw>>),
 }
 
-/// Calls the same method of whatever the connection is.
+/// Delegates a call to the underlying plaintext or TLS stream.
 macro_rules! each {
     ($kind:expr, $io:ident => $call:expr) => {
         match $kind {
@@ -195,7 +195,7 @@ impl AsyncWrite for Stream {
     }
 }
 
-/// What TLS is put upon.
+/// Delegates a call to the underlying TCP or Unix stream.
 macro_rules! raw {
     ($raw:expr, $io:ident => $call:expr) => {
         match $raw.get_mut() {

@@ -1,4 +1,4 @@
-//! The threads and what is handed to them.
+//! Frontend thread pool and accept loop.
 
 use std::io;
 use std::sync::Arc;
@@ -11,46 +11,49 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::listener::{Accepting, Arrived};
-use super::manners;
+use super::listener::{AsyncListener, DetachedStream};
+use super::yield_policy;
 use super::{Handler, Options, Port, Security, connection};
 
-/// What a thread does next, on its runtime.
+/// A closure that a thread runs on its runtime.
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Connections that may wait for a busy thread; more wait in the kernel.
-const QUEUE: usize = 64;
-/// Pause after a failed accept, most likely for want of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Maximum number of connections queued for a busy thread. Further ones wait in the kernel's
+/// backlog.
+const MAX_QUEUED_CONNECTIONS: usize = 64;
+/// Delay after a failed accept, which usually means that file descriptors are exhausted.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Tasks that run between two looks at the sockets. A task that sends a piece of a list takes some 50 µs.
+/// Number of tasks that run between two polls for I/O events. A task that sends one chunk of a list
+/// takes about 50 µs.
 const EVENT_INTERVAL: u32 = 8;
 
-/// Threads that serve connections. See the module.
+/// The threads that serve client connections, each with its own runtime.
 #[derive(Debug)]
 pub struct Threads {
-    shared: Arc<Shared>,
+    shared: Arc<PoolState>,
     joins: Vec<JoinHandle<()>>,
     runtimes: Vec<RuntimeMetrics>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct PoolState {
     queues: Vec<mpsc::Sender<Job>>,
     next: AtomicUsize,
-    /// Cancelled when no more requests are taken.
+    /// Canceled when the server stops accepting requests.
     stop: CancellationToken,
-    /// Cancelled when nobody waits for answers any more.
+    /// Canceled when the server stops waiting for requests in flight.
     abort: CancellationToken,
     connections: TaskTracker,
 }
 
 impl Threads {
-    /// Starts `count` threads, at least one. `stop` ends everything that is served, gracefully.
+    /// Starts `count` threads, at least one. Canceling `stop` shuts down all listeners and
+    /// connections gracefully.
     pub fn start(count: usize, stop: CancellationToken) -> io::Result<Self> {
         let (queues, jobs): (Vec<_>, Vec<_>) =
-            (0..count.max(1)).map(|_| mpsc::channel(QUEUE)).unzip();
-        let shared = Arc::new(Shared {
+            (0..count.max(1)).map(|_| mpsc::channel(MAX_QUEUED_CONNECTIONS)).unzip();
+        let shared = Arc::new(PoolState {
             queues,
             next: AtomicUsize::new(0),
             stop,
@@ -60,9 +63,9 @@ impl Threads {
         let (mut joins, mut runtimes) = (Vec::new(), Vec::new());
         for (number, jobs) in jobs.into_iter().enumerate() {
             let runtime = tokio::runtime::Builder::new_current_thread()
-                // Look at the sockets often: what others wait for is behind them.
+                // Poll for I/O often, so that new requests do not wait behind long responses.
                 .event_interval(EVENT_INTERVAL)
-                .on_thread_park(manners::after_you)
+                .on_thread_park(yield_policy::yield_if_busy)
                 .enable_all()
                 .build()?;
             runtimes.push(runtime.metrics());
@@ -81,12 +84,12 @@ impl Threads {
         })
     }
 
-    /// What each thread tells about its tasks.
+    /// Returns the runtime metrics of each thread.
     pub fn runtimes(&self) -> Vec<RuntimeMetrics> {
         self.runtimes.clone()
     }
 
-    /// Serves a listener from now on.
+    /// Starts serving a listener.
     pub fn serve(
         &self,
         port: impl Into<Port>,
@@ -95,15 +98,15 @@ impl Threads {
     ) -> io::Result<()> {
         let Port { listener, security } = port.into();
         let shared = Arc::clone(&self.shared);
-        let service = Service {
+        let config = ListenerConfig {
             security,
             handler,
             options,
         };
         let job: Job = Box::new(move || {
             tokio::spawn(async move {
-                match Accepting::start(listener) {
-                    Ok(listener) => accept(listener, shared, service).await,
+                match AsyncListener::start(listener) {
+                    Ok(listener) => accept(listener, shared, config).await,
                     Err(error) => tracing::error!(%error, "listener failed"),
                 }
             });
@@ -111,36 +114,36 @@ impl Threads {
         self.shared
             .queue()
             .try_send(job)
-            .map_err(|_| io::Error::other("the threads are gone or busy"))
+            .map_err(|_| io::Error::other("the frontend threads are stopped or overloaded"))
     }
 
-    /// Stops: no more connections, no more requests; waits for the answers under way, at most for `limit`, and for
-    /// the threads. Blocks; not to be called on a runtime.
+    /// Stops accepting connections and requests, waits at most `limit` for requests in flight, and
+    /// joins the threads. Blocks, so it must not be called on a runtime.
     pub fn stop(self, limit: Duration) {
         self.shared.stop.cancel();
         self.shared.connections.close();
-        let (done, ended) = std::sync::mpsc::channel();
+        let (done, finished) = std::sync::mpsc::channel();
         let shared = Arc::clone(&self.shared);
         let job: Job = Box::new(move || {
             tokio::spawn(async move {
                 shared.connections.wait().await;
-                // Whoever waited may have given up.
+                // The receiver may have timed out.
                 let _ = done.send(());
             });
         });
-        if self.shared.queue().try_send(job).is_ok() && ended.recv_timeout(limit).is_err() {
+        if self.shared.queue().try_send(job).is_ok() && finished.recv_timeout(limit).is_err() {
             tracing::warn!("some connections were closed before all their requests were answered");
         }
         self.shared.abort.cancel();
         for join in self.joins {
-            // A panic there was reported by its own thread.
+            // A thread that panicked has already reported it.
             let _ = join.join();
         }
     }
 }
 
-impl Shared {
-    /// The queue whose turn it is.
+impl PoolState {
+    /// Returns the next thread's queue, round-robin.
     fn queue(&self) -> &mpsc::Sender<Job> {
         &self.queues[self.next.fetch_add(1, Ordering::Relaxed) % self.queues.len()]
     }
@@ -158,70 +161,70 @@ async fn run(mut jobs: mpsc::Receiver<Job>, abort: CancellationToken) {
     }
 }
 
-/// How the connections of a listener are served.
+/// The configuration for serving the connections of a listener.
 #[derive(Clone)]
-struct Service<H> {
+struct ListenerConfig<H> {
     security: Security,
     handler: H,
     options: Options,
 }
 
-async fn accept(listener: Accepting, shared: Arc<Shared>, service: Service<impl Handler>) {
-    let places = Arc::new(Semaphore::new(service.options.max_connections));
+async fn accept(listener: AsyncListener, shared: Arc<PoolState>, config: ListenerConfig<impl Handler>) {
+    let limit = Arc::new(Semaphore::new(config.options.max_connections));
     loop {
         let accepted = tokio::select! {
-            accepted = next(&listener, &places) => accepted,
+            accepted = accept_one(&listener, &limit) => accepted,
             () = shared.stop.cancelled() => return,
         };
         match accepted {
-            Ok((arrived, place)) => {
-                let mut service = service.clone();
-                if let Some(remote) = arrived.remote() {
-                    service.handler.connected(remote);
+            Ok((stream, permit)) => {
+                let mut config = config.clone();
+                if let Some(remote) = stream.remote() {
+                    config.handler.connected(remote);
                 }
-                hand_over(arrived, place, &shared, service).await;
+                assign(stream, permit, &shared, config).await;
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
 }
 
-/// The next connection, once there is a place for it.
-async fn next(
-    listener: &Accepting,
-    places: &Arc<Semaphore>,
-) -> io::Result<(Arrived, OwnedSemaphorePermit)> {
-    let place = Arc::clone(places)
+/// Accepts the next connection once the connection limit allows it.
+async fn accept_one(
+    listener: &AsyncListener,
+    limit: &Arc<Semaphore>,
+) -> io::Result<(DetachedStream, OwnedSemaphorePermit)> {
+    let permit = Arc::clone(limit)
         .acquire_owned()
         .await
         .map_err(io::Error::other)?;
-    Ok((listener.accept().await?, place))
+    Ok((listener.accept().await?, permit))
 }
 
-/// Gives a connection to the next thread.
-async fn hand_over(
-    arrived: Arrived,
-    place: OwnedSemaphorePermit,
-    shared: &Arc<Shared>,
-    service: Service<impl Handler>,
+/// Assigns a connection to the next thread.
+async fn assign(
+    stream: DetachedStream,
+    permit: OwnedSemaphorePermit,
+    shared: &Arc<PoolState>,
+    config: ListenerConfig<impl Handler>,
 ) {
     let for_job = Arc::clone(shared);
-    let job: Job = Box::new(move || match arrived.settle() {
+    let job: Job = Box::new(move || match stream.attach() {
         Ok(raw) => {
             let stop = for_job.stop.clone();
-            let Service {
+            let ListenerConfig {
                 security,
                 handler,
                 options,
-            } = service;
-            let serve = connection::serve(raw, security, options, handler, stop, place);
+            } = config;
+            let serve = connection::serve(raw, security, options, handler, stop, permit);
             for_job.connections.spawn(serve);
         }
         Err(error) => tracing::warn!(%error, "cannot serve a connection"),
     });
-    // The queues live as long as `shared`; a thread that ended drops what it gets.
+    // The queues live as long as `shared`. If the thread has exited, the connection is dropped.
     let _ = shared.queue().send(job).await;
 }

@@ -1,14 +1,14 @@
-//! `etcd gateway` and `etcd grpc-proxy`: what stands between clients and members.
+//! `etcd gateway` and `etcd grpc-proxy`: proxies between clients and members.
 //!
-//! * [`gateway`] hands on connections and knows nothing of what they carry.
-//! * [`grpc`] answers the client API with the words of members. Equal watchers share one watcher of a member, leases are
-//!   renewed on one stream, serializable reads are remembered for a moment.
+//! * [`gateway`] forwards TCP connections without inspecting them.
+//! * [`grpc`] serves the client API by forwarding calls to members. It coalesces identical watchers
+//!   into one upstream watcher, renews leases on one stream, and briefly caches serializable reads.
 //!
 //! `docs/operating/proxies.md` is the manual.
 //!
-//! Architecture invariant: a proxy keeps nothing that a client could miss after the proxy is gone.
+//! Architecture invariant: a proxy holds no state whose loss would affect a client.
 
-// The edge of the program: it waits for others.
+// The proxies do network I/O and need the real clock.
 #![allow(clippy::disallowed_methods)]
 
 pub mod gateway;
@@ -22,12 +22,12 @@ use std::os::unix::ffi::OsStringExt as _;
 
 use cli::{Command, Echo, Layout, Output, Program};
 
-/// Whether the first argument of the program names a command of this crate.
+/// Returns whether the binary's first argument names a command of this crate.
 pub fn is_command(first: &str) -> bool {
     matches!(first, "gateway" | "grpc-proxy")
 }
 
-/// Runs the command that the arguments of this process name; returns its exit code.
+/// Runs the command given by the process's arguments and returns its exit code.
 pub fn main() -> i32 {
     if let Err(error) = process::end_by_signals() {
         tracing::error!(%error, "cannot watch for signals");
@@ -46,16 +46,17 @@ pub fn main() -> i32 {
     program.run(&args.collect::<Vec<_>>(), out, err).into()
 }
 
-/// Opens the port of `--listen-addr`. Without a port any free one will do, and without a host all addresses, as with Go.
+/// Binds `--listen-addr`. As in Go, a missing port selects a free one, and a missing host means all
+/// addresses.
 fn listen(address: &str) -> Result<net::Listener, String> {
     let address = if address.is_empty() { ":" } else { address };
     net::listen(&gotext::Url::default(), address, false)
 }
 
-/// Says why a command cannot go on, as etcd does: the text alone on standard error.
-fn complain(call: &mut cli::Call, text: &str) -> cli::Failure {
+/// Prints a fatal error as etcd does: the bare message on stderr.
+fn fatal(call: &mut cli::Call, text: &str) -> cli::Failure {
     use std::io::Write as _;
-    // The last words stand last.
+    // Flush the log first, so that the fatal message comes last.
     logging::flush();
     match writeln!(call.err, "{text}") {
         Ok(()) => cli::Failure::silent(cli::exit::ERROR),

@@ -1,4 +1,4 @@
-//! Members that a domain's SRV records tell of.
+//! Member discovery through DNS SRV records.
 
 use std::time::Duration;
 
@@ -8,24 +8,24 @@ use gotext::Url;
 use tls::{ClientOptions, ClientTls, Protocol, TlsFiles};
 use tokio::net::TcpStream;
 
-/// How long a member may take to show its certificate.
-const LIMIT: Duration = Duration::from_secs(5);
+/// Timeout for connecting to a member and validating its certificate.
+const VALIDATION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What the flags say about discovery.
+/// The discovery flags.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Domain {
-    /// `--discovery-srv`; empty: do not ask.
+    /// `--discovery-srv`. Empty disables discovery.
     pub name: String,
     /// `--discovery-srv-name`.
     pub service_name: String,
-    /// `--insecure-discovery`: believe the records.
+    /// `--insecure-discovery`: accept the records without validation.
     pub insecure: bool,
-    /// Who has to have signed the certificates of members.
+    /// The CA file for verifying the members' certificates.
     pub trusted_ca: String,
 }
 
-/// Asks for members. Unless insecure ones are welcome, only those are left that speak TLS and can prove to be of the
-/// domain. The error is etcd's text.
+/// Looks up the members. Unless discovery is insecure, keeps only those that use TLS and have a
+/// certificate for the domain. Error messages are etcd's.
 pub(crate) async fn discover(domain: &Domain) -> Result<Vec<Found>, String> {
     if domain.name.is_empty() {
         return Ok(Vec::new());
@@ -41,21 +41,21 @@ pub(crate) async fn discover(domain: &Domain) -> Result<Vec<Found>, String> {
         return Ok(found);
     }
     tracing::info!("srv-server" = name, endpoints = %texts(&found), "validating discovered SRV endpoints");
-    let mut good = Vec::new();
+    let mut valid = Vec::new();
     let mut errors = Vec::new();
     for found in found {
         match validate(&found, domain).await {
-            Ok(()) => good.push(found),
+            Ok(()) => valid.push(found),
             Err(error) => errors.push(error),
         }
     }
     if errors.is_empty() {
-        tracing::info!("srv-server" = name, endpoints = %texts(&good), "using validated discovered SRV endpoints");
+        tracing::info!("srv-server" = name, endpoints = %texts(&valid), "using validated discovered SRV endpoints");
     } else {
         let error = errors.join(",");
-        tracing::warn!("srv-server" = name, endpoints = %texts(&good), error, "failed to validate discovered endpoints");
+        tracing::warn!("srv-server" = name, endpoints = %texts(&valid), error, "failed to validate discovered endpoints");
     }
-    Ok(good)
+    Ok(valid)
 }
 
 async fn validate(found: &Found, domain: &Domain) -> Result<(), String> {
@@ -79,14 +79,14 @@ async fn validate(found: &Found, domain: &Domain) -> Result<(), String> {
         let stream = tls.connect(io, &domain.name).await;
         stream.map(drop).map_err(|error| error.to_string())
     };
-    tokio::time::timeout(LIMIT, connect)
+    tokio::time::timeout(VALIDATION_TIMEOUT, connect)
         .await
         .unwrap_or_else(|_| Err("i/o timeout".to_owned()))
         .map_err(|error| format!("{endpoint}: {error}"))
 }
 
-/// `host:port` of an endpoint with or without a scheme.
-pub(crate) fn place(endpoint: &str) -> String {
+/// Returns the `host:port` of an endpoint with or without a scheme.
+pub(crate) fn host_port(endpoint: &str) -> String {
     match Url::parse(endpoint) {
         Ok(url) if !url.host.is_empty() => url.host,
         _ => endpoint.to_owned(),

@@ -272,7 +272,7 @@ impl Opening<'_> {
                 })?;
             tls = Some(Tls {
                 server,
-                names_users: files.client_cert_auth,
+                client_cert_auth: files.client_cert_auth,
             });
         }
         process::raise_limit()?;
@@ -315,7 +315,7 @@ impl Opening<'_> {
                 };
                 let known = tls.insert(Tls {
                     server,
-                    names_users: false,
+                    client_cert_auth: false,
                 });
                 security = Security::Tls(known.clone());
             }

@@ -85,7 +85,7 @@ impl Server {
         let frontends = std::thread::available_parallelism().map_or(1, usize::from);
         let threads = Threads::start(frontends, serving.clone()).map_err(failed)?;
         metrics.watch_runtimes(threads.runtimes());
-        let endpoints = Endpoints::with(
+        let endpoints = Endpoints::with_debug(
             Arc::clone(&running.member),
             Arc::clone(&metrics),
             config.request_timeout(),
@@ -158,7 +158,7 @@ impl Server {
         for ClientPort { port, traffic } in std::mem::take(&mut self.clients) {
             let connection = net::Options {
                 max_connections: self.connections,
-                secure_pings_count: traffic == Traffic::Grpc,
+                limit_tls_pings: traffic == Traffic::Grpc,
                 ..connection_options(config)
             };
             let handler = ClientHandler::new(

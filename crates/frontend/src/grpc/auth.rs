@@ -9,7 +9,7 @@ use super::call::Call;
 use super::services::Services;
 use super::tally::Tally;
 
-/// Methods that are an operation of the log each.
+/// Defines the methods that each map to one `AuthOp` in the Raft log.
 macro_rules! operations {
     ($($method:ident: $op:ident($request:ident) -> $response:ident;)*) => {
         impl<F: Frontend> Services<F> {
@@ -24,7 +24,7 @@ macro_rules! operations {
                         response.header = Some(self.member.header());
                         Ok(response)
                     }
-                    other => unreachable!("a {} was answered by {other:?}", stringify!($op)),
+                    other => unreachable!("unexpected response to {}: {other:?}", stringify!($op)),
                 }
             })*
         }
@@ -51,7 +51,7 @@ operations! {
 }
 
 impl<F: Frontend> Services<F> {
-    /// The credentials of the call itself are not looked at.
+    /// Issues a token. The call's own credentials are ignored.
     pub(super) async fn authenticate(
         &self,
         call: &mut Call,

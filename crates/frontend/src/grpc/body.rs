@@ -1,4 +1,4 @@
-//! Bodies of answers.
+//! Response bodies.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -8,15 +8,15 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
-use http2::Came;
+use http2::ReceivedData;
 use tonic::Status;
 
-use super::asleep::Asleep;
-use super::flight::Flight;
-use super::outlet::{Outlet, Waiting, outlet};
-use super::pieces::Pieces;
+use super::wake_gated::WakeGated;
+use super::in_flight::InFlight;
+use super::outbox::{Outbox, OutboxReceiver, new_outbox};
+use super::chunks::RangeChunks;
 
-/// What comes after the headers of an answer, gRPC or plain HTTP.
+/// The body and trailers of a gRPC or plain HTTP response.
 #[derive(Debug, Default)]
 pub struct ResponseBody(Kind);
 
@@ -24,24 +24,24 @@ pub struct ResponseBody(Kind);
 enum Kind {
     #[default]
     Done,
-    /// Plain HTTP: bytes and nothing after them.
+    /// Plain HTTP: bytes without trailers.
     Text(Bytes),
-    /// One encoded message, then trailers that say OK.
+    /// One encoded message, then OK trailers.
     Message(Bytes),
-    /// One message too big to be encoded at once, then trailers that say OK.
-    Pieces(Box<Pieces>),
-    /// Encoded messages until the work is done, then trailers that tell how.
+    /// One large message that is encoded in chunks, then OK trailers.
+    Chunks(Box<RangeChunks>),
+    /// The messages that the stream's work sends, then trailers with its result.
     Stream(Box<Stream>),
-    /// The same where the messages come from elsewhere.
-    Fed(Box<Fed>),
-    /// Plain HTTP: bytes until the work is done.
+    /// The messages of a [`Feed`], then trailers with the stream's result.
+    FeedStream(Box<FeedStream>),
+    /// Plain HTTP: the bytes that the stream's work sends, without trailers.
     TextStream(Box<Stream>),
-    /// Trailers that say OK.
+    /// Only the OK trailers remain.
     Ok,
 }
 
 impl ResponseBody {
-    /// Plain bytes.
+    /// Creates a plain HTTP body.
     pub fn text(bytes: impl Into<Bytes>) -> Self {
         let bytes = bytes.into();
         Self(if bytes.is_empty() {
@@ -51,60 +51,60 @@ impl ResponseBody {
         })
     }
 
-    /// One message with its header, see [`super::frame::encode`].
+    /// Creates a body of one framed message; see [`super::frame::encode`].
     pub(crate) fn message(encoded: Bytes) -> Self {
         Self(Kind::Message(encoded))
     }
 
-    /// One big message.
-    pub(crate) fn pieces(pieces: Pieces) -> Self {
-        Self(Kind::Pieces(Box::new(pieces)))
+    /// Creates a body of one large message.
+    pub(crate) fn chunks(chunks: RangeChunks) -> Self {
+        Self(Kind::Chunks(Box::new(chunks)))
     }
 
-    /// Messages that `work` sends.
-    pub(crate) fn stream<W>(work: impl FnOnce(Outlet) -> W) -> Self
+    /// Creates a body that streams the messages that `work` sends.
+    pub(crate) fn stream<W>(work: impl FnOnce(Outbox) -> W) -> Self
     where
         W: Future<Output = Result<(), Status>> + Send + 'static,
     {
         Self(Kind::Stream(Box::new(Stream::new(work))))
     }
 
-    /// Messages of `feed`, until `work` is done.
-    pub(super) fn fed(work: Work, feed: Box<dyn Feed>) -> Self {
-        Self(Kind::Fed(Box::new(Fed {
-            work: Asleep::new(work),
+    /// Creates a body that streams the messages of `feed` until `work` completes.
+    pub(super) fn from_feed(work: Work, feed: Box<dyn Feed>) -> Self {
+        Self(Kind::FeedStream(Box::new(FeedStream {
+            work: WakeGated::new(work),
             feed,
-            flight: Flight::default(),
+            in_flight: InFlight::default(),
         })))
     }
 
-    /// The same stream, where `at_once` answers what needs no work.
-    pub(super) fn with_at_once(mut self, at_once: Box<dyn AtOnce>) -> Self {
+    /// Adds a fast path that responds to requests without polling the stream's work.
+    pub(super) fn with_inline_responder(mut self, responder: Box<dyn InlineResponder>) -> Self {
         if let Kind::Stream(stream) = &mut self.0 {
-            stream.at_once = Some(at_once);
+            stream.responder = Some(responder);
         }
         self
     }
 
-    /// Plain HTTP: bytes that `work` sends, and nothing after them.
-    pub(crate) fn text_stream<W>(work: impl FnOnce(Outlet) -> W) -> Self
+    /// Creates a plain HTTP body that streams the bytes that `work` sends.
+    pub(crate) fn text_stream<W>(work: impl FnOnce(Outbox) -> W) -> Self
     where
         W: Future<Output = Result<(), Status>> + Send + 'static,
     {
         Self(Kind::TextStream(Box::new(Stream::new(work))))
     }
 
-    /// What a stream of messages gives next; `stream` goes on, unless that is its end.
-    fn go_on(
+    /// Converts a stream's poll result into a frame, and restores `stream` unless it has finished.
+    fn stream_frame(
         &mut self,
         next: Poll<Result<Bytes, Status>>,
         stream: Kind,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         let frame = match next {
             Poll::Ready(Ok(bytes)) => Frame::data(bytes),
-            Poll::Ready(Err(end)) => {
+            Poll::Ready(Err(status)) => {
                 self.0 = Kind::Done;
-                return Poll::Ready(Some(Ok(Frame::trailers(trailers(&end)))));
+                return Poll::Ready(Some(Ok(Frame::trailers(trailers(&status)))));
             }
             Poll::Pending => {
                 self.0 = stream;
@@ -116,61 +116,61 @@ impl ResponseBody {
     }
 }
 
-/// Answers messages of a stream while its work waits for them.
-pub(super) trait AtOnce: Send {
-    /// Appends the answers to what came, up to `room` bytes, to `out`. Returns how much that took; the rest is left to the
-    /// work.
-    fn answer(&mut self, came: Came<'_>, room: usize, out: &mut Vec<u8>) -> usize;
+/// A fast path that responds to a stream's requests while the stream's work is idle.
+pub(super) trait InlineResponder: Send {
+    /// Appends at most `room` bytes of responses to `out`. Returns the number of request bytes
+    /// consumed; the stream's work handles the rest.
+    fn respond(&mut self, received: ReceivedData<'_>, room: usize, out: &mut Vec<u8>) -> usize;
 }
 
-/// Where a stream's messages come from that its work does not send.
+/// A source of stream messages that bypasses the stream's work and its outbox.
 pub(super) trait Feed: Send {
-    /// The next encoded message, or how the stream ends.
+    /// Polls for the next encoded message, or for the stream's final status.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>>;
 
-    /// Whether no message follows the last one before the waker is woken that was there for it.
-    fn is_quiet(&self) -> bool;
+    /// Returns whether the feed has no further message until it wakes the waker of the last poll.
+    fn is_idle(&self) -> bool;
 }
 
-/// See [`Kind::Fed`].
-struct Fed {
-    work: Asleep<Work>,
+/// A stream whose messages come from a [`Feed`].
+struct FeedStream {
+    work: WakeGated<Work>,
     feed: Box<dyn Feed>,
-    flight: Flight,
+    in_flight: InFlight,
 }
 
-impl std::fmt::Debug for Fed {
+impl std::fmt::Debug for FeedStream {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Fed").finish_non_exhaustive()
     }
 }
 
-impl Fed {
-    /// The next message, or how the stream ended.
+impl FeedStream {
+    /// Polls for the next message, or for the stream's final status.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
-        ready!(self.flight.poll_room(cx));
-        // The work comes first: who ends a stream wants no more of it.
+        ready!(self.in_flight.poll_capacity(cx));
+        // Poll the work first: a client that cancels the stream wants no further messages.
         if let Poll::Ready(result) = Pin::new(&mut self.work).poll(cx) {
             return Poll::Ready(Err(result.err().unwrap_or_else(|| Status::ok(""))));
         }
         let message = ready!(self.feed.poll_next(cx))?;
-        Poll::Ready(Ok(self.flight.count(message)))
+        Poll::Ready(Ok(self.in_flight.track(message)))
     }
 }
 
-/// What a stream does, until it ends with this result.
+/// The future that implements a streaming method. Its result is the stream's final status.
 pub(super) type Work = Pin<Box<dyn Future<Output = Result<(), Status>> + Send>>;
 
-/// A stream of messages. Its work has no task of its own: it runs when the transport asks for data, so it pauses
-/// with a slow client and ends with a gone one.
+/// A stream of messages. Its work has no task of its own and runs when the transport polls for
+/// data, so a slow client applies backpressure and a disconnect cancels the work.
 struct Stream {
     work: Option<Work>,
-    waiting: Waiting,
-    flight: Flight,
-    end: Status,
-    /// The work has paused since, and nothing of what it sent is left.
-    quiet: bool,
-    at_once: Option<Box<dyn AtOnce>>,
+    receiver: OutboxReceiver,
+    in_flight: InFlight,
+    final_status: Status,
+    /// Whether the work is pending and all of its messages have been taken.
+    idle: bool,
+    responder: Option<Box<dyn InlineResponder>>,
 }
 
 impl std::fmt::Debug for Stream {
@@ -182,41 +182,41 @@ impl std::fmt::Debug for Stream {
 }
 
 impl Stream {
-    fn new<W>(work: impl FnOnce(Outlet) -> W) -> Self
+    fn new<W>(work: impl FnOnce(Outbox) -> W) -> Self
     where
         W: Future<Output = Result<(), Status>> + Send + 'static,
     {
-        let (outlet, waiting) = outlet();
+        let (outbox, receiver) = new_outbox();
         Self {
-            work: Some(Box::pin(work(outlet))),
-            waiting,
-            flight: Flight::default(),
-            end: Status::ok(""),
-            quiet: false,
-            at_once: None,
+            work: Some(Box::pin(work(outbox))),
+            receiver,
+            in_flight: InFlight::default(),
+            final_status: Status::ok(""),
+            idle: false,
+            responder: None,
         }
     }
 
-    /// The next message, or how the stream ended.
+    /// Polls for the next message, or for the stream's final status.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
-        self.quiet = false;
-        ready!(self.flight.poll_room(cx));
+        self.idle = false;
+        ready!(self.in_flight.poll_capacity(cx));
         let mut paused = false;
         loop {
-            if let Some(message) = self.waiting.take() {
-                self.quiet = paused && self.waiting.is_empty();
-                return Poll::Ready(Ok(self.flight.count(message)));
+            if let Some(message) = self.receiver.take() {
+                self.idle = paused && self.receiver.is_empty();
+                return Poll::Ready(Ok(self.in_flight.track(message)));
             }
             let Some(work) = &mut self.work else {
-                return Poll::Ready(Err(self.end.clone()));
+                return Poll::Ready(Err(self.final_status.clone()));
             };
             match work.as_mut().poll(cx) {
                 Poll::Ready(result) => {
-                    self.end = result.err().unwrap_or_else(|| Status::ok(""));
+                    self.final_status = result.err().unwrap_or_else(|| Status::ok(""));
                     self.work = None;
                 }
-                // It may have sent something before it paused.
-                Poll::Pending if self.waiting.is_empty() => return Poll::Pending,
+                // The work may have sent a message before it returned `Pending`.
+                Poll::Pending if self.receiver.is_empty() => return Poll::Pending,
                 Poll::Pending => paused = true,
             }
         }
@@ -235,23 +235,23 @@ impl Body for ResponseBody {
             Kind::Done => return Poll::Ready(None),
             Kind::Text(bytes) => (Frame::data(bytes), Kind::Done),
             Kind::Message(bytes) => (Frame::data(bytes), Kind::Ok),
-            Kind::Pieces(mut pieces) => {
-                if pieces.poll_rest(cx).is_pending() {
-                    self.0 = Kind::Pieces(pieces);
+            Kind::Chunks(mut chunks) => {
+                if chunks.poll_ready(cx).is_pending() {
+                    self.0 = Kind::Chunks(chunks);
                     return Poll::Pending;
                 }
-                match pieces.next() {
-                    Some(bytes) => (Frame::data(bytes), Kind::Pieces(pieces)),
+                match chunks.next_chunk() {
+                    Some(bytes) => (Frame::data(bytes), Kind::Chunks(chunks)),
                     None => (Frame::trailers(trailers(&Status::ok(""))), Kind::Done),
                 }
             }
             Kind::Stream(mut stream) => {
                 let next = stream.poll_next(cx);
-                return self.go_on(next, Kind::Stream(stream));
+                return self.stream_frame(next, Kind::Stream(stream));
             }
-            Kind::Fed(mut stream) => {
+            Kind::FeedStream(mut stream) => {
                 let next = stream.poll_next(cx);
-                return self.go_on(next, Kind::Fed(stream));
+                return self.stream_frame(next, Kind::FeedStream(stream));
             }
             Kind::TextStream(mut stream) => match stream.poll_next(cx) {
                 Poll::Ready(Ok(bytes)) => (Frame::data(bytes), Kind::TextStream(stream)),
@@ -280,43 +280,43 @@ impl Body for ResponseBody {
     }
 }
 
-/// What every answer over gRPC says first.
-const HEADERS: http2::Usual = &[("content-type", "application/grpc")];
-/// What it says last if all went well.
-const OK: http2::Usual = &[("grpc-status", "0"), ("grpc-message", "")];
+/// Headers of every gRPC response.
+const GRPC_HEADERS: http2::StaticHeaders = &[("content-type", "application/grpc")];
+/// Trailers of a successful call.
+const OK_TRAILERS: http2::StaticHeaders = &[("grpc-status", "0"), ("grpc-message", "")];
 
 impl http2::Content for ResponseBody {
-    fn usual_headers(&self) -> http2::Usual {
+    fn static_headers(&self) -> http2::StaticHeaders {
         match self.0 {
-            // An answer without messages is all headers.
+            // A Trailers-Only or plain HTTP response sets all its headers itself.
             Kind::Done | Kind::Text(_) | Kind::TextStream(_) => &[],
-            Kind::Message(_) | Kind::Pieces(_) | Kind::Stream(_) | Kind::Fed(_) | Kind::Ok => {
-                HEADERS
+            Kind::Message(_) | Kind::Chunks(_) | Kind::Stream(_) | Kind::FeedStream(_) | Kind::Ok => {
+                GRPC_HEADERS
             }
         }
     }
 
-    fn usual_trailers(&mut self) -> Option<http2::Usual> {
+    fn take_static_trailers(&mut self) -> Option<http2::StaticHeaders> {
         matches!(self.0, Kind::Ok).then(|| {
             self.0 = Kind::Done;
-            OK
+            OK_TRAILERS
         })
     }
 
-    fn is_quiet(&self) -> bool {
+    fn is_idle(&self) -> bool {
         match &self.0 {
-            Kind::Stream(stream) => stream.quiet,
-            Kind::Fed(stream) => stream.feed.is_quiet(),
+            Kind::Stream(stream) => stream.idle,
+            Kind::FeedStream(stream) => stream.feed.is_idle(),
             _ => false,
         }
     }
 
-    fn answer_at_once(&mut self, came: Came<'_>, room: usize, out: &mut Vec<u8>) -> usize {
+    fn respond_inline(&mut self, received: ReceivedData<'_>, room: usize, out: &mut Vec<u8>) -> usize {
         match &mut self.0 {
-            Kind::Stream(stream) if stream.work.is_some() && stream.waiting.is_empty() => stream
-                .at_once
+            Kind::Stream(stream) if stream.work.is_some() && stream.receiver.is_empty() => stream
+                .responder
                 .as_mut()
-                .map_or(0, |at_once| at_once.answer(came, room, out)),
+                .map_or(0, |responder| responder.respond(received, room, out)),
             _ => 0,
         }
     }
@@ -336,12 +336,12 @@ mod tests {
 
     use super::*;
 
-    /// A frontend once span for ever inside one poll: the runtime's budget for the task was used up while messages
-    /// waited.
+    /// The body must not spin within one poll when the task's cooperative budget is exhausted while
+    /// messages are queued.
     #[test]
-    fn a_stream_that_is_never_idle_does_not_hang_its_runtime() {
+    fn busy_stream_does_not_hang_the_runtime() {
         const MESSAGES: usize = 10_000;
-        let (done, ended) = std::sync::mpsc::channel();
+        let (done, finished) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .build()
@@ -366,9 +366,9 @@ mod tests {
             });
             done.send(frames).unwrap();
         });
-        let frames = ended
+        let frames = finished
             .recv_timeout(Duration::from_mins(1))
             .expect("the stream hangs");
-        assert_eq!(frames, MESSAGES + 1); // and the trailers
+        assert_eq!(frames, MESSAGES + 1); // plus the trailers
     }
 }

@@ -1,4 +1,4 @@
-//! What the headers of a request say.
+//! Per-call state, and parsing of gRPC request headers.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,9 +16,10 @@ use tonic::{Code, Status};
 
 use super::frame::{Encoding, Messages};
 
-/// What the headers of a call say, but for the time it may take. Calls of a connection that say the same share it.
+/// The parsed headers of a call, except its timeout. Calls on one connection that have identical
+/// headers share one instance.
 #[derive(Debug)]
-pub struct Head {
+pub struct CallHead {
     method: Method,
     encoding: Encoding,
     authority: Option<Authority>,
@@ -28,12 +29,12 @@ pub struct Head {
     client_api_version: Result<Box<str>, Error>,
 }
 
-impl Head {
-    /// Reads the headers of a call.
+impl CallHead {
+    /// Parses the headers of a call.
     pub fn new(method: Method, encoding: Encoding, parts: Parts) -> Self {
         let secured = parts.extensions.get::<Arc<Secured>>();
         let common_name = secured.and_then(|secured| secured.common_name.as_ref());
-        let head = Self::of(method, parts.headers, common_name);
+        let head = Self::from_headers(method, parts.headers, common_name);
         Self {
             encoding,
             authority: parts.uri.into_parts().authority,
@@ -41,7 +42,7 @@ impl Head {
         }
     }
 
-    fn of(method: Method, headers: HeaderMap, common_name: Option<&Arc<str>>) -> Self {
+    fn from_headers(method: Method, headers: HeaderMap, common_name: Option<&Arc<str>>) -> Self {
         let leader = headers.get("hasleader");
         let version = match headers.get("client-api-version") {
             None => Ok("unknown".into()),
@@ -62,46 +63,47 @@ impl Head {
     }
 }
 
-/// A request whose headers were read.
+/// A gRPC call whose headers have been parsed.
 #[derive(Debug)]
 pub struct Call {
-    /// What is called.
+    /// The method being called.
     pub method: Method,
-    /// Its messages.
+    /// The request messages.
     pub messages: Messages,
-    /// How long the client is going to wait, if it said.
+    /// The client's timeout, if it sent one.
     pub timeout: Option<Duration>,
-    /// The request of a unary call as it came, once it was read.
+    /// The encoded request of a unary call. Empty until it has been read.
     pub request: Bytes,
-    /// From where the call comes.
+    /// The client's address.
     pub remote: Option<SocketAddr>,
-    head: Arc<Head>,
+    head: Arc<CallHead>,
 }
 
 impl Call {
-    /// Begins a call with the time its client gives it; a message may have up to `max` bytes.
+    /// Starts a call with the given `grpc-timeout` value. Request messages are limited to `max`
+    /// bytes.
     pub fn new(
-        head: Arc<Head>,
+        head: Arc<CallHead>,
         timeout: Option<&HeaderValue>,
         body: Incoming,
         max: usize,
     ) -> Result<Self, Status> {
         let timeout = timeout.map(self::timeout).transpose()?;
         let messages = Messages::new(body, head.encoding, max);
-        Ok(Self::with(head, timeout, messages))
+        Ok(Self::from_parts(head, timeout, messages))
     }
 
-    /// A call that did not come over gRPC; `headers` are what such a call would have in its metadata.
+    /// Creates an in-process call. `headers` is its gRPC metadata.
     pub fn local(
         method: Method,
         headers: HeaderMap,
         timeout: Option<Duration>,
         messages: Messages,
     ) -> Self {
-        Self::with(Arc::new(Head::of(method, headers, None)), timeout, messages)
+        Self::from_parts(Arc::new(CallHead::from_headers(method, headers, None)), timeout, messages)
     }
 
-    fn with(head: Arc<Head>, timeout: Option<Duration>, messages: Messages) -> Self {
+    fn from_parts(head: Arc<CallHead>, timeout: Option<Duration>, messages: Messages) -> Self {
         Self {
             method: head.method,
             messages,
@@ -112,41 +114,41 @@ impl Call {
         }
     }
 
-    /// What came with the call, and its messages.
+    /// Returns the call's headers and request messages.
     pub fn into_parts(self) -> (HeaderMap, Messages) {
         let head = Arc::try_unwrap(self.head);
         let headers = head.map_or_else(|shared| shared.headers.clone(), |head| head.headers);
         (headers, self.messages)
     }
 
-    /// Until when the client waits, if it said, for a call that `started` then.
+    /// Returns the deadline of a call that began at `started`, if the client sent a timeout.
     pub fn deadline(&self, started: Instant) -> Option<Instant> {
         started.checked_add(self.timeout?)
     }
 
-    /// Whether the client wants no answer from a member without leader.
+    /// Returns whether the call must fail if the member has no leader.
     pub fn requires_leader(&self) -> bool {
         self.head.requires_leader
     }
 
-    /// Who calls, by what headers and certificate show.
+    /// Returns the caller's credentials, from the headers or the client certificate.
     pub fn caller(&self) -> Caller {
         self.head.caller.clone()
     }
 
-    /// The bytes of a header that is there once.
+    /// Returns the value of a header, provided that it occurs exactly once.
     pub fn header(&self, name: &str) -> Option<&[u8]> {
         let mut values = self.head.headers.get_all(name).iter();
         let first = values.next()?;
         values.next().is_none().then(|| first.as_bytes())
     }
 
-    /// Which address the client called.
+    /// Returns the `:authority` that the client called.
     pub fn authority(&self) -> Option<&str> {
         self.head.authority.as_ref().map(Authority::as_str)
     }
 
-    /// The client's version as it tells it, for a metric.
+    /// Returns the client's `client-api-version`, which is used as a metric label.
     pub fn client_api_version(&self) -> Result<&str, Error> {
         match &self.head.client_api_version {
             Ok(version) => Ok(version),
@@ -158,7 +160,7 @@ impl Call {
 fn caller(headers: &HeaderMap, common_name: Option<&Arc<str>>) -> Caller {
     let header = |name: &str| {
         let value = headers.get(name)?;
-        // What is no text is no token that ever was.
+        // A value that is not UTF-8 cannot be a valid token.
         Some(std::str::from_utf8(value.as_bytes()).unwrap_or("?"))
     };
     match auth::credentials(header, common_name.map(Arc::as_ref)) {
@@ -170,7 +172,7 @@ fn caller(headers: &HeaderMap, common_name: Option<&Arc<str>>) -> Caller {
     }
 }
 
-/// How the messages of a call are compressed.
+/// Returns the compression of a call's request messages.
 pub fn encoding(headers: &HeaderMap) -> Result<Encoding, Status> {
     match headers
         .get("grpc-encoding")
@@ -186,13 +188,13 @@ pub fn encoding(headers: &HeaderMap) -> Result<Encoding, Status> {
     }
 }
 
-/// Reads `grpc-timeout`: up to eight digits and a unit.
+/// Parses `grpc-timeout`: up to eight digits and a unit.
 fn timeout(value: &HeaderValue) -> Result<Duration, Status> {
     parse_timeout(value.as_bytes())
-        .map_err(|why| Status::new(Code::Internal, format!("malformed grpc-timeout: {why}")))
+        .map_err(|reason| Status::new(Code::Internal, format!("malformed grpc-timeout: {reason}")))
 }
 
-/// The error is in the words of etcd's gRPC library.
+/// Parses a timeout value. The error messages match grpc-go's.
 fn parse_timeout(text: &[u8]) -> Result<Duration, String> {
     let quoted = |text: &[u8]| gotext::quote(&String::from_utf8_lossy(text));
     let (unit, digits) = match text.split_last() {
@@ -210,7 +212,7 @@ fn parse_timeout(text: &[u8]) -> Result<Duration, String> {
             quoted(text)
         ));
     }
-    let of: fn(u64) -> Duration = match unit {
+    let to_duration: fn(u64) -> Duration = match unit {
         b'H' => |count| Duration::from_secs(count * 3600),
         b'M' => |count| Duration::from_secs(count * 60),
         b'S' => Duration::from_secs,
@@ -230,7 +232,7 @@ fn parse_timeout(text: &[u8]) -> Result<Duration, String> {
             quoted(digits)
         ));
     }
-    Ok(of(digits
+    Ok(to_duration(digits
         .iter()
         .fold(0, |sum, digit| sum * 10 + u64::from(digit - b'0'))))
 }
@@ -259,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn callers_show_tokens_and_no_log_does() {
+    fn extracts_credentials_and_redacts_tokens() {
         let of = |fields: &[(&'static str, &[u8])]| {
             let mut headers = HeaderMap::new();
             for (name, value) in fields {
@@ -269,7 +271,7 @@ mod tests {
                 Caller::Token(token) => Some(token.to_string()),
                 Caller::CommonName(name) => Some(format!("CN {name}")),
                 Caller::Nobody => None,
-                Caller::Root => panic!("no client is root by its headers"),
+                Caller::Root => panic!("headers must never yield the root caller"),
             }
         };
         assert_eq!(of(&[]).unwrap(), "CN alice");

@@ -1,4 +1,4 @@
-//! The Cluster service. Its answers carry no revision.
+//! The Cluster service. Its response headers carry no revision.
 
 use api::Error;
 use api::etcdserverpb as pb;
@@ -19,7 +19,7 @@ impl<F: Frontend> Services<F> {
             if request.linearizable {
                 Needs::Cluster
             } else {
-                Needs::Vote
+                Needs::Voter
             }
         };
         let request = self.receive_with(call, tally, needs).await?;
@@ -79,7 +79,7 @@ impl<F: Frontend> Services<F> {
     ) -> Result<pb::MemberUpdateResponse, Status> {
         let request: pb::MemberUpdateRequest = self.receive(call, tally).await?;
         self.member.permit(&call.caller(), Need::Root).await?;
-        // etcd looks at the URLs last, and dies of those it cannot read.
+        // Like etcd, check the URLs last. etcd crashes on URLs that it cannot parse.
         let members = self.member.member_list(false).await?;
         if !members.iter().any(|member| member.id == request.id) {
             return Err(Error::MemberNotFound.into());
@@ -109,7 +109,7 @@ impl<F: Frontend> Services<F> {
     }
 }
 
-/// The URLs of a request, sorted, if they are what a peer listens on.
+/// Validates a request's peer URLs and returns them sorted.
 fn peer_urls(urls: &[String]) -> Result<Vec<String>, Error> {
     let urls = gotext::parse_url_list(urls.iter().map(String::as_str))
         .map_err(|_| Error::MemberBadUrls)?;

@@ -11,13 +11,13 @@ use tonic::Status;
 use watch::{Body, EventKind, WatchSpec};
 
 use super::call::Call;
-use super::recipe::{self, Leave, Line};
-use super::services::{Sender, Services, only_message};
+use super::recipe::{self, CleanupGuard, WaitQueue};
+use super::services::{ResponseSender, Services, single_message};
 use super::tally::Tally;
 
 impl<F: Frontend> Services<F> {
-    /// Answers once the caller leads. Asked again with the same lease, it is the same candidate, whose value changes
-    /// at once.
+    /// Responds once the caller is the leader. A repeated call with the same lease is the same
+    /// candidate, and updates its value immediately.
     pub(super) async fn campaign(
         &self,
         call: &mut Call,
@@ -27,8 +27,8 @@ impl<F: Frontend> Services<F> {
         let electionpb::CampaignRequest { name, lease, value } = request;
         let caller = &call.caller();
         let lease = self.session(caller, lease).await?;
-        let line = Line::new(&name);
-        let key = line.key(lease);
+        let queue = WaitQueue::new(&name);
+        let key = queue.key(lease);
         let entered = self
             .recipe_txn(
                 caller,
@@ -53,39 +53,40 @@ impl<F: Frontend> Services<F> {
         if old.is_some_and(|old| old.value_slice() != value)
             && let Err(status) = self.set_value(caller, &leader, value, lease).await
         {
-            // Who may not change its value is not to lead with the old one.
+            // A candidate that cannot update its value must not lead with the old one.
             let _ = self.recipe_txn(caller, resignation(&leader)).await;
             return Err(status);
         }
-        self.wait_to_lead(caller, &line, &leader).await?;
+        self.wait_to_lead(caller, &queue, &leader).await?;
         Ok(electionpb::CampaignResponse {
             header: entered.header,
             leader: Some(leader),
         })
     }
 
-    /// Waits for those who came before. A caller that goes away resigns; one that is told an error does not, and may
-    /// campaign again. A candidate whose own key is gone by then has not won.
+    /// Waits for all earlier candidates to leave. A caller that disconnects resigns; one that
+    /// receives an error keeps its position and may campaign again. A candidate whose own key is
+    /// gone by then has not won.
     async fn wait_to_lead(
         &self,
         caller: &Caller,
-        line: &Line,
+        queue: &WaitQueue,
         leader: &LeaderKey,
     ) -> Result<(), Status> {
         let caller = &self.member.pin_identity(caller).await;
         let (member, request) = (Arc::clone(&self.member), resignation(leader));
-        let leaver = caller.clone();
-        let leave = Leave::new(async move { member.txn(&leaver, request).await.map(drop) });
-        let own = match self.wait_for_turn(caller, line, leader.rev).await {
+        let guard_caller = caller.clone();
+        let guard = CleanupGuard::new(async move { member.txn(&guard_caller, request).await.map(drop) });
+        let own = match self.wait_for_turn(caller, queue, leader.rev).await {
             Ok(()) => self.read_own(caller, &leader.key, leader.rev).await,
             Err(status) => Err(status),
         };
-        leave.never();
+        guard.disarm();
         own?.map(drop)
             .ok_or_else(|| Status::unknown("election: session is expired"))
     }
 
-    /// Changes the value of who leads, or waits to.
+    /// Updates the value of the leader or of a waiting candidate.
     pub(super) async fn proclaim(
         &self,
         call: &mut Call,
@@ -118,7 +119,7 @@ impl<F: Frontend> Services<F> {
         }
     }
 
-    /// Leaves the line; who is not in it may do so, too.
+    /// Removes the caller from the election. Succeeds even if the caller is not a candidate.
     pub(super) async fn resign(
         &self,
         call: &mut Call,
@@ -126,7 +127,7 @@ impl<F: Frontend> Services<F> {
     ) -> Result<electionpb::ResignResponse, Status> {
         let request: electionpb::ResignRequest = self.receive(call, tally).await?;
         let leader = request.leader.ok_or_else(no_leader_key)?;
-        // As in etcd, a caller without lease gets one even here.
+        // As in etcd, a caller without a lease is granted one, even to resign.
         let caller = &call.caller();
         self.session(caller, leader.lease).await?;
         let response = self.recipe_txn(caller, resignation(&leader)).await?;
@@ -135,52 +136,52 @@ impl<F: Frontend> Services<F> {
         })
     }
 
-    /// Who leads now.
+    /// Returns the current leader.
     pub(super) async fn leader(
         &self,
         call: &mut Call,
         tally: &Tally,
     ) -> Result<electionpb::LeaderResponse, Status> {
         let electionpb::LeaderRequest { name } = self.receive(call, tally).await?;
-        let found = self
-            .recipe_range(&call.caller(), Line::new(&name).first())
+        let response = self
+            .recipe_range(&call.caller(), WaitQueue::new(&name).first())
             .await?;
-        let kv = found.kvs.into_iter().next();
+        let kv = response.kvs.into_iter().next();
         if kv.is_none() {
             return Err(Status::unknown("election: no leader"));
         }
         Ok(electionpb::LeaderResponse {
-            header: found.header,
+            header: response.header,
             kv,
         })
     }
 
-    /// Tells who leads, each new value of that leader, then who leads after it, and so on. While nobody leads it
-    /// says nothing.
+    /// Streams each successive leader and each of its values. Sends nothing while there is no
+    /// leader.
     pub(super) async fn observe(
         self: Arc<Self>,
         mut call: Call,
-        out: Sender,
+        out: ResponseSender,
     ) -> Result<(), Status> {
-        let electionpb::LeaderRequest { name } = only_message(&mut call, &out.tally).await?;
-        let line = Line::new(&name);
+        let electionpb::LeaderRequest { name } = single_message(&mut call, &out.tally).await?;
+        let queue = WaitQueue::new(&name);
         let (mut caller, mut is_pinned) = (call.caller(), false);
         let mut last = None;
         loop {
-            let found = self.recipe_range(&caller, line.first()).await;
-            let found = found.map_err(|_| closed_early())?;
+            let response = self.recipe_range(&caller, queue.first()).await;
+            let response = response.map_err(|_| closed_early())?;
             if !std::mem::replace(&mut is_pinned, true) {
                 // Only now: the first read has checked the token, including its auth revision.
                 caller = self.member.pin_identity(&caller).await;
             }
-            let leading = match found.kvs.into_iter().next() {
+            let leading = match response.kvs.into_iter().next() {
                 Some(kv) => Some(electionpb::LeaderResponse {
-                    header: found.header,
+                    header: response.header,
                     kv: Some(kv),
                 }),
                 None => {
-                    let next = recipe::revision(found.header.as_ref()) + 1;
-                    self.next_arrival(&caller, &line, next).await?
+                    let next = recipe::revision(response.header.as_ref()) + 1;
+                    self.next_candidate(&caller, &queue, next).await?
                 }
             };
             let Some(leading) = leading else { continue };
@@ -188,21 +189,22 @@ impl<F: Frontend> Services<F> {
             if leading.kv != last {
                 out.send(&leading).await;
             }
-            last = self.follow(&caller, leading, &out).await?;
+            last = self.observe_leader(&caller, leading, &out).await?;
         }
     }
 
-    /// Waits for the first one to enter an empty line. Returns `None` if that event is compacted.
-    async fn next_arrival(
+    /// Waits for the first candidate to enter an empty queue. Returns `None` if that event is
+    /// compacted.
+    async fn next_candidate(
         &self,
         caller: &Caller,
-        line: &Line,
+        queue: &WaitQueue,
         start_revision: i64,
     ) -> Result<Option<electionpb::LeaderResponse>, Status> {
-        let spec = line.arrivals(start_revision);
-        let mut changes = self.changes(caller, spec, closed_early).await?;
+        let spec = queue.watch_puts(start_revision);
+        let mut events = self.open_watch(caller, spec, closed_early).await?;
         loop {
-            match self.next_change(&mut changes).await?.body {
+            match self.next_watch_item(&mut events).await?.body {
                 Body::Created | Body::Progress => {}
                 Body::Events(events) => {
                     if let Some(event) = events.iter().next() {
@@ -223,11 +225,11 @@ impl<F: Frontend> Services<F> {
 
     /// Sends each new value of a leader until its key is deleted or the history is compacted.
     /// Returns the last value that the observer was sent.
-    async fn follow(
+    async fn observe_leader(
         &self,
         caller: &Caller,
         leading: electionpb::LeaderResponse,
-        out: &Sender,
+        out: &ResponseSender,
     ) -> Result<Option<api::RawKv>, Status> {
         let mut last = leading.kv;
         let spec = WatchSpec {
@@ -235,9 +237,9 @@ impl<F: Frontend> Services<F> {
             start_revision: recipe::revision(leading.header.as_ref()) + 1,
             ..WatchSpec::default()
         };
-        let mut changes = self.changes(caller, spec, closed_early).await?;
+        let mut events = self.open_watch(caller, spec, closed_early).await?;
         loop {
-            let item = self.next_change(&mut changes).await?;
+            let item = self.next_watch_item(&mut events).await?;
             match item.body {
                 Body::Created | Body::Progress => {}
                 Body::Events(events) => {
@@ -269,7 +271,7 @@ impl<F: Frontend> Services<F> {
     }
 }
 
-/// Deletes the key if it is still the one that was created then.
+/// Returns a transaction that deletes the leader key if its create revision is unchanged.
 fn resignation(leader: &LeaderKey) -> pb::TxnRequest {
     recipe::release(&leader.key, leader.rev)
 }

@@ -1,4 +1,4 @@
-//! What a watch stream tells its client.
+//! Encoding of watch responses.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -21,34 +21,35 @@ use super::frame;
 use super::services::Services;
 use super::tally::Tally;
 
-/// What an answer takes beside the pairs in it, roughly.
-const AROUND: usize = 80;
+/// Approximate size of a response or event, excluding its key-value pairs.
+const OVERHEAD_BYTES: usize = 80;
 
 /// How long a response waits before it retries a previous value that is being repaired.
-const REPAIR_RETRY: Duration = Duration::from_millis(20);
+const REPAIR_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A message, and what it is about.
-type Made = (Sent, Bytes);
+/// A framed response and its classification for the metrics.
+type EncodedResponse = (Sent, Bytes);
 
-/// The answers of a stream's watchers as messages.
-pub(super) struct Answers<F> {
+/// The encoded responses for all watchers of one stream.
+pub(super) struct WatchResponses<F> {
     services: Arc<Services<F>>,
     tally: Arc<Tally>,
     receiver: StreamReceiver,
-    /// The message that leaves next, and those behind it where an answer has several.
-    next: Option<Made>,
-    rest: VecDeque<Made>,
-    /// What the last message was about, until the transport has taken it, and when it began to be made.
-    leaving: Option<(Sent, Instant)>,
-    /// The receiver was asked in the last call and has nothing more.
-    quiet: bool,
+    /// The next message to send. If an item produces several, the others are in `rest`.
+    next: Option<EncodedResponse>,
+    rest: VecDeque<EncodedResponse>,
+    /// The classification and encoding start time of the last message, until the transport has
+    /// taken it.
+    sending: Option<(Sent, Instant)>,
+    /// Whether the last poll drained the receiver.
+    idle: bool,
     /// An item that waits for the repair of a record, and the time of its next attempt.
     held: Option<Box<(WatchItem, Pin<Box<tokio::time::Sleep>>)>>,
-    /// Holds the next message up, in builds that have failpoints.
+    /// Delays the next message in builds with failpoints.
     failpoint: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
-impl<F: Frontend> Answers<F> {
+impl<F: Frontend> WatchResponses<F> {
     pub fn new(services: &Arc<Services<F>>, tally: &Arc<Tally>, receiver: StreamReceiver) -> Self {
         Self {
             services: Arc::clone(services),
@@ -56,39 +57,39 @@ impl<F: Frontend> Answers<F> {
             receiver,
             next: None,
             rest: VecDeque::new(),
-            leaving: None,
-            quiet: false,
+            sending: None,
+            idle: false,
             held: None,
             failpoint: None,
         }
     }
 
-    /// Makes the messages of an answer; the first one comes back.
-    fn make(&mut self, item: WatchItem) -> Option<Made> {
+    /// Encodes an item's responses. Returns the first and queues the others.
+    fn encode_item(&mut self, item: WatchItem) -> Option<EncodedResponse> {
         if let Body::Events(events) = &item.body
             && events.are_plain()
         {
-            return Some((Sent::Events(events.len()), self.events(&item, events)));
+            return Some((Sent::Events(events.len()), self.encode_events(&item, events)));
         }
         let history = self.services.member.watch_hub().history();
         let limit = self.services.settings.max_receive_bytes();
         let header = self.services.member.header();
         let Ok(responses) = item.responses(header, &*history, limit) else {
-            self.held = Some(Box::new((item, Box::pin(tokio::time::sleep(REPAIR_RETRY)))));
+            self.held = Some(Box::new((item, Box::pin(tokio::time::sleep(REPAIR_RETRY_INTERVAL)))));
             return None;
         };
         let responses = responses.into_iter();
-        let mut messages = responses.map(|response| (what(&response), frame::encode(&response)));
+        let mut messages = responses.map(|response| (classify(&response), frame::encode(&response)));
         let first = messages.next();
         self.rest.extend(messages);
         first
     }
 
-    /// An answer that has nothing but its events.
-    fn events(&self, item: &WatchItem, events: &Events) -> Bytes {
-        let length = |event: &watch::Event| event.kv.encoded().len() + AROUND;
+    /// Encodes a response that contains only events.
+    fn encode_events(&self, item: &WatchItem, encode_events: &Events) -> Bytes {
+        let length = |event: &watch::Event| event.kv.encoded().len() + OVERHEAD_BYTES;
         let term = self.services.member.header().raft_term;
-        let mut message = Vec::with_capacity(events.iter().map(length).sum::<usize>() + AROUND);
+        let mut message = Vec::with_capacity(encode_events.iter().map(length).sum::<usize>() + OVERHEAD_BYTES);
         frame::put(&mut message, |out| {
             self.services.headers.put(item.revision, term, out);
             let response = pb::WatchResponse {
@@ -96,28 +97,28 @@ impl<F: Frontend> Answers<F> {
                 ..pb::WatchResponse::default()
             };
             response.encode_raw(out);
-            events.iter().for_each(|event| {
+            encode_events.iter().for_each(|event| {
                 api::put_event(event.kind == EventKind::Delete, &event.kv, out);
             });
         });
         message.into()
     }
 
-    /// The next item: one that was held back, or else the receiver's.
+    /// Polls for the next item. An item that was held back precedes those of the receiver.
     fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<WatchItem>> {
         if let Some(held) = &mut self.held {
             ready!(held.1.as_mut().poll(cx));
             return Poll::Ready(self.held.take().map(|held| held.0));
         }
         let item = ready!(self.receiver.poll_recv(cx));
-        self.quiet = self.receiver.is_quiet();
+        self.idle = self.receiver.is_quiet();
         Poll::Ready(item)
     }
 
-    /// The transport has taken the last message.
-    fn left(&mut self) {
-        if let Some((what, began)) = self.leaving.take() {
-            self.services.metrics.watch.sent(what, began.elapsed());
+    /// Records the send metrics for the message that the transport has taken.
+    fn record_sent(&mut self) {
+        if let Some((kind, started)) = self.sending.take() {
+            self.services.metrics.watch.sent(kind, started.elapsed());
         }
     }
 
@@ -135,46 +136,47 @@ impl<F: Frontend> Answers<F> {
     }
 }
 
-impl<F: Frontend> Feed for Answers<F> {
+impl<F: Frontend> Feed for WatchResponses<F> {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
-        self.left();
-        self.quiet = false;
-        let mut began = None;
+        self.record_sent();
+        self.idle = false;
+        let mut started = None;
         if self.next.is_none() {
             self.next = self.rest.pop_front();
         }
         if self.next.is_none() {
             let Some(item) = ready!(self.poll_item(cx)) else {
-                let end = Status::from(Error::Stopped);
-                self.tally.end(Some(&end));
-                return Poll::Ready(Err(end));
+                let status = Status::from(Error::Stopped);
+                self.tally.end(Some(&status));
+                return Poll::Ready(Err(status));
             };
-            began = Some(Instant::now());
-            self.next = self.make(item);
+            started = Some(Instant::now());
+            self.next = self.encode_item(item);
         }
         ready!(self.pass_failpoint(cx));
-        let Some((what, message)) = self.next.take() else {
+        let Some((kind, message)) = self.next.take() else {
             // The item is held back, or has no message.
-            self.quiet = false;
+            self.idle = false;
             cx.waker().wake_by_ref();
             return Poll::Pending;
         };
-        self.tally.sent(message.len() - frame::HEADER);
-        self.leaving = Some((what, began.unwrap_or_else(Instant::now)));
-        // If more follow, the time ends when the next one is asked for: clients that do not read take long.
-        if self.is_quiet() {
-            self.left();
+        self.tally.sent(message.len() - frame::HEADER_BYTES);
+        self.sending = Some((kind, started.unwrap_or_else(Instant::now)));
+        // If more messages follow, the measurement runs until the next poll, so that it includes
+        // the time spent waiting for a slow client.
+        if self.is_idle() {
+            self.record_sent();
         }
         Poll::Ready(Ok(message))
     }
 
-    fn is_quiet(&self) -> bool {
-        self.quiet && self.rest.is_empty()
+    fn is_idle(&self) -> bool {
+        self.idle && self.rest.is_empty()
     }
 }
 
-/// What an answer is about, for the metrics.
-fn what(response: &pb::WatchResponse) -> Sent {
+/// Classifies a response for the metrics.
+fn classify(response: &pb::WatchResponse) -> Sent {
     if response.created || response.canceled {
         Sent::Control
     } else if response.events.is_empty() {

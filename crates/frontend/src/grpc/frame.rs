@@ -1,4 +1,4 @@
-//! Messages on the wire: a flag, a length, the message.
+//! gRPC message framing: a compression flag, a length and the message.
 
 use std::any::Any;
 use std::io::Read;
@@ -15,27 +15,27 @@ use net::{Incoming, Interrupted};
 use prost::{DecodeError, Message};
 use tonic::{Code, Status};
 
-use super::unfinished::Unfinished;
+use super::partial::PartialRequest;
 
-/// Bytes before each message: compression flag and length.
-pub const HEADER: usize = 5;
+/// Size of the prefix of each message: compression flag and length.
+pub const HEADER_BYTES: usize = 5;
 
-/// How the messages of a request are compressed.
+/// The compression of a request's messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
-    /// Not at all.
+    /// No compression.
     Identity,
-    /// By gzip, each message of its own; a message may still say that it is not.
+    /// Each message is gzipped separately, unless its flag marks it as uncompressed.
     Gzip,
 }
 
-/// Framed messages from within the process, in pieces of any size.
-pub type Local = Pin<Box<dyn Stream<Item = Result<Bytes, Status>> + Send>>;
+/// Framed messages of an in-process call, in chunks of any size.
+pub type LocalMessages = Pin<Box<dyn Stream<Item = Result<Bytes, Status>> + Send>>;
 
-/// Where the bytes of a request come from.
+/// The source of a request's bytes.
 enum Source {
     Wire(Incoming),
-    Local(Local),
+    Local(LocalMessages),
 }
 
 impl std::fmt::Debug for Source {
@@ -48,7 +48,7 @@ impl std::fmt::Debug for Source {
 }
 
 impl Source {
-    /// The next bytes; `None` after the last ones. Cancel-safe.
+    /// Returns the next chunk, or `None` at the end of the request. Cancel-safe.
     async fn next(&mut self) -> Option<Result<Bytes, Status>> {
         let body = match self {
             Self::Wire(body) => body,
@@ -67,92 +67,94 @@ impl Source {
     }
 }
 
-/// Whether the reader of a request's messages has read whole ones and nothing else, when it waits.
+/// A shared flag that is set while the reader of a request waits with no partial message buffered.
 #[derive(Clone, Debug, Default)]
-pub struct Between(Arc<AtomicBool>);
+pub struct BoundaryFlag(Arc<AtomicBool>);
 
-impl Between {
-    /// See the type's text.
-    pub fn messages(&self) -> bool {
+impl BoundaryFlag {
+    /// Returns whether the reader is at a message boundary.
+    pub fn is_set(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// The messages of a request as they arrive.
+/// An incremental reader of a request's messages.
 ///
-/// Holds at most one message beyond what the transport has delivered; lengths are believed only up to `max`, and of
-/// messages that are not complete all calls together hold a bounded amount.
+/// It buffers at most one message beyond what the transport has delivered. Declared lengths are
+/// limited to `max`, and the partial messages of all calls share one memory limit.
 #[derive(Debug)]
 pub struct Messages {
     source: Source,
-    /// Received and not yet taken.
-    rest: Bytes,
+    /// Bytes received but not yet consumed.
+    buffer: Bytes,
     encoding: Encoding,
     max: usize,
-    unfinished: Unfinished,
-    between: Option<Between>,
+    partial: PartialRequest,
+    boundary: Option<BoundaryFlag>,
 }
 
 impl Messages {
-    /// Reads messages of up to `max` bytes.
+    /// Creates a reader for messages of at most `max` bytes.
     pub fn new(body: Incoming, encoding: Encoding, max: usize) -> Self {
-        Self::of(Source::Wire(body), encoding, max)
+        Self::from_source(Source::Wire(body), encoding, max)
     }
 
-    /// Messages that did not come over the wire, with the same limit.
-    pub fn local(messages: Local, max: usize) -> Self {
-        Self::of(Source::Local(messages), Encoding::Identity, max)
+    /// Creates a reader for in-process messages of at most `max` bytes.
+    pub fn local(messages: LocalMessages, max: usize) -> Self {
+        Self::from_source(Source::Local(messages), Encoding::Identity, max)
     }
 
-    fn of(source: Source, encoding: Encoding, max: usize) -> Self {
+    fn from_source(source: Source, encoding: Encoding, max: usize) -> Self {
         Self {
             source,
-            rest: Bytes::new(),
+            buffer: Bytes::new(),
             encoding,
             max,
-            unfinished: Unfinished::default(),
-            between: None,
+            partial: PartialRequest::default(),
+            boundary: None,
         }
     }
 
-    /// Says from now on where in the messages the reader is.
-    pub fn between(&mut self) -> Between {
-        self.between.get_or_insert_default().clone()
+    /// Returns a flag that from now on tracks whether the reader is at a message boundary.
+    pub fn boundary_flag(&mut self) -> BoundaryFlag {
+        self.boundary.get_or_insert_default().clone()
     }
 
-    /// The next message and the length it had on the wire, `None` after the last one. Cancel-safe.
+    /// Returns the next message and its wire length, or `None` after the last one. Cancel-safe.
     pub async fn next<M: Message + Default + 'static>(
         &mut self,
     ) -> Result<Option<(M, usize)>, Status> {
-        let Some((bytes, length)) = self.next_plain().await? else {
+        let Some((bytes, length)) = self.next_encoded().await? else {
             return Ok(None);
         };
-        // Requests on streams are short: to copy parts of them costs less than to share them.
+        // Requests on streams are short, so copying their fields is cheaper than sharing the
+        // buffer.
         match M::decode(&bytes[..]) {
             Ok(message) => Ok(Some((message, length))),
-            Err(error) => Ok(Some((second_try(bytes, &error)?, length))),
+            Err(error) => Ok(Some((decode_deep_txn(bytes, &error)?, length))),
         }
     }
 
-    /// As [`Self::next`], with the message as it was before it was decoded.
+    /// Like [`Self::next`], but also returns the encoded message.
     pub async fn next_with_bytes<M: Message + Default + 'static>(
         &mut self,
     ) -> Result<Option<(M, usize, Bytes)>, Status> {
-        let Some((bytes, length)) = self.next_plain().await? else {
+        let Some((bytes, length)) = self.next_encoded().await? else {
             return Ok(None);
         };
         match M::decode(bytes.clone()) {
             Ok(message) => Ok(Some((message, length, bytes))),
             Err(error) => {
-                let message = second_try(bytes.clone(), &error)?;
+                let message = decode_deep_txn(bytes.clone(), &error)?;
                 Ok(Some((message, length, bytes)))
             }
         }
     }
 
-    /// The next message as bytes and the length it had on the wire, `None` after the last one. Cancel-safe.
-    pub async fn next_plain(&mut self) -> Result<Option<(Bytes, usize)>, Status> {
-        let Some((compressed, bytes)) = self.next_bytes().await? else {
+    /// Returns the next message, decompressed but not decoded, and its wire length, or `None` after
+    /// the last one. Cancel-safe.
+    pub async fn next_encoded(&mut self) -> Result<Option<(Bytes, usize)>, Status> {
+        let Some((compressed, bytes)) = self.next_frame().await? else {
             return Ok(None);
         };
         let length = bytes.len();
@@ -164,34 +166,34 @@ impl Messages {
         Ok(Some((plain, length)))
     }
 
-    async fn next_bytes(&mut self) -> Result<Option<(bool, Bytes)>, Status> {
+    async fn next_frame(&mut self) -> Result<Option<(bool, Bytes)>, Status> {
         loop {
-            if let Some(length) = self.announced()?
-                && self.rest.len() >= HEADER + length
+            if let Some(length) = self.declared_length()?
+                && self.buffer.len() >= HEADER_BYTES + length
             {
-                self.unfinished.done();
-                let compressed = self.rest[0] == 1;
-                self.rest.advance(HEADER);
-                return Ok(Some((compressed, self.rest.split_to(length))));
+                self.partial.release();
+                let compressed = self.buffer[0] == 1;
+                self.buffer.advance(HEADER_BYTES);
+                return Ok(Some((compressed, self.buffer.split_to(length))));
             }
-            if !self.rest.is_empty() {
-                self.unfinished.hold(self.rest.len())?;
+            if !self.buffer.is_empty() {
+                self.partial.hold(self.buffer.len())?;
             }
-            if let Some(Between(between)) = &self.between {
-                between.store(self.rest.is_empty(), Ordering::Relaxed);
+            if let Some(BoundaryFlag(boundary)) = &self.boundary {
+                boundary.store(self.buffer.is_empty(), Ordering::Relaxed);
             }
             match self.source.next().await {
                 Some(data) => self.append(data?),
-                None if self.rest.is_empty() => return Ok(None),
-                None if self.rest.len() < HEADER => return Err(Status::new(Code::Unknown, "EOF")),
+                None if self.buffer.is_empty() => return Ok(None),
+                None if self.buffer.len() < HEADER_BYTES => return Err(Status::new(Code::Unknown, "EOF")),
                 None => return Err(Status::new(Code::Unknown, "unexpected EOF")),
             }
         }
     }
 
-    /// Length of the message at the front, once its header is here.
-    fn announced(&self) -> Result<Option<usize>, Status> {
-        let Some(header) = self.rest.first_chunk::<HEADER>() else {
+    /// Returns the declared length of the next message, once its header has arrived.
+    fn declared_length(&self) -> Result<Option<usize>, Status> {
+        let Some(header) = self.buffer.first_chunk::<HEADER_BYTES>() else {
             return Ok(None);
         };
         if header[0] > 1 {
@@ -209,17 +211,17 @@ impl Messages {
         Ok(Some(length))
     }
 
-    /// Most messages arrive in one piece and are never copied; the parts of others are joined.
+    /// Buffers `data`. Only messages that span several chunks are copied.
     fn append(&mut self, data: Bytes) {
-        if self.rest.is_empty() {
-            self.rest = data;
+        if self.buffer.is_empty() {
+            self.buffer = data;
             return;
         }
-        let mut joined = std::mem::take(&mut self.rest)
+        let mut joined = std::mem::take(&mut self.buffer)
             .try_into_mut()
             .unwrap_or_else(|shared| BytesMut::from(&shared[..]));
         joined.extend_from_slice(&data);
-        self.rest = joined.freeze();
+        self.buffer = joined.freeze();
     }
 
     fn decompress(&self, bytes: &[u8]) -> Result<Bytes, Status> {
@@ -247,8 +249,9 @@ impl Messages {
     }
 }
 
-/// Decodes what was refused with this error if it is a transaction that only was too deep.
-fn second_try<M: Default + 'static>(bytes: Bytes, error: &DecodeError) -> Result<M, Status> {
+/// Retries a failed decode with a higher nesting limit if the message is a transaction. Otherwise
+/// converts `error` into a status.
+fn decode_deep_txn<M: Default + 'static>(bytes: Bytes, error: &DecodeError) -> Result<M, Status> {
     let mut message = M::default();
     let any: &mut dyn Any = &mut message;
     if let Some(txn) = any.downcast_mut::<pb::TxnRequest>() {
@@ -257,7 +260,7 @@ fn second_try<M: Default + 'static>(bytes: Bytes, error: &DecodeError) -> Result
                 *txn = decoded;
                 return Ok(message);
             }
-            // Each level has an operation.
+            // Every nesting level counts as an operation.
             Err(TxnError::TooDeep) => return Err(api::Error::TooManyOps.into()),
             Err(TxnError::Malformed(_)) => {}
         }
@@ -268,40 +271,40 @@ fn second_try<M: Default + 'static>(bytes: Bytes, error: &DecodeError) -> Result
     ))
 }
 
-/// The client reset the stream or the connection broke.
+/// Returns the status for a stream that the client reset or whose connection broke.
 fn transport_error(error: &Interrupted) -> Status {
     tracing::debug!(%error, "a request ended early");
     Status::new(Code::Cancelled, "context canceled")
 }
 
-/// Longest message that is sent: what the length of a message has room for in clients.
-const MAX_SENT: usize = i32::MAX as usize;
+/// Maximum size of a sent message. Clients store the length in an `i32`.
+const MAX_SEND_BYTES: usize = i32::MAX as usize;
 
-/// Refuses to send what is too long for one message, in the words of etcd's gRPC library.
+/// Rejects a message that is too large to send, with grpc-go's error message.
 pub fn check_sendable(length: usize) -> Result<(), Status> {
-    if length <= MAX_SENT {
+    if length <= MAX_SEND_BYTES {
         return Ok(());
     }
-    let text = format!("grpc: trying to send message larger than max ({length} vs. {MAX_SENT})");
+    let text = format!("grpc: trying to send message larger than max ({length} vs. {MAX_SEND_BYTES})");
     Err(Status::new(Code::ResourceExhausted, text))
 }
 
-/// The first message in `data`, if it is there in full and not compressed.
-pub fn whole(data: &[u8]) -> Option<&[u8]> {
-    let (header, rest) = data.split_first_chunk::<HEADER>()?;
+/// Returns the first message in `data` if it is complete and uncompressed.
+pub fn first_complete_message(data: &[u8]) -> Option<&[u8]> {
+    let (header, rest) = data.split_first_chunk::<HEADER_BYTES>()?;
     let [0, length @ ..] = *header else {
         return None;
     };
     rest.get(..u32::from_be_bytes(length) as usize)
 }
 
-/// A message with its header, ready to send.
+/// Encodes a message with its frame header.
 pub fn encode(message: &impl Message) -> Bytes {
     let length = message.encoded_len();
-    // Numbers are written byte by byte, which costs a call for each with `BytesMut`.
-    let mut buffer = Vec::with_capacity(HEADER + length);
+    // Varints are written byte by byte, and `BytesMut` would cost a function call for each.
+    let mut buffer = Vec::with_capacity(HEADER_BYTES + length);
     put_header(&mut buffer, length);
-    // The buffer has room for exactly this.
+    // The buffer has exactly the required capacity.
     message.encode_raw(&mut buffer);
     buffer.into()
 }
@@ -311,8 +314,8 @@ pub fn put(buffer: &mut Vec<u8>, message: impl FnOnce(&mut Vec<u8>)) -> usize {
     let start = buffer.len();
     put_header(buffer, 0);
     message(buffer);
-    let length = buffer.len() - start - HEADER;
-    buffer[start + 1..start + HEADER].copy_from_slice(&(length as u32).to_be_bytes());
+    let length = buffer.len() - start - HEADER_BYTES;
+    buffer[start + 1..start + HEADER_BYTES].copy_from_slice(&(length as u32).to_be_bytes());
     length
 }
 

@@ -1,4 +1,4 @@
-//! The standard health service: it tells that this server serves, not whether the cluster does.
+//! The standard gRPC health service. It reports on this server, not on the cluster.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use service::Frontend;
 use tonic::{Code, Status};
 
 use super::call::Call;
-use super::services::{Needs, Sender, Services, only_message};
+use super::services::{Needs, ResponseSender, Services, single_message};
 use super::tally::Tally;
 
-/// The only name with a state: the server as a whole.
+/// The only known service name, which stands for the whole server.
 const SERVER: &str = "";
 
 impl<F: Frontend> Services<F> {
@@ -26,11 +26,11 @@ impl<F: Frontend> Services<F> {
         if request.service != SERVER {
             return Err(Status::new(Code::NotFound, "unknown service"));
         }
-        Ok(state(self.serving()))
+        Ok(health_response(self.serving()))
     }
 
     fn serving(&self) -> ServingStatus {
-        told(*self.member.serving().borrow())
+        serving_status(*self.member.serving().borrow())
     }
 
     pub(super) async fn health_list(
@@ -40,28 +40,28 @@ impl<F: Frontend> Services<F> {
     ) -> Result<HealthListResponse, Status> {
         let HealthListRequest {} = self.receive_with(call, tally, |_| Needs::Nothing).await?;
         Ok(HealthListResponse {
-            statuses: [(SERVER.to_owned(), state(self.serving()))].into(),
+            statuses: [(SERVER.to_owned(), health_response(self.serving()))].into(),
         })
     }
 
-    /// The state now and whenever it changes, and that the server stops when it does.
+    /// Streams the current status and every change, including `NOT_SERVING` at shutdown.
     pub(super) async fn health_watch(
         self: Arc<Self>,
         mut call: Call,
-        out: Sender,
+        out: ResponseSender,
     ) -> Result<(), Status> {
-        let request: HealthCheckRequest = only_message(&mut call, &out.tally).await?;
+        let request: HealthCheckRequest = single_message(&mut call, &out.tally).await?;
         if request.service != SERVER {
-            out.send(&state(ServingStatus::ServiceUnknown)).await;
+            out.send(&health_response(ServingStatus::ServiceUnknown)).await;
             self.stop.cancelled().await;
             return Err(Error::Stopped.into());
         }
         let mut serving = self.member.serving();
         let mut last = None;
         loop {
-            let now = told(*serving.borrow_and_update());
+            let now = serving_status(*serving.borrow_and_update());
             if last.replace(now) != Some(now) {
-                out.send(&state(now)).await;
+                out.send(&health_response(now)).await;
             }
             tokio::select! {
                 Ok(()) = serving.changed() => {}
@@ -69,13 +69,13 @@ impl<F: Frontend> Services<F> {
             }
         }
         if last != Some(ServingStatus::NotServing) {
-            out.send(&state(ServingStatus::NotServing)).await;
+            out.send(&health_response(ServingStatus::NotServing)).await;
         }
         Err(Error::Stopped.into())
     }
 }
 
-fn told(serving: bool) -> ServingStatus {
+fn serving_status(serving: bool) -> ServingStatus {
     if serving {
         ServingStatus::Serving
     } else {
@@ -83,7 +83,7 @@ fn told(serving: bool) -> ServingStatus {
     }
 }
 
-fn state(status: ServingStatus) -> HealthCheckResponse {
+fn health_response(status: ServingStatus) -> HealthCheckResponse {
     HealthCheckResponse {
         status: status as i32,
     }

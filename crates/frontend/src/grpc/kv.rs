@@ -7,7 +7,7 @@ use tonic::Status;
 use super::body::ResponseBody;
 use super::call::Call;
 use super::frame;
-use super::pieces::Pieces;
+use super::chunks::RangeChunks;
 use super::services::{Needs, Services};
 use super::tally::Tally;
 use super::{trace, validate};
@@ -21,7 +21,7 @@ impl<F: Frontend> Services<F> {
         let request = self
             .receive_with(call, tally, |range: &pb::RangeRequest| {
                 if range.serializable {
-                    Needs::Data
+                    Needs::LocalData
                 } else {
                     Needs::Cluster
                 }
@@ -31,17 +31,17 @@ impl<F: Frontend> Services<F> {
         let span = trace::range(tally, &request);
         let response = self.member.range(&call.caller(), request).await?;
         drop(span);
-        tally.counts(response.count, false);
-        Ok(match Pieces::of(response) {
-            Ok(mut pieces) => {
-                frame::check_sendable(pieces.message_length())?;
-                self.lists.admit(&mut pieces).await;
-                tally.sent(pieces.message_length());
-                ResponseBody::pieces(pieces)
+        tally.record_counts(response.count, false);
+        Ok(match RangeChunks::try_new(response) {
+            Ok(mut chunks) => {
+                frame::check_sendable(chunks.message_length())?;
+                self.lists.admit(&mut chunks).await;
+                tally.sent(chunks.message_length());
+                ResponseBody::chunks(chunks)
             }
             Err(small) => {
                 let encoded = frame::encode(&small);
-                tally.sent(encoded.len() - frame::HEADER);
+                tally.sent(encoded.len() - frame::HEADER_BYTES);
                 ResponseBody::message(encoded)
             }
         })
@@ -57,7 +57,7 @@ impl<F: Frontend> Services<F> {
         validate::put(&request)?;
         let span = trace::put(tally, &request);
         let result = self.member.put(&call.caller(), request).await;
-        trace::answered(span);
+        trace::finish(span);
         Ok(result?)
     }
 
@@ -70,9 +70,9 @@ impl<F: Frontend> Services<F> {
         validate::delete_range(&request)?;
         let span = trace::delete_range(tally, &request);
         let result = self.member.delete_range(&call.caller(), request).await;
-        trace::answered(span);
+        trace::finish(span);
         let response = result?;
-        tally.counts(response.deleted, false);
+        tally.record_counts(response.deleted, false);
         Ok(response)
     }
 
@@ -86,9 +86,9 @@ impl<F: Frontend> Services<F> {
         validate::txn(&request, self.settings.max_txn_ops)?;
         let span = trace::txn(tally, &request);
         let result = self.member.txn(&call.caller(), request).await;
-        trace::answered(span);
+        trace::finish(span);
         let response = result?;
-        tally.counts(0, response.succeeded);
+        tally.record_counts(0, response.succeeded);
         Ok(response)
     }
 
@@ -101,7 +101,7 @@ impl<F: Frontend> Services<F> {
         self.member.permit(&call.caller(), Need::Root).await?;
         let span = trace::compact(tally, &request);
         let result = self.member.compact(request).await;
-        trace::answered(span);
+        trace::finish(span);
         Ok(result?)
     }
 }

@@ -7,16 +7,16 @@ use std::time::Instant;
 use api::Error;
 use api::etcdserverpb as pb;
 use http::Response;
-use http2::Came;
+use http2::ReceivedData;
 use prost::Message as _;
 use service::Frontend;
 use tonic::{Code, Status};
 
-use super::asleep::Asleep;
-use super::body::{AtOnce, ResponseBody};
+use super::wake_gated::WakeGated;
+use super::body::{InlineResponder, ResponseBody};
 use super::call::Call;
-use super::frame::{self, Between};
-use super::services::{Sender, Services};
+use super::frame::{self, BoundaryFlag};
+use super::services::{ResponseSender, Services};
 use super::tally::Tally;
 use super::trace;
 
@@ -33,7 +33,7 @@ impl<F: Frontend> Services<F> {
         if let Ok(response) = &result {
             trace::granted(&mut span, response);
         }
-        trace::answered(span);
+        trace::finish(span);
         Ok(result?)
     }
 
@@ -77,8 +77,8 @@ impl<F: Frontend> Services<F> {
         })
     }
 
-    /// Counts a stream that broke; one that its client gave up did not.
-    fn note_failure(&self, status: &Status) {
+    /// Counts a stream failure, unless the client canceled the stream.
+    fn record_failure(&self, status: &Status) {
         if status.code() != Code::Cancelled {
             let failures = &self.metrics.server.stream_failures;
             failures
@@ -87,41 +87,41 @@ impl<F: Frontend> Services<F> {
         }
     }
 
-    /// Serves a stream of renewals.
-    pub(super) fn renewing(self: Arc<Self>, mut call: Box<Call>) -> Response<ResponseBody> {
+    /// Serves a LeaseKeepAlive stream.
+    pub(super) fn keep_alive_stream(self: Arc<Self>, mut call: Box<Call>) -> Response<ResponseBody> {
         let opened = match self.open_stream(&call) {
             Ok(opened) => opened,
-            Err(refusal) => return *refusal,
+            Err(rejection) => return *rejection,
         };
-        let renewals = Renewals {
+        let renewals = InlineRenewals {
             services: Arc::clone(&opened.services),
             tally: Arc::clone(&opened.tally),
-            between: call.messages.between(),
+            boundary: call.messages.boundary_flag(),
             header: Vec::new(),
             state: (0, 0),
         };
         let body = opened.body(*call, Self::lease_keep_alive);
-        Response::new(body.with_at_once(Box::new(renewals)))
+        Response::new(body.with_inline_responder(Box::new(renewals)))
     }
 
-    /// One answer per request, in order. A lease that is not there is an answer with TTL 0, not an error.
-    async fn lease_keep_alive(self: Arc<Self>, mut call: Call, out: Sender) -> Result<(), Status> {
+    /// Sends one response per request, in order. An unknown lease yields TTL 0, not an error.
+    async fn lease_keep_alive(self: Arc<Self>, mut call: Call, out: ResponseSender) -> Result<(), Status> {
         let caller = call.caller();
         let mut stopped = pin!(self.stop.cancelled());
-        let mut stopped = Asleep::new(stopped.as_mut());
+        let mut stopped = WakeGated::new(stopped.as_mut());
         loop {
             let next = tokio::select! {
                 biased;
                 () = &mut stopped => return Err(Error::Stopped.into()),
                 next = call.messages.next::<pb::LeaseKeepAliveRequest>() => {
-                    next.inspect_err(|status| self.note_failure(status))?
+                    next.inspect_err(|status| self.record_failure(status))?
                 }
             };
             let Some((request, length)) = next else {
                 return Ok(());
             };
             out.tally.received(length);
-            // The header tells the state before the renewal.
+            // The header reflects the state before the renewal.
             let header = Some(self.member.header());
             let ttl = self.member.lease_renew(&caller, request.id).await?;
             if ttl > 0 {
@@ -137,24 +137,24 @@ impl<F: Frontend> Services<F> {
     }
 }
 
-/// The longest answer to a renewal with its header: six numbers.
-const LONGEST: usize = 96;
+/// Maximum size of a framed keep-alive response, which consists of six integers.
+const MAX_KEEP_ALIVE_RESPONSE_BYTES: usize = 96;
 
-/// Renews leases as the requests come, as far as nobody has to be asked.
-struct Renewals<F> {
+/// Renews leases inline as requests arrive, provided that no other member has to be contacted.
+struct InlineRenewals<F> {
     services: Arc<Services<F>>,
     tally: Arc<Tally>,
-    between: Between,
-    /// The header of the last answer, and the revision and term in it.
+    boundary: BoundaryFlag,
+    /// The encoded header of the last response. `state` holds its revision and term.
     header: Vec<u8>,
     state: (i64, u64),
 }
 
-impl<F: Frontend> Renewals<F> {
+impl<F: Frontend> InlineRenewals<F> {
     fn renew(&mut self, message: &[u8], at: Instant, out: &mut Vec<u8>) -> Option<()> {
         let request = pb::LeaseKeepAliveRequest::decode(message).ok()?;
         let services = &self.services;
-        // The header tells the state before the renewal.
+        // The header reflects the state before the renewal.
         let header = services.member.header();
         let ttl = services.member.lease_renew_now(request.id, at)?;
         let state = (header.revision, header.raft_term);
@@ -179,18 +179,18 @@ impl<F: Frontend> Renewals<F> {
     }
 }
 
-impl<F: Frontend> AtOnce for Renewals<F> {
-    fn answer(&mut self, Came { data, at }: Came<'_>, room: usize, out: &mut Vec<u8>) -> usize {
-        if !self.between.messages() {
+impl<F: Frontend> InlineResponder for InlineRenewals<F> {
+    fn respond(&mut self, ReceivedData { data, at }: ReceivedData<'_>, room: usize, out: &mut Vec<u8>) -> usize {
+        if !self.boundary.is_set() {
             return 0;
         }
-        let (mut taken, start) = (0, out.len());
-        while out.len() - start + LONGEST <= room
-            && let Some(message) = frame::whole(&data[taken..])
+        let (mut consumed, start) = (0, out.len());
+        while out.len() - start + MAX_KEEP_ALIVE_RESPONSE_BYTES <= room
+            && let Some(message) = frame::first_complete_message(&data[consumed..])
             && self.renew(message, at, out).is_some()
         {
-            taken += frame::HEADER + message.len();
+            consumed += frame::HEADER_BYTES + message.len();
         }
-        taken
+        consumed
     }
 }

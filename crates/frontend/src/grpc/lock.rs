@@ -9,13 +9,14 @@ use service::{Caller, Frontend};
 use tonic::Status;
 
 use super::call::Call;
-use super::recipe::{self, Leave, Line, raw};
+use super::recipe::{self, CleanupGuard, WaitQueue, recipe_status};
 use super::services::Services;
 use super::tally::Tally;
 use super::validate;
 
 impl<F: Frontend> Services<F> {
-    /// Answers once the caller has the lock. Asked again with the same lease, it is the same lock.
+    /// Responds once the caller holds the lock. A repeated call with the same lease refers to the
+    /// same lock.
     pub(super) async fn lock(
         &self,
         call: &mut Call,
@@ -24,8 +25,8 @@ impl<F: Frontend> Services<F> {
         let request: lockpb::LockRequest = self.receive(call, tally).await?;
         let caller = call.caller();
         let lease = self.session(&caller, request.lease).await?;
-        let line = Line::new(&request.name);
-        let key = line.key(lease);
+        let queue = WaitQueue::new(&request.name);
+        let key = queue.key(lease);
         let entered = self
             .recipe_txn(
                 &caller,
@@ -34,11 +35,11 @@ impl<F: Frontend> Services<F> {
                     0,
                     vec![
                         recipe::put(key.clone(), Bytes::new(), lease),
-                        recipe::read(line.first()),
+                        recipe::read(queue.first()),
                     ],
                     vec![
                         recipe::read(recipe::get(key.clone())),
-                        recipe::read(line.first()),
+                        recipe::read(queue.first()),
                     ],
                 ),
             )
@@ -52,31 +53,31 @@ impl<F: Frontend> Services<F> {
         let header = if holder.is_none_or(|holder| holder == created) {
             entered.header
         } else {
-            self.wait_for_lock(&caller, &line, &key, created).await?
+            self.wait_for_lock(&caller, &queue, &key, created).await?
         };
         Ok(lockpb::LockResponse { header, key })
     }
 
-    /// Waits for those who came before, and makes sure that the lease has outlived them.
+    /// Waits for all earlier waiters to leave, then checks that the caller's key still exists.
     async fn wait_for_lock(
         &self,
         caller: &Caller,
-        line: &Line,
+        queue: &WaitQueue,
         key: &Bytes,
         created: i64,
     ) -> Result<Option<pb::ResponseHeader>, Status> {
         let caller = &self.member.pin_identity(caller).await;
         let (member, request) = (Arc::clone(&self.member), recipe::release(key, created));
-        let leaver = caller.clone();
-        let leave = Leave::new(async move { member.txn(&leaver, request).await.map(drop) });
-        self.wait_for_turn(caller, line, created).await?;
+        let guard_caller = caller.clone();
+        let guard = CleanupGuard::new(async move { member.txn(&guard_caller, request).await.map(drop) });
+        self.wait_for_turn(caller, queue, created).await?;
         let own = self.read_own(caller, key, created).await?;
-        leave.never();
+        guard.disarm();
         let own = own.ok_or_else(|| Status::unknown("mutex: session is expired"))?;
         Ok(own.header)
     }
 
-    /// Deletes the key, whoever has it, and if nobody has.
+    /// Deletes the lock key regardless of its owner. Succeeds even if the key does not exist.
     pub(super) async fn unlock(
         &self,
         call: &mut Call,
@@ -87,12 +88,12 @@ impl<F: Frontend> Services<F> {
             key,
             ..Default::default()
         };
-        validate::delete_range(&request).map_err(raw)?;
+        validate::delete_range(&request).map_err(recipe_status)?;
         let response = self
             .member
             .delete_range(&call.caller(), request)
             .await
-            .map_err(raw)?;
+            .map_err(recipe_status)?;
         Ok(lockpb::UnlockResponse {
             header: response.header,
         })

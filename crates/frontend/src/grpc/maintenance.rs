@@ -13,7 +13,7 @@ use super::services::{Needs, Services};
 use super::tally::Tally;
 
 impl<F: Frontend> Services<F> {
-    /// An unknown action crashes upstream's members; here it is an error.
+    /// Gets, raises or disarms alarms. An unknown action is rejected; it crashes etcd.
     pub(super) async fn alarm(
         &self,
         call: &mut Call,
@@ -47,8 +47,8 @@ impl<F: Frontend> Services<F> {
         call: &mut Call,
         tally: &Tally,
     ) -> Result<pb::DefragmentResponse, Status> {
-        // Learners of etcd refuse this, and so can only be made small by being started again.
-        let pb::DefragmentRequest {} = self.receive_with(call, tally, |_| Needs::Data).await?;
+        // etcd's learners reject this request, so they can only be shrunk by a restart.
+        let pb::DefragmentRequest {} = self.receive_with(call, tally, |_| Needs::LocalData).await?;
         self.member.permit(&call.caller(), Need::Root).await?;
         self.member
             .defragment(call.deadline(tally.started()))
@@ -61,7 +61,7 @@ impl<F: Frontend> Services<F> {
         call: &mut Call,
         tally: &Tally,
     ) -> Result<pb::HashResponse, Status> {
-        let pb::HashRequest {} = self.receive_with(call, tally, |_| Needs::Vote).await?;
+        let pb::HashRequest {} = self.receive_with(call, tally, |_| Needs::Voter).await?;
         self.member.permit(&call.caller(), Need::Root).await?;
         let started = Instant::now();
         let hash = self.member.hash().await?;
@@ -80,7 +80,7 @@ impl<F: Frontend> Services<F> {
         call: &mut Call,
         tally: &Tally,
     ) -> Result<pb::HashKvResponse, Status> {
-        let request: pb::HashKvRequest = self.receive_with(call, tally, |_| Needs::Vote).await?;
+        let request: pb::HashKvRequest = self.receive_with(call, tally, |_| Needs::Voter).await?;
         self.member.permit(&call.caller(), Need::Root).await?;
         let started = Instant::now();
         let response = self.member.hash_kv(request.revision).await?;

@@ -1,29 +1,29 @@
-//! The client API over gRPC.
+//! The gRPC client API.
 //!
-//! A request goes through here in etcd's order: size and decoding, refusals that concern any request (`services`),
-//! the quota, the fields ([`validate`]), the member behind [`service::Frontend`]. `docs/reference/grpc-api.md` has the
-//! order and the texts.
+//! A request is processed in etcd's order: size check and decoding, the checks common to all
+//! methods (`services`), the quota, field validation ([`validate`]), and then the member behind
+//! [`service::Frontend`]. `docs/reference/grpc-api.md` lists the order and the error messages.
 //!
-//! The framing is our own and thin (`frame`, `body`): requests are decoded from the transport's buffers without
-//! a copy, lists leave piece by piece, and refusals have grpc-go's words, which clients know. HTTP/2 below it is
-//! crate `http2`.
+//! The framing (`frame`, `body`) is a thin custom layer over the `http2` crate. It decodes requests
+//! from the transport's buffers without copying, sends large lists in chunks, and rejects requests
+//! with the grpc-go messages that clients expect.
 
-mod asleep;
+mod wake_gated;
 mod auth;
 mod body;
 mod call;
 mod cluster;
 mod election;
 mod events;
-mod flight;
+mod in_flight;
 mod frame;
 mod health;
 mod kv;
 mod lease;
 mod lock;
 mod maintenance;
-mod outlet;
-mod pieces;
+mod outbox;
+mod chunks;
 mod range_stream;
 mod recipe;
 pub mod relay;
@@ -33,15 +33,15 @@ mod status;
 mod stream;
 mod tally;
 mod trace;
-mod unfinished;
+mod partial;
 pub mod validate;
 mod watch;
 
 pub use body::ResponseBody;
-pub(crate) use frame::{HEADER as FRAME_HEADER, Local, put_header};
+pub(crate) use frame::{HEADER_BYTES as FRAME_HEADER, LocalMessages, put_header};
 pub use services::{Services, Settings};
 pub(crate) use status::read as read_status;
-pub(crate) use unfinished::Unfinished;
+pub(crate) use partial::PartialRequest;
 
-/// An answer to come, see [`net::Answer`].
-pub type Answer = net::Answer<ResponseBody>;
+/// A pending response; see [`net::ResponseFuture`].
+pub type ResponseFuture = net::ResponseFuture<ResponseBody>;

@@ -1,4 +1,4 @@
-//! RangeStream: a Range in chunks that read one revision.
+//! RangeStream: a Range that is sent in chunks, all read at one revision.
 
 use std::sync::Arc;
 
@@ -10,20 +10,21 @@ use service::Frontend;
 use tonic::Status;
 
 use super::call::Call;
-use super::services::{Sender, Services, only_message};
+use super::services::{ResponseSender, Services, single_message};
 use super::validate;
 
-/// Most keys of the first chunk.
-const FIRST_CHUNK: i64 = 10;
+/// Maximum number of keys in the first chunk.
+const FIRST_CHUNK_KEYS: i64 = 10;
 
 impl<F: Frontend> Services<F> {
-    /// All chunks merged are the answer to the same Range. Only the last one has header, `more` and `count`.
+    /// Streams chunks that merge into the response of the equivalent Range. Only the last chunk has
+    /// the header, `more` and `count`.
     pub(super) async fn range_stream(
         self: Arc<Self>,
         mut call: Call,
-        out: Sender,
+        out: ResponseSender,
     ) -> Result<(), Status> {
-        let request: pb::RangeRequest = only_message(&mut call, &out.tally).await?;
+        let request: pb::RangeRequest = single_message(&mut call, &out.tally).await?;
         validate::range_stream(&request)?;
         let caller = call.caller();
         if request.count_only {
@@ -37,34 +38,34 @@ impl<F: Frontend> Services<F> {
         }
         if request.sort_target() != SortTarget::Key {
             let response = self.member.range(&caller, request).await?;
-            for chunk in parts(response, self.settings.max_request_bytes) {
+            for chunk in split_response(response, self.settings.max_request_bytes) {
                 failpoint::pass_async!(beforeRangeStreamChunk);
                 out.send(&chunk).await;
             }
             return Ok(());
         }
-        let mut reader = Reader::new(request, self.settings.max_request_bytes);
-        while let Some(next) = reader.next_request() {
+        let mut cursor = RangeCursor::new(request, self.settings.max_request_bytes);
+        while let Some(next) = cursor.next_request() {
             if self.stop.is_cancelled() {
                 return Err(Error::Stopped.into());
             }
-            // Before it is read, so that it is read with the rights of afterwards.
+            // The failpoint precedes the read, so the read sees permissions that changed meanwhile.
             failpoint::pass_async!(beforeRangeStreamChunk);
-            let response = reader.accept(self.member.range(&caller, next).await?);
+            let response = cursor.accept(self.member.range(&caller, next).await?);
             let length = out
                 .send(&pb::RangeStreamResponse {
                     range_response: Some(response),
                 })
                 .await;
-            reader.sent(length);
+            cursor.adapt_chunk_size(length);
         }
         Ok(())
     }
 }
 
-/// Divides an answer that is sorted by something else than keys, and so had to be read as a whole. The pairs of a part
-/// have about `size` bytes; only the last one has header, `more` and `count`.
-fn parts(
+/// Splits a response that had to be read whole because it is not sorted by key. Each part has about
+/// `size` bytes of pairs. Only the last part has the header, `more` and `count`.
+fn split_response(
     mut whole: pb::RangeResponse,
     size: usize,
 ) -> impl Iterator<Item = pb::RangeStreamResponse> {
@@ -90,31 +91,31 @@ fn parts(
     })
 }
 
-/// Where a RangeStream stands.
+/// The cursor of a RangeStream.
 #[derive(Debug)]
-struct Reader {
-    /// What to read next, except for the limit.
+struct RangeCursor {
+    /// The next request, except for its limit.
     request: pb::RangeRequest,
-    /// Keys the client still wants; `None` means all there are.
-    wanted: Option<i64>,
-    /// Keys of the next chunk; `None` means all at once.
+    /// Number of keys left under the client's limit; `None` if it set no limit.
+    remaining: Option<i64>,
+    /// Number of keys in the next chunk; `None` reads everything at once.
     chunk: Option<i64>,
-    /// Header of the first chunk: the state the whole answer belongs to.
+    /// The header of the first chunk, which applies to the whole response.
     header: Option<pb::ResponseHeader>,
     sent: i64,
     done: bool,
     max_request_bytes: usize,
 }
 
-impl Reader {
+impl RangeCursor {
     fn new(mut request: pb::RangeRequest, max_request_bytes: usize) -> Self {
-        // Key order is what ranges have anyway.
+        // Ranges are in key order by default.
         request.sort_order = 0;
-        let wanted = (request.limit > 0).then_some(request.limit);
-        let chunk = (request.limit >= 0).then_some(FIRST_CHUNK);
+        let remaining = (request.limit > 0).then_some(request.limit);
+        let chunk = (request.limit >= 0).then_some(FIRST_CHUNK_KEYS);
         Self {
             request,
-            wanted,
+            remaining,
             chunk,
             header: None,
             sent: 0,
@@ -127,10 +128,10 @@ impl Reader {
         if self.done {
             return None;
         }
-        let limit = match (self.chunk, self.wanted) {
+        let limit = match (self.chunk, self.remaining) {
             (None, _) => 0,
             (Some(chunk), None) => chunk,
-            (Some(chunk), Some(wanted)) => chunk.min(wanted),
+            (Some(chunk), Some(remaining)) => chunk.min(remaining),
         };
         Some(pb::RangeRequest {
             limit,
@@ -138,25 +139,25 @@ impl Reader {
         })
     }
 
-    /// Takes note of what was read and makes it the chunk to send.
+    /// Advances the cursor past `response` and returns the chunk to send.
     fn accept(&mut self, mut response: pb::RangeResponse) -> pb::RangeResponse {
         let header = response.header.take();
         if self.header.is_none() {
             if self.request.revision <= 0 {
                 self.request.revision = header.map_or(0, |header| header.revision);
             }
-            // The revision is fixed now, so the cluster need not be asked again.
+            // The revision is now fixed, so later chunks need no read index.
             self.request.serializable = true;
             self.header = header;
         }
         let keys = response.kvs.len() as i64;
-        if let Some(wanted) = &mut self.wanted {
-            *wanted -= keys;
+        if let Some(remaining) = &mut self.remaining {
+            *remaining -= keys;
         }
         let last = response
             .kvs
             .last()
-            .filter(|_| response.more && self.wanted != Some(0));
+            .filter(|_| response.more && self.remaining != Some(0));
         match last {
             Some(last) => {
                 self.request.key = successor(last.key_slice());
@@ -173,8 +174,8 @@ impl Reader {
         response
     }
 
-    /// Chooses the size of the next chunk by the length of this one.
-    fn sent(&mut self, length: usize) {
+    /// Adapts the key count of the next chunk to the byte length of the chunk just sent.
+    fn adapt_chunk_size(&mut self, length: usize) {
         if let Some(chunk) = &mut self.chunk {
             if length < self.max_request_bytes / 2 {
                 *chunk = chunk.saturating_mul(2);
@@ -185,7 +186,7 @@ impl Reader {
     }
 }
 
-/// The key right after this one.
+/// Returns the smallest key that is greater than `key`.
 fn successor(key: &[u8]) -> Bytes {
     let mut next = BytesMut::with_capacity(key.len() + 1);
     next.put_slice(key);

@@ -1,8 +1,9 @@
-//! What locks and elections are made of: a line of keys, each of which lives as long as a lease.
+//! Wait queue of leased keys, shared by the Lock and Election services.
 //!
-//! Whoever wants its turn under a name puts a key below `<name>/`, and it is the turn of the key with the lowest
-//! create revision. The others wait for the one right before them to be deleted. All of it is what a client could do
-//! by itself with transactions and watchers, so the errors are those that a client's program would print.
+//! Each waiter puts a key under `<name>/`. The key with the lowest create revision holds the lock
+//! or the leadership, and every other waiter watches for the deletion of its predecessor. A client
+//! could do the same with transactions and watches, so the errors are those that a client-side
+//! recipe would report.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -21,18 +22,18 @@ use watch::{Body, Filters, StreamConfig, StreamReceiver, WatchItem, WatchSpec};
 use super::services::Services;
 use super::validate;
 
-/// Seconds that a lease has which is granted because the caller brings none. Nobody renews it.
-const LEASE_TTL: i64 = 60;
+/// TTL of the lease that is granted to a caller without one. This lease is never renewed.
+const DEFAULT_LEASE_TTL_SECONDS: i64 = 60;
 
-/// All keys below `<name>/`.
+/// The key range `<name>/`.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(super) struct WaitQueue {
     prefix: Bytes,
     end: Bytes,
 }
 
-impl Line {
-    /// The line of a name; locks and elections share their names.
+impl WaitQueue {
+    /// Returns the queue for `name`. Locks and elections share one namespace.
     pub fn new(name: &[u8]) -> Self {
         Self {
             prefix: [name, b"/"].concat().into(),
@@ -41,7 +42,8 @@ impl Line {
         }
     }
 
-    /// The key of a lease: its id in hexadecimal, without padding, behind a minus if it is negative.
+    /// Returns the key for a lease: the prefix and the unpadded hexadecimal ID, with a minus sign
+    /// if it is negative.
     pub fn key(&self, lease: i64) -> Bytes {
         let sign = if lease < 0 { "-" } else { "" };
         let id = format!("{sign}{:x}", lease.unsigned_abs());
@@ -50,20 +52,20 @@ impl Line {
         key.freeze()
     }
 
-    /// Asks whose turn it is.
+    /// Returns a request for the key at the head of the queue.
     pub fn first(&self) -> pb::RangeRequest {
-        self.one(SortOrder::Ascend)
+        self.range_one(SortOrder::Ascend)
     }
 
-    /// Asks who is right before the key that was created at this revision.
-    fn before(&self, revision: i64) -> pb::RangeRequest {
+    /// Returns a request for the predecessor of the key created at `revision`.
+    fn predecessor(&self, revision: i64) -> pb::RangeRequest {
         pb::RangeRequest {
             max_create_revision: revision - 1,
-            ..self.one(SortOrder::Descend)
+            ..self.range_one(SortOrder::Descend)
         }
     }
 
-    fn one(&self, order: SortOrder) -> pb::RangeRequest {
+    fn range_one(&self, order: SortOrder) -> pb::RangeRequest {
         pb::RangeRequest {
             key: self.prefix.clone(),
             range_end: self.end.clone(),
@@ -74,8 +76,8 @@ impl Line {
         }
     }
 
-    /// A watcher of everything that enters the line.
-    pub fn arrivals(&self, start_revision: i64) -> WatchSpec {
+    /// Returns a watch for all puts in the queue.
+    pub fn watch_puts(&self, start_revision: i64) -> WatchSpec {
         WatchSpec {
             key: self.prefix.clone(),
             end: self.end.clone(),
@@ -89,7 +91,7 @@ impl Line {
     }
 }
 
-/// A request for one key.
+/// Returns a request for one key.
 pub(super) fn get(key: Bytes) -> pb::RangeRequest {
     pb::RangeRequest {
         key,
@@ -97,12 +99,12 @@ pub(super) fn get(key: Bytes) -> pb::RangeRequest {
     }
 }
 
-/// Reads as part of a transaction.
+/// Returns a transaction operation that reads `range`.
 pub(super) fn read(range: pb::RangeRequest) -> pb::RequestOp {
     op(Op::RequestRange(range))
 }
 
-/// Puts a key that ends with a lease.
+/// Returns a transaction operation that puts a key attached to `lease`.
 pub(super) fn put(key: Bytes, value: Bytes, lease: i64) -> pb::RequestOp {
     op(Op::RequestPut(pb::PutRequest {
         key,
@@ -112,7 +114,7 @@ pub(super) fn put(key: Bytes, value: Bytes, lease: i64) -> pb::RequestOp {
     }))
 }
 
-/// Deletes a key.
+/// Returns a transaction operation that deletes a key.
 fn delete(key: Bytes) -> pb::RequestOp {
     op(Op::RequestDeleteRange(pb::DeleteRangeRequest {
         key,
@@ -126,7 +128,8 @@ fn op(request: Op) -> pb::RequestOp {
     }
 }
 
-/// Does one thing if the key has this create revision (0: if there is no such key), and another if not.
+/// Returns a transaction that runs `success` if the key has this create revision (0: the key does
+/// not exist), and `failure` otherwise.
 pub(super) fn if_created(
     key: Bytes,
     revision: i64,
@@ -147,27 +150,27 @@ pub(super) fn if_created(
     }
 }
 
-/// Deletes a key if it still has this create revision.
+/// Returns a transaction that deletes a key if it still has this create revision.
 pub(super) fn release(key: &Bytes, created: i64) -> pb::TxnRequest {
     if_created(key.clone(), created, vec![delete(key.clone())], Vec::new())
 }
 
-/// The pair that the operation at this place of a transaction has read.
-pub(super) fn pair_read(txn: &pb::TxnResponse, place: usize) -> Option<&api::RawKv> {
-    match &txn.responses.get(place)?.response {
+/// Returns the first pair that the transaction's operation at `index` read.
+pub(super) fn pair_read(txn: &pb::TxnResponse, index: usize) -> Option<&api::RawKv> {
+    match &txn.responses.get(index)?.response {
         Some(Outcome::ResponseRange(range)) => range.kvs.first(),
         _ => None,
     }
 }
 
-/// The revision of an answer.
+/// Returns the revision of a response header, or 0 without one.
 pub(super) fn revision(header: Option<&pb::ResponseHeader>) -> i64 {
     header.map_or(0, |header| header.revision)
 }
 
-/// An error as these services tell it: the text as everywhere, but with code `Unknown`. Only that the time is over,
-/// or that this member stops, keeps its code, as clients act on it.
-pub(super) fn raw(error: Error) -> Status {
+/// Converts an error into a status with the usual message but code `Unknown`. Deadline,
+/// cancellation and shutdown errors keep their codes, because clients act on them.
+pub(super) fn recipe_status(error: Error) -> Status {
     match error {
         Error::DeadlineExceeded | Error::ContextCanceled | Error::Stopped => error.into(),
         error => Status::unknown(error.to_string()),
@@ -175,23 +178,23 @@ pub(super) fn raw(error: Error) -> Status {
 }
 
 impl<F: Frontend> Services<F> {
-    /// The lease that a turn is to live with: the caller's, or a new one.
+    /// Returns the caller's lease, or grants a new one if `lease` is 0.
     pub(super) async fn session(&self, caller: &Caller, lease: i64) -> Result<i64, Status> {
         if lease != 0 {
             return Ok(lease);
         }
         let request = pb::LeaseGrantRequest {
-            ttl: LEASE_TTL,
+            ttl: DEFAULT_LEASE_TTL_SECONDS,
             id: 0,
         };
         let granted = async {
             self.member.check_quota(apply::Quota::LEASE_COST)?;
             self.member.lease_grant(caller, request).await
         };
-        Ok(granted.await.map_err(raw)?.id)
+        Ok(granted.await.map_err(recipe_status)?.id)
     }
 
-    /// Runs a transaction, with all checks that a client's one gets.
+    /// Runs a transaction with the same checks as a client's Txn request.
     pub(super) async fn recipe_txn(
         &self,
         caller: &Caller,
@@ -202,10 +205,10 @@ impl<F: Frontend> Services<F> {
             validate::txn(&request, self.settings.max_txn_ops)?;
             self.member.txn(caller, request).await
         };
-        response.await.map_err(raw)
+        response.await.map_err(recipe_status)
     }
 
-    /// Reads.
+    /// Reads a range, retrying after a leader change.
     pub(super) async fn recipe_range(
         &self,
         caller: &Caller,
@@ -216,7 +219,7 @@ impl<F: Frontend> Services<F> {
                 // A failover must not cost a waiter its position.
                 Err(Error::LeaderChanged) => {}
                 response => {
-                    let response = response.map_err(raw)?;
+                    let response = response.map_err(recipe_status)?;
                     self.metrics.mvcc.ranges.inc();
                     return Ok(response);
                 }
@@ -237,24 +240,25 @@ impl<F: Frontend> Services<F> {
         Ok(exists.then_some(own))
     }
 
-    /// Waits until nobody is before the key that was created at this revision.
+    /// Waits until the key created at revision `created` has no predecessor.
     pub(super) async fn wait_for_turn(
         &self,
         caller: &Caller,
-        line: &Line,
+        queue: &WaitQueue,
         created: i64,
     ) -> Result<(), Status> {
         loop {
-            let found = self.recipe_range(caller, line.before(created)).await?;
-            let Some(before) = found.kvs.first() else {
+            let response = self.recipe_range(caller, queue.predecessor(created)).await?;
+            let Some(predecessor) = response.kvs.first() else {
                 return Ok(());
             };
-            let next = revision(found.header.as_ref()) + 1;
-            self.wait_deleted(caller, before.key(), next).await?;
+            let next = revision(response.header.as_ref()) + 1;
+            self.wait_deleted(caller, predecessor.key(), next).await?;
         }
     }
 
-    /// Waits until a key was deleted at this revision or later; may return sooner, so the caller looks again.
+    /// Waits until `key` is deleted at or after `start_revision`. May return early, so the caller
+    /// must check again.
     async fn wait_deleted(
         &self,
         caller: &Caller,
@@ -271,9 +275,9 @@ impl<F: Frontend> Services<F> {
             ..WatchSpec::default()
         };
         let lost = || Status::unknown("lost watcher waiting for delete");
-        let mut changes = self.changes(caller, spec, lost).await?;
+        let mut events = self.open_watch(caller, spec, lost).await?;
         loop {
-            match self.next_change(&mut changes).await?.body {
+            match self.next_watch_item(&mut events).await?.body {
                 Body::Created | Body::Progress => {}
                 Body::Events(_) | Body::Compacted { .. } | Body::Damaged => return Ok(()),
                 Body::Refused { .. } | Body::Canceled => {
@@ -283,57 +287,58 @@ impl<F: Frontend> Services<F> {
         }
     }
 
-    /// Opens a stream with one watcher; `refused` is what a caller is told who may not have it.
-    pub(super) async fn changes(
+    /// Opens a watch stream with one watcher. `denied` builds the error for a caller without
+    /// permission.
+    pub(super) async fn open_watch(
         &self,
         caller: &Caller,
         spec: WatchSpec,
-        refused: impl FnOnce() -> Status,
+        denied: impl FnOnce() -> Status,
     ) -> Result<StreamReceiver, Status> {
         let need = Need::Watch(&spec.key, &spec.end);
         if self.member.permit(caller, need).await.is_err() {
-            return Err(refused());
+            return Err(denied());
         }
         let (control, receiver) = self.member.watch_hub().stream(StreamConfig::default());
-        // The first request of a stream is always taken, unless the hub has ended.
+        // A stream's first request is always accepted, unless the hub has shut down.
         control.create(spec).map_err(|_| Error::Stopped)?;
         Ok(receiver)
     }
 
-    /// What such a stream tells next.
-    pub(super) async fn next_change(
+    /// Returns the next item of a watch stream, or an error at shutdown.
+    pub(super) async fn next_watch_item(
         &self,
-        changes: &mut StreamReceiver,
+        events: &mut StreamReceiver,
     ) -> Result<WatchItem, Status> {
         tokio::select! {
-            item = changes.recv() => item.ok_or_else(|| Error::Stopped.into()),
+            item = events.recv() => item.ok_or_else(|| Error::Stopped.into()),
             () = self.stop.cancelled() => Err(Error::Stopped.into()),
         }
     }
 }
 
-/// Leaves the line for a caller that has gone away or was told an error while it waited.
+/// A drop guard that removes a waiter's key if the call is canceled or fails while it waits.
 ///
-/// Its work runs as a task of its own when this is dropped, since by then there is nobody left who could wait.
-pub(super) struct Leave(Option<Work>);
+/// The cleanup runs in a separate task, because the call's future no longer exists to await it.
+pub(super) struct CleanupGuard(Option<Work>);
 
 type Work = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
 
-impl Leave {
-    /// Does this work when dropped.
+impl CleanupGuard {
+    /// Creates a guard that spawns `work` when dropped.
     pub fn new(work: impl Future<Output = Result<(), Error>> + Send + 'static) -> Self {
         Self(Some(Box::pin(work)))
     }
 
-    /// The caller stays.
-    pub fn never(mut self) {
+    /// Disarms the guard, so that the caller keeps its key.
+    pub fn disarm(mut self) {
         self.0 = None;
     }
 }
 
-impl Drop for Leave {
+impl Drop for CleanupGuard {
     fn drop(&mut self) {
-        // Without a runtime the member has stopped; the key goes with its lease.
+        // Without a runtime the member has stopped. The key is deleted when its lease expires.
         if let (Some(work), Ok(runtime)) = (self.0.take(), tokio::runtime::Handle::try_current()) {
             runtime.spawn(async {
                 if let Err(error) = work.await {
@@ -358,46 +363,46 @@ mod tests {
             (b"n", i64::MIN, b"n/-8000000000000000"),
         ];
         for (name, lease, expected) in cases {
-            assert_eq!(Line::new(name).key(lease), expected);
+            assert_eq!(WaitQueue::new(name).key(lease), expected);
         }
     }
 
     #[test]
-    fn a_line_is_what_has_the_prefix() {
-        let first = Line::new(b"n").first();
+    fn queue_covers_the_name_prefix() {
+        let first = WaitQueue::new(b"n").first();
         assert_eq!(
             (&first.key[..], &first.range_end[..]),
             (&b"n/"[..], &b"n0"[..])
         );
         assert_eq!(first.limit, 1);
-        assert_eq!(Line::new(b"n").before(9).max_create_revision, 8);
+        assert_eq!(WaitQueue::new(b"n").predecessor(9).max_create_revision, 8);
     }
 
     #[test]
-    fn errors_have_their_text_and_no_code() {
-        let status = raw(Error::LeaseNotFound);
+    fn errors_keep_their_message_with_code_unknown() {
+        let status = recipe_status(Error::LeaseNotFound);
         assert_eq!(status.code(), tonic::Code::Unknown);
         assert_eq!(status.message(), "etcdserver: requested lease not found");
         assert_eq!(
-            raw(Error::DeadlineExceeded).code(),
+            recipe_status(Error::DeadlineExceeded).code(),
             tonic::Code::DeadlineExceeded
         );
     }
 
     #[tokio::test]
-    async fn who_is_dropped_leaves_and_who_stays_does_not() {
+    async fn guard_runs_on_drop_unless_disarmed() {
         let (sender, receiver) = tokio::sync::oneshot::channel();
-        drop(Leave::new(async move {
+        drop(CleanupGuard::new(async move {
             let _ = sender.send(());
             Ok(())
         }));
         assert_eq!(receiver.await, Ok(()));
         let (sender, receiver) = tokio::sync::oneshot::channel();
-        Leave::new(async move {
+        CleanupGuard::new(async move {
             let _ = sender.send(());
             Ok(())
         })
-        .never();
+        .disarm();
         assert!(receiver.await.is_err());
     }
 }

@@ -1,7 +1,7 @@
 //! gRPC pass-through, used by the proxy.
 //!
-//! Reading, framing, limits, times, counting and refusals are those of a member's own services; what a call asks and
-//! what it is answered stay bytes.
+//! Framing, limits, timeouts, metrics and rejections are the same as in a member's services.
+//! Request and response messages are not decoded.
 
 mod budget;
 
@@ -17,53 +17,53 @@ use net::Incoming;
 use service::method::{Kind, Method};
 use tonic::{Code, Status};
 
-use super::Answer;
+use super::ResponseFuture;
 use super::body::ResponseBody;
 use super::call::Call;
 use super::frame;
-use super::outlet::Outlet;
-use super::services::{finish, open, within};
+use super::outbox::Outbox;
+use super::services::{finish, open, with_timeout};
 use super::tally::Tally;
 pub use budget::ListBudget;
 
 /// A response of more bytes than this is never queued ahead of another one.
 const LARGE_MESSAGE_BYTES: usize = 64 << 10;
 
-/// Answers calls of the client API.
+/// A handler for undecoded client API calls.
 pub trait Relay: Send + Sync + 'static {
-    /// Answers a unary call.
+    /// Handles a unary call.
     fn unary(
         &self,
-        call: &Asked,
+        call: &CallInfo,
         request: Bytes,
     ) -> impl Future<Output = Result<Bytes, Status>> + Send;
 
-    /// Whether the response to a unary request may contain any number of keys.
+    /// Returns whether the response to a unary request may contain any number of keys.
     fn is_list(&self, method: Method, request: &Bytes) -> bool;
 
-    /// Answers a streaming call; the stream ends with the result.
+    /// Handles a streaming call. The result is the stream's final status.
     fn stream(
         self: Arc<Self>,
-        call: Asked,
+        call: CallInfo,
         requests: Requests,
-        answers: Answers,
+        responses: Responses,
     ) -> impl Future<Output = Result<(), Status>> + Send;
 }
 
-/// What is asked, but for the messages.
+/// The attributes of a call, excluding its messages.
 #[derive(Debug)]
-pub struct Asked {
-    /// The method.
+pub struct CallInfo {
+    /// The method being called.
     pub method: Method,
-    /// The headers as they came, which have the client's metadata.
+    /// The unmodified request headers, which include the client's metadata.
     pub headers: HeaderMap,
-    /// How long the client is going to wait, if it said.
+    /// The client's timeout, if it sent one.
     pub timeout: Option<Duration>,
-    /// From where the call comes.
+    /// The client's address.
     pub remote: Option<SocketAddr>,
 }
 
-/// The messages of a streaming call.
+/// The request messages of a streaming call.
 #[derive(Debug)]
 pub struct Requests {
     messages: frame::Messages,
@@ -71,9 +71,9 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// The next message; `None` after the last one. Cancel-safe.
+    /// Returns the next message, or `None` after the last one. Cancel-safe.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        let Some((message, length)) = self.messages.next_plain().await? else {
+        let Some((message, length)) = self.messages.next_encoded().await? else {
             return Ok(None);
         };
         self.tally.received(length);
@@ -81,20 +81,21 @@ impl Requests {
     }
 }
 
-/// Where the answers of a streaming call go.
+/// The sink for the responses of a streaming call.
 #[derive(Debug)]
-pub struct Answers {
-    outlet: Outlet,
+pub struct Responses {
+    outbox: Outbox,
     tally: Arc<Tally>,
 }
 
-impl Answers {
-    /// Sends a message; waits while the client cannot take more.
+impl Responses {
+    /// Sends a message, waiting while the client applies backpressure.
     pub async fn send(&self, message: &[u8]) {
-        self.outlet.send(framed(message)).await;
+        self.outbox.send(framed(message)).await;
         self.tally.sent(message.len());
         if message.len() > LARGE_MESSAGE_BYTES {
-            // The outlet counts messages, not bytes. A stream that yields is polled again only after the outlet is empty.
+            // The outbox counts messages, not bytes. A stream that yields is polled again only
+            // after the outbox is empty.
             tokio::task::yield_now().await;
         }
     }
@@ -102,14 +103,14 @@ impl Answers {
 
 /// Serves a [`Relay`].
 #[derive(Debug)]
-pub struct Relayed<R> {
+pub struct RelayServer<R> {
     relay: Arc<R>,
     metrics: Arc<Metrics>,
     max_receive_bytes: usize,
 }
 
-impl<R: Relay> Relayed<R> {
-    /// Receives messages of up to so many bytes.
+impl<R: Relay> RelayServer<R> {
+    /// Creates a server that accepts request messages of at most `max_receive_bytes`.
     pub fn new(relay: Arc<R>, metrics: Arc<Metrics>, max_receive_bytes: usize) -> Arc<Self> {
         Arc::new(Self {
             relay,
@@ -124,69 +125,69 @@ impl<R: Relay> Relayed<R> {
         request: Request<Incoming>,
         remote: Option<SocketAddr>,
         budget: Arc<ListBudget>,
-    ) -> Answer {
+    ) -> ResponseFuture {
         match open(request, self.max_receive_bytes) {
             Ok(call) => Box::pin(async move {
                 let tally = Tally::start(Arc::clone(&self.metrics), call.method);
-                let (asked, messages) = split(*call, remote);
-                if asked.method.info().kind == Kind::Unary {
-                    self.unary(asked, messages, &tally, &budget).await
+                let (info, messages) = split(*call, remote);
+                if info.method.info().kind == Kind::Unary {
+                    self.unary(info, messages, &tally, &budget).await
                 } else {
-                    self.stream(asked, messages, tally)
+                    self.stream(info, messages, tally)
                 }
             }),
-            Err(refusal) => Box::pin(std::future::ready(*refusal)),
+            Err(rejection) => Box::pin(std::future::ready(*rejection)),
         }
     }
 
     async fn unary(
         &self,
-        asked: Asked,
+        info: CallInfo,
         mut messages: frame::Messages,
         tally: &Tally,
         budget: &Arc<ListBudget>,
     ) -> http::Response<ResponseBody> {
         let work = async {
-            let Some((request, length)) = messages.next_plain().await? else {
+            let Some((request, length)) = messages.next_encoded().await? else {
                 return Err(Status::new(Code::Internal, "unexpected EOF"));
             };
             tally.received(length);
-            let is_list = self.relay.is_list(asked.method, &request);
+            let is_list = self.relay.is_list(info.method, &request);
             let _permit = if is_list { budget.admit().await } else { None };
-            let answer = self.relay.unary(&asked, request).await?;
-            frame::check_sendable(answer.len())?;
-            tally.sent(answer.len());
-            let message = framed(&answer);
+            let response = self.relay.unary(&info, request).await?;
+            frame::check_sendable(response.len())?;
+            tally.sent(response.len());
+            let message = framed(&response);
             Ok(ResponseBody::message(if is_list {
                 budget.charge(message)
             } else {
                 message
             }))
         };
-        finish(within(asked.timeout, work).await, tally)
+        finish(with_timeout(info.timeout, work).await, tally)
     }
 
     fn stream(
         &self,
-        asked: Asked,
+        info: CallInfo,
         messages: frame::Messages,
         tally: Tally,
     ) -> http::Response<ResponseBody> {
         let tally = Arc::new(tally);
         let relay = Arc::clone(&self.relay);
-        let timeout = asked.timeout;
+        let timeout = info.timeout;
         let requests = Requests {
             messages,
             tally: Arc::clone(&tally),
         };
-        let body = ResponseBody::stream(|outlet| {
-            let answers = Answers {
-                outlet,
+        let body = ResponseBody::stream(|outbox| {
+            let responses = Responses {
+                outbox,
                 tally: Arc::clone(&tally),
             };
-            let work = Box::pin(relay.stream(asked, requests, answers));
+            let work = Box::pin(relay.stream(info, requests, responses));
             async move {
-                let result = within(timeout, work).await;
+                let result = with_timeout(timeout, work).await;
                 tally.end(result.as_ref().err());
                 result
             }
@@ -195,20 +196,20 @@ impl<R: Relay> Relayed<R> {
     }
 }
 
-fn split(call: Call, remote: Option<SocketAddr>) -> (Asked, frame::Messages) {
+fn split(call: Call, remote: Option<SocketAddr>) -> (CallInfo, frame::Messages) {
     let (method, timeout) = (call.method, call.timeout);
     let (headers, messages) = call.into_parts();
-    let asked = Asked {
+    let info = CallInfo {
         method,
         headers,
         timeout,
         remote,
     };
-    (asked, messages)
+    (info, messages)
 }
 
 fn framed(message: &[u8]) -> Bytes {
-    let mut buffer = BytesMut::with_capacity(frame::HEADER + message.len());
+    let mut buffer = BytesMut::with_capacity(frame::HEADER_BYTES + message.len());
     frame::put_header(&mut buffer, message.len());
     buffer.extend_from_slice(message);
     buffer.freeze()

@@ -1,4 +1,4 @@
-//! From a request to the method it names, and what all methods have in common.
+//! gRPC method dispatch, and the checks common to all methods.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -11,62 +11,62 @@ use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method as HttpMethod, Request, Response, StatusCode, header};
 use metrics::Metrics;
-use net::{Incoming, Prepared, VARYING};
+use net::{Incoming, Prepared, VARYING_HEADER};
 use prost::Message;
 use service::Frontend;
 use service::method::{self, Method};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
-use super::Answer;
+use super::ResponseFuture;
 use super::body::ResponseBody;
-use super::call::{self, Call, Head};
-use super::frame::{self, Encoding, Local, Messages};
-use super::outlet::Outlet;
-use super::pieces::Budget;
-use super::stream::Opened;
+use super::call::{self, Call, CallHead};
+use super::frame::{self, Encoding, LocalMessages, Messages};
+use super::outbox::Outbox;
+use super::chunks::SendBudget;
+use super::stream::OpenStream;
 use super::tally::Tally;
 use super::{status, trace};
 
-/// What the services need to know beside the member.
+/// Configuration of the gRPC services.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// `--max-request-bytes`.
     pub max_request_bytes: usize,
     /// `--max-txn-ops`.
     pub max_txn_ops: usize,
-    /// Election timeout: how often streams that need a leader look for one.
+    /// The election timeout. Streams that require a leader check for one at this interval.
     pub election_timeout: Duration,
     /// `--watch-progress-notify-interval`.
     pub watch_progress_interval: Duration,
     /// `--warning-unary-request-duration`: a call that takes longer is logged.
     pub warning_unary_duration: Duration,
-    /// Traces calls (`--enable-distributed-tracing`).
+    /// The tracer for calls (`--enable-distributed-tracing`).
     pub tracer: Option<Arc<otlp::Tracer>>,
 }
 
 impl Settings {
-    /// Longest message that is received: room for what goes around the largest proposal.
+    /// Returns the maximum size of a request message: the largest proposal plus gRPC overhead.
     pub const fn max_receive_bytes(&self) -> usize {
         self.max_request_bytes + 512 * 1024
     }
 }
 
-/// All services of a member.
+/// All gRPC services of a member.
 #[derive(Debug)]
 pub struct Services<F> {
     pub(super) member: Arc<F>,
     pub(super) settings: Settings,
     pub(super) metrics: Arc<Metrics>,
-    /// Set when the member stops; streams end then.
+    /// Canceled at shutdown, which terminates all streams.
     pub(super) stop: CancellationToken,
-    pub(super) lists: Budget,
-    /// The beginning of each answer.
+    pub(super) lists: SendBudget,
+    /// Encoder for response headers.
     pub(super) headers: Headers,
 }
 
 impl<F: Frontend> Services<F> {
-    /// Services for `member`. Streams end when `stop` is cancelled.
+    /// Creates the services for `member`. Streams terminate when `stop` is canceled.
     pub fn new(
         member: Arc<F>,
         settings: Settings,
@@ -79,64 +79,65 @@ impl<F: Frontend> Services<F> {
             settings,
             metrics,
             stop,
-            lists: Budget::default(),
+            lists: SendBudget::default(),
         })
     }
 
-    /// Answers a request.
-    pub fn call(self: Arc<Self>, request: Request<Incoming>, remote: Option<SocketAddr>) -> Answer {
+    /// Handles a request.
+    pub fn call(self: Arc<Self>, request: Request<Incoming>, remote: Option<SocketAddr>) -> ResponseFuture {
         match open(request, self.settings.max_receive_bytes()) {
             Ok(mut call) => {
                 call.remote = remote;
-                Box::pin(self.answer(call))
+                Box::pin(self.dispatch(call))
             }
-            Err(refusal) => Box::pin(std::future::ready(*refusal)),
+            Err(rejection) => Box::pin(std::future::ready(*rejection)),
         }
     }
 
-    /// Reads the headers of a call for all that have the same. What is no call comes back.
+    /// Parses request headers once for all calls that repeat them. Returns the headers as `Err` if
+    /// they are not a valid gRPC call.
     pub fn prepare(
         self: Arc<Self>,
         headers: Request<()>,
         remote: Option<SocketAddr>,
     ) -> Result<Arc<dyn Prepared<ResponseBody>>, Box<Request<()>>> {
         let (parts, ()) = headers.into_parts();
-        let Ok((method, encoding)) = recognise(&parts) else {
+        let Ok((method, encoding)) = identify_method(&parts) else {
             return Err(Box::new(Request::from_parts(parts, ())));
         };
-        Ok(Arc::new(Calls {
-            head: Arc::new(Head::new(method, encoding, parts)),
+        Ok(Arc::new(PreparedCalls {
+            head: Arc::new(CallHead::new(method, encoding, parts)),
             services: self,
             remote,
         }))
     }
 
-    /// Answers a call that did not come over gRPC as if it had: same checks, same limits, same counting. `headers`
-    /// are the metadata.
+    /// Handles an in-process call with the same checks, limits and metrics as a gRPC call.
+    /// `headers` is the metadata.
     pub(crate) async fn call_local(
         self: Arc<Self>,
         method: Method,
         headers: HeaderMap,
         timeout: Option<Duration>,
-        messages: Local,
+        messages: LocalMessages,
     ) -> Response<ResponseBody> {
         let messages = Messages::local(messages, self.settings.max_receive_bytes());
         let call = Call::local(method, headers, timeout, messages);
-        self.answer(Box::new(call)).await
+        self.dispatch(Box::new(call)).await
     }
 
-    /// Whose services these are.
+    /// Returns the member.
     pub(crate) fn member(&self) -> &F {
         &self.member
     }
 
-    /// Longest message that is received.
+    /// Returns the maximum size of a request message.
     pub(crate) fn max_receive_bytes(&self) -> usize {
         self.settings.max_receive_bytes()
     }
 
-    async fn answer(self: Arc<Self>, call: Box<Call>) -> Response<ResponseBody> {
-        // The methods that carry the load are part of this future; the others would only make it bigger.
+    async fn dispatch(self: Arc<Self>, call: Box<Call>) -> Response<ResponseBody> {
+        // Only the hot methods are inlined into this future. The others are boxed to keep it small.
         match call.method {
             Method::Range => self.range(call).await,
             Method::Put => {
@@ -147,13 +148,13 @@ impl<F: Frontend> Services<F> {
                 self.unary(call, async |call, tally| self.txn(call, tally).await)
                     .await
             }
-            Method::Watch => self.watching(call),
-            Method::LeaseKeepAlive => self.renewing(call),
-            _ => Box::pin(self.rare(call)).await,
+            Method::Watch => self.watch_stream(call),
+            Method::LeaseKeepAlive => self.keep_alive_stream(call),
+            _ => Box::pin(self.dispatch_cold(call)).await,
         }
     }
 
-    async fn rare(self: Arc<Self>, call: Box<Call>) -> Response<ResponseBody> {
+    async fn dispatch_cold(self: Arc<Self>, call: Box<Call>) -> Response<ResponseBody> {
         macro_rules! unary {
             ($method:ident) => {
                 self.unary(call, async |call, tally| self.$method(call, tally).await)
@@ -208,15 +209,16 @@ impl<F: Frontend> Services<F> {
             Method::HealthCheck => unary!(health_check),
             Method::HealthList => unary!(health_list),
             Method::RangeStream => self.streaming(call, Self::range_stream),
-            Method::Watch => self.watching(call),
-            Method::LeaseKeepAlive => self.renewing(call),
+            Method::Watch => self.watch_stream(call),
+            Method::LeaseKeepAlive => self.keep_alive_stream(call),
             Method::Snapshot => self.streaming(call, Self::snapshot),
             Method::Observe => self.streaming(call, Self::observe),
             Method::HealthWatch => self.streaming(call, Self::health_watch),
         }
     }
 
-    /// Runs a unary method: within the client's time, counted, its answer encoded at once.
+    /// Runs a unary method under the client's timeout, records its metrics and encodes its response
+    /// in one buffer.
     pub(super) async fn unary<M: Message>(
         &self,
         mut call: Box<Call>,
@@ -225,31 +227,31 @@ impl<F: Frontend> Services<F> {
         let tally = self.begin(&call);
         let result = match call.timeout {
             None => work(&mut call, &tally).await,
-            timeout => Box::pin(within(timeout, work(&mut call, &tally))).await,
+            timeout => Box::pin(with_timeout(timeout, work(&mut call, &tally))).await,
         };
         let finished = Instant::now();
         let result = result.and_then(|message| {
             frame::check_sendable(message.encoded_len())?;
             let encoded = frame::encode(&message);
-            tally.sent(encoded.len() - frame::HEADER);
+            tally.sent(encoded.len() - frame::HEADER_BYTES);
             Ok(ResponseBody::message(encoded))
         });
-        self.note_slow(&call, &tally, finished);
+        self.log_if_slow(&call, &tally, finished);
         finish(result, &tally)
     }
 
-    /// A Range is unary, but its answer may be big.
+    /// Runs a Range, a unary method whose response may be sent in chunks.
     async fn range(&self, mut call: Box<Call>) -> Response<ResponseBody> {
         let tally = self.begin(&call);
         let result = match call.timeout {
             None => self.range_body(&mut call, &tally).await,
-            timeout => Box::pin(within(timeout, self.range_body(&mut call, &tally))).await,
+            timeout => Box::pin(with_timeout(timeout, self.range_body(&mut call, &tally))).await,
         };
-        self.note_slow(&call, &tally, Instant::now());
+        self.log_if_slow(&call, &tally, Instant::now());
         finish(result, &tally)
     }
 
-    /// Counts a call, and traces it if that is wanted.
+    /// Records the start of a call, and traces it if tracing is enabled.
     fn begin(&self, call: &Call) -> Tally {
         let tally = Tally::start(Arc::clone(&self.metrics), call.method);
         match &self.settings.tracer {
@@ -258,8 +260,8 @@ impl<F: Frontend> Services<F> {
         }
     }
 
-    /// Logs a unary call that took too long; at level debug, all of them.
-    fn note_slow(&self, call: &Call, tally: &Tally, finished: Instant) {
+    /// Logs a slow unary call. At debug level, logs every unary call.
+    fn log_if_slow(&self, call: &Call, tally: &Tally, finished: Instant) {
         let took = finished.duration_since(tally.started());
         let slow = took > self.settings.warning_unary_duration;
         let level = if slow {
@@ -275,44 +277,44 @@ impl<F: Frontend> Services<F> {
             finished,
             remote: call.remote,
             request: &call.request,
-            response: tally.answer(),
+            response: tally.response_stats(),
         };
         slowlog::request_stats(&self.metrics, &call, level);
     }
 
-    /// Starts a streaming method; the answer's body does its work.
+    /// Starts a streaming method. Its work runs inside the response body.
     fn streaming<W>(
         self: Arc<Self>,
         call: Box<Call>,
-        work: impl FnOnce(Arc<Self>, Call, Sender) -> W,
+        work: impl FnOnce(Arc<Self>, Call, ResponseSender) -> W,
     ) -> Response<ResponseBody>
     where
         W: Future<Output = Result<(), Status>> + Send + 'static,
     {
         match self.open_stream(&call) {
             Ok(opened) => Response::new(opened.body(*call, work)),
-            Err(refusal) => *refusal,
+            Err(rejection) => *rejection,
         }
     }
 
-    /// Counts a streaming call and checks what can be checked before its first message.
+    /// Records the start of a streaming call and runs the checks that need no request message.
     pub(super) fn open_stream(
         self: Arc<Self>,
         call: &Call,
-    ) -> Result<Opened<F>, Box<Response<ResponseBody>>> {
+    ) -> Result<OpenStream<F>, Box<Response<ResponseBody>>> {
         let tally = Arc::new(self.begin(call));
         let needs = match call.method {
             Method::HealthWatch => Needs::Nothing,
-            Method::Snapshot => Needs::Data,
+            Method::Snapshot => Needs::LocalData,
             _ => Needs::Cluster,
         };
         match self.admit(call, needs, "stream") {
-            Ok(()) => Ok(Opened::new(self, call, needs, tally)),
+            Ok(()) => Ok(OpenStream::new(self, call, needs, tally)),
             Err(status) => Err(Box::new(finish(Err(status), &tally))),
         }
     }
 
-    /// The request of a unary call or a stream of answers, after the checks that concern any request.
+    /// Reads the request of a unary or server-streaming call and runs the common checks.
     pub(super) async fn receive<M: Message + Default + 'static>(
         &self,
         call: &mut Call,
@@ -321,33 +323,33 @@ impl<F: Frontend> Services<F> {
         self.receive_with(call, tally, |_| Needs::Cluster).await
     }
 
-    /// As [`Self::receive`]; `needs` says what it takes to answer this very request.
+    /// Like [`Self::receive`], but `needs` derives the requirements from the request.
     pub(super) async fn receive_with<M: Message + Default + 'static>(
         &self,
         call: &mut Call,
         tally: &Tally,
         needs: impl FnOnce(&M) -> Needs,
     ) -> Result<M, Status> {
-        let request = only_message(call, tally).await?;
+        let request = single_message(call, tally).await?;
         let needs = needs(&request);
         self.admit(call, needs, "unary")?;
-        self.settle(needs).await?;
+        self.wait_until_ready(needs).await?;
         Ok(request)
     }
 
-    /// Waits until the member can answer.
-    pub(super) async fn settle(&self, needs: Needs) -> Result<(), Status> {
-        let alone = needs != Needs::Cluster;
-        if needs != Needs::Nothing && !self.member.is_settled(alone) {
-            // Rare, and not to make every call bigger.
+    /// Waits until the member can serve a request with these requirements.
+    pub(super) async fn wait_until_ready(&self, needs: Needs) -> Result<(), Status> {
+        let local_only = needs != Needs::Cluster;
+        if needs != Needs::Nothing && !self.member.is_settled(local_only) {
+            // This path is rare. Boxing keeps the future of every call small.
             Box::pin(self.member.settled()).await?;
         }
         Ok(())
     }
 
-    /// Refuses what no method would answer now.
+    /// Applies the learner, client version and leader checks that are common to all methods.
     fn admit(&self, call: &Call, needs: Needs, kind: &'static str) -> Result<(), Status> {
-        if matches!(needs, Needs::Vote | Needs::Cluster) && self.member.is_learner() {
+        if matches!(needs, Needs::Voter | Needs::Cluster) && self.member.is_learner() {
             return Err(Error::NotSupportedForLearner.into());
         }
         self.metrics
@@ -360,63 +362,63 @@ impl<F: Frontend> Services<F> {
     }
 }
 
-/// Calls with the same headers.
-struct Calls<F> {
+/// Starts the calls that share one set of parsed headers.
+struct PreparedCalls<F> {
     services: Arc<Services<F>>,
-    head: Arc<Head>,
+    head: Arc<CallHead>,
     remote: Option<SocketAddr>,
 }
 
-impl<F: Frontend> Prepared<ResponseBody> for Calls<F> {
-    fn call(&self, timeout: Option<HeaderValue>, body: Incoming) -> Answer {
+impl<F: Frontend> Prepared<ResponseBody> for PreparedCalls<F> {
+    fn call(&self, timeout: Option<HeaderValue>, body: Incoming) -> ResponseFuture {
         let (head, max) = (Arc::clone(&self.head), self.services.max_receive_bytes());
         match begin(head, timeout.as_ref(), body, max) {
             Ok(mut call) => {
                 call.remote = self.remote;
-                Box::pin(Arc::clone(&self.services).answer(call))
+                Box::pin(Arc::clone(&self.services).dispatch(call))
             }
-            Err(refusal) => Box::pin(std::future::ready(*refusal)),
+            Err(rejection) => Box::pin(std::future::ready(*rejection)),
         }
     }
 }
 
-/// What it takes to answer a request.
+/// What a request requires of the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Needs {
-    /// Any member does at any time.
+    /// Any member can respond at any time.
     Nothing,
-    /// The data of a member, whatever their age.
-    Data,
-    /// The same, but learners refuse it, as etcd's do.
-    Vote,
-    /// A member that takes part in its cluster.
+    /// The member's local data, however stale.
+    LocalData,
+    /// The local data of a voting member. Learners reject the request, as in etcd.
+    Voter,
+    /// A voting member that is participating in its cluster.
     Cluster,
 }
 
-/// Where a streaming method puts its messages.
+/// The sink for the responses of a streaming method.
 #[derive(Debug)]
-pub(super) struct Sender {
-    pub(super) outlet: Outlet,
+pub(super) struct ResponseSender {
+    pub(super) outbox: Outbox,
     pub(super) tally: Arc<Tally>,
 }
 
-impl Sender {
-    /// Sends a message; waits while the client cannot take more. Returns its length.
+impl ResponseSender {
+    /// Sends a message and returns its length. Waits while the client applies backpressure.
     pub async fn send(&self, message: &impl Message) -> usize {
         self.send_encoded(frame::encode(message)).await
     }
 
-    /// The same for a message that has its header.
+    /// Like [`Self::send`], for a message that is already framed.
     pub async fn send_encoded(&self, encoded: Bytes) -> usize {
-        let length = encoded.len() - frame::HEADER;
-        self.outlet.send(encoded).await;
+        let length = encoded.len() - frame::HEADER_BYTES;
+        self.outbox.send(encoded).await;
         self.tally.sent(length);
         length
     }
 }
 
-/// The one request of a call that takes one.
-pub(super) async fn only_message<M: Message + Default + 'static>(
+/// Reads the single request message of a unary or server-streaming call.
+pub(super) async fn single_message<M: Message + Default + 'static>(
     call: &mut Call,
     tally: &Tally,
 ) -> Result<M, Status> {
@@ -428,31 +430,31 @@ pub(super) async fn only_message<M: Message + Default + 'static>(
     Ok(request)
 }
 
-/// Reads the head of a request; refuses what is not a call of one of our methods.
+/// Parses the request headers. Rejects anything that is not a call of a known method.
 pub(super) fn open(
     request: Request<Incoming>,
     max: usize,
 ) -> Result<Box<Call>, Box<Response<ResponseBody>>> {
     let (parts, body) = request.into_parts();
-    let (method, encoding) = recognise(&parts)?;
-    let timeout = parts.headers.get(VARYING).cloned();
-    let head = Arc::new(Head::new(method, encoding, parts));
+    let (method, encoding) = identify_method(&parts)?;
+    let timeout = parts.headers.get(VARYING_HEADER).cloned();
+    let head = Arc::new(CallHead::new(method, encoding, parts));
     begin(head, timeout.as_ref(), body, max)
 }
 
-/// Begins a call whose headers were read.
+/// Starts a call whose headers have been parsed.
 fn begin(
-    head: Arc<Head>,
+    head: Arc<CallHead>,
     timeout: Option<&HeaderValue>,
     body: Incoming,
     max: usize,
 ) -> Result<Box<Call>, Box<Response<ResponseBody>>> {
     let call = Call::new(head, timeout, body, max);
-    call.map(Box::new).map_err(|status| unreadable(&status))
+    call.map(Box::new).map_err(|status| reject_headers(&status))
 }
 
-/// Finds out what is called and how its messages are compressed.
-fn recognise(parts: &Parts) -> Result<(Method, Encoding), Box<Response<ResponseBody>>> {
+/// Determines the method and the compression of a call.
+fn identify_method(parts: &Parts) -> Result<(Method, Encoding), Box<Response<ResponseBody>>> {
     let content_type = parts
         .headers
         .get(header::CONTENT_TYPE)
@@ -463,19 +465,19 @@ fn recognise(parts: &Parts) -> Result<(Method, Encoding), Box<Response<ResponseB
             Code::InvalidArgument,
             format!("invalid gRPC request content-type {name}"),
         );
-        return Err(refuse(&status, StatusCode::UNSUPPORTED_MEDIA_TYPE));
+        return Err(status_response(&status, StatusCode::UNSUPPORTED_MEDIA_TYPE));
     }
     if parts.method != HttpMethod::POST {
         let text = format!(
             "Received a HEADERS frame with :method {} which should be POST",
             gotext::quote(parts.method.as_str())
         );
-        return Err(refuse(
+        return Err(status_response(
             &Status::new(Code::Internal, text),
             StatusCode::METHOD_NOT_ALLOWED,
         ));
     }
-    // gRPC knows no queries.
+    // A query string is part of the method name: gRPC does not split it off.
     let path = match parts.extensions.get::<http2::Target>() {
         Some(target) => String::from_utf8_lossy(&target.0),
         None => parts
@@ -486,19 +488,19 @@ fn recognise(parts: &Parts) -> Result<(Method, Encoding), Box<Response<ResponseB
     };
     let Some(method) = Method::of(&path) else {
         let status = Status::new(Code::Unimplemented, method::unknown(&path));
-        return Err(refuse(&status, StatusCode::OK));
+        return Err(status_response(&status, StatusCode::OK));
     };
-    let encoding = call::encoding(&parts.headers).map_err(|status| unreadable(&status))?;
+    let encoding = call::encoding(&parts.headers).map_err(|status| reject_headers(&status))?;
     Ok((method, encoding))
 }
 
-/// The refusal of headers that cannot be read; as by etcd's gRPC library, some are HTTP's own kind of error.
-fn unreadable(status: &Status) -> Box<Response<ResponseBody>> {
+/// Builds the rejection of malformed headers. As in grpc-go, some also get an HTTP error status.
+fn reject_headers(status: &Status) -> Box<Response<ResponseBody>> {
     let http = match status.code() {
         Code::Internal => StatusCode::BAD_REQUEST,
         _ => StatusCode::OK,
     };
-    refuse(status, http)
+    status_response(status, http)
 }
 
 fn is_grpc(content_type: &[u8]) -> bool {
@@ -508,8 +510,8 @@ fn is_grpc(content_type: &[u8]) -> bool {
     }
 }
 
-/// Gives up when the client's time is over. The result is several times as big as `work`.
-pub(super) async fn within<T>(
+/// Runs `work` under the client's timeout. The returned future is several times the size of `work`.
+pub(super) async fn with_timeout<T>(
     timeout: Option<Duration>,
     work: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
@@ -533,18 +535,18 @@ pub(super) fn finish(
         }
         Err(status) => {
             tally.end(Some(&status));
-            *refuse(&status, StatusCode::OK)
+            *status_response(&status, StatusCode::OK)
         }
     }
 }
 
-const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
+const GRPC_CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
 
-/// An answer without messages.
-pub(super) fn refuse(result: &Status, http: StatusCode) -> Box<Response<ResponseBody>> {
+/// Builds a Trailers-Only response, which carries a status and no messages.
+pub(super) fn status_response(result: &Status, http: StatusCode) -> Box<Response<ResponseBody>> {
     let mut response = Response::new(ResponseBody::default());
     *response.status_mut() = http;
-    response.headers_mut().insert(header::CONTENT_TYPE, GRPC);
+    response.headers_mut().insert(header::CONTENT_TYPE, GRPC_CONTENT_TYPE);
     status::write(result, response.headers_mut());
     Box::new(response)
 }

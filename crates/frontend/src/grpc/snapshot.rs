@@ -1,6 +1,7 @@
-//! A copy of the database for a client: chunks, then the SHA-256 of them all.
+//! The Snapshot RPC: streams a copy of the database, followed by its SHA-256.
 //!
-//! Threads of its own read and check it, so that the frontend, which has other clients, only sends.
+//! Dedicated threads read and verify the database, so that the frontend thread, which serves other
+//! clients too, only sends.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,31 +19,32 @@ use tonic::{Code, Status};
 
 use super::call::Call;
 use super::frame;
-use super::services::{Sender, Services, only_message};
+use super::services::{ResponseSender, Services, single_message};
 
-/// Most bytes of the database in one message, as etcd cuts it.
-const CHUNK: usize = 32 * 1024;
-/// Where blobs begin. Some processors take five times as long to copy a page to a place that lies a few bytes further
-/// into its own.
-const ALIGNMENT: usize = 64;
-/// Messages that wait for a slow client; the thread stops until there is room.
-const QUEUE: usize = 16;
+/// Maximum number of database bytes per message, as in etcd.
+const CHUNK_BYTES: usize = 32 * 1024;
+/// Alignment of a blob in its buffer. Some CPUs copy five times slower if the destination's page
+/// offset is a few bytes greater than the source's.
+const BLOB_ALIGNMENT: usize = 64;
+/// Maximum number of messages queued for a slow client. The reading thread blocks while the queue
+/// is full.
+const MAX_QUEUED_MESSAGES: usize = 16;
 
-/// Fields of `SnapshotResponse`.
-const REMAINING: u32 = 2;
-const BLOB: u32 = 3;
-const VERSION: u32 = 4;
+/// Field numbers of `SnapshotResponse`.
+const REMAINING_FIELD: u32 = 2;
+const BLOB_FIELD: u32 = 3;
+const VERSION_FIELD: u32 = 4;
 
 type Messages = mpsc::Sender<Result<Bytes, Status>>;
 
 impl<F: Frontend> Services<F> {
-    /// What a client saves is the image with its digest behind it.
+    /// Streams the database image and then its digest. The client saves both in one file.
     pub(super) async fn snapshot(
         self: Arc<Self>,
         mut call: Call,
-        out: Sender,
+        out: ResponseSender,
     ) -> Result<(), Status> {
-        let pb::SnapshotRequest {} = only_message(&mut call, &out.tally).await?;
+        let pb::SnapshotRequest {} = single_message(&mut call, &out.tally).await?;
         self.member.permit(&call.caller(), Need::Root).await?;
         let started = Instant::now();
         let deadline = call.deadline(out.tally.started());
@@ -55,10 +57,10 @@ impl<F: Frontend> Services<F> {
             "storage-version" = version,
             "sending database snapshot to client"
         );
-        let (messages, mut encoded) = mpsc::channel(QUEUE);
+        let (messages, mut encoded) = mpsc::channel(MAX_QUEUED_MESSAGES);
         thread("snapshot")
             .spawn(move || encode(&snapshot, &messages))
-            .map_err(|error| not_started(&error))?;
+            .map_err(|error| spawn_error(&error))?;
         while let Some(message) = encoded.recv().await {
             out.send_encoded(message?).await;
         }
@@ -81,12 +83,12 @@ fn thread(name: &str) -> thread::Builder {
     thread::Builder::new().name(name.into())
 }
 
-/// A machine may have no thread left.
-fn not_started(error: &std::io::Error) -> Status {
+/// Converts a failure to spawn a thread into a status.
+fn spawn_error(error: &std::io::Error) -> Status {
     Status::new(Code::Internal, error.to_string())
 }
 
-/// Gives all messages to `out`, or as many as somebody takes.
+/// Sends all messages to `out`, stopping early if the receiver is dropped.
 fn encode(snapshot: &Snapshot, out: &Messages) {
     let is_wanted = AtomicBool::new(true);
     let digest = thread::scope(|scope| {
@@ -96,11 +98,12 @@ fn encode(snapshot: &Snapshot, out: &Messages) {
         };
         let checking = thread("snapshot-check")
             .spawn_scoped(scope, check)
-            .map_err(|error| not_started(&error))?;
+            .map_err(|error| spawn_error(&error))?;
         let copied = copy(snapshot, out);
         is_wanted.store(copied.is_ok(), Ordering::Relaxed);
         let digest = copied?;
-        // The client must not take damaged records for a backup.
+        // Withhold the digest if a record is corrupt, so that the client does not accept the
+        // backup.
         let checked = checking.join();
         checked.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
         Ok(digest)
@@ -116,33 +119,34 @@ fn encode(snapshot: &Snapshot, out: &Messages) {
             Ok(())
         })
     });
-    // A client that has gone needs none.
+    // Sending fails only if the client has disconnected.
     let _ = out.blocking_send(last);
 }
 
-/// Gives the image to the client; its SHA-256. Each chunk is hashed while the processor still has it at hand.
+/// Sends the image and returns its SHA-256. Each chunk is hashed while it is still in the CPU
+/// cache.
 fn copy(snapshot: &Snapshot, out: &Messages) -> Result<[u8; 32], Status> {
-    let gone = |_| Status::new(Code::Cancelled, "the client has gone");
+    let disconnected = |_| Status::new(Code::Cancelled, "the client disconnected");
     let mut digest = Sha256::new();
-    for offset in (0..snapshot.length).step_by(CHUNK) {
+    for offset in (0..snapshot.length).step_by(CHUNK_BYTES) {
         let left = snapshot.length - offset;
-        let length = left.min(CHUNK as u64);
+        let length = left.min(CHUNK_BYTES as u64);
         let fill = |blob: &mut [u8]| {
             read(snapshot, offset, blob)?;
             digest.update(blob);
             Ok(())
         };
         let message = message(left - length, length as usize, &snapshot.version, fill)?;
-        out.blocking_send(Ok(message)).map_err(gone)?;
+        out.blocking_send(Ok(message)).map_err(disconnected)?;
     }
     Ok(digest.finalize().into())
 }
 
-/// Fills `blob` with the bytes from `offset` on.
+/// Fills `blob` with the image's bytes at `offset`.
 fn read(snapshot: &Snapshot, mut offset: u64, mut blob: &mut [u8]) -> Result<(), Status> {
     while !blob.is_empty() {
         match snapshot.image.read_at(offset, blob) {
-            // The image was cut short, so the client must not take it for a backup.
+            // The image is truncated, so the client must not accept it as a backup.
             Ok(0) => {
                 let text = "the snapshot does not have the announced length";
                 return Err(Status::new(Code::Internal, text));
@@ -162,7 +166,8 @@ fn read(snapshot: &Snapshot, mut offset: u64, mut blob: &mut [u8]) -> Result<(),
     Ok(())
 }
 
-/// A `SnapshotResponse` with its header. `fill` writes its blob where it is sent from: a copy would cost as much as reading it.
+/// Builds a framed `SnapshotResponse`. `fill` writes the blob directly into the send buffer,
+/// because a copy would cost as much as the read.
 fn message(
     remaining: u64,
     length: usize,
@@ -172,26 +177,26 @@ fn message(
     let version = version.to_owned();
     let mut head = Vec::with_capacity(24);
     if remaining > 0 {
-        uint64::encode(REMAINING, &remaining, &mut head);
+        uint64::encode(REMAINING_FIELD, &remaining, &mut head);
     }
-    encode_key(BLOB, WireType::LengthDelimited, &mut head);
+    encode_key(BLOB_FIELD, WireType::LengthDelimited, &mut head);
     encode_varint(length as u64, &mut head);
     let tail = if version.is_empty() {
         0
     } else {
-        string::encoded_len(VERSION, &version)
+        string::encoded_len(VERSION_FIELD, &version)
     };
     let mut front = Vec::with_capacity(32);
     frame::put_header(&mut front, head.len() + length + tail);
     front.extend_from_slice(&head);
-    let mut buffer = vec![0; front.len() + length + tail + ALIGNMENT];
-    let blob = front.len() + buffer[front.len()..].as_ptr().align_offset(ALIGNMENT);
+    let mut buffer = vec![0; front.len() + length + tail + BLOB_ALIGNMENT];
+    let blob = front.len() + buffer[front.len()..].as_ptr().align_offset(BLOB_ALIGNMENT);
     let start = blob - front.len();
     buffer[start..blob].copy_from_slice(&front);
     fill(&mut buffer[blob..blob + length])?;
     buffer.truncate(blob + length);
     if tail > 0 {
-        string::encode(VERSION, &version, &mut buffer);
+        string::encode(VERSION_FIELD, &version, &mut buffer);
     }
     Ok(Bytes::from(buffer).slice(start..))
 }

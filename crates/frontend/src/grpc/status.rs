@@ -1,4 +1,4 @@
-//! How a call's result is written.
+//! Encoding of the gRPC status in headers and trailers.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tonic::{Code, Status};
@@ -6,7 +6,7 @@ use tonic::{Code, Status};
 const CODE: HeaderName = HeaderName::from_static("grpc-status");
 const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
-/// Writes code and text of a status into headers or trailers.
+/// Writes the code and message of a status into headers or trailers.
 pub fn write(status: &Status, headers: &mut HeaderMap) {
     if status.code() == Code::Ok {
         headers.insert(CODE, HeaderValue::from_static("0"));
@@ -17,7 +17,7 @@ pub fn write(status: &Status, headers: &mut HeaderMap) {
     headers.insert(MESSAGE, escaped(status.message()));
 }
 
-/// The status that [`write`] wrote; `None` where there is none.
+/// Reads a status written by [`write`]. Returns `None` if there is none.
 pub fn read(headers: &HeaderMap) -> Option<Status> {
     let code = headers.get(CODE)?.to_str().ok()?.parse().ok()?;
     let message = headers.get(MESSAGE).map(HeaderValue::as_bytes);
@@ -30,23 +30,23 @@ pub fn read(headers: &HeaderMap) -> Option<Status> {
 fn unescaped(text: &[u8]) -> String {
     let mut out = Vec::with_capacity(text.len());
     let mut rest = text;
-    while let Some((first, behind)) = rest.split_first() {
-        let half = |at: usize| char::from(*behind.get(at)?).to_digit(16);
-        match (first, half(0), half(1)) {
+    while let Some((first, tail)) = rest.split_first() {
+        let nibble = |at: usize| char::from(*tail.get(at)?).to_digit(16);
+        match (first, nibble(0), nibble(1)) {
             (b'%', Some(high), Some(low)) => {
                 out.push((high * 16 + low) as u8);
-                rest = &behind[2..];
+                rest = &tail[2..];
             }
             _ => {
                 out.push(*first);
-                rest = behind;
+                rest = tail;
             }
         }
     }
     String::from_utf8_lossy(&out).into_owned()
 }
 
-/// Text with everything but printable ASCII escaped, and the escape character itself.
+/// Percent-encodes `%` and every byte that is not printable ASCII.
 fn escaped(text: &str) -> HeaderValue {
     let plain = |byte: u8| (b' '..=b'~').contains(&byte) && byte != b'%';
     let mut out = String::with_capacity(text.len());
@@ -55,12 +55,12 @@ fn escaped(text: &str) -> HeaderValue {
             out.push(char::from(byte));
         } else {
             out.push('%');
-            for half in [byte >> 4, byte & 15] {
-                out.push(char::from(b"0123456789ABCDEF"[usize::from(half)]));
+            for nibble in [byte >> 4, byte & 15] {
+                out.push(char::from(b"0123456789ABCDEF"[usize::from(nibble)]));
             }
         }
     }
-    // Nothing but printable ASCII is left.
+    // The conversion cannot fail: only printable ASCII remains.
     HeaderValue::try_from(out).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_escaped_as_little_as_possible() {
+    fn escapes_only_what_is_required() {
         let cases = [
             ("etcdserver: no leader", "etcdserver: no leader"),
             ("type \"\" & <b>", "type \"\" & <b>"),

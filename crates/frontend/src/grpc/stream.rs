@@ -1,4 +1,4 @@
-//! What streams have in common.
+//! Logic common to all streaming methods.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -10,14 +10,14 @@ use tonic::Status;
 
 use super::body::ResponseBody;
 use super::call::Call;
-use super::services::{Needs, Sender, Services, within};
+use super::services::{Needs, ResponseSender, Services, with_timeout};
 use super::tally::Tally;
 
-/// Checks without a leader after which a stream that needs one ends.
-const LEADERLESS_CHECKS: u32 = 3;
+/// Number of consecutive checks without a leader after which a stream that requires one fails.
+const MAX_LEADERLESS_CHECKS: u32 = 3;
 
-/// A stream whose client may have it.
-pub(super) struct Opened<F> {
+/// A stream that has passed the common checks.
+pub(super) struct OpenStream<F> {
     pub services: Arc<Services<F>>,
     pub tally: Arc<Tally>,
     needs: Needs,
@@ -25,7 +25,7 @@ pub(super) struct Opened<F> {
     requires_leader: bool,
 }
 
-impl<F: Frontend> Opened<F> {
+impl<F: Frontend> OpenStream<F> {
     pub fn new(services: Arc<Services<F>>, call: &Call, needs: Needs, tally: Arc<Tally>) -> Self {
         Self {
             services,
@@ -36,18 +36,18 @@ impl<F: Frontend> Opened<F> {
         }
     }
 
-    /// A body that does the stream's work, which sends the messages.
+    /// Returns a response body that runs `work` and streams the messages it sends.
     pub fn body<W>(
         self,
         call: Call,
-        work: impl FnOnce(Arc<Services<F>>, Call, Sender) -> W,
+        work: impl FnOnce(Arc<Services<F>>, Call, ResponseSender) -> W,
     ) -> ResponseBody
     where
         W: Future<Output = Result<(), Status>> + Send + 'static,
     {
-        ResponseBody::stream(|outlet| {
-            let sender = Sender {
-                outlet,
+        ResponseBody::stream(|outbox| {
+            let sender = ResponseSender {
+                outbox,
                 tally: Arc::clone(&self.tally),
             };
             let work = work(Arc::clone(&self.services), call, sender);
@@ -55,7 +55,7 @@ impl<F: Frontend> Opened<F> {
         })
     }
 
-    /// Does the stream's work once the member can answer, for as long as the client wants; counts how it ends.
+    /// Runs `work` under the client's timeout once the member is ready, and records the result.
     pub fn run<W>(self, work: W) -> impl Future<Output = Result<(), Status>> + Send + 'static
     where
         W: Future<Output = Result<(), Status>> + Send + 'static,
@@ -68,10 +68,11 @@ impl<F: Frontend> Opened<F> {
             requires_leader,
         } = self;
         let leader = requires_leader.then(|| Arc::clone(&services));
-        // Whatever is put around a future has room for it twice: a box keeps that small.
+        // Each wrapping future reserves twice the size of the inner one, so box it to keep them
+        // small.
         let work = Box::pin(work);
         let work = async move {
-            services.settle(needs).await?;
+            services.wait_until_ready(needs).await?;
             if needs == Needs::Nothing {
                 return work.await;
             }
@@ -82,16 +83,16 @@ impl<F: Frontend> Opened<F> {
             }
         };
         async move {
-            let result = within(timeout, while_led(leader, work)).await;
+            let result = with_timeout(timeout, run_while_leader_exists(leader, work)).await;
             tally.end(result.as_ref().err());
             result
         }
     }
 }
 
-/// Runs a stream's work. When the client asked for a leader (`services` is set), the stream ends once there has
-/// been none for three looks in a row, one each election timeout.
-async fn while_led<F: Frontend>(
+/// Runs a stream's work. If the client requires a leader (`services` is set), the stream fails
+/// after three consecutive checks without one, an election timeout apart.
+async fn run_while_leader_exists<F: Frontend>(
     services: Option<Arc<Services<F>>>,
     work: impl Future<Output = Result<(), Status>>,
 ) -> Result<(), Status> {
@@ -105,13 +106,13 @@ async fn while_led<F: Frontend>(
 }
 
 async fn leader_lost<F: Frontend>(services: &Services<F>) {
-    let mut without = 0;
-    while without < LEADERLESS_CHECKS {
+    let mut misses = 0;
+    while misses < MAX_LEADERLESS_CHECKS {
         tokio::time::sleep(services.settings.election_timeout).await;
-        without = if services.member.has_leader() {
+        misses = if services.member.has_leader() {
             0
         } else {
-            without + 1
+            misses + 1
         };
     }
 }

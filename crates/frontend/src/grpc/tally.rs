@@ -1,4 +1,4 @@
-//! What is counted of a call.
+//! Per-call metrics and tracing state.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,23 +10,24 @@ use service::method::Method;
 use slowlog::Answer;
 use tonic::{Code, Status};
 
-use super::trace::{CODES, is_servers_fault};
+use super::trace::{CODE_NAMES, is_server_error};
 
-/// The counters of one call from its start to its end. A call that nobody ends was given up by its client.
+/// Records the metrics of one call. Dropping it without calling [`Self::end`] counts the call as
+/// canceled by the client.
 #[derive(Debug)]
 pub struct Tally {
     metrics: Arc<Metrics>,
     method: Method,
     started: Instant,
     ended: AtomicBool,
-    /// What is told about the answer if it took too long: length, count, and whether a first branch was taken.
-    answer: (AtomicUsize, AtomicI64, AtomicBool),
-    /// If the call is traced.
+    /// Response details for the slow-request log: size, count, and whether a transaction succeeded.
+    response: (AtomicUsize, AtomicI64, AtomicBool),
+    /// The call's span, if it is traced.
     span: Option<Box<Mutex<Span>>>,
 }
 
 impl Tally {
-    /// Counts a call as started.
+    /// Records the start of a call.
     pub fn start(metrics: Arc<Metrics>, method: Method) -> Self {
         metrics.grpc.started(method);
         Self {
@@ -34,18 +35,18 @@ impl Tally {
             method,
             started: Instant::now(),
             ended: AtomicBool::new(false),
-            answer: Default::default(),
+            response: Default::default(),
             span: None,
         }
     }
 
-    /// The same call, traced.
+    /// Attaches the call's span.
     pub fn traced(mut self, span: Option<Span>) -> Self {
         self.span = span.map(|span| Box::new(Mutex::new(span)));
         self
     }
 
-    /// A part of the call's span, if it has one.
+    /// Starts a child span if the call is traced.
     pub fn child(&self, name: &str) -> Option<Span> {
         let span = self.span.as_ref()?;
         Some(
@@ -62,20 +63,20 @@ impl Tally {
 
     /// Counts a message of `bytes` to the client.
     pub fn sent(&self, bytes: usize) {
-        self.answer.0.store(bytes, Ordering::Relaxed);
+        self.response.0.store(bytes, Ordering::Relaxed);
         self.metrics.grpc.sent(self.method, bytes);
     }
 
-    /// Counts the call's result; `None` is a good one.
+    /// Records the call's result. `None` means success.
     pub fn end(&self, failure: Option<&Status>) {
         let code = failure.map_or(Code::Ok, Status::code);
         self.ended.store(true, Ordering::Relaxed);
         if let Some(span) = &self.span {
-            let name = CODES.get(code as usize).copied();
+            let name = CODE_NAMES.get(code as usize).copied();
             let mut span = span.lock().unwrap_or_else(PoisonError::into_inner);
             span.set("rpc.response.status_code", name.unwrap_or_default());
             if let Some(failure) = failure
-                && is_servers_fault(code)
+                && is_server_error(code)
             {
                 span.fail(failure.message());
             }
@@ -84,23 +85,23 @@ impl Tally {
         metrics.ended(self.method, code as usize, self.started);
     }
 
-    /// Notes what the answer counts; see [`Answer`].
-    pub fn counts(&self, count: i64, succeeded: bool) {
-        self.answer.1.store(count, Ordering::Relaxed);
-        self.answer.2.store(succeeded, Ordering::Relaxed);
+    /// Records the response's count and transaction outcome for the slow-request log.
+    pub fn record_counts(&self, count: i64, succeeded: bool) {
+        self.response.1.store(count, Ordering::Relaxed);
+        self.response.2.store(succeeded, Ordering::Relaxed);
     }
 
-    /// What is known about the answer, if one was sent.
-    pub fn answer(&self) -> Option<Answer> {
-        let size = self.answer.0.load(Ordering::Relaxed);
+    /// Returns the response details for the slow-request log, if a response was sent.
+    pub fn response_stats(&self) -> Option<Answer> {
+        let size = self.response.0.load(Ordering::Relaxed);
         (size > 0).then(|| Answer {
             size,
-            count: self.answer.1.load(Ordering::Relaxed),
-            succeeded: self.answer.2.load(Ordering::Relaxed),
+            count: self.response.1.load(Ordering::Relaxed),
+            succeeded: self.response.2.load(Ordering::Relaxed),
         })
     }
 
-    /// When the call began.
+    /// Returns the call's start time.
     pub fn started(&self) -> Instant {
         self.started
     }

@@ -1,7 +1,7 @@
-//! Spans of calls, under the names etcd gives them.
+//! Tracing spans for calls, with etcd's names.
 //!
-//! Each call that is traced has a span of its own; what it asks of the member is a part of it. Nothing here does
-//! anything for a call that is not traced.
+//! Each traced call has a server span, and its member operation is a child span. For an untraced
+//! call, these functions do nothing.
 
 use api::etcdserverpb as pb;
 use otlp::{Parent, Span};
@@ -11,11 +11,11 @@ use tonic::Code;
 use super::call::Call;
 use super::tally::Tally;
 
-const PROPOSED: &str = "Send raft proposal";
-const ANSWERED: &str = "Receive raft result";
+const PROPOSAL_EVENT: &str = "Send raft proposal";
+const RESULT_EVENT: &str = "Receive raft result";
 
-/// Names of gRPC's codes in spans, in the order of their numbers.
-pub const CODES: [&str; 17] = [
+/// Span attribute values for the gRPC status codes, indexed by code.
+pub const CODE_NAMES: [&str; 17] = [
     "OK",
     "CANCELLED",
     "UNKNOWN",
@@ -35,9 +35,9 @@ pub const CODES: [&str; 17] = [
     "UNAUTHENTICATED",
 ];
 
-/// Whether a call that ended so is told as failed: by the rules for spans of servers, a request that could not be
-/// granted is none of the server's failures.
-pub fn is_servers_fault(code: Code) -> bool {
+/// Returns whether `code` marks the span as failed. By the OpenTelemetry conventions for server
+/// spans, a rejected request is not a server error.
+pub fn is_server_error(code: Code) -> bool {
     matches!(
         code,
         Code::Unknown
@@ -49,7 +49,7 @@ pub fn is_servers_fault(code: Code) -> bool {
     )
 }
 
-/// The span of a call.
+/// Starts the server span of a call.
 pub fn call(tracer: &std::sync::Arc<otlp::Tracer>, call: &Call) -> Option<Span> {
     let parent = call.header("traceparent").and_then(Parent::parse);
     let mut span = tracer.server_span(parent, || call.method.full_name())?;
@@ -64,7 +64,7 @@ pub fn call(tracer: &std::sync::Arc<otlp::Tracer>, call: &Call) -> Option<Span> 
     Some(span)
 }
 
-/// The member's part of a call that reads a range.
+/// Starts the child span of a Range.
 pub fn range(tally: &Tally, range: &pb::RangeRequest) -> Option<Span> {
     let mut span = tally.child("range")?;
     span.set("range_begin", &*range.key);
@@ -76,14 +76,14 @@ pub fn range(tally: &Tally, range: &pb::RangeRequest) -> Option<Span> {
     Some(span)
 }
 
-/// The member's part of a put.
+/// Starts the child span of a Put.
 pub fn put(tally: &Tally, put: &pb::PutRequest) -> Option<Span> {
     let mut span = tally.child("put")?;
     span.set("key", &*put.key);
     Some(proposed(span))
 }
 
-/// The member's part of a deletion.
+/// Starts the child span of a DeleteRange.
 pub fn delete_range(tally: &Tally, delete: &pb::DeleteRangeRequest) -> Option<Span> {
     let mut span = tally.child("delete_range")?;
     span.set("range_begin", &*delete.key);
@@ -91,7 +91,7 @@ pub fn delete_range(tally: &Tally, delete: &pb::DeleteRangeRequest) -> Option<Sp
     Some(proposed(span))
 }
 
-/// The member's part of a transaction.
+/// Starts the child span of a Txn.
 pub fn txn(tally: &Tally, txn: &pb::TxnRequest) -> Option<Span> {
     let mut span = tally.child("txn")?;
     let compared = txn.compare.first().map(|compare| &*compare.key);
@@ -115,7 +115,7 @@ pub fn txn(tally: &Tally, txn: &pb::TxnRequest) -> Option<Span> {
     Some(if reads { span } else { proposed(span) })
 }
 
-/// The member's part of a compaction.
+/// Starts the child span of a Compact.
 pub fn compact(tally: &Tally, compaction: &pb::CompactionRequest) -> Option<Span> {
     let mut span = tally.child("compact")?;
     span.set("is_physical", compaction.physical);
@@ -123,21 +123,21 @@ pub fn compact(tally: &Tally, compaction: &pb::CompactionRequest) -> Option<Span
     Some(proposed(span))
 }
 
-/// The member's part of a grant.
+/// Starts the child span of a LeaseGrant.
 pub fn lease_grant(tally: &Tally, grant: &pb::LeaseGrantRequest) -> Option<Span> {
     let mut span = tally.child("lease_grant")?;
     span.set("ttl", grant.ttl);
     Some(proposed(span))
 }
 
-/// A lease was granted, under an id that the member may have chosen.
+/// Records the ID of a granted lease, which the member may have chosen.
 pub fn granted(span: &mut Option<Span>, response: &pb::LeaseGrantResponse) {
     if let Some(span) = span {
         span.set("id", response.id);
     }
 }
 
-/// A watcher, until its stream ends.
+/// Starts the child span of a watcher, which lasts until its stream closes.
 pub fn watch(tally: &Tally, create: &pb::WatchCreateRequest) -> Option<Span> {
     let mut span = tally.child("watch")?;
     span.set("key", &*create.key);
@@ -150,15 +150,15 @@ pub fn watch(tally: &Tally, create: &pb::WatchCreateRequest) -> Option<Span> {
 }
 
 fn proposed(mut span: Span) -> Span {
-    span.event(PROPOSED);
+    span.event(PROPOSAL_EVENT);
     span
 }
 
-/// The member answered: the span of its part ends, after an event if there was a proposal.
-pub fn answered(span: Option<Span>) {
+/// Ends a child span. If the request was proposed, first adds the event for the Raft result.
+pub fn finish(span: Option<Span>) {
     if let Some(mut span) = span
         && span.has_events()
     {
-        span.event(ANSWERED);
+        span.event(RESULT_EVENT);
     }
 }

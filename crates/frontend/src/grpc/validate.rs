@@ -1,6 +1,7 @@
-//! What is wrong with a request before anyone looks at the data.
+//! Request validation that needs no access to the store.
 //!
-//! The order of the checks is part of the interface: a request with two faults must name the same one as etcd.
+//! The order of the checks is part of the API: a request with two faults must fail with the same
+//! error as in etcd.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ops::Bound;
@@ -24,7 +25,8 @@ pub fn range(request: &pb::RangeRequest) -> Result<(), Error> {
     Ok(())
 }
 
-/// Checks a RangeStream: a Range that is answered in key order, so nothing may reorder or filter it.
+/// Checks a RangeStream. Its results are streamed in key order, so custom sorting and revision
+/// filters are rejected.
 pub fn range_stream(request: &pb::RangeRequest) -> Result<(), Error> {
     range(request)?;
     let unimplemented = |text: &str| Err(Error::other(api::Code::Unimplemented, text));
@@ -75,9 +77,9 @@ pub fn delete_range(request: &pb::DeleteRangeRequest) -> Result<(), Error> {
 pub fn txn(request: &pb::TxnRequest, max_ops: usize) -> Result<(), Error> {
     operations(request, max_ops)?;
     for branch in [&request.success, &request.failure] {
-        // A single plain operation cannot collide with anything; that is most transactions.
+        // A single non-nested operation cannot conflict with anything, which is the common case.
         if branch.len() > 1 || matches!(branch.first(), Some(op) if is_txn(op)) {
-            Writes::of(branch)?;
+            Writes::collect(branch)?;
         }
     }
     Ok(())
@@ -87,7 +89,8 @@ fn is_txn(op: &pb::RequestOp) -> bool {
     matches!(op.request, Some(Request::RequestTxn(_)))
 }
 
-/// Counts and single operations. A nested transaction may be as long as its parent left room for.
+/// Checks the operation count and each operation. A nested transaction is limited to what its
+/// parent leaves of `max_ops`.
 fn operations(txn: &pb::TxnRequest, max_ops: usize) -> Result<(), Error> {
     let longest = txn
         .compare
@@ -110,24 +113,25 @@ fn operations(txn: &pb::TxnRequest, max_ops: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// Everything one branch may change, for finding out whether it would change a key twice.
+/// The keys that one branch may modify, used to detect duplicate writes.
 #[derive(Default)]
 struct Writes<'a> {
     puts: HashSet<&'a [u8]>,
-    /// Puts that take over value or lease, and so need the key to exist when they run.
-    keeping: Vec<&'a [u8]>,
+    /// Keys of puts with `ignore_value` or `ignore_lease`, which must exist when the put runs.
+    must_exist: Vec<&'a [u8]>,
     deletes: Intervals<'a>,
-    /// Lowest key from which on everything is deleted, by a `range_end` of one NUL byte. etcd's check for
-    /// duplicates takes that end literally and sees an empty interval; so do `deletes`.
+    /// The lowest start key of a delete whose `range_end` is one NUL byte, meaning all following
+    /// keys. etcd's duplicate check takes that end literally and sees an empty interval, and so
+    /// does `deletes`.
     deletes_from: Option<&'a [u8]>,
 }
 
 impl<'a> Writes<'a> {
-    /// Collects a branch; an error means that it changes a key twice.
+    /// Collects the writes of a branch. Fails if the branch modifies a key twice.
     ///
-    /// The order matters, as in etcd: deletes of this level first, then nested transactions one by one, then puts
-    /// of this level. Deletes may overlap each other.
-    fn of(branch: &'a [pb::RequestOp]) -> Result<Self, Error> {
+    /// The order matches etcd's: this level's deletes, then each nested transaction, then this
+    /// level's puts. Deletes may overlap each other.
+    fn collect(branch: &'a [pb::RequestOp]) -> Result<Self, Error> {
         let mut writes = Self::default();
         for op in branch {
             if let Some(Request::RequestDeleteRange(delete)) = &op.request {
@@ -136,18 +140,18 @@ impl<'a> Writes<'a> {
         }
         for op in branch {
             if let Some(Request::RequestTxn(nested)) = &op.request {
-                writes.nested(Self::of(&nested.success)?, Self::of(&nested.failure)?)?;
+                writes.nested(Self::collect(&nested.success)?, Self::collect(&nested.failure)?)?;
             }
         }
         for op in branch {
             if let Some(Request::RequestPut(put)) = &op.request {
                 writes.put(&put.key)?;
                 if put.ignore_value || put.ignore_lease {
-                    writes.keeping.push(&put.key);
+                    writes.must_exist.push(&put.key);
                 }
             }
         }
-        writes.keeping_survives()?;
+        writes.check_required_keys()?;
         Ok(writes)
     }
 
@@ -169,8 +173,8 @@ impl<'a> Writes<'a> {
         Ok(())
     }
 
-    /// Takes over what the two branches of one nested transaction may change. Only one of them runs, so they may
-    /// change the same key.
+    /// Merges the writes of both branches of a nested transaction. Only one branch runs, so both
+    /// may modify the same key.
     fn nested(&mut self, then: Self, otherwise: Self) -> Result<(), Error> {
         for key in &then.puts {
             self.put(key)?;
@@ -180,7 +184,7 @@ impl<'a> Writes<'a> {
         }
         for branch in [then, otherwise] {
             self.deletes.merge(branch.deletes);
-            self.keeping.extend(branch.keeping);
+            self.must_exist.extend(branch.must_exist);
             if let Some(key) = branch.deletes_from {
                 self.lower_deletes_from(key);
             }
@@ -188,54 +192,55 @@ impl<'a> Writes<'a> {
         Ok(())
     }
 
-    /// Refuses what etcd accepts by mistake: a delete "from this key on" together with a put that keeps the value
-    /// or lease of a key it deletes. Executing it finds nothing to keep; upstream's members crash on it, and again
-    /// at every start, because the entry is in their log.
-    fn keeping_survives(&self) -> Result<(), Error> {
+    /// Rejects an open-ended delete combined with an `ignore_value` or `ignore_lease` put of a key
+    /// that it deletes. etcd accepts this by mistake: its members find no previous value, crash,
+    /// and crash again at every restart because the entry is in their log.
+    fn check_required_keys(&self) -> Result<(), Error> {
         match self.deletes_from {
-            Some(start) if self.keeping.iter().any(|key| *key >= start) => Err(Error::DuplicateKey),
+            Some(start) if self.must_exist.iter().any(|key| *key >= start) => Err(Error::DuplicateKey),
             _ => Ok(()),
         }
     }
 }
 
-/// A set of keys made of intervals; start to end, disjoint.
+/// A key set stored as disjoint intervals, mapping each start to its end.
 #[derive(Default)]
 struct Intervals<'a>(BTreeMap<&'a [u8], End<'a>>);
 
-/// Where an interval ends.
+/// The upper bound of an interval.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End<'a> {
-    /// Before this key.
-    Before(&'a [u8]),
-    /// With this key.
-    With(&'a [u8]),
+    /// An exclusive bound.
+    Exclusive(&'a [u8]),
+    /// An inclusive bound.
+    Inclusive(&'a [u8]),
 }
 
 impl End<'_> {
     fn includes(self, key: &[u8]) -> bool {
         match self {
-            Self::Before(end) => key < end,
-            Self::With(end) => key <= end,
+            Self::Exclusive(end) => key < end,
+            Self::Inclusive(end) => key <= end,
         }
     }
 
-    /// Whether this end lies beyond the other.
-    fn beyond(self, other: Self) -> bool {
+    /// Returns whether this bound is greater than `other`.
+    fn exceeds(self, other: Self) -> bool {
         match (self, other) {
-            (Self::With(a), Self::Before(b)) => a >= b,
-            (Self::With(a) | Self::Before(a), Self::With(b) | Self::Before(b)) => a > b,
+            (Self::Inclusive(a), Self::Exclusive(b)) => a >= b,
+            (Self::Inclusive(a) | Self::Exclusive(a), Self::Inclusive(b) | Self::Exclusive(b)) => a > b,
         }
     }
 }
 
 impl<'a> Intervals<'a> {
-    /// Adds a delete's interval; `end` empty means the one key. An interval that ends before it begins is empty.
+    /// Adds a delete's interval. An empty `end` means the single key `start`. An inverted interval
+    /// is empty.
     fn add(&mut self, start: &'a [u8], end: &'a [u8]) {
         if end.is_empty() {
-            self.insert(start, End::With(start));
+            self.insert(start, End::Inclusive(start));
         } else if start < end {
-            self.insert(start, End::Before(end));
+            self.insert(start, End::Exclusive(end));
         }
     }
 
@@ -247,7 +252,7 @@ impl<'a> Intervals<'a> {
             && before_end.includes(start)
         {
             start = before;
-            if before_end.beyond(end) {
+            if before_end.exceeds(end) {
                 end = before_end;
             }
         }
@@ -258,7 +263,7 @@ impl<'a> Intervals<'a> {
             && end.includes(next)
         {
             self.0.remove(next);
-            if next_end.beyond(end) {
+            if next_end.exceeds(end) {
                 end = next_end;
             }
         }
@@ -487,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_are_named_in_order() {
+    fn reports_errors_in_etcd_order() {
         let empty_compare = vec![pb::Compare::default()];
         let bad = pb::TxnRequest {
             compare: empty_compare,
@@ -505,7 +510,8 @@ mod tests {
             txn(&a_txn(vec![a_put("")], empty.clone()), 128),
             Err(Error::EmptyKey)
         );
-        // An empty operation in the branch for failure comes before a duplicate in the one for success.
+        // An empty operation in the failure branch is reported before a duplicate in the success
+        // branch.
         assert_eq!(
             txn(&a_txn(vec![a_put("k"), a_put("k")], empty), 128),
             Err(Error::KeyNotFound)
@@ -539,16 +545,16 @@ mod tests {
                 vec![a_delete("a", "c"), a_delete("b", "d"), a_put("cc")],
                 duplicate.clone(),
             ),
-            // The end of one NUL byte is taken literally.
+            // A `range_end` of one NUL byte is taken literally.
             (vec![a_put("k"), a_delete("a", "\0")], Ok(())),
             (vec![a_delete("a", "\0"), a_put("k")], Ok(())),
-            // Branches of one nested transaction exclude each other,
+            // The branches of one nested transaction are mutually exclusive.
             (vec![nest(vec![a_put("a")], vec![a_put("a")])], Ok(())),
             (
                 vec![nest(vec![a_put("a")], vec![a_delete("a", "")])],
                 Ok(()),
             ),
-            // but both can meet their parent and each other's siblings.
+            // Both branches can conflict with the parent and with sibling transactions.
             (
                 vec![nest(vec![a_put("a")], vec![a_put("a")]), a_put("a")],
                 duplicate.clone(),
@@ -605,9 +611,9 @@ mod tests {
         }
     }
 
-    /// Upstream accepts these and all its members crash on the entry, again at every start.
+    /// etcd accepts these requests, and all its members then crash on the entry at every restart.
     #[test]
-    fn a_put_that_keeps_what_the_same_txn_deletes_is_refused() {
+    fn rejects_ignore_value_put_of_deleted_key() {
         let duplicate = Err(Error::DuplicateKey);
         let check = |branch: Vec<pb::RequestOp>| txn(&a_txn(branch, vec![]), 128);
         assert_eq!(check(vec![a_delete("k", "\0"), keep("k")]), duplicate);
@@ -628,7 +634,7 @@ mod tests {
     }
 
     proptest! {
-        /// Model: one entry per pair, looked up one by one.
+        /// The model is a linear search over all added intervals.
         #[test]
         fn intervals_are_a_set_of_keys(
             added in proptest::collection::vec(("[a-c]{1,3}", "[a-c]{0,3}"), 0..20),

@@ -1,4 +1,5 @@
-//! The Watch service: a client's requests on one side, the watch hub on the other. Its answers are a matter of `events`.
+//! The Watch service: forwards a client's requests to the watch hub. `events` encodes the
+//! responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,31 +15,32 @@ use watch::{StreamConfig, StreamControl};
 
 use super::body::ResponseBody;
 use super::call::Call;
-use super::events::Answers;
+use super::events::WatchResponses;
 use super::services::Services;
 use super::tally::Tally;
 use super::trace;
 
-/// Watchers of one stream that are traced.
+/// Maximum number of traced watchers per stream.
 const MAX_SPANS: usize = 64;
 
 impl<F: Frontend> Services<F> {
     /// Serves a watch stream.
-    pub(super) fn watching(self: Arc<Self>, call: Box<Call>) -> Response<ResponseBody> {
+    pub(super) fn watch_stream(self: Arc<Self>, call: Box<Call>) -> Response<ResponseBody> {
         let opened = match self.open_stream(&call) {
             Ok(opened) => opened,
-            Err(refusal) => return *refusal,
+            Err(rejection) => return *rejection,
         };
         let (services, tally) = (&opened.services, &opened.tally);
         let (control, receiver) = services.member.watch_hub().stream(StreamConfig::default());
-        let answers = Answers::new(services, tally, receiver);
-        let requests = Arc::clone(services).requests(*call, control, Arc::clone(tally));
+        let responses = WatchResponses::new(services, tally, receiver);
+        let requests = Arc::clone(services).handle_watch_requests(*call, control, Arc::clone(tally));
         let work = Box::pin(opened.run(requests));
-        Response::new(ResponseBody::fed(work, Box::new(answers)))
+        Response::new(ResponseBody::from_feed(work, Box::new(responses)))
     }
 
-    /// Takes requests until the client cancels the stream; one that only ends its own side gets events on and on.
-    async fn requests(
+    /// Handles requests until the client cancels the stream. A client that only half-closes it
+    /// continues to receive events.
+    async fn handle_watch_requests(
         self: Arc<Self>,
         mut call: Call,
         control: StreamControl,
@@ -60,8 +62,9 @@ impl<F: Frontend> Services<F> {
             match request {
                 Ok(Some((request, length))) => {
                     tally.received(length);
-                    if let Some(reason) = self.refusal(&caller, &request).await {
-                        // Through the hub, since the answers to earlier requests may still be on their way.
+                    if let Some(reason) = self.denial_reason(&caller, &request).await {
+                        // Reject through the hub, so that responses to earlier requests are sent
+                        // first.
                         control.reject(reason).map_err(|_| Error::Stopped)?;
                         continue;
                     }
@@ -70,7 +73,7 @@ impl<F: Frontend> Services<F> {
                     {
                         spans.extend(trace::watch(&tally, create));
                     }
-                    take_request(&control, request)?;
+                    submit_request(&control, request)?;
                 }
                 Ok(None) => half_closed = true,
                 Err(status) if status.code() == Code::Cancelled => {
@@ -85,12 +88,13 @@ impl<F: Frontend> Services<F> {
         }
     }
 
-    /// Why the creation of a watcher is refused to who may not read its keys. Nobody asks again later.
-    async fn refusal(&self, caller: &Caller, request: &pb::WatchRequest) -> Option<String> {
+    /// Returns the rejection reason if the caller may not read the keys of a new watcher. The
+    /// permission is checked only at creation.
+    async fn denial_reason(&self, caller: &Caller, request: &pb::WatchRequest) -> Option<String> {
         let Some(RequestUnion::CreateRequest(create)) = &request.request_union else {
             return None;
         };
-        // What no store ever has is refused to everybody alike, by the hub.
+        // The hub rejects a negative revision for every caller, regardless of permissions.
         if create.start_revision < 0 {
             return None;
         }
@@ -101,7 +105,8 @@ impl<F: Frontend> Services<F> {
     }
 }
 
-/// The client's next request, once the hub can take one: a client that asks without reading answers waits.
+/// Reads the next request once the hub can accept it. This applies backpressure to a client that
+/// does not read its responses.
 async fn next_request(
     control: &StreamControl,
     call: &mut Call,
@@ -110,8 +115,8 @@ async fn next_request(
     call.messages.next().await
 }
 
-fn take_request(control: &StreamControl, request: pb::WatchRequest) -> Result<(), Status> {
-    let taken = match request.request_union {
+fn submit_request(control: &StreamControl, request: pb::WatchRequest) -> Result<(), Status> {
+    let submitted = match request.request_union {
         Some(RequestUnion::CreateRequest(create)) => control.create(create.into()),
         Some(RequestUnion::CancelRequest(cancel)) => control.cancel(cancel.watch_id),
         Some(RequestUnion::ProgressRequest(pb::WatchProgressRequest {})) => control.progress(),
@@ -120,11 +125,12 @@ fn take_request(control: &StreamControl, request: pb::WatchRequest) -> Result<()
             Ok(())
         }
     };
-    // It was ready, and nobody else makes requests; so the hub has gone away meanwhile.
-    taken.map_err(|_| Error::Stopped.into())
+    // The stream was ready and has no other sender, so an error means that the hub has shut down.
+    submitted.map_err(|_| Error::Stopped.into())
 }
 
-/// Ticks with a period that differs by up to a tenth between streams, lest all clients get progress at once.
+/// Returns a ticker with up to 10% jitter per stream, so that clients do not all get progress
+/// notifications at once.
 fn ticker(interval: Duration) -> tokio::time::Interval {
     let period = interval + interval.mul_f64(fastrand() / 10.0);
     let mut ticker = tokio::time::interval_at(Instant::now() + period, period);
@@ -132,7 +138,7 @@ fn ticker(interval: Duration) -> tokio::time::Interval {
     ticker
 }
 
-/// A number between 0 and 1 that differs between calls; nothing depends on its quality.
+/// Returns a low-quality random number between 0 and 1.
 fn fastrand() -> f64 {
     use std::hash::{BuildHasher, RandomState};
     RandomState::new().hash_one(0) as f64 / u64::MAX as f64

@@ -1,4 +1,4 @@
-//! `/livez` and `/readyz`: checks one by one, for orchestrators.
+//! `/livez` and `/readyz`: individual health checks for orchestrators.
 
 use std::fmt::Write;
 
@@ -9,25 +9,25 @@ use service::Frontend;
 use super::reply::{self, Reply};
 use super::{Endpoints, query};
 
-/// What is asked.
+/// The kind of probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Restart this member if not.
+    /// Liveness: on failure, the member should be restarted.
     Live,
-    /// Send it no clients if not.
+    /// Readiness: on failure, the member should receive no client traffic.
     Ready,
 }
 
-/// One thing that can be wrong.
+/// A single health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Check {
     /// No corruption alarm, and no unrepaired corruption in this member.
     DataCorruption,
     /// This member can read its own data.
     SerializableRead,
-    /// The cluster can agree on a read.
+    /// A linearizable read succeeds.
     LinearizableRead,
-    /// This member is more than a learner.
+    /// This member is not a learner.
     NonLearner,
 }
 
@@ -63,8 +63,8 @@ impl Check {
     }
 }
 
-/// The kind a path names, and the single check if it names one.
-pub fn of_path(path: &str) -> Option<(Kind, Option<Check>)> {
+/// Parses a path into the probe kind and, if it names one, a single check.
+pub fn parse_path(path: &str) -> Option<(Kind, Option<Check>)> {
     for kind in [Kind::Live, Kind::Ready] {
         match path.strip_prefix(kind.path()) {
             Some("") => return Some((kind, None)),
@@ -81,7 +81,7 @@ pub fn of_path(path: &str) -> Option<(Kind, Option<Check>)> {
 
 impl<F: Frontend> Endpoints<F> {
     pub(super) async fn run_checks(&self, kind: Kind, only: Option<Check>, uri: &Uri) -> Reply {
-        // Who asks for one check gets it.
+        // `exclude` does not apply when a single check is requested.
         let mut excluded = match only {
             None => query::values(uri.query(), "exclude"),
             Some(_) => Vec::new(),
@@ -153,14 +153,14 @@ impl<F: Frontend> Endpoints<F> {
         }
     }
 
-    fn count(&self, kind: Kind, name: &str, good: bool) {
+    fn count(&self, kind: Kind, name: &str, passed: bool) {
         let kind = &kind.path()[1..];
-        let status = if good { "success" } else { "error" };
+        let status = if passed { "success" } else { "error" };
         self.metrics
             .server
             .healthcheck
             .with_label_values(&[kind, name])
-            .set(good.into());
+            .set(passed.into());
         self.metrics
             .server
             .healthchecks
@@ -175,14 +175,14 @@ mod tests {
 
     #[test]
     fn paths() {
-        assert_eq!(of_path("/livez"), Some((Kind::Live, None)));
+        assert_eq!(parse_path("/livez"), Some((Kind::Live, None)));
         assert_eq!(
-            of_path("/readyz/non_learner"),
+            parse_path("/readyz/non_learner"),
             Some((Kind::Ready, Some(Check::NonLearner)))
         );
-        assert_eq!(of_path("/livez/non_learner"), None);
-        assert_eq!(of_path("/readyzz"), None);
-        assert_eq!(of_path("/readyz/"), None);
-        assert_eq!(of_path("/health"), None);
+        assert_eq!(parse_path("/livez/non_learner"), None);
+        assert_eq!(parse_path("/readyzz"), None);
+        assert_eq!(parse_path("/readyz/"), None);
+        assert_eq!(parse_path("/health"), None);
     }
 }

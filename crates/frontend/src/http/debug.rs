@@ -1,4 +1,4 @@
-//! `/debug/*`: profiles, and what the member knows about itself (docs/operating/monitoring.md).
+//! `/debug/*`: profiles and member introspection (docs/operating/monitoring.md).
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -9,41 +9,41 @@ use service::Frontend;
 use super::reply::{self, Reply};
 use super::{Endpoints, json, query};
 
-/// What of `/debug` is served beside `/debug/vars`.
+/// The optional `/debug` endpoints. `/debug/vars` is always served.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DebugOptions {
-    /// `/debug/pprof/`: with `--enable-pprof`, or when everything is logged.
+    /// `/debug/pprof/`: enabled by `--enable-pprof` or the debug log level.
     pub pprof: bool,
-    /// `/debug/requests`: when everything is logged.
+    /// `/debug/requests`: enabled by the debug log level.
     pub requests: bool,
 }
 
-/// Where profiles are.
+/// Path prefix of the profiles.
 pub const PPROF: &str = "/debug/pprof";
-/// How long a profile of the CPU is taken unless asked otherwise, and at most.
-const CPU_SECONDS: u64 = 30;
+/// Default duration of a CPU profile.
+const DEFAULT_CPU_SECONDS: u64 = 30;
 const MAX_CPU_SECONDS: u64 = 600;
 
-/// The profiles there are. Those of Go's scheduler and its locks have no counterpart.
+/// The available profiles. Go's scheduler and lock profiles have no equivalent.
 const PROFILES: [(&str, &str); 5] = [
-    ("cmdline", "The command line of the program."),
+    ("cmdline", "The command line of the process."),
     (
         "heap",
-        "Memory in use, by what it is for; parameters are ignored.",
+        "Memory in use, by purpose; parameters are ignored.",
     ),
     (
         "profile",
-        "CPU profile; the parameter seconds says how long it is taken. Open it with go tool pprof.",
+        "CPU profile; the seconds parameter sets its duration. Open it with go tool pprof.",
     ),
     (
         "symbol",
-        "Names of addresses; there are none to ask for, since profiles carry theirs.",
+        "Symbol lookup; not needed, because profiles include their symbols.",
     ),
     ("threadcreate", "Threads by name."),
 ];
 
 impl<F: Frontend> Endpoints<F> {
-    /// What is below `/debug`; `None` if nothing is there.
+    /// Serves a path under `/debug`. Returns `None` for an unknown path.
     pub(super) async fn debug<B: Sync>(&self, request: &Request<B>) -> Option<Reply> {
         let path = request.uri().path();
         if path == "/debug/vars" {
@@ -55,10 +55,10 @@ impl<F: Frontend> Endpoints<F> {
         if !self.debug.pprof {
             return None;
         }
-        profile_of(request, self.member.gauges().cached_bytes).await
+        serve_profile(request, self.member.gauges().cached_bytes).await
     }
 
-    /// What Go's `expvar` would tell, as far as it means something here.
+    /// Renders the subset of Go's `expvar` output that applies to Stele.
     fn vars(&self) -> Reply {
         let mut body = String::from("{\n\"cmdline\": [");
         for argument in command_line() {
@@ -81,8 +81,8 @@ impl<F: Frontend> Endpoints<F> {
 
     fn raft_status(&self) -> String {
         let status = self.member.raft_status();
-        let leads = status.leader == status.id;
-        let state = if leads {
+        let is_leader = status.leader == status.id;
+        let state = if is_leader {
             "StateLeader"
         } else {
             "StateFollower"
@@ -106,18 +106,18 @@ impl<F: Frontend> Endpoints<F> {
         text
     }
 
-    /// Calls by method.
+    /// Renders the call counts per method.
     fn requests(&self) -> String {
         let mut page = String::from(
             "<html>\n<head>\n<title>/debug/requests</title>\n</head>\n<body>\n<h1>/debug/requests</h1>\n<table>\n\
-             <tr><th>method</th><th>started</th><th>under way</th><th>ended</th></tr>\n",
+             <tr><th>method</th><th>started</th><th>in flight</th><th>finished</th></tr>\n",
         );
-        for (name, started, ended) in self.metrics.grpc.calls() {
-            let active = started.saturating_sub(ended);
+        for (name, started, finished) in self.metrics.grpc.calls() {
+            let active = started.saturating_sub(finished);
             // Writing to a string does not fail.
             let _ = writeln!(
                 page,
-                "<tr><td>{name}</td><td>{started}</td><td>{active}</td><td>{ended}</td></tr>"
+                "<tr><td>{name}</td><td>{started}</td><td>{active}</td><td>{finished}</td></tr>"
             );
         }
         page.push_str("</table>\n</body>\n</html>\n");
@@ -125,9 +125,9 @@ impl<F: Frontend> Endpoints<F> {
     }
 }
 
-/// The profile a path below [`PPROF`] asks for; `None` for other paths. `cached` says how much of the memory holds values
-/// of keys.
-pub async fn profile_of<B: Sync>(request: &Request<B>, cached: u64) -> Option<Reply> {
+/// Serves the profile at a path under [`PPROF`], or returns `None` for other paths. `cached` is the
+/// size of the value cache in bytes.
+pub async fn serve_profile<B: Sync>(request: &Request<B>, cached: u64) -> Option<Reply> {
     let name = request.uri().path().strip_prefix(PPROF)?;
     Some(match name {
         "" => moved(),
@@ -141,7 +141,8 @@ pub async fn profile_of<B: Sync>(request: &Request<B>, cached: u64) -> Option<Re
     })
 }
 
-/// Memory that is resident, by file; of the rest, what the process accounts for.
+/// Returns a profile of resident memory: mapped files by name, and anonymous memory as far as the
+/// process accounts for it.
 async fn heap(cached: u64) -> Vec<u8> {
     let work = move || profile::memory(&[("values of keys", cached)]);
     process::blocking("heap-profile", work)
@@ -175,18 +176,18 @@ fn index() -> String {
         "<html>\n<head>\n<title>/debug/pprof/</title>\n</head>\n<body>\n/debug/pprof/\n<br>\n<table>\n\
          <thead><td>Profile</td><td></td></thead>\n",
     );
-    for (name, what) in PROFILES {
+    for (name, description) in PROFILES {
         // Writing to a string does not fail.
         let _ = writeln!(
             page,
-            "<tr><td><a href='{name}'>{name}</a></td><td>{what}</td></tr>"
+            "<tr><td><a href='{name}'>{name}</a></td><td>{description}</td></tr>"
         );
     }
     page.push_str("</table>\n</body>\n</html>\n");
     page
 }
 
-/// A profile as a file to download.
+/// Returns a profile as a file download.
 fn attachment(name: &str, profile: Vec<u8>) -> Reply {
     let mut reply = reply::with_type(
         profile,
@@ -208,30 +209,30 @@ fn threads() -> Vec<u8> {
     table.finish()
 }
 
-/// Samples for so many seconds, on a thread of its own.
+/// Takes a CPU profile of the requested duration on a dedicated thread.
 async fn cpu(query: Option<&str>) -> Reply {
     let seconds = query::first(query, "seconds").and_then(|text| text.parse::<u64>().ok());
     let seconds = seconds
         .filter(|seconds| *seconds > 0)
-        .unwrap_or(CPU_SECONDS);
+        .unwrap_or(DEFAULT_CPU_SECONDS);
     let time = Duration::from_secs(seconds.min(MAX_CPU_SECONDS));
     match process::blocking("cpu-profile", move || profile::cpu(time)).await {
         Ok(Ok(profile)) => attachment("profile", profile),
-        Ok(Err(error)) => no_profile(
+        Ok(Err(error)) => profile_error(
             StatusCode::INTERNAL_SERVER_ERROR,
             &format!("Could not enable CPU profiling: {error}"),
         ),
-        Err(error) => no_profile(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+        Err(error) => profile_error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
     }
 }
 
 fn unknown() -> Reply {
-    no_profile(StatusCode::NOT_FOUND, "Unknown profile")
+    profile_error(StatusCode::NOT_FOUND, "Unknown profile")
 }
 
-fn no_profile(status: StatusCode, message: &str) -> Reply {
+fn profile_error(status: StatusCode, message: &str) -> Reply {
     let mut reply = reply::error(status, message);
-    let mark = HeaderValue::from_static("1");
-    reply.headers_mut().insert("x-go-pprof", mark);
+    let value = HeaderValue::from_static("1");
+    reply.headers_mut().insert("x-go-pprof", value);
     reply
 }

@@ -1,4 +1,4 @@
-//! Requests that are answered before they are read.
+//! Draining of request bodies that are responded to before they are fully read.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -6,18 +6,19 @@ use std::time::Duration;
 
 use hyper::body::{Body, Buf};
 
-/// How much is read and thrown away behind what is answered, and for how long: a client that is still sending would take
-/// the end of the connection, or of its HTTP/2 stream, for a failure and not look at the answer.
-const BYTES: usize = 64 << 20;
-const TIME: Duration = Duration::from_secs(2);
+/// Maximum number of bytes that are read and discarded. Without draining, a client that is still
+/// sending would treat the closed connection or HTTP/2 stream as a failure and ignore the response.
+const MAX_DRAIN_BYTES: usize = 64 << 20;
+/// Maximum time spent draining one request.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Reads what is left of a request.
+/// Reads and discards the rest of a request body.
 pub async fn drain<B: Body + Unpin>(body: &mut B) {
     if body.is_end_stream() {
         return;
     }
     let reading = async {
-        let mut left = BYTES;
+        let mut left = MAX_DRAIN_BYTES;
         while let Some(Ok(frame)) = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await {
             let length = frame.data_ref().map_or(0, Buf::remaining);
             match left.checked_sub(length) {
@@ -26,6 +27,6 @@ pub async fn drain<B: Body + Unpin>(body: &mut B) {
             }
         }
     };
-    // Whoever takes longer than that has to live with it.
-    let _ = tokio::time::timeout(TIME, reading).await;
+    // A slower client may miss the response.
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, reading).await;
 }

@@ -1,4 +1,4 @@
-//! Which requests of browsers are let through: `--cors` and `--host-whitelist`.
+//! Browser request filtering: `--cors` and `--host-whitelist`.
 
 use std::collections::BTreeSet;
 
@@ -6,11 +6,11 @@ use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Version, header}
 
 use super::reply::{self, Reply};
 
-/// The rules for one listener.
+/// The CORS and host rules of one listener.
 #[derive(Clone, Debug)]
 pub struct Filter {
     origins: BTreeSet<String>,
-    /// Empty: any host.
+    /// The allowed hosts. An empty set allows any host.
     hosts: BTreeSet<String>,
     secure: bool,
 }
@@ -18,8 +18,8 @@ pub struct Filter {
 const ANY: &str = "*";
 
 impl Filter {
-    /// `origins` is `--cors`, `hosts` is `--host-whitelist`; hosts are not looked at for requests over TLS, and not at all with
-    /// `secure`.
+    /// Creates a filter from `--cors` (`origins`) and `--host-whitelist` (`hosts`). The host check
+    /// is skipped for requests over TLS, and for all requests if `secure` is set.
     pub fn new(
         origins: impl IntoIterator<Item = String>,
         hosts: impl IntoIterator<Item = String>,
@@ -32,8 +32,8 @@ impl Filter {
         }
     }
 
-    /// The answer to a request that goes no further.
-    pub(super) fn refuse<B>(&self, request: &Request<B>) -> Option<Reply> {
+    /// Returns the error response if the request must be rejected.
+    pub(super) fn reject<B>(&self, request: &Request<B>) -> Option<Reply> {
         if let Some(text) = bad_host(request) {
             return Some(reply::malformed(text));
         }
@@ -53,8 +53,8 @@ impl Filter {
         None
     }
 
-    /// The headers that let a browser's page of this origin see the answer.
-    pub(super) fn allow(&self, origin: Option<HeaderValue>, headers: &mut HeaderMap) {
+    /// Adds the CORS headers if `origin` is allowed.
+    pub(super) fn add_cors_headers(&self, origin: Option<HeaderValue>, headers: &mut HeaderMap) {
         let origin = if self.origins.contains(ANY) {
             HeaderValue::from_static(ANY)
         } else {
@@ -77,8 +77,8 @@ impl Filter {
     }
 }
 
-/// What is wrong with the header `Host`, which HTTP/1.1 demands: once, and with nothing in it that no host has. In the
-/// words of Go's library.
+/// Validates the `Host` header, which HTTP/1.1 requires exactly once and with legal characters
+/// only. Returns the error message of Go's `net/http`.
 fn bad_host<B>(request: &Request<B>) -> Option<&'static str> {
     const ALLOWED: &[u8] = b"!$%&'()*+,-.:;=[]_~";
     let mut hosts = request.headers().get_all(header::HOST).iter();
@@ -130,56 +130,56 @@ mod tests {
     fn hosts_are_compared_without_port_and_only_without_tls() {
         let hosts = || vec!["good.com".to_owned()];
         let filter = Filter::new([], hosts(), false);
-        assert!(filter.refuse(&request("good.com:2379")).is_none());
-        assert_eq!(filter.refuse(&request("evil.com")).unwrap().status(), 421);
+        assert!(filter.reject(&request("good.com:2379")).is_none());
+        assert_eq!(filter.reject(&request("evil.com")).unwrap().status(), 421);
         assert!(
             Filter::new([], hosts(), true)
-                .refuse(&request("evil.com"))
+                .reject(&request("evil.com"))
                 .is_none()
         );
         assert!(
             Filter::new([], [], false)
-                .refuse(&request("evil.com"))
+                .reject(&request("evil.com"))
                 .is_none()
         );
         assert!(
             Filter::new([], ["*".to_owned()], false)
-                .refuse(&request("evil.com"))
+                .reject(&request("evil.com"))
                 .is_none()
         );
     }
 
-    /// What etcd 3.7.3 answered.
+    /// The expected statuses are those of etcd 3.7.3.
     #[test]
-    fn a_request_names_one_host() {
+    fn requires_exactly_one_valid_host() {
         let filter = Filter::new([], [], false);
-        let refused = |hosts: &[&str]| {
+        let rejected = |hosts: &[&str]| {
             let request = hosts
                 .iter()
                 .fold(Request::get("/version"), |request, host| {
                     request.header("host", *host)
                 });
-            let refused = filter.refuse(&request.body(()).unwrap());
-            refused.map(|reply| reply.status().as_u16())
+            let rejected = filter.reject(&request.body(()).unwrap());
+            rejected.map(|reply| reply.status().as_u16())
         };
-        assert_eq!(refused(&["a:2379"]), None);
-        assert_eq!(refused(&["[::1]:2379"]), None);
-        assert_eq!(refused(&[""]), None);
-        assert_eq!(refused(&[]), Some(400));
-        assert_eq!(refused(&["a", "a"]), Some(400));
-        assert_eq!(refused(&["a b"]), Some(400));
+        assert_eq!(rejected(&["a:2379"]), None);
+        assert_eq!(rejected(&["[::1]:2379"]), None);
+        assert_eq!(rejected(&[""]), None);
+        assert_eq!(rejected(&[]), Some(400));
+        assert_eq!(rejected(&["a", "a"]), Some(400));
+        assert_eq!(rejected(&["a b"]), Some(400));
     }
 
     #[test]
     fn only_listed_origins_are_allowed() {
         let filter = Filter::new(["http://a:1".to_owned()], [], false);
         let mut headers = HeaderMap::new();
-        filter.allow(Some(HeaderValue::from_static("http://b:1")), &mut headers);
+        filter.add_cors_headers(Some(HeaderValue::from_static("http://b:1")), &mut headers);
         assert!(headers.is_empty());
-        filter.allow(Some(HeaderValue::from_static("http://a:1")), &mut headers);
+        filter.add_cors_headers(Some(HeaderValue::from_static("http://a:1")), &mut headers);
         assert_eq!(headers["access-control-allow-origin"], "http://a:1");
         let mut headers = HeaderMap::new();
-        Filter::new(["*".to_owned()], [], false).allow(None, &mut headers);
+        Filter::new(["*".to_owned()], [], false).add_cors_headers(None, &mut headers);
         assert_eq!(headers["access-control-allow-origin"], "*");
     }
 }

@@ -1,4 +1,4 @@
-//! `/health`: one answer for load balancers.
+//! `/health`: a single verdict for load balancers.
 
 use api::Error;
 use api::etcdserverpb as pb;
@@ -12,7 +12,7 @@ impl<F: Frontend> Endpoints<F> {
     pub(super) async fn health(&self, query: Option<&str>) -> Reply {
         let serializable = query::first(query, "serializable").as_deref() == Some("true");
         let reason = self
-            .illness(&query::values(query, "exclude"), serializable)
+            .failure_reason(&query::values(query, "exclude"), serializable)
             .await;
         let healthy = reason.is_empty();
         let body = format!("{{\"health\":\"{healthy}\",\"reason\":\"{reason}\"}}");
@@ -25,8 +25,8 @@ impl<F: Frontend> Endpoints<F> {
         reply::error(StatusCode::SERVICE_UNAVAILABLE, &body)
     }
 
-    /// What is wrong with the member; empty if nothing is.
-    async fn illness(&self, excluded: &[String], serializable: bool) -> String {
+    /// Returns why the member is unhealthy, or an empty string if it is healthy.
+    async fn failure_reason(&self, excluded: &[String], serializable: bool) -> String {
         for alarm in self.member.alarms() {
             let name = match alarm.alarm {
                 1 => "NOSPACE",
@@ -54,7 +54,7 @@ impl<F: Frontend> Endpoints<F> {
         }
     }
 
-    /// The smallest read there is.
+    /// Performs a minimal read.
     pub(super) async fn read(&self, serializable: bool) -> Result<(), Error> {
         let request = pb::RangeRequest {
             key: vec![0].into(),

@@ -1,20 +1,20 @@
-//! Writing JSON as Go does.
+//! JSON output helpers that match Go's encoder.
 
 use gotext::Escape;
 
-/// A quoted string.
+/// Appends a quoted string.
 pub fn string(out: &mut String, text: &str) {
     gotext::push_json_string(out, text, Escape::Html);
 }
 
-/// The name of an object's next field.
+/// Appends the name of an object's next field.
 pub fn field(out: &mut String, name: &str) {
     item(out);
     string(out, name);
     out.push(':');
 }
 
-/// The comma before all but the first item.
+/// Appends a comma, except before the first item of an object or array.
 pub fn item(out: &mut String) {
     if !out.ends_with(['{', '[']) {
         out.push(',');

@@ -1,7 +1,8 @@
-//! What is served beside gRPC: health, versions, metrics. What members ask each other is answered by crate `peer`.
+//! Plain HTTP endpoints: health, version and metrics. The `peer` crate serves the endpoints that
+//! members call on each other.
 //!
-//! `handler` decides by protocol: HTTP/2 is gRPC, HTTP/1 comes here. `docs/reference/grpc-api.md` has the table
-//! of paths and answers.
+//! `handler` routes by protocol: HTTP/2 goes to gRPC and HTTP/1 comes here.
+//! `docs/reference/grpc-api.md` lists the paths and responses.
 
 mod checks;
 mod debug;
@@ -18,7 +19,7 @@ mod routes;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use debug::{DebugOptions, PPROF, profile_of};
+pub use debug::{DebugOptions, PPROF, serve_profile};
 pub use filter::Filter;
 pub use gateway::Gateway;
 pub use routes::metrics;
@@ -26,24 +27,25 @@ pub use routes::metrics;
 use metrics::Metrics;
 use service::Frontend;
 
-/// What the endpoints need to know beside the member.
+/// The HTTP endpoints of a member.
 #[derive(Debug)]
 pub struct Endpoints<F> {
     member: Arc<F>,
     metrics: Arc<Metrics>,
-    /// How long a read of `/health` may take.
+    /// Timeout of the read that `/health` performs.
     request_timeout: Duration,
     debug: DebugOptions,
 }
 
 impl<F: Frontend> Endpoints<F> {
-    /// Endpoints of a member; `request_timeout` bounds the read behind `/health`.
+    /// Creates the endpoints of a member. `request_timeout` bounds the read that `/health`
+    /// performs.
     pub fn new(member: Arc<F>, metrics: Arc<Metrics>, request_timeout: Duration) -> Arc<Self> {
-        Self::with(member, metrics, request_timeout, DebugOptions::default())
+        Self::with_debug(member, metrics, request_timeout, DebugOptions::default())
     }
 
-    /// As [`Self::new`], with more below `/debug`.
-    pub fn with(
+    /// Like [`Self::new`], with optional `/debug` endpoints.
+    pub fn with_debug(
         member: Arc<F>,
         metrics: Arc<Metrics>,
         request_timeout: Duration,

@@ -1,4 +1,5 @@
-//! Paths as Go's HTTP multiplexer treats them: what is not written the shortest way is redirected to what is.
+//! Path handling that matches Go's `ServeMux`, which redirects non-canonical paths to their
+//! canonical form.
 
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -7,12 +8,13 @@ use http::{HeaderValue, Method, Request, StatusCode, header};
 
 use super::reply::{self, Reply};
 
-/// The path of a request, as it was sent.
-pub fn of<B>(request: &Request<B>) -> &str {
+/// Returns the undecoded path of a request.
+pub fn raw<B>(request: &Request<B>) -> &str {
     request.uri().path()
 }
 
-/// A path with its escapes replaced; `None` if one is malformed. What is no text is replaced, too: no path of ours is so.
+/// Percent-decodes a path. Returns `None` for a malformed escape. Invalid UTF-8 is replaced, which
+/// is harmless because no route contains any.
 pub fn decode(path: &str) -> Option<Cow<'_, str>> {
     if !path.contains('%') {
         return Some(Cow::Borrowed(path));
@@ -31,7 +33,8 @@ pub fn decode(path: &str) -> Option<Cow<'_, str>> {
     Some(Cow::Owned(String::from_utf8_lossy(&bytes).into_owned()))
 }
 
-/// Where a request has to go whose path could be shorter (`//health`), or lacks the slash at the end of one of `trees`.
+/// Returns a redirect if the path is not canonical (`//health`), or is one of `trees` without its
+/// trailing slash.
 pub fn redirect<B>(request: &Request<B>, path: &str, trees: &[&str]) -> Option<Reply> {
     let clean = clean(path);
     let target = match trees
@@ -50,7 +53,7 @@ pub fn redirect<B>(request: &Request<B>, path: &str, trees: &[&str]) -> Option<R
     let body = match *request.method() {
         Method::GET => format!(
             "<a href=\"{}\">Temporary Redirect</a>.\n\n",
-            html(&location)
+            escape_html(&location)
         ),
         _ => String::new(),
     };
@@ -66,12 +69,12 @@ pub fn redirect<B>(request: &Request<B>, path: &str, trees: &[&str]) -> Option<R
     Some(reply)
 }
 
-/// A path without empty parts, `.` and `..`; a slash at the end is kept.
+/// Removes empty, `.` and `..` segments from a path, keeping a trailing slash.
 fn clean(path: &str) -> Cow<'_, str> {
-    let needless = |part: &str| matches!(part, "" | "." | "..");
+    let is_redundant = |part: &str| matches!(part, "" | "." | "..");
     let inner = path.strip_prefix('/').unwrap_or(path);
     let inner = inner.strip_suffix('/').unwrap_or(inner);
-    if path == "/" || (path.starts_with('/') && !inner.split('/').any(needless)) {
+    if path == "/" || (path.starts_with('/') && !inner.split('/').any(is_redundant)) {
         return Cow::Borrowed(path);
     }
     let mut parts = Vec::new();
@@ -91,7 +94,7 @@ fn clean(path: &str) -> Cow<'_, str> {
     Cow::Owned(clean)
 }
 
-/// A path as Go writes it into a URL.
+/// Escapes a path as Go does in a URL.
 fn escaped(path: &str) -> String {
     let mut out = String::with_capacity(path.len());
     for byte in path.bytes() {
@@ -105,7 +108,7 @@ fn escaped(path: &str) -> String {
     out
 }
 
-fn html(text: &str) -> String {
+fn escape_html(text: &str) -> String {
     text.replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('>', "&gt;")
@@ -119,13 +122,13 @@ mod tests {
 
     fn location(path: &str) -> Option<String> {
         let request = Request::get(path).body(()).unwrap();
-        let reply = redirect(&request, of(&request), &["/v3/"])?;
+        let reply = redirect(&request, raw(&request), &["/v3/"])?;
         assert_eq!(reply.status(), 307);
         let location = &reply.headers()["location"];
         Some(location.to_str().unwrap().to_owned())
     }
 
-    /// What etcd 3.7.3 answered.
+    /// The expected redirects are those of etcd 3.7.3.
     #[test]
     fn paths_are_cleaned_as_go_cleans_them() {
         let redirected = [

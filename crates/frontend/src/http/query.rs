@@ -1,6 +1,6 @@
-//! The part of a URL behind the question mark.
+//! URL query string parsing.
 
-/// Key-value pairs in their order, decoded. A pair whose escapes are malformed is left out, as Go does.
+/// Returns the decoded key-value pairs in order. Like Go, skips pairs with malformed escapes.
 pub fn pairs(query: Option<&str>) -> impl Iterator<Item = (String, String)> {
     query.unwrap_or_default().split('&').filter_map(|pair| {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -11,7 +11,7 @@ pub fn pairs(query: Option<&str>) -> impl Iterator<Item = (String, String)> {
     })
 }
 
-/// All non-empty values of a key.
+/// Returns all non-empty values of a key.
 pub fn values(query: Option<&str>, key: &str) -> Vec<String> {
     pairs(query)
         .filter(|(k, v)| k == key && !v.is_empty())
@@ -19,7 +19,7 @@ pub fn values(query: Option<&str>, key: &str) -> Vec<String> {
         .collect()
 }
 
-/// The first value of a key, empty ones included.
+/// Returns the first value of a key, even if it is empty.
 pub fn first(query: Option<&str>, key: &str) -> Option<String> {
     pairs(query).find(|(k, _)| k == key).map(|(_, value)| value)
 }

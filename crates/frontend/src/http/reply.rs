@@ -1,25 +1,25 @@
-//! Answers as Go's HTTP library writes them.
+//! HTTP response builders that match Go's `net/http`.
 
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 
 use crate::grpc::ResponseBody;
 
-/// An answer on its way to a client.
+/// An HTTP response to a client.
 pub type Reply = Response<ResponseBody>;
 
-const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
+const TEXT_PLAIN: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 
-/// 200 with plain text.
+/// Returns a 200 response with plain text.
 pub fn text(body: impl Into<bytes::Bytes>) -> Reply {
-    with_type(body, TEXT)
+    with_type(body, TEXT_PLAIN)
 }
 
-/// 200 with JSON.
+/// Returns a 200 response with JSON.
 pub fn json(body: String) -> Reply {
     with_type(body, HeaderValue::from_static("application/json"))
 }
 
-/// 200 with a content type.
+/// Returns a 200 response with the given content type.
 pub fn with_type(body: impl Into<bytes::Bytes>, content_type: HeaderValue) -> Reply {
     let mut reply = Response::new(ResponseBody::text(body));
     reply
@@ -28,19 +28,19 @@ pub fn with_type(body: impl Into<bytes::Bytes>, content_type: HeaderValue) -> Re
     reply
 }
 
-/// 200 without anything.
+/// Returns an empty 200 response.
 pub fn empty() -> Reply {
     Response::default()
 }
 
-/// An error: its text, and a line feed behind it.
+/// Returns an error response whose body is `message` and a newline.
 pub fn error(status: StatusCode, message: &str) -> Reply {
     let mut reply = no_sniff(text(format!("{message}\n")));
     *reply.status_mut() = status;
     reply
 }
 
-/// Tells browsers to believe the content type.
+/// Disables content type sniffing in browsers.
 pub fn no_sniff(mut reply: Reply) -> Reply {
     let value = HeaderValue::from_static("nosniff");
     reply
@@ -49,7 +49,7 @@ pub fn no_sniff(mut reply: Reply) -> Reply {
     reply
 }
 
-/// The answer to what is no request; the connection ends with it.
+/// Returns the 400 response to a malformed request, which also closes the connection.
 pub fn malformed(message: &'static str) -> Reply {
     let mut reply = text(message);
     *reply.status_mut() = StatusCode::BAD_REQUEST;
@@ -58,12 +58,12 @@ pub fn malformed(message: &'static str) -> Reply {
     reply
 }
 
-/// There is nothing at this path.
+/// Returns the 404 response for an unknown path.
 pub fn not_found() -> Reply {
     error(StatusCode::NOT_FOUND, "404 page not found")
 }
 
-/// The refusal of anything but GET; `None` when the request is one.
+/// Returns a 405 response unless the request is a GET.
 pub fn unless_get<B>(request: &Request<B>) -> Option<Reply> {
     if request.method() == Method::GET {
         return None;

@@ -1,4 +1,4 @@
-//! Which endpoint answers a request.
+//! Routing of HTTP requests to endpoints.
 
 use std::io::Write as _;
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use super::reply::{self, Reply};
 use super::{Endpoints, Filter, checks, json, path};
 
 impl<F: Frontend> Endpoints<F> {
-    /// Answers a request of a client port, with the rules for browsers.
-    pub(crate) async fn client(
+    /// Handles a request on a client port, including the CORS and host checks.
+    pub(crate) async fn handle_client(
         &self,
         request: Request<Incoming>,
         filter: &Filter,
@@ -28,20 +28,21 @@ impl<F: Frontend> Endpoints<F> {
         reply
     }
 
-    /// Lets through what may pass. Who answers without reading leaves the body where it is.
+    /// Applies the filter and dispatches the request. A handler that does not read the body leaves
+    /// it in the request, to be drained.
     async fn filtered(
         &self,
         request: &mut Request<Option<Incoming>>,
         filter: &Filter,
         gateway: Option<Arc<Gateway<F>>>,
     ) -> Reply {
-        if let Some(refusal) = filter.refuse(request) {
-            return refusal;
+        if let Some(rejection) = filter.reject(request) {
+            return rejection;
         }
         if let Some(gateway) = &gateway
-            && let Some(refusal) = gateway.refuse_named(request).await
+            && let Some(rejection) = gateway.reject_common_name(request).await
         {
-            return refusal;
+            return rejection;
         }
         let origin = request.headers().get(header::ORIGIN).cloned();
         let mut reply = if request.method() == Method::OPTIONS {
@@ -50,20 +51,20 @@ impl<F: Frontend> Endpoints<F> {
             self.dispatch(request, gateway).await
         };
         if reply.status() != StatusCode::SWITCHING_PROTOCOLS {
-            filter.allow(origin, reply.headers_mut());
+            filter.add_cors_headers(origin, reply.headers_mut());
         }
         reply
     }
 
-    /// Finds who answers a request: the gateway, an endpoint, or a redirect to a path that is written as it should be.
+    /// Routes a request to the gateway or an endpoint, or redirects it to its canonical path.
     async fn dispatch(
         &self,
         request: &mut Request<Option<Incoming>>,
         gateway: Option<Arc<Gateway<F>>>,
     ) -> Reply {
-        let asked = path::of(request);
-        let current = gateway::current(asked);
-        let path = current.as_deref().unwrap_or(asked);
+        let original_path = path::raw(request);
+        let rewritten = gateway::rewrite_beta_prefix(original_path);
+        let path = rewritten.as_deref().unwrap_or(original_path);
         let Some(decoded) = path::decode(path) else {
             return reply::malformed("400 Bad Request");
         };
@@ -73,8 +74,8 @@ impl<F: Frontend> Endpoints<F> {
         }
         match gateway {
             Some(gateway) if gateway.serves(path) => {
-                let (asked, path) = (asked.to_owned(), decoded.into_owned());
-                gateway.serve(request, &path, &asked).await
+                let (original_path, path) = (original_path.to_owned(), decoded.into_owned());
+                gateway.serve(request, &path, &original_path).await
             }
             _ => self.route(request).await,
         }
@@ -93,16 +94,16 @@ impl<F: Frontend> Endpoints<F> {
         }
     }
 
-    /// Answers a request of a metrics port.
-    pub(crate) async fn scraper<B: Sync>(&self, request: &Request<B>) -> Reply {
-        if let Some(redirect) = path::redirect(request, path::of(request), &[]) {
+    /// Handles a request on a metrics port.
+    pub(crate) async fn handle_metrics_port<B: Sync>(&self, request: &Request<B>) -> Reply {
+        if let Some(redirect) = path::redirect(request, path::raw(request), &[]) {
             return redirect;
         }
         let reply = self.health_or_metrics(request).await;
         reply.unwrap_or_else(reply::not_found)
     }
 
-    /// The endpoints that client and metrics ports share.
+    /// Serves the endpoints that client and metrics ports share.
     async fn health_or_metrics<B: Sync>(&self, request: &Request<B>) -> Option<Reply> {
         let path = request.uri().path();
         if path == "/metrics" {
@@ -110,20 +111,20 @@ impl<F: Frontend> Endpoints<F> {
         }
         if path == "/health" {
             return Some(match reply::unless_get(request) {
-                Some(refusal) => refusal,
+                Some(rejection) => rejection,
                 None => self.health(request.uri().query()).await,
             });
         }
-        let (kind, check) = checks::of_path(path)?;
+        let (kind, check) = checks::parse_path(path)?;
         Some(match reply::unless_get(request) {
-            Some(refusal) => refusal,
+            Some(rejection) => rejection,
             None => self.run_checks(kind, check, request.uri()).await,
         })
     }
 
     fn version<B>(&self, request: &Request<B>) -> Reply {
-        if let Some(refusal) = reply::unless_get(request) {
-            return refusal;
+        if let Some(rejection) = reply::unless_get(request) {
+            return rejection;
         }
         let versions = self.member.versions();
         let or = |text: String, absent: &str| {
@@ -152,9 +153,9 @@ impl<F: Frontend> Endpoints<F> {
     }
 }
 
-/// What scrapers are answered, compressed if they can take it.
+/// Builds the `/metrics` response, gzipped if the client accepts that.
 pub fn metrics<B>(request: &Request<B>, text: String) -> Reply {
-    const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
+    const PROMETHEUS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
     let text = text.into_bytes();
     let accepts = request
         .headers()
@@ -166,7 +167,7 @@ pub fn metrics<B>(request: &Request<B>, text: String) -> Reply {
     });
     let compressed = wants_gzip.then(|| gzip(&text)).flatten();
     let encoded = compressed.is_some();
-    let mut reply = reply::with_type(compressed.unwrap_or(text), HeaderValue::from_static(TEXT));
+    let mut reply = reply::with_type(compressed.unwrap_or(text), HeaderValue::from_static(PROMETHEUS_CONTENT_TYPE));
     if encoded {
         reply
             .headers_mut()

@@ -17,10 +17,10 @@ use pb::maintenance_client::MaintenanceClient;
 use prost::Message;
 use tonic::{Code, Request, Status};
 
-use crate::fake::{Asked, CLUSTER, MAX_REQUEST, MEMBER, TestServer};
+use crate::fake::{Recorded, CLUSTER_ID, MAX_REQUEST_BYTES, MEMBER_ID, TestServer};
 use crate::raw;
 
-fn told<T: std::fmt::Debug>(result: Result<T, Status>) -> (Code, String) {
+fn error_of<T: std::fmt::Debug>(result: Result<T, Status>) -> (Code, String) {
     let status = result.unwrap_err();
     (status.code(), status.message().to_owned())
 }
@@ -47,7 +47,7 @@ fn with_header<T>(message: T, name: &'static str, value: &'static str) -> Reques
 }
 
 #[tokio::test]
-async fn requests_reach_the_member_and_answers_the_client() {
+async fn forwards_requests_and_returns_responses() {
     let server = TestServer::start();
     let mut kv = KvClient::new(server.channel().await);
     let header = kv
@@ -59,11 +59,11 @@ async fn requests_reach_the_member_and_answers_the_client() {
         .unwrap();
     assert_eq!(
         (header.cluster_id, header.member_id, header.revision),
-        (CLUSTER, MEMBER, 7)
+        (CLUSTER_ID, MEMBER_ID, 7)
     );
     assert_eq!(
-        server.fake.asked(),
-        [Asked::Quota(256 + 4), Asked::Put(a_put("k", 3))]
+        server.fake.take_recorded(),
+        [Recorded::Quota(256 + 4), Recorded::Put(a_put("k", 3))]
     );
 
     *server.fake.kvs.write().unwrap() = vec![RawKv::encode(b"k", 1, 2, 3, b"v", 4)];
@@ -95,7 +95,7 @@ async fn requests_reach_the_member_and_answers_the_client() {
 }
 
 #[tokio::test]
-async fn answers_of_the_cluster_service_carry_no_revision() {
+async fn cluster_responses_carry_no_revision() {
     let server = TestServer::start();
     let mut cluster = ClusterClient::new(server.channel().await);
     let list = cluster
@@ -104,7 +104,7 @@ async fn answers_of_the_cluster_service_carry_no_revision() {
         .unwrap();
     let list = list.into_inner();
     assert_eq!(list.header.unwrap().revision, 0);
-    assert_eq!(list.members[0].id, MEMBER);
+    assert_eq!(list.members[0].id, MEMBER_ID);
 
     let mut maintenance = MaintenanceClient::new(server.channel().await);
     assert_eq!(
@@ -125,7 +125,7 @@ async fn answers_of_the_cluster_service_carry_no_revision() {
 }
 
 #[tokio::test]
-async fn members_errors_keep_code_and_text() {
+async fn member_errors_keep_code_and_message() {
     let server = TestServer::start();
     let mut kv = KvClient::new(server.channel().await);
     let compacted = "etcdserver: mvcc: required revision has been compacted";
@@ -135,11 +135,11 @@ async fn members_errors_keep_code_and_text() {
             physical: false,
         })
         .await;
-    assert_eq!(told(result), (Code::OutOfRange, compacted.to_owned()));
+    assert_eq!(error_of(result), (Code::OutOfRange, compacted.to_owned()));
     let mut lease = LeaseClient::new(server.channel().await);
     let result = lease.lease_revoke(pb::LeaseRevokeRequest { id: 1 }).await;
     assert_eq!(
-        told(result),
+        error_of(result),
         (
             Code::NotFound,
             "etcdserver: requested lease not found".to_owned()
@@ -148,54 +148,54 @@ async fn members_errors_keep_code_and_text() {
 }
 
 #[tokio::test]
-async fn the_quota_is_asked_before_the_fields() {
+async fn checks_quota_before_validating_fields() {
     let server = TestServer::start();
     let mut kv = KvClient::new(server.channel().await);
     let empty = "etcdserver: key is not provided".to_owned();
     assert_eq!(
-        told(kv.put(a_put("", 0)).await),
+        error_of(kv.put(a_put("", 0)).await),
         (Code::InvalidArgument, empty.clone())
     );
     server.fake.full.store(true, Ordering::SeqCst);
     let full = "etcdserver: mvcc: database space exceeded".to_owned();
     assert_eq!(
-        told(kv.put(a_put("", 0)).await),
+        error_of(kv.put(a_put("", 0)).await),
         (Code::ResourceExhausted, full.clone())
     );
     let mut lease = LeaseClient::new(server.channel().await);
     let grant = lease.lease_grant(pb::LeaseGrantRequest::default()).await;
-    assert_eq!(told(grant), (Code::ResourceExhausted, full));
+    assert_eq!(error_of(grant), (Code::ResourceExhausted, full));
     assert_eq!(
-        told(kv.range(a_get("")).await),
+        error_of(kv.range(a_get("")).await),
         (Code::InvalidArgument, empty)
     );
 }
 
 #[tokio::test]
-async fn learners_serve_what_concerns_only_themselves() {
+async fn learner_serves_only_local_requests() {
     let server = TestServer::start();
     server.fake.learner.store(true, Ordering::SeqCst);
-    let refused = (
+    let rejected = (
         Code::FailedPrecondition,
         "etcdserver: rpc not supported for learner".to_owned(),
     );
     let mut kv = KvClient::new(server.channel().await);
-    assert_eq!(told(kv.range(a_get("k")).await), refused);
+    assert_eq!(error_of(kv.range(a_get("k")).await), rejected);
     kv.range(pb::RangeRequest {
         serializable: true,
         ..a_get("k")
     })
     .await
     .unwrap();
-    assert_eq!(told(kv.put(a_put("", 0)).await), refused);
-    assert_eq!(told(kv.txn(pb::TxnRequest::default()).await), refused);
+    assert_eq!(error_of(kv.put(a_put("", 0)).await), rejected);
+    assert_eq!(error_of(kv.txn(pb::TxnRequest::default()).await), rejected);
     let stream = kv
         .range_stream(pb::RangeRequest {
             serializable: true,
             ..a_get("k")
         })
         .await;
-    assert_eq!(told(stream), refused);
+    assert_eq!(error_of(stream), rejected);
     let mut maintenance = MaintenanceClient::new(server.channel().await);
     maintenance.status(pb::StatusRequest {}).await.unwrap();
     maintenance.snapshot(pb::SnapshotRequest {}).await.unwrap();
@@ -204,7 +204,7 @@ async fn learners_serve_what_concerns_only_themselves() {
         .await
         .unwrap();
     let hash = pb::HashKvRequest { revision: 0 };
-    assert_eq!(told(maintenance.hash_kv(hash).await), refused);
+    assert_eq!(error_of(maintenance.hash_kv(hash).await), rejected);
     let mut health = HealthClient::new(server.channel().await);
     let request = HealthCheckRequest::default();
     health.check(request.clone()).await.unwrap();
@@ -212,13 +212,13 @@ async fn learners_serve_what_concerns_only_themselves() {
 }
 
 #[tokio::test]
-async fn whoever_wants_a_leader_gets_nothing_without_one() {
+async fn require_leader_fails_without_leader() {
     let server = TestServer::start();
     server.fake.leader.store(false, Ordering::SeqCst);
     let mut kv = KvClient::new(server.channel().await);
     let no_leader = (Code::Unavailable, "etcdserver: no leader".to_owned());
     assert_eq!(
-        told(kv.range(with_header(a_get("k"), "hasleader", "true")).await),
+        error_of(kv.range(with_header(a_get("k"), "hasleader", "true")).await),
         no_leader
     );
     kv.range(with_header(a_get("k"), "hasleader", "True"))
@@ -228,7 +228,7 @@ async fn whoever_wants_a_leader_gets_nothing_without_one() {
     let mut lease = LeaseClient::new(server.channel().await);
     let requests = tokio_stream::iter([pb::LeaseKeepAliveRequest { id: 1 }]);
     assert_eq!(
-        told(
+        error_of(
             lease
                 .lease_keep_alive(with_header(requests, "hasleader", "true"))
                 .await
@@ -238,17 +238,17 @@ async fn whoever_wants_a_leader_gets_nothing_without_one() {
 }
 
 #[tokio::test]
-async fn a_version_that_is_no_text_is_refused_and_others_are_counted() {
+async fn rejects_non_utf8_client_version_and_counts_others() {
     let server = TestServer::start();
     let path = "/etcdserverpb.KV/Range";
     let body = raw::framed(false, &a_get("k").encode_to_vec());
     let mut request = raw::call(server.client, path, body.clone(), &[]);
     let value = http::HeaderValue::from_bytes(b"3.\xff").unwrap();
     request.headers_mut().insert("client-api-version", value);
-    let answer = raw::http2(server.client, request).await;
-    assert_eq!(answer.field("grpc-status"), "3");
+    let response = raw::http2(server.client, request).await;
+    assert_eq!(response.field("grpc-status"), "3");
     assert_eq!(
-        answer.field("grpc-message"),
+        response.field("grpc-message"),
         "etcdserver: invalid client api version"
     );
 
@@ -272,23 +272,23 @@ async fn a_version_that_is_no_text_is_refused_and_others_are_counted() {
 }
 
 #[tokio::test]
-async fn messages_have_a_limit() {
+async fn rejects_oversized_message() {
     let server = TestServer::start();
-    let limit = MAX_REQUEST + 512 * 1024;
+    let limit = MAX_REQUEST_BYTES + 512 * 1024;
     let mut kv = KvClient::new(server.channel().await);
     let large = a_put("k", limit);
     let text = format!(
         "grpc: received message larger than max ({} vs. {limit})",
         large.encoded_len()
     );
-    assert_eq!(told(kv.put(large).await), (Code::ResourceExhausted, text));
+    assert_eq!(error_of(kv.put(large).await), (Code::ResourceExhausted, text));
     let fits = a_put("k", limit - 20);
     kv.put(fits.clone()).await.unwrap();
-    assert_eq!(server.fake.asked().pop(), Some(Asked::Put(fits)));
+    assert_eq!(server.fake.take_recorded().pop(), Some(Recorded::Put(fits)));
 }
 
 #[tokio::test]
-async fn compressed_requests_are_read_but_not_without_bound() {
+async fn limits_decompressed_request_size() {
     let server = TestServer::start();
     let gzip = |bytes: &[u8]| {
         let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
@@ -298,15 +298,15 @@ async fn compressed_requests_are_read_but_not_without_bound() {
     let path = "/etcdserverpb.KV/Put";
     let headers = [("grpc-encoding", "gzip")];
     let send = async |body: Vec<u8>, headers: &[(&str, &str)]| {
-        let answer = raw::http2(server.client, raw::call(server.client, path, body, headers)).await;
+        let response = raw::http2(server.client, raw::call(server.client, path, body, headers)).await;
         (
-            answer.field("grpc-status").to_owned(),
-            answer.field("grpc-message").to_owned(),
+            response.field("grpc-status").to_owned(),
+            response.field("grpc-message").to_owned(),
         )
     };
     let put = a_put("k", 5000);
     assert_eq!(send(gzip(&put.encode_to_vec()), &headers).await.0, "0");
-    assert_eq!(server.fake.asked().pop(), Some(Asked::Put(put.clone())));
+    assert_eq!(server.fake.take_recorded().pop(), Some(Recorded::Put(put.clone())));
     assert_eq!(
         send(raw::framed(false, &put.encode_to_vec()), &headers)
             .await
@@ -339,29 +339,30 @@ async fn broken_requests_get_a_status() {
         (vec![2, 0, 0, 0, 0], "13"),
     ];
     for (body, code) in cases {
-        let answer = raw::http2(server.client, raw::call(server.client, path, body, &[])).await;
-        assert_eq!((answer.status, answer.field("grpc-status")), (200, code));
+        let response = raw::http2(server.client, raw::call(server.client, path, body, &[])).await;
+        assert_eq!((response.status, response.field("grpc-status")), (200, code));
     }
-    let answer = raw::http2(server.client, raw::call(server.client, path, good, &[])).await;
-    assert_eq!(answer.field("grpc-status"), "0");
-    assert_eq!(answer.headers["content-type"], "application/grpc");
-    assert!(answer.headers.get("date").is_none());
+    let response = raw::http2(server.client, raw::call(server.client, path, good, &[])).await;
+    assert_eq!(response.field("grpc-status"), "0");
+    assert_eq!(response.headers["content-type"], "application/grpc");
+    assert!(response.headers.get("date").is_none());
 }
 
-/// Refusals that concern any call have their codes; what the service itself meets has its text only.
+/// The common checks keep their status codes. Errors inside the Lock service keep only their
+/// message.
 #[tokio::test]
-async fn errors_of_locks_have_no_code() {
+async fn lock_errors_have_code_unknown() {
     let server = TestServer::start();
     let mut locks = LockClient::new(server.channel().await);
     let request = || LockRequest {
         name: "n".into(),
         lease: 1,
     };
-    let answer = locks.lock(request()).await.unwrap().into_inner();
-    assert_eq!(answer.key, "n/1");
+    let response = locks.lock(request()).await.unwrap().into_inner();
+    assert_eq!(response.key, "n/1");
     server.fake.full.store(true, Ordering::SeqCst);
     assert_eq!(
-        told(locks.lock(request()).await),
+        error_of(locks.lock(request()).await),
         (
             Code::Unknown,
             "etcdserver: mvcc: database space exceeded".into()
@@ -369,7 +370,7 @@ async fn errors_of_locks_have_no_code() {
     );
     server.fake.learner.store(true, Ordering::SeqCst);
     assert_eq!(
-        told(locks.lock(request()).await),
+        error_of(locks.lock(request()).await),
         (
             Code::FailedPrecondition,
             "etcdserver: rpc not supported for learner".into()
@@ -378,7 +379,7 @@ async fn errors_of_locks_have_no_code() {
     server.fake.learner.store(false, Ordering::SeqCst);
     server.fake.leader.store(false, Ordering::SeqCst);
     assert_eq!(
-        told(
+        error_of(
             locks
                 .lock(with_header(request(), "hasleader", "true"))
                 .await
@@ -388,7 +389,7 @@ async fn errors_of_locks_have_no_code() {
 }
 
 #[tokio::test]
-async fn unknown_names_are_named() {
+async fn reports_unknown_method_or_service() {
     let server = TestServer::start();
     let cases = [
         (
@@ -405,40 +406,40 @@ async fn unknown_names_are_named() {
         ),
     ];
     for (path, text) in cases {
-        let answer = raw::http2(server.client, raw::call(server.client, path, "", &[])).await;
+        let response = raw::http2(server.client, raw::call(server.client, path, "", &[])).await;
         assert_eq!(
-            (answer.field("grpc-status"), answer.field("grpc-message")),
+            (response.field("grpc-status"), response.field("grpc-message")),
             ("12", text)
         );
     }
 }
 
 #[tokio::test]
-async fn what_is_not_grpc_is_refused_in_grpcs_words() {
+async fn rejects_non_grpc_request_like_grpc_go() {
     let server = TestServer::start();
     let request = http::Request::get(format!("http://{}/version", server.client))
         .body(http_body_util::Full::default())
         .unwrap();
-    let answer = raw::http2(server.client, request).await;
-    assert_eq!(answer.status, 415);
-    assert_eq!(answer.headers["content-type"], "application/grpc");
-    assert_eq!(answer.field("grpc-status"), "3");
+    let response = raw::http2(server.client, request).await;
+    assert_eq!(response.status, 415);
+    assert_eq!(response.headers["content-type"], "application/grpc");
+    assert_eq!(response.field("grpc-status"), "3");
     assert_eq!(
-        answer.field("grpc-message"),
+        response.field("grpc-message"),
         "invalid gRPC request content-type \"\""
     );
 }
 
 #[tokio::test]
-async fn a_clients_deadline_ends_a_call() {
+async fn call_fails_at_client_deadline() {
     let server = TestServer::start();
     server.fake.stuck.store(true, Ordering::SeqCst);
     let body = raw::framed(false, &a_get("k").encode_to_vec());
     let headers = [("grpc-timeout", "20m")];
     let request = raw::call(server.client, "/etcdserverpb.KV/Range", body, &headers);
-    let answer = raw::http2(server.client, request).await;
-    assert_eq!(answer.field("grpc-status"), "4");
-    assert_eq!(answer.field("grpc-message"), "context deadline exceeded");
+    let response = raw::http2(server.client, request).await;
+    assert_eq!(response.field("grpc-status"), "4");
+    assert_eq!(response.field("grpc-message"), "context deadline exceeded");
 }
 
 #[tokio::test]
@@ -461,15 +462,15 @@ async fn a_big_list_arrives_whole() {
     assert_eq!((list.count, list.more), (2000, false));
 }
 
-/// Its length would not fit into what clients read, and beyond 4 GiB not even into the message's frame.
+/// The length would overflow what clients can read, and above 4 GiB also the frame header.
 #[tokio::test]
-async fn a_list_too_long_for_one_message_is_refused() {
+async fn rejects_list_too_large_for_one_message() {
     let server = TestServer::start();
-    // Pairs share their bytes, so this takes no more memory than one.
+    // The pairs share one buffer, so the list uses the memory of a single pair.
     let pair = RawKv::encode(b"k", 1, 2, 3, &vec![b'v'; 1 << 20], 0);
     *server.fake.kvs.write().unwrap() = vec![pair; 2048];
     let mut kv = KvClient::new(server.channel().await).max_decoding_message_size(usize::MAX);
-    let (code, text) = told(kv.range(a_get("k")).await);
+    let (code, text) = error_of(kv.range(a_get("k")).await);
     assert_eq!(code, Code::ResourceExhausted);
     assert!(
         text.starts_with("grpc: trying to send message larger than max (")
@@ -479,7 +480,7 @@ async fn a_list_too_long_for_one_message_is_refused() {
 }
 
 #[tokio::test]
-async fn health_tells_about_the_server_only() {
+async fn grpc_health_reports_only_the_server() {
     let server = TestServer::start();
     server.fake.leader.store(false, Ordering::SeqCst);
     let mut health = HealthClient::new(server.channel().await);
@@ -493,7 +494,7 @@ async fn health_tells_about_the_server_only() {
         service: "etcdserverpb.KV".into(),
     };
     assert_eq!(
-        told(health.check(other).await),
+        error_of(health.check(other).await),
         (Code::NotFound, "unknown service".to_owned())
     );
     let list = health
@@ -506,7 +507,7 @@ async fn health_tells_about_the_server_only() {
 }
 
 #[tokio::test]
-async fn whoever_watches_health_hears_of_every_change() {
+async fn health_watch_reports_every_change() {
     let server = TestServer::start();
     let mut health = HealthClient::new(server.channel().await);
     let request = HealthCheckRequest::default();
@@ -530,7 +531,7 @@ async fn an_unknown_alarm_action_is_an_error() {
     };
     let text = "etcdserver: unknown method".to_owned();
     assert_eq!(
-        told(maintenance.alarm(request).await),
+        error_of(maintenance.alarm(request).await),
         (Code::Unknown, text)
     );
 }
@@ -540,10 +541,10 @@ async fn calls_are_counted() {
     let server = TestServer::start();
     let mut kv = KvClient::new(server.channel().await);
     kv.put(a_put("k", 1)).await.unwrap();
-    told(kv.put(a_put("", 1)).await);
+    error_of(kv.put(a_put("", 1)).await);
     server.fake.stuck.store(true, Ordering::SeqCst);
-    let given_up = tokio::time::timeout(Duration::from_millis(100), kv.range(a_get("k"))).await;
-    assert!(given_up.is_err());
+    let timed_out = tokio::time::timeout(Duration::from_millis(100), kv.range(a_get("k"))).await;
+    assert!(timed_out.is_err());
 
     let labels = "grpc_method=\"Put\",grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"";
     let expected = [
@@ -559,7 +560,7 @@ async fn calls_are_counted() {
          grpc_type=\"unary\"} 0\n"
             .to_owned(),
     ];
-    // The reset of the abandoned call travels beside our request for the metrics.
+    // The reset of the canceled call races with the request for the metrics.
     for _ in 0..100 {
         let (_, metrics) = raw::get(server.client, "/metrics");
         if expected.iter().all(|line| metrics.contains(line)) {

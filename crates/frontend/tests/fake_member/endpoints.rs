@@ -1,21 +1,21 @@
-//! Plain HTTP.
+//! Tests of the plain HTTP endpoints.
 
 use std::sync::atomic::Ordering;
 
 use api::etcdserverpb::AlarmMember;
 use frontend::http::Filter;
 
-use crate::fake::{MEMBER, TestServer};
+use crate::fake::{MEMBER_ID, TestServer};
 use crate::raw::{get, header, http1};
 
 #[test]
-fn versions_are_told() {
+fn reports_versions() {
     let server = TestServer::start();
     let body = "{\"etcdserver\":\"3.7.1\",\"etcdcluster\":\"3.7.0\",\"storage\":\"unknown\"}";
-    let (head, found) = http1(server.client, "GET /version HTTP/1.1\nHost: x\n\n");
+    let (head, actual) = http1(server.client, "GET /version HTTP/1.1\nHost: x\n\n");
     assert!(head.starts_with("HTTP/1.1 200 OK"));
     assert_eq!(header(&head, "content-type"), Some("application/json"));
-    assert_eq!(found, body);
+    assert_eq!(actual, body);
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn wrong_methods_and_paths() {
 }
 
 #[test]
-fn health_is_good_or_tells_why_not() {
+fn health_reports_failure_reason() {
     let server = TestServer::start();
     let good = (200, "{\"health\":\"true\",\"reason\":\"\"}".to_owned());
     let bad = |reason: &str| {
@@ -87,7 +87,7 @@ fn health_is_good_or_tells_why_not() {
         bad("RAFT NO LEADER")
     );
     *server.fake.alarms.lock().unwrap() = vec![AlarmMember {
-        member_id: MEMBER,
+        member_id: MEMBER_ID,
         alarm: 1,
     }];
     assert_eq!(
@@ -109,7 +109,7 @@ fn health_is_good_or_tells_why_not() {
 }
 
 #[test]
-fn checks_are_told_one_by_one() {
+fn reports_each_check_separately() {
     let server = TestServer::start();
     let ok = (200, "ok\n".to_owned());
     for path in [
@@ -126,7 +126,7 @@ fn checks_are_told_one_by_one() {
         (200, verbose.to_owned())
     );
     *server.fake.alarms.lock().unwrap() = vec![AlarmMember {
-        member_id: MEMBER,
+        member_id: MEMBER_ID,
         alarm: 2,
     }];
     server.fake.learner.store(true, Ordering::SeqCst);
@@ -184,7 +184,7 @@ fn metrics_have_names_types_and_values() {
 }
 
 #[test]
-fn browsers_are_told_what_they_may() {
+fn sends_cors_headers() {
     let server = TestServer::start();
     let (head, body) = http1(server.client, "OPTIONS /anything HTTP/1.1\nHost: x\n\n");
     assert!(head.starts_with("HTTP/1.1 200 OK"));
@@ -204,7 +204,7 @@ fn browsers_are_told_what_they_may() {
 }
 
 #[test]
-fn unknown_hosts_are_sent_away() {
+fn rejects_unknown_hosts() {
     let filter = Filter::new(["*".to_owned()], ["good.com".to_owned()], false);
     let server = TestServer::start_filtered(filter);
     let (head, body) = http1(

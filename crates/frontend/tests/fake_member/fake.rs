@@ -1,4 +1,4 @@
-//! A member that answers from a few lists, and a server in front of it.
+//! A fake member backed by in-memory lists, and a test server in front of it.
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -22,12 +22,12 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use watch::{Event, EventKind, History, HistoryChunk, HistoryError, Hub, Revision};
 
-pub const CLUSTER: u64 = 0x00ab;
-pub const MEMBER: u64 = 0x00cd;
+pub const CLUSTER_ID: u64 = 0x00ab;
+pub const MEMBER_ID: u64 = 0x00cd;
 
-/// What the fake was asked, for those requests whose way is to be shown.
+/// A request that reached the fake, recorded for tests to inspect.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Asked {
+pub enum Recorded {
     Range(pb::RangeRequest),
     Put(pb::PutRequest),
     Txn(pb::TxnRequest),
@@ -42,17 +42,17 @@ pub struct Fake {
     /// Sorted by key.
     pub kvs: RwLock<Vec<RawKv>>,
     pub alarms: Mutex<Vec<pb::AlarmMember>>,
-    pub asked: Mutex<Vec<Asked>>,
-    /// Reads wait for ever.
+    pub recorded: Mutex<Vec<Recorded>>,
+    /// Whether linearizable reads block forever.
     pub stuck: AtomicBool,
     pub image: Mutex<Vec<Bytes>>,
-    pub announced: Mutex<Option<u64>>,
+    pub declared_length: Mutex<Option<u64>>,
     pub log: Arc<Log>,
     pub serving: tokio::sync::watch::Sender<bool>,
     hub: Arc<Hub>,
 }
 
-/// All events ever, as a store would tell them.
+/// An in-memory event history that stands in for the store.
 #[derive(Default)]
 pub struct Log {
     pub revisions: RwLock<Vec<Revision>>,
@@ -115,10 +115,10 @@ impl Default for Fake {
             revision: AtomicI64::new(7),
             kvs: RwLock::default(),
             alarms: Mutex::default(),
-            asked: Mutex::default(),
+            recorded: Mutex::default(),
             stuck: AtomicBool::new(false),
             image: Mutex::default(),
-            announced: Mutex::default(),
+            declared_length: Mutex::default(),
             log,
             serving: tokio::sync::watch::Sender::new(true),
             hub: Arc::new(hub),
@@ -127,7 +127,7 @@ impl Default for Fake {
 }
 
 impl Fake {
-    /// Puts a key as an event of its own revision.
+    /// Publishes a put event at a new revision.
     pub fn publish(&self, key: &str, value: &str) -> i64 {
         let revision = self.log.current_revision() + 1;
         let kv = RawKv::encode(key.as_bytes(), revision, revision, 1, value.as_bytes(), 0);
@@ -154,15 +154,15 @@ impl Fake {
         self.hub.publish(revision, events);
     }
 
-    pub fn asked(&self) -> Vec<Asked> {
-        std::mem::take(&mut self.asked.lock().unwrap())
+    pub fn take_recorded(&self) -> Vec<Recorded> {
+        std::mem::take(&mut self.recorded.lock().unwrap())
     }
 
-    fn note(&self, asked: Asked) {
-        self.asked.lock().unwrap().push(asked);
+    fn record(&self, request: Recorded) {
+        self.recorded.lock().unwrap().push(request);
     }
 
-    fn answer_range(&self, request: &pb::RangeRequest) -> pb::RangeResponse {
+    fn range_response(&self, request: &pb::RangeRequest) -> pb::RangeResponse {
         let kvs = self.kvs.read().unwrap();
         let inside = |kv: &&RawKv| {
             let (key, end) = (kv.key(), &request.range_end);
@@ -172,17 +172,17 @@ impl Fake {
                 _ => key >= request.key && key < end,
             }
         };
-        let mut found: Vec<_> = kvs.iter().filter(inside).cloned().collect();
-        let count = found.len() as i64;
+        let mut matches: Vec<_> = kvs.iter().filter(inside).cloned().collect();
+        let count = matches.len() as i64;
         let more = request.limit > 0 && count > request.limit;
         if request.count_only {
-            found.clear();
+            matches.clear();
         } else if more {
-            found.truncate(request.limit as usize);
+            matches.truncate(request.limit as usize);
         }
         pb::RangeResponse {
             header: Some(self.header()),
-            kvs: found,
+            kvs: matches,
             more: more && !request.count_only,
             count,
         }
@@ -193,8 +193,8 @@ impl State for Fake {
     fn header(&self) -> pb::ResponseHeader {
         let revision = self.revision.load(Ordering::SeqCst);
         pb::ResponseHeader {
-            cluster_id: CLUSTER,
-            member_id: MEMBER,
+            cluster_id: CLUSTER_ID,
+            member_id: MEMBER_ID,
             revision,
             raft_term: 2,
         }
@@ -213,7 +213,7 @@ impl State for Fake {
     }
 
     fn check_quota(&self, cost: i64) -> Result<(), Error> {
-        self.note(Asked::Quota(cost));
+        self.record(Recorded::Quota(cost));
         if self.full.load(Ordering::SeqCst) {
             Err(Error::NoSpace)
         } else {
@@ -231,12 +231,12 @@ impl State for Fake {
 
     fn raft_status(&self) -> RaftStatus {
         RaftStatus {
-            id: MEMBER,
+            id: MEMBER_ID,
             term: 2,
-            vote: MEMBER,
+            vote: MEMBER_ID,
             commit: 9,
             applied: 8,
-            leader: MEMBER,
+            leader: MEMBER_ID,
         }
     }
 
@@ -258,7 +258,7 @@ impl State for Fake {
 }
 
 impl Auth for Fake {
-    /// Nobody may watch what is secret.
+    /// Denies watches on keys that start with `secret`.
     async fn permit(&self, _: &Caller, need: Need<'_>) -> Result<(), Error> {
         match need {
             Need::Watch(key, _) if key.starts_with(b"secret") => Err(Error::PermissionDenied),
@@ -284,13 +284,13 @@ impl Kv for Fake {
         if self.stuck.load(Ordering::SeqCst) && !request.serializable {
             std::future::pending::<()>().await;
         }
-        let response = self.answer_range(&request);
-        self.note(Asked::Range(request));
+        let response = self.range_response(&request);
+        self.record(Recorded::Range(request));
         Ok(response)
     }
 
     async fn put(&self, _: &Caller, request: pb::PutRequest) -> Result<pb::PutResponse, Error> {
-        self.note(Asked::Put(request));
+        self.record(Recorded::Put(request));
         Ok(pb::PutResponse {
             header: Some(self.header()),
             prev_kv: None,
@@ -310,7 +310,7 @@ impl Kv for Fake {
     }
 
     async fn txn(&self, _: &Caller, request: pb::TxnRequest) -> Result<pb::TxnResponse, Error> {
-        self.note(Asked::Txn(request));
+        self.record(Recorded::Txn(request));
         Ok(pb::TxnResponse {
             header: Some(self.header()),
             succeeded: true,
@@ -400,7 +400,7 @@ impl Cluster for Fake {
         }
         let peer_urls = vec!["http://localhost:2380".to_owned()];
         Ok(vec![pb::Member {
-            id: MEMBER,
+            id: MEMBER_ID,
             name: "m".to_owned(),
             peer_urls,
             ..Default::default()
@@ -450,12 +450,12 @@ impl Maintenance for Fake {
     }
 
     async fn snapshot(&self, _: Option<std::time::Instant>) -> Result<Snapshot, Error> {
-        let pieces = self.image.lock().unwrap().clone();
-        let length = pieces.iter().map(|piece| piece.len() as u64).sum();
+        let chunks = self.image.lock().unwrap().clone();
+        let length = chunks.iter().map(|chunk| chunk.len() as u64).sum();
         Ok(Snapshot {
-            length: self.announced.lock().unwrap().unwrap_or(length),
+            length: self.declared_length.lock().unwrap().unwrap_or(length),
             version: "3.7.0".to_owned(),
-            image: Box::new(Pieces(pieces)),
+            image: Box::new(ChunkedImage(chunks)),
         })
     }
 
@@ -464,30 +464,30 @@ impl Maintenance for Fake {
     }
 }
 
-/// A piece that is not what was written.
-pub const DAMAGED: &[u8] = b"damaged";
+/// A chunk that fails the integrity check.
+pub const CORRUPT_CHUNK: &[u8] = b"damaged";
 
-/// A database that is read piece by piece.
+/// A database image whose reads stop at chunk boundaries.
 #[derive(Debug)]
-struct Pieces(Vec<Bytes>);
+struct ChunkedImage(Vec<Bytes>);
 
-impl service::Image for Pieces {
+impl service::Image for ChunkedImage {
     fn read_at(&self, mut offset: u64, buf: &mut [u8]) -> std::io::Result<usize> {
-        for piece in &self.0 {
-            match piece.get(offset as usize..) {
+        for chunk in &self.0 {
+            match chunk.get(offset as usize..) {
                 Some(rest) if !rest.is_empty() => {
                     let read = rest.len().min(buf.len());
                     buf[..read].copy_from_slice(&rest[..read]);
                     return Ok(read);
                 }
-                _ => offset -= piece.len() as u64,
+                _ => offset -= chunk.len() as u64,
             }
         }
         Ok(0)
     }
 
     fn check(&self, _: &dyn Fn() -> bool) -> Result<(), Error> {
-        if self.0.iter().any(|piece| piece == DAMAGED) {
+        if self.0.iter().any(|chunk| chunk == CORRUPT_CHUNK) {
             return Err(Error::Corrupt);
         }
         Ok(())
@@ -508,8 +508,8 @@ pub struct TestServer {
     threads: Option<Threads>,
 }
 
-pub const MAX_REQUEST: usize = 16 * 1024;
-pub const ELECTION: Duration = Duration::from_millis(50);
+pub const MAX_REQUEST_BYTES: usize = 16 * 1024;
+pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(50);
 
 impl TestServer {
     pub fn start() -> Self {
@@ -518,12 +518,12 @@ impl TestServer {
 
     pub fn start_filtered(filter: Filter) -> Self {
         let fake = Arc::new(Fake::default());
-        let metrics = Arc::new(Metrics::new("3.7.1", MEMBER));
+        let metrics = Arc::new(Metrics::new("3.7.1", MEMBER_ID));
         let stop = CancellationToken::new();
         let settings = Settings {
-            max_request_bytes: MAX_REQUEST,
+            max_request_bytes: MAX_REQUEST_BYTES,
             max_txn_ops: 128,
-            election_timeout: ELECTION,
+            election_timeout: ELECTION_TIMEOUT,
             watch_progress_interval: Duration::from_millis(200),
             warning_unary_duration: Duration::from_millis(300),
             tracer: None,
@@ -560,14 +560,14 @@ impl TestServer {
         }
     }
 
-    /// A gRPC connection.
+    /// Opens a gRPC connection.
     pub async fn channel(&self) -> Channel {
         let endpoint =
             tonic::transport::Endpoint::try_from(format!("http://{}", self.client)).unwrap();
         endpoint.connect().await.unwrap()
     }
 
-    /// Stops the server; its clients must be able to run meanwhile.
+    /// Stops the server gracefully. Its clients must be able to run concurrently.
     pub fn stop(&mut self) {
         self.stop_within(Duration::from_secs(5));
     }
@@ -581,7 +581,8 @@ impl TestServer {
 
 impl Drop for TestServer {
     fn drop(&mut self) {
-        // This may be the thread that the clients run on, so they cannot say goodbye.
+        // The clients may run on this thread and so cannot close their connections. Do not wait for
+        // them.
         self.stop_within(Duration::from_millis(1));
     }
 }

@@ -1,4 +1,4 @@
-//! Services and endpoints over real sockets, in front of a fake member.
+//! Tests of the gRPC services and HTTP endpoints over real sockets, against a fake member.
 
 mod calls;
 mod endpoints;

@@ -1,4 +1,4 @@
-//! Requests as no client library sends them.
+//! Raw HTTP clients, for requests that no client library would send.
 
 use std::convert::Infallible;
 use std::io::{Read, Write};
@@ -11,27 +11,27 @@ use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::client::conn::http2::SendRequest;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 
-/// Sends a request over HTTP/1.1 and returns head and body of the answer.
+/// Sends a request over HTTP/1.1 and returns the head and body of the response.
 pub fn http1(to: SocketAddr, request: &str) -> (String, String) {
     let mut stream = TcpStream::connect(to).unwrap();
     let request = request.replacen(" HTTP/1.1\n", " HTTP/1.1\nConnection: close\n", 1);
     stream
         .write_all(request.replace('\n', "\r\n").as_bytes())
         .unwrap();
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).unwrap();
-    let answer = String::from_utf8_lossy(&answer).into_owned();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).unwrap();
+    let response = String::from_utf8_lossy(&response).into_owned();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     (head.to_owned(), body.to_owned())
 }
 
-/// GET over HTTP/1.1: status and body.
+/// Sends a GET over HTTP/1.1 and returns the status and body.
 pub fn get(to: SocketAddr, path: &str) -> (u16, String) {
     let (head, body) = http1(to, &format!("GET {path} HTTP/1.1\nHost: localhost\n\n"));
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body)
 }
 
-/// Value of a header in an answer's head.
+/// Returns the value of a header in a response head.
 pub fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
     head.lines().find_map(|line| {
         let (found, value) = line.split_once(':')?;
@@ -39,15 +39,15 @@ pub fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
     })
 }
 
-/// A raw answer over HTTP/2.
-pub struct Answer {
+/// A raw HTTP/2 response.
+pub struct RawResponse {
     pub status: u16,
     pub headers: http::HeaderMap,
     pub trailers: http::HeaderMap,
 }
 
-impl Answer {
-    /// A header, or a trailer if there is no such header.
+impl RawResponse {
+    /// Returns a header, or the trailer of that name if there is no such header.
     pub fn field(&self, name: &str) -> &str {
         let value = self.headers.get(name).or_else(|| self.trailers.get(name));
         value.map_or("", |value| value.to_str().unwrap())
@@ -67,32 +67,32 @@ where
 }
 
 /// Sends a request over HTTP/2.
-pub async fn http2(to: SocketAddr, request: http::Request<Full<Bytes>>) -> Answer {
+pub async fn http2(to: SocketAddr, request: http::Request<Full<Bytes>>) -> RawResponse {
     let mut sender = connect(to).await;
     let (parts, body) = sender.send_request(request).await.unwrap().into_parts();
     let body = body.collect().await.unwrap();
     let trailers = body.trailers().cloned().unwrap_or_default();
-    Answer {
+    RawResponse {
         status: parts.status.as_u16(),
         headers: parts.headers,
         trailers,
     }
 }
 
-/// Sends a request whose body is these pieces, each in a frame of its own; the whole body of the answer.
+/// Sends each chunk of the request body in its own frame, and returns the whole response body.
 pub async fn http2_body(
     to: SocketAddr,
     request: http::Request<Full<Bytes>>,
-    pieces: impl Stream<Item = Bytes> + Send + Unpin + 'static,
+    chunks: impl Stream<Item = Bytes> + Send + Unpin + 'static,
 ) -> Bytes {
     let mut sender = connect(to).await;
-    let frames = pieces.map(|piece| Ok::<_, Infallible>(Frame::data(piece)));
+    let frames = chunks.map(|chunk| Ok::<_, Infallible>(Frame::data(chunk)));
     let request = request.map(|_| StreamBody::new(frames));
-    let answer = sender.send_request(request).await.unwrap().into_body();
-    answer.collect().await.unwrap().to_bytes()
+    let response = sender.send_request(request).await.unwrap().into_body();
+    response.collect().await.unwrap().to_bytes()
 }
 
-/// A request for a gRPC method with more headers.
+/// Builds a request for a gRPC method with additional headers.
 pub fn call(
     to: SocketAddr,
     path: &str,
@@ -108,7 +108,7 @@ pub fn call(
     request.body(Full::new(body.into())).unwrap()
 }
 
-/// A message with its frame header.
+/// Prefixes a message with its frame header.
 pub fn framed(compressed: bool, message: &[u8]) -> Vec<u8> {
     let mut frame = vec![u8::from(compressed)];
     frame.extend((message.len() as u32).to_be_bytes());

@@ -1,4 +1,4 @@
-//! Streams other than Watch, and the end of the server.
+//! Tests of streams other than Watch, and of server shutdown.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Streaming};
 
-use crate::fake::{Asked, DAMAGED, MAX_REQUEST, TestServer};
+use crate::fake::{Recorded, CORRUPT_CHUNK, MAX_REQUEST_BYTES, TestServer};
 use crate::raw::{self, framed};
 
 async fn all<T>(mut stream: Streaming<T>) -> Vec<T> {
@@ -28,25 +28,25 @@ async fn all<T>(mut stream: Streaming<T>) -> Vec<T> {
 }
 
 #[tokio::test]
-async fn keep_alives_are_answered_one_by_one_until_the_client_ends() {
+async fn responds_to_each_keep_alive_until_client_closes() {
     let server = TestServer::start();
     let mut lease = LeaseClient::new(server.channel().await);
     let requests = [4, -1, 4].map(|id| pb::LeaseKeepAliveRequest { id });
-    let answers = all(lease
+    let responses = all(lease
         .lease_keep_alive(tokio_stream::iter(requests))
         .await
         .unwrap()
         .into_inner())
     .await;
-    let seen: Vec<_> = answers
+    let seen: Vec<_> = responses
         .iter()
-        .map(|answer| (answer.id, answer.ttl))
+        .map(|response| (response.id, response.ttl))
         .collect();
     assert_eq!(seen, [(4, 5), (-1, 0), (4, 5)]);
     assert!(
-        answers
+        responses
             .iter()
-            .all(|answer| answer.header.unwrap().revision == 7)
+            .all(|response| response.header.unwrap().revision == 7)
     );
 
     let requests = [4, 0, 4].map(|id| pb::LeaseKeepAliveRequest { id });
@@ -63,46 +63,46 @@ async fn keep_alives_are_answered_one_by_one_until_the_client_ends() {
     );
 }
 
-/// Messages of a stream, and the frames of HTTP/2 they come in, have nothing to do with each other.
+/// Message boundaries are independent of HTTP/2 frame boundaries.
 #[tokio::test]
-async fn renewals_are_answered_in_order_however_they_are_cut() {
+async fn keep_alive_order_is_independent_of_framing() {
     let server = TestServer::start();
-    // The member has to look for those below zero, which are answered with 0.
+    // Negative IDs miss the inline fast path and yield TTL 0.
     let ids = [4, 5, -1, 6, -2, -3, 7, 300, 8];
     let messages = ids.map(|id| framed(false, &pb::LeaseKeepAliveRequest { id }.encode_to_vec()));
     let sent = messages.concat();
     for length in 1..=sent.len() {
         let (sender, receiver) = mpsc::channel(1);
         let path = "/etcdserverpb.Lease/LeaseKeepAlive";
-        let answer = tokio::spawn(raw::http2_body(
+        let response = tokio::spawn(raw::http2_body(
             server.client,
             raw::call(server.client, path, Bytes::new(), &[]),
             ReceiverStream::new(receiver),
         ));
-        for piece in sent.chunks(length) {
-            sender.send(Bytes::copy_from_slice(piece)).await.unwrap();
+        for chunk in sent.chunks(length) {
+            sender.send(Bytes::copy_from_slice(chunk)).await.unwrap();
             if length % 2 == 0 {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }
         drop(sender);
-        let body = answer.await.unwrap();
-        let (mut rest, mut answers) = (&body[..], Vec::new());
-        while let Some((head, behind)) = rest.split_first_chunk::<5>() {
+        let body = response.await.unwrap();
+        let (mut rest, mut responses) = (&body[..], Vec::new());
+        while let Some((head, tail)) = rest.split_first_chunk::<5>() {
             let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
-            let (message, behind) = behind.split_at(length);
-            let answer = pb::LeaseKeepAliveResponse::decode(message).unwrap();
-            assert_eq!(answer.header, Some(server.fake.header()));
-            answers.push((answer.id, answer.ttl));
-            rest = behind;
+            let (message, tail) = tail.split_at(length);
+            let response = pb::LeaseKeepAliveResponse::decode(message).unwrap();
+            assert_eq!(response.header, Some(server.fake.header()));
+            responses.push((response.id, response.ttl));
+            rest = tail;
         }
         let expected = ids.map(|id| (id, (id + 1).max(0)));
-        assert_eq!(answers, expected, "pieces of {length}");
+        assert_eq!(responses, expected, "chunks of {length}");
     }
 }
 
 #[tokio::test]
-async fn a_stream_that_needs_a_leader_ends_some_time_after_it_is_lost() {
+async fn require_leader_stream_fails_after_leader_loss() {
     let server = TestServer::start();
     let mut lease = LeaseClient::new(server.channel().await);
     let (sender, receiver) = mpsc::channel(1);
@@ -127,12 +127,12 @@ async fn a_stream_that_needs_a_leader_ends_some_time_after_it_is_lost() {
 #[tokio::test]
 async fn a_snapshot_is_the_image_in_chunks_and_its_digest() {
     let server = TestServer::start();
-    // Pieces of any size; the whole is a multiple of the chunk size.
+    // Arbitrary read sizes; the total is a multiple of the message chunk size.
     let sizes = [10, 100_000, 0, 31_062];
-    let pieces: Vec<Bytes> = sizes.iter().map(|size| vec![7; *size].into()).collect();
-    let image = pieces.concat();
+    let parts: Vec<Bytes> = sizes.iter().map(|size| vec![7; *size].into()).collect();
+    let image = parts.concat();
     assert_eq!(image.len() % 32768, 0);
-    *server.fake.image.lock().unwrap() = pieces;
+    *server.fake.image.lock().unwrap() = parts;
     let mut maintenance = MaintenanceClient::new(server.channel().await);
     let chunks = all(maintenance
         .snapshot(pb::SnapshotRequest {})
@@ -159,10 +159,10 @@ async fn a_snapshot_is_the_image_in_chunks_and_its_digest() {
 }
 
 #[tokio::test]
-async fn a_snapshot_cut_short_is_an_error() {
+async fn truncated_snapshot_is_an_error() {
     let server = TestServer::start();
     *server.fake.image.lock().unwrap() = vec![vec![7; 32_868].into()];
-    *server.fake.announced.lock().unwrap() = Some(32_968);
+    *server.fake.declared_length.lock().unwrap() = Some(32_968);
     let mut maintenance = MaintenanceClient::new(server.channel().await);
     let mut stream = maintenance
         .snapshot(pb::SnapshotRequest {})
@@ -177,13 +177,13 @@ async fn a_snapshot_cut_short_is_an_error() {
 }
 
 #[tokio::test]
-async fn a_snapshot_with_a_damaged_record_ends_without_a_digest() {
+async fn corrupt_snapshot_fails_without_a_digest() {
     let server = TestServer::start();
-    *server.fake.image.lock().unwrap() = vec![DAMAGED.into()];
+    *server.fake.image.lock().unwrap() = vec![CORRUPT_CHUNK.into()];
     let mut maintenance = MaintenanceClient::new(server.channel().await);
-    let answer = maintenance.snapshot(pb::SnapshotRequest {}).await;
-    let mut stream = answer.unwrap().into_inner();
-    assert_eq!(stream.message().await.unwrap().unwrap().blob, DAMAGED);
+    let response = maintenance.snapshot(pb::SnapshotRequest {}).await;
+    let mut stream = response.unwrap().into_inner();
+    assert_eq!(stream.message().await.unwrap().unwrap().blob, CORRUPT_CHUNK);
     let error = stream.message().await.unwrap_err();
     assert_eq!(error.message(), "etcdserver: corrupt cluster");
 }
@@ -213,7 +213,7 @@ async fn the_chunks_of_a_range_stream_merge_to_the_range() {
             ..Default::default()
         };
         let whole = kv.range(request.clone()).await.unwrap().into_inner();
-        server.fake.asked();
+        server.fake.take_recorded();
         let chunks = all(kv.range_stream(request).await.unwrap().into_inner()).await;
         assert_eq!(merged(&chunks), whole, "limit {limit}");
 
@@ -224,10 +224,10 @@ async fn the_chunks_of_a_range_stream_merge_to_the_range() {
             response.header.is_none() && !response.more && response.count == 0
         };
         assert!(others.iter().all(bare));
-        // The first chunk asks the cluster, the others read its revision.
-        for (number, asked) in server.fake.asked().into_iter().enumerate() {
-            let Asked::Range(range) = asked else {
-                panic!("{asked:?}")
+        // The first chunk is a linearizable read, and the others read at its revision.
+        for (number, recorded) in server.fake.take_recorded().into_iter().enumerate() {
+            let Recorded::Range(range) = recorded else {
+                panic!("{recorded:?}")
             };
             let expected = if number == 0 { (0, false) } else { (7, true) };
             assert_eq!((range.revision, range.serializable), expected);
@@ -241,7 +241,7 @@ async fn chunks_grow_and_shrink_with_the_size_of_pairs() {
     let pair =
         |n: usize, size| RawKv::encode(format!("k{n:04}").as_bytes(), 1, 2, 3, &vec![0; size], 0);
     let kvs = (0..470)
-        .map(|n| pair(n, if n < 150 { 1 } else { MAX_REQUEST }))
+        .map(|n| pair(n, if n < 150 { 1 } else { MAX_REQUEST_BYTES }))
         .collect();
     *server.fake.kvs.write().unwrap() = kvs;
     let mut kv = KvClient::new(server.channel().await).max_decoding_message_size(usize::MAX);
@@ -289,7 +289,7 @@ async fn a_range_stream_that_only_counts_is_one_message() {
 }
 
 #[tokio::test]
-async fn stopping_ends_streams_and_lets_calls_finish() {
+async fn shutdown_closes_streams_and_lets_calls_finish() {
     let mut server = TestServer::start();
     let mut lease = LeaseClient::new(server.channel().await);
     let (sender, receiver) = mpsc::channel(1);

@@ -1,4 +1,4 @@
-//! The Watch service; how watchers are matched is the watch crate's own matter.
+//! Tests of the Watch service. The `watch` crate tests how events are matched to watchers.
 
 use std::sync::atomic::Ordering;
 
@@ -12,11 +12,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Streaming};
 use watch::{Event, EventKind, History};
 
-use crate::fake::{MEMBER, TestServer};
+use crate::fake::{MEMBER_ID, TestServer};
 
 struct Stream {
     requests: mpsc::Sender<pb::WatchRequest>,
-    answers: Streaming<pb::WatchResponse>,
+    responses: Streaming<pb::WatchResponse>,
 }
 
 impl Stream {
@@ -30,11 +30,11 @@ impl Stream {
         }
         let mut client =
             WatchClient::new(server.channel().await).max_decoding_message_size(usize::MAX);
-        let answers = client.watch(request).await.unwrap().into_inner();
-        Self { requests, answers }
+        let responses = client.watch(request).await.unwrap().into_inner();
+        Self { requests, responses }
     }
 
-    async fn ask(&self, request: RequestUnion) {
+    async fn send(&self, request: RequestUnion) {
         self.requests
             .send(pb::WatchRequest {
                 request_union: Some(request),
@@ -44,14 +44,14 @@ impl Stream {
     }
 
     async fn create(&mut self, request: pb::WatchCreateRequest) -> pb::WatchResponse {
-        self.ask(RequestUnion::CreateRequest(request)).await;
-        let answer = self.next().await;
-        assert!(answer.created);
-        answer
+        self.send(RequestUnion::CreateRequest(request)).await;
+        let response = self.next().await;
+        assert!(response.created);
+        response
     }
 
     async fn next(&mut self) -> pb::WatchResponse {
-        self.answers.message().await.unwrap().unwrap()
+        self.responses.message().await.unwrap().unwrap()
     }
 }
 
@@ -69,7 +69,7 @@ async fn a_watcher_is_created_served_and_canceled() {
     let mut stream = Stream::open(&server, false).await;
     let created = stream.create(on("k", "")).await;
     assert_eq!((created.watch_id, created.header.unwrap().revision), (0, 1));
-    assert_eq!(created.header.unwrap().member_id, MEMBER);
+    assert_eq!(created.header.unwrap().member_id, MEMBER_ID);
 
     let revision = server.fake.publish("k", "v");
     let event = stream.next().await;
@@ -77,12 +77,12 @@ async fn a_watcher_is_created_served_and_canceled() {
     assert_eq!(event.events[0].kv.as_ref().unwrap().to_kv().value, "v");
 
     stream
-        .ask(RequestUnion::CancelRequest(pb::WatchCancelRequest {
+        .send(RequestUnion::CancelRequest(pb::WatchCancelRequest {
             watch_id: 7,
         }))
         .await;
     stream
-        .ask(RequestUnion::CancelRequest(pb::WatchCancelRequest {
+        .send(RequestUnion::CancelRequest(pb::WatchCancelRequest {
             watch_id: 0,
         }))
         .await;
@@ -93,7 +93,7 @@ async fn a_watcher_is_created_served_and_canceled() {
 }
 
 #[tokio::test]
-async fn bad_wishes_are_answered_not_punished() {
+async fn invalid_create_requests_keep_the_stream_open() {
     let server = TestServer::start();
     let mut stream = Stream::open(&server, false).await;
     let cases = [
@@ -107,9 +107,9 @@ async fn bad_wishes_are_answered_not_punished() {
         ),
     ];
     for (request, reason) in cases {
-        let answer = stream.create(request).await;
-        assert!(answer.canceled);
-        assert_eq!((answer.watch_id, &*answer.cancel_reason), (-1, reason));
+        let response = stream.create(request).await;
+        assert!(response.canceled);
+        assert_eq!((response.watch_id, &*response.cancel_reason), (-1, reason));
     }
     assert_eq!(
         stream
@@ -131,7 +131,7 @@ async fn bad_wishes_are_answered_not_punished() {
         again.cancel_reason,
         "mvcc: duplicate watch ID provided on the WatchStream"
     );
-    // A request without content is passed over.
+    // An empty request is ignored.
     stream
         .requests
         .send(pb::WatchRequest {
@@ -142,24 +142,24 @@ async fn bad_wishes_are_answered_not_punished() {
     assert_eq!(stream.create(on("", "\0")).await.watch_id, 0);
 }
 
-/// Clients know which answer belongs to which of their wishes by the order alone.
+/// Clients match responses to their create requests by order alone.
 #[tokio::test]
-async fn refused_and_granted_wishes_are_answered_in_order() {
+async fn responds_to_denied_and_allowed_creates_in_order() {
     const WATCHERS: i64 = 20;
     let server = TestServer::start();
     let mut stream = Stream::open(&server, false).await;
     for _ in 0..WATCHERS {
         for key in ["open", "secret"] {
-            stream.ask(RequestUnion::CreateRequest(on(key, ""))).await;
+            stream.send(RequestUnion::CreateRequest(on(key, ""))).await;
         }
     }
     for id in 0..WATCHERS {
         let created = stream.next().await;
         assert_eq!((created.watch_id, created.canceled), (id, false));
-        let refused = stream.next().await;
-        assert!(refused.created && refused.canceled);
+        let rejected = stream.next().await;
+        assert!(rejected.created && rejected.canceled);
         assert_eq!(
-            (refused.watch_id, &*refused.cancel_reason),
+            (rejected.watch_id, &*rejected.cancel_reason),
             (
                 -1,
                 "rpc error: code = PermissionDenied desc = etcdserver: permission denied"
@@ -169,22 +169,22 @@ async fn refused_and_granted_wishes_are_answered_in_order() {
 }
 
 #[tokio::test]
-async fn a_revision_that_never_was_is_refused_before_permissions_are_looked_at() {
+async fn rejects_negative_revision_before_checking_permissions() {
     let server = TestServer::start();
     let mut stream = Stream::open(&server, false).await;
-    let wish = pb::WatchCreateRequest {
+    let request = pb::WatchCreateRequest {
         start_revision: -1,
         ..on("secret", "")
     };
-    let refused = stream.create(wish).await;
+    let rejected = stream.create(request).await;
     assert_eq!(
-        refused.cancel_reason,
+        rejected.cancel_reason,
         "etcdserver: mvcc: required revision has been compacted"
     );
 }
 
 #[tokio::test]
-async fn history_is_replayed_and_compacted_history_ends_a_watcher() {
+async fn replays_history_and_cancels_compacted_watcher() {
     let server = TestServer::start();
     let first = server.fake.publish("k", "1");
     server.fake.publish("k", "2");
@@ -198,9 +198,9 @@ async fn history_is_replayed_and_compacted_history_ends_a_watcher() {
         .await;
     let mut values = Vec::new();
     while values.len() < 2 {
-        let answer = stream.next().await;
+        let response = stream.next().await;
         values.extend(
-            answer
+            response
                 .events
                 .into_iter()
                 .map(|event| event.kv.unwrap().to_kv().value),
@@ -217,16 +217,16 @@ async fn history_is_replayed_and_compacted_history_ends_a_watcher() {
         })
         .await;
     assert_eq!(created.watch_id, 1);
-    let ended = stream.next().await;
-    assert!(ended.canceled && ended.cancel_reason.is_empty());
+    let compacted = stream.next().await;
+    assert!(compacted.canceled && compacted.cancel_reason.is_empty());
     assert_eq!(
-        (ended.compact_revision, ended.header.unwrap().revision),
+        (compacted.compact_revision, compacted.header.unwrap().revision),
         (first + 1, 0)
     );
 }
 
 #[tokio::test]
-async fn big_answers_come_in_fragments_that_belong_together() {
+async fn fragments_large_responses() {
     let server = TestServer::start();
     let mut stream = Stream::open(&server, false).await;
     stream
@@ -253,11 +253,11 @@ async fn big_answers_come_in_fragments_that_belong_together() {
         .publish_all(revision, (0..4).map(event).collect());
     let mut keys = Vec::new();
     loop {
-        let answer = stream.next().await;
-        assert_eq!(answer.header.unwrap().revision, revision);
-        let more = answer.fragment;
+        let response = stream.next().await;
+        assert_eq!(response.header.unwrap().revision, revision);
+        let more = response.fragment;
         keys.extend(
-            answer
+            response
                 .events
                 .into_iter()
                 .map(|event: mvccpb::Event| event.kv.unwrap().key()),
@@ -271,16 +271,17 @@ async fn big_answers_come_in_fragments_that_belong_together() {
 }
 
 #[tokio::test]
-async fn progress_is_told_when_asked_and_now_and_then() {
+async fn reports_progress_on_request_and_periodically() {
     let server = TestServer::start();
     let mut stream = Stream::open(&server, false).await;
-    // Without watchers there is no answer: the next one is of the watcher.
+    // Without watchers, a progress request gets no response. The next response is the watcher's
+    // creation.
     stream
-        .ask(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}))
+        .send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}))
         .await;
     stream.create(on("k", "")).await;
     stream
-        .ask(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}))
+        .send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}))
         .await;
     let progress = stream.next().await;
     assert_eq!(
@@ -300,31 +301,31 @@ async fn progress_is_told_when_asked_and_now_and_then() {
 }
 
 #[tokio::test]
-async fn a_half_closed_stream_goes_on() {
+async fn half_closed_stream_keeps_receiving_events() {
     let server = TestServer::start();
     let mut stream = Stream::open(&server, false).await;
     stream.create(on("k", "")).await;
     let Stream {
         requests,
-        mut answers,
+        mut responses,
     } = stream;
     drop(requests);
     for _ in 0..3 {
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         server.fake.publish("k", "v");
-        assert_eq!(answers.message().await.unwrap().unwrap().events.len(), 1);
+        assert_eq!(responses.message().await.unwrap().unwrap().events.len(), 1);
     }
 }
 
 #[tokio::test]
-async fn streams_end_with_the_leader_or_the_server() {
+async fn streams_close_on_leader_loss_or_shutdown() {
     let mut server = TestServer::start();
-    let mut led = Stream::open(&server, true).await;
+    let mut requiring_leader = Stream::open(&server, true).await;
     let mut plain = Stream::open(&server, false).await;
-    led.create(on("k", "")).await;
+    requiring_leader.create(on("k", "")).await;
     plain.create(on("k", "")).await;
     server.fake.leader.store(false, Ordering::SeqCst);
-    let status = led.answers.message().await.unwrap_err();
+    let status = requiring_leader.responses.message().await.unwrap_err();
     assert_eq!(
         (status.code(), status.message()),
         (Code::Unavailable, "etcdserver: no leader")
@@ -332,7 +333,7 @@ async fn streams_end_with_the_leader_or_the_server() {
     server.fake.publish("k", "v");
     assert_eq!(plain.next().await.events.len(), 1);
     let stopped = tokio::task::spawn_blocking(move || server.stop());
-    let status = plain.answers.message().await.unwrap_err();
+    let status = plain.responses.message().await.unwrap_err();
     assert_eq!(
         (status.code(), status.message()),
         (Code::Unavailable, "etcdserver: server stopped")

@@ -1,40 +1,40 @@
-//! Calls on their way: who has a turn, and what their clients may still send.
+//! Scheduling of a connection's calls, and receive-side flow control.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
 
-use super::{Connection, KEPT, TURN_BYTES};
+use super::{Connection, MAX_IDLE_SLOTS, BYTES_PER_POLL};
 use crate::body::{Body, Inbox};
 use crate::frame::Reason;
 use crate::stream::Phase;
 use crate::{Call, Service};
 
 impl<S: Service> Connection<S> {
-    /// Of a stream, so many bytes were read.
-    pub(super) fn read(&mut self, place: usize, count: usize) {
+    /// Records that `count` bytes of a stream were consumed, and returns stream window in batches.
+    pub(super) fn consume(&mut self, slot: usize, count: usize) {
         if count == 0 {
             return;
         }
-        let stream = &mut self.streams[place];
+        let stream = &mut self.streams[slot];
         let unread = count.min(stream.unread);
         stream.unread -= unread;
         self.backlog.remove(unread);
         stream.credit += count;
         if stream.remote_open && stream.credit >= self.options.stream_window as usize / 4 {
-            let more = std::mem::take(&mut stream.credit);
-            stream.receive_window += more as i64;
-            self.sender.window_update(stream.id, more as u32);
+            let increment = std::mem::take(&mut stream.credit);
+            stream.receive_window += increment as i64;
+            self.sender.window_update(stream.id, increment as u32);
         }
     }
 
     /// Returns the connection window for bytes that were received, whether or not their stream reads them.
-    pub(super) fn credit(&mut self, count: usize) {
+    pub(super) fn return_connection_window(&mut self, count: usize) {
         self.credit += count;
         if self.credit >= self.options.connection_window as usize / 4 {
-            let more = std::mem::take(&mut self.credit);
-            self.sender.window_update(0, more as u32);
+            let increment = std::mem::take(&mut self.credit);
+            self.sender.window_update(0, increment as u32);
         }
     }
 
@@ -42,98 +42,98 @@ impl<S: Service> Connection<S> {
     #[cold]
     pub(super) fn shed_backlog(&mut self) {
         let target = self.backlog.bytes() / 4 * 3;
-        self.effort += self.streams.len();
+        self.read_cost += self.streams.len();
         // Readers in other tasks report in steps, so their counts may be out of date.
-        for place in 0..self.streams.len() {
-            self.collect(place);
+        for slot in 0..self.streams.len() {
+            self.collect_consumed(slot);
         }
-        let mut places: Vec<usize> = self.places.values().copied().collect();
-        places.sort_unstable_by_key(|place| self.streams[*place].unread);
+        let mut slots: Vec<usize> = self.slots.values().copied().collect();
+        slots.sort_unstable_by_key(|slot| self.streams[*slot].unread);
         while self.backlog.bytes() > target
-            && let Some(place) = places.pop()
+            && let Some(slot) = slots.pop()
         {
-            self.refuse(place, Reason::EnhanceYourCalm);
+            self.reset_stream(slot, Reason::EnhanceYourCalm);
         }
     }
 
-    /// Takes note of what the reader of a stream has read.
-    pub(super) fn collect(&mut self, place: usize) {
-        if let Some(inbox) = &self.streams[place].inbox {
+    /// Accounts for the bytes that a stream's reader has consumed.
+    pub(super) fn collect_consumed(&mut self, slot: usize) {
+        if let Some(inbox) = &self.streams[slot].inbox {
             let count = inbox.take_read();
-            self.read(place, count);
+            self.consume(slot, count);
         }
     }
 
-    /// Begins new calls and goes on with those that may write again, and with those that were woken if `woken` says so.
-    /// Whether there is more to do at once, for which there are no `turns` left.
-    pub fn run(&mut self, woken: bool, turns: &mut usize) -> bool {
-        while let Some((place, id)) = self.new.pop_front() {
-            if self.streams[place].id == id {
-                self.begin(place);
-                self.take_turn(place, turns);
+    /// Starts new calls, resumes woken streams if `woken` is set, and resumes streams that can send
+    /// again. Returns `true` if `budget` ran out, so that more work may be ready.
+    pub fn run(&mut self, woken: bool, budget: &mut usize) -> bool {
+        while let Some((slot, id)) = self.unstarted.pop_front() {
+            if self.streams[slot].id == id {
+                self.start_call(slot);
+                self.poll_stream(slot, budget);
             }
-            if *turns == 0 {
+            if *budget == 0 {
                 return true;
             }
         }
         if woken {
             self.ready.take(&mut self.woken);
         }
-        while let Some(place) = self.woken.pop() {
-            // A late word for a place that is gone.
-            if let Some(stream) = self.streams.get(place) {
-                stream.alarm.reset();
-                self.take_turn(place, turns);
+        while let Some(slot) = self.woken.pop() {
+            // Ignore a late wake-up for a slot that no longer exists.
+            if let Some(stream) = self.streams.get(slot) {
+                stream.signal.reset();
+                self.poll_stream(slot, budget);
             }
-            if *turns == 0 {
+            if *budget == 0 {
                 return true;
             }
         }
-        while let Some(place) = self.sender.next_waiting(&mut self.streams) {
-            self.take_turn(place, turns);
-            if *turns == 0 {
+        while let Some(slot) = self.sender.next_waiting(&mut self.streams) {
+            self.poll_stream(slot, budget);
+            if *budget == 0 {
                 return true;
             }
         }
-        if self.places.is_empty() && self.streams.len() > KEPT {
-            self.forget_places();
+        if self.slots.is_empty() && self.streams.len() > MAX_IDLE_SLOTS {
+            self.release_slots();
         }
         false
     }
 
-    /// Goes on with a call. Pieces of long answers take several turns.
-    pub(super) fn take_turn(&mut self, place: usize, turns: &mut usize) {
+    /// Advances a call and charges it to `budget`. Large response chunks are charged by size.
+    pub(super) fn poll_stream(&mut self, slot: usize, budget: &mut usize) {
         let before = self.sender.output.len();
-        self.advance(place);
+        self.advance(slot);
         let sent = self.sender.output.len() - before;
-        *turns = turns.saturating_sub(1 + sent / TURN_BYTES);
+        *budget = budget.saturating_sub(1 + sent / BYTES_PER_POLL);
     }
 
-    /// Gives back what a crowd of calls has left.
-    pub(super) fn forget_places(&mut self) {
+    /// Frees the memory left behind by a burst of calls.
+    pub(super) fn release_slots(&mut self) {
         self.streams = Vec::new();
-        self.free = Vec::new();
-        self.places = HashMap::new();
-        self.new = VecDeque::new();
+        self.free_slots = Vec::new();
+        self.slots = HashMap::new();
+        self.unstarted = VecDeque::new();
         self.woken = Vec::new();
-        self.sender.forget_places();
+        self.sender.release_slots();
     }
 
-    pub(super) fn begin(&mut self, place: usize) {
-        let stream = &mut self.streams[place];
+    pub(super) fn start_call(&mut self, slot: usize) {
+        let stream = &mut self.streams[slot];
         let Phase::New(head, varying) = std::mem::replace(&mut stream.phase, Phase::Free) else {
             return;
         };
         self.calls_changed = true;
         let early = stream.take_early();
-        let (body, read) = if stream.remote_open {
+        let (body, consumed) = if stream.remote_open {
             let step = self.options.stream_window as usize / 4;
             let inbox = Arc::new(Inbox::new(stream.waker.clone(), step));
             if !early.is_empty() {
                 inbox.push(&early);
             }
             stream.inbox = Some(Arc::clone(&inbox));
-            (Body::arriving(inbox), 0)
+            (Body::streaming(inbox), 0)
         } else {
             (Body::whole(early), stream.unread)
         };
@@ -142,26 +142,26 @@ impl<S: Service> Connection<S> {
             varying,
             body,
         };
-        stream.phase = Phase::Answering(self.service.call(call));
-        self.read(place, read);
+        stream.phase = Phase::Handling(self.service.call(call));
+        self.consume(slot, consumed);
     }
 
-    pub(super) fn advance(&mut self, place: usize) {
-        let stream = &mut self.streams[place];
+    pub(super) fn advance(&mut self, slot: usize) {
+        let stream = &mut self.streams[slot];
         if stream.id == 0 {
             return;
         }
-        let done = self.sender.advance(stream, place);
-        self.collect(place);
+        let done = self.sender.advance(stream, slot);
+        self.collect_consumed(slot);
         if done {
-            let stream = &self.streams[place];
+            let stream = &self.streams[slot];
             let (id, open) = (stream.id, stream.remote_open);
             if open {
                 // The client need not send the rest.
                 self.sender.reset(id, Reason::NoError);
-                self.leave(id, false);
+                self.abandon(id, false);
             }
-            self.close(place);
+            self.close(slot);
         }
     }
 }

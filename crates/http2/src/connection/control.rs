@@ -1,106 +1,106 @@
-//! Frames about windows, settings, pings and the ends of calls.
+//! Control frames: `WINDOW_UPDATE`, `RST_STREAM`, `PING`, `SETTINGS` and `PRIORITY`.
 
 use std::time::Instant;
 
-use super::{Connection, DRAINING, Fault, MAX_WINDOW, fault, protocol};
+use super::{Connection, DRAIN_PING, ConnectionError, MAX_WINDOW, connection_error, protocol_error};
 use crate::Service;
-use crate::frame::{self, Head, MAX_PAYLOAD, Reason, flag, kind, setting};
+use crate::frame::{self, FrameHeader, MAX_PAYLOAD_BYTES, Reason, flag, kind, setting};
 
 impl<S: Service> Connection<S> {
-    pub(super) fn window_update(&mut self, head: Head, payload: &[u8]) -> Result<(), Fault> {
-        let wrong = fault(Reason::FrameSize, "a wrong WINDOW_UPDATE");
+    pub(super) fn window_update(&mut self, head: FrameHeader, payload: &[u8]) -> Result<(), ConnectionError> {
+        let malformed = connection_error(Reason::FrameSize, "a wrong WINDOW_UPDATE");
         if payload.len() != 4 {
-            return Err(wrong);
+            return Err(malformed);
         }
-        let more = i64::from(frame::number(payload).ok_or(wrong)? & (u32::MAX >> 1));
+        let increment = i64::from(frame::read_u32(payload).ok_or(malformed)? & (u32::MAX >> 1));
         if head.stream == 0 {
-            self.sender.window += more;
-            if more == 0 {
-                return Err(protocol("a window grows by nothing"));
+            self.sender.window += increment;
+            if increment == 0 {
+                return Err(protocol_error("a window grows by nothing"));
             }
             if self.sender.window > MAX_WINDOW {
-                return Err(fault(Reason::FlowControl, "the window is too large"));
+                return Err(connection_error(Reason::FlowControl, "the window is too large"));
             }
             return Ok(());
         }
         if self.is_idle(head.stream) {
-            return Err(protocol("WINDOW_UPDATE on a stream that was never opened"));
+            return Err(protocol_error("WINDOW_UPDATE on a stream that was never opened"));
         }
-        let Some(&place) = self.places.get(&head.stream) else {
-            if more == 0 {
+        let Some(&slot) = self.slots.get(&head.stream) else {
+            if increment == 0 {
                 self.sender.reset(head.stream, Reason::Protocol);
             }
             return Ok(());
         };
-        let stream = &mut self.streams[place];
-        stream.send_balance += more;
+        let stream = &mut self.streams[slot];
+        stream.send_balance += increment;
         let window = self.sender.initial_window + stream.send_balance;
-        if more == 0 {
-            self.refuse(place, Reason::Protocol);
+        if increment == 0 {
+            self.reset_stream(slot, Reason::Protocol);
         } else if window > MAX_WINDOW {
-            self.refuse(place, Reason::FlowControl);
-        } else if window - more <= 0 {
+            self.reset_stream(slot, Reason::FlowControl);
+        } else if window - increment <= 0 {
             stream.waker.wake_by_ref();
         }
         Ok(())
     }
 
-    pub(super) fn rst_stream(&mut self, head: Head, payload: &[u8]) -> Result<(), Fault> {
+    pub(super) fn rst_stream(&mut self, head: FrameHeader, payload: &[u8]) -> Result<(), ConnectionError> {
         if payload.len() != 4 {
-            return Err(fault(Reason::FrameSize, "a wrong RST_STREAM"));
+            return Err(connection_error(Reason::FrameSize, "a wrong RST_STREAM"));
         }
         if self.is_idle(head.stream) {
-            return Err(protocol("RST_STREAM on a stream that was never opened"));
+            return Err(protocol_error("RST_STREAM on a stream that was never opened"));
         }
-        if let Some(&place) = self.places.get(&head.stream) {
-            self.close(place);
+        if let Some(&slot) = self.slots.get(&head.stream) {
+            self.close(slot);
         } else {
-            let ended = Head {
+            let ended = FrameHeader {
                 flags: flag::END_STREAM,
                 ..head
             };
-            self.was_left(ended);
+            self.is_abandoned(ended);
         }
         Ok(())
     }
 
-    pub(super) fn ping(&mut self, head: Head, payload: &[u8]) -> Result<(), Fault> {
+    pub(super) fn ping(&mut self, head: FrameHeader, payload: &[u8]) -> Result<(), ConnectionError> {
         let Ok(payload) = <[u8; 8]>::try_from(payload) else {
-            return Err(fault(Reason::FrameSize, "a wrong PING"));
+            return Err(connection_error(Reason::FrameSize, "a wrong PING"));
         };
         if head.stream != 0 {
-            return Err(protocol("PING on a stream"));
+            return Err(protocol_error("PING on a stream"));
         }
         if head.has(flag::ACK) {
-            if payload == DRAINING {
-                self.leave_now();
+            if payload == DRAIN_PING {
+                self.finish_drain();
             }
             return Ok(());
         }
-        if let Some(least) = self.options.ping_interval {
-            let answered = std::mem::take(&mut self.sender.answered);
-            let open = !self.places.is_empty();
-            // A clock is read for a ping only, which is rare.
-            if self.strikes.ping(Instant::now(), least, open, answered) {
-                return Err(fault(Reason::EnhanceYourCalm, "too_many_pings"));
+        if let Some(min_interval) = self.options.ping_interval {
+            let responded = std::mem::take(&mut self.sender.responded);
+            let open = !self.slots.is_empty();
+            // Pings are rare, so reading the clock here is cheap.
+            if self.strikes.ping(Instant::now(), min_interval, open, responded) {
+                return Err(connection_error(Reason::EnhanceYourCalm, "too_many_pings"));
             }
         }
         self.sender.ping(flag::ACK, payload);
         Ok(())
     }
 
-    pub(super) fn settings(&mut self, head: Head, payload: &[u8]) -> Result<(), Fault> {
+    pub(super) fn settings(&mut self, head: FrameHeader, payload: &[u8]) -> Result<(), ConnectionError> {
         if head.stream != 0 {
-            return Err(protocol("SETTINGS on a stream"));
+            return Err(protocol_error("SETTINGS on a stream"));
         }
         let ack = head.has(flag::ACK);
         if !payload.len().is_multiple_of(6) || (ack && !payload.is_empty()) {
-            return Err(fault(Reason::FrameSize, "wrong SETTINGS"));
+            return Err(connection_error(Reason::FrameSize, "wrong SETTINGS"));
         }
         if ack {
             return Ok(());
         }
-        self.greeted = true;
+        self.settings_received = true;
         for entry in payload.chunks_exact(6) {
             let name = u16::from_be_bytes([entry[0], entry[1]]);
             let value = u32::from_be_bytes([entry[2], entry[3], entry[4], entry[5]]);
@@ -112,22 +112,22 @@ impl<S: Service> Connection<S> {
         self.idle_frame()
     }
 
-    pub(super) fn setting(&mut self, name: u16, value: u32) -> Result<(), Fault> {
+    pub(super) fn setting(&mut self, name: u16, value: u32) -> Result<(), ConnectionError> {
         match name {
             setting::HEADER_TABLE_SIZE => self.sender.encoder.limit_table(value as usize),
-            setting::ENABLE_PUSH if value > 1 => return Err(protocol("a strange ENABLE_PUSH")),
+            setting::ENABLE_PUSH if value > 1 => return Err(protocol_error("a strange ENABLE_PUSH")),
             setting::INITIAL_WINDOW_SIZE => {
                 let value = i64::from(value);
                 if value > MAX_WINDOW {
-                    return Err(fault(Reason::FlowControl, "the window is too large"));
+                    return Err(connection_error(Reason::FlowControl, "the window is too large"));
                 }
                 let before = std::mem::replace(&mut self.sender.initial_window, value);
                 self.windows_grew |= value > before;
             }
             setting::MAX_FRAME_SIZE => {
                 let value = value as usize;
-                if !(MAX_PAYLOAD..1 << 24).contains(&value) {
-                    return Err(protocol("a strange MAX_FRAME_SIZE"));
+                if !(MAX_PAYLOAD_BYTES..1 << 24).contains(&value) {
+                    return Err(protocol_error("a strange MAX_FRAME_SIZE"));
                 }
                 self.sender.limit_payload(value);
             }
@@ -136,17 +136,17 @@ impl<S: Service> Connection<S> {
         Ok(())
     }
 
-    /// Wakes the answers that wait if settings have given all streams more room. That takes a look at each, so it is done once for
-    /// all settings that came together.
-    pub(super) fn use_grown_windows(&mut self) -> Result<(), Fault> {
+    /// Wakes blocked responses after SETTINGS has enlarged the stream windows. This scans every
+    /// stream, so it runs once for all SETTINGS frames of one read.
+    pub(super) fn wake_unblocked_streams(&mut self) -> Result<(), ConnectionError> {
         if !std::mem::take(&mut self.windows_grew) {
             return Ok(());
         }
-        self.effort += self.streams.len();
+        self.read_cost += self.streams.len();
         for stream in self.streams.iter().filter(|stream| stream.id != 0) {
             let window = self.sender.initial_window + stream.send_balance;
             if window > MAX_WINDOW {
-                return Err(fault(Reason::FlowControl, "a window is too large"));
+                return Err(connection_error(Reason::FlowControl, "a window is too large"));
             }
             if window > 0 && stream.has_unsent() {
                 stream.waker.wake_by_ref();
@@ -155,18 +155,18 @@ impl<S: Service> Connection<S> {
         Ok(())
     }
 
-    pub(super) fn priority(&mut self, head: Head, payload: &[u8]) -> Result<(), Fault> {
+    pub(super) fn priority(&mut self, head: FrameHeader, payload: &[u8]) -> Result<(), ConnectionError> {
         if head.stream == 0 {
-            return Err(protocol("PRIORITY of the connection"));
+            return Err(protocol_error("PRIORITY of the connection"));
         }
-        let on = frame::number(payload).map(|on| on & (u32::MAX >> 1));
-        let reason = match on {
-            Some(on) if payload.len() == 5 && on != head.stream => return self.idle_frame(),
+        let dependency = frame::read_u32(payload).map(|dependency| dependency & (u32::MAX >> 1));
+        let reason = match dependency {
+            Some(dependency) if payload.len() == 5 && dependency != head.stream => return self.idle_frame(),
             _ if payload.len() == 5 => Reason::Protocol,
             _ => Reason::FrameSize,
         };
-        match self.places.get(&head.stream) {
-            Some(&place) => self.refuse(place, reason),
+        match self.slots.get(&head.stream) {
+            Some(&slot) => self.reset_stream(slot, reason),
             None => self.sender.reset(head.stream, reason),
         }
         self.idle_frame()

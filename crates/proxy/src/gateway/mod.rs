@@ -1,6 +1,6 @@
-//! `etcd gateway`: takes connections and hands them on to members.
+//! `etcd gateway`: a TCP proxy that forwards connections to members.
 
-mod carry;
+mod forward;
 mod picker;
 
 use std::collections::HashSet;
@@ -43,10 +43,10 @@ const RETRY: Flag<Duration> = Flag::duration(
     "duration of delay before retrying failed endpoints",
 );
 
-/// What zero means for `--retry-delay`.
-const DEFAULT_RETRY: Duration = Duration::from_mins(5);
+/// The delay that applies if `--retry-delay` is zero.
+const DEFAULT_RETRY_DELAY: Duration = Duration::from_mins(5);
 
-/// The command with everything below it.
+/// Returns the `gateway` command and its subcommands.
 pub fn command() -> Command {
     let start = Command::new("start", "start the gateway")
         .flag(&LISTEN)
@@ -78,60 +78,60 @@ fn start(call: &mut Call) -> Result<(), Failure> {
     drop(runtime);
     let mut services: Vec<Service> = match found {
         Ok(found) => found.into_iter().map(|found| found.service).collect(),
-        Err(error) => return Err(crate::complain(call, &error)),
+        Err(error) => return Err(crate::fatal(call, &error)),
     };
     if services.is_empty() {
         let given = call.flags.get(&ENDPOINTS);
         let parsed: Result<Vec<Service>, String> =
-            given.iter().map(|endpoint| service(endpoint)).collect();
-        services = parsed.or_else(|error| refuse(call, &error))?;
+            given.iter().map(|endpoint| parse_endpoint(endpoint)).collect();
+        services = parsed.or_else(|error| fail_on_stdout(call, &error))?;
     }
     if services.is_empty() {
         writeln!(call.out, "no endpoints found")?;
         return Err(Failure::silent(exit::ERROR));
     }
     let listen = call.flags.get(&LISTEN);
-    if let Err(error) = check(&listen, &services) {
-        return refuse(call, &format!("{error}\n"));
+    if let Err(error) = check_no_loop(&listen, &services) {
+        return fail_on_stdout(call, &format!("{error}\n"));
     }
     let listener = match crate::listen(&listen) {
         Ok(Listener::Tcp(listener)) => listener,
         Ok(Listener::Unix(_)) => return Err(Failure::error("not a TCP port")),
-        Err(error) => return Err(crate::complain(call, &error)),
+        Err(error) => return Err(crate::fatal(call, &error)),
     };
     let retry = Some(call.flags.get(&RETRY)).filter(|retry| !retry.is_zero());
     process::notify_ready();
     let remotes: Vec<Remote> = services.iter().map(Remote::new).collect();
-    let places: Vec<&str> = remotes.iter().map(Remote::address).collect();
-    tracing::info!(endpoints = %logging::Json(places), "ready to proxy client requests");
-    carry::run(
+    let addresses: Vec<&str> = remotes.iter().map(Remote::address).collect();
+    tracing::info!(endpoints = %logging::Json(addresses), "ready to proxy client requests");
+    forward::run(
         &listener,
         Picker::new(remotes),
-        retry.unwrap_or(DEFAULT_RETRY),
+        retry.unwrap_or(DEFAULT_RETRY_DELAY),
     )
     .map_err(Failure::from)
 }
 
-/// etcd tells these mistakes on standard output.
-fn refuse<T>(call: &mut Call, text: &str) -> Result<T, Failure> {
+/// Reports a configuration error on stdout, as etcd does.
+fn fail_on_stdout<T>(call: &mut Call, text: &str) -> Result<T, Failure> {
     call.out.write_all(text.as_bytes())?;
     Err(Failure::silent(exit::ERROR))
 }
 
-fn service(endpoint: &str) -> Result<Service, String> {
-    let place = members::place(endpoint);
-    let wrong = || format!("error parsing endpoint {}", gotext::quote(&place));
-    let (host, port) = gotext::split_host_port(&place).ok_or_else(wrong)?;
+fn parse_endpoint(endpoint: &str) -> Result<Service, String> {
+    let address = members::host_port(endpoint);
+    let parse_error = || format!("error parsing endpoint {}", gotext::quote(&address));
+    let (host, port) = gotext::split_host_port(&address).ok_or_else(parse_error)?;
     Ok(Service {
         priority: 0,
         weight: 0,
         target: host.to_owned(),
-        port: port.parse().map_err(|_| wrong())?,
+        port: port.parse().map_err(|_| parse_error())?,
     })
 }
 
-/// Refuses to listen where one of the members is: connections would go round in circles.
-fn check(listen: &str, services: &[Service]) -> Result<(), String> {
+/// Rejects a listen address that is also a member's address, which would cause a forwarding loop.
+fn check_no_loop(listen: &str, services: &[Service]) -> Result<(), String> {
     let (host, port) = gotext::split_host_port(listen)
         .ok_or_else(|| format!("failed to validate listen address: {listen}"))?;
     let own = lookup(host).ok_or_else(|| format!("failed to resolve listen host: {host}"))?;

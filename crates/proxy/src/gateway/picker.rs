@@ -1,11 +1,11 @@
-//! Which member gets the next connection.
+//! Selection of the member for each new connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use discovery::Service;
 
-/// A member, and whether it can be reached.
+/// A member and its reachability.
 #[derive(Debug)]
 pub(super) struct Remote {
     address: String,
@@ -24,7 +24,7 @@ impl Remote {
         }
     }
 
-    /// `host:port`.
+    /// Returns the member's `host:port`.
     pub fn address(&self) -> &str {
         &self.address
     }
@@ -38,18 +38,18 @@ impl Remote {
     }
 }
 
-/// Chooses by the rules of SRV records.
+/// Selects members by the priority and weight rules of SRV records.
 #[derive(Debug)]
 pub(super) struct Picker {
     remotes: Vec<Arc<Remote>>,
-    turn: AtomicUsize,
+    next_index: AtomicUsize,
 }
 
 impl Picker {
     pub fn new(remotes: Vec<Remote>) -> Self {
         Self {
             remotes: remotes.into_iter().map(Arc::new).collect(),
-            turn: AtomicUsize::new(0),
+            next_index: AtomicUsize::new(0),
         }
     }
 
@@ -57,21 +57,22 @@ impl Picker {
         &self.remotes
     }
 
-    /// One of those with the lowest priority number that can be reached: by weight, in turn where none has any. In
-    /// company of others, those without weight get one connection in a hundred.
+    /// Picks an active member with the lowest priority number: by weight, or round-robin if all
+    /// weights are zero. If only some weights are zero, those members together get 1% of the
+    /// connections.
     pub fn pick(&self) -> Option<Arc<Remote>> {
         let active = || self.remotes.iter().filter(|remote| remote.is_active());
         let best = active().map(|remote| remote.priority).min()?;
-        let (heavy, light): (Vec<_>, Vec<_>) = active()
+        let (weighted, unweighted): (Vec<_>, Vec<_>) = active()
             .filter(|remote| remote.priority == best)
             .partition(|remote| remote.weight > 0);
-        if heavy.is_empty() || (!light.is_empty() && rand::random_range(0..100) == 0) {
-            let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-            return light.get(turn % light.len()).copied().cloned();
+        if weighted.is_empty() || (!unweighted.is_empty() && rand::random_range(0..100) == 0) {
+            let index = self.next_index.fetch_add(1, Ordering::Relaxed);
+            return unweighted.get(index % unweighted.len()).copied().cloned();
         }
-        let total: u32 = heavy.iter().map(|remote| u32::from(remote.weight)).sum();
+        let total: u32 = weighted.iter().map(|remote| u32::from(remote.weight)).sum();
         let mut point = rand::random_range(0..total);
-        let chosen = heavy.iter().find(|remote| {
+        let chosen = weighted.iter().find(|remote| {
             let weight = u32::from(remote.weight);
             let here = point < weight;
             point = point.saturating_sub(weight);
@@ -108,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_members_take_turns_while_they_are_there() {
+    fn round_robins_over_active_members() {
         let picker = picker(&[(0, 0), (0, 0), (0, 0)]);
         assert_eq!(counts(&picker, 300), [100, 100, 100]);
         picker.remotes[1].set_active(false);
@@ -118,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_best_class_is_used_by_weight() {
+    fn picks_lowest_priority_by_weight() {
         let picker = picker(&[(1, 9), (0, 30), (0, 10), (0, 0)]);
         let shares = counts(&picker, 10_000);
         assert_eq!(shares[0], 0);

@@ -1,8 +1,9 @@
-//! Answers to serializable reads, remembered for a moment.
+//! Short-lived cache of serializable Range responses.
 //!
-//! Such a read may be answered with what was true a little earlier, so many clients that ask the same cost a member one
-//! read in a while. No client is answered with less than it has caused or seen through this proxy: writes and watched
-//! events forget what they touch.
+//! A serializable read may return slightly stale data, so identical reads from many clients cost a
+//! member only one read per cache lifetime. A client never gets data older than what it has written
+//! or observed through this proxy, because writes and watch events invalidate the entries that they
+//! touch.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,17 +12,19 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use metrics::Metrics;
 
-/// How long an answer is good.
-const LIFETIME: Duration = Duration::from_secs(1);
-/// Answers that are kept, and their bytes.
-const MAX_ANSWERS: usize = 2048;
-const MAX_BYTES: usize = 64 << 20;
-/// A longer answer is not kept.
-const MAX_ANSWER: usize = 1 << 20;
+/// How long a cached response stays valid.
+const ENTRY_TTL: Duration = Duration::from_secs(1);
+/// Maximum number of cached responses.
+const MAX_ENTRIES: usize = 2048;
+/// Maximum total size of the cached responses.
+const MAX_TOTAL_BYTES: usize = 64 << 20;
+/// Larger responses are not cached.
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// The response to a longer request is not cached: requests do not count towards the size of the cache.
 const MAX_REQUEST_BYTES: usize = 4 << 10;
 
-/// Keys from `key` on and before `end`; an empty end means the key alone, a NUL byte no end.
+/// The key range `[key, end)`. An empty `end` means the single key, and one NUL byte means no upper
+/// bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Span {
     pub key: Bytes,
@@ -29,7 +32,7 @@ pub(crate) struct Span {
 }
 
 impl Span {
-    /// All keys there can be.
+    /// Returns the span of all keys.
     pub fn everything() -> Self {
         Self {
             key: Bytes::new(),
@@ -37,7 +40,7 @@ impl Span {
         }
     }
 
-    pub fn holds(&self, key: &[u8]) -> bool {
+    pub fn contains(&self, key: &[u8]) -> bool {
         match &self.end[..] {
             [] => self.key == key,
             b"\0" => self.key <= key,
@@ -45,52 +48,53 @@ impl Span {
         }
     }
 
-    fn meets(&self, other: &Self) -> bool {
-        self.holds(&other.key) || other.holds(&self.key)
+    fn overlaps(&self, other: &Self) -> bool {
+        self.contains(&other.key) || other.contains(&self.key)
     }
 }
 
-struct Answer {
+struct CacheEntry {
     span: Span,
     bytes: Bytes,
     revision: i64,
-    since: Instant,
+    inserted_at: Instant,
 }
 
 #[derive(Default)]
-struct Answers {
-    by_question: HashMap<Bytes, Answer>,
-    /// Questions in the order in which they were answered; some may be forgotten or answered again.
+struct Entries {
+    by_key: HashMap<Bytes, CacheEntry>,
+    /// Cache keys in insertion order. Some may have been invalidated or replaced since.
     order: VecDeque<(Instant, Bytes)>,
     bytes: usize,
-    /// An answer from before this revision may lack a change that somebody knows of.
+    /// The newest revision of a known change. An older response may lack that change and is not
+    /// cached.
     newest: i64,
 }
 
-/// Remembered answers by question.
+/// The response cache, keyed by request and credentials.
 pub(crate) struct Cache {
-    answers: Mutex<Answers>,
+    entries: Mutex<Entries>,
     metrics: Arc<Metrics>,
 }
 
 impl Cache {
     pub fn new(metrics: Arc<Metrics>) -> Self {
         Self {
-            answers: Mutex::default(),
+            entries: Mutex::default(),
             metrics,
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Answers> {
-        self.answers.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Entries> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The answer to a question, unless it is from before `revision`.
-    pub fn get(&self, question: &[u8], revision: i64) -> Option<Bytes> {
-        let answers = self.lock();
-        let answer = answers.by_question.get(question);
-        let answer = answer.filter(|a| a.since.elapsed() < LIFETIME && a.revision >= revision);
-        let found = answer.map(|answer| answer.bytes.clone());
+    /// Returns the cached response, unless it has expired or is older than `revision`.
+    pub fn get(&self, cache_key: &[u8], revision: i64) -> Option<Bytes> {
+        let entries = self.lock();
+        let entry = entries.by_key.get(cache_key);
+        let entry = entry.filter(|a| a.inserted_at.elapsed() < ENTRY_TTL && a.revision >= revision);
+        let found = entry.map(|entry| entry.bytes.clone());
         let counts = &self.metrics.proxy;
         let counter = if found.is_some() {
             &counts.cache_hits
@@ -101,69 +105,70 @@ impl Cache {
         found
     }
 
-    /// Remembers what was answered at a revision.
-    pub fn add(&self, question: Bytes, span: Span, bytes: Bytes, revision: i64) {
-        if bytes.len() > MAX_ANSWER || question.len() > MAX_REQUEST_BYTES {
+    /// Caches a response that was read at `revision`.
+    pub fn add(&self, cache_key: Bytes, span: Span, bytes: Bytes, revision: i64) {
+        if bytes.len() > MAX_RESPONSE_BYTES || cache_key.len() > MAX_REQUEST_BYTES {
             return;
         }
-        let mut answers = self.lock();
-        if revision < answers.newest {
+        let mut entries = self.lock();
+        if revision < entries.newest {
             return;
         }
-        let since = Instant::now();
-        answers.bytes += bytes.len();
-        let answer = Answer {
+        let inserted_at = Instant::now();
+        entries.bytes += bytes.len();
+        let entry = CacheEntry {
             span,
             bytes,
             revision,
-            since,
+            inserted_at,
         };
-        answers.order.push_back((since, question.clone()));
-        if let Some(old) = answers.by_question.insert(question, answer) {
-            answers.bytes -= old.bytes.len();
+        entries.order.push_back((inserted_at, cache_key.clone()));
+        if let Some(old) = entries.by_key.insert(cache_key, entry) {
+            entries.bytes -= old.bytes.len();
         }
-        answers.trim(since);
-        self.count(&answers);
+        entries.trim(inserted_at);
+        self.update_gauge(&entries);
     }
 
-    /// Forgets what these keys have to do with, which changed at `revision`, or maybe, if that is zero.
-    pub fn forget(&self, spans: &[Span], revision: i64) {
-        let mut answers = self.lock();
-        answers.newest = answers.newest.max(revision);
-        if answers.by_question.is_empty() {
+    /// Evicts the responses that overlap `spans`, which changed at `revision`. A revision of 0
+    /// means that they may have changed.
+    pub fn invalidate(&self, spans: &[Span], revision: i64) {
+        let mut entries = self.lock();
+        entries.newest = entries.newest.max(revision);
+        if entries.by_key.is_empty() {
             return;
         }
         let mut freed = 0;
-        answers.by_question.retain(|_, answer| {
-            let stays = !spans.iter().any(|span| span.meets(&answer.span));
+        entries.by_key.retain(|_, entry| {
+            let stays = !spans.iter().any(|span| span.overlaps(&entry.span));
             if !stays {
-                freed += answer.bytes.len();
+                freed += entry.bytes.len();
             }
             stays
         });
-        answers.bytes -= freed;
-        self.count(&answers);
+        entries.bytes -= freed;
+        self.update_gauge(&entries);
     }
 
-    fn count(&self, answers: &Answers) {
-        let keys = answers.by_question.len() as i64;
+    fn update_gauge(&self, entries: &Entries) {
+        let keys = entries.by_key.len() as i64;
         self.metrics.proxy.cache_keys.set(keys);
     }
 }
 
-impl Answers {
-    /// Drops what is too old or too much.
+impl Entries {
+    /// Evicts entries that have expired or exceed the limits.
     fn trim(&mut self, now: Instant) {
-        while let Some((since, question)) = self.order.front() {
-            let too_much = self.order.len() > MAX_ANSWERS || self.bytes > MAX_BYTES;
-            if !too_much && now.duration_since(*since) < LIFETIME {
+        while let Some((inserted_at, cache_key)) = self.order.front() {
+            let over_limit = self.order.len() > MAX_ENTRIES || self.bytes > MAX_TOTAL_BYTES;
+            if !over_limit && now.duration_since(*inserted_at) < ENTRY_TTL {
                 return;
             }
             if self
-                .by_question
-                .get(question)
-                .is_some_and(|answer| answer.since == *since)
-                && let Some(old) = self.by_question.remove(question)
+                .by_key
+                .get(cache_key)
+                .is_some_and(|entry| entry.inserted_at == *inserted_at)
+                && let Some(old) = self.by_key.remove(cache_key)
             {
                 self.bytes -= old.bytes.len();
             }
@@ -184,25 +189,25 @@ mod tests {
     }
 
     #[test]
-    fn spans_meet_where_they_have_keys_in_common() {
-        assert!(span("a", "").meets(&span("a", "c")));
-        assert!(span("a", "c").meets(&span("b", "\0")));
-        assert!(!span("a", "b").meets(&span("b", "c")));
-        assert!(!span("c", "\0").meets(&span("b", "")));
+    fn detects_overlapping_spans() {
+        assert!(span("a", "").overlaps(&span("a", "c")));
+        assert!(span("a", "c").overlaps(&span("b", "\0")));
+        assert!(!span("a", "b").overlaps(&span("b", "c")));
+        assert!(!span("c", "\0").overlaps(&span("b", "")));
     }
 
     #[test]
-    fn changes_are_not_hidden_by_older_answers() {
+    fn stale_responses_do_not_hide_changes() {
         let cache = Cache::new(Arc::new(Metrics::new("3.7.3", 0)));
         let add = |revision| cache.add("q".into(), span("a", "c"), "old".into(), revision);
         add(5);
         assert_eq!(cache.get(b"q", 0).unwrap(), "old");
         assert_eq!(cache.get(b"q", 6), None);
-        cache.forget(&[span("x", "")], 6);
+        cache.invalidate(&[span("x", "")], 6);
         assert!(cache.get(b"q", 0).is_some());
-        cache.forget(&[span("b", "")], 7);
+        cache.invalidate(&[span("b", "")], 7);
         assert_eq!(cache.get(b"q", 0), None);
-        // This answer was on its way while the key changed.
+        // This response was in flight while the key changed.
         add(6);
         assert_eq!(cache.get(b"q", 0), None);
         add(7);

@@ -32,9 +32,9 @@ pub(super) async fn renew(upstream: &Arc<Upstream>, id: i64) -> Result<i64, Stat
 }
 
 /// A watch stream with one watcher, which is not resumed after a failure.
-pub(super) struct Watching(MemberStream);
+pub(super) struct SingleWatch(MemberStream);
 
-impl Watching {
+impl SingleWatch {
     pub fn start(
         upstream: &Arc<Upstream>,
         headers: &HeaderMap,
@@ -47,7 +47,7 @@ impl Watching {
         Ok(Self(stream))
     }
 
-    /// The next response. The cancellation of the watcher is an error. Cancel-safe.
+    /// Returns the next response. The cancellation of the watcher is an error. Cancel-safe.
     pub async fn next(&mut self) -> Result<pb::WatchResponse, Status> {
         let response: pb::WatchResponse = self.0.next_decoded().await?;
         if response.canceled {

@@ -1,4 +1,4 @@
-//! The command and its flags.
+//! The `grpc-proxy` command and its flags.
 
 use std::time::Duration;
 
@@ -81,7 +81,7 @@ flags! {
         "Maximum concurrent streams that each client can open at a time.");
 }
 
-/// The command with everything below it.
+/// Returns the `grpc-proxy` command and its subcommands.
 pub fn command() -> Command {
     let start = with_flags(Command::new("start", "start the grpc proxy")).run(run);
     Command::new("grpc-proxy <subcommand>", "grpc-proxy related command").command(start)
@@ -94,10 +94,10 @@ fn run(call: &mut Call) -> Result<(), Failure> {
         }
         start::run(config)
     });
-    started.map_err(|error| crate::complain(call, &error))
+    started.map_err(|error| crate::fatal(call, &error))
 }
 
-/// Checks the flags; an error is etcd's text.
+/// Validates the flags. Error messages are etcd's.
 fn config(flags: &Flags) -> Result<Config, String> {
     let registry = registry::Settings {
         prefix: flags.get(&RESOLVER),
@@ -148,7 +148,7 @@ fn config(flags: &Flags) -> Result<Config, String> {
                 limit => limit,
             },
             keepalive_min_time: flags.get(&MIN_PING),
-            secure_pings_count: true,
+            limit_tls_pings: true,
             keepalive_interval: flags.get(&PING),
             keepalive_timeout: flags.get(&PING_TIMEOUT),
         },
@@ -179,7 +179,8 @@ fn config(flags: &Flags) -> Result<Config, String> {
     })
 }
 
-/// Wrong versions are refused here; wrong suites matter only to clients that speak TLS (the inner error).
+/// Parses the TLS settings. Invalid versions fail immediately. Invalid cipher suites are the inner
+/// error, which matters only if the listener uses TLS.
 fn protocol(min: &str, max: &str, suites: &[String]) -> Result<Result<Protocol, String>, String> {
     for (name, version) in [("tls-min-version", min), ("tls-max-version", max)] {
         if let Err(error) = Protocol::new::<&str>(version, "", &[]) {

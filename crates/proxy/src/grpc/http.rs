@@ -1,4 +1,4 @@
-//! What a port serves: gRPC, and beside it how the proxy and the members are.
+//! Request routing for the proxy's ports: gRPC, and the health and metrics endpoints.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use client::Endpoint;
-use frontend::grpc::relay::{ListBudget, Relayed};
-use frontend::grpc::{Answer, ResponseBody};
+use frontend::grpc::relay::{ListBudget, RelayServer};
+use frontend::grpc::{ResponseFuture, ResponseBody};
 use frontend::http::reply::{self, Reply};
 use frontend::http::{self as endpoints, path};
 use http::{HeaderMap, HeaderValue, Request, StatusCode, header};
@@ -24,41 +24,41 @@ use tonic::Status;
 use super::service::Service;
 use crate::upstream::{MemberStream, Upstream};
 
-/// How long the read behind `/health` may take,
-const READ_LIMIT: Duration = Duration::from_secs(1);
-/// the watcher behind `/proxy/health`,
-const WATCH_LIMIT: Duration = Duration::from_secs(3);
-/// and a member's metrics.
-const METRICS_LIMIT: Duration = Duration::from_secs(30);
-const MAX_METRICS: usize = 64 << 20;
+/// Timeout of the read that `/health` performs.
+const READ_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout of the watch creation that `/proxy/health` performs.
+const WATCH_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for fetching a member's metrics.
+const METRICS_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_METRICS_BYTES: usize = 64 << 20;
 
-/// What HTTP/1 is answered with.
-pub(crate) struct Pages {
+/// The proxy's plain HTTP endpoints.
+pub(crate) struct HttpEndpoints {
     pub upstream: Arc<Upstream>,
-    /// This proxy as its clients reach it; `None` without an address to advertise.
+    /// A client of this proxy's advertised address; `None` if it has none.
     pub proxy: Option<Arc<Upstream>>,
     pub metrics: Arc<Metrics>,
-    /// The member whose metrics are shown.
+    /// The endpoint of the member whose metrics are served.
     pub source: String,
-    /// How it is reached if its endpoint does not say.
+    /// The configured TLS settings for that member, also used if its endpoint has no scheme.
     pub tls: Option<tls::ClientTls>,
-    /// For an endpoint that wants TLS where nothing was configured.
+    /// The TLS settings for an endpoint that requires TLS if none are configured.
     pub default_tls: Option<tls::ClientTls>,
     /// `--enable-pprof`.
     pub profiles: bool,
 }
 
-/// Serves a port of the proxy.
+/// The handler of one proxy port.
 #[derive(Clone)]
-pub(crate) struct Port {
-    /// Absent on ports for scrapers.
-    pub calls: Option<Arc<Relayed<Service>>>,
-    pub pages: Arc<Pages>,
+pub(crate) struct PortHandler {
+    /// The gRPC server; `None` on a metrics port.
+    pub calls: Option<Arc<RelayServer<Service>>>,
+    pub pages: Arc<HttpEndpoints>,
     pub remote: Option<SocketAddr>,
     pub lists: Arc<ListBudget>,
 }
 
-impl Handler for Port {
+impl Handler for PortHandler {
     type Body = ResponseBody;
 
     fn connected(&mut self, remote: SocketAddr) {
@@ -66,7 +66,7 @@ impl Handler for Port {
         self.lists = Arc::default();
     }
 
-    fn handle(&self, request: Request<Incoming>) -> Answer {
+    fn handle(&self, request: Request<Incoming>) -> ResponseFuture {
         if let Some(calls) = &self.calls
             && frontend::is_grpc(&request)
         {
@@ -74,31 +74,31 @@ impl Handler for Port {
         }
         let (pages, with_profiles) = (Arc::clone(&self.pages), self.calls.is_some());
         let request = request.map(drop);
-        Box::pin(async move { pages.answer(&request, with_profiles).await })
+        Box::pin(async move { pages.respond(&request, with_profiles).await })
     }
 }
 
-impl Pages {
-    async fn answer(&self, request: &Request<()>, with_profiles: bool) -> Reply {
-        if let Some(redirect) = path::redirect(request, path::of(request), &[]) {
+impl HttpEndpoints {
+    async fn respond(&self, request: &Request<()>, with_profiles: bool) -> Reply {
+        if let Some(redirect) = path::redirect(request, path::raw(request), &[]) {
             return redirect;
         }
         match request.uri().path() {
             "/metrics" => self.member_metrics().await,
             "/proxy/metrics" => endpoints::metrics(request, self.metrics.render_counted()),
-            "/health" => self.health(request, unreadable(&self.upstream).await),
+            "/health" => self.health(request, probe_read(&self.upstream).await),
             "/proxy/health" => {
                 let reason = match &self.proxy {
                     None => Some("no connection to proxy".to_owned()),
-                    Some(proxy) => match unreadable(proxy).await {
-                        None => unwatchable(proxy).await,
+                    Some(proxy) => match probe_read(proxy).await {
+                        None => probe_watch(proxy).await,
                         reason => reason,
                     },
                 };
                 self.health(request, reason)
             }
             _ if self.profiles && with_profiles => {
-                let profile = endpoints::profile_of(request, 0).await;
+                let profile = endpoints::serve_profile(request, 0).await;
                 profile.unwrap_or_else(reply::not_found)
             }
             _ => reply::not_found(),
@@ -106,8 +106,8 @@ impl Pages {
     }
 
     fn health(&self, request: &Request<()>, reason: Option<String>) -> Reply {
-        if let Some(refusal) = reply::unless_get(request) {
-            return refusal;
+        if let Some(rejection) = reply::unless_get(request) {
+            return rejection;
         }
         let healthy = reason.is_none();
         let health = serde_json::Value::from(healthy.to_string());
@@ -122,14 +122,14 @@ impl Pages {
         reply::error(StatusCode::SERVICE_UNAVAILABLE, &body)
     }
 
-    /// What a member tells about itself, always the same one.
+    /// Serves the metrics of one fixed member.
     async fn member_metrics(&self) -> Reply {
         const TEXT: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4");
-        match tokio::time::timeout(METRICS_LIMIT, self.fetch()).await {
+        match tokio::time::timeout(METRICS_TIMEOUT, self.fetch()).await {
             Ok(Ok(text)) => reply::with_type(text, TEXT),
             failed => {
                 let error =
-                    failed.map_or_else(|_| "too late".to_owned(), |r| r.err().unwrap_or_default());
+                    failed.map_or_else(|_| "timed out".to_owned(), |r| r.err().unwrap_or_default());
                 tracing::debug!(error, "a member does not show its metrics");
                 reply::error(StatusCode::INTERNAL_SERVER_ERROR, "Internal server error")
             }
@@ -152,30 +152,30 @@ impl Pages {
         let request = Request::get("/metrics").header(header::HOST, member.server_name());
         let request = request.body(Empty::<Bytes>::new());
         let request = request.map_err(|error| error.to_string())?;
-        let answer = sender.send_request(request).await;
-        let body = answer.map_err(|error| error.to_string())?.into_body();
-        let body = Limited::new(body, MAX_METRICS).collect().await;
+        let response = sender.send_request(request).await;
+        let body = response.map_err(|error| error.to_string())?.into_body();
+        let body = Limited::new(body, MAX_METRICS_BYTES).collect().await;
         connection.abort();
         body.map(http_body_util::Collected::to_bytes)
             .map_err(|error| error.to_string())
     }
 }
 
-/// Why nothing can be read, if that is so.
-async fn unreadable(upstream: &Upstream) -> Option<String> {
+/// Probes with a read. Returns the failure reason, if any.
+async fn probe_read(upstream: &Upstream) -> Option<String> {
     let request = pb::RangeRequest {
         key: Bytes::from_static(b"a"),
         ..Default::default()
     };
     let (headers, request) = (HeaderMap::new(), request.encode_to_vec().into());
-    let read = upstream.unary(Method::Range, &headers, Some(READ_LIMIT), request);
-    let read = tokio::time::timeout(READ_LIMIT, read).await;
+    let read = upstream.unary(Method::Range, &headers, Some(READ_PROBE_TIMEOUT), request);
+    let read = tokio::time::timeout(READ_PROBE_TIMEOUT, read).await;
     let error = match read.unwrap_or_else(|_| Err(api::Error::DeadlineExceeded.into())) {
         Ok(_) => return None,
         Err(error) if is_auth_error(&error) => return None,
         Err(error) => error,
     };
-    Some(format!("GET ERROR:{}", shown(&error)))
+    Some(format!("GET ERROR:{}", format_go_error(&error)))
 }
 
 /// The probe has no credentials. Members check them after the quorum read, so such a rejection shows a healthy cluster.
@@ -185,8 +185,8 @@ fn is_auth_error(error: &Status) -> bool {
         .any(|known| known.text() == error.message())
 }
 
-/// As Go's client prints an error.
-fn shown(error: &Status) -> String {
+/// Formats an error as Go's client does.
+fn format_go_error(error: &Status) -> String {
     let text = error.message();
     if text.starts_with("etcdserver: ") || text == api::Error::DeadlineExceeded.text() {
         text.to_owned()
@@ -195,8 +195,8 @@ fn shown(error: &Status) -> String {
     }
 }
 
-/// Why nothing can be watched, if that is so.
-async fn unwatchable(upstream: &Arc<Upstream>) -> Option<String> {
+/// Probes with a watch. Returns the failure reason, if any.
+async fn probe_watch(upstream: &Arc<Upstream>) -> Option<String> {
     let create = pb::WatchCreateRequest {
         key: Bytes::from_static(b"a"),
         ..Default::default()
@@ -210,7 +210,7 @@ async fn unwatchable(upstream: &Arc<Upstream>) -> Option<String> {
         stream.send(&request);
         stream.next().await.ok().flatten()
     };
-    match tokio::time::timeout(WATCH_LIMIT, created).await {
+    match tokio::time::timeout(WATCH_PROBE_TIMEOUT, created).await {
         Ok(Some(_)) => None,
         _ => Some("WATCH TIMEOUT".to_owned()),
     }

@@ -1,4 +1,4 @@
-//! Keys: reads that may be remembered or must not go back, writes, transactions.
+//! The proxy's KV service: cached and ordered reads, writes and transactions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use api::etcdserverpb as pb;
 use api::{Error, TxnError};
 use bytes::{Bytes, BytesMut};
-use frontend::grpc::relay::Asked;
+use frontend::grpc::relay::CallInfo;
 use http::HeaderMap;
 use pb::request_op::Request;
 use pb::response_op::Response;
@@ -18,7 +18,7 @@ use super::leasing::Leasing;
 use super::namespace::Namespace;
 use crate::upstream::Upstream;
 
-/// The part of any answer that tells its revision.
+/// Decodes only the header of any response.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct OnlyHeader {
     #[prost(message, optional, tag = "1")]
@@ -26,20 +26,20 @@ pub(crate) struct OnlyHeader {
 }
 
 impl OnlyHeader {
-    pub fn revision(answer: &Bytes) -> i64 {
-        let parsed = Self::decode(answer.clone()).unwrap_or_default();
+    pub fn revision(response: &Bytes) -> i64 {
+        let parsed = Self::decode(response.clone()).unwrap_or_default();
         parsed.header.map_or(0, |header| header.revision)
     }
 }
 
-/// How often a read is tried per member while they answer with the past.
-const ORDER_ROUNDS: usize = 5;
+/// Number of attempts per member for a read whose responses are too old.
+const ORDERING_ATTEMPTS_PER_MEMBER: usize = 5;
 
-/// `--experimental-serializable-ordering`: the newest revision that was answered.
+/// `--experimental-serializable-ordering`: the newest revision returned to any client.
 #[derive(Debug, Default)]
 struct Order(AtomicI64);
 
-/// Who answers the KV service.
+/// The handler for KV calls.
 pub(crate) struct Kv {
     upstream: Arc<Upstream>,
     namespace: Namespace,
@@ -72,23 +72,23 @@ impl Kv {
         }
     }
 
-    pub async fn range(&self, asked: &Asked, request: Bytes) -> Result<Bytes, Status> {
+    pub async fn range(&self, info: &CallInfo, request: Bytes) -> Result<Bytes, Status> {
         let mut range: pb::RangeRequest = decode(&request)?;
         let span = Span {
             key: range.key.clone(),
             end: range.range_end.clone(),
         };
         let serializable = range.serializable;
-        let question = question(&mut range, &asked.headers);
+        let cache_key = cache_key(&mut range, &info.headers);
         range.serializable = serializable;
         let newest = self.order.as_ref().map_or(0, Order::newest);
-        if serializable && let Some(answer) = self.cache.get(&question, newest) {
-            return Ok(answer);
+        if serializable && let Some(response) = self.cache.get(&cache_key, newest) {
+            return Ok(response);
         }
         if let Some(leasing) = &self.leasing
-            && let Some(answer) = leasing.read(asked, &range).await
+            && let Some(response) = leasing.read(info, &range).await
         {
-            return Ok(answer.encode_to_vec().into());
+            return Ok(response.encode_to_vec().into());
         }
         let request = if self.namespace.is_empty() {
             request
@@ -96,24 +96,24 @@ impl Kv {
             self.namespace.range(&mut range)?;
             range.encode_to_vec().into()
         };
-        let answer = self.ordered(asked, request).await?;
-        let answer = self.shown(answer, Namespace::range_answer)?;
-        let revision = OnlyHeader::revision(&answer);
-        self.cache.add(question, span, answer.clone(), revision);
-        Ok(answer)
+        let response = self.forward_ordered(info, request).await?;
+        let response = self.strip_namespace(response, Namespace::strip_range)?;
+        let revision = OnlyHeader::revision(&response);
+        self.cache.add(cache_key, span, response.clone(), revision);
+        Ok(response)
     }
 
-    pub async fn put(&self, asked: &Asked, request: Bytes) -> Result<Bytes, Status> {
+    pub async fn put(&self, info: &CallInfo, request: Bytes) -> Result<Bytes, Status> {
         let mut put: pb::PutRequest = decode(&request)?;
         let spans = vec![Span {
             key: put.key.clone(),
             end: Bytes::new(),
         }];
-        let change = self.change(spans.clone());
+        let guard = self.invalidation_guard(spans.clone());
         if let Some(leasing) = &self.leasing {
             self.namespace.put(&mut put)?;
-            let written = leasing.write(asked, spans, Request::RequestPut(put));
-            return self.written(change, written.await?);
+            let written = leasing.write(info, spans, Request::RequestPut(put));
+            return self.finish_leased_write(guard, written.await?);
         }
         let request = if self.namespace.is_empty() {
             request
@@ -121,22 +121,22 @@ impl Kv {
             self.namespace.put(&mut put)?;
             put.encode_to_vec().into()
         };
-        let answer = self.ask(asked, request).await?;
-        change.done(&answer);
-        self.shown(answer, Namespace::put_answer)
+        let response = self.forward(info, request).await?;
+        guard.done(&response);
+        self.strip_namespace(response, Namespace::strip_put)
     }
 
-    pub async fn delete_range(&self, asked: &Asked, request: Bytes) -> Result<Bytes, Status> {
+    pub async fn delete_range(&self, info: &CallInfo, request: Bytes) -> Result<Bytes, Status> {
         let mut delete: pb::DeleteRangeRequest = decode(&request)?;
         let spans = vec![Span {
             key: delete.key.clone(),
             end: delete.range_end.clone(),
         }];
-        let change = self.change(spans.clone());
+        let guard = self.invalidation_guard(spans.clone());
         if let Some(leasing) = &self.leasing {
             self.namespace.delete(&mut delete)?;
-            let written = leasing.write(asked, spans, Request::RequestDeleteRange(delete));
-            return self.written(change, written.await?);
+            let written = leasing.write(info, spans, Request::RequestDeleteRange(delete));
+            return self.finish_leased_write(guard, written.await?);
         }
         let request = if self.namespace.is_empty() {
             request
@@ -144,23 +144,23 @@ impl Kv {
             self.namespace.delete(&mut delete)?;
             delete.encode_to_vec().into()
         };
-        let answer = self.ask(asked, request).await?;
-        change.done(&answer);
-        self.shown(answer, Namespace::delete_answer)
+        let response = self.forward(info, request).await?;
+        guard.done(&response);
+        self.strip_namespace(response, Namespace::strip_delete)
     }
 
-    pub async fn txn(&self, asked: &Asked, request: Bytes) -> Result<Bytes, Status> {
+    pub async fn txn(&self, info: &CallInfo, request: Bytes) -> Result<Bytes, Status> {
         let mut txn = api::decode_txn(request.clone()).map_err(|error| match error {
             TxnError::TooDeep => Error::TooManyOps.into(),
             TxnError::Malformed(error) => malformed(&error),
         })?;
         let mut spans = Vec::new();
-        changed(&txn, &mut spans);
-        let change = self.change(spans.clone());
+        collect_written_spans(&txn, &mut spans);
+        let guard = self.invalidation_guard(spans.clone());
         if let Some(leasing) = self.leasing.as_ref().filter(|_| !spans.is_empty()) {
             self.namespace.txn(&mut txn)?;
-            let written = leasing.write(asked, spans, Request::RequestTxn(txn));
-            return self.written(change, written.await?);
+            let written = leasing.write(info, spans, Request::RequestTxn(txn));
+            return self.finish_leased_write(guard, written.await?);
         }
         let request = if self.namespace.is_empty() {
             request
@@ -168,63 +168,64 @@ impl Kv {
             self.namespace.txn(&mut txn)?;
             txn.encode_to_vec().into()
         };
-        let answer = self.ordered(asked, request).await?;
-        change.done(&answer);
-        self.shown(answer, Namespace::txn_answer)
+        let response = self.forward_ordered(info, request).await?;
+        guard.done(&response);
+        self.strip_namespace(response, Namespace::strip_txn)
     }
 
-    /// The answer to a change that was made as a part of a transaction.
-    fn written(
+    /// Builds the response to a write that was executed inside a leasing transaction.
+    fn finish_leased_write(
         &self,
-        change: Change<'_>,
+        guard: InvalidationGuard<'_>,
         (header, response): (pb::ResponseHeader, Response),
     ) -> Result<Bytes, Status> {
         let header = Some(header);
-        let answer = match response {
+        let encoded = match response {
             Response::ResponsePut(mut put) => {
                 put.header = header;
-                self.namespace.put_answer(&mut put);
+                self.namespace.strip_put(&mut put);
                 put.encode_to_vec()
             }
             Response::ResponseDeleteRange(mut delete) => {
                 delete.header = header;
-                self.namespace.delete_answer(&mut delete);
+                self.namespace.strip_delete(&mut delete);
                 delete.encode_to_vec()
             }
             Response::ResponseTxn(mut txn) => {
                 txn.header = header;
-                self.namespace.txn_answer(&mut txn);
+                self.namespace.strip_txn(&mut txn);
                 txn.encode_to_vec()
             }
             Response::ResponseRange(_) => {
-                return Err(Status::internal("a member gave a malformed answer"));
+                return Err(Status::internal("grpcproxy: malformed response from member"));
             }
         };
-        let answer: Bytes = answer.into();
-        change.done(&answer);
-        Ok(answer)
+        let encoded: Bytes = encoded.into();
+        guard.done(&encoded);
+        Ok(encoded)
     }
 
-    async fn ask(&self, asked: &Asked, request: Bytes) -> Result<Bytes, Status> {
-        let (method, headers) = (asked.method, &asked.headers);
+    async fn forward(&self, info: &CallInfo, request: Bytes) -> Result<Bytes, Status> {
+        let (method, headers) = (info.method, &info.headers);
         self.upstream
-            .unary(method, headers, asked.timeout, request)
+            .unary(method, headers, info.timeout, request)
             .await
     }
 
-    /// Asks until the answer is not older than one that somebody got before.
-    async fn ordered(&self, asked: &Asked, request: Bytes) -> Result<Bytes, Status> {
+    /// With ordering enabled, repeats the call until its response is at least as new as all earlier
+    /// ones.
+    async fn forward_ordered(&self, info: &CallInfo, request: Bytes) -> Result<Bytes, Status> {
         let Some(order) = &self.order else {
-            return self.ask(asked, request).await;
+            return self.forward(info, request).await;
         };
         let newest = order.newest();
-        let attempts = ORDER_ROUNDS * self.upstream.member_count() + 1;
+        let attempts = ORDERING_ATTEMPTS_PER_MEMBER * self.upstream.member_count() + 1;
         for _ in 0..attempts {
-            let answer = self.ask(asked, request.clone()).await?;
-            let revision = OnlyHeader::revision(&answer);
+            let response = self.forward(info, request.clone()).await?;
+            let revision = OnlyHeader::revision(&response);
             if revision >= newest {
                 order.0.fetch_max(revision, Ordering::Relaxed);
-                return Ok(answer);
+                return Ok(response);
             }
         }
         Err(Status::unknown(
@@ -232,22 +233,22 @@ impl Kv {
         ))
     }
 
-    /// An answer as clients shall see it.
-    fn shown<M: Message + Default>(
+    /// Strips the namespace prefix from the keys in a response.
+    fn strip_namespace<M: Message + Default>(
         &self,
-        answer: Bytes,
-        show: impl FnOnce(&Namespace, &mut M),
+        response: Bytes,
+        strip: impl FnOnce(&Namespace, &mut M),
     ) -> Result<Bytes, Status> {
         if self.namespace.is_empty() {
-            return Ok(answer);
+            return Ok(response);
         }
-        let mut parsed: M = decode(&answer)?;
-        show(&self.namespace, &mut parsed);
+        let mut parsed: M = decode(&response)?;
+        strip(&self.namespace, &mut parsed);
         Ok(parsed.encode_to_vec().into())
     }
 
-    fn change(&self, spans: Vec<Span>) -> Change<'_> {
-        Change {
+    fn invalidation_guard(&self, spans: Vec<Span>) -> InvalidationGuard<'_> {
+        InvalidationGuard {
             cache: &self.cache,
             spans,
         }
@@ -260,31 +261,32 @@ impl Order {
     }
 }
 
-/// Keys that are being changed. Whatever becomes of it, what was remembered of them is forgotten in the end.
-struct Change<'a> {
+/// A guard for keys that are being written. It invalidates their cache entries whatever the
+/// outcome.
+struct InvalidationGuard<'a> {
     cache: &'a Cache,
     spans: Vec<Span>,
 }
 
-impl Change<'_> {
-    fn done(mut self, answer: &Bytes) {
+impl InvalidationGuard<'_> {
+    fn done(mut self, response: &Bytes) {
         let spans = std::mem::take(&mut self.spans);
         if !spans.is_empty() {
-            self.cache.forget(&spans, OnlyHeader::revision(answer));
+            self.cache.invalidate(&spans, OnlyHeader::revision(response));
         }
     }
 }
 
-impl Drop for Change<'_> {
+impl Drop for InvalidationGuard<'_> {
     fn drop(&mut self) {
         if !self.spans.is_empty() {
-            self.cache.forget(&self.spans, 0);
+            self.cache.invalidate(&self.spans, 0);
         }
     }
 }
 
 /// Collects the keys that a transaction may change.
-fn changed(txn: &pb::TxnRequest, spans: &mut Vec<Span>) {
+fn collect_written_spans(txn: &pb::TxnRequest, spans: &mut Vec<Span>) {
     for op in txn.success.iter().chain(&txn.failure) {
         match &op.request {
             Some(Request::RequestPut(put)) => spans.push(Span {
@@ -295,23 +297,23 @@ fn changed(txn: &pb::TxnRequest, spans: &mut Vec<Span>) {
                 key: delete.key.clone(),
                 end: delete.range_end.clone(),
             }),
-            Some(Request::RequestTxn(txn)) => changed(txn, spans),
+            Some(Request::RequestTxn(txn)) => collect_written_spans(txn, spans),
             Some(Request::RequestRange(_)) | None => {}
         }
     }
 }
 
-/// What tells a read from all that may have another answer: what is read, and who reads.
-fn question(range: &mut pb::RangeRequest, headers: &HeaderMap) -> Bytes {
+/// Builds the cache key of a read from the request and the caller's credentials.
+fn cache_key(range: &mut pb::RangeRequest, headers: &HeaderMap) -> Bytes {
     range.serializable = true;
-    let mut question = BytesMut::with_capacity(range.encoded_len() + 64);
+    let mut cache_key = BytesMut::with_capacity(range.encoded_len() + 64);
     for name in ["token", "authorization"] {
         let value = headers.get(name).map_or(&b""[..], |value| value.as_bytes());
-        question.extend_from_slice(&(value.len() as u32).to_be_bytes());
-        question.extend_from_slice(value);
+        cache_key.extend_from_slice(&(value.len() as u32).to_be_bytes());
+        cache_key.extend_from_slice(value);
     }
-    question.extend_from_slice(&range.encode_to_vec());
-    question.freeze()
+    cache_key.extend_from_slice(&range.encode_to_vec());
+    cache_key.freeze()
 }
 
 pub(crate) fn decode<M: Message + Default>(bytes: &Bytes) -> Result<M, Status> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use frontend::grpc::relay::{Answers, Requests};
+use frontend::grpc::relay::{Responses, Requests};
 use http::HeaderMap;
 use service::method::Method;
 use tokio::time::{Instant, sleep_until};
@@ -26,7 +26,7 @@ pub(super) async fn serve(
     upstream: &Arc<Upstream>,
     headers: &HeaderMap,
     mut requests: Requests,
-    responses: Answers,
+    responses: Responses,
 ) -> Result<(), Status> {
     let mut stream = MemberStream::new(upstream, Method::LeaseKeepAlive, headers)?;
     // Members respond in the order of the requests.

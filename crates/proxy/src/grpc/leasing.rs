@@ -1,9 +1,11 @@
-//! `--experimental-leasing-prefix`: linearizable reads that no member is asked for.
+//! `--experimental-leasing-prefix`: linearizable reads served from the proxy's memory.
 //!
-//! Who reads a key may own it: a key of the same name behind the prefix, under the lease of this proxy, says so. While it is
-//! there, nobody changes the key without asking; so the owner can answer reads by itself. To change a key, its owner is
-//! asked to give it back (the word `REVOKE` as value), and the change waits until the owner's key is gone. All proxies and
-//! clients with the prefix have to do so, those written in Go included: the keys and words are theirs.
+//! A proxy that reads a key can become its owner by creating an owner key, the same key under the
+//! leasing prefix, attached to the proxy's lease. While the owner key exists, no writer changes the
+//! key without asking, so the owner can serve reads locally. A writer requests the key by setting
+//! the owner key's value to `REVOKE`, and waits until the owner key is deleted. All proxies and
+//! clients that share the prefix must follow this protocol, which is that of etcd's Go
+//! implementation.
 
 use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
@@ -15,7 +17,7 @@ use api::etcdserverpb as pb;
 use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
-use frontend::grpc::relay::Asked;
+use frontend::grpc::relay::CallInfo;
 use http::HeaderMap;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
@@ -25,28 +27,29 @@ use service::method::Method;
 use tonic::{Code, Status};
 
 use super::cache::Span;
-use super::calls::{self, Watching};
+use super::calls::{self, SingleWatch};
 use super::namespace::Namespace;
 use crate::upstream::Upstream;
 
 const REVOKE: &[u8] = b"REVOKE";
-/// Life of this proxy's lease in seconds.
-const TTL: i64 = 60;
-/// A key that was given back is not owned again at once.
-const MODESTY: Duration = Duration::from_secs(2);
-/// How long ended changes are remembered, and thus how long a read may take that makes an owner.
-const MEMORY: Duration = Duration::from_secs(5);
-/// Pause before anything is tried again.
-const PAUSE: Duration = Duration::from_millis(200);
+/// TTL of this proxy's lease.
+const LEASE_TTL_SECONDS: i64 = 60;
+/// How long a revoked key is not acquired again.
+const REACQUIRE_DELAY: Duration = Duration::from_secs(2);
+/// How long finished writes and revocations are remembered, and therefore the longest that an
+/// acquiring read may take.
+const HISTORY_WINDOW: Duration = Duration::from_secs(5);
+/// Delay before a failed operation is retried.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Bytes of cached keys and values at which the cache is emptied.
 const MAX_OWNED_BYTES: usize = 64 << 20;
 
-/// The keys this proxy owns.
+/// The keys that this proxy owns.
 pub(crate) struct Leasing {
     upstream: Arc<Upstream>,
     namespace: Namespace,
-    /// Where the owners' keys are.
+    /// The namespace of the owner keys.
     owners: Namespace,
     state: Mutex<State>,
 }
@@ -54,35 +57,35 @@ pub(crate) struct Leasing {
 #[derive(Default)]
 struct State {
     lease: i64,
-    /// The lease lives at least until then.
-    until: Option<Instant>,
-    /// What is known of owned keys.
+    /// The time until which the lease is known to be alive.
+    valid_until: Option<Instant>,
+    /// The cached Range response of each owned key.
     owned: HashMap<Bytes, pb::RangeResponse>,
     /// Bytes added to `owned` since it was last emptied.
     owned_bytes: usize,
-    /// Keys that were given back, and the revision of the wish.
+    /// Recently revoked keys, with the time and revision of the revocation.
     revoked: HashMap<Bytes, (Instant, i64)>,
-    /// Changes under way, by number.
+    /// The spans of the writes in progress, by sequence number.
     changes: HashMap<u64, Vec<Span>>,
-    /// Changes that have ended, and at which revision.
-    ended: VecDeque<(Instant, Vec<Span>, i64)>,
+    /// Recently finished writes, with their completion time and revision.
+    finished: VecDeque<(Instant, Vec<Span>, i64)>,
     last_change: u64,
 }
 
-/// A change under way; until it ends, nothing it touches is known.
-struct Change<'a> {
+/// A guard for a write in progress. The keys that it touches are not cached until it is dropped.
+struct WriteGuard<'a> {
     leasing: &'a Leasing,
     number: u64,
     revision: i64,
 }
 
-impl Drop for Change<'_> {
+impl Drop for WriteGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.leasing.lock();
-        state.trim_ended();
+        state.trim_finished();
         if let Some(spans) = state.changes.remove(&self.number) {
             state
-                .ended
+                .finished
                 .push_back((Instant::now(), spans, self.revision));
         }
     }
@@ -108,10 +111,10 @@ impl Leasing {
     }
 
     /// Serves a read of one key at the current revision; `None` leaves it to a member. Keys are as clients see them.
-    pub async fn read(&self, asked: &Asked, range: &pb::RangeRequest) -> Option<pb::RangeResponse> {
+    pub async fn read(&self, info: &CallInfo, range: &pb::RangeRequest) -> Option<pb::RangeResponse> {
         let has_user = ["token", "authorization"]
             .iter()
-            .any(|name| asked.headers.contains_key(*name));
+            .any(|name| info.headers.contains_key(*name));
         // Cached keys were read without a permission check.
         if has_user || !range.range_end.is_empty() || range.revision > 0 || range.key.is_empty() {
             return None;
@@ -121,22 +124,22 @@ impl Leasing {
             if !state.is_alive() {
                 return None;
             }
-            if let Some(known) = state.owned.get(&range.key) {
-                return Some(select(known, range));
+            if let Some(cached) = state.owned.get(&range.key) {
+                return Some(select(cached, range));
             }
             let revoked = state.revoked.get(&range.key);
-            if range.serializable || revoked.is_some_and(|(at, _)| at.elapsed() < MODESTY) {
+            if range.serializable || revoked.is_some_and(|(at, _)| at.elapsed() < REACQUIRE_DELAY) {
                 return None;
             }
         }
         // Acquiring is a write and can fail where the read would not, as when the database is full.
-        let answer = self.acquire(asked, &range.key).await.ok()?;
-        Some(select(&answer, range))
+        let response = self.acquire(info, &range.key).await.ok()?;
+        Some(select(&response, range))
     }
 
-    /// Reads a key and becomes its owner, unless there is one or the key has a lease.
-    async fn acquire(&self, asked: &Asked, key: &Bytes) -> Result<pb::RangeResponse, Status> {
-        let begun = Instant::now();
+    /// Reads a key and becomes its owner, unless it has an owner or a lease.
+    async fn acquire(&self, info: &CallInfo, key: &Bytes) -> Result<pb::RangeResponse, Status> {
+        let started = Instant::now();
         let lease = self.lock().lease;
         let (real, owner) = (self.namespace.key(key), self.owners.key(key));
         let get = |key: &Bytes| {
@@ -162,27 +165,27 @@ impl Leasing {
             success: vec![get(&real), op(Request::RequestPut(own))],
             failure: vec![get(&real), get(&owner)],
         };
-        let answer = self.txn(&asked.headers, &txn).await?;
-        let mut responses = answer.responses.into_iter().map(|op| op.response);
+        let txn_response = self.txn(&info.headers, &txn).await?;
+        let mut responses = txn_response.responses.into_iter().map(|op| op.response);
         let Some(Some(Response::ResponseRange(mut found))) = responses.next() else {
-            return Err(Status::internal("a member gave a malformed answer"));
+            return Err(Status::internal("grpcproxy: malformed response from member"));
         };
-        found.header = answer.header;
-        self.namespace.range_answer(&mut found);
-        let is_mine = answer.succeeded
+        found.header = txn_response.header;
+        self.namespace.strip_range(&mut found);
+        let is_mine = txn_response.succeeded
             || matches!(responses.next(), Some(Some(Response::ResponseRange(owner)))
                 if owner.kvs.first().is_some_and(|kv| kv.lease() == lease));
         if is_mine {
-            self.lock().own(key, lease, begun, &found);
+            self.lock().own(key, lease, started, &found);
         }
         Ok(found)
     }
 
-    /// Makes a change that touches these keys once nobody else owns any of them; keys in `spans` are as clients know them,
-    /// those in `request` as members do.
+    /// Executes a write once no other proxy owns any of its keys. The keys in `spans` exclude the
+    /// namespace prefix, and those in `request` include it.
     pub async fn write(
         &self,
-        asked: &Asked,
+        info: &CallInfo,
         spans: Vec<Span>,
         request: Request,
     ) -> Result<(pb::ResponseHeader, Response), Status> {
@@ -191,14 +194,14 @@ impl Leasing {
             .iter()
             .map(|span| (self.owners.key(&span.key), self.owners.range_end(&span.end)))
             .collect();
-        // Owners that are older than this are this proxy.
-        let mut known = 0;
+        // Any remaining owner key created at or before this revision belongs to this proxy.
+        let mut checked_revision = 0;
         loop {
             let unowned = owners.iter().map(|(key, range_end)| pb::Compare {
                 range_end: range_end.clone(),
-                ..created(key, CompareResult::Less, known + 1)
+                ..created(key, CompareResult::Less, checked_revision + 1)
             });
-            let who = owners.iter().map(|(key, range_end)| {
+            let read_owners = owners.iter().map(|(key, range_end)| {
                 op(Request::RequestRange(pb::RangeRequest {
                     key: key.clone(),
                     range_end: range_end.clone(),
@@ -208,15 +211,15 @@ impl Leasing {
             let txn = pb::TxnRequest {
                 compare: unowned.collect(),
                 success: vec![op(request.clone())],
-                failure: who.collect(),
+                failure: read_owners.collect(),
             };
-            let answer = self.txn(&asked.headers, &txn).await?;
-            let header = answer.header.unwrap_or_default();
-            let mut responses = answer.responses.into_iter().filter_map(|op| op.response);
-            if answer.succeeded {
+            let txn_response = self.txn(&info.headers, &txn).await?;
+            let header = txn_response.header.unwrap_or_default();
+            let mut responses = txn_response.responses.into_iter().filter_map(|op| op.response);
+            if txn_response.succeeded {
                 change.revision = header.revision;
                 let response = responses.next();
-                let malformed = || Status::internal("a member gave a malformed answer");
+                let malformed = || Status::internal("grpcproxy: malformed response from member");
                 return Ok((header, response.ok_or_else(malformed)?));
             }
             let lease = self.lock().lease;
@@ -225,32 +228,32 @@ impl Leasing {
                     continue;
                 };
                 for owner in found.kvs.iter().filter(|kv| kv.lease() != lease) {
-                    self.revoke(asked, owner, header.revision).await?;
+                    self.revoke(info, owner, header.revision).await?;
                 }
             }
-            known = header.revision;
+            checked_revision = header.revision;
         }
     }
 
-    fn begin(&self, spans: Vec<Span>) -> Change<'_> {
+    fn begin(&self, spans: Vec<Span>) -> WriteGuard<'_> {
         let mut state = self.lock();
         state
             .owned
-            .retain(|key, _| !spans.iter().any(|span| span.holds(key)));
+            .retain(|key, _| !spans.iter().any(|span| span.contains(key)));
         state.last_change += 1;
         let number = state.last_change;
         state.changes.insert(number, spans);
-        Change {
+        WriteGuard {
             leasing: self,
             number,
-            // Unless it is told otherwise, no answer is newer.
+            // Until the write's revision is known, treat every read as older.
             revision: i64::MAX,
         }
     }
 
-    /// Asks an owner to give a key back, and waits until it has.
-    async fn revoke(&self, asked: &Asked, owner: &RawKv, revision: i64) -> Result<(), Status> {
-        let wish = pb::PutRequest {
+    /// Requests a key from its owner and waits until the owner has released it.
+    async fn revoke(&self, info: &CallInfo, owner: &RawKv, revision: i64) -> Result<(), Status> {
+        let revocation = pb::PutRequest {
             key: owner.key(),
             value: Bytes::from_static(REVOKE),
             ignore_lease: true,
@@ -259,10 +262,10 @@ impl Leasing {
         let still_there = created(&owner.key(), CompareResult::Equal, owner.create_revision());
         let txn = pb::TxnRequest {
             compare: vec![still_there],
-            success: vec![op(Request::RequestPut(wish))],
+            success: vec![op(Request::RequestPut(revocation))],
             failure: Vec::new(),
         };
-        if !self.txn(&asked.headers, &txn).await?.succeeded {
+        if !self.txn(&info.headers, &txn).await?.succeeded {
             return Ok(());
         }
         let create = pb::WatchCreateRequest {
@@ -270,16 +273,16 @@ impl Leasing {
             start_revision: revision + 1,
             ..Default::default()
         };
-        // When the stream is lost, the caller looks again.
-        if let Ok(mut watching) = Watching::start(&self.upstream, &asked.headers, create) {
-            while let Ok(answer) = watching.next().await {
-                let mut events = answer.events.iter();
+        // If the stream fails, the caller checks the owners again.
+        if let Ok(mut watch) = SingleWatch::start(&self.upstream, &info.headers, create) {
+            while let Ok(response) = watch.next().await {
+                let mut events = response.events.iter();
                 if events.any(|event| event.r#type() == EventType::Delete) {
                     return Ok(());
                 }
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
         Ok(())
     }
 
@@ -292,71 +295,71 @@ impl Leasing {
     }
 
     /// Maintains a session for as long as the proxy runs.
-    pub async fn keep(self: Arc<Self>) {
+    pub async fn run_sessions(self: Arc<Self>) {
         loop {
             let Err(error) = self.session().await;
             tracing::warn!(error = error.message(), "the leasing session ended");
             let lease = {
                 let mut state = self.lock();
                 state.forget_all();
-                state.until = None;
+                state.valid_until = None;
                 std::mem::take(&mut state.lease)
             };
             self.release(lease).await;
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Revokes the lease of an ended session, so that writers need not wait until it expires.
+    /// Revokes the lease of a finished session, so that writers need not wait until it expires.
     async fn release(&self, id: i64) {
-        let (none, revoke) = (HeaderMap::new(), pb::LeaseRevokeRequest { id });
+        let (no_headers, revoke) = (HeaderMap::new(), pb::LeaseRevokeRequest { id });
         let call = || {
             calls::call::<pb::LeaseRevokeResponse>(
                 &self.upstream,
                 Method::LeaseRevoke,
-                &none,
+                &no_headers,
                 &revoke,
             )
         };
         let is_transient = |status: Status| status.code() == Code::Unavailable;
         while id != 0 && call().await.is_err_and(is_transient) {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Holds a lease and gives keys back on request. The session ends with its watch stream: the cluster may have been
-    /// restored from a snapshot by the time another stream is open.
+    /// Holds a lease and releases keys on request. The session ends with its watch stream, because
+    /// the cluster may have been restored from a snapshot by the time another stream is open.
     async fn session(self: &Arc<Self>) -> Result<Infallible, Status> {
-        let (none, begun) = (HeaderMap::new(), Instant::now());
-        let grant = pb::LeaseGrantRequest { ttl: TTL, id: 0 };
+        let (no_headers, started) = (HeaderMap::new(), Instant::now());
+        let grant = pb::LeaseGrantRequest { ttl: LEASE_TTL_SECONDS, id: 0 };
         let lease: pb::LeaseGrantResponse =
-            calls::call(&self.upstream, Method::LeaseGrant, &none, &grant).await?;
-        let life = Duration::from_secs(lease.ttl.max(1).unsigned_abs());
+            calls::call(&self.upstream, Method::LeaseGrant, &no_headers, &grant).await?;
+        let ttl = Duration::from_secs(lease.ttl.max(1).unsigned_abs());
         {
             let mut state = self.lock();
-            (state.lease, state.until) = (lease.id, Some(begun + life));
+            (state.lease, state.valid_until) = (lease.id, Some(started + ttl));
         }
-        let (key, range_end) = self.owners.everything();
+        let (key, range_end) = self.owners.full_range();
         let create = pb::WatchCreateRequest {
             key,
             range_end,
             start_revision: lease.header.unwrap_or_default().revision + 1,
             ..Default::default()
         };
-        let mut watching = Watching::start(&self.upstream, &none, create)?;
-        let mut renewal = tokio::time::interval(life / 3);
+        let mut watch = SingleWatch::start(&self.upstream, &no_headers, create)?;
+        let mut renewal = tokio::time::interval(ttl / 3);
         renewal.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         while self.lock().is_alive() {
             tokio::select! {
                 _ = renewal.tick() => {
-                    let asked = Instant::now();
+                    let sent_at = Instant::now();
                     match calls::renew(&self.upstream, lease.id).await {
-                        Ok(0) => return Err(Status::not_found("the lease is gone")),
-                        Ok(_) => self.lock().until = Some(asked + life),
+                        Ok(0) => return Err(Status::not_found("the lease has expired")),
+                        Ok(_) => self.lock().valid_until = Some(sent_at + ttl),
                         Err(error) => tracing::debug!(error = error.message(), "the lease was not renewed"),
                     }
                 }
-                response = watching.next() => self.on_owner_events(lease.id, response?.events),
+                response = watch.next() => self.on_owner_events(lease.id, response?.events),
             }
         }
         Err(Status::deadline_exceeded(
@@ -364,55 +367,55 @@ impl Leasing {
         ))
     }
 
-    /// Gives up keys whose ownership another writer has requested or deleted.
+    /// Releases keys whose owner key another writer has revoked or deleted.
     fn on_owner_events(self: &Arc<Self>, lease: i64, events: Vec<Event>) {
         let mut state = self.lock();
-        state.revoked.retain(|_, (at, _)| at.elapsed() < MEMORY);
+        state.revoked.retain(|_, (at, _)| at.elapsed() < HISTORY_WINDOW);
         for event in events {
             let deleted = event.r#type() == EventType::Delete;
             let kv = event.kv.unwrap_or_default();
             let requested = !deleted && kv.lease() == lease && kv.value_slice() == REVOKE;
             if deleted || requested {
-                state.disown(self.owners.shown(&kv.key()), kv.mod_revision());
+                state.disown(self.owners.strip_key(&kv.key()), kv.mod_revision());
             }
             if requested {
-                tokio::spawn(Arc::clone(self).give_back(kv));
+                tokio::spawn(Arc::clone(self).delete_owner_key(kv));
             }
         }
     }
 
-    async fn give_back(self: Arc<Self>, wish: RawKv) {
-        let revision = wish.mod_revision();
+    async fn delete_owner_key(self: Arc<Self>, owner: RawKv) {
+        let revision = owner.mod_revision();
         let delete = pb::DeleteRangeRequest {
-            key: wish.key(),
+            key: owner.key(),
             ..Default::default()
         };
         let txn = pb::TxnRequest {
-            compare: vec![created(&wish.key(), CompareResult::Less, revision)],
+            compare: vec![created(&owner.key(), CompareResult::Less, revision)],
             success: vec![op(Request::RequestDeleteRange(delete))],
             failure: Vec::new(),
         };
-        while self.lock().lease == wish.lease() {
+        while self.lock().lease == owner.lease() {
             if self.txn(&HeaderMap::new(), &txn).await.is_ok() {
                 return;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }
 
 impl State {
     fn is_alive(&self) -> bool {
-        self.until.is_some_and(|until| Instant::now() < until)
+        self.valid_until.is_some_and(|valid_until| Instant::now() < valid_until)
     }
 
-    fn trim_ended(&mut self) {
+    fn trim_finished(&mut self) {
         while self
-            .ended
+            .finished
             .front()
-            .is_some_and(|(at, ..)| at.elapsed() >= MEMORY)
+            .is_some_and(|(at, ..)| at.elapsed() >= HISTORY_WINDOW)
         {
-            self.ended.pop_front();
+            self.finished.pop_front();
         }
     }
 
@@ -426,20 +429,21 @@ impl State {
         self.revoked.insert(key, (Instant::now(), revision));
     }
 
-    /// Remembers a key that was read by its owner, unless something has happened since.
-    fn own(&mut self, key: &Bytes, lease: i64, begun: Instant, found: &pb::RangeResponse) {
+    /// Caches a key that this proxy has read as its owner, unless it was written or revoked
+    /// meanwhile.
+    fn own(&mut self, key: &Bytes, lease: i64, started: Instant, found: &pb::RangeResponse) {
         let revision = found.header.unwrap_or_default().revision;
-        self.trim_ended();
-        let touches = |spans: &Vec<Span>| spans.iter().any(|span| span.holds(key));
+        self.trim_finished();
+        let touches = |spans: &Vec<Span>| spans.iter().any(|span| span.contains(key));
         let changed = self.changes.values().any(touches)
             || self
-                .ended
+                .finished
                 .iter()
                 .any(|(_, spans, at)| *at > revision && touches(spans));
         let revoked = self.revoked.get(key).is_some_and(|(_, at)| *at > revision);
         // A key with a lease disappears without a write that would ask its owner first.
         let may_expire = found.kvs.iter().any(|kv| kv.lease() != 0);
-        if self.lease == lease && begun.elapsed() < MEMORY && !changed && !revoked && !may_expire {
+        if self.lease == lease && started.elapsed() < HISTORY_WINDOW && !changed && !revoked && !may_expire {
             if self.owned_bytes > MAX_OWNED_BYTES {
                 self.forget_all();
             }
@@ -456,7 +460,7 @@ fn op(request: Request) -> pb::RequestOp {
     }
 }
 
-/// Compares when a key was created.
+/// Returns a comparison of a key's create revision.
 fn created(key: &Bytes, result: CompareResult, revision: i64) -> pb::Compare {
     pb::Compare {
         result: result.into(),
@@ -467,13 +471,13 @@ fn created(key: &Bytes, result: CompareResult, revision: i64) -> pb::Compare {
     }
 }
 
-/// What a member would answer to this read of the one key that is known.
-fn select(known: &pb::RangeResponse, range: &pb::RangeRequest) -> pb::RangeResponse {
+/// Applies the options of `range` to a cached single-key response, as a member would.
+fn select(cached: &pb::RangeResponse, range: &pb::RangeRequest) -> pb::RangeResponse {
     let within = |revision: i64, min: i64, max: i64| {
         (min == 0 || revision >= min) && (max == 0 || revision <= max)
     };
-    let mut answer = known.clone();
-    answer.kvs.retain(|kv| {
+    let mut response = cached.clone();
+    response.kvs.retain(|kv| {
         !range.count_only
             && within(
                 kv.mod_revision(),
@@ -487,13 +491,13 @@ fn select(known: &pb::RangeResponse, range: &pb::RangeRequest) -> pb::RangeRespo
             )
     });
     if range.keys_only {
-        for kv in &mut answer.kvs {
+        for kv in &mut response.kvs {
             let pair = kv.to_kv();
             let (created, modified) = (pair.create_revision, pair.mod_revision);
             *kv = RawKv::encode(&pair.key, created, modified, pair.version, b"", pair.lease);
         }
     }
-    answer
+    response
 }
 
 #[cfg(test)]
@@ -513,7 +517,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changed_meanwhile_is_not_owned() {
+    fn does_not_cache_concurrently_changed_key() {
         let key = Bytes::from_static(b"k");
         let span = Span {
             key: key.clone(),
@@ -525,7 +529,7 @@ mod tests {
         state.own(&key, 0, now, &found(5));
         assert!(state.owned.is_empty());
         state.changes.clear();
-        state.ended.push_back((now, vec![span], 6));
+        state.finished.push_back((now, vec![span], 6));
         state.own(&key, 0, now, &found(5));
         assert!(state.owned.is_empty());
         state.revoked.insert(key.clone(), (now, 7));
@@ -536,16 +540,16 @@ mod tests {
     }
 
     #[test]
-    fn known_keys_answer_as_a_member_does() {
-        let answer = |range: pb::RangeRequest| select(&found(5), &range);
-        let whole = answer(pb::RangeRequest::default());
+    fn cached_keys_honour_range_options() {
+        let read = |range: pb::RangeRequest| select(&found(5), &range);
+        let whole = read(pb::RangeRequest::default());
         assert_eq!((whole.kvs.len(), whole.count), (1, 1));
-        let keys = answer(pb::RangeRequest {
+        let keys = read(pb::RangeRequest {
             keys_only: true,
             ..Default::default()
         });
         assert_eq!(keys.kvs[0].value_slice(), b"");
-        let newer = answer(pb::RangeRequest {
+        let newer = read(pb::RangeRequest {
             min_mod_revision: 4,
             ..Default::default()
         });

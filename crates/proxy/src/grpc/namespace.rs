@@ -1,4 +1,4 @@
-//! `--namespace`: every key of clients stands behind a prefix at the members.
+//! `--namespace`: stores all client keys under a prefix.
 
 use api::Error;
 use api::RawKv;
@@ -7,36 +7,36 @@ use bytes::{Bytes, BytesMut};
 use pb::request_op::Request;
 use pb::response_op::Response;
 
-/// A prefix, which may be empty.
+/// A key prefix, which may be empty.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Namespace {
     prefix: Bytes,
-    /// The first key behind all with the prefix.
+    /// The first key after all keys with the prefix.
     end: Bytes,
 }
 
-/// As the end of a range: no end.
-const OPEN: &[u8] = b"\0";
+/// The range end that means no upper bound.
+const UNBOUNDED_END: &[u8] = b"\0";
 
 impl Namespace {
     pub fn new(prefix: &str) -> Self {
-        Self::of(Bytes::copy_from_slice(prefix.as_bytes()))
+        Self::from_bytes(Bytes::copy_from_slice(prefix.as_bytes()))
     }
 
-    pub fn of(prefix: Bytes) -> Self {
+    pub fn from_bytes(prefix: Bytes) -> Self {
         let end = match prefix.iter().rposition(|byte| *byte < 0xff) {
             Some(last) => {
                 let mut end = prefix[..=last].to_vec();
                 end[last] += 1;
                 end.into()
             }
-            None => Bytes::from_static(OPEN),
+            None => Bytes::from_static(UNBOUNDED_END),
         };
         Self { prefix, end }
     }
 
-    /// All keys with the prefix, as a range that members know.
-    pub fn everything(&self) -> (Bytes, Bytes) {
+    /// Returns the range of all keys with the prefix.
+    pub fn full_range(&self) -> (Bytes, Bytes) {
         (self.prefix.clone(), self.end.clone())
     }
 
@@ -44,7 +44,7 @@ impl Namespace {
         self.prefix.is_empty()
     }
 
-    /// A key as members know it.
+    /// Adds the prefix to a key.
     pub fn key(&self, key: &Bytes) -> Bytes {
         if self.is_empty() {
             return key.clone();
@@ -55,18 +55,18 @@ impl Namespace {
         whole.freeze()
     }
 
-    /// The end of a range as members know it.
+    /// Maps a client's range end into the namespace.
     pub fn range_end(&self, end: &Bytes) -> Bytes {
         match &end[..] {
             _ if self.is_empty() => end.clone(),
             [] => Bytes::new(),
-            OPEN => self.end.clone(),
+            UNBOUNDED_END => self.end.clone(),
             _ => self.key(end),
         }
     }
 
     fn interval(&self, key: &mut Bytes, end: &mut Bytes) -> Result<(), Error> {
-        // Behind the prefix, members would not notice.
+        // With the prefix added, the member could not detect an empty key.
         if key.is_empty() {
             return Err(Error::EmptyKey);
         }
@@ -75,8 +75,8 @@ impl Namespace {
         Ok(())
     }
 
-    /// A key as clients know it.
-    pub fn shown(&self, key: &Bytes) -> Bytes {
+    /// Strips the prefix from a key.
+    pub fn strip_key(&self, key: &Bytes) -> Bytes {
         if key.starts_with(&self.prefix) {
             key.slice(self.prefix.len()..)
         } else {
@@ -84,12 +84,12 @@ impl Namespace {
         }
     }
 
-    /// A pair as clients know it.
-    pub fn show(&self, kv: &mut RawKv) {
+    /// Strips the prefix from the key of a pair.
+    pub fn strip_kv(&self, kv: &mut RawKv) {
         if !self.is_empty() {
             let pair = kv.to_kv();
             *kv = RawKv::encode(
-                &self.shown(&pair.key),
+                &self.strip_key(&pair.key),
                 pair.create_revision,
                 pair.mod_revision,
                 pair.version,
@@ -127,35 +127,35 @@ impl Namespace {
         Ok(())
     }
 
-    pub fn range_answer(&self, answer: &mut pb::RangeResponse) {
-        answer.kvs.iter_mut().for_each(|kv| self.show(kv));
+    pub fn strip_range(&self, response: &mut pb::RangeResponse) {
+        response.kvs.iter_mut().for_each(|kv| self.strip_kv(kv));
     }
 
-    pub fn put_answer(&self, answer: &mut pb::PutResponse) {
-        answer.prev_kv.iter_mut().for_each(|kv| self.show(kv));
+    pub fn strip_put(&self, response: &mut pb::PutResponse) {
+        response.prev_kv.iter_mut().for_each(|kv| self.strip_kv(kv));
     }
 
-    pub fn delete_answer(&self, answer: &mut pb::DeleteRangeResponse) {
-        answer.prev_kvs.iter_mut().for_each(|kv| self.show(kv));
+    pub fn strip_delete(&self, response: &mut pb::DeleteRangeResponse) {
+        response.prev_kvs.iter_mut().for_each(|kv| self.strip_kv(kv));
     }
 
-    pub fn txn_answer(&self, answer: &mut pb::TxnResponse) {
-        for op in &mut answer.responses {
+    pub fn strip_txn(&self, response: &mut pb::TxnResponse) {
+        for op in &mut response.responses {
             match &mut op.response {
-                Some(Response::ResponseRange(range)) => self.range_answer(range),
-                Some(Response::ResponsePut(put)) => self.put_answer(put),
-                Some(Response::ResponseDeleteRange(delete)) => self.delete_answer(delete),
-                Some(Response::ResponseTxn(txn)) => self.txn_answer(txn),
+                Some(Response::ResponseRange(range)) => self.strip_range(range),
+                Some(Response::ResponsePut(put)) => self.strip_put(put),
+                Some(Response::ResponseDeleteRange(delete)) => self.strip_delete(delete),
+                Some(Response::ResponseTxn(txn)) => self.strip_txn(txn),
                 None => {}
             }
         }
     }
 
-    /// The keys of a lease that are here.
+    /// Returns those keys of a lease that are in the namespace, without the prefix.
     pub fn keys(&self, keys: Vec<Bytes>) -> Vec<Bytes> {
         keys.into_iter()
             .filter(|key| key.starts_with(&self.prefix))
-            .map(|key| self.shown(&key))
+            .map(|key| self.strip_key(&key))
             .collect()
     }
 }
@@ -172,7 +172,7 @@ mod tests {
         assert_eq!(end(b""), "");
         assert_eq!(end(b"\0"), "app0");
         assert_eq!(end(b"b"), "app/b");
-        assert_eq!(space.shown(&Bytes::from_static(b"app/a")), "a");
+        assert_eq!(space.strip_key(&Bytes::from_static(b"app/a")), "a");
         let mut nothing = pb::RangeRequest::default();
         assert_eq!(space.range(&mut nothing), Err(Error::EmptyKey));
     }

@@ -1,7 +1,7 @@
-//! `--resolver-prefix`: proxies tell clients of each other.
+//! `--resolver-prefix`: registration and discovery of proxies.
 //!
-//! Each has a key with its address under a lease. The list of members that clients ask for is that of the proxies, so that
-//! clients which renew their endpoints stay with them.
+//! Each proxy stores its address in a key with a lease. `MemberList` returns the proxies instead of
+//! the members, so that clients that sync their endpoints stay behind the proxies.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -17,17 +17,17 @@ use service::method::Method;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::calls::{self, Watching};
+use super::calls::{self, SingleWatch};
 use super::namespace::Namespace;
 use crate::upstream::Upstream;
 
-/// Pause before anything is tried again.
-const PAUSE: Duration = Duration::from_secs(1);
+/// Delay before a failed operation is retried.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// What the flags say about it.
+/// The registration flags.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Settings {
-    /// `--resolver-prefix`; empty: tell nobody.
+    /// `--resolver-prefix`. Empty disables registration.
     pub prefix: String,
     /// `--advertise-client-url`.
     pub address: String,
@@ -35,11 +35,11 @@ pub(crate) struct Settings {
     pub ttl: i64,
 }
 
-/// The proxies that are known.
+/// The registered proxies.
 pub(crate) struct Registry {
     settings: Settings,
     namespace: Namespace,
-    /// Name and address by key.
+    /// The name and address of each proxy, by key.
     proxies: Mutex<BTreeMap<Bytes, (String, String)>>,
 }
 
@@ -52,7 +52,8 @@ impl Registry {
         }
     }
 
-    /// The members as clients are told: all proxies, or this one; `None` when clients shall see the real ones.
+    /// Returns the member list for clients: all registered proxies, or only this one. `None` means
+    /// that clients see the real members.
     pub fn members(&self) -> Option<pb::MemberListResponse> {
         if self.settings.address.is_empty() {
             return None;
@@ -73,19 +74,19 @@ impl Registry {
         })
     }
 
-    /// Registers this proxy for as long as it runs, and follows the others.
-    pub async fn keep(self: Arc<Self>, upstream: Arc<Upstream>) {
+    /// Keeps this proxy registered for as long as it runs, and watches the other registrations.
+    pub async fn run(self: Arc<Self>, upstream: Arc<Upstream>) {
         if self.settings.prefix.is_empty() {
             return;
         }
-        let following = Arc::clone(&self);
+        let registry = Arc::clone(&self);
         let members = Arc::clone(&upstream);
         tokio::spawn(async move {
             loop {
-                let Err(error) = following.follow(&members).await;
+                let Err(error) = registry.watch_proxies(&members).await;
                 let error = error.message();
                 tracing::warn!(error, "failed to establish endpoint watch");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         });
         loop {
@@ -99,21 +100,21 @@ impl Registry {
                     tracing::warn!(error, "failed to create a session");
                 }
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Stores the key of this proxy and renews its lease until that is gone.
+    /// Stores this proxy's key and renews its lease until the lease expires.
     async fn register(&self, upstream: &Arc<Upstream>) -> Result<(), Status> {
         let Settings {
             prefix,
             address,
             ttl,
         } = &self.settings;
-        let none = HeaderMap::new();
+        let no_headers = HeaderMap::new();
         let grant = pb::LeaseGrantRequest { ttl: *ttl, id: 0 };
         let lease: pb::LeaseGrantResponse =
-            calls::call(upstream, Method::LeaseGrant, &none, &grant).await?;
+            calls::call(upstream, Method::LeaseGrant, &no_headers, &grant).await?;
         let metadata = json!({ "name": host_name() }).to_string();
         let value = format!(
             "{{\"Op\":0,\"Addr\":{},\"Metadata\":{}}}",
@@ -127,20 +128,20 @@ impl Registry {
             lease: lease.id,
             ..Default::default()
         };
-        let _: pb::PutResponse = calls::call(upstream, Method::Put, &none, &put).await?;
+        let _: pb::PutResponse = calls::call(upstream, Method::Put, &no_headers, &put).await?;
         tracing::info!(
             addr = address,
             "lease-ttl" = ttl,
             "registered session with lease"
         );
-        let life = Duration::from_secs(lease.ttl.max(1).unsigned_abs());
-        let mut end = Instant::now() + life;
-        while Instant::now() < end {
-            tokio::time::sleep(life / 3).await;
-            let asked = Instant::now();
+        let lease_ttl = Duration::from_secs(lease.ttl.max(1).unsigned_abs());
+        let mut expiry = Instant::now() + lease_ttl;
+        while Instant::now() < expiry {
+            tokio::time::sleep(lease_ttl / 3).await;
+            let sent_at = Instant::now();
             match calls::renew(upstream, lease.id).await {
                 Ok(0) => return Ok(()),
-                Ok(_) => end = asked + life,
+                Ok(_) => expiry = sent_at + lease_ttl,
                 Err(error) => {
                     tracing::debug!(error = error.message(), "the lease was not renewed");
                 }
@@ -149,23 +150,23 @@ impl Registry {
         Ok(())
     }
 
-    /// Reads the keys of all proxies, then their changes until the stream ends.
-    async fn follow(&self, upstream: &Arc<Upstream>) -> Result<Infallible, Status> {
-        let none = HeaderMap::new();
+    /// Loads the keys of all proxies, then applies their changes until the stream fails.
+    async fn watch_proxies(&self, upstream: &Arc<Upstream>) -> Result<Infallible, Status> {
+        let no_headers = HeaderMap::new();
         let prefix = self
             .namespace
             .key(&format!("{}/", self.settings.prefix).into());
-        let (key, range_end) = Namespace::of(prefix).everything();
+        let (key, range_end) = Namespace::from_bytes(prefix).full_range();
         let range = pb::RangeRequest {
             key: key.clone(),
             range_end: range_end.clone(),
             ..Default::default()
         };
-        let all: pb::RangeResponse = calls::call(upstream, Method::Range, &none, &range).await?;
+        let all: pb::RangeResponse = calls::call(upstream, Method::Range, &no_headers, &range).await?;
         let known = all
             .kvs
             .iter()
-            .filter_map(|kv| Some((kv.key(), read(&kv.value())?)));
+            .filter_map(|kv| Some((kv.key(), parse_entry(&kv.value())?)));
         *self.proxies.lock().unwrap_or_else(PoisonError::into_inner) = known.collect();
         let create = pb::WatchCreateRequest {
             key,
@@ -173,14 +174,14 @@ impl Registry {
             start_revision: all.header.unwrap_or_default().revision + 1,
             ..Default::default()
         };
-        let mut watching = Watching::start(upstream, &none, create)?;
+        let mut watch = SingleWatch::start(upstream, &no_headers, create)?;
         loop {
-            let answer = watching.next().await?;
+            let response = watch.next().await?;
             let mut proxies = self.proxies.lock().unwrap_or_else(PoisonError::into_inner);
-            for event in answer.events {
+            for event in response.events {
                 let kind = event.r#type();
                 let kv = event.kv.unwrap_or_default();
-                match read(&kv.value()).filter(|_| kind == EventType::Put) {
+                match parse_entry(&kv.value()).filter(|_| kind == EventType::Put) {
                     Some(proxy) => proxies.insert(kv.key(), proxy),
                     None => proxies.remove(&kv.key()),
                 };
@@ -189,8 +190,8 @@ impl Registry {
     }
 }
 
-/// Name and address of a proxy from the value of its key.
-fn read(value: &[u8]) -> Option<(String, String)> {
+/// Parses a proxy's name and address from the value of its key.
+fn parse_entry(value: &[u8]) -> Option<(String, String)> {
     let endpoint: serde_json::Value = serde_json::from_slice(value).ok()?;
     let metadata = endpoint["Metadata"].as_str().unwrap_or("{}");
     let metadata: serde_json::Value = serde_json::from_str(metadata).unwrap_or_default();
@@ -208,10 +209,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn proxies_of_go_are_understood() {
+    fn parses_go_proxy_registration() {
         let value = br#"{"Op":0,"Addr":"127.0.0.1:23790","Metadata":"{\"name\":\"vm\"}"}"#;
         let proxy = ("vm".to_owned(), "127.0.0.1:23790".to_owned());
-        assert_eq!(read(value), Some(proxy));
-        assert_eq!(read(b"nothing"), None);
+        assert_eq!(parse_entry(value), Some(proxy));
+        assert_eq!(parse_entry(b"nothing"), None);
     }
 }

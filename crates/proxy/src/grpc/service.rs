@@ -1,11 +1,11 @@
-//! Which calls the proxy takes part in; all others it hands on as they are.
+//! The proxy's method dispatch. Calls without special handling are forwarded unchanged.
 
 use std::sync::Arc;
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use client::Encoded;
-use frontend::grpc::relay::{Answers, Asked, Relay, Requests};
+use frontend::grpc::relay::{Responses, CallInfo, Relay, Requests};
 use pb::request_op::Request;
 use prost::Message as _;
 use service::method::Method;
@@ -18,9 +18,9 @@ use super::lease;
 use super::namespace::Namespace;
 use super::registry::Registry;
 use crate::upstream::{MemberStream, Upstream};
-use crate::watch::Hub;
+use crate::watch::WatchService;
 
-/// How often a server stream is started again while no response has arrived.
+/// Maximum number of times that a server stream is restarted before its first response.
 const MAX_STREAM_RESTARTS: u32 = 100;
 
 /// The client API as the proxy serves it.
@@ -29,43 +29,43 @@ pub(crate) struct Service {
     pub namespace: Namespace,
     pub kv: Kv,
     pub cache: Arc<Cache>,
-    pub watchers: Arc<Hub>,
+    pub watchers: Arc<WatchService>,
     pub registry: Arc<Registry>,
     /// `--experimental-enable-grpc-logging`.
     pub logs_calls: bool,
 }
 
 impl Relay for Service {
-    async fn unary(&self, asked: &Asked, request: Bytes) -> Result<Bytes, Status> {
+    async fn unary(&self, info: &CallInfo, request: Bytes) -> Result<Bytes, Status> {
         let length = request.len();
-        let answer = match asked.method {
-            Method::Range => self.kv.range(asked, request).await,
-            Method::Put => self.kv.put(asked, request).await,
-            Method::DeleteRange => self.kv.delete_range(asked, request).await,
-            Method::Txn => self.kv.txn(asked, request).await,
+        let response = match info.method {
+            Method::Range => self.kv.range(info, request).await,
+            Method::Put => self.kv.put(info, request).await,
+            Method::DeleteRange => self.kv.delete_range(info, request).await,
+            Method::Txn => self.kv.txn(info, request).await,
             Method::LeaseTimeToLive if !self.namespace.is_empty() => {
-                let answer = self.pass(asked, request).await;
-                answer.and_then(|answer| self.time_to_live(&answer))
+                let response = self.forward(info, request).await;
+                response.and_then(|response| self.time_to_live(&response))
             }
             Method::MemberList => match self.registry.members() {
                 Some(members) => Ok(members.encode_to_vec().into()),
-                None => self.pass(asked, request).await,
+                None => self.forward(info, request).await,
             },
             method if may_change_reads(method) => {
-                let answer = self.pass(asked, request).await;
-                let revision = answer.as_ref().map_or(0, OnlyHeader::revision);
-                self.cache.forget(&[Span::everything()], revision);
+                let response = self.forward(info, request).await;
+                let revision = response.as_ref().map_or(0, OnlyHeader::revision);
+                self.cache.invalidate(&[Span::everything()], revision);
                 if method == Method::AuthEnable {
                     self.kv.forget_owned_keys();
                 }
-                answer
+                response
             }
-            _ => self.pass(asked, request).await,
+            _ => self.forward(info, request).await,
         };
         if self.logs_calls {
-            log_call(asked, length, &answer);
+            log_call(info, length, &response);
         }
-        answer
+        response
     }
 
     fn is_list(&self, method: Method, request: &Bytes) -> bool {
@@ -78,60 +78,60 @@ impl Relay for Service {
 
     async fn stream(
         self: Arc<Self>,
-        asked: Asked,
+        info: CallInfo,
         requests: Requests,
-        answers: Answers,
+        responses: Responses,
     ) -> Result<(), Status> {
         if self.logs_calls {
-            tracing::info!(method = name(&asked), "started streaming call");
+            tracing::info!(method = name(&info), "started streaming call");
         }
-        match asked.method {
-            Method::Watch => self.watchers.serve(asked.headers, requests, answers).await,
+        match info.method {
+            Method::Watch => self.watchers.serve(info.headers, requests, responses).await,
             Method::LeaseKeepAlive => {
-                lease::serve(&self.upstream, &asked.headers, requests, answers).await
+                lease::serve(&self.upstream, &info.headers, requests, responses).await
             }
-            _ => self.many(&asked, requests, answers).await,
+            _ => self.server_stream(&info, requests, responses).await,
         }
     }
 }
 
 impl Service {
-    async fn pass(&self, asked: &Asked, request: Bytes) -> Result<Bytes, Status> {
-        let (method, headers) = (asked.method, &asked.headers);
+    async fn forward(&self, info: &CallInfo, request: Bytes) -> Result<Bytes, Status> {
+        let (method, headers) = (info.method, &info.headers);
         self.upstream
-            .unary(method, headers, asked.timeout, request)
+            .unary(method, headers, info.timeout, request)
             .await
     }
 
-    fn time_to_live(&self, answer: &Bytes) -> Result<Bytes, Status> {
-        let mut answer: pb::LeaseTimeToLiveResponse = decode(answer)?;
-        answer.keys = self.namespace.keys(answer.keys);
-        Ok(answer.encode_to_vec().into())
+    fn time_to_live(&self, response: &Bytes) -> Result<Bytes, Status> {
+        let mut response: pb::LeaseTimeToLiveResponse = decode(response)?;
+        response.keys = self.namespace.keys(response.keys);
+        Ok(response.encode_to_vec().into())
     }
 
-    /// A call with one request and many answers.
-    async fn many(
+    /// Forwards a server-streaming call.
+    async fn server_stream(
         &self,
-        asked: &Asked,
+        info: &CallInfo,
         mut requests: Requests,
-        out: Answers,
+        out: Responses,
     ) -> Result<(), Status> {
         let Some(mut request) = requests.next().await? else {
             return Err(Status::new(Code::Internal, "unexpected EOF"));
         };
-        let in_namespace = asked.method == Method::RangeStream && !self.namespace.is_empty();
+        let in_namespace = info.method == Method::RangeStream && !self.namespace.is_empty();
         if in_namespace {
             let mut range: pb::RangeRequest = decode(&request)?;
             self.namespace.range(&mut range)?;
             request = range.encode_to_vec().into();
         }
         let request = Encoded(request);
-        let mut stream = MemberStream::new(&self.upstream, asked.method, &asked.headers)?;
+        let mut stream = MemberStream::new(&self.upstream, info.method, &info.headers)?;
         stream.send_last(&request);
         let mut restarts = 0;
         loop {
-            let mut answer = match stream.next().await {
-                Ok(Some(answer)) => answer,
+            let mut response = match stream.next().await {
+                Ok(Some(response)) => response,
                 Ok(None) => return Ok(()),
                 Err(status) => {
                     if stream.has_responded()
@@ -147,18 +147,19 @@ impl Service {
                 }
             };
             if in_namespace {
-                let mut range: pb::RangeStreamResponse = decode(&answer)?;
+                let mut range: pb::RangeStreamResponse = decode(&response)?;
                 if let Some(part) = &mut range.range_response {
-                    self.namespace.range_answer(part);
+                    self.namespace.strip_range(part);
                 }
-                answer = range.encode_to_vec().into();
+                response = range.encode_to_vec().into();
             }
-            out.send(&answer).await;
+            out.send(&response).await;
         }
     }
 }
 
-/// Locks and elections read the first key of a range; those reads must not queue behind lists.
+/// Returns whether a Range may return many keys. Locks and elections read only the first key of a
+/// range, and must not queue behind lists.
 fn reads_many(range: &pb::RangeRequest) -> bool {
     !range.range_end.is_empty() && !range.count_only && range.limit != 1
 }
@@ -172,7 +173,8 @@ fn txn_reads_many(txn: &pb::TxnRequest) -> bool {
     })
 }
 
-/// Whether a call that is handed on as it is may change what some read is answered: keys, or who may read them.
+/// Returns whether a forwarded call may change the result of a read, by changing keys or
+/// permissions.
 fn may_change_reads(method: Method) -> bool {
     match method {
         Method::Authenticate | Method::AuthStatus | Method::Leader => false,
@@ -184,17 +186,17 @@ fn may_change_reads(method: Method) -> bool {
     }
 }
 
-fn name(asked: &Asked) -> String {
-    let info = asked.method.info();
+fn name(call: &CallInfo) -> String {
+    let info = call.method.info();
     format!("/{}/{}", info.service, info.name)
 }
 
-fn log_call(asked: &Asked, length: usize, answer: &Result<Bytes, Status>) {
-    let code = answer.as_ref().err().map_or(Code::Ok, Status::code);
+fn log_call(info: &CallInfo, length: usize, response: &Result<Bytes, Status>) {
+    let code = response.as_ref().err().map_or(Code::Ok, Status::code);
     tracing::info!(
-        method = name(asked),
+        method = name(info),
         "request-size" = length,
-        "response-size" = answer.as_ref().map_or(0, Bytes::len),
+        "response-size" = response.as_ref().map_or(0, Bytes::len),
         code = ?code,
         "finished unary call"
     );

@@ -1,11 +1,11 @@
-//! From the flags to a proxy that serves.
+//! Startup of the gRPC proxy.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use frontend::grpc::relay::Relayed;
+use frontend::grpc::relay::RelayServer;
 use gotext::Url;
 use http::HeaderMap;
 use metrics::Metrics;
@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::cache::Cache;
 use super::calls;
-use super::http::{Pages, Port};
+use super::http::{HttpEndpoints, PortHandler};
 use super::kv::Kv;
 use super::leasing::Leasing;
 use super::namespace::Namespace;
@@ -25,9 +25,9 @@ use super::registry::{self, Registry};
 use super::service::Service;
 use crate::members::{self, Domain};
 use crate::upstream::Upstream;
-use crate::watch::Hub;
+use crate::watch::WatchService;
 
-/// What the flags say.
+/// The validated flags of the gRPC proxy.
 pub(super) struct Config {
     pub listen: String,
     pub metrics_url: String,
@@ -46,7 +46,8 @@ pub(super) struct Config {
     pub connections: net::Options,
     pub members_tls: TlsFiles,
     pub clients_tls: TlsFiles,
-    /// Versions and suites for clients; an error is one as soon as clients speak TLS.
+    /// TLS versions and cipher suites of the listener. An error is reported only if the listener
+    /// uses TLS.
     pub protocol: Result<Protocol, String>,
     pub auto_tls: bool,
     pub years: u64,
@@ -55,12 +56,12 @@ pub(super) struct Config {
     pub logs_calls: bool,
 }
 
-/// Longest request of a client; that of Go's library.
-const MAX_REQUEST: usize = 4 << 20;
-/// Pause before members are asked again whether they can be read.
-const PAUSE: Duration = Duration::from_secs(1);
+/// Maximum size of a client's request, which is grpc-go's default.
+const MAX_REQUEST_BYTES: usize = 4 << 20;
+/// Delay between attempts of the initial linearizable read.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Serves until the process ends. An error is etcd's text.
+/// Serves until the process exits. Error messages are etcd's.
 pub(super) fn run(mut config: Config) -> Result<(), String> {
     let max_connections = process::raise_limit().map_err(|error| error.to_string())?;
     config.connections.max_connections = max_connections;
@@ -68,7 +69,8 @@ pub(super) fn run(mut config: Config) -> Result<(), String> {
     let listener = crate::listen(&config.listen)?;
     let address = &config.listen;
     tracing::info!(address, "listening for gRPC proxy client requests");
-    // Shared watchers and the connections for unary calls live here, whichever thread serves their clients.
+    // Shared watchers and the connections for unary calls run on this runtime, whichever thread
+    // serves their clients.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -84,7 +86,7 @@ async fn serve(config: Config, listener: Listener, security: Security) -> Result
     }
     let mut members = upstream_settings(&config)?;
     members.endpoints.clone_from(&endpoints);
-    // Their metrics are asked for over HTTP/1.
+    // Member metrics are fetched over HTTP/1, which needs its own TLS configuration.
     let (tls, default_tls) = members_tls(&config.members_tls)?;
     let upstream = Upstream::new(members).await?;
     let metrics = Arc::new(Metrics::new(SERVER_VERSION, 0));
@@ -92,9 +94,9 @@ async fn serve(config: Config, listener: Listener, security: Security) -> Result
     if config.ordered {
         wait_for_members(&upstream).await;
     }
-    tokio::spawn(Arc::clone(&service.registry).keep(Arc::clone(&upstream)));
-    let pages = Arc::new(Pages {
-        proxy: own_clients(&config).await?,
+    tokio::spawn(Arc::clone(&service.registry).run(Arc::clone(&upstream)));
+    let pages = Arc::new(HttpEndpoints {
+        proxy: self_client(&config).await?,
         metrics: Arc::clone(&metrics),
         source: endpoints[rand::random_range(0..endpoints.len())].clone(),
         tls,
@@ -105,13 +107,13 @@ async fn serve(config: Config, listener: Listener, security: Security) -> Result
     if config.profiles {
         tracing::info!(path = frontend::http::PPROF, "gRPC proxy enabled pprof");
     }
-    let calls = Relayed::new(Arc::new(service), Arc::clone(&metrics), MAX_REQUEST);
+    let calls = RelayServer::new(Arc::new(service), Arc::clone(&metrics), MAX_REQUEST_BYTES);
     let count = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = Threads::start(count, CancellationToken::new());
     let threads = threads.map_err(|error| error.to_string())?;
     metrics.watch_runtimes(threads.runtimes());
     let port = |listener, security, calls| {
-        let handler = Port {
+        let handler = PortHandler {
             calls,
             pages: Arc::clone(&pages),
             remote: None,
@@ -121,16 +123,16 @@ async fn serve(config: Config, listener: Listener, security: Security) -> Result
         let served = threads.serve(port, handler, config.connections);
         served.map_err(|error| error.to_string())
     };
-    let for_scrapers = metrics_listener(&config, &security)?;
+    let metrics_port = metrics_listener(&config, &security)?;
     port(listener, security, Some(calls))?;
-    if let Some((listener, security)) = for_scrapers {
+    if let Some((listener, security)) = metrics_port {
         port(listener, security, None)?;
         tracing::info!("gRPC proxy server metrics URL serving");
     }
     let address = &config.listen;
     tracing::info!(address, "started gRPC proxy");
     process::notify_ready();
-    // Signals end the process.
+    // The process exits on a signal.
     std::future::pending().await
 }
 
@@ -141,7 +143,7 @@ fn service(config: &Config, upstream: &Arc<Upstream>, metrics: &Arc<Metrics>) ->
     let leasing = (!config.leasing_prefix.is_empty()).then(|| {
         let (namespace, prefix) = (&config.namespace, &config.leasing_prefix);
         let leasing = Arc::new(Leasing::new(Arc::clone(upstream), namespace, prefix));
-        tokio::spawn(Arc::clone(&leasing).keep());
+        tokio::spawn(Arc::clone(&leasing).run_sessions());
         leasing
     });
     Service {
@@ -152,7 +154,7 @@ fn service(config: &Config, upstream: &Arc<Upstream>, metrics: &Arc<Metrics>) ->
             config.ordered,
             leasing,
         ),
-        watchers: Hub::new(
+        watchers: WatchService::new(
             Arc::clone(upstream),
             namespace.clone(),
             Arc::clone(&cache),
@@ -167,7 +169,7 @@ fn service(config: &Config, upstream: &Arc<Upstream>, metrics: &Arc<Metrics>) ->
     }
 }
 
-/// How clients are served, with the certificates that `--auto-tls` makes.
+/// Returns the transport security of the listener, generating certificates for `--auto-tls`.
 fn clients_security(config: &mut Config) -> Result<Security, String> {
     let files = &mut config.clients_tls;
     let has_files = !files.is_empty() || !files.trusted_ca.is_empty();
@@ -177,15 +179,15 @@ fn clients_security(config: &mut Config) -> Result<Security, String> {
     let protocol = config.protocol.clone()?;
     if !has_files {
         let dir = Path::new(&config.data_dir).join("fixtures").join("proxy");
-        let what = AutoTls {
+        let auto_tls = AutoTls {
             dir: &dir,
             hosts: std::slice::from_ref(&config.listen),
             years: config.years,
         };
-        let made = tls::self_signed(&disk::RealFs, &what).map_err(|error| error.to_string())?;
+        let generated = tls::self_signed(&disk::RealFs, &auto_tls).map_err(|error| error.to_string())?;
         *files = TlsFiles {
             crl: std::mem::take(&mut files.crl),
-            ..made
+            ..generated
         };
     }
     tracing::info!("tls-info" = %files, "gRPC proxy server TLS");
@@ -195,7 +197,7 @@ fn clients_security(config: &mut Config) -> Result<Security, String> {
     match server {
         Ok(server) => Ok(Security::Tls(Tls {
             server,
-            names_users: false,
+            client_cert_auth: false,
         })),
         Err(error) => logging::fatal(
             "failed to create TLS listener",
@@ -204,10 +206,11 @@ fn clients_security(config: &mut Config) -> Result<Security, String> {
     }
 }
 
-/// How members are reached. Whoever is named by the proxy's certificate would be every client of it, so it must name nobody.
+/// Returns the client settings for the members. The proxy's certificate must have no common name,
+/// or every client would act as that user.
 fn upstream_settings(config: &Config) -> Result<client::Config, String> {
     let files = &config.members_tls;
-    // Half a pair is refused when it is loaded.
+    // A certificate without a key, or the reverse, is rejected when it is loaded.
     if !files.cert.is_empty() && !files.key.is_empty() {
         let name = tls::common_name(&files.cert).map_err(|error| error.to_string())?;
         if !name.is_empty() {
@@ -231,12 +234,12 @@ fn upstream_settings(config: &Config) -> Result<client::Config, String> {
     Ok(settings)
 }
 
-/// Whether anything was said about TLS.
+/// Returns whether any TLS option is set.
 fn is_secure(files: &TlsFiles) -> bool {
     !files.is_empty() || !files.trusted_ca.is_empty() || files.insecure_skip_verify
 }
 
-/// What clients of members and of the proxy itself have in common.
+/// Returns the settings shared by the clients for the members and for the proxy itself.
 fn client_settings(config: &Config, files: &TlsFiles) -> client::Config {
     let mut settings = client::Config::new(Vec::<String>::new());
     settings.tls = is_secure(files).then(|| client::Tls {
@@ -252,7 +255,8 @@ fn client_settings(config: &Config, files: &TlsFiles) -> client::Config {
     settings
 }
 
-/// TLS for HTTP/1 as it was asked for, if it was, and as endpoints want it that name it themselves.
+/// Returns the HTTP/1 TLS configurations: the configured one, if any, and a default for endpoints
+/// whose scheme requires TLS.
 fn members_tls(files: &TlsFiles) -> Result<(Option<ClientTls>, ClientTls), String> {
     let load = |files| {
         let options = ClientOptions {
@@ -262,12 +266,12 @@ fn members_tls(files: &TlsFiles) -> Result<(Option<ClientTls>, ClientTls), Strin
         let tls = ClientTls::new(files, &Protocol::default(), options);
         tls.map_err(|error| error.to_string())
     };
-    let asked_for = is_secure(files).then(|| load(files)).transpose()?;
-    Ok((asked_for, load(&TlsFiles::default())?))
+    let configured = is_secure(files).then(|| load(files)).transpose()?;
+    Ok((configured, load(&TlsFiles::default())?))
 }
 
-/// A client of this proxy itself, to see whether others could use it.
-async fn own_clients(config: &Config) -> Result<Option<Arc<Upstream>>, String> {
+/// Creates a client of the proxy's advertised address, for `/proxy/health`.
+async fn self_client(config: &Config) -> Result<Option<Arc<Upstream>>, String> {
     let address = &config.registry.address;
     if address.is_empty() {
         return Ok(None);
@@ -290,8 +294,8 @@ fn metrics_listener(
     if text.is_empty() {
         return Ok(None);
     }
-    let refused = |_| format!("cannot parse {}", gotext::quote(text));
-    let url = Url::parse(text).map_err(refused)?;
+    let parse_error = |_| format!("cannot parse {}", gotext::quote(text));
+    let url = Url::parse(text).map_err(parse_error)?;
     let security = if url.is_tls() {
         security.clone()
     } else {
@@ -302,7 +306,7 @@ fn metrics_listener(
     Ok(Some((listener, security)))
 }
 
-/// Waits until the members agree on a read, so that no later answer is older.
+/// Waits for a successful linearizable read, so that no later response is older.
 async fn wait_for_members(upstream: &Upstream) {
     tracing::info!("waiting for linearized read from cluster to recover ordering");
     let request = pb::RangeRequest {
@@ -311,8 +315,8 @@ async fn wait_for_members(upstream: &Upstream) {
         ..Default::default()
     };
     loop {
-        let none = HeaderMap::new();
-        let read = calls::call::<pb::RangeResponse>(upstream, Method::Range, &none, &request).await;
+        let no_headers = HeaderMap::new();
+        let read = calls::call::<pb::RangeResponse>(upstream, Method::Range, &no_headers, &request).await;
         match read {
             Ok(_) => return,
             Err(error) => {
@@ -320,6 +324,6 @@ async fn wait_for_members(upstream: &Upstream) {
                 tracing::warn!(error, "ordering recovery failed, retrying in 1s");
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }

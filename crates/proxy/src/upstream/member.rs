@@ -32,7 +32,8 @@ impl Member {
         })
     }
 
-    /// A connection with room for another stream. The stream must hold it for as long as it is open.
+    /// Returns a connection with room for another stream. The stream must hold it for as long as it
+    /// is open.
     pub fn connection(&self, method: Method) -> Result<Arc<Client>, client::Error> {
         let mut pool = self.pool.lock().unwrap_or_else(PoisonError::into_inner);
         let streams = |connection: &Arc<Client>| Arc::strong_count(connection) - 1;
@@ -61,7 +62,7 @@ impl Member {
         *self.responsive.borrow()
     }
 
-    /// Returns whether that is a change.
+    /// Sets the member's responsiveness and returns whether it changed.
     pub fn set_responsive(&self, responsive: bool) -> bool {
         self.responsive
             .send_if_modified(|current| std::mem::replace(current, responsive) != responsive)

@@ -65,7 +65,7 @@ impl Upstream {
         self.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The number of known members, responsive or not.
+    /// Returns the number of known members, responsive or not.
     pub fn member_count(&self) -> usize {
         self.members().len()
     }
@@ -125,7 +125,7 @@ impl Upstream {
     }
 }
 
-/// Whether a healthy member responds to a unary call promptly.
+/// Returns whether a healthy member responds promptly to this unary method.
 fn is_short(method: Method) -> bool {
     !matches!(method, Method::Lock | Method::Campaign | Method::Compact)
         && method.info().service != "etcdserverpb.Maintenance"
@@ -147,7 +147,7 @@ impl Observer for Log {
     }
 }
 
-/// The name of a method on the wire.
+/// Returns the request path of a method.
 fn path(method: Method) -> &'static str {
     static PATHS: LazyLock<Vec<String>> = LazyLock::new(|| {
         let path = |method: &Method| {
@@ -159,7 +159,7 @@ fn path(method: Method) -> &'static str {
     &PATHS[method as usize]
 }
 
-/// The headers of a client that are forwarded to the member.
+/// Returns the client headers that are forwarded to the member.
 fn metadata(headers: &HeaderMap) -> Result<HeaderMap, Status> {
     let forwarded = headers.iter().filter(|(name, _)| {
         !matches!(

@@ -45,7 +45,7 @@ impl Upstream {
         }
     }
 
-    /// `--endpoints-auto-sync-interval`.
+    /// Refreshes the endpoints from the member list (`--endpoints-auto-sync-interval`).
     pub(super) async fn sync_members(self: Arc<Self>, interval: Duration) {
         loop {
             sleep(interval).await;

@@ -87,7 +87,7 @@ impl MemberStream {
         self.half_close = true;
     }
 
-    /// Whether any response has arrived since the call was last started.
+    /// Returns whether any response has arrived since the call was last started.
     pub const fn has_responded(&self) -> bool {
         self.has_responded
     }
@@ -102,13 +102,13 @@ impl MemberStream {
         (self.half_close, self.has_responded) = (false, false);
     }
 
-    /// Whether a call that failed with this status may succeed after [`Self::restart`].
+    /// Returns whether a call that failed with this status may succeed after [`Self::restart`].
     pub fn is_retryable(&self, status: &Status) -> bool {
         if status.message() == api::Error::NotSupportedForLearner.text() {
             return self.target.upstream.member_count() > 1;
         }
         match status.code() {
-            // A client that requires a leader has asked to be told.
+            // A client that requires a leader must see this error.
             Code::Unavailable => status.message() != api::Error::NoLeader.text(),
             Code::Cancelled | Code::Internal => true,
             // etcd ends streams with this while it shuts down.
@@ -117,7 +117,8 @@ impl MemberStream {
         }
     }
 
-    /// The next response; `None` when the member has ended the call without an error. Cancel-safe.
+    /// Returns the next response, or `None` when the member has finished the call without an error.
+    /// Cancel-safe.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
             let open = match &mut self.state {
@@ -156,7 +157,8 @@ impl MemberStream {
         }
     }
 
-    /// As [`Self::next`], for calls that a member ends only when it shuts down.
+    /// Like [`Self::next`], but decodes the response. For calls that a member closes only when it
+    /// shuts down.
     pub async fn next_decoded<M: Message + Default>(&mut self) -> Result<M, Status> {
         let ended = || Status::unavailable("grpcproxy: member ended the stream");
         let malformed = |_| Status::data_loss("grpcproxy: malformed response from member");

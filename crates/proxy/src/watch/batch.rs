@@ -43,7 +43,8 @@ impl Batch {
         self.encoded.len()
     }
 
-    /// The encoded responses that carry the events from revision `from` on to one watcher.
+    /// Returns the encoded responses that carry the events at or after revision `from` to one
+    /// watcher.
     pub fn responses(&self, watch_id: i64, from: i64, fragment: bool) -> Vec<Vec<u8>> {
         let empty = empty_response(self.header, watch_id);
         if self.first_revision >= from && !(fragment && self.size() > MAX_FRAGMENT_BYTES) {

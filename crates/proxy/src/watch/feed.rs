@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
-use super::hub::{Hub, Topic};
+use super::hub::{WatchService, Topic};
 use super::inbox::{Inbox, Update};
 use super::{NO_WATCHER, progress_request, request};
 use crate::upstream::MemberStream;
@@ -84,7 +84,7 @@ impl Feed {
     }
 
     /// Opens the feed's stream with the credentials in `headers`, unless it is running.
-    pub fn start(self: &Arc<Self>, hub: &Arc<Hub>, headers: &HeaderMap) {
+    pub fn start(self: &Arc<Self>, hub: &Arc<WatchService>, headers: &HeaderMap) {
         if std::mem::replace(&mut self.lock().running, true) {
             return;
         }
@@ -153,7 +153,7 @@ impl Feed {
         }
     }
 
-    async fn run(&self, hub: &Hub, headers: &HeaderMap) -> Result<Infallible, Status> {
+    async fn run(&self, hub: &WatchService, headers: &HeaderMap) -> Result<Infallible, Status> {
         let mut stream = MemberStream::new(&hub.upstream, Method::Watch, headers)?;
         let created = self.create(&mut stream).await?;
         self.publish(hub, created)?;
@@ -178,7 +178,7 @@ impl Feed {
         }
     }
 
-    fn publish(&self, hub: &Hub, response: pb::WatchResponse) -> Result<(), Status> {
+    fn publish(&self, hub: &WatchService, response: pb::WatchResponse) -> Result<(), Status> {
         let header = response.header.unwrap_or_default();
         if response.canceled {
             return Err(Status::aborted("the member canceled the watcher"));

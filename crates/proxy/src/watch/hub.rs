@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use api::etcdserverpb as pb;
 use api::mvccpb::Event;
 use bytes::Bytes;
-use frontend::grpc::relay::{Answers, Requests};
+use frontend::grpc::relay::{Responses, Requests};
 use http::HeaderMap;
 use metrics::Metrics;
 use tokio::runtime::Handle;
@@ -41,7 +41,7 @@ impl Topic {
 }
 
 /// The proxy's Watch service.
-pub(crate) struct Hub {
+pub(crate) struct WatchService {
     pub(super) upstream: Arc<Upstream>,
     pub(super) metrics: Arc<Metrics>,
     /// Runs the feeds.
@@ -55,11 +55,11 @@ pub(crate) struct Hub {
 
 /// A watcher's reference to the feed of its topic. The feed stops with the last one.
 pub(super) struct Interest {
-    hub: Arc<Hub>,
+    hub: Arc<WatchService>,
     pub feed: Arc<Feed>,
 }
 
-impl Hub {
+impl WatchService {
     pub fn new(
         upstream: Arc<Upstream>,
         namespace: Namespace,
@@ -83,7 +83,7 @@ impl Hub {
         self: &Arc<Self>,
         headers: HeaderMap,
         requests: Requests,
-        responses: Answers,
+        responses: Responses,
     ) -> Result<(), Status> {
         let number = self.sessions.fetch_add(1, Ordering::Relaxed);
         let session = Session::new(Arc::clone(self), number, headers)?;
@@ -130,7 +130,7 @@ impl Hub {
     pub(super) fn batch(&self, header: pb::ResponseHeader, mut events: Vec<Event>) -> Arc<Batch> {
         for event in &mut events {
             for kv in event.kv.iter_mut().chain(&mut event.prev_kv) {
-                self.namespace.show(kv);
+                self.namespace.strip_kv(kv);
             }
         }
         let kvs = events.iter().filter_map(|event| event.kv.as_ref());
@@ -140,7 +140,7 @@ impl Hub {
         };
         let spans: Vec<Span> = kvs.map(span).collect();
         let batch = Batch::new(header, events);
-        self.cache.forget(&spans, batch.last_revision);
+        self.cache.invalidate(&spans, batch.last_revision);
         Arc::new(batch)
     }
 }

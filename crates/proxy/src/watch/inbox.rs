@@ -10,10 +10,10 @@ use super::batch::Batch;
 
 /// Queued bytes at which an inbox rejects further events.
 const MAX_QUEUED_BYTES: usize = 8 << 20;
-/// What a queue entry counts for, in addition to its events.
+/// The accounted size of a queue entry, excluding its events.
 const ENTRY_BYTES: usize = size_of::<Entry>();
 
-/// What a feed tells a subscriber.
+/// A message from a feed to a subscriber.
 #[derive(Clone)]
 pub(super) enum Update {
     Events(Arc<Batch>),
@@ -74,7 +74,7 @@ impl Inbox {
         true
     }
 
-    /// The next update and the route of its watcher. Cancel-safe.
+    /// Returns the next update and the route of its watcher. Cancel-safe.
     pub async fn next(&self) -> (i64, Update) {
         loop {
             if let Some(next) = self.pop() {

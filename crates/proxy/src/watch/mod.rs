@@ -19,7 +19,7 @@ mod watcher;
 use api::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 
-pub(crate) use hub::Hub;
+pub(crate) use hub::WatchService;
 
 /// The watch ID of responses that concern the whole stream.
 const NO_WATCHER: i64 = -1;

@@ -54,8 +54,9 @@ impl Watcher {
         }
     }
 
-    /// The revision from which the watcher resumes on a new stream. It repeats the last delivered revision, because a member
-    /// ignores progress requests while a watcher starts after its current revision.
+    /// Returns the revision from which the watcher resumes on a new stream. It repeats the last
+    /// delivered revision, because a member ignores progress requests while a watcher starts after
+    /// its current revision.
     pub fn resume_revision(&self) -> i64 {
         if self.id.is_some() {
             (self.next - 1).max(self.start_revision).max(1)
@@ -64,7 +65,7 @@ impl Watcher {
         }
     }
 
-    /// The member has created the watcher at this revision.
+    /// Records that the member has created the watcher at this revision.
     pub fn on_created(&mut self, revision: i64) {
         if self.next == 0 {
             self.next = revision + 1;
@@ -74,14 +75,14 @@ impl Watcher {
         (self.created_at, self.caught_up_at) = (Some(revision), revision);
     }
 
-    /// The source has delivered all events up to this revision.
+    /// Records that the source has delivered all events up to this revision.
     pub fn advance(&mut self, revision: i64) {
         self.confirmed = self.confirmed.max(revision);
         self.next = self.next.max(revision + 1);
         self.created_at = None;
     }
 
-    /// The private stream has reported progress for all its watchers.
+    /// Records a progress report for all watchers of the private stream.
     pub fn on_stream_progress(&mut self, revision: i64) {
         // In etcd, a `created` response can overtake an older progress response. Such a response is passed on as a member
         // would, but the watcher must not skip events because of it.
@@ -92,12 +93,12 @@ impl Watcher {
         }
     }
 
-    /// Whether the watcher is neither replaying history nor ahead of its member.
+    /// Returns whether the watcher is neither replaying history nor ahead of its member.
     pub const fn is_caught_up(&self) -> bool {
         self.confirmed >= self.caught_up_at && self.next == self.confirmed + 1
     }
 
-    /// Whether the start revision was in the future when the watcher last heard from a member.
+    /// Returns whether the start revision was in the future at the last response from a member.
     pub fn is_future(&self) -> bool {
         self.start_revision > self.confirmed.max(self.caught_up_at)
     }

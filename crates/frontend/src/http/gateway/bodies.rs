@@ -1,4 +1,4 @@
-//! What a client sends: JSON values, as framed messages.
+//! Transcoding of JSON request bodies to framed gRPC messages.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,23 +13,23 @@ use tokio::sync::mpsc;
 use tonic::{Code, Status};
 
 use super::super::drain::drain;
-use crate::grpc::{FRAME_HEADER, Unfinished, put_header};
+use crate::grpc::{FRAME_HEADER, PartialRequest, put_header};
 
-/// How much longer than the longest message its JSON may be: Base64 makes a third more of a value, and there are
-/// blanks and escapes.
-const JSON_FACTOR: usize = 4;
+/// Maximum size of a JSON value, as a multiple of the maximum message size. Base64 adds a third,
+/// and whitespace and escapes add more.
+const MAX_JSON_EXPANSION: usize = 4;
 
-/// Where JSON comes from.
+/// The source of a request's JSON.
 #[derive(Debug)]
 pub(super) enum RequestBody {
-    /// The body of a request.
+    /// An HTTP request body.
     Http(Incoming),
     /// The messages of a WebSocket.
     Socket(mpsc::Receiver<Bytes>),
 }
 
 impl RequestBody {
-    /// Reads what is left, if others wait for that.
+    /// Discards the rest of an HTTP body. Does nothing for a WebSocket.
     pub async fn drain(&mut self) {
         if let Self::Http(body) = self {
             drain(body).await;
@@ -61,51 +61,51 @@ impl RequestBody {
     }
 }
 
-/// Turns JSON values into framed messages, one by one as they arrive.
+/// Converts JSON values into framed messages as they arrive.
 ///
-/// Keeps one value that is not complete. As in etcd, what is no message ends a stream as if the client had ended it;
-/// but a stream that begins so gets an error.
+/// At most one incomplete value is buffered. As in etcd, invalid input closes the stream as if the
+/// client had closed it, but is an error if it precedes the first message.
 #[derive(Debug)]
 pub(super) struct JsonFrames {
     body: RequestBody,
     schema: Arc<Schema>,
     message: MessageId,
     splitter: Splitter,
-    /// What the splitter keeps counts like an incomplete message.
-    unfinished: Unfinished,
-    /// Received and not yet looked at.
+    /// Counts the splitter's buffer toward the limit for partial requests.
+    partial: PartialRequest,
+    /// Bytes received but not yet scanned.
     rest: Bytes,
-    /// Whether a message came out.
-    begun: bool,
-    ended: bool,
+    /// Whether a message has been produced.
+    started: bool,
+    finished: bool,
     max: usize,
 }
 
 impl JsonFrames {
-    /// For messages of up to `max` bytes.
+    /// Creates a stream of messages of at most `max` bytes.
     pub fn new(body: RequestBody, schema: Arc<Schema>, message: MessageId, max: usize) -> Self {
         Self {
             body,
             schema,
             message,
-            splitter: Splitter::new(max * JSON_FACTOR),
-            unfinished: Unfinished::default(),
+            splitter: Splitter::new(max * MAX_JSON_EXPANSION),
+            partial: PartialRequest::default(),
             rest: Bytes::new(),
-            begun: false,
-            ended: false,
+            started: false,
+            finished: false,
             max,
         }
     }
 
-    /// The request of a call that takes one: the first value, or an empty message if there is none. What comes behind
-    /// it does not matter.
-    pub async fn only(mut self) -> Result<Bytes, Status> {
+    /// Returns the request of a call that takes a single message: the first value, or an empty
+    /// message if there is none. Any further input is discarded.
+    pub async fn single(mut self) -> Result<Bytes, Status> {
         let first = self.next().await;
         self.body.drain().await;
         first.unwrap_or_else(|| Ok(framed(&[])))
     }
 
-    /// The next value of what has been received.
+    /// Returns the next complete value in the received bytes.
     fn take(&mut self) -> Result<Option<Vec<u8>>, SplitError> {
         let mut input = &self.rest[..];
         let value = self.splitter.next(&mut input);
@@ -117,16 +117,16 @@ impl JsonFrames {
     fn encode(&mut self, value: &[u8]) -> Option<Result<Bytes, Status>> {
         match self.schema.decode(self.message, value) {
             Ok(message) => {
-                self.begun = true;
+                self.started = true;
                 Some(Ok(framed(&message)))
             }
-            Err(error) => self.give_up(Code::InvalidArgument, error.to_string()),
+            Err(error) => self.fail(Code::InvalidArgument, error.to_string()),
         }
     }
 
-    fn give_up(&mut self, code: Code, text: String) -> Option<Result<Bytes, Status>> {
-        self.ended = true;
-        if self.begun {
+    fn fail(&mut self, code: Code, text: String) -> Option<Result<Bytes, Status>> {
+        self.finished = true;
+        if self.started {
             tracing::warn!(
                 error = text,
                 "a stream of the gateway is no longer understood"
@@ -136,16 +136,16 @@ impl JsonFrames {
         Some(Err(Status::new(code, text)))
     }
 
-    fn refuse(&mut self, error: &SplitError) -> Option<Result<Bytes, Status>> {
+    fn reject(&mut self, error: &SplitError) -> Option<Result<Bytes, Status>> {
         match error {
             SplitError::TooLong(limit) => {
                 let text = format!(
                     "grpc: received message larger than max ({limit} of JSON vs. {})",
                     self.max
                 );
-                self.give_up(Code::ResourceExhausted, text)
+                self.fail(Code::ResourceExhausted, text)
             }
-            other => self.give_up(Code::InvalidArgument, other.to_string()),
+            other => self.fail(Code::InvalidArgument, other.to_string()),
         }
     }
 }
@@ -156,34 +156,34 @@ impl Stream for JsonFrames {
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
         loop {
-            if this.ended {
+            if this.finished {
                 return Poll::Ready(None);
             }
             match this.take() {
                 Ok(Some(value)) => {
-                    this.unfinished.done();
+                    this.partial.release();
                     return Poll::Ready(this.encode(&value));
                 }
                 Ok(None) => {
-                    if let Err(error) = this.unfinished.hold(this.splitter.kept()) {
-                        this.ended = true;
+                    if let Err(error) = this.partial.hold(this.splitter.buffered_bytes()) {
+                        this.finished = true;
                         return Poll::Ready(Some(Err(error.into())));
                     }
                 }
-                Err(error) => return Poll::Ready(this.refuse(&error)),
+                Err(error) => return Poll::Ready(this.reject(&error)),
             }
             match ready!(this.body.poll_next(cx)) {
                 Some(Ok(data)) => this.rest = data,
                 Some(Err(status)) => {
-                    this.ended = true;
+                    this.finished = true;
                     return Poll::Ready(Some(Err(status)));
                 }
                 None => {
-                    this.ended = true;
+                    this.finished = true;
                     return Poll::Ready(match this.splitter.end() {
                         Ok(None) => None,
                         Ok(Some(value)) => this.encode(&value),
-                        Err(error) => this.refuse(&error),
+                        Err(error) => this.reject(&error),
                     });
                 }
             }
@@ -191,7 +191,7 @@ impl Stream for JsonFrames {
     }
 }
 
-/// A message as the services take it.
+/// Prefixes a message with its gRPC frame header.
 fn framed(message: &[u8]) -> Bytes {
     let mut buffer = BytesMut::with_capacity(FRAME_HEADER + message.len());
     put_header(&mut buffer, message.len());

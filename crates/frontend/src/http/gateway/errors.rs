@@ -1,22 +1,22 @@
-//! Errors as replies.
+//! Error responses of the JSON gateway.
 
 use http::{HeaderValue, StatusCode, header};
 use tonic::{Code, Status};
 
 use super::super::reply::{self, Reply};
 
-/// Whose errors a client expects.
+/// The error format that a client expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Style {
-    /// Of etcd 3.6 and later.
+pub(super) enum ErrorStyle {
+    /// The format of etcd 3.6 and later.
     Current,
-    /// Of etcd before that.
+    /// The format of etcd 3.5 and earlier.
     Legacy,
 }
 
-impl Style {
-    /// The HTTP status for a result.
-    pub fn http(self, status: &Status) -> StatusCode {
+impl ErrorStyle {
+    /// Returns the HTTP status for a gRPC status.
+    pub fn http_status(self, status: &Status) -> StatusCode {
         let code = status.code() as i32;
         let number = match self {
             Self::Current => ::gateway::http_status(code),
@@ -25,32 +25,32 @@ impl Style {
         StatusCode::from_u16(number).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 
-    /// There is nothing at this path.
+    /// Returns the response for an unknown path.
     pub fn not_found(self) -> Reply {
         match self {
-            Self::Current => self.refusal(&Status::new(Code::NotFound, "Not Found")),
+            Self::Current => self.error_response(&Status::new(Code::NotFound, "Not Found")),
             Self::Legacy => reply::error(StatusCode::NOT_FOUND, "Not Found"),
         }
     }
 
-    /// This is not POST.
+    /// Returns the response for a method other than POST.
     pub fn wrong_method(self) -> Reply {
         let text = "Method Not Allowed";
         match self {
-            Self::Current => self.refusal(&Status::new(Code::Unimplemented, text)),
+            Self::Current => self.error_response(&Status::new(Code::Unimplemented, text)),
             Self::Legacy => reply::error(StatusCode::METHOD_NOT_ALLOWED, text),
         }
     }
 
-    /// An error as the whole answer.
-    pub fn refusal(self, status: &Status) -> Reply {
+    /// Returns a response that consists of an error.
+    pub fn error_response(self, status: &Status) -> Reply {
         let code = status.code() as i32;
         let body = match self {
             Self::Current => ::gateway::error_body(code, status.message()),
             Self::Legacy => ::gateway::legacy_error_body(code, status.message()),
         };
         let mut reply = reply::json(body);
-        *reply.status_mut() = self.http(status);
+        *reply.status_mut() = self.http_status(status);
         if status.code() == Code::Unauthenticated
             && let Ok(message) = HeaderValue::from_str(status.message())
         {
@@ -61,8 +61,8 @@ impl Style {
         reply
     }
 
-    /// An error as a line of a stream.
-    pub fn line(self, status: &Status) -> String {
+    /// Formats an error as a line of a stream.
+    pub fn stream_line(self, status: &Status) -> String {
         let code = status.code() as i32;
         match self {
             Self::Current => {
@@ -70,9 +70,9 @@ impl Style {
                 line.push('\n');
                 line
             }
-            // It did not end its last line.
+            // Old releases wrote no newline after the last line.
             Self::Legacy => {
-                let reason = self.http(status).canonical_reason().unwrap_or_default();
+                let reason = self.http_status(status).canonical_reason().unwrap_or_default();
                 ::gateway::legacy_stream_error(code, status.message(), reason)
             }
         }

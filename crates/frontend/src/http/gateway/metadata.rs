@@ -1,4 +1,4 @@
-//! Headers of a request as metadata of a call.
+//! Conversion of HTTP request headers to gRPC metadata.
 
 use std::time::Duration;
 
@@ -7,23 +7,24 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use tonic::{Code, Status};
 
-/// Headers whose names begin so are metadata under the rest of their names.
+/// Headers with this prefix become metadata under the rest of their name.
 const PREFIX: &str = "grpc-metadata-";
-/// The sign of a request that came through a gateway; certificates name nobody then.
-const MARK: HeaderName = HeaderName::from_static("grpcgateway-accept");
+/// Marks a call as coming from the gateway, which stops a certificate's common name from being used
+/// as the user.
+const GATEWAY_MARKER: HeaderName = HeaderName::from_static("grpcgateway-accept");
 
-/// What a call knows of its request's headers.
+/// The metadata and timeout taken from a request's headers.
 #[derive(Debug, Default)]
 pub(super) struct Metadata {
-    /// The metadata.
+    /// The gRPC metadata.
     pub headers: HeaderMap,
-    /// How long the client is going to wait.
+    /// The client's timeout.
     pub timeout: Option<Duration>,
 }
 
 impl Metadata {
-    /// Reads the headers.
-    pub fn of(headers: &HeaderMap) -> Result<Self, Status> {
+    /// Parses the request headers.
+    pub fn from_headers(headers: &HeaderMap) -> Result<Self, Status> {
         let timeout = headers.get("grpc-timeout").map(timeout).transpose()?;
         let mut metadata = HeaderMap::new();
         for (name, value) in headers {
@@ -46,7 +47,7 @@ impl Metadata {
                 metadata.append(key, value);
             }
         }
-        metadata.insert(MARK, HeaderValue::from_static(""));
+        metadata.insert(GATEWAY_MARKER, HeaderValue::from_static(""));
         Ok(Self {
             headers: metadata,
             timeout,
@@ -61,8 +62,8 @@ fn is_text(value: &HeaderValue) -> bool {
         .all(|byte| (b' '..=b'~').contains(byte))
 }
 
-/// A value of a key that ends in `-bin`, which is Base64. Nothing here reads such keys; the value has to be right
-/// all the same.
+/// Validates the Base64 value of a key that ends in `-bin`; returns `None` for other keys. Such
+/// keys are never read, but invalid values must still be rejected.
 fn binary(key: &str, value: &HeaderValue) -> Result<Option<HeaderValue>, Status> {
     if !key.ends_with("-bin") {
         return Ok(None);
@@ -89,7 +90,7 @@ fn binary(key: &str, value: &HeaderValue) -> Result<Option<HeaderValue>, Status>
     }
 }
 
-/// A header's name as Go prints it: capitals at the front of each word.
+/// Returns a header name in Go's canonical form, with each word capitalized.
 fn canonical(name: &str) -> String {
     let word = |word: &str| {
         let (first, rest) = word.split_at(word.len().min(1));
@@ -98,7 +99,7 @@ fn canonical(name: &str) -> String {
     name.split('-').map(word).collect::<Vec<_>>().join("-")
 }
 
-/// Reads `Grpc-Timeout`: digits and a unit.
+/// Parses `Grpc-Timeout`: digits and a unit.
 fn timeout(value: &HeaderValue) -> Result<Duration, Status> {
     let text = String::from_utf8_lossy(value.as_bytes());
     parse_timeout(&text).ok_or_else(|| {
@@ -107,7 +108,7 @@ fn timeout(value: &HeaderValue) -> Result<Duration, Status> {
     })
 }
 
-/// A time that is negative is over.
+/// Parses a timeout value. A negative timeout has already expired.
 fn parse_timeout(text: &str) -> Option<Duration> {
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let count: i64 = digits.parse().ok()?;
@@ -127,20 +128,20 @@ fn parse_timeout(text: &str) -> Option<Duration> {
 mod tests {
     use super::*;
 
-    /// Headers, and what is said about them.
-    type Refused = (&'static [(&'static str, &'static [u8])], &'static str);
+    /// Request headers and the expected error message.
+    type RejectionCase = (&'static [(&'static str, &'static [u8])], &'static str);
 
     fn metadata(fields: &[(&'static str, &[u8])]) -> Result<Metadata, Status> {
         let mut headers = HeaderMap::new();
         for (name, value) in fields {
             headers.append(*name, HeaderValue::from_bytes(value).unwrap());
         }
-        Metadata::of(&headers)
+        Metadata::from_headers(&headers)
     }
 
     #[test]
     fn tokens_and_prefixed_headers_become_metadata() {
-        let found = metadata(&[
+        let parsed = metadata(&[
             ("authorization", b"Bearer x"),
             ("grpc-metadata-hasleader", b"true"),
             ("grpc-metadata-odd", b"\xff"),
@@ -149,17 +150,17 @@ mod tests {
             ("accept", b"*/*"),
         ])
         .unwrap();
-        assert_eq!(found.headers["authorization"], "Bearer x");
-        assert_eq!(found.headers["hasleader"], "true");
-        assert_eq!(found.headers["grpcgateway-accept"], "");
-        assert_eq!(found.headers.len(), 4, "{:?}", found.headers);
-        assert_eq!(found.timeout, None);
+        assert_eq!(parsed.headers["authorization"], "Bearer x");
+        assert_eq!(parsed.headers["hasleader"], "true");
+        assert_eq!(parsed.headers["grpcgateway-accept"], "");
+        assert_eq!(parsed.headers.len(), 4, "{:?}", parsed.headers);
+        assert_eq!(parsed.timeout, None);
     }
 
-    /// What etcd 3.7.3 answered.
+    /// The expected messages are those of etcd 3.7.3.
     #[test]
-    fn bad_headers_are_refused_in_grpc_gateways_words() {
-        let cases: [Refused; 4] = [
+    fn rejects_bad_headers_like_grpc_gateway() {
+        let cases: [RejectionCase; 4] = [
             (&[("grpc-timeout", b"5x")], "invalid grpc-timeout: 5x"),
             (&[("grpc-timeout", b"S")], "invalid grpc-timeout: S"),
             (

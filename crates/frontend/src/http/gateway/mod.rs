@@ -1,9 +1,11 @@
-//! The JSON gateway: the client API as JSON over HTTP and WebSockets. `docs/reference/json-api.md` says how it looks from outside.
+//! The JSON gateway: the client API as JSON over HTTP and WebSockets. `docs/reference/json-api.md`
+//! specifies its behaviour.
 //!
-//! A request becomes a call of the gRPC services in this process, and is checked, limited and counted there like any
-//! other; nothing here decides anything about its contents. Crate `gateway` translates the bytes.
+//! Each request becomes an in-process call to the gRPC services, which apply their usual checks,
+//! limits and metrics. This module does not interpret the messages, and the `gateway` crate
+//! transcodes them.
 
-mod answer;
+mod response;
 mod bodies;
 mod errors;
 mod metadata;
@@ -24,77 +26,79 @@ use tonic::{Code, Status};
 use super::reply::{self, Reply};
 use crate::grpc::Services;
 use bodies::{JsonFrames, RequestBody};
-use errors::Style;
+use errors::ErrorStyle;
 use metadata::Metadata;
 
-/// Answers requests below `/v3/`.
+/// The handler for requests under `/v3/`.
 #[derive(Debug)]
 pub struct Gateway<F> {
     services: Arc<Services<F>>,
     schema: Arc<Schema>,
-    /// Whether the prefixes of etcd 3.3 and 3.4 are served as those did.
+    /// Whether the legacy prefixes behave as in etcd 3.3 and 3.4.
     legacy: bool,
-    /// Calls that may be under way; more wait.
-    places: Option<Arc<Semaphore>>,
+    /// Limits the number of concurrent calls. Further calls wait.
+    call_limit: Option<Arc<Semaphore>>,
 }
 
-/// The prefix all routes have.
+/// The prefix of all routes.
 const PREFIX: &str = "/v3/";
-/// What 3.4 called it. Served by 3.5 and later as if it were the one above.
-const BETA: &str = "/v3beta/";
-/// What 3.3 called it beside that.
-const ALPHA: &str = "/v3alpha/";
+/// The legacy prefix of etcd 3.4. Later releases serve it as an alias of [`PREFIX`].
+const BETA_PREFIX: &str = "/v3beta/";
+/// The additional legacy prefix of etcd 3.3.
+const ALPHA_PREFIX: &str = "/v3alpha/";
 
 impl<F: Frontend> Gateway<F> {
-    /// A gateway to these services. With `legacy`, `/v3alpha/` is served, too, and errors below it and below `/v3beta/`
-    /// look as they did before etcd 3.6.
+    /// Creates a gateway to `services`. With `legacy`, `/v3alpha/` is also served, and errors under
+    /// it and under `/v3beta/` use the format from before etcd 3.6.
     ///
-    /// `max_calls` is `--max-concurrent-streams`. The gateway of etcd is a client of its own member with one connection, so
-    /// that the limit holds for all who use it together; here, too, so that an operator who sets it gets it.
+    /// `max_calls` is `--max-concurrent-streams`. etcd's gateway uses a single connection to its
+    /// own member, so the limit applies to all gateway clients together. It does here too, so that
+    /// the flag has the same effect.
     pub fn new(services: Arc<Services<F>>, legacy: bool, max_calls: u32) -> Arc<Self> {
         let limited = max_calls != u32::MAX;
         Arc::new(Self {
             services,
-            schema: Arc::new(Schema::of_client_api()),
+            schema: Arc::new(Schema::for_client_api()),
             legacy,
-            places: limited.then(|| Arc::new(Semaphore::new(max_calls as usize))),
+            call_limit: limited.then(|| Arc::new(Semaphore::new(max_calls as usize))),
         })
     }
 
-    /// Whether a path is served by its older name only because the gateway was asked to.
+    /// Returns whether `path` is under `/v3/` or, in legacy mode, under `/v3alpha/`.
     pub(super) fn serves(&self, path: &str) -> bool {
-        path.starts_with(PREFIX) || (self.legacy && path.starts_with(ALPHA))
+        path.starts_with(PREFIX) || (self.legacy && path.starts_with(ALPHA_PREFIX))
     }
 
-    /// The refusal of a client that has a user's name in its certificate, while authentication is on: the name would not
-    /// count, which is not what such a client expects.
-    pub(super) async fn refuse_named<B: Sync>(&self, request: &Request<B>) -> Option<Reply> {
-        const TEXT: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
+    /// Rejects a client whose certificate has a common name while authentication is enabled. The
+    /// gateway would ignore the name, which such a client does not expect.
+    pub(super) async fn reject_common_name<B: Sync>(&self, request: &Request<B>) -> Option<Reply> {
+        const MESSAGE: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
         let name = net::secured(request)?.common_name.as_deref()?;
         let path = request.uri().path();
-        if name.is_empty() || !(path.starts_with(PREFIX) || path.starts_with(BETA)) {
+        if name.is_empty() || !(path.starts_with(PREFIX) || path.starts_with(BETA_PREFIX)) {
             return None;
         }
-        let (member, nobody) = (self.services.member(), Caller::Nobody);
-        member.permit(&nobody, Need::User).await.err()?;
-        Some(reply::error(StatusCode::BAD_REQUEST, TEXT))
+        let (member, anonymous) = (self.services.member(), Caller::Nobody);
+        member.permit(&anonymous, Need::User).await.err()?;
+        Some(reply::error(StatusCode::BAD_REQUEST, MESSAGE))
     }
 
-    /// Answers a request whose path, decoded, is `path`; `asked` is the path as it was before `/v3beta/` was replaced.
+    /// Handles a request. `path` is its decoded path, and `original_path` is that path before
+    /// `/v3beta/` was rewritten.
     pub(super) async fn serve(
         self: Arc<Self>,
         request: &mut Request<Option<Incoming>>,
         path: &str,
-        asked: &str,
+        original_path: &str,
     ) -> Reply {
-        let style = if self.legacy && (asked.starts_with(BETA) || asked.starts_with(ALPHA)) {
-            Style::Legacy
+        let style = if self.legacy && (original_path.starts_with(BETA_PREFIX) || original_path.starts_with(ALPHA_PREFIX)) {
+            ErrorStyle::Legacy
         } else {
-            Style::Current
+            ErrorStyle::Current
         };
         let route = path
             .strip_prefix(PREFIX)
-            .or_else(|| path.strip_prefix(ALPHA))
+            .or_else(|| path.strip_prefix(ALPHA_PREFIX))
             .and_then(::gateway::route);
         if socket::is_upgrade(request.headers()) {
             return socket::accept(self, request, route, style);
@@ -106,33 +110,33 @@ impl<F: Frontend> Gateway<F> {
             body.set_blocking();
         }
         let (method, headers) = (effective_method(request), request.headers());
-        self.answer(route, &method, headers, RequestBody::Http(body), style)
+        self.respond(route, &method, headers, RequestBody::Http(body), style)
             .await
     }
 
-    /// Answers what is asked of a route, if there is one.
-    async fn answer(
+    /// Handles a request for `route`, or responds with 404 if there is none.
+    async fn respond(
         self: Arc<Self>,
         route: Option<&'static Route>,
         method: &Method,
         headers: &HeaderMap,
         mut body: RequestBody,
-        style: Style,
+        style: ErrorStyle,
     ) -> Reply {
-        let call = match (route, Metadata::of(headers)) {
+        let call = match (route, Metadata::from_headers(headers)) {
             (None, _) => Err(style.not_found()),
             _ if method != Method::POST => Err(style.wrong_method()),
-            (Some(_), Err(status)) => Err(style.refusal(&status)),
+            (Some(_), Err(status)) => Err(style.error_response(&status)),
             (Some(route), Ok(metadata)) => Ok((route, metadata)),
         };
         match call {
-            Err(refusal) => {
+            Err(rejection) => {
                 body.drain().await;
-                refusal
+                rejection
             }
             Ok((route, metadata)) => match self.call(route, metadata, body, style).await {
                 Ok(reply) => reply,
-                Err(status) => style.refusal(&status),
+                Err(status) => style.error_response(&status),
             },
         }
     }
@@ -142,43 +146,44 @@ impl<F: Frontend> Gateway<F> {
         route: &'static Route,
         metadata: Metadata,
         body: RequestBody,
-        style: Style,
+        style: ErrorStyle,
     ) -> Result<Reply, Status> {
         let Metadata { headers, timeout } = metadata;
-        let time = Time::new(timeout);
-        let broken = || Status::new(Code::Internal, "a route without method or messages");
+        let deadline = Deadline::new(timeout);
+        let broken = || Status::new(Code::Internal, "the route has no method or message type");
         let method = Rpc::of(route.method).ok_or_else(broken)?;
         let message = |name| self.schema.message(name).ok_or_else(broken);
         let (request, response) = (message(route.request)?, message(route.response)?);
         let max = self.services.max_receive_bytes();
         let frames = JsonFrames::new(body, Arc::clone(&self.schema), request, max);
         let requests = if method.info().kind == Kind::BidiStream {
-            Box::pin(frames) as crate::grpc::Local
+            Box::pin(frames) as crate::grpc::LocalMessages
         } else {
-            let first = time.limit(frames.only()).await?;
+            let first = deadline.run(frames.single()).await?;
             Box::pin(futures_util::stream::iter([Ok(first)]))
         };
-        let place = match &self.places {
+        let permit = match &self.call_limit {
             None => None,
-            Some(places) => {
-                let free = Arc::clone(places).acquire_owned();
-                let place = time.limit(async { Ok(free.await) }).await?;
-                Some(place.map_err(|_| api::Error::Stopped)?)
+            Some(call_limit) => {
+                let acquire = Arc::clone(call_limit).acquire_owned();
+                let permit = deadline.run(async { Ok(acquire.await) }).await?;
+                Some(permit.map_err(|_| api::Error::Stopped)?)
             }
         };
         let services = Arc::clone(&self.services);
-        let answer = services
-            .call_local(method, headers, time.left()?, requests)
+        let reply = services
+            .call_local(method, headers, deadline.remaining()?, requests)
             .await;
-        let answer = answer::Answer::new(answer, Arc::clone(&self.schema), response, style, place);
+        let reply = response::JsonResponse::new(reply, Arc::clone(&self.schema), response, style, permit);
         match method.info().kind {
-            Kind::Unary => answer.unary().await,
-            Kind::ServerStream | Kind::BidiStream => Ok(answer.stream().await),
+            Kind::Unary => reply.unary().await,
+            Kind::ServerStream | Kind::BidiStream => Ok(reply.stream().await),
         }
     }
 }
 
-/// Whether calls of a route wait for other clients, and so must end when their own client goes away.
+/// Returns whether a route's calls wait for other clients, and so must be canceled when their own
+/// client disconnects.
 fn is_blocking(route: &Route) -> bool {
     matches!(
         Rpc::of(route.method),
@@ -186,14 +191,14 @@ fn is_blocking(route: &Route) -> bool {
     )
 }
 
-/// How long a client waits.
+/// The client's timeout and the time at which it started.
 #[derive(Clone, Copy, Debug)]
-struct Time {
+struct Deadline {
     since: Instant,
     limit: Option<Duration>,
 }
 
-impl Time {
+impl Deadline {
     fn new(limit: Option<Duration>) -> Self {
         Self {
             since: Instant::now(),
@@ -201,8 +206,8 @@ impl Time {
         }
     }
 
-    /// What is left of it; an error when that is nothing.
-    fn left(self) -> Result<Option<Duration>, Status> {
+    /// Returns the remaining time, or an error if the deadline has passed.
+    fn remaining(self) -> Result<Option<Duration>, Status> {
         let Some(limit) = self.limit else {
             return Ok(None);
         };
@@ -212,9 +217,9 @@ impl Time {
         }
     }
 
-    /// Gives up on `work` when the time is over.
-    async fn limit<T>(self, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-        match self.left()? {
+    /// Runs `work` until the deadline.
+    async fn run<T>(self, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+        match self.remaining()? {
             None => work.await,
             Some(left) => tokio::time::timeout(left, work)
                 .await
@@ -223,7 +228,8 @@ impl Time {
     }
 }
 
-/// What a client means that can only send POST.
+/// Returns the request method, honouring `X-HTTP-Method-Override` for clients that can only send
+/// POST.
 fn effective_method<B>(request: &Request<B>) -> Method {
     const FORM: &[u8] = b"application/x-www-form-urlencoded";
     let is_form = request
@@ -238,9 +244,9 @@ fn effective_method<B>(request: &Request<B>) -> Method {
     named.unwrap_or_else(|| request.method().clone())
 }
 
-/// The path with the name `/v3beta/` replaced by today's.
-pub(super) fn current(path: &str) -> Option<String> {
-    path.strip_prefix(BETA)
+/// Rewrites a `/v3beta/` path to `/v3/`. Returns `None` for other paths.
+pub(super) fn rewrite_beta_prefix(path: &str) -> Option<String> {
+    path.strip_prefix(BETA_PREFIX)
         .map(|rest| format!("{PREFIX}{rest}"))
 }
 

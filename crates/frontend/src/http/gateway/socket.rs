@@ -1,4 +1,5 @@
-//! WebSockets: every message of the client is JSON for the route, every line of the answer is a message to the client.
+//! WebSocket transport. Each client message is JSON input for the route, and each line of the
+//! response is sent as one message.
 
 use std::sync::Arc;
 
@@ -23,31 +24,31 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 use super::super::reply::{self, Reply};
 use super::Gateway;
 use super::bodies::RequestBody;
-use super::errors::Style;
+use super::errors::ErrorStyle;
 
-/// What a browser can set without being asked; everything else is not the page's wish.
-const FORWARDED: [HeaderName; 2] = [header::ORIGIN, header::REFERER];
+/// The only headers that are forwarded. A browser may attach others without the page's intent.
+const FORWARDED_HEADERS: [HeaderName; 2] = [header::ORIGIN, header::REFERER];
 /// The cookie that holds a token.
-const COOKIE: &str = "token";
+const TOKEN_COOKIE: &str = "token";
 
 type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
-/// Whether a request wants to become a WebSocket.
+/// Returns whether a request asks for a WebSocket upgrade.
 pub(super) fn is_upgrade(headers: &HeaderMap) -> bool {
     has_token(headers, &header::CONNECTION, "upgrade")
         && has_token(headers, &header::UPGRADE, "websocket")
 }
 
-/// Answers the handshake and serves the socket.
+/// Responds to the handshake and spawns a task that serves the socket.
 pub(super) fn accept<F: Frontend>(
     gateway: Arc<Gateway<F>>,
     request: &mut Request<Option<Incoming>>,
     route: Option<&'static Route>,
-    style: Style,
+    style: ErrorStyle,
 ) -> Reply {
     let key = match accept_key(request) {
         Ok(key) => key,
-        Err(refusal) => return *refusal,
+        Err(rejection) => return *rejection,
     };
     let headers = forwarded(request.headers());
     let mut reply = reply::empty();
@@ -65,22 +66,22 @@ pub(super) fn accept<F: Frontend>(
     reply
 }
 
-/// What the client wants to see as a sign that it was understood.
+/// Validates the handshake and computes `Sec-WebSocket-Accept`.
 fn accept_key<B>(request: &Request<B>) -> Result<HeaderValue, Box<Reply>> {
     if request.method() != Method::GET {
-        return Err(refusal(StatusCode::METHOD_NOT_ALLOWED));
+        return Err(handshake_error(StatusCode::METHOD_NOT_ALLOWED));
     }
     let headers = request.headers();
     let key = headers.get(header::SEC_WEBSOCKET_KEY);
     let key = key.map(HeaderValue::as_bytes).unwrap_or_default();
     let is_key = STANDARD.decode(key).is_ok_and(|key| key.len() == 16);
     if !is_key || !has_token(headers, &header::SEC_WEBSOCKET_VERSION, "13") {
-        return Err(refusal(StatusCode::BAD_REQUEST));
+        return Err(handshake_error(StatusCode::BAD_REQUEST));
     }
-    HeaderValue::try_from(derive_accept_key(key)).map_err(|_| refusal(StatusCode::BAD_REQUEST))
+    HeaderValue::try_from(derive_accept_key(key)).map_err(|_| handshake_error(StatusCode::BAD_REQUEST))
 }
 
-fn refusal(status: StatusCode) -> Box<Reply> {
+fn handshake_error(status: StatusCode) -> Box<Reply> {
     let mut reply = reply::error(status, status.canonical_reason().unwrap_or_default());
     let version = HeaderValue::from_static("13");
     reply
@@ -89,7 +90,7 @@ fn refusal(status: StatusCode) -> Box<Reply> {
     Box::new(reply)
 }
 
-/// Whether a header's list contains a word, whatever its case.
+/// Returns whether a comma-separated header contains `token`, ignoring case.
 fn has_token(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool {
     let mut words = headers
         .get_all(name)
@@ -108,11 +109,11 @@ fn protocol(headers: &HeaderMap) -> &str {
         .unwrap_or_default()
 }
 
-/// The headers of the request that the socket stands for. Browsers cannot set `Authorization`: a token is the second of
-/// two protocols, `Bearer, TOKEN`, or a cookie.
+/// Builds the headers of the call that the socket carries. Browsers cannot set `Authorization`, so
+/// the token is taken from the protocol list `Bearer, TOKEN` or from a cookie.
 fn forwarded(headers: &HeaderMap) -> HeaderMap {
     let mut forwarded = HeaderMap::new();
-    for name in FORWARDED {
+    for name in FORWARDED_HEADERS {
         if let Some(value) = headers.get(&name) {
             forwarded.insert(name, value.clone());
         }
@@ -142,7 +143,7 @@ fn cookie(headers: &HeaderMap) -> Option<&str> {
         .filter_map(|value| value.to_str().ok())
         .flat_map(|list| list.split(';'))
         .filter_map(|pair| pair.trim().split_once('='));
-    let (_, value) = pairs.find(|(name, _)| *name == COOKIE)?;
+    let (_, value) = pairs.find(|(name, _)| *name == TOKEN_COOKIE)?;
     Some(value.trim_matches('"'))
 }
 
@@ -151,7 +152,7 @@ async fn serve<F: Frontend>(
     upgrade: OnUpgrade,
     headers: HeaderMap,
     route: Option<&'static Route>,
-    style: Style,
+    style: ErrorStyle,
 ) {
     let upgraded = match upgrade.await {
         Ok(upgraded) => upgraded,
@@ -168,7 +169,7 @@ async fn serve<F: Frontend>(
     let reading = read(stream, requests);
     let writing = async {
         let body = RequestBody::Socket(body);
-        let reply = gateway.answer(route, &Method::POST, &headers, body, style);
+        let reply = gateway.respond(route, &Method::POST, &headers, body, style);
         write(sink, reply.await).await
     };
     let result = tokio::select! {
@@ -176,34 +177,35 @@ async fn serve<F: Frontend>(
         result = writing => result,
     };
     if let Err(error) = result {
-        // Clients come and go as they like.
+        // Clients may disconnect at any time, so this is not a warning.
         tracing::debug!(%error, "a WebSocket ended");
     }
 }
 
-/// Hands on what the client sends, until it goes.
+/// Forwards the client's messages until it closes the socket.
 async fn read(mut stream: SplitStream<Socket>, requests: mpsc::Sender<Bytes>) {
-    let mut wanted = true;
+    let mut is_open = true;
     while let Some(Ok(message)) = stream.next().await {
         let text = match message {
             Message::Text(_) | Message::Binary(_) => message.into_data(),
             Message::Close(_) => break,
             Message::Ping(_) | Message::Pong(_) | Message::Frame(_) => continue,
         };
-        // Numbers end with the message they are in. Some answers come when not everything was asked.
+        // The newline terminates a trailing number. The call may finish before all input is
+        // consumed, so a closed channel is not an error.
         for part in [text, Bytes::from_static(b"\n")] {
-            wanted = wanted && requests.send(part).await.is_ok();
+            is_open = is_open && requests.send(part).await.is_ok();
         }
     }
-    // Answers what tungstenite still owes the client: its own farewell.
+    // Poll once more, so that tungstenite sends its pending Close frame.
     let _ = stream.next().await;
 }
 
-/// Sends the lines of an answer; then it is over.
+/// Sends each line of a response as a message, then closes the socket.
 async fn write(mut sink: SplitSink<Socket, Message>, reply: Reply) -> Result<(), Error> {
     let mut body = reply.into_body();
     let mut line = Vec::new();
-    // The error is one that cannot happen.
+    // The body's error type is `Infallible`.
     while let Some(Ok(frame)) = body.frame().await {
         let Ok(data) = frame.into_data() else {
             continue;
@@ -221,7 +223,7 @@ async fn write(mut sink: SplitSink<Socket, Message>, reply: Reply) -> Result<(),
 }
 
 async fn send(sink: &mut SplitSink<Socket, Message>, line: Vec<u8>) -> Result<(), Error> {
-    // It was text before it was bytes.
+    // The line was produced as a string, so the conversion is lossless.
     let line = String::from_utf8_lossy(&line).into_owned();
     sink.send(Message::text(line)).await
 }
@@ -271,7 +273,7 @@ mod tests {
         );
         let both = [(protocol, "Bearer, abc"), (header::COOKIE, "token=\"xyz\"")];
         assert_eq!(token(&both).unwrap(), "Bearer xyz");
-        // What a page did not set by itself is not forwarded.
+        // `Authorization` is not forwarded, because the page cannot have set it.
         assert_eq!(token(&[(header::AUTHORIZATION, "Bearer abc")]), None);
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use frontend::grpc::relay::{Answers, Requests};
+use frontend::grpc::relay::{Responses, Requests};
 use http::HeaderMap;
 use pb::watch_request::RequestUnion;
 use prost::Message as _;
@@ -17,7 +17,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tonic::{Code, Status};
 
 use super::empty_response;
-use super::hub::Hub;
+use super::hub::WatchService;
 use super::inbox::Inbox;
 use super::progress::Round;
 use super::watcher::Watcher;
@@ -26,13 +26,14 @@ use crate::upstream::MemberStream;
 
 /// Bytes of create requests in flight at which the session stops reading requests.
 const MAX_CREATING_BYTES: usize = 1 << 20;
-/// What a create request counts for in addition to its keys, which limits small ones to 64.
+/// The accounted size of a create request, excluding its keys. It limits small requests to 64 in
+/// flight.
 const CREATE_OVERHEAD_BYTES: usize = 16 << 10;
 /// Interval at which private watchers try to join a feed when no event prompts them to.
 const SHARE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Session {
-    hub: Arc<Hub>,
+    hub: Arc<WatchService>,
     number: u64,
     headers: HeaderMap,
     /// Closed while all watchers are on feeds.
@@ -47,7 +48,7 @@ pub(super) struct Session {
     next_auto_id: i64,
     /// Routes of the create requests in flight. The member responds in this order.
     creating: VecDeque<i64>,
-    /// The size of those among them that the client is waiting for.
+    /// The total size of the create requests in flight that the client is waiting for.
     creating_bytes: usize,
     /// A request that must wait until the earlier create requests have their responses.
     deferred: Option<RequestUnion>,
@@ -61,7 +62,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub fn new(hub: Arc<Hub>, number: u64, headers: HeaderMap) -> Result<Self, Status> {
+    pub fn new(hub: Arc<WatchService>, number: u64, headers: HeaderMap) -> Result<Self, Status> {
         Ok(Self {
             private: Some(MemberStream::new(&hub.upstream, Method::Watch, &headers)?),
             hub,
@@ -84,7 +85,7 @@ impl Session {
 
     /// While the client does not read, the session does not either: the member then applies backpressure to the private
     /// stream, and feeds drop the session's watchers.
-    pub async fn run(mut self, mut requests: Requests, responses: Answers) -> Result<(), Status> {
+    pub async fn run(mut self, mut requests: Requests, responses: Responses) -> Result<(), Status> {
         let mut ticks = tokio::time::interval(SHARE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut half_closed = false;
@@ -157,7 +158,8 @@ impl Session {
         });
     }
 
-    /// The ID for a new watcher, chosen as a member does; `None` if the requested one is taken.
+    /// Returns the ID for a new watcher, chosen as a member does, or `None` if the requested one is
+    /// taken.
     fn assign_id(&mut self, requested: i64) -> Option<i64> {
         if requested != 0 {
             return (!self.routes.contains_key(&requested)).then_some(requested);

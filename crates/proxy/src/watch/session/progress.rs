@@ -1,4 +1,4 @@
-//! How a session responds to progress requests. [`crate::watch::progress`] explains the barrier.
+//! Progress request handling of a session. [`crate::watch::progress`] explains the barrier.
 
 use api::etcdserverpb as pb;
 use prost::Message as _;
@@ -17,7 +17,7 @@ impl Session {
         }
     }
 
-    /// Whether a member would ignore a progress request for these watchers at any revision.
+    /// Returns whether a member would ignore a progress request for these watchers at any revision.
     fn is_silent(&self) -> bool {
         self.watchers.is_empty() || self.watchers.values().any(|w| w.source == Source::Canceled)
     }
@@ -68,7 +68,7 @@ impl Session {
         }
     }
 
-    /// A source has reported its progress.
+    /// Handles a progress report from a source.
     pub(super) fn on_progress(&mut self, header: pb::ResponseHeader) {
         let Some(round) = &mut self.round else {
             return;

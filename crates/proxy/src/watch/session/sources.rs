@@ -168,7 +168,7 @@ impl Session {
         Ok(())
     }
 
-    /// The member has canceled a watcher on its own, usually because of a compaction.
+    /// Handles a watcher that the member has canceled on its own, usually because of a compaction.
     fn on_canceled(&mut self, mut response: pb::WatchResponse) -> Result<(), Status> {
         // The member keeps the ID until it gets a cancel request, and reports no progress for the stream until then.
         let Some(mut watcher) = self.detach(response.watch_id) else {

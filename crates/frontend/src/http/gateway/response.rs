@@ -1,4 +1,4 @@
-//! What the services answer, as JSON.
+//! Transcoding of gRPC responses to JSON.
 
 use std::sync::Arc;
 
@@ -10,74 +10,74 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Code, Status};
 
 use super::super::reply::{self, Reply};
-use super::errors::Style;
+use super::errors::ErrorStyle;
 use crate::grpc::{FRAME_HEADER, ResponseBody, read_status};
 
-/// Answers longer than this are translated while they are sent, and have no `Content-Length`.
-const WHOLE: usize = 1 << 20;
+/// Larger responses are transcoded while they are sent, and have no `Content-Length`.
+const MAX_BUFFERED_BYTES: usize = 1 << 20;
 
-/// An answer of the services.
-pub(super) struct Answer {
+/// A gRPC response that is being transcoded.
+pub(super) struct JsonResponse {
     body: ResponseBody,
-    /// How it ends, once that is known.
-    end: Option<Status>,
-    /// Received and not yet taken.
-    rest: BytesMut,
+    /// The final status, once it is known.
+    status: Option<Status>,
+    /// Bytes received but not yet consumed.
+    buffer: BytesMut,
     schema: Arc<Schema>,
     message: MessageId,
-    style: Style,
-    /// Among the calls of the gateway, where those are limited.
-    _place: Option<OwnedSemaphorePermit>,
+    style: ErrorStyle,
+    /// This call's slot under the gateway's concurrency limit, if there is one.
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
-impl Answer {
+impl JsonResponse {
     pub fn new(
-        answer: Response<ResponseBody>,
+        response: Response<ResponseBody>,
         schema: Arc<Schema>,
         message: MessageId,
-        style: Style,
-        place: Option<OwnedSemaphorePermit>,
+        style: ErrorStyle,
+        permit: Option<OwnedSemaphorePermit>,
     ) -> Self {
-        let (parts, body) = answer.into_parts();
+        let (parts, body) = response.into_parts();
         Self {
             body,
-            end: read_status(&parts.headers),
-            rest: BytesMut::new(),
+            status: read_status(&parts.headers),
+            buffer: BytesMut::new(),
             schema,
             message,
             style,
-            _place: place,
+            _permit: permit,
         }
     }
 
-    /// One message.
+    /// Transcodes the single message of a unary call.
     pub async fn unary(mut self) -> Result<Reply, Status> {
-        let Some(length) = self.announced().await else {
-            return Err(self.ended());
+        let Some(length) = self.next_length().await else {
+            return Err(self.final_status());
         };
-        if length > WHOLE {
-            return Ok(self.long(length));
+        if length > MAX_BUFFERED_BYTES {
+            return Ok(self.large_message(length));
         }
         let message = self.take(length).await.ok_or_else(malformed)?;
         let mut body = String::new();
         Renderer::whole(&self.schema, self.message, &message, &mut body)
             .map_err(|_| malformed())?;
-        Ok(marked(reply::json(body)))
+        Ok(with_grpc_metadata(reply::json(body)))
     }
 
-    /// A message that is translated while it is sent.
-    fn long(mut self, length: usize) -> Reply {
+    /// Transcodes a large message while it is sent.
+    fn large_message(mut self, length: usize) -> Reply {
         let body = ResponseBody::text_stream(|out| async move {
             let mut renderer = Renderer::new(Arc::clone(&self.schema), self.message);
             let mut left = length;
             while left > 0 {
-                if self.rest.is_empty() && !self.receive().await {
+                if self.buffer.is_empty() && !self.receive().await {
                     return Err(malformed());
                 }
-                let piece = self.rest.split_to(self.rest.len().min(left));
-                left -= piece.len();
+                let chunk = self.buffer.split_to(self.buffer.len().min(left));
+                left -= chunk.len();
                 let mut text = String::new();
-                renderer.push(&piece, &mut text).map_err(|_| malformed())?;
+                renderer.push(&chunk, &mut text).map_err(|_| malformed())?;
                 if !text.is_empty() {
                     out.send(text.into()).await;
                 }
@@ -87,49 +87,50 @@ impl Answer {
             out.send(text.into()).await;
             Ok(())
         });
-        marked(streamed(body))
+        with_grpc_metadata(streamed(body))
     }
 
-    /// Messages as lines. Answers with the first one, or with how the stream ends without any.
+    /// Transcodes a stream to one line per message. Returns once the first message or the final
+    /// status has arrived.
     pub async fn stream(mut self) -> Reply {
         let Some(first) = self.line().await else {
-            return self.without_lines();
+            return self.empty_stream();
         };
         let body = ResponseBody::text_stream(|out| async move {
             out.send(first).await;
             while let Some(line) = self.line().await {
                 out.send(line).await;
             }
-            let end = self.ended();
-            if end.code() != Code::Ok {
-                out.send(self.style.line(&end).into()).await;
+            let status = self.final_status();
+            if status.code() != Code::Ok {
+                out.send(self.style.stream_line(&status).into()).await;
             }
             Ok(())
         });
-        marked(streamed(body))
+        with_grpc_metadata(streamed(body))
     }
 
-    fn without_lines(self) -> Reply {
-        let (style, end) = (self.style, self.ended());
-        if end.code() == Code::Ok {
+    fn empty_stream(self) -> Reply {
+        let (style, status) = (self.style, self.final_status());
+        if status.code() == Code::Ok {
             return Response::new(ResponseBody::text_stream(|_| async { Ok(()) }));
         }
-        let line = style.line(&end);
+        let line = style.stream_line(&status);
         let mut reply = streamed(ResponseBody::text_stream(|out| async move {
             out.send(line.into()).await;
             Ok(())
         }));
-        *reply.status_mut() = style.http(&end);
+        *reply.status_mut() = style.http_status(&status);
         reply
     }
 
-    /// The next message as a line; `None` after the last one.
+    /// Returns the next message as a line, or `None` after the last one.
     async fn line(&mut self) -> Option<Bytes> {
-        let length = self.announced().await?;
+        let length = self.next_length().await?;
         let message = self.take(length).await?;
         let mut line = String::from("{\"result\":");
         if let Err(Malformed) = Renderer::whole(&self.schema, self.message, &message, &mut line) {
-            self.end = Some(malformed());
+            self.status = Some(malformed());
             self.body = ResponseBody::default();
             return None;
         }
@@ -137,42 +138,42 @@ impl Answer {
         Some(line.into())
     }
 
-    /// Length of the next message; `None` if there is none.
-    async fn announced(&mut self) -> Option<usize> {
-        while self.rest.len() < FRAME_HEADER {
+    /// Reads the next frame header and returns the message length, or `None` at the end.
+    async fn next_length(&mut self) -> Option<usize> {
+        while self.buffer.len() < FRAME_HEADER {
             if !self.receive().await {
                 return None;
             }
         }
-        self.rest.advance(1);
-        Some(self.rest.get_u32() as usize)
+        self.buffer.advance(1);
+        Some(self.buffer.get_u32() as usize)
     }
 
     async fn take(&mut self, length: usize) -> Option<Bytes> {
-        while self.rest.len() < length {
+        while self.buffer.len() < length {
             if !self.receive().await {
                 return None;
             }
         }
-        Some(self.rest.split_to(length).freeze())
+        Some(self.buffer.split_to(length).freeze())
     }
 
-    /// Receives more; false at the end.
+    /// Receives more data. Returns `false` at the end of the body.
     async fn receive(&mut self) -> bool {
-        // The error is one that cannot happen.
+        // The body's error type is `Infallible`.
         while let Some(Ok(frame)) = self.body.frame().await {
             match frame.into_data() {
-                Ok(data) if self.rest.is_empty() => {
-                    self.rest = data.into();
+                Ok(data) if self.buffer.is_empty() => {
+                    self.buffer = data.into();
                     return true;
                 }
                 Ok(data) => {
-                    self.rest.extend_from_slice(&data);
+                    self.buffer.extend_from_slice(&data);
                     return true;
                 }
                 Err(frame) => {
                     if let Ok(trailers) = frame.into_trailers() {
-                        self.end = read_status(&trailers);
+                        self.status = read_status(&trailers);
                     }
                 }
             }
@@ -180,14 +181,14 @@ impl Answer {
         false
     }
 
-    /// How the answer ended.
-    fn ended(&self) -> Status {
-        self.end.clone().unwrap_or_else(malformed)
+    /// Returns the final status.
+    fn final_status(&self) -> Status {
+        self.status.clone().unwrap_or_else(malformed)
     }
 }
 
 fn malformed() -> Status {
-    Status::new(Code::Internal, "the answer has no JSON form")
+    Status::new(Code::Internal, "the response cannot be encoded as JSON")
 }
 
 fn streamed(body: ResponseBody) -> Reply {
@@ -197,8 +198,8 @@ fn streamed(body: ResponseBody) -> Reply {
     reply
 }
 
-/// Says that an answer came from a method, as etcd does.
-fn marked(mut reply: Reply) -> Reply {
+/// Adds the header with which etcd marks the response of a gRPC method.
+fn with_grpc_metadata(mut reply: Reply) -> Reply {
     let value = HeaderValue::from_static("application/grpc");
     reply
         .headers_mut()

@@ -1,5 +1,5 @@
-//! `GODEBUG=http2debug=2`: what clients send in the headers of their requests, on standard error, in the words that programs
-//! written in Go have for it. It shows what name a client takes a server for, and what proxies on the way add.
+//! Header dump for `GODEBUG=http2debug=2`: prints request headers to stderr in Go's format. It
+//! shows which authority a client uses and which headers proxies add.
 
 use std::fmt::Write as _;
 use std::sync::LazyLock;
@@ -7,29 +7,29 @@ use std::time::SystemTime;
 
 use http::{HeaderName, Request, header};
 
-static WANTED: LazyLock<bool> = LazyLock::new(|| {
+static ENABLED: LazyLock<bool> = LazyLock::new(|| {
     let debug = std::env::var("GODEBUG").unwrap_or_default();
     debug.split(',').any(|option| option == "http2debug=2")
 });
 
-/// Whoever has one of these may do what its owner may.
-const SECRET: [HeaderName; 2] = [header::AUTHORIZATION, HeaderName::from_static("token")];
+/// Headers that carry credentials, whose values are redacted.
+const REDACTED_HEADERS: [HeaderName; 2] = [header::AUTHORIZATION, HeaderName::from_static("token")];
 
-/// Whether requests are to be shown.
-pub(super) fn are_wanted() -> bool {
-    *WANTED
+/// Returns whether the header dump is enabled.
+pub(super) fn is_enabled() -> bool {
+    *ENABLED
 }
 
-/// Shows a request if that is wanted.
-pub(super) fn show<B>(request: &Request<B>) {
-    if are_wanted() {
+/// Prints a request's headers if the dump is enabled.
+pub(super) fn dump<B>(request: &Request<B>) {
+    if is_enabled() {
         let time = logging::timestamp(SystemTime::now());
         logging::print(&lines(request, &time));
     }
 }
 
 fn lines<B>(request: &Request<B>, time: &str) -> String {
-    // Of `2026-11-20T14:03:05.931794Z`.
+    // Take the date and time from `2026-11-20T14:03:05.931794Z`.
     let time = time.get(..19).unwrap_or(time);
     let time = time.replace('-', "/").replace('T', " ");
     let mut out = String::new();
@@ -52,7 +52,7 @@ fn lines<B>(request: &Request<B>, time: &str) -> String {
     );
     for (name, value) in request.headers() {
         let text = String::from_utf8_lossy(value.as_bytes());
-        let text = if SECRET.contains(name) { "…" } else { &text };
+        let text = if REDACTED_HEADERS.contains(name) { "…" } else { &text };
         line(name.as_str(), text);
     }
     out
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_shown_as_by_go_without_secrets() {
+    fn dumps_headers_in_go_format_without_secrets() {
         let request = Request::post("http://localhost:2379/etcdserverpb.KV/Put")
             .header("te", "trailers")
             .header("token", "abc.1")

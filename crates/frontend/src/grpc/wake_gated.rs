@@ -1,4 +1,4 @@
-//! Futures that cost nothing while they wait.
+//! Future adapter that skips spurious polls.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -8,52 +8,52 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::task::AtomicWaker;
 
-/// A future that is looked at only after it was woken, and not whenever something beside it wakes the task.
-pub(super) struct Asleep<F> {
+/// Polls the inner future only after its own waker has fired, not whenever its task is woken.
+pub(super) struct WakeGated<F> {
     future: F,
-    alarm: Arc<Alarm>,
+    signal: Arc<WakeSignal>,
 }
 
-struct Alarm {
-    rung: AtomicBool,
+struct WakeSignal {
+    woken: AtomicBool,
     task: AtomicWaker,
 }
 
-impl Wake for Alarm {
+impl Wake for WakeSignal {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        self.rung.store(true, Ordering::Release);
+        self.woken.store(true, Ordering::Release);
         self.task.wake();
     }
 }
 
-impl<F: Future + Unpin> Asleep<F> {
+impl<F: Future + Unpin> WakeGated<F> {
     pub fn new(future: F) -> Self {
-        let alarm = Alarm {
-            // The first look is for nothing that woke it.
-            rung: AtomicBool::new(true),
+        let signal = WakeSignal {
+            // The first poll is not preceded by a wake-up.
+            woken: AtomicBool::new(true),
             task: AtomicWaker::new(),
         };
         Self {
             future,
-            alarm: Arc::new(alarm),
+            signal: Arc::new(signal),
         }
     }
 }
 
-impl<F: Future + Unpin> Future for Asleep<F> {
+impl<F: Future + Unpin> Future for WakeGated<F> {
     type Output = F::Output;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let this = self.get_mut();
-        this.alarm.task.register(cx.waker());
-        if !this.alarm.rung.swap(false, Ordering::AcqRel) {
+        this.signal.task.register(cx.waker());
+        if !this.signal.woken.swap(false, Ordering::AcqRel) {
             return Poll::Pending;
         }
-        let waker = Waker::from(Arc::clone(&this.alarm));
+        let waker = Waker::from(Arc::clone(&this.signal));
         Pin::new(&mut this.future).poll(&mut Context::from_waker(&waker))
     }
 }
@@ -68,28 +68,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_future_is_looked_at_once_for_each_time_it_was_woken() {
-        let mut looks = 0;
+    fn polls_inner_future_once_per_wake() {
+        let mut polls = 0;
         let mut seen = None;
         {
             let mut future = pin!(poll_fn(|cx| {
-                looks += 1;
+                polls += 1;
                 seen = Some(cx.waker().clone());
-                if looks < 3 {
+                if polls < 3 {
                     Poll::Pending
                 } else {
-                    Poll::Ready(looks)
+                    Poll::Ready(polls)
                 }
             }));
-            let mut asleep = Asleep::new(future.as_mut());
-            let waker = |asleep: &Asleep<_>| Waker::from(Arc::clone(&asleep.alarm));
+            let mut gated = WakeGated::new(future.as_mut());
+            let waker = |gated: &WakeGated<_>| Waker::from(Arc::clone(&gated.signal));
             for _ in 0..2 {
                 for _ in 0..5 {
-                    assert_eq!((&mut asleep).now_or_never(), None);
+                    assert_eq!((&mut gated).now_or_never(), None);
                 }
-                waker(&asleep).wake();
+                waker(&gated).wake();
             }
-            assert_eq!((&mut asleep).now_or_never(), Some(3));
+            assert_eq!((&mut gated).now_or_never(), Some(3));
         }
         assert!(seen.is_some());
     }

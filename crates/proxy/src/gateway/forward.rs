@@ -1,4 +1,4 @@
-//! Connections on their way through.
+//! TCP connection forwarding.
 
 use std::io;
 use std::net::TcpListener;
@@ -11,24 +11,26 @@ use tokio::sync::mpsc;
 
 use super::picker::{Picker, Remote};
 
-/// Connections that wait for a busy thread; more wait in the kernel.
-const QUEUE: usize = 64;
-/// Bytes on their way, for each direction of a connection.
-const BUFFER: usize = 32 << 10;
-/// A member that does not answer for so long is taken for gone.
-const DIAL_LIMIT: Duration = Duration::from_secs(5);
-/// A silent connection is probed this often, as Go does.
-const PROBES: Duration = Duration::from_secs(15);
-/// Pause after a failed accept, most likely for want of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Maximum number of connections queued for a busy thread. Further ones wait in the kernel's
+/// backlog.
+const MAX_QUEUED_CONNECTIONS: usize = 64;
+/// Size of the copy buffer for each direction of a connection.
+const COPY_BUFFER_BYTES: usize = 32 << 10;
+/// A member that does not accept a connection within this time counts as down.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// TCP keep-alive period, as in Go.
+const TCP_KEEPALIVE_PERIOD: Duration = Duration::from_secs(15);
+/// Delay after a failed accept, which usually means that file descriptors are exhausted.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Takes connections for ever. Members that could not be reached are tried again every `retry`.
+/// Accepts and forwards connections forever. Unreachable members are retried at intervals of
+/// `retry`.
 pub(super) fn run(listener: &TcpListener, picker: Picker, retry: Duration) -> io::Result<()> {
     let picker = Arc::new(picker);
     let count = std::thread::available_parallelism().map_or(1, usize::from);
     let mut workers = Vec::new();
     for number in 0..count {
-        let (queue, connections) = mpsc::channel(QUEUE);
+        let (queue, connections) = mpsc::channel(MAX_QUEUED_CONNECTIONS);
         workers.push(queue);
         let picker = Arc::clone(&picker);
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -36,7 +38,7 @@ pub(super) fn run(listener: &TcpListener, picker: Picker, retry: Duration) -> io
             .build()?;
         let work = async move {
             if number == 0 {
-                tokio::spawn(revive(Arc::clone(&picker), retry));
+                tokio::spawn(retry_inactive(Arc::clone(&picker), retry));
             }
             serve(connections, picker, retry).await;
         };
@@ -50,13 +52,13 @@ pub(super) fn run(listener: &TcpListener, picker: Picker, retry: Duration) -> io
                 Ok((connection, _)) => break connection,
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
-                    std::thread::sleep(ACCEPT_PAUSE);
+                    std::thread::sleep(ACCEPT_RETRY_DELAY);
                 }
             }
         };
         worker
             .blocking_send(connection)
-            .map_err(|_| io::Error::other("a thread has ended"))?;
+            .map_err(|_| io::Error::other("a worker thread has exited"))?;
     }
     Ok(())
 }
@@ -67,26 +69,26 @@ async fn serve(
     retry: Duration,
 ) {
     while let Some(connection) = connections.recv().await {
-        let settled = connection.set_nonblocking(true);
-        match settled.and_then(|()| TcpStream::from_std(connection)) {
+        let nonblocking = connection.set_nonblocking(true);
+        match nonblocking.and_then(|()| TcpStream::from_std(connection)) {
             Ok(client) => {
-                tokio::spawn(carry(client, Arc::clone(&picker), retry));
+                tokio::spawn(forward(client, Arc::clone(&picker), retry));
             }
             Err(error) => tracing::warn!(%error, "cannot serve a connection"),
         }
     }
 }
 
-/// Connects a client with a member; closes its connection if there is none.
-async fn carry(mut client: TcpStream, picker: Arc<Picker>, retry: Duration) {
+/// Forwards a client's connection to a member, or closes it if no member is reachable.
+async fn forward(mut client: TcpStream, picker: Arc<Picker>, retry: Duration) {
     let mut member = dial_active(&picker, retry).await;
     if member.is_none() {
         member = dial_any(&picker).await;
     }
     if let Some(mut member) = member {
-        prepare(&client);
-        // Whichever side fails, the other one notices by the end of its connection.
-        let _ = tokio::io::copy_bidirectional_with_sizes(&mut client, &mut member, BUFFER, BUFFER)
+        set_socket_options(&client);
+        // If either side fails, the other sees its connection close.
+        let _ = tokio::io::copy_bidirectional_with_sizes(&mut client, &mut member, COPY_BUFFER_BYTES, COPY_BUFFER_BYTES)
             .await;
     }
 }
@@ -137,12 +139,12 @@ async fn activate(remote: &Remote) -> Result<TcpStream, String> {
     Ok(member)
 }
 
-/// The error is Go's text.
+/// Connects to a member. Errors use Go's wording.
 async fn dial(remote: &Remote) -> Result<TcpStream, String> {
     let address = remote.address();
-    match tokio::time::timeout(DIAL_LIMIT, TcpStream::connect(address)).await {
+    match tokio::time::timeout(DIAL_TIMEOUT, TcpStream::connect(address)).await {
         Ok(Ok(member)) => {
-            prepare(&member);
+            set_socket_options(&member);
             Ok(member)
         }
         Ok(Err(error)) => Err(format!(
@@ -153,19 +155,19 @@ async fn dial(remote: &Remote) -> Result<TcpStream, String> {
     }
 }
 
-/// As Go sets up its connections. One that cannot be is used as it is.
-fn prepare(connection: &TcpStream) {
+/// Sets Go's default socket options. Failures are ignored.
+fn set_socket_options(connection: &TcpStream) {
     let _ = connection.set_nodelay(true);
-    let keepalive = TcpKeepalive::new().with_time(PROBES).with_interval(PROBES);
+    let keepalive = TcpKeepalive::new().with_time(TCP_KEEPALIVE_PERIOD).with_interval(TCP_KEEPALIVE_PERIOD);
     let _ = SockRef::from(connection).set_tcp_keepalive(&keepalive);
 }
 
-/// Looks now and then whether members are back.
-async fn revive(picker: Arc<Picker>, retry: Duration) {
+/// Periodically dials the inactive members and reactivates those that accept.
+async fn retry_inactive(picker: Arc<Picker>, retry: Duration) {
     loop {
         tokio::time::sleep(retry).await;
-        let gone = picker.remotes().iter().filter(|remote| !remote.is_active());
-        for remote in gone {
+        let inactive = picker.remotes().iter().filter(|remote| !remote.is_active());
+        for remote in inactive {
             let remote = remote.clone();
             tokio::spawn(async move {
                 if let Err(error) = activate(&remote).await {

@@ -1,6 +1,7 @@
-//! Parts of the answers that are sent most, written without being built as messages first.
+//! Direct encoders for parts of the most frequent responses, which avoid building messages first.
 //!
-//! A message is the sum of messages that have its parts, so what is appended here goes together with what `prost` appends.
+//! Concatenating protobuf encodings merges the messages, so this output can be combined with that
+//! of `prost`.
 
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encoded_len_varint};
@@ -8,19 +9,19 @@ use prost::encoding::{WireType, encode_key, encoded_len_varint};
 use crate::RawKv;
 use crate::etcdserverpb::ResponseHeader;
 
-const HEADER: u32 = 1;
-const EVENTS: u32 = 11;
-const EVENT_KIND: u32 = 1;
-const EVENT_KV: u32 = 2;
+const HEADER_FIELD: u32 = 1;
+const EVENTS_FIELD: u32 = 11;
+const EVENT_TYPE_FIELD: u32 = 1;
+const EVENT_KV_FIELD: u32 = 2;
 
-/// The headers of a member's answers. Its ids in them stay the same.
+/// An encoder for a member's response headers. The cluster and member IDs are encoded only once.
 #[derive(Clone, Debug)]
 pub struct Headers {
     ids: Vec<u8>,
 }
 
 impl Headers {
-    /// Headers with the ids of this one.
+    /// Creates an encoder that uses the IDs of `header`.
     pub fn new(header: &ResponseHeader) -> Self {
         let ids = ResponseHeader {
             revision: 0,
@@ -32,34 +33,34 @@ impl Headers {
         }
     }
 
-    /// Appends the header of an answer, which has it as its first field.
+    /// Appends a response header as field 1 of the response.
     pub fn put(&self, revision: i64, raft_term: u64, out: &mut Vec<u8>) {
         let state = ResponseHeader {
             revision,
             raft_term,
             ..ResponseHeader::default()
         };
-        encode_key(HEADER, WireType::LengthDelimited, out);
+        encode_key(HEADER_FIELD, WireType::LengthDelimited, out);
         put_varint(self.ids.len() + state.encoded_len(), out);
         out.extend_from_slice(&self.ids);
         state.encode_raw(out);
     }
 }
 
-/// Appends an event to an answer on a watch stream.
+/// Appends an event to an encoded `WatchResponse`.
 pub fn put_event(deleted: bool, kv: &RawKv, out: &mut Vec<u8>) {
     let pair = kv.encoded();
     let kind = if deleted { 2 } else { 0 };
-    encode_key(EVENTS, WireType::LengthDelimited, out);
+    encode_key(EVENTS_FIELD, WireType::LengthDelimited, out);
     put_varint(
         kind + 1 + encoded_len_varint(pair.len() as u64) + pair.len(),
         out,
     );
     if deleted {
-        encode_key(EVENT_KIND, WireType::Varint, out);
+        encode_key(EVENT_TYPE_FIELD, WireType::Varint, out);
         put_varint(1, out);
     }
-    encode_key(EVENT_KV, WireType::LengthDelimited, out);
+    encode_key(EVENT_KV_FIELD, WireType::LengthDelimited, out);
     put_varint(pair.len(), out);
     out.extend_from_slice(pair);
 }
@@ -75,7 +76,7 @@ mod tests {
     use crate::mvccpb::Event;
 
     #[test]
-    fn parts_are_those_of_the_message() {
+    fn matches_prost_encoding() {
         let header = ResponseHeader {
             cluster_id: u64::MAX,
             member_id: 300,

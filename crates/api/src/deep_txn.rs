@@ -1,8 +1,9 @@
-//! Transactions inside transactions, deeper than `prost` decodes them.
+//! Decoder for transactions that are nested deeper than `prost` allows.
 //!
-//! The decoder follows a hundred nested messages, that is fifty transactions inside each other, and one of the log less
-//! than one of a client. etcd allows as many as `--max-txn-ops` says, 128 by default. What is nested deeper is
-//! decoded here, up to a bound that protects the stack. Only what `prost` has refused gets here.
+//! `prost` follows 100 nested messages, which is 50 nested transactions, and one fewer in a log
+//! entry than in a client request. etcd allows as many as `--max-txn-ops`, 128 by default. This
+//! module decodes deeper transactions, up to a limit that protects the stack. It runs only on input
+//! that `prost` has rejected.
 
 use bytes::{Buf as _, Bytes};
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
@@ -11,37 +12,38 @@ use prost::{DecodeError, Message};
 use crate::etcdserverpb::request_op::Request;
 use crate::etcdserverpb::{Compare, InternalRaftRequest, RequestOp, TxnRequest};
 
-/// Transactions inside each other that are decoded, the outermost included.
+/// Maximum nesting depth of a transaction, including the outermost one.
 pub const TXN_LEVELS: usize = 1000;
 
 /// Field number of `txn` in `InternalRaftRequest`.
-const TXN: u32 = 6;
+const TXN_FIELD: u32 = 6;
 
 /// Why a transaction could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TxnError {
-    /// More than [`TXN_LEVELS`] of them are inside each other.
+    /// The transaction is nested deeper than [`TXN_LEVELS`].
     TooDeep,
-    /// It is no transaction.
+    /// The bytes are not a valid transaction.
     Malformed(DecodeError),
 }
 
-/// What is wrong with a deep transaction. Its bytes were refused before, for a reason that is known.
-enum Fault {
+/// A failure of the fallback decoder. It carries no details, because `prost` has already returned
+/// an error for the same bytes.
+enum FallbackError {
     TooDeep,
     Malformed,
 }
 
-impl From<DecodeError> for Fault {
+impl From<DecodeError> for FallbackError {
     fn from(_: DecodeError) -> Self {
         Self::Malformed
     }
 }
 
-/// Decodes a transaction, however deep it is nested.
+/// Decodes a transaction, even one that exceeds the recursion limit of `prost`.
 ///
 /// # Errors
-/// When it is malformed, or nested deeper than [`TXN_LEVELS`].
+/// If it is malformed, or nested deeper than [`TXN_LEVELS`].
 pub fn decode_txn(bytes: Bytes) -> Result<TxnRequest, TxnError> {
     let error = match TxnRequest::decode(bytes.clone()) {
         Ok(txn) => return Ok(txn),
@@ -50,15 +52,15 @@ pub fn decode_txn(bytes: Bytes) -> Result<TxnRequest, TxnError> {
     let mut txn = TxnRequest::default();
     match merge_txn(&mut txn, bytes, TXN_LEVELS) {
         Ok(()) => Ok(txn),
-        Err(Fault::TooDeep) => Err(TxnError::TooDeep),
-        Err(Fault::Malformed) => Err(TxnError::Malformed(error)),
+        Err(FallbackError::TooDeep) => Err(TxnError::TooDeep),
+        Err(FallbackError::Malformed) => Err(TxnError::Malformed(error)),
     }
 }
 
-/// Decodes the data of a log entry, however deep its transaction is nested.
+/// Decodes the data of a log entry, even if its transaction exceeds the recursion limit of `prost`.
 ///
 /// # Errors
-/// When it is malformed, or nested deeper than [`TXN_LEVELS`].
+/// If it is malformed, or nested deeper than [`TXN_LEVELS`].
 pub fn decode_internal(bytes: Bytes) -> Result<InternalRaftRequest, DecodeError> {
     match InternalRaftRequest::decode(bytes.clone()) {
         Ok(request) => Ok(request),
@@ -66,12 +68,12 @@ pub fn decode_internal(bytes: Bytes) -> Result<InternalRaftRequest, DecodeError>
     }
 }
 
-fn deep_internal(mut bytes: Bytes) -> Result<InternalRaftRequest, Fault> {
+fn deep_internal(mut bytes: Bytes) -> Result<InternalRaftRequest, FallbackError> {
     let mut request = InternalRaftRequest::default();
     while bytes.has_remaining() {
         let before = bytes.clone();
         let (tag, wire) = decode_key(&mut bytes)?;
-        if tag == TXN && wire == WireType::LengthDelimited {
+        if tag == TXN_FIELD && wire == WireType::LengthDelimited {
             let txn = request.txn.get_or_insert_default();
             merge_txn(txn, delimited(&mut bytes)?, TXN_LEVELS)?;
         } else {
@@ -83,9 +85,9 @@ fn deep_internal(mut bytes: Bytes) -> Result<InternalRaftRequest, Fault> {
     Ok(request)
 }
 
-fn merge_txn(txn: &mut TxnRequest, mut bytes: Bytes, levels: usize) -> Result<(), Fault> {
+fn merge_txn(txn: &mut TxnRequest, mut bytes: Bytes, levels: usize) -> Result<(), FallbackError> {
     let Some(levels) = levels.checked_sub(1) else {
-        return Err(Fault::TooDeep);
+        return Err(FallbackError::TooDeep);
     };
     while bytes.has_remaining() {
         let (tag, wire) = decode_key(&mut bytes)?;
@@ -95,21 +97,22 @@ fn merge_txn(txn: &mut TxnRequest, mut bytes: Bytes, levels: usize) -> Result<()
             }
             (2, WireType::LengthDelimited) => txn.success.push(op(delimited(&mut bytes)?, levels)?),
             (3, WireType::LengthDelimited) => txn.failure.push(op(delimited(&mut bytes)?, levels)?),
-            (1..=3, _) => return Err(Fault::Malformed),
+            (1..=3, _) => return Err(FallbackError::Malformed),
             _ => skip_field(wire, tag, &mut bytes, DecodeContext::default())?,
         }
     }
     Ok(())
 }
 
-fn op(mut bytes: Bytes, levels: usize) -> Result<RequestOp, Fault> {
+fn op(mut bytes: Bytes, levels: usize) -> Result<RequestOp, FallbackError> {
     let mut op = RequestOp::default();
     while bytes.has_remaining() {
         let before = bytes.clone();
         let (tag, wire) = decode_key(&mut bytes)?;
         if tag == 4 && wire == WireType::LengthDelimited {
             let field = delimited(&mut bytes)?;
-            // Of several members of a oneof the last counts; the same one twice is merged.
+            // The last member of a oneof wins, and a repeated occurrence of the same member is
+            // merged.
             let mut txn = match op.request.take() {
                 Some(Request::RequestTxn(txn)) => txn,
                 _ => TxnRequest::default(),
@@ -125,10 +128,10 @@ fn op(mut bytes: Bytes, levels: usize) -> Result<RequestOp, Fault> {
     Ok(op)
 }
 
-fn delimited(bytes: &mut Bytes) -> Result<Bytes, Fault> {
+fn delimited(bytes: &mut Bytes) -> Result<Bytes, FallbackError> {
     let length = decode_varint(bytes)?;
     if length > bytes.len() as u64 {
-        return Err(Fault::Malformed);
+        return Err(FallbackError::Malformed);
     }
     Ok(bytes.split_to(length as usize))
 }
@@ -138,7 +141,7 @@ mod tests {
     use super::*;
     use crate::etcdserverpb::{PutRequest, RequestHeader};
 
-    /// So many transactions inside each other, a put in the last.
+    /// Returns `levels` nested transactions with a put in the innermost one.
     fn nested(levels: usize) -> TxnRequest {
         let put = PutRequest {
             key: "k".into(),
@@ -173,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn as_deep_as_etcd_goes_in_requests_and_in_the_log() {
+    fn decodes_deep_txn_in_requests_and_log_entries() {
         for levels in [1, 2, 48, 49, 50, 51, 52, 127, 128, 129, TXN_LEVELS] {
             let txn = nested(levels);
             let decoded = decode_txn(txn.encode_to_vec().into()).unwrap();
@@ -193,17 +196,19 @@ mod tests {
     }
 
     #[test]
-    fn deeper_is_refused() {
+    fn rejects_nesting_beyond_the_limit() {
         let bytes: Bytes = nested(TXN_LEVELS + 1).encode_to_vec().into();
         assert_eq!(decode_txn(bytes.clone()), Err(TxnError::TooDeep));
         assert!(decode_internal(bytes).is_err());
     }
 
-    /// Made by hand, since nobody builds a message with a hundred thousand levels.
+    /// The bytes are assembled directly, because a message with 100,000 levels cannot be built as a
+    /// value.
     #[test]
-    fn the_deepest_that_a_request_can_be_is_refused_without_harm() {
+    fn rejects_maximal_nesting_without_stack_overflow() {
         let mut bytes: Vec<u8> = Vec::new();
-        // Innermost first: each round wraps the last in an operation and that in a branch.
+        // Build from the inside out: each iteration wraps the result in an operation, and that in a
+        // branch.
         let mut reversed: Vec<u8> = Vec::new();
         let mut length = 0_u64;
         while reversed.len() < 1_500_000 {
@@ -220,7 +225,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn what_is_broken_is_an_error(
+        fn agrees_with_prost_on_mutated_input(
             levels in 40..60_usize,
             at in proptest::prelude::any::<proptest::sample::Index>(),
             byte: u8,
@@ -228,7 +233,7 @@ mod tests {
             let mut bytes = nested(levels).encode_to_vec();
             let at = at.index(bytes.len());
             bytes[at] = byte;
-            // Where both decoders succeed they agree.
+            // Whatever `prost` accepts must decode to the same value.
             let mut deep = TxnRequest::default();
             let result = merge_txn(&mut deep, bytes.clone().into(), TXN_LEVELS);
             if let Ok(shallow) = TxnRequest::decode(&bytes[..]) {

@@ -1,7 +1,8 @@
 //! Disconnect detection for HTTP/1 clients that are waiting for a response.
 //!
-//! A client that half-closes after its request, as `printf … | nc` does, cannot be told from one that has gone away until
-//! the server writes. Ordinary calls therefore continue, and blocking calls (locks, campaigns, watches) are canceled.
+//! A client that half-closes after its request, as `printf … | nc` does, is indistinguishable from
+//! one that has disconnected until the server writes. Ordinary calls therefore continue, and
+//! blocking calls (locks, campaigns, watches) are canceled.
 
 use std::collections::VecDeque;
 use std::future::Future as _;
@@ -91,7 +92,7 @@ impl<B: Body + Unpin> Body for Observed<B> {
 
 /// Detects that the client has closed its side while it waits for a response.
 #[derive(Debug)]
-pub(super) struct Parting {
+pub(super) struct HalfCloseDetector {
     activity: Arc<Activity>,
     /// Bytes that arrived instead of the end of input.
     read_ahead: VecDeque<u8>,
@@ -101,7 +102,7 @@ pub(super) struct Parting {
     timeout: Option<Pin<Box<Sleep>>>,
 }
 
-impl Parting {
+impl HalfCloseDetector {
     pub fn new(activity: Arc<Activity>) -> Self {
         Self {
             activity,
@@ -112,7 +113,7 @@ impl Parting {
     }
 
     /// Moves bytes that were read ahead into `buffer`. Returns whether there were any.
-    pub fn give(&mut self, buffer: &mut ReadBuf<'_>) -> bool {
+    pub fn take_read_ahead(&mut self, buffer: &mut ReadBuf<'_>) -> bool {
         if self.read_ahead.is_empty() {
             return false;
         }

@@ -1,0 +1,154 @@
+//! Memory accounting for large request headers.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// Header bytes that every request may hold. This is one frame, more than almost any request needs.
+const GUARANTEED_BYTES: usize = 16 * 1024;
+/// Header bytes beyond [`GUARANTEED_BYTES`] that all requests of the process may hold together.
+/// This fits the largest header list in both its encoded and its decoded form.
+const MAX_PROCESS_BYTES: usize = 32 << 20;
+
+static PROCESS_BYTES: AtomicUsize = AtomicUsize::new(0);
+
+/// A header memory limit was exceeded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LimitExceeded;
+
+/// One request's share of the header memory, released on drop.
+///
+/// Header lists of up to 16 MiB are accepted, so anything beyond [`GUARANTEED_BYTES`] is charged to
+/// a process-wide budget. Many connections with unfinished headers, or many long-lived calls, then
+/// use no more memory than a few.
+#[derive(Debug, Default)]
+pub(crate) struct HeaderReservation(usize);
+
+impl HeaderReservation {
+    /// Grows the reservation to `bytes` in total. It never shrinks.
+    pub fn grow(&mut self, bytes: usize) -> Result<(), LimitExceeded> {
+        let excess = bytes.saturating_sub(GUARANTEED_BYTES);
+        let more = excess.saturating_sub(self.0);
+        if more == 0 {
+            return Ok(());
+        }
+        let total = PROCESS_BYTES.fetch_add(more, Ordering::Relaxed) + more;
+        self.0 += more;
+        if total > MAX_PROCESS_BYTES { Err(LimitExceeded) } else { Ok(()) }
+    }
+}
+
+impl Drop for HeaderReservation {
+    fn drop(&mut self) {
+        if self.0 > 0 {
+            PROCESS_BYTES.fetch_sub(self.0, Ordering::Relaxed);
+        }
+    }
+}
+
+/// A header block that is waiting for CONTINUATION frames.
+#[derive(Debug)]
+pub(crate) struct PartialBlock {
+    pub stream: u32,
+    pub end_stream: bool,
+    /// The received bytes, in chunks of [`CHUNK_BYTES`], so that growing never copies the whole
+    /// block.
+    chunks: Vec<Vec<u8>>,
+    length: usize,
+    reservation: HeaderReservation,
+}
+
+/// Size of the chunks in which a long header block is stored.
+const CHUNK_BYTES: usize = 64 * 1024;
+
+impl PartialBlock {
+    pub fn new(stream: u32, end_stream: bool, bytes: &[u8]) -> Self {
+        Self {
+            stream,
+            end_stream,
+            chunks: vec![bytes.to_vec()],
+            length: bytes.len(),
+            reservation: HeaderReservation::default(),
+        }
+    }
+
+    /// Appends a fragment. Fails if the block exceeds `limit` bytes or the process-wide budget.
+    pub fn extend(&mut self, mut bytes: &[u8], limit: usize) -> Result<(), LimitExceeded> {
+        self.length += bytes.len();
+        if self.length > limit {
+            return Err(LimitExceeded);
+        }
+        self.reservation.grow(self.length)?;
+        while !bytes.is_empty() {
+            let room = self.chunks.last().map_or(0, |last| CHUNK_BYTES - last.len());
+            let (now, rest) = bytes.split_at(bytes.len().min(room));
+            match self.chunks.last_mut() {
+                Some(last) if room > 0 => last.extend_from_slice(now),
+                _ => self.chunks.push(Vec::with_capacity(CHUNK_BYTES)),
+            }
+            bytes = rest;
+        }
+        Ok(())
+    }
+
+    /// Returns the complete block.
+    pub fn into_bytes(mut self) -> Vec<u8> {
+        if self.chunks.len() == 1 {
+            return self.chunks.swap_remove(0);
+        }
+        let mut bytes = Vec::with_capacity(self.length);
+        for chunk in self.chunks {
+            bytes.extend(chunk);
+        }
+        bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Mutex, PoisonError};
+
+    use super::*;
+
+    /// Serializes the tests, because the budget is process-wide.
+    static BUDGET_LOCK: Mutex<()> = Mutex::new(());
+
+    #[test]
+    fn reassembles_header_fragments() {
+        let _guard = BUDGET_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+        for step in [1, 1000, CHUNK_BYTES, 3 * CHUNK_BYTES] {
+            let bytes: Vec<u8> = (0..CHUNK_BYTES * 4 + 7).map(|n| (n % 251) as u8).collect();
+            let (first, rest) = bytes.split_at(16_000);
+            let mut block = PartialBlock::new(1, true, first);
+            for chunk in rest.chunks(step) {
+                block.extend(chunk, bytes.len()).unwrap();
+            }
+            assert!(block.extend(b"x", bytes.len()).is_err());
+            assert!(block.into_bytes() == bytes);
+        }
+    }
+
+    #[test]
+    fn long_headers_share_a_process_budget() {
+        let _guard = BUDGET_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+        let chunk = vec![0; 1 << 20];
+        let fill = || {
+            let mut block = PartialBlock::new(1, true, &[]);
+            let mut chunks = (0..16).map(|_| block.extend(&chunk, 16 << 20));
+            chunks.all(|added| added.is_ok()).then_some(block)
+        };
+        let mut blocks = Vec::new();
+        while let Some(block) = fill() {
+            blocks.push(block);
+            assert!(blocks.len() < 100, "header memory is unbounded");
+        }
+        assert_eq!(blocks.len(), 2);
+        // The guaranteed size is always available, and rejected blocks release their memory.
+        let mut calls: Vec<HeaderReservation> = (0..1000).map(|_| HeaderReservation::default()).collect();
+        assert!(calls.iter_mut().all(|call| call.grow(GUARANTEED_BYTES).is_ok()));
+        blocks.clear();
+        assert!(fill().is_some());
+        assert!(calls[0].grow(MAX_PROCESS_BYTES + GUARANTEED_BYTES + 1).is_err());
+        assert!(calls[1].grow(GUARANTEED_BYTES + 1).is_err());
+        calls.clear();
+        assert!(fill().is_some());
+    }
+}
