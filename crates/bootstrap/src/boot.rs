@@ -1,4 +1,4 @@
-//! The way to a member's state.
+//! The bootstrap sequence, with its inputs and its result.
 
 use std::sync::Arc;
 
@@ -14,77 +14,78 @@ use wal::snap::Snapshotter;
 use super::DataDir;
 use super::files::Files;
 
-/// What a start works with.
+/// The inputs of a bootstrap.
 pub struct Bootstrap<'a> {
-    /// Where the files are.
+    /// The file system that holds the data directory.
     pub fs: &'a Arc<dyn Fs>,
-    /// What was configured; the initial cluster is as it was found.
+    /// The server configuration, with `--initial-cluster` already resolved.
     pub config: &'a Config,
-    /// How the log is written, as far as no flag says.
+    /// WAL options that no flag controls.
     pub log: wal::Options,
-    /// Makes connections to members.
+    /// Opens connections to peers.
     pub dialer: &'a Arc<dyn Dialer>,
-    /// Who is told of what the storage layers measure.
+    /// Receives the measurements of the storage layers.
     pub observers: &'a Observers,
-    /// Finds the members of a new cluster. Asked only where there is no log, or one without entries.
-    pub founders: &'a dyn Fn() -> Result<Vec<cluster::Member>, StartError>,
+    /// Determines the members of a new cluster. Called only if there is no WAL, or one without
+    /// entries.
+    pub initial_members: &'a dyn Fn() -> Result<Vec<cluster::Member>, StartError>,
 }
 
-/// Who is told of what the storage layers measure.
+/// Receivers of the storage layers' measurements.
 #[derive(Clone)]
 pub struct Observers {
-    /// Of the database.
+    /// Observes the database.
     pub backend: Arc<dyn backend::Observer>,
-    /// Of the WAL and of snapshot files.
+    /// Observes the WAL and the snapshot files.
     pub wal: Arc<dyn wal::Observer>,
 }
 
-/// A member's state, read from its files or made for a new cluster.
+/// A member's initial state, read from its data directory or created for a new member.
 pub struct Boot {
     /// The file system that holds the files.
     pub fs: Arc<dyn Fs>,
-    /// Where the files are.
+    /// The paths in the data directory.
     pub dirs: DataDir,
-    /// This member.
+    /// This member's ID.
     pub member_id: u64,
-    /// Its cluster.
+    /// The cluster's ID.
     pub cluster_id: u64,
-    /// Whether there was a log already.
+    /// Whether a WAL already existed.
     pub initialized: bool,
     /// The database.
     pub backend: Arc<Backend>,
-    /// Its write side.
+    /// The write side of the database.
     pub db: backend::Writer,
-    /// The log, ready to be appended to.
+    /// The WAL, open for appending.
     pub wal: wal::Wal,
     /// Reads and writes `.snap` files.
     pub snapshotter: Snapshotter,
-    /// Members and versions as of the database.
+    /// The members and versions, as stored in the database.
     pub membership: Membership,
-    /// The members to talk to from the beginning on, this one included.
+    /// The members to connect to at startup, including this one.
     pub peers: Vec<cluster::Member>,
-    /// What consensus starts from.
+    /// The initial state for consensus.
     pub start: Start,
     /// A disk snapshot must be taken as soon as this entry is applied.
     pub snapshot_at: Option<u64>,
-    /// There may be members of 3.4, which do not know all of today's entries.
-    pub beside_old: bool,
-    /// Once all committed entries are applied, nobody else has a vote.
-    pub alone: bool,
+    /// Whether the cluster may contain 3.4 members, which do not support all entry types.
+    pub has_legacy_members: bool,
+    /// Whether this member is the only voter once all committed entries are applied.
+    pub is_sole_voter: bool,
 }
 
 /// Where a member's identity comes from.
 pub(super) enum Origin {
-    /// From its own files.
-    Files,
-    /// It founds a cluster with these members.
-    Founders(Vec<cluster::Member>),
-    /// It joins a cluster that has these members already.
+    /// It restarts from its data directory.
+    Restart,
+    /// It bootstraps a new cluster with these members.
+    NewCluster(Vec<cluster::Member>),
+    /// It joins an existing cluster with these members.
     Existing {
         cluster_id: u64,
         members: Vec<cluster::Member>,
-        /// Some of them may be of 3.4.
-        beside_old: bool,
+        /// Whether some of the members may run 3.4.
+        has_legacy_members: bool,
     },
 }
 
@@ -93,22 +94,22 @@ impl Bootstrap<'_> {
     pub fn run(&self) -> Result<Boot, StartError> {
         let dirs = DataDir::new(&self.config.data_dir, self.config.wal_dir.as_deref());
         dirs.prepare(self.fs.as_ref())?;
-        dirs.check_verdict(self.fs.as_ref(), self.config.integrity_report_only)?;
+        dirs.check_not_diverged(self.fs.as_ref(), self.config.integrity_report_only)?;
         let initialized = wal::exists(self.fs.as_ref(), &dirs.wal);
         let origin = self.origin(initialized)?;
-        let files = Files::look(self, dirs, initialized)?;
+        let files = Files::inspect(self, dirs, initialized)?;
         let (backend, db) = files.open_database()?;
         tracing::info!("bootstrapping raft");
         let identity = files.identity(&origin, &backend)?;
-        let beside_old = match &origin {
-            Origin::Files => self.is_beside_old(&identity.membership)?,
-            Origin::Founders(_) => false,
-            Origin::Existing { beside_old, .. } => *beside_old,
+        let has_legacy_members = match &origin {
+            Origin::Restart => self.has_legacy_members(&identity.membership)?,
+            Origin::NewCluster(_) => false,
+            Origin::Existing { has_legacy_members, .. } => *has_legacy_members,
         };
         tracing::info!("bootstrap successfully");
         let peers = match origin {
-            Origin::Files => identity.membership.members().cloned().collect(),
-            Origin::Founders(members) | Origin::Existing { members, .. } => members,
+            Origin::Restart => identity.membership.members().cloned().collect(),
+            Origin::NewCluster(members) | Origin::Existing { members, .. } => members,
         };
         Ok(Boot {
             fs: Arc::clone(self.fs),
@@ -123,22 +124,22 @@ impl Bootstrap<'_> {
             membership: identity.membership,
             peers,
             snapshot_at: identity.snapshot_at,
-            beside_old,
-            alone: identity.alone || identity.start.conf_state.voters == [identity.member_id],
+            has_legacy_members,
+            is_sole_voter: identity.is_sole_voter || identity.start.conf_state.voters == [identity.member_id],
             start: identity.start,
         })
     }
 
-    /// Finds out who the member is: without a log it founds a cluster or joins one.
+    /// Decides whether the member restarts or, without a WAL, bootstraps or joins a cluster.
     fn origin(&self, initialized: bool) -> Result<Origin, StartError> {
         if initialized {
-            return Ok(Origin::Files);
+            return Ok(Origin::Restart);
         }
         if self.config.initial_cluster_state == ClusterState::Existing {
             return self.existing_cluster();
         }
-        let founders = (self.founders)()?;
-        self.not_bootstrapped(&founders)?;
-        Ok(Origin::Founders(founders))
+        let initial = (self.initial_members)()?;
+        self.check_not_bootstrapped(&initial)?;
+        Ok(Origin::NewCluster(initial))
     }
 }

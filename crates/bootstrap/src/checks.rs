@@ -1,4 +1,4 @@
-//! What a data directory must not look like when a member starts from it.
+//! Startup checks that the database and the WAL belong together.
 
 use backend::Backend;
 use disk::Fs;
@@ -7,9 +7,9 @@ use wal::WalSnapshot;
 
 use super::DataDir;
 
-/// The log begins at a snapshot, so that what lies before it is in the database alone: without that file nothing
-/// can be started but a member that has forgotten everything. To be called before the file is created.
-pub(super) fn database_is_there(
+/// Fails if the WAL starts at a snapshot and the database is missing, because only the database has
+/// the earlier state. Must be called before the database file is created.
+pub(super) fn database_exists(
     fs: &dyn Fs,
     dirs: &DataDir,
     snapshot: &WalSnapshot,
@@ -24,9 +24,10 @@ pub(super) fn database_is_there(
     )))
 }
 
-/// The log goes on behind a snapshot. What a database lacks of it would never be applied, and nobody would notice.
-/// To be called after a received database has taken the place of an older one.
-pub(super) fn database_reaches(
+/// Fails if the database is older than the snapshot at which the WAL starts, because the entries in
+/// between would be silently lost. Must be called after a received database has replaced the older
+/// one.
+pub(super) fn database_reaches_snapshot(
     dirs: &DataDir,
     backend: &Backend,
     snapshot: &WalSnapshot,
@@ -49,8 +50,8 @@ pub(super) fn database_reaches(
     )))
 }
 
-/// A new log begins at index 1. A database that holds entries already would take those of the new log for old ones
-/// and drop them.
+/// Fails if the database has applied entries but there is no WAL. A new WAL starts at index 1, so
+/// its entries would be skipped as already applied.
 pub(super) fn no_foreign_database(dirs: &DataDir, backend: &Backend) -> Result<(), StartError> {
     let Some(position) = backend.position().filter(|p| p.index > 0) else {
         return Ok(());
@@ -64,15 +65,16 @@ pub(super) fn no_foreign_database(dirs: &DataDir, backend: &Backend) -> Result<(
     )))
 }
 
-/// The error for a log that ends before the database when no other member can send the missing entries. A leader with this
-/// log would reuse their indexes for new entries, which the database would skip as applied.
-pub(super) fn older_log(dirs: &DataDir, error: &wal::Error) -> StartError {
+/// Returns the error for a WAL that ends before the database when no other member can send the
+/// missing entries. A leader with this WAL would reuse their indexes for new entries, which the
+/// database would skip as applied.
+pub(super) fn short_log_error(dirs: &DataDir, error: &wal::Error) -> StartError {
     let (log, database) = (dirs.wal.display(), dirs.db());
     let database = database.display();
     failed(format!(
-        "{error}: the write-ahead log in {log} is older than the database {database}, or damaged; nothing was changed. \
-         Put the newest log back. If there is none: remove this member from its cluster and add it again with empty \
-         directories, or, if it is the only one, make a new data directory with 'etcdutl snapshot restore \
+        "{error}: the write-ahead log in {log} is older than the database {database}, or corrupt; nothing was changed. \
+         Restore the newest log. If there is none, remove this member from its cluster and re-add it with empty \
+         directories, or, if it is the only member, create a new data directory with 'etcdutl snapshot restore \
          --skip-hash-check {database}'"
     ))
 }

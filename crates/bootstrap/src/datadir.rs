@@ -1,4 +1,4 @@
-//! The data directory: what must be there before anything is opened (docs/operating/install.md).
+//! The data directory: its layout and its preparation at startup (docs/operating/install.md).
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -8,7 +8,7 @@ use disk::{Fs, OpenOptions};
 use gotext::os_error;
 use process::StartError;
 
-/// Where a member's files are.
+/// The paths of a member's files.
 #[derive(Clone, Debug)]
 pub struct DataDir {
     /// `--data-dir`.
@@ -17,17 +17,18 @@ pub struct DataDir {
     pub member: PathBuf,
     /// `<data-dir>/member/snap`: the database and snapshot files.
     pub snap: PathBuf,
-    /// The WAL's own directory: `--wal-dir` or `<data-dir>/member/wal`.
+    /// The WAL directory: `--wal-dir` or `<data-dir>/member/wal`.
     pub wal: PathBuf,
 }
 
 const DIR_MODE: u32 = 0o700;
 
-/// How a member's last line begins when its data cannot be trusted, and that of each later try to start with them.
-pub const CONDEMNED: &str = "the data of this member are not those of its cluster";
+/// The fatal log message of a member that shuts down on corruption, and of every later start on
+/// that data directory.
+pub const DATA_DIVERGED: &str = "the data of this member are not those of its cluster";
 
 impl DataDir {
-    /// The layout below `root`.
+    /// Returns the layout below `root`.
     pub fn new(root: &Path, wal_dir: Option<&Path>) -> Self {
         let member = root.join("member");
         Self {
@@ -38,21 +39,22 @@ impl DataDir {
         }
     }
 
-    /// The database file.
+    /// Returns the path of the database file.
     pub fn db(&self) -> PathBuf {
         self.snap.join("db")
     }
 
-    /// Whether there is a database. An empty file is none; etcd 2.x and tools that only read can leave one.
+    /// Returns whether a database exists. An empty file does not count; etcd 2.x and read-only
+    /// tools can leave one.
     pub fn has_database(&self, fs: &dyn Fs) -> bool {
         match fs.open(&self.db(), OpenOptions::read()) {
             Ok(file) => file.len().is_ok_and(|length| length > 0),
-            // Why it cannot be used is told when that is tried.
+            // Other errors are reported when the database is opened.
             Err(error) => error.kind() != io::ErrorKind::NotFound,
         }
     }
 
-    /// What the directory holds already: `member` or `empty`, the words of etcd's log line.
+    /// Classifies the directory as `member` or `empty`, the values that etcd logs.
     pub fn kind(&self, fs: &dyn Fs) -> Result<&'static str, StartError> {
         if !fs.exists(&self.root) {
             return Ok("empty");
@@ -64,7 +66,7 @@ impl DataDir {
         let (mut member, mut proxy) = (false, false);
         for entry in entries {
             match entry.name.as_str() {
-                // Also a link to a directory on another disk.
+                // This may be a symlink to a directory on another disk.
                 "member" => member = true,
                 "proxy" => proxy = true,
                 name => tracing::warn!(
@@ -88,7 +90,7 @@ impl DataDir {
         }
     }
 
-    /// Creates what is missing and proves that the directories can be written.
+    /// Creates missing directories and checks that they are writable.
     pub fn prepare(&self, fs: &dyn Fs) -> Result<(), StartError> {
         touch_dir(fs, &self.root)
             .map_err(|e| StartError::Failed(format!("cannot access data directory: {e}")))?;
@@ -99,7 +101,7 @@ impl DataDir {
             error: e,
         })?;
         self.remove_partial_snapshots(fs);
-        // A process that was killed may have made or renamed something in them a moment before.
+        // A killed process may have left unsynced creations or renames in them.
         for dir in [
             &self.snap,
             &self.member,
@@ -116,21 +118,23 @@ impl DataDir {
         Ok(())
     }
 
-    fn verdict(&self) -> PathBuf {
+    fn diverged_marker(&self) -> PathBuf {
         self.member.join("differs")
     }
 
-    /// Lets no member start from here any more; `reason` is a sentence for whoever tries.
-    pub fn condemn(&self, fs: &dyn Fs, reason: &str) -> io::Result<()> {
-        let file = fs.open(&self.verdict(), OpenOptions::create())?;
+    /// Marks the directory so that no member starts from it again. `reason` is shown at each
+    /// attempt.
+    pub fn mark_diverged(&self, fs: &dyn Fs, reason: &str) -> io::Result<()> {
+        let file = fs.open(&self.diverged_marker(), OpenOptions::create())?;
         file.write_all_at(reason.as_bytes(), 0)?;
         file.sync_all()?;
         fs.sync_dir(&self.member)
     }
 
-    /// Refuses a directory whose member shut down because its data is corrupt; with `report_only`, logs a warning.
-    pub(crate) fn check_verdict(&self, fs: &dyn Fs, report_only: bool) -> Result<(), StartError> {
-        let path = self.verdict();
+    /// Rejects a directory whose member shut down because its data is corrupt. With `report_only`,
+    /// only logs a warning.
+    pub(crate) fn check_not_diverged(&self, fs: &dyn Fs, report_only: bool) -> Result<(), StartError> {
+        let path = self.diverged_marker();
         if !fs.exists(&path) {
             return Ok(());
         }
@@ -146,15 +150,15 @@ impl DataDir {
             return Ok(());
         }
         Err(StartError::Fatal {
-            message: CONDEMNED,
+            message: DATA_DIVERGED,
             error: format!(
-                "{reason}; remove the member and add it again with an empty directory. To start it all the same, remove {}",
+                "{reason}; remove the member and add it again with an empty data directory. To start it anyway, delete {}",
                 path.display()
             ),
         })
     }
 
-    /// Removes snapshots whose transfer was cut off.
+    /// Removes the temporary files of interrupted snapshot transfers.
     fn remove_partial_snapshots(&self, fs: &dyn Fs) {
         let Ok(entries) = fs.read_dir(&self.snap) else {
             return;
@@ -171,7 +175,7 @@ impl DataDir {
     }
 }
 
-/// Makes sure a directory is there and can be written, as etcd does: by writing a file into it.
+/// Creates a directory if necessary and checks, as etcd does, that a file can be written in it.
 fn touch_dir(fs: &dyn Fs, dir: &Path) -> Result<(), String> {
     match std::fs::metadata(dir) {
         Ok(metadata) => {
@@ -204,7 +208,7 @@ fn touch_dir(fs: &dyn Fs, dir: &Path) -> Result<(), String> {
         .map_err(|e| path_error("remove", &probe, &e))
 }
 
-/// `drwxr-xr-x`, as `ls` and Go print a directory's mode.
+/// Formats a directory's mode as `ls` and Go do, for example `drwxr-xr-x`.
 fn mode_text(mode: u32) -> String {
     let mut text = String::from("d");
     for shift in [6, 3, 0] {
@@ -219,7 +223,7 @@ fn mode_text(mode: u32) -> String {
     text
 }
 
-/// An I/O error in the words etcd's logs have for it: operation, path, cause.
+/// Formats an I/O error as Go does: operation, path, cause.
 fn path_error(operation: &str, path: &Path, error: &io::Error) -> String {
     format!("{operation} {}: {}", path.display(), os_error(error))
 }
@@ -230,24 +234,24 @@ mod tests {
     use disk::RealFs;
 
     #[test]
-    fn a_condemned_directory_is_refused_with_the_reason_and_a_way_out() {
+    fn rejects_diverged_directory_with_reason_and_remedy() {
         let home = tempfile::tempdir().unwrap();
         let dir = DataDir::new(&home.path().join("data"), None);
         dir.prepare(&RealFs).unwrap();
-        dir.check_verdict(&RealFs, false).unwrap();
-        dir.condemn(&RealFs, "it is wrong").unwrap();
-        let refusal = dir.check_verdict(&RealFs, false).unwrap_err().to_string();
+        dir.check_not_diverged(&RealFs, false).unwrap();
+        dir.mark_diverged(&RealFs, "it is wrong").unwrap();
+        let error = dir.check_not_diverged(&RealFs, false).unwrap_err().to_string();
         assert!(
-            refusal.contains("cluster: it is wrong; remove"),
-            "{refusal}"
+            error.contains("cluster: it is wrong; remove"),
+            "{error}"
         );
-        dir.check_verdict(&RealFs, true).unwrap();
+        dir.check_not_diverged(&RealFs, true).unwrap();
         std::fs::remove_file(dir.member.join("differs")).unwrap();
-        dir.check_verdict(&RealFs, false).unwrap();
+        dir.check_not_diverged(&RealFs, false).unwrap();
     }
 
     #[test]
-    fn a_new_directory_is_made_for_the_owner_alone() {
+    fn new_directory_is_accessible_only_to_owner() {
         let temp = tempfile::tempdir().unwrap();
         let dir = DataDir::new(&temp.path().join("m1.etcd"), None);
         assert_eq!(dir.kind(&RealFs).unwrap(), "empty");
@@ -259,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_on_another_disk_may_be_linked_to() {
+    fn member_directory_may_be_a_symlink() {
         let temp = tempfile::tempdir().unwrap();
         let (root, disk) = (temp.path().join("m1.etcd"), temp.path().join("disk"));
         std::fs::create_dir_all(&disk).unwrap();
@@ -272,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn leftovers_of_a_cut_off_transfer_go_and_other_files_stay() {
+    fn removes_only_partial_snapshots() {
         let temp = tempfile::tempdir().unwrap();
         let dir = DataDir::new(temp.path(), None);
         dir.prepare(&RealFs).unwrap();
@@ -285,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_read_as_the_operating_system_puts_them() {
+    fn formats_errors_and_modes_like_go() {
         let error = io::Error::from_raw_os_error(libc::EACCES);
         assert_eq!(
             path_error("open", Path::new("/x/.touch"), &error),

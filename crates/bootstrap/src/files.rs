@@ -1,4 +1,4 @@
-//! What a data directory holds, and opening its database.
+//! Data directory inspection and opening of the database.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -13,43 +13,43 @@ use super::members::SnapshotFile;
 use super::v2_keys::V2Content;
 use super::{Bootstrap, DataDir, Marker, checks};
 
-/// Address space mapped for the database unless the quota says otherwise.
-const INITIAL_MMAP: u64 = 10 << 30;
-const DEFAULT_QUOTA: i64 = 2 << 30;
+/// Size of the database's initial memory map, unless a custom quota is set.
+const INITIAL_MMAP_BYTES: u64 = 10 << 30;
+const DEFAULT_QUOTA_BYTES: i64 = 2 << 30;
 
-/// The files of a member that starts.
+/// The files of a starting member.
 pub(super) struct Files<'a> {
-    pub start: &'a Bootstrap<'a>,
+    pub bootstrap: &'a Bootstrap<'a>,
     pub dirs: DataDir,
     pub snapshotter: Snapshotter,
-    /// The newest snapshot the log vouches for; the zero one if there is none.
+    /// The newest valid snapshot recorded in the WAL, or the zero snapshot if there is none.
     pub snapshot: WalSnapshot,
-    /// Its file.
+    /// The `.snap` file of that snapshot.
     pub file: Option<SnapshotFile>,
-    /// There was a log already.
+    /// Whether a WAL already existed.
     initialized: bool,
-    /// There was a database already.
+    /// Whether a database already existed.
     had_database: bool,
 }
 
 impl<'a> Files<'a> {
-    /// Looks at what is there. Refuses a log without the database that belongs to it.
-    pub fn look(
-        start: &'a Bootstrap<'a>,
+    /// Inspects the data directory. Rejects a WAL whose database is missing.
+    pub fn inspect(
+        bootstrap: &'a Bootstrap<'a>,
         dirs: DataDir,
         initialized: bool,
     ) -> Result<Self, StartError> {
-        let fs = start.fs.as_ref();
+        let fs = bootstrap.fs.as_ref();
         let had_database = dirs.has_database(fs);
-        let observer = Arc::clone(&start.observers.wal);
+        let observer = Arc::clone(&bootstrap.observers.wal);
         let snapshot = if initialized {
             newest_snapshot(fs, &dirs)?
         } else {
             WalSnapshot::default()
         };
         let files = Self {
-            start,
-            snapshotter: Snapshotter::new(Arc::clone(start.fs), &dirs.snap, observer),
+            bootstrap,
+            snapshotter: Snapshotter::new(Arc::clone(bootstrap.fs), &dirs.snap, observer),
             file: SnapshotFile::read(fs, &dirs, &snapshot),
             dirs,
             snapshot,
@@ -58,32 +58,33 @@ impl<'a> Files<'a> {
         };
         if initialized && !had_database {
             if !files.is_before_v3() {
-                checks::database_is_there(fs, &files.dirs, &files.snapshot)?;
+                checks::database_exists(fs, &files.dirs, &files.snapshot)?;
             }
-            // Before there is one.
+            // Check now, before a database is created.
             files.check_v2_keys()?;
         }
         Ok(files)
     }
 
-    /// Whether 2.x wrote them, which had no database.
+    /// Returns whether the files were written by etcd 2.x, which had no database.
     fn is_before_v3(&self) -> bool {
         self.file.as_ref().is_some_and(SnapshotFile::is_before_v3)
     }
 
-    /// Refuses a directory without a database whose log or snapshot holds keys of the v2 store.
+    /// Rejects a directory without a database whose WAL or snapshot contains v2 keys.
     fn check_v2_keys(&self) -> Result<(), StartError> {
-        // What is wrong with the log is told when it is opened.
-        let log = wal::read_only(self.start.fs.as_ref(), &self.dirs.wal, &self.snapshot);
+        // WAL errors are reported when the WAL is opened.
+        let log = wal::read_only(self.bootstrap.fs.as_ref(), &self.dirs.wal, &self.snapshot);
         let log = log.unwrap_or_default();
         let content = V2Content::find(self.file.as_ref(), &log.entries);
-        if content.keys == 0 || self.start.config.drop_v2_data {
+        if content.keys == 0 || self.bootstrap.config.drop_v2_data {
             return Ok(());
         }
-        content.check(self.start.config, false)
+        content.check(self.bootstrap.config, false)
     }
 
-    /// Opens the database, or the one that a leader has sent if the log begins behind that.
+    /// Opens the database. If the WAL starts at a newer snapshot, installs the database received
+    /// with that snapshot.
     pub fn open_database(&self) -> Result<(Arc<Backend>, backend::Writer), StartError> {
         let (mut backend, mut db) = self.open_backend()?;
         if !self.initialized {
@@ -91,16 +92,16 @@ impl<'a> Files<'a> {
         }
         let index = backend.position().map_or(0, |p| p.index);
         tracing::info!(index, "restore consistentIndex");
-        let wanted = self.snapshot.index;
-        let never_had =
-            self.is_before_v3() && index == 0 && self.snapshotter.find_db(wanted).is_err();
-        if self.had_database && wanted > index && !never_had {
-            (backend, db) = self.adopt_received((backend, db))?;
-            checks::database_reaches(&self.dirs, &backend, &self.snapshot)?;
+        let snapshot_index = self.snapshot.index;
+        let is_from_v2 =
+            self.is_before_v3() && index == 0 && self.snapshotter.find_db(snapshot_index).is_err();
+        if self.had_database && snapshot_index > index && !is_from_v2 {
+            (backend, db) = self.install_received_database((backend, db))?;
+            checks::database_reaches_snapshot(&self.dirs, &backend, &self.snapshot)?;
         } else if self.initialized {
             tracing::info!(
                 "consistent-index" = index,
-                "snapshot-index" = wanted,
+                "snapshot-index" = snapshot_index,
                 "Skipping snapshot backend"
             );
         }
@@ -116,7 +117,7 @@ impl<'a> Files<'a> {
     }
 
     fn open_backend(&self) -> Result<(Arc<Backend>, backend::Writer), StartError> {
-        let options = self.start.config;
+        let options = self.bootstrap.config;
         let quota = options.quota_backend_bytes;
         let mut config = backend::Config::new(self.dirs.db());
         if options.backend.batch_limit > 0 {
@@ -125,15 +126,15 @@ impl<'a> Files<'a> {
         if !options.backend.batch_interval.is_zero() {
             config.batch_interval = options.backend.batch_interval;
         }
-        config.bbolt.initial_mmap = if quota > 0 && quota != DEFAULT_QUOTA {
+        config.bbolt.initial_mmap = if quota > 0 && quota != DEFAULT_QUOTA_BYTES {
             (quota as u64).saturating_add(quota as u64 / 10)
         } else {
-            INITIAL_MMAP
+            INITIAL_MMAP_BYTES
         };
         config.bbolt.piece = NonZeroUsize::new(1 << 20);
         config.bbolt.no_sync = options.unsafe_no_fsync;
         config.bbolt.mlock = options.memory_mlock;
-        config.observer = Some(Arc::clone(&self.start.observers.backend));
+        config.observer = Some(Arc::clone(&self.bootstrap.observers.backend));
         let path = config.path.display().to_string();
         let panic = |error: backend::Error| {
             tracing::error!(path, %error, "failed to open database");
@@ -142,7 +143,7 @@ impl<'a> Files<'a> {
                 error: error.to_string(),
             }
         };
-        let (backend, writer) = backend::open(Arc::clone(self.start.fs), config).map_err(panic)?;
+        let (backend, writer) = backend::open(Arc::clone(self.bootstrap.fs), config).map_err(panic)?;
         let threshold = options.bootstrap_defrag_threshold_megabytes << 20;
         if threshold > 0 {
             backend
@@ -152,17 +153,18 @@ impl<'a> Files<'a> {
         Ok((backend, writer))
     }
 
-    /// The log begins behind what the database holds: a received database that was not taken over before
-    /// the member stopped must be there, and replaces it.
-    fn adopt_received(
+    /// Replaces the database with the received one, which must exist if the WAL starts after the
+    /// database's consistent index. This happens when the member stopped before it had installed a
+    /// snapshot.
+    fn install_received_database(
         &self,
         old: (Arc<Backend>, backend::Writer),
     ) -> Result<(Arc<Backend>, backend::Writer), StartError> {
         let index = old.0.position().map_or(0, |p| p.index);
-        let wanted = self.snapshot.index;
+        let snapshot_index = self.snapshot.index;
         let panic = |error: String| {
             tracing::warn!(
-                "snapshot-index" = wanted,
+                "snapshot-index" = snapshot_index,
                 "failed to find [SNAPSHOT-INDEX].snap.db"
             );
             StartError::Panic {
@@ -172,18 +174,18 @@ impl<'a> Files<'a> {
         };
         let received = self
             .snapshotter
-            .find_db(wanted)
+            .find_db(snapshot_index)
             .map_err(|e| panic(e.to_string()))?;
         tracing::info!(
             "consistent-index" = index,
-            "snapshot-index" = wanted,
+            "snapshot-index" = snapshot_index,
             "Recovering from snapshot backend"
         );
         old.0
             .close()
             .map_err(|e| StartError::Failed(e.to_string()))?;
         drop(old);
-        let fs = self.start.fs;
+        let fs = self.bootstrap.fs;
         for marker in Marker::OF_DATABASE {
             let removed = self.dirs.remove_marker(fs.as_ref(), marker);
             removed.map_err(|error| self.marker_failed(marker, &error))?;

@@ -1,4 +1,4 @@
-//! Who a member is: a founder, a newcomer, or who its log says.
+//! Member identity: created for a new or joining member, or recovered from the WAL.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -17,9 +17,9 @@ use super::boot::Origin;
 use super::files::Files;
 use super::members::{self, Sources};
 use super::v2_keys::V2Content;
-use super::{Marker, force};
+use super::{Marker, force_new_cluster};
 
-/// A member, its log, and what consensus starts from.
+/// A member's IDs, its WAL, and the initial state for consensus.
 pub(super) struct Identity {
     pub member_id: u64,
     pub cluster_id: u64,
@@ -28,33 +28,33 @@ pub(super) struct Identity {
     pub start: Start,
     /// A disk snapshot must be taken as soon as this entry is applied.
     pub snapshot_at: Option<u64>,
-    /// Once all committed entries are applied, nobody else has a vote.
-    pub alone: bool,
+    /// Whether this member is the only voter once all committed entries are applied.
+    pub is_sole_voter: bool,
 }
 
 impl Files<'_> {
-    /// Opens the log or begins one.
+    /// Opens the WAL, or creates it for a new member.
     pub fn identity(&self, origin: &Origin, backend: &Backend) -> Result<Identity, StartError> {
         match origin {
-            Origin::Files => self.restart(backend),
-            Origin::Founders(founders) => {
-                let ids: Vec<u64> = founders.iter().map(|m| m.id).collect();
-                self.begin(cluster::cluster_id(&ids), founders, true, backend)
+            Origin::Restart => self.restart(backend),
+            Origin::NewCluster(initial_members) => {
+                let ids: Vec<u64> = initial_members.iter().map(|m| m.id).collect();
+                self.create_wal(cluster::cluster_id(&ids), initial_members, true, backend)
             }
             Origin::Existing {
                 cluster_id,
                 members,
                 ..
-            } => self.begin(*cluster_id, members, false, backend),
+            } => self.create_wal(*cluster_id, members, false, backend),
         }
     }
 
     fn wal_options(&self, backend: &Backend) -> wal::Options {
         wal::Options {
-            no_sync: self.start.config.unsafe_no_fsync,
-            observer: Arc::clone(&self.start.observers.wal),
+            no_sync: self.bootstrap.config.unsafe_no_fsync,
+            observer: Arc::clone(&self.bootstrap.observers.wal),
             applied: backend.position().map_or(0, |p| p.index),
-            ..self.start.log.clone()
+            ..self.bootstrap.log.clone()
         }
     }
 
@@ -62,37 +62,37 @@ impl Files<'_> {
         Settings {
             local_id,
             cluster_id,
-            max_learners: self.start.config.max_learners,
+            max_learners: self.bootstrap.config.max_learners,
             server_version: server_version(),
         }
     }
 
-    /// Begins a log. A founder writes the members as its first entries; to who joins a cluster that is there, they come
-    /// from the leader.
-    fn begin(
+    /// Creates the WAL. In a new cluster, its first entries add the initial members; a joining
+    /// member receives them from the leader.
+    fn create_wal(
         &self,
         cluster_id: u64,
         members: &[cluster::Member],
-        founds: bool,
+        is_new_cluster: bool,
         backend: &Backend,
     ) -> Result<Identity, StartError> {
-        let own = members.iter().find(|m| m.name == self.start.config.name);
+        let own = members.iter().find(|m| m.name == self.bootstrap.config.name);
         let member_id = own
             .map(|m| m.id)
-            .expect("the initial cluster was checked to name this member");
+            .expect("the initial cluster was validated to contain this member");
         let metadata = Metadata {
             node_id: member_id,
             cluster_id,
         };
         let mut wal = wal::Wal::create(
-            Arc::clone(self.start.fs),
+            Arc::clone(self.bootstrap.fs),
             &self.dirs.wal,
             &metadata.encode_to_vec(),
             self.wal_options(backend),
         )
         .map_err(|e| cannot_create_wal(&e))?;
-        let start = if founds {
-            write_founders(&mut wal, members)?
+        let start = if is_new_cluster {
+            write_initial_members(&mut wal, members)?
         } else {
             Start::default()
         };
@@ -101,11 +101,12 @@ impl Files<'_> {
             "cluster-id" = %Hex(cluster_id),
             "starting local member"
         );
-        Ok(self.newcomer(metadata, wal, start))
+        Ok(self.new_member(metadata, wal, start))
     }
 
-    /// A member that knows nobody yet but those in its first entries.
-    fn newcomer(&self, metadata: Metadata, wal: wal::Wal, start: Start) -> Identity {
+    /// Returns the identity of a new member, whose membership is empty until it applies its first
+    /// entries.
+    fn new_member(&self, metadata: Metadata, wal: wal::Wal, start: Start) -> Identity {
         let (member_id, cluster_id) = (metadata.node_id, metadata.cluster_id);
         Identity {
             member_id,
@@ -114,22 +115,22 @@ impl Files<'_> {
             membership: Membership::new(self.settings(member_id, cluster_id)),
             start,
             snapshot_at: None,
-            alone: false,
+            is_sole_voter: false,
         }
     }
 
-    /// Goes on where the files end: identity from the log, members from the database.
+    /// Restarts from the data directory: the IDs come from the WAL, the members from the database.
     fn restart(&self, backend: &Backend) -> Result<Identity, StartError> {
-        let (began, config) = (Instant::now(), self.start.config);
+        let (began, config) = (Instant::now(), self.bootstrap.config);
         let (mut wal, mut recovered) = self.open_log(backend)?;
         let metadata =
             Metadata::decode(recovered.metadata.as_slice()).map_err(|error| StartError::Fatal {
                 message: "failed to read WAL, cannot be repaired",
                 error: error.to_string(),
             })?;
-        if let Some(founders) = self.interrupted_founding(&metadata, &recovered, backend)? {
-            let start = write_founders(&mut wal, &founders)?;
-            return Ok(self.newcomer(metadata, wal, start));
+        if let Some(initial_members) = self.interrupted_bootstrap(&metadata, &recovered, backend)? {
+            let start = write_initial_members(&mut wal, &initial_members)?;
+            return Ok(self.new_member(metadata, wal, start));
         }
         let (member_id, cluster_id) = (metadata.node_id, metadata.cluster_id);
         let database = Membership::load(self.settings(member_id, cluster_id), backend)
@@ -137,7 +138,7 @@ impl Files<'_> {
         let index = backend.position().map_or(0, |p| p.index);
         let snapshot_at = self.check_v2_content(&recovered.entries, backend)?;
         let sources = Sources {
-            fs: self.start.fs.as_ref(),
+            fs: self.bootstrap.fs.as_ref(),
             wal_dir: &self.dirs.wal,
             at: &self.snapshot,
             file: self.file.as_ref(),
@@ -146,7 +147,7 @@ impl Files<'_> {
         let must_start = config.force_new_cluster || config.integrity_report_only;
         let membership = members::repair(backend, database, &sources, must_start)?;
         if config.force_new_cluster {
-            force::go_on_alone(&mut wal, &mut recovered, &membership, index)?;
+            force_new_cluster::force_new_cluster(&mut wal, &mut recovered, &membership, index)?;
         } else {
             tracing::info!(
                 "cluster-id" = %Hex(cluster_id),
@@ -163,9 +164,9 @@ impl Files<'_> {
         }
         tracing::debug!(took = ?began.elapsed(), entries = recovered.entries.len(), "read WAL");
         membership.log_recovered();
-        let alone = members::votes_alone(&membership, &recovered, index);
+        let is_sole_voter = members::is_sole_voter(&membership, &recovered, index);
         let mut start = Start::recovered(recovered, membership.conf_state(), index);
-        start.incomplete_log = self.must_catch_up(alone)?;
+        start.incomplete_log = self.must_catch_up(is_sole_voter)?;
         self.skip_failed_entries(&mut start, index)?;
         Ok(Identity {
             member_id,
@@ -174,12 +175,12 @@ impl Files<'_> {
             membership,
             start,
             snapshot_at,
-            alone,
+            is_sole_voter,
         })
     }
 
     fn open_log(&self, backend: &Backend) -> Result<(wal::Wal, wal::Recovered), StartError> {
-        let fs = self.start.fs;
+        let fs = self.bootstrap.fs;
         let open =
             |options| wal::Wal::open(Arc::clone(fs), &self.dirs.wal, &self.snapshot, options);
         let options = self.wal_options(backend);
@@ -196,10 +197,10 @@ impl Files<'_> {
         opened.map_err(|error| wal_fatal(&error))
     }
 
-    /// Keeps entries that this member failed while it was the only one out of the log that raft serves: a new member would
-    /// apply them successfully, and diverge. `index` is that of the database.
+    /// Removes from Raft's log the entries that this member failed as a single member: a new member
+    /// would apply them successfully, and diverge. `index` is the database's consistent index.
     fn skip_failed_entries(&self, start: &mut Start, index: u64) -> Result<(), StartError> {
-        let fs = self.start.fs.as_ref();
+        let fs = self.bootstrap.fs.as_ref();
         match self.dirs.read_index_marker(fs, Marker::FailedEntry) {
             Some(failed) if failed > self.snapshot.index => start.skip_to(failed.min(index)),
             Some(_) => {
@@ -211,11 +212,13 @@ impl Files<'_> {
         Ok(())
     }
 
-    /// The founders to write again, if the process that founded this cluster ended after the log was created and
-    /// before its first entries were durable. Such a log has no members and could never elect a leader.
+    /// Returns the initial members to write again, if a bootstrap was interrupted after creating
+    /// the WAL and before its first entries were durable. Such a WAL has no members, so no leader
+    /// could ever be elected.
     ///
-    /// A member that was to join a cluster and has heard of nobody yet has such a log too, but other ids in it.
-    fn interrupted_founding(
+    /// A joining member that has not received anything yet has an empty WAL too, but with other
+    /// IDs.
+    fn interrupted_bootstrap(
         &self,
         metadata: &Metadata,
         recovered: &wal::Recovered,
@@ -224,28 +227,29 @@ impl Files<'_> {
         let untouched = recovered.snapshot.index == 0
             && recovered.hard_state.commit == 0
             && backend.position().is_none();
-        if !untouched || self.start.config.initial_cluster_state == ClusterState::Existing {
+        if !untouched || self.bootstrap.config.initial_cluster_state == ClusterState::Existing {
             return Ok(None);
         }
-        let founders = (self.start.founders)()?;
-        let ids: Vec<u64> = founders.iter().map(|m| m.id).collect();
+        let initial_members = (self.bootstrap.initial_members)()?;
+        let ids: Vec<u64> = initial_members.iter().map(|m| m.id).collect();
         let ours =
             ids.contains(&metadata.node_id) && cluster::cluster_id(&ids) == metadata.cluster_id;
-        Ok(ours.then_some(founders))
+        Ok(ours.then_some(initial_members))
     }
 
-    /// Refuses to drop keys of the v2 store unasked. If they are to go, the entry at which there must be a snapshot
-    /// without them: the next start must not find them again.
+    /// Fails if starting would drop v2 keys without the operator's consent. If they are to be
+    /// dropped, returns the index at which a snapshot without them must be taken, so that the next
+    /// start does not find them again.
     fn check_v2_content(
         &self,
         log: &[Entry],
         backend: &Backend,
     ) -> Result<Option<u64>, StartError> {
-        let config = self.start.config;
+        let config = self.bootstrap.config;
         let content = V2Content::find(self.file.as_ref(), log);
         let storage = cluster::detect_storage_version(backend);
-        let taken_over = storage.is_ok_and(|version| version >= Version::V3_6);
-        content.check(config, taken_over)?;
+        let is_upgraded = storage.is_ok_and(|version| version >= Version::V3_6);
+        content.check(config, is_upgraded)?;
         Ok((content.keys > 0 && config.drop_v2_data).then_some(content.last))
     }
 }
@@ -270,9 +274,9 @@ fn cannot_create_wal(error: &wal::Error) -> StartError {
     }
 }
 
-/// Makes the first entries of a new cluster durable: its founding members.
-fn write_founders(wal: &mut wal::Wal, founders: &[cluster::Member]) -> Result<Start, StartError> {
-    let mut contexts: Vec<_> = founders
+/// Durably writes the first entries of a new cluster, which add its initial members.
+fn write_initial_members(wal: &mut wal::Wal, initial_members: &[cluster::Member]) -> Result<Start, StartError> {
+    let mut contexts: Vec<_> = initial_members
         .iter()
         .map(|m| (m.id, bytes::Bytes::from(m.to_json())))
         .collect();
@@ -283,7 +287,7 @@ fn write_founders(wal: &mut wal::Wal, founders: &[cluster::Member]) -> Result<St
     Ok(start)
 }
 
-/// What etcd ends with when the membership in the database is beyond it.
+/// Returns the error for an unusable membership in the database, on which etcd panics.
 fn fatal(error: &cluster::FatalError) -> StartError {
     StartError::Panic {
         message: error.to_string(),

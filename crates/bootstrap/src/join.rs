@@ -1,4 +1,5 @@
-//! What a member asks others before it has a log: whether it was founded already, and which cluster it joins.
+//! Peer queries at startup: whether this member was already bootstrapped, which cluster it joins,
+//! and which versions its peers run.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +13,12 @@ use resolve::same_urls;
 use super::Bootstrap;
 use super::boot::Origin;
 
-/// How long each member may take when a cluster is founded: most of them are not up yet.
-const FOUNDING: Duration = Duration::from_secs(1);
-/// How long each member may take when a cluster is joined.
-const JOINING: Duration = Duration::from_secs(10);
-/// How long threads may take to end.
-const STOP: Duration = Duration::from_secs(1);
+/// Per-member timeout for probes, which is short because most members may not be up yet.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Per-member timeout when joining a cluster.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to wait for the temporary peer runtime to stop.
+const RUNTIME_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn failed(error: String) -> StartError {
     tracing::error!(%error, "bootstrap failed");
@@ -25,10 +26,10 @@ fn failed(error: String) -> StartError {
 }
 
 impl Bootstrap<'_> {
-    /// Asks on threads of its own, which end with the answer.
-    fn ask<T, F: Future<Output = T>>(
+    /// Runs `query` on a temporary peer runtime.
+    fn query_peers<T, F: Future<Output = T>>(
         &self,
-        question: impl FnOnce(PeerClient) -> F,
+        query: impl FnOnce(PeerClient) -> F,
     ) -> Result<T, StartError> {
         let runtime = PeerRuntime::start(1).map_err(|error| failed(error.to_string()))?;
         let client = PeerClient::new(
@@ -36,17 +37,18 @@ impl Bootstrap<'_> {
             Arc::clone(self.dialer),
             self.config.dial_timeout(),
         );
-        let answer = runtime.block_on(question(client));
-        runtime.stop(STOP);
-        Ok(answer)
+        let response = runtime.block_on(query(client));
+        runtime.stop(RUNTIME_STOP_TIMEOUT);
+        Ok(response)
     }
 
-    /// A member that lost its files must not found its cluster for a second time.
-    pub(super) fn not_bootstrapped(&self, founders: &[cluster::Member]) -> Result<(), StartError> {
-        let Some(own) = founders.iter().find(|m| m.name == self.config.name) else {
+    /// Fails if a peer knows this member as started. A member that lost its data must not bootstrap
+    /// again.
+    pub(super) fn check_not_bootstrapped(&self, initial_members: &[cluster::Member]) -> Result<(), StartError> {
+        let Some(own) = initial_members.iter().find(|m| m.name == self.config.name) else {
             return Ok(());
         };
-        let urls: Vec<String> = founders
+        let urls: Vec<String> = initial_members
             .iter()
             .filter(|m| m.id != own.id)
             .flat_map(|m| m.peer_urls.clone())
@@ -54,9 +56,9 @@ impl Bootstrap<'_> {
         if urls.is_empty() {
             return Ok(());
         }
-        let answer =
-            self.ask(|client| async move { client.get_members(&urls, FOUNDING, false).await })?;
-        let known = answer.is_ok_and(|cluster| {
+        let response =
+            self.query_peers(|client| async move { client.get_members(&urls, PROBE_TIMEOUT, false).await })?;
+        let known = response.is_ok_and(|cluster| {
             let mut members = cluster.members.iter();
             members.any(|m| m.id == own.id && !m.client_urls.is_empty())
         });
@@ -69,7 +71,7 @@ impl Bootstrap<'_> {
         Ok(())
     }
 
-    /// The cluster that the listed members belong to; they take their ids from it.
+    /// Fetches the cluster that the listed members belong to, and adopts its member IDs.
     pub(super) fn existing_cluster(&self) -> Result<Origin, StartError> {
         let listed = InitialCluster::parse(&self.config.initial_cluster)
             .map_err(|e| failed(e.to_string()))?;
@@ -87,7 +89,7 @@ impl Bootstrap<'_> {
         }
         let others = listed.other_urls(&self.config.name);
         let cluster = self
-            .ask(|client| async move { client.get_members(&others, JOINING, true).await })?
+            .query_peers(|client| async move { client.get_members(&others, JOIN_TIMEOUT, true).await })?
             .map_err(|e| failed(format!("cannot fetch cluster info from peer urls: {e}")))?;
         let members = listed
             .members(&self.config.initial_cluster_token)
@@ -95,12 +97,12 @@ impl Bootstrap<'_> {
         let members = cluster::adopt_existing(cluster.id, members, &cluster.members, &mut same)
             .map_err(failed)?;
         let name = &self.config.name;
-        let (compatible, version) = self.ask(|client| compatible(client, name, &members))?;
+        let (compatible, version) = self.query_peers(|client| check_compatibility(client, name, &members))?;
         if !compatible {
             return Err(failed("incompatible with current running cluster".into()));
         }
         if version < Some(Version::V3_4) {
-            self.none_too_old(members.iter().filter(|m| m.name != self.config.name))?;
+            self.check_min_peer_version(members.iter().filter(|m| m.name != self.config.name))?;
         }
         let learners = members.iter().filter(|m| m.is_learner).count();
         if learners > self.config.max_learners {
@@ -109,12 +111,13 @@ impl Bootstrap<'_> {
         Ok(Origin::Existing {
             cluster_id: cluster.id,
             members,
-            beside_old: is_old(version).unwrap_or(false),
+            has_legacy_members: is_legacy_version(version).unwrap_or(false),
         })
     }
 
-    /// Whether a member that restarts may have members of 3.4 beside it. Fails if there are older ones.
-    pub(super) fn is_beside_old(
+    /// Returns whether the cluster of a restarting member may contain 3.4 members. Fails if there
+    /// are older ones.
+    pub(super) fn has_legacy_members(
         &self,
         membership: &cluster::Membership,
     ) -> Result<bool, StartError> {
@@ -124,22 +127,23 @@ impl Bootstrap<'_> {
         }
         if version < Some(Version::V3_4) {
             let others = membership.members();
-            self.none_too_old(others.filter(|m| m.id != membership.local_id()))?;
+            self.check_min_peer_version(others.filter(|m| m.id != membership.local_id()))?;
         }
-        Ok(is_old(version).unwrap_or(false))
+        Ok(is_legacy_version(version).unwrap_or(false))
     }
 
-    /// Members of 3.3 and before end at what later releases write into the log. Those that do not answer are given the
-    /// benefit of the doubt: where all members change their release together, they start at the same time.
-    fn none_too_old<'m>(
+    /// Fails if a member runs 3.3 or earlier, because it would crash on the log entries of later
+    /// releases. Members that do not respond pass: when all members are upgraded together, they
+    /// start at the same time.
+    fn check_min_peer_version<'m>(
         &self,
         others: impl Iterator<Item = &'m cluster::Member>,
     ) -> Result<(), StartError> {
-        let versions = self.ask(|client| async move {
+        let versions = self.query_peers(|client| async move {
             let mut versions = Vec::new();
             for member in others {
-                let answer = client.get_versions(&member.peer_urls, FOUNDING).await;
-                let version = answer.ok().and_then(|v| v.server.parse::<Version>().ok());
+                let response = client.get_versions(&member.peer_urls, PROBE_TIMEOUT).await;
+                let version = response.ok().and_then(|v| v.server.parse::<Version>().ok());
                 versions.extend(version.map(|version| (member, version)));
             }
             versions
@@ -149,16 +153,17 @@ impl Bootstrap<'_> {
             return Ok(());
         };
         Err(failed(format!(
-            "member {} ({}) runs etcd {version}, which ends at what this release writes into the log. Either bring all members \
-         to 3.4 first, one after the other, or stop all of them and start all of them with this release",
+            "member {} ({}) runs etcd {version}, which crashes on log entries written by this release. Either upgrade all members \
+         to 3.4 first, one at a time, or stop all members and restart them with this release",
             Hex(member.id),
             member.name
         )))
     }
 }
 
-/// Whether this release can work with what the others agreed on, and the lowest version that one of them tells.
-async fn compatible(
+/// Returns whether this release is compatible with the cluster version, and the lowest cluster
+/// version that a peer reports.
+async fn check_compatibility(
     client: PeerClient,
     name: &str,
     members: &[cluster::Member],
@@ -166,9 +171,9 @@ async fn compatible(
     let mut versions = Vec::new();
     let others = || members.iter().filter(|m| m.name != name);
     for member in others() {
-        match client.get_versions(&member.peer_urls, JOINING).await {
-            Ok(answer) => {
-                let version = answer
+        match client.get_versions(&member.peer_urls, JOIN_TIMEOUT).await {
+            Ok(response) => {
+                let version = response
                     .cluster
                     .and_then(|v| v.parse::<cluster::Version>().ok());
                 versions.extend(version);
@@ -185,11 +190,11 @@ async fn compatible(
     if cluster::compatible_with_cluster(own, versions.iter().copied(), false) {
         return (true, lowest);
     }
-    // Only now: the answer needs a quorum, which may be waiting for this very member.
+    // Query this only when necessary: it needs a quorum, which may be waiting for this member.
     let mut downgrade = false;
     for member in others() {
-        let answer = client.downgrade_enabled(&member.peer_urls, JOINING).await;
-        if let Ok(enabled) = answer {
+        let response = client.downgrade_enabled(&member.peer_urls, JOIN_TIMEOUT).await;
+        if let Ok(enabled) = response {
             downgrade = enabled;
             break;
         }
@@ -198,9 +203,10 @@ async fn compatible(
     (compatible, lowest)
 }
 
-/// Whether a cluster that works at this version has members that do not know today's entries; `None` if that cannot be
-/// told. A cluster is at 3.0 until all of its members have answered, new ones included.
-pub fn is_old(version: Option<Version>) -> Option<bool> {
+/// Returns whether a cluster at this version may have members that do not support all entry types,
+/// or `None` if that is unknown. Even a new cluster is at 3.0 until all of its members have
+/// reported their versions.
+pub fn is_legacy_version(version: Option<Version>) -> Option<bool> {
     let version = version.filter(|version| *version != Version::MIN_CLUSTER)?;
     Some(version < Version::V3_5)
 }
@@ -210,15 +216,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_is_old_from_3_1_to_3_4() {
+    fn versions_before_3_5_are_legacy_except_3_0() {
         for (version, old) in [
             ("2.3.0", Some(true)),
             ("3.0.0", None),
             ("3.4.0", Some(true)),
             ("3.5.0", Some(false)),
         ] {
-            assert_eq!(is_old(version.parse().ok()), old);
+            assert_eq!(is_legacy_version(version.parse().ok()), old);
         }
-        assert_eq!(is_old(None), None);
+        assert_eq!(is_legacy_version(None), None);
     }
 }

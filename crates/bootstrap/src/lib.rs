@@ -1,17 +1,17 @@
-//! From the files of a data directory, from founders or from a running cluster to the state a member starts from
-//! (docs/operating/install.md).
+//! Member bootstrap: builds a member's initial state from its data directory, from the initial
+//! members of a new cluster, or by joining a running cluster (docs/operating/install.md).
 //!
-//! Architecture invariant: nothing here knows the running member.
+//! Architecture invariant: nothing here depends on the running member.
 
-// Members are asked for some time only, and v2 keys may have ended.
+// Requests to peers have timeouts, and v2 keys expire, so this crate reads real clocks.
 #![allow(clippy::disallowed_methods)]
 
 mod boot;
 mod checks;
 mod datadir;
 mod files;
-mod force;
-mod founders;
+mod force_new_cluster;
+mod initial_members;
 mod identity;
 mod join;
 mod markers;
@@ -20,8 +20,8 @@ mod short_log;
 mod v2_keys;
 
 pub use boot::{Boot, Bootstrap, Observers};
-pub use datadir::{CONDEMNED, DataDir};
-pub use founders::listed_founders;
-pub use join::is_old;
+pub use datadir::{DATA_DIVERGED, DataDir};
+pub use initial_members::configured_initial_members;
+pub use join::is_legacy_version;
 pub use markers::Marker;
 pub use members::{members_of, read_store};

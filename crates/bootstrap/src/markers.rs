@@ -1,5 +1,5 @@
-//! Marker files: what a member knows about its own data and must remember outside the database. They lie in `member/`,
-//! where etcd ignores them.
+//! Marker files: facts about a member's own data that must be stored outside the database. They
+//! live in `member/`, where etcd ignores them.
 
 use std::io;
 use std::path::PathBuf;
@@ -24,7 +24,8 @@ pub enum Marker {
 }
 
 impl Marker {
-    /// The markers that describe the content of the database, and become void when it is replaced.
+    /// The markers that describe the content of the database, and become obsolete when it is
+    /// replaced.
     pub const OF_DATABASE: [Self; 2] = [Self::CorruptRecords, Self::Quarantined];
 
     fn name(self) -> &'static str {
@@ -39,12 +40,12 @@ impl Marker {
 }
 
 impl DataDir {
-    /// The path of a marker file.
+    /// Returns the path of a marker file.
     pub fn marker(&self, marker: Marker) -> PathBuf {
         self.member.join(marker.name())
     }
 
-    /// The content of a marker; `None` if it does not exist.
+    /// Reads a marker. Returns `None` if it does not exist.
     pub fn read_marker(&self, fs: &dyn Fs, marker: Marker) -> io::Result<Option<Vec<u8>>> {
         let path = self.marker(marker);
         if !fs.exists(&path) {
@@ -56,7 +57,8 @@ impl DataDir {
         Ok(Some(content))
     }
 
-    /// The log index in a marker; `None` if the marker does not exist or cannot be read.
+    /// Reads the log index in a marker. Returns `None` if the marker does not exist or cannot be
+    /// read.
     pub fn read_index_marker(&self, fs: &dyn Fs, marker: Marker) -> Option<u64> {
         let content = self.read_marker(fs, marker).ok()??;
         str::from_utf8(&content).ok()?.trim().parse().ok()

@@ -1,4 +1,5 @@
-//! The membership at a restart: the database's, checked against the snapshot and the log (docs/internals/membership.md).
+//! Membership recovery at a restart: checks the database's members against the snapshot and the WAL
+//! (docs/internals/membership.md).
 
 use std::path::Path;
 
@@ -15,14 +16,15 @@ use super::DataDir;
 /// The fatal log message for a database that has lost voters.
 const LOST_VOTERS: &str = "the membership in the database is corrupt";
 
-/// The data of a raft snapshot; `None` if they cannot be read.
+/// Parses the v2 store in a Raft snapshot. Logs a warning and returns `None` if it is unreadable.
 pub fn read_store(data: &[u8]) -> Option<Store> {
     Store::from_document(data)
         .inspect_err(|error| tracing::warn!(%error, "failed to read the data of a snapshot"))
         .ok()
 }
 
-/// The members the data of a raft snapshot tell of; `None` if they cannot be read.
+/// Extracts the membership from a snapshot's v2 store. Logs a warning and returns `None` if it is
+/// unreadable.
 pub fn members_of(store: &Store, settings: Settings) -> Option<Membership> {
     let cluster = store
         .cluster()
@@ -32,15 +34,16 @@ pub fn members_of(store: &Store, settings: Settings) -> Option<Membership> {
     Some(Membership::of(settings, members, removed, cluster.version))
 }
 
-/// The `.snap` file a log begins at.
+/// The `.snap` file at which the WAL starts.
 pub(super) struct SnapshotFile {
     pub conf_state: ConfState,
-    /// Members, and what users have left in the v2 store; `None` if it cannot be read.
+    /// The v2 store, with the members and any user keys; `None` if it is unreadable.
     pub store: Option<Store>,
 }
 
 impl SnapshotFile {
-    /// Reads the file of a snapshot in the log; `None` if there is none that can be read.
+    /// Reads the file of a snapshot recorded in the WAL. Returns `None` if it is missing or
+    /// unreadable.
     pub fn read(fs: &dyn Fs, dirs: &DataDir, at: &WalSnapshot) -> Option<Self> {
         let name = format!("{:016x}-{:016x}.snap", at.term, at.index);
         let path = dirs.snap.join(name);
@@ -58,8 +61,8 @@ impl SnapshotFile {
         })
     }
 
-    /// Whether it was written before there was a database: by 2.x. A new cluster of any release has no version for a
-    /// moment, and its database must not be given up.
+    /// Returns whether etcd 2.x, which had no database, wrote the file. A missing cluster version
+    /// does not count: a new cluster of any release briefly has none, and its database is required.
     pub fn is_before_v3(&self) -> bool {
         let cluster = self.store.as_ref().and_then(|store| store.cluster().ok());
         let version = cluster.and_then(|known| known.version);
@@ -71,11 +74,11 @@ impl SnapshotFile {
 pub(super) struct Sources<'a> {
     pub fs: &'a dyn Fs,
     pub wal_dir: &'a Path,
-    /// The snapshot the log begins at.
+    /// The snapshot at which the WAL starts.
     pub at: &'a WalSnapshot,
-    /// Its file.
+    /// The `.snap` file of that snapshot.
     pub file: Option<&'a SnapshotFile>,
-    /// The log after it.
+    /// The WAL contents after that snapshot.
     pub log: &'a Recovered,
 }
 
@@ -91,9 +94,10 @@ impl Sources<'_> {
         }
     }
 
-    /// The last index up to which the log holds the entries that the database has applied.
+    /// Returns the last index up to which the WAL holds the entries that the database has applied.
     fn common_end(&self, applied: Position) -> u64 {
-        // Commit indexes are not synced, so the log can hold more committed entries than it says.
+        // Commit indexes are not synced, so the WAL can hold committed entries beyond its commit
+        // index.
         let mut entries = self.log.entries.iter().rev();
         let last_applied = entries.find(|entry| entry.index == applied.index);
         if last_applied.is_some_and(|entry| [0, entry.term].contains(&applied.term)) {
@@ -104,7 +108,7 @@ impl Sources<'_> {
         applied.index.min(committed).min(last)
     }
 
-    /// The membership entries of all WAL segments, including those before the snapshot.
+    /// Collects the membership entries of all WAL segments, including those before the snapshot.
     fn whole_log(&self) -> MemberLog {
         let mut log = MemberLog::default();
         // Old segments are optional evidence, so a read error only ends the scan.
@@ -120,12 +124,13 @@ impl Sources<'_> {
     }
 }
 
-/// Whether this member has the only vote when all that is committed is applied. `index` is the last entry that is.
-pub(super) fn votes_alone(membership: &Membership, log: &Recovered, index: u64) -> bool {
+/// Returns whether this member is the only voter once all committed entries are applied. `index` is
+/// the last applied entry.
+pub(super) fn is_sole_voter(membership: &Membership, log: &Recovered, index: u64) -> bool {
     let mut replay = Replay::after(membership);
     let commit = log.hard_state.commit;
-    let coming = log.entries.iter().filter(|e| e.index > index);
-    coming
+    let unapplied = log.entries.iter().filter(|e| e.index > index);
+    unapplied
         .take_while(|e| e.index <= commit)
         .for_each(|entry| replay.follow(entry));
     replay.finish().is_last_voter(membership.local_id())
@@ -141,7 +146,8 @@ pub(super) fn repair(
 ) -> Result<Membership, StartError> {
     let applied = backend.position().unwrap_or_default();
     if applied.index == 0 && sources.at.index == 0 {
-        // Up to 3.4 members could reach a database before its first index did. All of the log is applied now.
+        // Up to 3.4, member records could reach the database before its first consistent index. The
+        // whole log is replayed now.
         return Ok(Membership::new(database.settings()));
     }
     let snapshot = sources.snapshot(database.settings());
@@ -157,7 +163,8 @@ pub(super) fn repair(
     if stored.matches_conf_state() && evidence.review().confirms(&stored) {
         return Ok(stored.members);
     }
-    // The snapshot can be newer than the damage, so a disagreement is worth reading the older segments.
+    // The snapshot can be newer than the corruption, so a disagreement is worth reading the older
+    // segments.
     let log = &sources.whole_log();
     let review = Evidence { log, ..evidence }.review();
     if let Some(error) = review.refusal() {
@@ -198,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_from_before_the_first_cluster_version_does_not_make_a_directory_one_of_2_x() {
+    fn snapshot_without_cluster_version_is_not_from_2_x() {
         assert!(!file_at(None).is_before_v3());
         assert!(!file_at(Some("3.0.0")).is_before_v3());
         assert!(file_at(Some("2.3.0")).is_before_v3());

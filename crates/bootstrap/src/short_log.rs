@@ -1,4 +1,4 @@
-//! Start-up with a log that ends before the database.
+//! Startup with a log that ends before the database.
 //!
 //! An etcd follower that is killed between applying an entry and writing its log leaves such a directory, and has lost
 //! nothing that it acknowledged. An older copy of the log looks the same, and may have lost entries and votes. The member
@@ -14,16 +14,16 @@ use super::files::Files;
 use super::{Marker, checks};
 
 impl Files<'_> {
-    /// Decides whether the member may start although its log ends early, and records that it must not vote. Changes nothing
-    /// if it refuses.
+    /// Decides whether the member may start although its log ends early, and records that it must
+    /// not vote. Changes nothing if it fails.
     pub(super) fn accept_short_log(
         &self,
         backend: &Backend,
         error: &wal::Error,
     ) -> Result<(), StartError> {
-        let fs = self.start.fs.as_ref();
-        if self.start.config.force_new_cluster || !self.has_other_voters(backend) {
-            return Err(checks::older_log(&self.dirs, error));
+        let fs = self.bootstrap.fs.as_ref();
+        if self.bootstrap.config.force_new_cluster || !self.has_other_voters(backend) {
+            return Err(checks::short_log_error(&self.dirs, error));
         }
         let index = backend.position().map(|position| position.index);
         if self.dirs.read_index_marker(fs, Marker::SnapshotAhead) == index {
@@ -34,9 +34,9 @@ impl Files<'_> {
         written.map_err(|error| self.marker_failed(Marker::IncompleteLog, &error))
     }
 
-    /// Whether another member can become leader and send the missing entries.
+    /// Returns whether another member can become leader and send the missing entries.
     fn has_other_voters(&self, backend: &Backend) -> bool {
-        let log = wal::read_only(self.start.fs.as_ref(), &self.dirs.wal, &self.snapshot);
+        let log = wal::read_only(self.bootstrap.fs.as_ref(), &self.dirs.wal, &self.snapshot);
         let Some(own) = log
             .ok()
             .and_then(|log| Metadata::decode(&log.metadata[..]).ok())
@@ -47,9 +47,10 @@ impl Files<'_> {
         membership.is_ok_and(|members| members.voters().any(|voter| voter.id != own.node_id))
     }
 
-    /// Whether the member has to catch up before it votes, because of this start or an earlier one.
+    /// Returns whether the member has to catch up before it votes, because of this start or an
+    /// earlier one.
     pub(super) fn must_catch_up(&self, is_only_voter: bool) -> Result<bool, StartError> {
-        let (fs, config) = (self.start.fs.as_ref(), self.start.config);
+        let (fs, config) = (self.bootstrap.fs.as_ref(), self.bootstrap.config);
         if !fs.exists(&self.dirs.marker(Marker::IncompleteLog)) {
             return Ok(false);
         }

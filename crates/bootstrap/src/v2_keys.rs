@@ -1,4 +1,5 @@
-//! Keys that users left in the v2 store: a start would drop them, so it is refused unless they are meant to go.
+//! User keys in the v2 store. Starting would drop them, so it fails unless the operator has asked
+//! for that.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -9,28 +10,28 @@ use v2store::Store;
 
 use super::members::SnapshotFile;
 
-/// What etcd 3.6 ends with when it finds such keys.
-const REFUSED: &str =
+/// etcd 3.6's fatal message for such keys.
+const CUSTOM_CONTENT_MESSAGE: &str =
     "detected disallowed custom content in v2store for stage --v2-deprecation=write-only";
 
-/// What snapshot and log hold for the v2 store.
+/// The v2 content of the snapshot and the WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct V2Content {
-    /// Keys of users.
+    /// Number of user keys.
     pub keys: usize,
-    /// Requests in the log that concern nothing but that store.
+    /// Number of logged requests that affect only the v2 store.
     pub requests: usize,
-    /// The last entry with such a request.
+    /// Index of the last such request.
     pub last: u64,
 }
 
 impl V2Content {
-    /// Looks into the data of a `.snap` file and the log behind it. Keys that have ended by now do not count.
+    /// Scans a `.snap` file and the entries after it. Expired keys are not counted.
     pub fn find(file: Option<&SnapshotFile>, log: &[Entry]) -> Self {
         let mut found = Self::default();
         let is_normal = |entry: &&Entry| entry.r#type == EntryType::Normal as i32;
         for entry in log.iter().filter(is_normal) {
-            if is_for_users(entry) {
+            if is_v2_user_request(entry) {
                 found.requests += 1;
                 found.last = entry.index;
             }
@@ -39,21 +40,22 @@ impl V2Content {
         found.keys = if found.requests > 0 {
             let mut store = stored.cloned().unwrap_or_default();
             log.iter().filter(is_normal).for_each(|entry| {
-                // Only changes of members can fail, and they are left out.
+                // Only conf changes can fail, and they are filtered out.
                 let _ = store.apply(entry);
             });
-            living_keys(&store)
+            count_unexpired_keys(&store)
         } else {
-            stored.map_or(0, living_keys)
+            stored.map_or(0, count_unexpired_keys)
         };
         found
     }
 
-    /// Refuses the start if it would drop keys unasked; says in one line what is passed over. `taken_over`: a release
-    /// without the v2 store has worked on this directory already, so the user has gone on without these keys.
-    pub fn check(&self, config: &Config, taken_over: bool) -> Result<(), StartError> {
+    /// Fails if starting would drop keys without the operator's consent, and logs what is skipped
+    /// otherwise. `is_upgraded` means that a release without the v2 store has already run on this
+    /// directory, so the keys are not in use.
+    pub fn check(&self, config: &Config, is_upgraded: bool) -> Result<(), StartError> {
         let Self { keys, requests, .. } = *self;
-        if keys > 0 && taken_over && !config.drop_v2_data {
+        if keys > 0 && is_upgraded && !config.drop_v2_data {
             tracing::warn!(
                 keys,
                 "the newest snapshot file still holds keys of the v2 store, which are not served; until the next snapshot \
@@ -64,7 +66,7 @@ impl V2Content {
         if keys > 0 && !config.drop_v2_data {
             let dir = config.data_dir.display();
             return Err(StartError::Fatal {
-                message: REFUSED,
+                message: CUSTOM_CONTENT_MESSAGE,
                 error: format!(
                     "the v2 store holds {keys} keys, which this release does not serve; nothing was changed. Turn them \
                      into keys of the v3 API with 'etcdutl migrate-v2 {dir}', or drop them by starting once with \
@@ -81,7 +83,7 @@ impl V2Content {
     }
 }
 
-fn living_keys(store: &Store) -> usize {
+fn count_unexpired_keys(store: &Store) -> usize {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.map_or(0, |now| i64::try_from(now.as_nanos()).unwrap_or(i64::MAX));
     let keys = store.keys();
@@ -89,8 +91,9 @@ fn living_keys(store: &Store) -> usize {
         .count()
 }
 
-/// Whether an entry is for the v2 store alone. What it says about members is applied.
-fn is_for_users(entry: &Entry) -> bool {
+/// Returns whether an entry affects only the v2 store. v2 requests about members or the cluster
+/// version are still applied.
+fn is_v2_user_request(entry: &Entry) -> bool {
     cluster::is_legacy_entry(&entry.data)
         && !matches!(
             cluster::LegacyRequest::decode(&entry.data),

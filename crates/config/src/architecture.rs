@@ -1,15 +1,16 @@
-//! Processors that the server runs on.
+//! CPU architecture check.
 
 use logging::{Level, Record};
 
 use crate::help::go_arch;
 
-/// Where etcd is built and tested.
+/// The architectures that etcd supports.
 const SUPPORTED: [&str; 4] = ["amd64", "arm64", "ppc64le", "s390x"];
 const VARIABLE: &str = "ETCD_UNSUPPORTED_ARCH";
 
-/// Whether the program may run on this processor: on one that etcd does not support, only if the variable
-/// `ETCD_UNSUPPORTED_ARCH` names it. The record, if any, is to be logged; `Err` ends the program with exit code 1.
+/// Checks the CPU architecture. One that etcd does not support is accepted only if
+/// `ETCD_UNSUPPORTED_ARCH` names it. The caller must log any returned record, and exit with code 1
+/// on `Err`.
 pub fn check_architecture(variables: &[(String, String)]) -> Result<Option<Record>, Record> {
     check(go_arch(), variables)
 }
@@ -39,12 +40,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_processors_must_be_named() {
+    fn unsupported_architecture_requires_variable() {
         let named = [(VARIABLE.to_owned(), "riscv64".to_owned())];
         assert_eq!(check("amd64", &[]), Ok(None));
         assert!(matches!(check("riscv64", &named), Ok(Some(_))));
-        let refusal = check("arm", &named).unwrap_err();
-        assert_eq!(refusal.level(), Level::Error);
+        let rejection = check("arm", &named).unwrap_err();
+        assert_eq!(rejection.level(), Level::Error);
         assert!(check("riscv64", &[]).is_err());
     }
 }

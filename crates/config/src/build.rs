@@ -1,4 +1,4 @@
-//! From checked settings to the configuration.
+//! Conversion of validated settings to a `Config`.
 
 use std::time::Duration;
 
@@ -7,10 +7,11 @@ use crate::{
     Settings, TlsConfig, TracingConfig, Value,
 };
 
-/// The one value of `--v2-deprecation` that changes something.
+/// The only value of `--v2-deprecation` that has an effect.
 pub(crate) const DROP_V2_DATA: &str = "write-only-drop-data";
 
-/// Puts checked settings into their fields. `logging` was made from them before.
+/// Builds the configuration from validated settings and the logging configuration derived from
+/// them.
 pub(crate) fn build(settings: Settings, logging: logging::Config) -> Config {
     let s = &settings;
     let name = s.text("name");
@@ -117,12 +118,12 @@ pub(crate) fn build(settings: Settings, logging: logging::Config) -> Config {
     config
 }
 
-/// A discovery takes the place of an initial cluster that nobody gave.
+/// Returns `--initial-cluster`, or an empty string if it is unset and discovery is configured.
 pub(crate) fn initial_cluster(s: &Settings) -> String {
     let from_file = s.origin("config-file") == Origin::File;
     let discovers = !s.text("discovery-srv").is_empty()
         || !s.texts("discovery-endpoints").is_empty()
-        // Only the command line goes by these two.
+        // etcd ignores these two in a configuration file.
         || !from_file && !s.text("discovery-srv-name").is_empty()
         || !from_file && !s.text("discovery-token").is_empty();
     if discovers && !s.is_set("initial-cluster") {
@@ -144,7 +145,7 @@ fn grpc(s: &Settings) -> GrpcConfig {
 }
 
 fn discovery(s: &Settings) -> DiscoveryConfig {
-    let (user, password) = login(s.text("discovery-user"), s.text("discovery-password"));
+    let (user, password) = split_credentials(s.text("discovery-user"), s.text("discovery-password"));
     let endpoints = s.texts("discovery-endpoints");
     DiscoveryConfig {
         endpoints: endpoints.iter().map(|url| url.trim().to_owned()).collect(),
@@ -163,8 +164,8 @@ fn discovery(s: &Settings) -> DiscoveryConfig {
     }
 }
 
-/// A name may bring its password along, as in `name:password`.
-fn login(user: String, password: String) -> (String, String) {
+/// Splits a `name:password` user, unless a password is given separately.
+fn split_credentials(user: String, password: String) -> (String, String) {
     match user.split_once(':') {
         Some((user, password_of_user)) if password.is_empty() => {
             (user.to_owned(), password_of_user.to_owned())
@@ -215,7 +216,7 @@ fn tracing(s: &Settings) -> TracingConfig {
     }
 }
 
-/// Zero years are an error as a flag, but mean the default in a file.
+/// Returns the validity in years. Zero is an error as a flag, but means the default in a file.
 fn validity(s: &Settings) -> u64 {
     match (
         s.unsigned("self-signed-cert-validity"),
@@ -251,14 +252,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_may_bring_its_password() {
+    fn splits_password_from_user_name() {
         for (user, password, expected) in [
             ("a:b:c", "", ("a", "b:c")),
             ("a:b", "p", ("a:b", "p")),
             ("a", "", ("a", "")),
             ("a", "p", ("a", "p")),
         ] {
-            let (user, password) = login(user.to_owned(), password.to_owned());
+            let (user, password) = split_credentials(user.to_owned(), password.to_owned());
             assert_eq!((&*user, &*password), expected);
         }
     }

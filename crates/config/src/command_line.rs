@@ -1,21 +1,21 @@
-//! Options on the command line, by the rules of Go's `flag`.
+//! Command-line parser, following the rules of Go's `flag` package.
 
 use gotext::quote;
 
 use crate::{Flag, Kind, Origin, Settings, table};
 
-/// What the command line asks for besides its options.
+/// The parts of the command line that are not options.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CommandLine {
     /// `-h` or `--help` was given.
     pub(crate) help: bool,
-    /// The first argument that is no option.
+    /// The first argument that is not an option.
     pub(crate) positional: Option<String>,
 }
 
-/// Reads arguments as Go's `flag` package does: one or two dashes, `=value` or a value of its own,
-/// switches without a value; the first argument that is no option ends them. The error is the line
-/// etcd prints.
+/// Parses arguments as Go's `flag` package does: one or two dashes, `=value` or a separate value,
+/// and boolean flags without a value. Parsing stops at the first argument that is not an option.
+/// The error is the line that etcd prints.
 pub(crate) fn parse(args: &[String], settings: &mut Settings) -> Result<CommandLine, String> {
     let mut parsed = CommandLine::default();
     let mut args = args.iter();
@@ -44,7 +44,7 @@ pub(crate) fn parse(args: &[String], settings: &mut Settings) -> Result<CommandL
         };
         let value = match value {
             Some(value) => value,
-            None if flag.is_switch() => "true",
+            None if flag.is_boolean() => "true",
             None => args
                 .next()
                 .ok_or_else(|| format!("flag needs an argument: -{name}"))?,
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn dashes_values_and_switches() {
+    fn parses_dashes_values_and_boolean_flags() {
         let (parsed, settings) =
             run(&["-name", "a", "--data-dir=b=c", "--pre-vote=F", "-auto-tls"]);
         assert_eq!(parsed, Ok(CommandLine::default()));
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_value_counts_but_gates_add_up() {
+    fn last_value_wins_but_gates_accumulate() {
         let (_, settings) = run(&[
             "--name=a",
             "--name=b",
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_have_gos_texts() {
+    fn errors_match_go() {
         for (args, want) in [
             (vec!["--foo"], "flag provided but not defined: -foo"),
             (vec!["--foo=bar"], "flag provided but not defined: -foo"),
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn other_arguments_end_the_options() {
+    fn positional_argument_stops_parsing() {
         for (args, positional) in [
             (vec!["a", "--foo"], Some("a")),
             (vec!["-"], Some("-")),

@@ -1,4 +1,4 @@
-//! What automatic compaction keeps.
+//! Auto-compaction retention.
 
 use std::time::Duration;
 
@@ -6,19 +6,19 @@ use gotext::parse_duration;
 
 use crate::{CompactionMode, Config};
 
-/// What automatic compaction keeps.
+/// How much history automatic compaction retains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCompaction {
-    /// This much time.
+    /// The history of this period.
     Periodic(Duration),
     /// This many revisions.
     Revision(i64),
 }
 
 impl Config {
-    /// Interprets `--auto-compaction-retention`: a whole number means hours or revisions, by the
-    /// mode; anything else must be a duration, whose nanoseconds count as revisions in that mode.
-    /// `None` switches compaction off. The error is etcd's text.
+    /// Interprets `--auto-compaction-retention`. An integer means hours or revisions, depending on
+    /// the mode. Anything else must be a duration, whose nanoseconds count as revisions in revision
+    /// mode. `None` means that auto-compaction is disabled. The error message is etcd's.
     pub fn auto_compaction(&self) -> Result<Option<AutoCompaction>, String> {
         let nanos = retention(self.auto_compaction_mode, &self.auto_compaction_retention)
             .map_err(|cause| format!("error parsing CompactionRetention: {cause}"))?;
@@ -32,7 +32,7 @@ impl Config {
 }
 
 pub(crate) fn retention(mode: CompactionMode, text: &str) -> Result<i64, String> {
-    const HOUR: i64 = 3_600_000_000_000;
+    const NANOS_PER_HOUR: i64 = 3_600_000_000_000;
     if text.is_empty() {
         return Ok(0);
     }
@@ -43,7 +43,7 @@ pub(crate) fn retention(mode: CompactionMode, text: &str) -> Result<i64, String>
         mode,
     ) {
         (Some(hours), CompactionMode::Periodic) => hours
-            .checked_mul(HOUR)
+            .checked_mul(NANOS_PER_HOUR)
             .ok_or_else(|| format!("time: invalid duration {}", gotext::quote(text))),
         (Some(revisions), CompactionMode::Revision) => Ok(revisions),
         (None, _) => parse_duration(text).map_err(|e| e.to_string()),

@@ -1,4 +1,4 @@
-//! Everything the server can be told, with types.
+//! The typed server configuration.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,17 +7,17 @@ use gotext::Url;
 
 use crate::{FeatureGates, Flag, Origin, Settings, Value, table};
 
-/// Everything the server can be told, with types and with defaults filled in.
+/// The server configuration, with defaults filled in.
 ///
-/// What a flag does is told by `--help` and `docs/reference/configuration.md`; the fields carry the names of
-/// their flags. Durations below zero, which flags can hold, have become zero, which means the same.
+/// The fields are named after their flags, which `--help` and `docs/reference/configuration.md`
+/// describe. Negative durations are clamped to zero, which has the same meaning.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// `--name`
     pub name: String,
     /// `--data-dir`, or `<name>.etcd`.
     pub data_dir: PathBuf,
-    /// Nobody gave a `--data-dir`.
+    /// Whether `--data-dir` was not set.
     pub data_dir_is_default: bool,
     /// `--wal-dir`
     pub wal_dir: Option<PathBuf>,
@@ -47,7 +47,7 @@ pub struct Config {
     pub advertise_peer_urls: Vec<Url>,
     /// `--advertise-client-urls`
     pub advertise_client_urls: Vec<Url>,
-    /// `--quota-backend-bytes` as given: 0 means 2 GiB, below 0 none.
+    /// `--quota-backend-bytes` as given: 0 means 2 GiB, negative means unlimited.
     pub quota_backend_bytes: i64,
     /// The database.
     pub backend: BackendConfig,
@@ -69,7 +69,7 @@ pub struct Config {
     pub memory_mlock: bool,
     /// `--feature-gates`
     pub feature_gates: FeatureGates,
-    /// `--initial-cluster` after the rules for its default; empty when a discovery is used.
+    /// `--initial-cluster`, with its default resolved; empty when discovery is used.
     pub initial_cluster: String,
     /// `--initial-cluster-state`
     pub initial_cluster_state: ClusterState,
@@ -181,14 +181,14 @@ pub struct GrpcConfig {
 /// `--initial-cluster-state`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterState {
-    /// Found a cluster.
+    /// Bootstrap a new cluster.
     New,
-    /// Join one.
+    /// Join an existing cluster.
     Existing,
 }
 
 impl ClusterState {
-    /// As the flag writes it.
+    /// Returns the flag value.
     pub fn name(self) -> &'static str {
         match self {
             Self::New => "new",
@@ -207,7 +207,7 @@ pub enum CompactionMode {
 }
 
 impl CompactionMode {
-    /// As the flag writes it.
+    /// Returns the flag value.
     pub fn name(self) -> &'static str {
         match self {
             Self::Periodic => "periodic",
@@ -247,7 +247,7 @@ pub struct DiscoveryConfig {
     pub password: String,
 }
 
-/// Certificates of one kind of port. Empty texts mean: not given.
+/// TLS settings for client or peer ports. An empty string means not set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsConfig {
     /// `--[peer-]cert-file`
@@ -264,7 +264,7 @@ pub struct TlsConfig {
     pub trusted_ca_file: String,
     /// `--client-crl-file`, `--peer-crl-file`
     pub crl_file: String,
-    /// `--peer-cert-allowed-cn`, and `allowed-cn` of a file for clients.
+    /// `--peer-cert-allowed-cn`; for clients, `allowed-cn` in the configuration file.
     pub allowed_cn: Vec<String>,
     /// `--[client|peer]-cert-allowed-hostname`
     pub allowed_hostname: Vec<String>,
@@ -294,15 +294,15 @@ fn or_default(value: u64, default: u64) -> u64 {
 }
 
 impl DiscoveryConfig {
-    /// Whether founding members find each other by a service.
+    /// Returns whether the initial members are found through a discovery service.
     pub fn is_used(&self) -> bool {
         !self.endpoints.is_empty()
     }
 }
 
 impl Config {
-    /// Whether a user gave this flag, in whatever way. For flags the server does not implement: it
-    /// must not ignore them silently.
+    /// Returns whether the user set this flag, on the command line, in the environment or in the
+    /// file.
     ///
     /// # Panics
     /// If there is no such flag.
@@ -310,7 +310,7 @@ impl Config {
         self.settings.is_set(flag)
     }
 
-    /// Where the value of a flag comes from.
+    /// Returns where the value of a flag comes from.
     ///
     /// # Panics
     /// If there is no such flag.
@@ -318,12 +318,12 @@ impl Config {
         self.settings.origin(flag)
     }
 
-    /// The flags a user gave, in the order of the help.
+    /// Returns the flags that the user set, in help order.
     pub fn user_flags(&self) -> impl Iterator<Item = &'static Flag> + '_ {
         table::flags().filter(|flag| self.settings.is_set(flag.name))
     }
 
-    /// Where WAL segments are: `--wal-dir`, or below the data directory.
+    /// Returns the WAL directory: `--wal-dir`, or the default below the data directory.
     pub fn wal_path(&self) -> PathBuf {
         self.wal_dir
             .clone()
@@ -340,33 +340,33 @@ impl Config {
         self.member_dir().join("snap")
     }
 
-    /// Heartbeats in an election timeout.
+    /// Returns the number of heartbeat intervals per election timeout.
     pub fn election_ticks(&self) -> usize {
         (self.election_timeout.as_millis() / self.heartbeat_interval.as_millis().max(1)) as usize
     }
 
-    /// Time a request may take: 5 s and two election timeouts.
+    /// Returns the request timeout: 5 s plus two election timeouts.
     pub fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + 2 * self.election_timeout
     }
 
-    /// Time a connection to another member may take to be made.
+    /// Returns the timeout for connecting to a peer.
     pub fn dial_timeout(&self) -> Duration {
         Duration::from_secs(1) + self.election_timeout
     }
 
-    /// Applied entries between two snapshots on disk.
+    /// Returns the number of applied entries between two disk snapshots.
     pub fn snapshot_interval(&self) -> u64 {
         or_default(self.snapshot_count, 10_000)
     }
 
-    /// Entries that are kept in memory behind a snapshot, for members that lag.
+    /// Returns the number of entries before a snapshot that are kept in memory for lagging members.
     pub fn catchup_entries(&self) -> u64 {
         or_default(self.snapshot_catchup_entries, 5000)
     }
 
-    /// When the machine has a default address and this member listens on all addresses without
-    /// advertising one, that address is advertised; `true` if it was.
+    /// Advertises `host` in place of a default advertised URL whose listen URL is on `0.0.0.0`.
+    /// Returns whether any URL changed.
     pub fn use_default_host(&mut self, host: &str) -> bool {
         let mut used = false;
         for (listen, advertised, default) in [
@@ -393,8 +393,8 @@ impl Config {
         used
     }
 
-    /// An initial cluster that was left alone follows name and peer URLs, but only when the member
-    /// has a name of its own.
+    /// Derives a default `--initial-cluster` from the name and the peer URLs, but only if the
+    /// member has a non-default name.
     pub(crate) fn fill_initial_cluster(&mut self) {
         let is_default = |flag| !self.settings.is_set(flag);
         let default = table::find("initial-cluster").map_or("", |f| f.default);

@@ -1,4 +1,4 @@
-//! Options in environment variables.
+//! Options from environment variables.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -9,16 +9,16 @@ use logging::{Level, Record, redact_variable};
 use crate::secrets::loggable;
 use crate::{Flag, Kind, Origin, Section, Settings, table};
 
-/// How the environment was not usable.
+/// An error in the environment variables.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum EnvironmentError {
-    /// A variable repeats an option of the command line: the record is fatal.
+    /// A variable duplicates a command-line flag. The record is fatal.
     Conflict(Record),
-    /// A variable has a value that is none.
+    /// A variable has an invalid value.
     Invalid(String),
 }
 
-/// Gives all options that the command line leaves open the values of their variables.
+/// Sets the options that are not on the command line from their environment variables.
 pub(crate) fn apply(
     variables: &[(String, String)],
     settings: &mut Settings,
@@ -46,7 +46,7 @@ pub(crate) fn apply(
         let Some((_, value)) = variables.iter().find(|(n, _)| *n == name) else {
             continue;
         };
-        let value = without_line_end(value);
+        let value = strip_carriage_return(value);
         if settings.is_set(flag.name) {
             return Err(EnvironmentError::Conflict(conflict(name)));
         }
@@ -80,9 +80,9 @@ pub(crate) fn apply(
     Ok(())
 }
 
-/// A shell that reads a file with Windows' line ends leaves half of one behind each value. A directory with such a name
-/// is in use already.
-fn without_line_end(value: &str) -> &str {
+/// Strips the `\r` that a shell leaves on each value when it sources a file with CRLF line endings.
+/// It is kept if a path of that name exists, because that directory is already in use.
+fn strip_carriage_return(value: &str) -> &str {
     match value.strip_suffix('\r') {
         Some(rest) if !Path::new(value).exists() => rest,
         _ => value,
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_are_used_and_told() {
+    fn variables_are_applied_and_logged() {
         let mut settings = Settings::defaults();
         let (result, records) = run(
             &[
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn line_ends_of_windows_are_no_part_of_a_value() {
+    fn strips_carriage_return_unless_path_exists() {
         let dir = tempfile::tempdir().unwrap();
         let used = dir.path().join("used\r");
         std::fs::create_dir(&used).unwrap();
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_beside_its_flag_is_fatal_even_when_empty() {
+    fn variable_that_duplicates_a_flag_is_fatal_even_when_empty() {
         let mut settings = Settings::defaults();
         let name = table::find("name").unwrap();
         settings.parse(name, "y", Origin::CommandLine).unwrap();

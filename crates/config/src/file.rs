@@ -1,14 +1,14 @@
-//! Options in a configuration file.
+//! Options from a configuration file.
 
 use gotext::os_error;
 use serde_json::{Map, Number, Value as Json};
 
 use crate::{Flag, Kind, Origin, Settings, Value, table};
 
-/// How a configuration file is not usable.
+/// An error in a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum FileError {
-    /// Goes into the log as the error of the start.
+    /// Logged as the startup error.
     Invalid(String),
     /// etcd prints this to standard error and exits with code 1.
     Plain(String),
@@ -16,7 +16,7 @@ pub(crate) enum FileError {
     Panic(String),
 }
 
-/// Keys whose values are read by a struct of their own in Go, which shows in error texts.
+/// Keys that etcd decodes through a separate Go struct, whose name appears in error messages.
 const URL_KEYS: [&str; 8] = [
     "listen-peer-urls",
     "listen-client-urls",
@@ -28,7 +28,7 @@ const URL_KEYS: [&str; 8] = [
     "feature-gates",
 ];
 
-/// In this order etcd looks at lists of URLs.
+/// The order in which etcd parses the URL lists.
 const URL_ORDER: [&str; 7] = [
     "listen-peer-urls",
     "listen-client-urls",
@@ -39,7 +39,7 @@ const URL_ORDER: [&str; 7] = [
     "cors",
 ];
 
-/// Sections and the Go types that errors name.
+/// The file's sections, with the Go types that error messages name.
 const SECTIONS: [(&[&str], &str); 7] = [
     (&["client-transport-security"], "embed.securityConfig"),
     (&["peer-transport-security"], "embed.securityConfig"),
@@ -56,7 +56,7 @@ const SECTIONS: [(&[&str], &str); 7] = [
     ),
 ];
 
-/// Reads a configuration file, YAML or JSON. `content` is what reading `path` gave.
+/// Applies a YAML or JSON configuration file. `content` is the result of reading `path`.
 pub(crate) fn apply(
     path: &str,
     content: std::io::Result<Vec<u8>>,
@@ -92,8 +92,8 @@ pub(crate) fn apply(
 
 type Found<'a> = Vec<(&'static Flag, Vec<&'static str>, &'a Json)>;
 
-/// The values of the file that belong to options, in the order of their keys. Other keys are
-/// ignored, as etcd does, and so are nulls.
+/// Returns the file's values for known options, sorted by key. Unknown keys and nulls are ignored,
+/// as in etcd.
 fn find_values(root: &Map<String, Json>) -> Found<'_> {
     let mut found: Found<'_> = table::flags()
         .filter_map(|flag| {
@@ -112,9 +112,9 @@ fn store(found: &Found<'_>, settings: &mut Settings) -> Result<(), FileError> {
         .cloned()
         .partition(|(f, ..)| !URL_ORDER.contains(&f.name));
     rest.sort_by_key(|(f, ..)| URL_ORDER.iter().position(|name| *name == f.name));
-    // Gates come before anything else can fail, URLs last.
+    // Match etcd's error order: feature gates first, URLs last.
     for (flag, _, json) in first.iter().chain(&rest) {
-        // In a file, an empty text leaves lists at their defaults.
+        // In a file, an empty string leaves a list at its default.
         let is_list = matches!(flag.kind, Kind::Urls | Kind::Origins | Kind::Gates)
             || flag.name == "host-whitelist";
         if is_list && json.as_str().is_some_and(str::is_empty) {
@@ -140,8 +140,9 @@ fn store(found: &Found<'_>, settings: &mut Settings) -> Result<(), FileError> {
     Ok(())
 }
 
-/// Parses YAML (JSON is a part of it) with the rules of the library etcd uses: the last of equal
-/// keys counts, `yes` and `on` are booleans, numbers that begin with 0 are octal, and only the first document is read.
+/// Parses YAML, which includes JSON, with the rules of etcd's library: the last duplicate key wins,
+/// `yes` and `on` are booleans, numbers with a leading 0 are octal, and only the first document is
+/// read.
 fn parse_yaml(content: &[u8]) -> Result<Json, String> {
     let content = gotext::unmarked(content);
     let text = std::str::from_utf8(&content).map_err(|error| {
@@ -167,16 +168,16 @@ fn parse_yaml(content: &[u8]) -> Result<Json, String> {
     })
 }
 
-/// The text up to the line that ends the first document: `---` or `...` after something has begun.
+/// Returns the text before the `---` or `...` line that ends the first document.
 fn first_document(text: &str) -> &str {
     let mut begun = false;
     let mut at = 0;
     for line in text.split_inclusive('\n') {
-        let marks = |mark: &str| {
-            line.strip_prefix(mark)
+        let is_marker = |marker: &str| {
+            line.strip_prefix(marker)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with([' ', '\t', '\r', '\n']))
         };
-        if begun && (marks("---") || marks("...")) {
+        if begun && (is_marker("---") || is_marker("...")) {
             return &text[..at];
         }
         let content = line.trim_start();
@@ -186,7 +187,7 @@ fn first_document(text: &str) -> &str {
     text
 }
 
-/// The value at a path of keys, which match in any case.
+/// Returns the value at a key path. Keys are case-insensitive.
 fn lookup<'a>(root: &'a Map<String, Json>, path: &[&str]) -> Option<&'a Json> {
     let (key, rest) = path.split_first()?;
     let value = root.get(*key).or_else(|| {
@@ -216,13 +217,13 @@ fn convert(flag: &Flag, json: &Json, current: &Value) -> Result<Value, String> {
                     .collect(),
             )
         }
-        // Any value is taken: what it could mean is checked later.
-        Kind::Choice(_) | Kind::LoudChoice(_) => Value::Text(text().to_owned()),
+        // Accept any value here; it is validated later.
+        Kind::Choice(_) | Kind::VerboseChoice(_) => Value::Text(text().to_owned()),
         kind => kind.parse(text(), current)?,
     })
 }
 
-/// The Go type of an option's value.
+/// Returns the Go type of an option's value.
 fn go_type(kind: Kind, path: &[&str]) -> &'static str {
     match kind {
         Kind::Bool => "bool",
@@ -234,7 +235,7 @@ fn go_type(kind: Kind, path: &[&str]) -> &'static str {
         Kind::Duration => "time.Duration",
         Kind::TextSet if path[0] == "host-whitelist" => "string",
         Kind::TextSet | Kind::TextList => "[]string",
-        Kind::LoudChoice(_) => "config.V2DeprecationEnum",
+        Kind::VerboseChoice(_) => "config.V2DeprecationEnum",
         _ => "string",
     }
 }
@@ -274,7 +275,7 @@ fn check_type(kind: Kind, path: &[&str], json: &Json) -> Result<(), String> {
     Err(wrong_type(&what, &into(go_type)))
 }
 
-/// How Go names the place of a key: the struct that holds it, and the path.
+/// Returns Go's name for the location of a key: the containing struct and the path.
 fn go_field(path: &[&str]) -> String {
     let owner = match path {
         [one] if URL_KEYS.contains(one) || one.ends_with("-transport-security") => {
@@ -309,18 +310,18 @@ fn kind_name(json: &Json) -> String {
     name.to_owned()
 }
 
-/// Whole numbers may be written with a fraction of zero or an exponent.
-fn whole(json: &Json) -> Option<f64> {
+/// Accepts integers that are written with a zero fraction or an exponent.
+fn integral(json: &Json) -> Option<f64> {
     json.as_f64().filter(|f| f.fract() == 0.0 && f.abs() < 1e15)
 }
 
 fn unsigned(json: &Json) -> Option<u64> {
     json.as_u64()
-        .or_else(|| whole(json).filter(|f| *f >= 0.0).map(|f| f as u64))
+        .or_else(|| integral(json).filter(|f| *f >= 0.0).map(|f| f as u64))
 }
 
 fn signed(json: &Json) -> Option<i64> {
-    json.as_i64().or_else(|| whole(json).map(|f| f as i64))
+    json.as_i64().or_else(|| integral(json).map(|f| f as i64))
 }
 
 fn number_text(number: &Number) -> String {
@@ -379,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_document_counts() {
+    fn reads_only_the_first_document() {
         for text in [
             "name: m1\n---\n",
             "---\nname: m1\n--- # more\nname: m2\n",
@@ -401,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn text_in_another_encoding_is_refused_with_its_line() {
+    fn rejects_invalid_encoding_with_line_number() {
         let mut settings = Settings::defaults();
         let file = b"max-wals: 3\nname: M\xFCnchen\n".to_vec();
         let error = apply("/c", Ok(file), &mut settings).unwrap_err();
@@ -412,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_file_is_named() {
+    fn error_names_missing_file() {
         let missing = std::io::Error::from_raw_os_error(2);
         let error = apply("/x", Err(missing), &mut Settings::defaults()).unwrap_err();
         assert_eq!(

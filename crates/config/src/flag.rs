@@ -1,34 +1,34 @@
-//! What is known about an option.
+//! Option descriptions.
 
 use crate::Kind;
 
-/// One option of the server: everything that is known about it. Help, command line, environment
-/// and configuration file are all made from these.
+/// The description of one server option. The help and the parsers for the command line, the
+/// environment and the configuration file are all derived from these.
 #[derive(Clone, Copy, Debug)]
 pub struct Flag {
     /// Name on the command line, without dashes. The environment variable is `ETCD_` and the name
     /// in upper case with underscores.
     pub name: &'static str,
-    /// Where the help lists it.
+    /// The help section that lists the option.
     pub section: Section,
-    /// Which values it takes.
+    /// The type of its value.
     pub kind: Kind,
     /// The default, written as on the command line.
     pub default: &'static str,
-    /// How a configuration file names it.
+    /// Its key in a configuration file.
     pub file: FileKey,
-    /// What it does: one or more lines for the help.
+    /// The help text, one or more lines.
     pub help: &'static str,
-    /// What is logged when somebody sets it.
+    /// The deprecation warning that is logged when the option is set.
     pub deprecated: Option<&'static str>,
 }
 
-/// The parts of the help.
+/// A section of the help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Section {
-    /// About this member alone.
+    /// Settings of this member.
     Member,
-    /// About how members find each other.
+    /// Cluster bootstrap and discovery.
     Clustering,
     /// Certificates, TLS, origins.
     Security,
@@ -36,13 +36,13 @@ pub enum Section {
     Auth,
     /// Profiles and metrics.
     Monitoring,
-    /// Log lines.
+    /// Logging.
     Logging,
-    /// Traces.
+    /// Distributed tracing.
     Tracing,
-    /// Everything that came later.
+    /// Optional features and tuning.
     Features,
-    /// What can lose data.
+    /// Options that can lose data.
     Unsafe,
     /// Options that etcd does not have.
     Own,
@@ -68,7 +68,7 @@ pub enum FileKey {
 }
 
 impl Section {
-    /// The heading of this part of the help.
+    /// Returns the section's heading in the help.
     pub fn title(self) -> &'static str {
         match self {
             Self::Member => "Member",
@@ -115,17 +115,17 @@ impl Flag {
         self
     }
 
-    /// Name of the environment variable.
+    /// Returns the name of the environment variable.
     pub fn variable(&self) -> String {
         format!("ETCD_{}", self.name.to_uppercase().replace('-', "_"))
     }
 
-    /// Whether `--flag` may stand alone on the command line.
-    pub(crate) fn is_switch(&self) -> bool {
+    /// Returns whether `--flag` may appear without a value.
+    pub(crate) fn is_boolean(&self) -> bool {
         matches!(self.kind, Kind::Bool | Kind::Ignored)
     }
 
-    /// The keys to go down in a configuration file; `None` when a file cannot set the option.
+    /// Returns the key path in a configuration file, or `None` if a file cannot set the option.
     pub(crate) fn file_path(&self) -> Option<Vec<&'static str>> {
         match self.file {
             FileKey::Same => Some(vec![self.name]),

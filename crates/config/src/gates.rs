@@ -1,21 +1,21 @@
-//! Features that can be switched on and off.
+//! Feature gates.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use gotext::{parse_bool, quote};
 
-/// How far a feature has come.
+/// The maturity of a feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// May change or go.
+    /// May change or be removed.
     Alpha,
     /// Well tested.
     Beta,
 }
 
 impl Stage {
-    /// As metrics show it: `ALPHA`, `BETA`.
+    /// Returns the metric label: `ALPHA` or `BETA`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Alpha => "ALPHA",
@@ -24,30 +24,30 @@ impl Stage {
     }
 }
 
-/// A feature that can be switched.
+/// A feature that has a gate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Feature {
     /// The leader compares the hashes that members keep of each compaction.
     CompactHashCheck,
-    /// A lease is renewed without waiting for the log when it is known here.
+    /// A lease that is known locally is renewed without waiting for the applied index.
     FastLeaseKeepAlive,
     /// Compares hashes with other members before serving.
     InitialCorruptCheck,
-    /// The leader replicates remaining times to live.
+    /// The leader replicates remaining TTLs.
     LeaseCheckpoint,
-    /// Remaining times to live are also stored.
+    /// Remaining TTLs are also persisted.
     LeaseCheckpointPersist,
-    /// Lease revokes are accepted longer than other requests when apply lags.
+    /// Lease revocations are still accepted when apply lags too far for other requests.
     PriorityRequest,
-    /// Connections to peers come from an advertised address.
+    /// Peer connections use an advertised address as their source.
     SetMemberLocalAddr,
-    /// The gRPC health service says no while the database is rewritten.
+    /// The gRPC health service reports `NOT_SERVING` during defragmentation.
     StopGrpcServiceOnDefrag,
     /// Checks in write transactions read through the shared buffer.
     TxnModeWriteWithSharedBuffer,
 }
 
-/// Name, stage and default of every gate, in the order of the names.
+/// The name, stage and default of every gate, sorted by name.
 pub const FEATURES: [(Feature, &str, Stage, bool); 9] = [
     (
         Feature::CompactHashCheck,
@@ -105,28 +105,28 @@ pub const FEATURES: [(Feature, &str, Stage, bool); 9] = [
     ),
 ];
 
-/// Switches for all features of a stage at once.
+/// Gates that set all features of a stage at once.
 pub const GROUPS: [(&str, Stage); 2] = [("AllAlpha", Stage::Alpha), ("AllBeta", Stage::Beta)];
 
-/// Which features are on.
+/// The state of all feature gates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FeatureGates {
-    /// What is not at its default, groups included.
+    /// The gates that were set, including groups.
     set: BTreeMap<&'static str, bool>,
 }
 
 impl FeatureGates {
-    /// Whether a feature is on.
+    /// Returns whether a feature is enabled.
     pub fn is_enabled(&self, feature: Feature) -> bool {
         self.all().any(|(f, _, _, enabled)| f == feature && enabled)
     }
 
-    /// Whether the switch of a group is on.
+    /// Returns whether a group gate is enabled.
     pub fn group(&self, name: &str) -> bool {
         self.set.get(name).copied().unwrap_or(false)
     }
 
-    /// Every feature with its name, its stage and whether it is on.
+    /// Returns every feature with its name, its stage and whether it is enabled.
     pub fn all(&self) -> impl Iterator<Item = (Feature, &'static str, Stage, bool)> + '_ {
         FEATURES.into_iter().map(|(feature, name, stage, default)| {
             (
@@ -138,8 +138,8 @@ impl FeatureGates {
         })
     }
 
-    /// Reads `Name=bool,…` and adds it. A group (`AllAlpha`) sets all features of its stage that the
-    /// same text does not name.
+    /// Parses `Name=bool,…` and merges it in. A group (`AllAlpha`) sets all features of its stage
+    /// that the same string does not name.
     pub(crate) fn set(&mut self, text: &str) -> Result<(), String> {
         let mut named: BTreeMap<&'static str, bool> = BTreeMap::new();
         for item in text
@@ -182,7 +182,7 @@ fn known(name: &str) -> Result<&'static str, String> {
 }
 
 impl fmt::Display for FeatureGates {
-    /// What was set, as `Name=bool` in the order of the names.
+    /// Formats the gates that were set as `Name=bool`, sorted by name.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let pairs: Vec<String> = self.set.iter().map(|(n, on)| format!("{n}={on}")).collect();
         f.write_str(&pairs.join(","))
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_have_etcds_texts() {
+    fn errors_match_etcd() {
         for (text, want) in [
             ("Foo=true", "unrecognized feature gate: Foo"),
             ("AllAlpha", "missing bool value for AllAlpha"),

@@ -1,11 +1,11 @@
-//! The texts of `--help` and `--version`.
+//! Output of `--help` and `--version`.
 
 use std::fmt::Write as _;
 
 use crate::gates::FEATURES;
 use crate::{Flag, Kind, Section, Version, table};
 
-/// The part of the help that is also printed when the command line is wrong.
+/// Returns the usage summary, which is also printed after a command-line error.
 pub(crate) fn usage_text() -> String {
     "\
 Usage:
@@ -20,9 +20,9 @@ Usage:
     Print this help.
 
   etcd --config-file
-    Take everything from this YAML or JSON file. All other flags and environment variables are then
-    ignored. In the file, durations are whole numbers of nanoseconds (600000000000 for 10m), but
-    heartbeat-interval and election-timeout are milliseconds as here.
+    Read the configuration from this YAML or JSON file. Other flags and environment variables are
+    ignored. In the file, durations are integers in nanoseconds (600000000000 for 10m), but
+    heartbeat-interval and election-timeout are in milliseconds, as on the command line.
 
 "
     .to_owned()
@@ -41,7 +41,7 @@ const SECTIONS: [Section; 10] = [
     Section::Unsafe,
 ];
 
-/// The list of all flags.
+/// Returns the list of all flags.
 pub(crate) fn flags_text() -> String {
     let mut out = String::new();
     for section in SECTIONS {
@@ -51,7 +51,7 @@ pub(crate) fn flags_text() -> String {
         }
     }
     out.push_str(
-        "\nThe flags of the last part give up guarantees of the consensus protocol. Be careful.\n",
+        "\nCAUTION: the unsafe flags can break the guarantees of the consensus protocol.\n",
     );
     out
 }
@@ -79,7 +79,7 @@ fn push_flag(out: &mut String, flag: &Flag) {
     }
 }
 
-/// The four lines of `--version`. Scripts take the first apart.
+/// Returns the four lines of `--version`. Scripts parse the first one.
 pub(crate) fn version_text(version: &Version<'_>) -> String {
     format!(
         "etcd Version: {}\nGit SHA: {}\nGo Version: {}\nGo OS/Arch: {}/{}\n",
@@ -91,7 +91,7 @@ pub(crate) fn version_text(version: &Version<'_>) -> String {
     )
 }
 
-/// The processor's name in Go's words.
+/// Returns Go's name for the CPU architecture.
 pub(crate) fn go_arch() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",

@@ -1,4 +1,4 @@
-//! Types of options and their values.
+//! Option types and values.
 
 use std::collections::BTreeSet;
 
@@ -9,73 +9,73 @@ use gotext::{
 
 use crate::FeatureGates;
 
-/// Which values a flag takes.
+/// The type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Any text.
+    /// Any string.
     Text,
-    /// Yes or no; `--flag` alone means yes.
+    /// A boolean; `--flag` without a value means true.
     Bool,
-    /// Unsigned number of 64 bits.
+    /// A 64-bit unsigned integer.
     Unsigned,
-    /// Unsigned number of 32 bits.
+    /// A 32-bit unsigned integer.
     Unsigned32,
-    /// Signed number of 64 bits.
+    /// A 64-bit signed integer.
     Signed,
     /// Go duration; nanoseconds in a file.
     Duration,
-    /// URLs separated by commas; an empty value leaves the default.
+    /// Comma-separated URLs; an empty value keeps the default.
     Urls,
-    /// `*`, or URLs separated by commas: allowed origins.
+    /// Allowed origins: `*`, or comma-separated URLs.
     Origins,
-    /// Texts separated by commas; sorted, duplicates dropped.
+    /// Comma-separated strings, sorted and deduplicated.
     TextSet,
-    /// Texts separated by commas, in their order.
+    /// Comma-separated strings, in the given order.
     TextList,
-    /// One of these texts.
+    /// One of these strings.
     Choice(&'static [&'static str]),
-    /// One of these texts; the error repeats the value.
-    LoudChoice(&'static [&'static str]),
+    /// One of these strings; the error message quotes the invalid value.
+    VerboseChoice(&'static [&'static str]),
     /// `Name=bool,…`
     Gates,
-    /// Anything: an option of the past.
+    /// An obsolete option, whose value is ignored.
     Ignored,
 }
 
 /// A parsed value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
-    /// A text.
+    /// A string.
     Text(String),
-    /// Yes or no.
+    /// A boolean.
     Bool(bool),
     /// An unsigned number.
     Unsigned(u64),
     /// A signed number.
     Signed(i64),
-    /// Nanoseconds; negative values are possible and mean what zero means.
+    /// Nanoseconds. Negative values are possible and mean the same as zero.
     Duration(i64),
     /// URLs, sorted.
     Urls(Vec<Url>),
-    /// Texts.
+    /// A list of strings.
     Texts(Vec<String>),
     /// Feature gates.
     Gates(FeatureGates),
-    /// Nothing worth keeping.
+    /// The value of an ignored option.
     Ignored,
 }
 
 impl Kind {
-    /// Reads a value as the command line and the environment write it. `current` is the value so
-    /// far. The error is the cause etcd gives.
+    /// Parses a value from the command line or the environment. `current` is the option's value so
+    /// far. The error is the cause that etcd reports.
     pub(crate) fn parse(self, text: &str, current: &Value) -> Result<Value, String> {
         Ok(match self {
             Self::Bool => Value::Bool(parse_bool(text).ok_or("parse error")?),
-            Self::Unsigned => Value::Unsigned(parse_uint(text, 0, 64).map_err(|e| short(&e))?),
+            Self::Unsigned => Value::Unsigned(parse_uint(text, 0, 64).map_err(|e| short_error(&e))?),
             Self::Unsigned32 => {
                 Value::Unsigned(parse_uint(text, 0, 32).map_err(|e| e.to_string())?)
             }
-            Self::Signed => Value::Signed(parse_int(text, 0).map_err(|e| short(&e))?),
+            Self::Signed => Value::Signed(parse_int(text, 0).map_err(|e| short_error(&e))?),
             Self::Duration => {
                 Value::Duration(parse_duration(text).map_err(|_| "parse error".to_owned())?)
             }
@@ -93,10 +93,10 @@ impl Kind {
             Self::Choice(choices) if !choices.contains(&text) => {
                 return Err("invalid value".to_owned());
             }
-            Self::LoudChoice(choices) if !choices.contains(&text) => {
+            Self::VerboseChoice(choices) if !choices.contains(&text) => {
                 return Err(format!("invalid value {}", quote(text)));
             }
-            Self::Text | Self::Choice(_) | Self::LoudChoice(_) => Value::Text(text.to_owned()),
+            Self::Text | Self::Choice(_) | Self::VerboseChoice(_) => Value::Text(text.to_owned()),
             Self::Gates => {
                 let mut gates = match current {
                     Value::Gates(gates) => gates.clone(),
@@ -109,7 +109,7 @@ impl Kind {
         })
     }
 
-    /// The value of a default, which may be empty where a value given by a user may not.
+    /// Parses a default, which may be empty even where a user's value may not.
     pub(crate) fn default_value(self, text: &str) -> Value {
         match self {
             Self::Urls if text.is_empty() => Value::Urls(Vec::new()),
@@ -120,8 +120,8 @@ impl Kind {
     }
 }
 
-/// The flags of the server do not repeat the number.
-fn short(error: &NumberError) -> String {
+/// Formats a number error without the number, as etcd's server flags do.
+fn short_error(error: &NumberError) -> String {
     match error.fault {
         NumberFault::Syntax => "parse error".to_owned(),
         NumberFault::Range => error.fault.to_string(),
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_keep_or_lose_order_and_duplicates() {
+    fn sets_are_sorted_and_deduplicated_but_lists_are_not() {
         let none = Value::Ignored;
         let texts = |items: &[&str]| Value::Texts(items.iter().map(|&i| i.to_owned()).collect());
         assert_eq!(Kind::TextSet.parse("b,a,b", &none), Ok(texts(&["a", "b"])));

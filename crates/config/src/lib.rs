@@ -1,11 +1,11 @@
-//! What the server is told: command line, environment, configuration file.
+//! Server configuration from the command line, the environment and the configuration file.
 //!
-//! One table ([`flags`]) describes every option of etcd 3.7 once; parsing, help, environment names
-//! and file keys come out of it. [`parse`] gives a [`Config`] and what is to be logged about it, or
-//! what to print and the exit code. See `docs/reference/configuration.md`.
+//! One table ([`flags`]) describes every option of etcd 3.7; the parser, the help, the environment
+//! variable names and the file keys are derived from it. [`parse`] returns either a [`Config`] with
+//! its log records, or the output and exit code. See `docs/reference/configuration.md`.
 //!
-//! Architecture invariant: nothing here touches the process: arguments, variables and the reading of
-//! the file are passed in, texts and records are handed out.
+//! Architecture invariant: nothing here touches the process. Arguments, variables and the file
+//! reader are passed in; output and log records are returned.
 
 mod architecture;
 mod build;

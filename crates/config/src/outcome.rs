@@ -1,4 +1,4 @@
-//! From arguments, environment and file to what the program does.
+//! Top-level parsing: combines arguments, environment and file into the action to take.
 
 use std::io;
 
@@ -11,22 +11,22 @@ use crate::file::FileError;
 use crate::validate::ADVERTISE_MISSING;
 use crate::{Config, Origin, Settings, Value, build, command_line, environment, file, help, table};
 
-/// What the surroundings of the process say.
+/// The inputs from the process.
 pub struct Input<'a> {
-    /// All arguments, the program's name first.
+    /// All arguments, starting with the binary's name.
     pub args: &'a [String],
     /// All environment variables.
     pub variables: &'a [(String, String)],
     /// Reads the configuration file.
     pub read_file: &'a dyn Fn(&str) -> io::Result<Vec<u8>>,
-    /// Version texts for `--version`.
+    /// Version strings for `--version`.
     pub version: Version<'a>,
 }
 
 /// What `--version` prints.
 #[derive(Clone, Copy, Debug)]
 pub struct Version<'a> {
-    /// The release of etcd whose behaviour this is.
+    /// The etcd release that this binary implements.
     pub release: &'a str,
     /// The commit it was built from, or why that is unknown.
     pub commit: &'a str,
@@ -34,7 +34,7 @@ pub struct Version<'a> {
     pub compiler: &'a str,
 }
 
-/// What the program should do.
+/// What the binary should do.
 #[derive(Debug)]
 pub enum Outcome {
     /// Run the server.
@@ -43,32 +43,32 @@ pub enum Outcome {
     Exit(Exit),
 }
 
-/// A good configuration and what is to be logged about it.
+/// A valid configuration and the records to log about it.
 #[derive(Debug)]
 pub struct Start {
     /// The configuration.
     pub config: Config,
-    /// To be logged before the outputs of the configuration are opened: as JSON to standard error.
+    /// Records to log before the configured outputs are opened, as JSON to standard error.
     pub early: Vec<Record>,
-    /// To be logged once they are open.
+    /// Records to log once the configured outputs are open.
     pub late: Vec<Record>,
 }
 
-/// Nothing to run.
+/// The output and exit code when no server is run.
 #[derive(Debug, Default)]
 pub struct Exit {
-    /// For standard output.
+    /// Text for standard output.
     pub stdout: String,
-    /// For standard error, before the records.
+    /// Text for standard error, printed before the records.
     pub stderr: String,
-    /// To be logged as JSON to standard error.
+    /// Records to log as JSON to standard error.
     pub records: Vec<Record>,
     /// The exit code.
     pub code: i32,
 }
 
-/// Reads command line, configuration file or environment, and checks what they say. See
-/// `docs/reference/configuration.md` for which of them counts when.
+/// Parses and validates the command line, and either the configuration file or the environment. See
+/// `docs/reference/configuration.md` for their precedence.
 pub fn parse(input: &Input<'_>) -> Outcome {
     let mut settings = Settings::defaults();
     let options = input.args.get(1..).unwrap_or_default();
@@ -104,9 +104,9 @@ pub fn parse(input: &Input<'_>) -> Outcome {
     }
 }
 
-/// Why there is nothing to run.
+/// A configuration failure.
 enum Failure {
-    /// A text for the line `failed to verify flags`.
+    /// The error for the `failed to verify flags` line.
     Invalid(String),
     /// A fatal record.
     Fatal(Record),
@@ -120,7 +120,7 @@ impl From<String> for Failure {
     }
 }
 
-/// The result is the configuration and how many records come before the outputs are open.
+/// Returns the configuration, and the number of records to log before the outputs are opened.
 fn configure(
     input: &Input<'_>,
     line: CommandLine,
@@ -165,7 +165,7 @@ fn configure(
     Ok((build::build(settings, log), early))
 }
 
-/// The file that is used, if any: from the command line, else from the environment.
+/// Returns the path of the configuration file, from the command line or else the environment.
 fn config_file(input: &Input<'_>, settings: &Settings) -> Option<String> {
     let path = settings.text("config-file");
     let variable = || {
@@ -179,7 +179,7 @@ fn config_file(input: &Input<'_>, settings: &Settings) -> Option<String> {
     (!path.is_empty()).then_some(path)
 }
 
-/// With a file, nothing else counts.
+/// Reads the settings from a file, ignoring the command line and the environment.
 fn from_file(path: &str, input: &Input<'_>) -> Result<Settings, Failure> {
     let mut settings = Settings::defaults();
     if let Some(flag) = table::find("config-file") {
@@ -226,7 +226,7 @@ fn raise_raft_timeouts(settings: &mut Settings, records: &mut Vec<Record>) {
 }
 
 fn warn_deprecated(settings: &Settings, records: &mut Vec<Record>) {
-    // Its warning says that the value is ignored.
+    // This value takes effect, so skip the warning, which says that the value is ignored.
     let drops_data = settings.text("v2-deprecation") == DROP_V2_DATA;
     let set = table::flags().filter(|flag| settings.is_set(flag.name));
     let set = set.filter(|flag| !(drops_data && flag.name == "v2-deprecation"));
@@ -277,8 +277,8 @@ fn failed(args: &[String], failure: Failure, mut records: Vec<Record>) -> Exit {
     }
 }
 
-/// What is logged when the configuration cannot be used, also when an output of the log cannot be
-/// opened: the program logs these and exits with code 1.
+/// Returns the records for an unusable configuration, including a log output that cannot be opened.
+/// The caller logs them and exits with code 1.
 pub fn failure_records(error: &str) -> Vec<Record> {
     let mut records =
         vec![Record::new(Level::Warn, "failed to verify flags").field("error", error)];

@@ -2,7 +2,7 @@
 
 use logging::{REDACTED, redact_login};
 
-/// The value of an option as it may be logged.
+/// Returns an option's value with any password redacted.
 pub(crate) fn loggable(option: &str, value: &str) -> String {
     match option {
         "discovery-password" if !value.is_empty() => REDACTED.to_owned(),
@@ -11,7 +11,7 @@ pub(crate) fn loggable(option: &str, value: &str) -> String {
     }
 }
 
-/// The command line as it may be logged.
+/// Returns the command line with passwords redacted.
 pub(crate) fn loggable_args(args: &[String]) -> Vec<String> {
     fn option(arg: &str) -> &str {
         let name = arg.strip_prefix('-').unwrap_or_default();

@@ -1,4 +1,4 @@
-//! A value for every option, and where it comes from.
+//! Raw option values and their origins.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::{Flag, Value};
 /// Where a value comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// Nobody gave one.
+    /// The option was not set.
     Default,
     /// The command line.
     CommandLine,
@@ -18,14 +18,14 @@ pub enum Origin {
     File,
 }
 
-/// A value for every option, before anything is made of it.
+/// The value of every option, before conversion to a typed configuration.
 #[derive(Clone, Debug)]
 pub struct Settings {
     values: BTreeMap<&'static str, (Value, Origin)>,
 }
 
 impl Settings {
-    /// All options at their defaults.
+    /// Returns all options at their defaults.
     pub fn defaults() -> Self {
         let value = |flag: &Flag| (flag.kind.default_value(flag.default), Origin::Default);
         Self {
@@ -33,20 +33,20 @@ impl Settings {
         }
     }
 
-    /// The value of an option.
+    /// Returns the value of an option.
     ///
     /// # Panics
-    /// If the table has no such option: names are constants of this program.
+    /// If the table has no such option. Names are compile-time constants, so that is a bug.
     pub fn value(&self, name: &str) -> &Value {
         &self.entry(name).0
     }
 
-    /// Where the value of an option comes from.
+    /// Returns where the value of an option comes from.
     pub fn origin(&self, name: &str) -> Origin {
         self.entry(name).1
     }
 
-    /// Whether a user gave the option, in whatever way.
+    /// Returns whether the user set the option, from any source.
     pub fn is_set(&self, name: &str) -> bool {
         self.origin(name) != Origin::Default
     }
@@ -54,10 +54,10 @@ impl Settings {
     fn entry(&self, name: &str) -> &(Value, Origin) {
         self.values
             .get(name)
-            .expect("the table has an option of this name")
+            .expect("the option is in the flag table")
     }
 
-    /// Reads and stores a value written as on the command line; the error is the cause.
+    /// Parses and stores a value in command-line syntax. The error is the cause only.
     pub(crate) fn parse(&mut self, flag: &Flag, text: &str, origin: Origin) -> Result<(), String> {
         let value = flag.kind.parse(text, self.value(flag.name))?;
         self.put(flag, value, origin);
@@ -72,49 +72,49 @@ impl Settings {
     pub(crate) fn text(&self, name: &str) -> String {
         match self.value(name) {
             Value::Text(text) => text.clone(),
-            other => unreachable!("{name} is a text, not {other:?}"),
+            other => unreachable!("{name} is not a string: {other:?}"),
         }
     }
 
     pub(crate) fn flag(&self, name: &str) -> bool {
         match self.value(name) {
             Value::Bool(flag) => *flag,
-            other => unreachable!("{name} is a switch, not {other:?}"),
+            other => unreachable!("{name} is not a boolean: {other:?}"),
         }
     }
 
     pub(crate) fn unsigned(&self, name: &str) -> u64 {
         match self.value(name) {
             Value::Unsigned(number) => *number,
-            other => unreachable!("{name} is a number, not {other:?}"),
+            other => unreachable!("{name} is not an unsigned integer: {other:?}"),
         }
     }
 
     pub(crate) fn signed(&self, name: &str) -> i64 {
         match self.value(name) {
             Value::Signed(number) => *number,
-            other => unreachable!("{name} is a number, not {other:?}"),
+            other => unreachable!("{name} is not a signed integer: {other:?}"),
         }
     }
 
     pub(crate) fn nanos(&self, name: &str) -> i64 {
         match self.value(name) {
             Value::Duration(nanos) => *nanos,
-            other => unreachable!("{name} is a duration, not {other:?}"),
+            other => unreachable!("{name} is not a duration: {other:?}"),
         }
     }
 
     pub(crate) fn urls(&self, name: &str) -> Vec<gotext::Url> {
         match self.value(name) {
             Value::Urls(urls) => urls.clone(),
-            other => unreachable!("{name} is a list of URLs, not {other:?}"),
+            other => unreachable!("{name} is not a list of URLs: {other:?}"),
         }
     }
 
     pub(crate) fn texts(&self, name: &str) -> Vec<String> {
         match self.value(name) {
             Value::Texts(texts) => texts.clone(),
-            other => unreachable!("{name} is a list, not {other:?}"),
+            other => unreachable!("{name} is not a list: {other:?}"),
         }
     }
 }

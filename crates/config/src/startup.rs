@@ -1,4 +1,4 @@
-//! What the server logs about its configuration when it starts.
+//! The startup log line with the server's configuration.
 
 use gotext::{Url, format_nanos};
 use logging::{Level, Record, Value};
@@ -7,14 +7,14 @@ use crate::compaction::retention;
 use crate::help::go_arch;
 use crate::{Config, Version};
 
-const DEFAULT_QUOTA: i64 = 2 << 30;
+const DEFAULT_QUOTA_BYTES: i64 = 2 << 30;
 
 impl Config {
-    /// The record `starting an etcd server`: the whole configuration, with etcd's names in etcd's
-    /// order.
+    /// Builds the `starting an etcd server` record: the whole configuration, with etcd's field
+    /// names and order.
     ///
-    /// `member_initialized`: a WAL was found. `local_address`: where connections to peers come from,
-    /// empty if it does not matter. `cpus`: used and available ones.
+    /// `member_initialized` says whether a WAL exists. `local_address` is the source address for
+    /// peer connections, or empty. `cpus` holds the numbers of used and available CPUs.
     pub fn startup_record(
         &self,
         version: &Version<'_>,
@@ -38,7 +38,7 @@ impl Config {
         self.discovery_fields(record)
             .field(
                 "downgrade-check-interval",
-                self.given("downgrade-check-time"),
+                self.raw_duration("downgrade-check-time"),
             )
             .field("max-learners", self.settings.signed("max-learners"))
             .field("v2-deprecation", "write-only")
@@ -54,7 +54,7 @@ impl Config {
             .field("member-dir", path(&self.member_dir()))
             .field("force-new-cluster", self.force_new_cluster)
             .field("heartbeat-interval", self.heartbeat_interval)
-            // Whole heartbeats are what counts.
+            // The effective timeout is a whole number of heartbeats.
             .field(
                 "election-timeout",
                 self.heartbeat_interval * self.election_ticks() as u32,
@@ -99,7 +99,7 @@ impl Config {
 
     fn limit_fields(&self, record: Record) -> Record {
         let quota = match self.quota_backend_bytes {
-            0 => DEFAULT_QUOTA,
+            0 => DEFAULT_QUOTA_BYTES,
             bytes => bytes,
         };
         let mode = self.auto_compaction_mode;
@@ -110,11 +110,11 @@ impl Config {
             .field("max-concurrent-streams", self.grpc.max_concurrent_streams)
             .field("pre-vote", self.pre_vote)
             .field("feature-gates", self.feature_gates.to_string())
-            // Always false, as in etcd; the gate is what counts.
+            // Always false, as in etcd; the feature gate controls the check.
             .field("initial-corrupt-check", false)
             .field(
                 "corrupt-check-time-interval",
-                self.given("corrupt-check-time"),
+                self.raw_duration("corrupt-check-time"),
             )
             .field("compact-check-time-interval", self.compact_hash_check_time)
             .field("auto-compaction-mode", mode.name())
@@ -122,8 +122,8 @@ impl Config {
             .field("auto-compaction-interval", format_nanos(nanos))
     }
 
-    /// A duration as it was given, even if it is below zero.
-    fn given(&self, flag: &str) -> String {
+    /// Formats a duration flag as given, even if it is negative.
+    fn raw_duration(&self, flag: &str) -> String {
         format_nanos(self.settings.nanos(flag))
     }
 
@@ -134,19 +134,19 @@ impl Config {
             .field("discovery-endpoints", discovery.endpoints.join(","))
             .field(
                 "discovery-dial-timeout",
-                self.given("discovery-dial-timeout"),
+                self.raw_duration("discovery-dial-timeout"),
             )
             .field(
                 "discovery-request-timeout",
-                self.given("discovery-request-timeout"),
+                self.raw_duration("discovery-request-timeout"),
             )
             .field(
                 "discovery-keepalive-time",
-                self.given("discovery-keepalive-time"),
+                self.raw_duration("discovery-keepalive-time"),
             )
             .field(
                 "discovery-keepalive-timeout",
-                self.given("discovery-keepalive-timeout"),
+                self.raw_duration("discovery-keepalive-timeout"),
             )
             .field("discovery-insecure-transport", discovery.insecure_transport)
             .field(

@@ -1,26 +1,26 @@
-//! Every option, once.
+//! The table of all options.
 
 mod cluster;
 mod member;
-mod observe;
-mod own;
+mod telemetry;
+mod extensions;
 mod security;
 
 use crate::{FileKey, Flag, Kind, Section};
 
-/// All options in the order of the help.
+/// Returns all options, in help order.
 pub fn flags() -> impl Iterator<Item = &'static Flag> + Clone {
     member::FLAGS
         .iter()
         .chain(cluster::FLAGS)
         .chain(security::FLAGS)
-        .chain(observe::FLAGS)
-        .chain(own::FLAGS)
+        .chain(telemetry::FLAGS)
+        .chain(extensions::FLAGS)
         .chain(META)
         .chain(IGNORED)
 }
 
-/// The option of this name. Options that only a file can set have names of their own, too.
+/// Finds an option by name. File-only options have names too.
 pub fn find(name: &str) -> Option<&'static Flag> {
     flags().find(|flag| flag.name == name)
 }
@@ -36,7 +36,7 @@ macro_rules! ignored {
     };
 }
 
-/// Options of long ago. Scripts still pass them.
+/// Obsolete options that scripts still pass.
 static IGNORED: &[Flag] = ignored!(
     "cluster-active-size" "cluster-remove-delay" "cluster-sync-interval" "config" "force"
     "max-result-buffer" "max-retry-attempts" "peer-heartbeat-interval" "peer-election-timeout"

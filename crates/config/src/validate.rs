@@ -1,4 +1,4 @@
-//! The checks after parsing, in etcd's order and with etcd's texts.
+//! Configuration validation, in etcd's order and with etcd's messages.
 
 use std::net::IpAddr;
 
@@ -8,11 +8,12 @@ use logging::{Level, Record};
 use crate::build::initial_cluster;
 use crate::{Feature, FeatureGates, Origin, Settings, Value};
 
-/// `--advertise-client-urls` is missing: etcd adds a line of its own for this one.
+/// The error for a missing `--advertise-client-urls`, for which etcd logs an extra line.
 pub(crate) const ADVERTISE_MISSING: &str =
     "--advertise-client-urls is required when --listen-client-urls is set explicitly";
 
-/// Checks everything but the logging flags. Warnings go to `records`; the error is etcd's text.
+/// Validates everything except the logging flags. Warnings go to `records`; the error is etcd's
+/// message.
 pub(crate) fn validate(s: &Settings, records: &mut Vec<Record>) -> Result<(), String> {
     for flag in [
         "listen-peer-urls",
@@ -61,7 +62,7 @@ pub(crate) fn validate(s: &Settings, records: &mut Vec<Record>) -> Result<(), St
     check_tls_versions(s)
 }
 
-/// Whether the settings come from a file, where some checks do not apply.
+/// Returns whether the settings come from a file, in which case some checks do not apply.
 fn in_file(s: &Settings) -> bool {
     s.origin("config-file") == Origin::File
 }
@@ -112,12 +113,12 @@ fn check_bootstrap(s: &Settings) -> Result<(), String> {
         return Err(format!("unexpected clusterState {}", quote(&state)));
     }
     let endpoints = s.texts("discovery-endpoints");
-    let ways = [
+    let methods = [
         !initial_cluster(s).is_empty(),
         !endpoints.is_empty(),
         !s.text("discovery-srv").is_empty(),
     ];
-    if ways.iter().filter(|given| **given).count() > 1 {
+    if methods.iter().filter(|given| **given).count() > 1 {
         return Err(
             "multiple discovery or bootstrap flags are set. Choose one of \
                     \"initial-cluster\", \"discovery-endpoints\" or \"discovery-srv\""

@@ -1,4 +1,4 @@
-//! Nothing a user can write makes parsing panic.
+//! Property tests: no user input makes parsing panic.
 
 use config::{Input, Outcome, Version, flags, parse};
 use proptest::prelude::*;

@@ -1,5 +1,5 @@
-//! Every option with good and bad values, on the command line, as a variable and in a file: real etcd and we say the
-//! same. The values come out of the table of options.
+//! Differential tests of every option against etcd, with valid and invalid values, on the command
+//! line, in a variable and in a file. The cases are generated from the option table.
 
 #![allow(clippy::disallowed_methods)] // Tests read and write files directly.
 
@@ -10,16 +10,16 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use common::{Case, LATER, Seen, VERSION, as_json, difference, ours, real, seen};
+use common::{Case, LATE_FAILURE, Observed, VERSION, as_json, difference, run_stele, run_etcd, observe};
 use config::{FileKey, Flag, Kind, Outcome, Section};
 use serde_json::Value as Json;
 use testkit::interop;
 use testkit::need;
 use testkit::ports::Port;
 
-/// Decides where things are read from, whether etcd ends by itself, or where the log goes, which is not opened here:
-/// tests of their own have these. And what only we have.
-const APART: &[&str] = &[
+/// Options that are not compared here: Stele's extensions, and options with their own tests because
+/// they select the configuration source, make etcd exit, or open log outputs.
+const EXCLUDED: &[&str] = &[
     "legacy-gateway-prefixes",
     "act-as-release",
     "auto-promote-learners",
@@ -32,11 +32,11 @@ const APART: &[&str] = &[
 
 fn options() -> impl Iterator<Item = &'static Flag> {
     config::flags().filter(|flag| {
-        flag.section != Section::Own && !APART.contains(&flag.name) && flag.kind != Kind::Ignored
+        flag.section != Section::Own && !EXCLUDED.contains(&flag.name) && flag.kind != Kind::Ignored
     })
 }
 
-/// Good and bad values as the command line writes them.
+/// Returns valid and invalid values in command-line syntax.
 fn values(kind: Kind) -> &'static [&'static str] {
     match kind {
         Kind::Bool => &["true", "F", "maybe", ""],
@@ -66,13 +66,13 @@ fn values(kind: Kind) -> &'static [&'static str] {
         ],
         Kind::Origins => &["*", "http://a:1,http://b", "x"],
         Kind::TextSet | Kind::TextList => &["b,a,b", ""],
-        Kind::Choice(_) | Kind::LoudChoice(_) => &["existing", "exit", "gone", "x"],
+        Kind::Choice(_) | Kind::VerboseChoice(_) => &["existing", "exit", "gone", "x"],
         Kind::Gates => &["AllAlpha=true", "X=true"],
         Kind::Text | Kind::Ignored => &["x", "", "a b=c,d"],
     }
 }
 
-/// Values of a file, right and wrong ones.
+/// Returns valid and invalid values for a file.
 fn file_values(kind: Kind) -> &'static [&'static str] {
     match kind {
         Kind::Bool => &["true", "no", "1", "'true'"],
@@ -98,7 +98,7 @@ fn on_the_command_line() {
                 .map(move |value| format!("--{}={value}", flag.name))
         })
         .collect();
-    let lists: Vec<[&str; 2]> = args.iter().map(|arg| [LATER, arg.as_str()]).collect();
+    let lists: Vec<[&str; 2]> = args.iter().map(|arg| [LATE_FAILURE, arg.as_str()]).collect();
     in_parallel(&lists, |list, dir| difference(&etcd, (&list[..], &[]), dir));
 }
 
@@ -108,13 +108,13 @@ fn as_variables() {
     let variables: Vec<(String, &str)> = options()
         .flat_map(|flag| {
             let values = values(flag.kind);
-            // All of them have been parsed above; here it matters which is taken and what is said.
+            // The command-line test covers parsing; this one covers precedence and log lines.
             let chosen = [values[0], values[values.len() / 2]];
             chosen.into_iter().map(|value| (flag.variable(), value))
         })
         .collect();
     in_parallel(&variables, |(name, value), dir| {
-        difference(&etcd, (&[LATER], &[(name.as_str(), value)]), dir)
+        difference(&etcd, (&[LATE_FAILURE], &[(name.as_str(), value)]), dir)
     });
 }
 
@@ -133,7 +133,7 @@ fn in_a_file() {
     in_parallel(&texts, |text, dir| file(&etcd, text, dir));
 }
 
-/// The keys of an option in a file, from the outside in.
+/// Returns the key path of an option in a file.
 fn keys(flag: &Flag) -> Option<Vec<&'static str>> {
     match flag.file {
         FileKey::Same => Some(vec![flag.name]),
@@ -153,9 +153,9 @@ fn file(etcd: &Path, text: &str, dir: &Path) -> Option<String> {
     difference(etcd, case, dir).map(|difference| format!("{text:?} {difference}"))
 }
 
-/// The combinations that rules speak about.
+/// Covers the option combinations that validation rules apply to.
 #[test]
-fn together() {
+fn option_combinations() {
     let etcd = need!(interop::etcd(interop::Version::V37));
     let heartbeats = ["1", "100", "200", "10000"];
     let elections = ["5", "500", "1000", "50000", "50001"];
@@ -170,7 +170,7 @@ fn together() {
         "default=http://localhost:2380",
         "m=http://127.0.0.1:2380",
     ];
-    let ways: [&[&str]; 5] = [
+    let methods: [&[&str]; 5] = [
         &[],
         &["--discovery-srv=d"],
         &["--discovery-srv-name=d"],
@@ -197,7 +197,7 @@ fn together() {
             ]);
         }
         for cluster in clusters {
-            for way in ways {
+            for way in methods {
                 let mut args = texts(way);
                 args.extend([
                     format!("--name={name}"),
@@ -231,20 +231,20 @@ fn together() {
         }
     }
     in_parallel(&lists, |list, dir| {
-        let mut args = vec![LATER];
+        let mut args = vec![LATE_FAILURE];
         args.extend(list.iter().map(String::as_str));
         difference(&etcd, (&args, &[]), dir)
     });
 }
 
-/// Looks for a difference in every item, and reports all of them at once.
-fn in_parallel<T: Sync>(items: &[T], look: impl Fn(&T, &Path) -> Option<String> + Sync) {
+/// Compares every item, and reports all differences at once.
+fn in_parallel<T: Sync>(items: &[T], compare: impl Fn(&T, &Path) -> Option<String> + Sync) {
     let next = AtomicUsize::new(0);
     let differences = Mutex::new(Vec::new());
     let work = || {
         let dir = tempfile::tempdir().unwrap();
         while let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed)) {
-            differences.lock().unwrap().extend(look(item, dir.path()));
+            differences.lock().unwrap().extend(compare(item, dir.path()));
         }
     };
     std::thread::scope(|scope| {
@@ -263,7 +263,7 @@ fn in_parallel<T: Sync>(items: &[T], look: impl Fn(&T, &Path) -> Option<String> 
     );
 }
 
-/// Values that change the record of all settings, if they are of the options' kinds.
+/// Returns values of this kind that show up in the startup record.
 fn effective_values(kind: Kind) -> &'static [&'static str] {
     match kind {
         Kind::Bool => &["true", "false"],
@@ -277,8 +277,8 @@ fn effective_values(kind: Kind) -> &'static [&'static str] {
     }
 }
 
-/// These need others beside them, or take a start somewhere else.
-const NOT_ALONE: &[&str] = &[
+/// Options that require other options, or that change the course of the startup.
+const NOT_STANDALONE: &[&str] = &[
     "auto-tls",
     "cipher-suites",
     "client-cert-auth",
@@ -294,12 +294,12 @@ const NOT_ALONE: &[&str] = &[
     "peer-client-cert-auth",
 ];
 
-/// The record of all settings shows what etcd understood.
+/// The startup record shows how etcd interpreted the options.
 #[test]
-fn the_record_shows_what_is_in_effect() {
+fn startup_record_matches_etcd() {
     let etcd = need!(interop::etcd(interop::Version::V37));
     let mut lists: Vec<Vec<String>> = options()
-        .filter(|flag| flag.section != Section::FileOnly && !NOT_ALONE.contains(&flag.name))
+        .filter(|flag| flag.section != Section::FileOnly && !NOT_STANDALONE.contains(&flag.name))
         .flat_map(|flag| {
             let values = effective_values(flag.kind).iter();
             values.map(|value| vec![format!("--{}={value}", flag.name)])
@@ -339,7 +339,7 @@ fn record_difference(etcd: &Path, more: &[String], dir: &Path) -> Option<String>
     ];
     args.extend(more.iter().cloned());
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    // A database that cannot be opened ends the start right after the record.
+    // A database that cannot be opened makes etcd exit right after the record.
     std::fs::create_dir_all(dir.join("d/member/snap/db")).unwrap();
     let output = Command::new(etcd)
         .args(&args)
@@ -355,8 +355,8 @@ fn record_difference(etcd: &Path, more: &[String], dir: &Path) -> Option<String>
         return Some(format!("{more:?}: no record:\n{text}"));
     };
     let mut want: Json = serde_json::from_str(line).unwrap();
-    let Outcome::Run(start) = ours(etcd, (&args, &[])) else {
-        return Some(format!("{more:?}: refused"));
+    let Outcome::Run(start) = run_stele(etcd, (&args, &[])) else {
+        return Some(format!("{more:?}: rejected"));
     };
     let mut got = as_json(&start.config.startup_record(&VERSION, false, "", (1, 1)));
     let machine = [
@@ -374,13 +374,13 @@ fn record_difference(etcd: &Path, more: &[String], dir: &Path) -> Option<String>
     (want != got).then(|| format!("{more:?}\n  etcd {want}\n  ours {got}"))
 }
 
-/// What is compared is not nothing.
+/// Guards against a comparison that passes trivially.
 #[test]
-fn a_difference_would_be_seen() {
+fn comparison_detects_a_difference() {
     let etcd = need!(interop::etcd(interop::Version::V37));
     let dir = tempfile::tempdir().unwrap();
-    let want: Seen = real(&etcd, (&[LATER, "--max-wals=7"], &[]), dir.path());
-    let other = seen(&ours(&etcd, (&[LATER, "--max-wals=x"], &[])));
+    let want: Observed = run_etcd(&etcd, (&[LATE_FAILURE, "--max-wals=7"], &[]), dir.path());
+    let other = observe(&run_stele(&etcd, (&[LATE_FAILURE, "--max-wals=x"], &[])));
     assert_eq!((want.code, other.code), (0, 2));
     assert_ne!(want, other);
 }

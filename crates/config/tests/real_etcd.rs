@@ -1,5 +1,6 @@
-//! The same command lines, variables and files given to real etcd and to us. All of them end etcd
-//! before it serves: the good ones by a retention that is only read later.
+//! Differential tests: the same command lines, variables and files are given to etcd and to Stele.
+//! All of them make etcd exit before it serves, the valid ones through an invalid retention that is
+//! only parsed later.
 
 #![allow(clippy::disallowed_methods)] // Tests read and write files directly.
 
@@ -9,12 +10,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
-use common::{Case, LATER, Seen, compare, ours, real, seen};
+use common::{Case, LATE_FAILURE, Observed, compare, run_stele, run_etcd, observe};
 use config::{Outcome, Section};
 use testkit::interop;
 use testkit::need;
 
-/// One argument per case.
+/// Compares one case per argument.
 fn compare_flags(etcd: &Path, flags: &[&str]) {
     let args: Vec<[&str; 1]> = flags.iter().map(|flag| [*flag]).collect();
     let cases: Vec<Case<'_>> = args.iter().map(|args| (&args[..], &[][..])).collect();
@@ -85,26 +86,26 @@ fn syntax_errors() {
 }
 
 #[test]
-fn values_that_pass() {
+fn accepted_values() {
     let etcd = need!(interop::etcd(interop::Version::V37));
     compare(
         &etcd,
         &[
-            (&[LATER], &[]),
+            (&[LATE_FAILURE], &[]),
             (
-                &[LATER, "--name=x", "--max-wals=0x10", "--snapshot-count=1_0"],
+                &[LATE_FAILURE, "--name=x", "--max-wals=0x10", "--snapshot-count=1_0"],
                 &[],
             ),
-            (&[LATER, "--listen-client-urls="], &[]),
-            (&[LATER, "--advertise-client-urls="], &[]),
+            (&[LATE_FAILURE, "--listen-client-urls="], &[]),
+            (&[LATE_FAILURE, "--advertise-client-urls="], &[]),
             (
-                &[LATER, "--feature-gates=AllAlpha=1,,CompactHashCheck=0"],
+                &[LATE_FAILURE, "--feature-gates=AllAlpha=1,,CompactHashCheck=0"],
                 &[],
             ),
-            (&[LATER, "--feature-gates="], &[]),
+            (&[LATE_FAILURE, "--feature-gates="], &[]),
             (
                 &[
-                    LATER,
+                    LATE_FAILURE,
                     "--snapshot=maybe",
                     "--config",
                     "--force",
@@ -113,20 +114,20 @@ fn values_that_pass() {
                 ],
                 &[],
             ),
-            (&[LATER, "--name="], &[]),
+            (&[LATE_FAILURE, "--name="], &[]),
             (
-                &[LATER, "--max-learners=-1", "--corrupt-check-time=-1s"],
+                &[LATE_FAILURE, "--max-learners=-1", "--corrupt-check-time=-1s"],
                 &[],
             ),
             (
-                &[LATER, "--raft-read-timeout=1s", "--raft-write-timeout=0s"],
+                &[LATE_FAILURE, "--raft-read-timeout=1s", "--raft-write-timeout=0s"],
                 &[],
             ),
-            (&[LATER, "--max-snapshots=3", "--v2-deprecation=gone"], &[]),
-            (&[LATER, "--feature-gates=LeaseCheckpoint=true"], &[]),
+            (&[LATE_FAILURE, "--max-snapshots=3", "--v2-deprecation=gone"], &[]),
+            (&[LATE_FAILURE, "--feature-gates=LeaseCheckpoint=true"], &[]),
             (
                 &[
-                    LATER,
+                    LATE_FAILURE,
                     "--listen-client-http-urls=http://127.0.0.1:1",
                     "--name=x",
                 ],
@@ -134,16 +135,16 @@ fn values_that_pass() {
             ),
             (
                 &[
-                    LATER,
+                    LATE_FAILURE,
                     "--auto-compaction-mode=revision",
                     "--initial-cluster=",
                 ],
                 &[],
             ),
-            (&[LATER, "--advertise-client-urls=unix:x,unix:///x"], &[]),
+            (&[LATE_FAILURE, "--advertise-client-urls=unix:x,unix:///x"], &[]),
             (
                 &[
-                    LATER,
+                    LATE_FAILURE,
                     "--peer-cert-allowed-cn=,a",
                     "--host-whitelist=",
                     "--auto-tls=F",
@@ -268,7 +269,7 @@ fn environment() {
                     ("ETCD_MAX_SNAPSHOTS", "4"),
                 ],
             ),
-            (&[LATER], &[("ETCD_DATA_DIR", ""), ("OTHER", "1")]),
+            (&[LATE_FAILURE], &[("ETCD_DATA_DIR", ""), ("OTHER", "1")]),
             (&["--name", "y"], &[("ETCD_NAME", "x")]),
             (&["--name", "y"], &[("ETCD_NAME", "")]),
             (&[], &[("ETCD_HEARTBEAT_INTERVAL", "abc")]),
@@ -302,7 +303,7 @@ fn files() {
     let texts = FILES
         .iter()
         .map(|text| format!("{text}\n{END}").into_bytes());
-    // What stands behind the end of a document, and marks at the beginning.
+    // Content after the end of the first document, and byte order marks.
     let documents = DOCUMENTS
         .iter()
         .map(|text| format!("{END}{text}").into_bytes());
@@ -316,13 +317,13 @@ fn files() {
     for text in texts.chain(documents).chain(encoded) {
         std::fs::write(&path, &text).unwrap();
         let text = String::from_utf8_lossy(&text);
-        let want = real(&etcd, case, dir.path());
-        let got = seen(&ours(&etcd, case));
-        let yaml_error = |seen: &Seen| {
+        let want = run_etcd(&etcd, case, dir.path());
+        let got = observe(&run_stele(&etcd, case));
+        let yaml_error = |seen: &Observed| {
             let last = seen.lines.last().map(|line| line["error"].to_string());
             last.is_some_and(|error| error.contains("error converting YAML to JSON: yaml: "))
         };
-        // The two YAML libraries describe mistakes in words of their own.
+        // The two YAML libraries word their errors differently.
         if want != got && !(yaml_error(&want) && yaml_error(&got)) {
             differences.push(format!("{text:?}\n  etcd {want:?}\n  ours {got:?}"));
         }
@@ -421,7 +422,7 @@ const FILES: &[&str] = &[
     "discovery-srv: x\ndiscovery-config: {client: {endpoints: [a]}, token: t}",
 ];
 
-/// Where etcd's help says something else than what happens without the flag.
+/// Flags for which etcd's help shows a different default than the effective one.
 const INEXACT_HELP: &[&str] = &[
     "backend-batch-interval",
     "max-concurrent-streams",
@@ -435,8 +436,8 @@ const INEXACT_HELP: &[&str] = &[
     "memory-mlock",
 ];
 
-/// Options that only we have.
-const NOT_OF_ETCD: &[&str] = &[
+/// Stele's extensions.
+const EXTENSIONS: &[&str] = &[
     "legacy-gateway-prefixes",
     "act-as-release",
     "auto-promote-learners",
@@ -448,15 +449,15 @@ fn help_lists_the_same_flags_and_defaults() {
     let etcd = need!(interop::etcd(interop::Version::V37));
     let output = Command::new(&etcd).arg("--help").output().unwrap();
     let mut theirs = listed(&String::from_utf8_lossy(&output.stdout));
-    // Listed by etcd, but gone.
+    // etcd's help lists these, but they were removed.
     theirs.remove("discovery");
     theirs.remove("discovery-proxy");
-    let Outcome::Exit(exit) = ours(&etcd, (&["--help"], &[])) else {
-        panic!("help runs nothing")
+    let Outcome::Exit(exit) = run_stele(&etcd, (&["--help"], &[])) else {
+        panic!("--help must not start a server")
     };
     assert_eq!(Some(exit.code), output.status.code());
     let mut ours = listed(&exit.stdout);
-    for flag in NOT_OF_ETCD {
+    for flag in EXTENSIONS {
         assert!(ours.remove(*flag).is_some(), "{flag}");
     }
     assert_eq!(
@@ -471,7 +472,7 @@ fn help_lists_the_same_flags_and_defaults() {
     }
     for flag in config::flags() {
         let hidden = matches!(flag.section, Section::Hidden | Section::FileOnly);
-        let listed = ours.contains_key(flag.name) || NOT_OF_ETCD.contains(&flag.name);
+        let listed = ours.contains_key(flag.name) || EXTENSIONS.contains(&flag.name);
         assert_eq!(listed, !hidden, "{}", flag.name);
     }
 }

@@ -1,4 +1,4 @@
-//! A short run of fuzz target `config`, the same every time (docs/internals/testing.md).
+//! A short, deterministic run of the `config` fuzz target (docs/internals/testing.md).
 
 #![allow(clippy::disallowed_methods)]
 
@@ -8,6 +8,6 @@ mod body;
 mod mutate;
 
 #[test]
-fn nothing_near_the_seeds_breaks_anything() {
+fn mutated_seeds_do_not_panic() {
     mutate::play("config", 5000, body::run);
 }

@@ -1,10 +1,10 @@
-//! The server program: arguments in, exit code out.
+//! The `etcd` server binary.
 
 mod allocator;
 
 use config::{Input, Outcome, Version};
 
-/// What `--version` and the first log line tell.
+/// The version that `--version` and the startup log line report.
 const VERSION: Version<'static> = Version {
     release: server::SERVER_VERSION,
     commit: match option_env!("STELE_COMMIT") {
@@ -14,24 +14,25 @@ const VERSION: Version<'static> = Version {
     compiler: concat!("rust", env!("CARGO_PKG_RUST_VERSION")),
 };
 
-/// A name that is read with other letters than it was given names something else, such as an empty data directory.
-fn refuse_other_encodings() {
-    let broken = std::env::args_os()
+/// Exits if an argument or `ETCD_*` variable is not UTF-8. A lossy conversion could name a
+/// different path, such as an empty data directory.
+fn reject_non_utf8_input() {
+    let invalid = std::env::args_os()
         .find(|arg| arg.to_str().is_none())
         .map(|arg| format!("argument {}", arg.display()))
         .or_else(|| {
-            let ours = |name: &std::ffi::OsString| name.as_encoded_bytes().starts_with(b"ETCD_");
+            let is_etcd_variable = |name: &std::ffi::OsString| name.as_encoded_bytes().starts_with(b"ETCD_");
             std::env::vars_os()
                 .find(|(name, value)| {
-                    ours(name) && (name.to_str().is_none() || value.to_str().is_none())
+                    is_etcd_variable(name) && (name.to_str().is_none() || value.to_str().is_none())
                 })
                 // The value may be a password.
                 .map(|(name, _)| format!("environment variable {}", name.display()))
         });
-    if let Some(broken) = broken {
+    if let Some(invalid) = invalid {
         logging::fatal(
             "failed to verify flags",
-            &[("error", format!("{broken} is not UTF-8").into())],
+            &[("error", format!("{invalid} is not UTF-8").into())],
         );
     }
 }
@@ -40,7 +41,7 @@ fn main() {
     failpoint::start();
     logging::init();
     logging::check_client_level();
-    refuse_other_encodings();
+    reject_non_utf8_input();
     let args: Vec<String> = std::env::args_os()
         .map(|arg| arg.to_string_lossy().into_owned())
         .collect();
@@ -54,8 +55,8 @@ fn main() {
         .collect();
     match config::check_architecture(&variables) {
         Ok(record) => record.iter().for_each(logging::emit),
-        Err(refusal) => {
-            logging::emit(&refusal);
+        Err(rejection) => {
+            logging::emit(&rejection);
             logging::flush();
             std::process::exit(1);
         }
@@ -74,7 +75,7 @@ fn main() {
     };
     let code = match config::parse(&input) {
         Outcome::Exit(exit) => {
-            // What was logged comes before what is printed.
+            // Flush first, so that earlier log lines precede the printed output.
             logging::flush();
             print!("{}", exit.stdout);
             eprint!("{}", exit.stderr);
@@ -91,7 +92,8 @@ fn serve(mut start: config::Start) -> i32 {
     start.early.iter().for_each(logging::emit);
     if let Err(error) = logging::reconfigure(&start.config.logging) {
         let failure = config::failure_records(&error.to_string());
-        // The arguments are repeated in any case; nothing else has been found out yet.
+        // The `Running:` line with the arguments is always logged; the other late records are
+        // dropped.
         let arguments = start.late.last();
         arguments
             .into_iter()

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use api::RawKv;
 use backend::{Bucket, Position};
-use bootstrap::{Bootstrap, Observers, listed_founders};
+use bootstrap::{Bootstrap, Observers, configured_initial_members};
 use bytes::Bytes;
 use config::{Config, Outcome};
 use disk::testing::RecordingFs;
@@ -147,7 +147,7 @@ impl Place {
             log: small(),
             dialer: &(Arc::new(Nobody) as Arc<dyn Dialer>),
             observers: &observers,
-            founders: &|| listed_founders(&config),
+            initial_members: &|| configured_initial_members(&config),
         };
         let boot = bootstrap.run().map_err(|error| error.to_string())?;
         assert!(boot.initialized, "it founds a cluster of its own");

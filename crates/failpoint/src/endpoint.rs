@@ -1,4 +1,4 @@
-//! The control endpoint: failpoints are listed, set and taken back over HTTP.
+//! The control endpoint, which lists, sets and clears failpoints over HTTP.
 
 use std::io::{self, BufReader, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, ToSocketAddrs as _};
@@ -7,22 +7,23 @@ use std::sync::{PoisonError, RwLock};
 use std::thread;
 use std::time::Duration;
 
-use crate::registry::{self, Refused};
+use crate::registry::{self, RegistryError};
 use crate::request::Request;
 
-/// Held shared while a request is carried out and answered. A failpoint that ends the process takes it for itself first.
-pub(crate) static ANSWERING: RwLock<()> = RwLock::new(());
+/// Read-locked while a request is handled. A failpoint that exits the process takes the write lock
+/// first.
+pub(crate) static RESPONSE_LOCK: RwLock<()> = RwLock::new(());
 
-/// How long a client may take to send its request, and to take its answer.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// Clients that are served at the same time; more are sent away.
+/// Timeout for reading a request and for writing its response.
+const IO_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of concurrent clients. Further connections are closed.
 const MAX_CLIENTS: usize = 64;
-/// Pause when no connection can be accepted.
-const PAUSE: Duration = Duration::from_millis(10);
+/// Delay after a failed `accept`.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// Serves at this address from now on, on threads of its own.
+/// Starts serving at this address on background threads.
 pub(crate) fn serve(address: &str) -> io::Result<SocketAddr> {
-    // As Go reads addresses: no host means all of them, and a name that has both kinds means the older one.
+    // As in Go, an empty host means all interfaces, and IPv4 is preferred over IPv6.
     let address = match address.strip_prefix(':') {
         Some(port) => format!("0.0.0.0:{port}"),
         None => address.to_owned(),
@@ -41,7 +42,7 @@ fn accept(listener: &TcpListener) {
     static CLIENTS: AtomicUsize = AtomicUsize::new(0);
     loop {
         let Ok((client, _)) = listener.accept() else {
-            thread::sleep(PAUSE);
+            thread::sleep(ACCEPT_RETRY_DELAY);
             continue;
         };
         if CLIENTS.load(Ordering::Relaxed) >= MAX_CLIENTS {
@@ -49,7 +50,7 @@ fn accept(listener: &TcpListener) {
         }
         CLIENTS.fetch_add(1, Ordering::Relaxed);
         let serve = move || {
-            // A client that has gone needs no answer.
+            // An error only means that the client is gone.
             let _ = exchange(&client);
             CLIENTS.fetch_sub(1, Ordering::Relaxed);
         };
@@ -60,44 +61,44 @@ fn accept(listener: &TcpListener) {
     }
 }
 
-/// One request and its answer; the connection ends with it.
+/// Serves one request and closes the connection.
 fn exchange(mut client: &TcpStream) -> io::Result<()> {
-    client.set_read_timeout(Some(PATIENCE))?;
-    client.set_write_timeout(Some(PATIENCE))?;
+    client.set_read_timeout(Some(IO_TIMEOUT))?;
+    client.set_write_timeout(Some(IO_TIMEOUT))?;
     client.set_nodelay(true)?;
     let request = Request::read(BufReader::new(client), &mut { client });
-    // Should this make a failpoint panic, it does so behind the answer.
-    let _answering = ANSWERING.read().unwrap_or_else(PoisonError::into_inner);
-    let answer = match request {
-        Ok(request) => answer(&request),
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => Answer::refusal(400, &error),
+    // If this request makes a failpoint panic, the response is sent first.
+    let _guard = RESPONSE_LOCK.read().unwrap_or_else(PoisonError::into_inner);
+    let response = match request {
+        Ok(request) => handle(&request),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Response::error(400, &error),
         Err(error) => return Err(error),
     };
-    client.write_all(answer.encode().as_bytes())?;
+    client.write_all(response.encode().as_bytes())?;
     client.shutdown(Shutdown::Write)
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct Answer {
+struct Response {
     status: u16,
     body: String,
 }
 
-impl Answer {
+impl Response {
     fn text(body: String) -> Self {
         Self { status: 200, body }
     }
 
-    fn refusal(status: u16, why: &dyn std::fmt::Display) -> Self {
-        let body = format!("{why}\n");
+    fn error(status: u16, reason: &dyn std::fmt::Display) -> Self {
+        let body = format!("{reason}\n");
         Self { status, body }
     }
 
     fn encode(&self) -> String {
         let Self { status, body } = self;
-        let (reason, more) = match status {
+        let (reason, extra_headers) = match status {
             200 => ("OK", ""),
-            // It has no body, and so no length.
+            // A 204 response has no body and no Content-Length.
             204 => return "HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n".to_owned(),
             404 => ("Not Found", ""),
             405 => ("Method Not Allowed", "Allow: DELETE, GET, PUT\r\n"),
@@ -105,34 +106,34 @@ impl Answer {
             _ => ("Bad Request", ""),
         };
         format!(
-            "HTTP/1.1 {status} {reason}\r\n{more}Content-Type: text/plain; charset=utf-8\r\nContent-Length: {}\r\n\
+            "HTTP/1.1 {status} {reason}\r\n{extra_headers}Content-Type: text/plain; charset=utf-8\r\nContent-Length: {}\r\n\
              Connection: close\r\n\r\n{body}",
             body.len()
         )
     }
 }
 
-/// What is said of a failpoint that does nothing.
+/// The error message for an inactive failpoint.
 const DISABLED: &str = "failpoint is disabled";
 
-fn answer(request: &Request) -> Answer {
+fn handle(request: &Request) -> Response {
     let Some(name) = request.target.strip_prefix('/') else {
-        return Answer::refusal(400, &"malformed request URI");
+        return Response::error(400, &"malformed request URI");
     };
-    let done = Answer {
+    let done = Response {
         status: 204,
         body: String::new(),
     };
-    let answer = match &*request.method {
-        "GET" if name.is_empty() => Ok(Answer::text(registry::list())),
+    let result = match &*request.method {
+        "GET" if name.is_empty() => Ok(Response::text(registry::list())),
         "GET" => match name.strip_suffix("/count") {
             Some(name) => registry::find(name).map(|point| match point.terms() {
-                Some(_) => Answer::text(point.hits().to_string()),
-                None => Answer::refusal(500, &DISABLED),
+                Some(_) => Response::text(point.hits().to_string()),
+                None => Response::error(500, &DISABLED),
             }),
             None => registry::find(name).map(|point| match point.terms() {
-                Some(terms) => Answer::text(terms + "\n"),
-                None => Answer::refusal(404, &DISABLED),
+                Some(terms) => Response::text(terms + "\n"),
+                None => Response::error(404, &DISABLED),
             }),
         },
         "PUT" if name.eq_ignore_ascii_case("failpoints") => {
@@ -143,14 +144,14 @@ fn answer(request: &Request) -> Answer {
             if point.clear() {
                 done
             } else {
-                Answer::refusal(400, &DISABLED)
+                Response::error(400, &DISABLED)
             }
         }),
-        _ => return Answer::refusal(405, &"Method not allowed"),
+        _ => return Response::error(405, &"Method not allowed"),
     };
-    answer.unwrap_or_else(|refused| match refused {
-        Refused::Unknown(_) if request.method == "GET" => Answer::refusal(404, &refused),
-        _ => Answer::refusal(400, &refused),
+    result.unwrap_or_else(|error| match error {
+        RegistryError::Unknown(_) if request.method == "GET" => Response::error(404, &error),
+        _ => Response::error(400, &error),
     })
 }
 
@@ -162,10 +163,10 @@ mod tests {
     use super::*;
     use crate::points::{LISTED, beforeCommit, beforeSyncMetaPage};
 
-    /// Status and body of an answer.
-    fn ask(server: SocketAddr, request: &str, body: &str) -> (u16, String) {
+    /// Sends a request and returns the status and body of the response.
+    fn send_request(server: SocketAddr, request: &str, body: &str) -> (u16, String) {
         let mut client = TcpStream::connect(server).unwrap();
-        client.set_read_timeout(Some(4 * PATIENCE)).unwrap();
+        client.set_read_timeout(Some(4 * IO_TIMEOUT)).unwrap();
         let length = body.len();
         write!(
             client,
@@ -180,10 +181,10 @@ mod tests {
     }
 
     #[test]
-    fn failpoints_are_listed_set_counted_and_taken_back() {
+    fn lists_sets_counts_and_clears_failpoints() {
         let server = serve("127.0.0.1:0").unwrap();
-        let ask = |request, body| ask(server, request, body);
-        let (status, list) = ask("GET /", "");
+        let send = |request, body| send_request(server, request, body);
+        let (status, list) = send("GET /", "");
         let names: Vec<&str> = list
             .lines()
             .map(|line| line.split_once('=').unwrap().0)
@@ -193,55 +194,56 @@ mod tests {
         assert!(names.contains(&"raftBeforeWALSaveSnaphot"));
 
         let set = (204, String::new());
-        assert_eq!(ask("PUT /beforeCommit", "3*off"), set);
-        assert_eq!(ask("GET /beforeCommit", ""), (200, "3*off\n".into()));
-        assert!(ask("GET /", "").1.contains("\nbeforeCommit=3*off\n"));
-        assert_eq!(ask("GET /beforeCommit/count", ""), (200, "0".into()));
+        assert_eq!(send("PUT /beforeCommit", "3*off"), set);
+        assert_eq!(send("GET /beforeCommit", ""), (200, "3*off\n".into()));
+        assert!(send("GET /", "").1.contains("\nbeforeCommit=3*off\n"));
+        assert_eq!(send("GET /beforeCommit/count", ""), (200, "0".into()));
         beforeCommit.pass();
         beforeCommit.pass();
-        assert_eq!(ask("GET /beforeCommit/count", ""), (200, "2".into()));
-        assert_eq!(ask("DELETE /beforeCommit", ""), set);
-        assert_eq!(ask("DELETE /beforeCommit", "").0, 400);
-        assert_eq!(ask("GET /beforeCommit", "").0, 404);
-        assert_eq!(ask("GET /beforeCommit/count", "").0, 500);
+        assert_eq!(send("GET /beforeCommit/count", ""), (200, "2".into()));
+        assert_eq!(send("DELETE /beforeCommit", ""), set);
+        assert_eq!(send("DELETE /beforeCommit", "").0, 400);
+        assert_eq!(send("GET /beforeCommit", "").0, 404);
+        assert_eq!(send("GET /beforeCommit/count", "").0, 500);
 
         assert_eq!(
-            ask("PUT /failpoints", "beforeCommit=off;afterCommit=print"),
+            send("PUT /failpoints", "beforeCommit=off;afterCommit=print"),
             set
         );
-        assert_eq!(ask("GET /afterCommit", ""), (200, "print\n".into()));
-        assert_eq!(ask("PUT /failpoints", "beforeCommit").0, 400);
+        assert_eq!(send("GET /afterCommit", ""), (200, "print\n".into()));
+        assert_eq!(send("PUT /failpoints", "beforeCommit").0, 400);
         for (request, status) in [
             ("GET /x", 404),
             ("GET /x/count", 404),
             ("PUT /x", 400),
             ("DELETE /x", 400),
         ] {
-            assert_eq!(ask(request, "off").0, status, "{request}");
+            assert_eq!(send(request, "off").0, status, "{request}");
         }
-        assert_eq!(ask("PUT /beforeCommit", "nonsense").0, 400);
-        assert_eq!(ask("POST /beforeCommit", "off").0, 405);
-        assert_eq!(ask("GET beforeCommit", "").0, 400);
+        assert_eq!(send("PUT /beforeCommit", "nonsense").0, 400);
+        assert_eq!(send("POST /beforeCommit", "off").0, 405);
+        assert_eq!(send("GET beforeCommit", "").0, 400);
     }
 
     #[test]
-    fn it_answers_while_others_sleep_or_say_nothing() {
+    fn responds_despite_sleeping_failpoint_and_silent_client() {
         let server = serve("127.0.0.1:0").unwrap();
         let _silent = TcpStream::connect(server).unwrap();
         assert_eq!(
-            ask(server, "PUT /beforeSyncMetaPage", "sleep(\"1h\")").0,
+            send_request(server, "PUT /beforeSyncMetaPage", "sleep(\"1h\")").0,
             204
         );
         let sleeper = thread::Builder::new();
-        // It ends with the process.
+        // The thread runs until the process exits.
         drop(sleeper.spawn(|| beforeSyncMetaPage.pass()).unwrap());
-        while ask(server, "GET /beforeSyncMetaPage/count", "").1 != "1" {}
-        assert_eq!(ask(server, "DELETE /beforeSyncMetaPage", "").0, 204);
+        while send_request(server, "GET /beforeSyncMetaPage/count", "").1 != "1" {}
+        assert_eq!(send_request(server, "DELETE /beforeSyncMetaPage", "").0, 204);
     }
 
-    /// Run as a process of its own by the test below: says where it serves, and passes a failpoint until that panics.
+    /// Runs as a child process of the test below: prints its address, and evaluates a failpoint
+    /// until that panics.
     #[test]
-    #[ignore = "ends the process"]
+    #[ignore = "exits the process"]
     fn passes_for_ever() {
         eprintln!("serving {}", serve("127.0.0.1:0").unwrap());
         loop {
@@ -250,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_comes_after_the_answer_and_cleans_nothing_up() {
+    fn panic_exits_after_response_without_cleanup() {
         for _ in 0..20 {
             let mut child = Command::new(std::env::current_exe().unwrap())
                 .args([
@@ -271,7 +273,7 @@ mod tests {
             }
             let server = line["serving ".len()..].trim().parse().unwrap();
             assert_eq!(
-                ask(server, "PUT /beforeCommit", "panic"),
+                send_request(server, "PUT /beforeCommit", "panic"),
                 (204, String::new())
             );
             assert_eq!(child.wait().unwrap().code(), Some(2));

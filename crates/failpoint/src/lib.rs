@@ -1,17 +1,17 @@
-//! Places where suites that inject faults make a member panic, sleep or fail.
+//! Failpoints: places where fault-injection suites make a member panic, sleep or fail.
 //!
-//! Names, terms and control protocol are those of etcd's own builds for such tests, so that upstream's suites work on
-//! a member built with `cargo build -p etcd --features failpoints`; `docs/internals/testing.md` describes them. A place in the
-//! code is marked by one of the macros:
+//! The names, terms and control protocol are those of etcd's gofail builds, so upstream's suites
+//! work on a member built with `cargo build -p etcd --features failpoints`;
+//! `docs/internals/testing.md` describes them. These macros mark a failpoint in the code:
 //!
-//! * [`pass!`] and [`pass_async!`]: the member passes here;
-//! * [`fail!`]: a step that can be made to fail with a text;
-//! * [`on!`]: a switch.
+//! * [`pass!`] and [`pass_async!`]: a point that execution passes;
+//! * [`fail!`]: a step that can be made to fail with a message;
+//! * [`on!`]: a boolean flag.
 //!
-//! Without feature `on` they expand to nothing, and of this crate nothing is left but the check that a name exists.
+//! Without the `on` feature they expand to nothing but a check that the name exists.
 //!
-//! Architecture invariant: the control endpoint waits for nobody. It answers on threads of its own, without the log and
-//! without any lock that is held while a failpoint sleeps.
+//! Architecture invariant: the control endpoint never waits for the member. It responds on its own
+//! threads, without logging and without any lock that is held while a failpoint sleeps.
 
 #[cfg(any(test, feature = "on"))]
 mod endpoint;
@@ -28,13 +28,14 @@ mod terms;
 pub use names::points;
 
 /// Whether this build has failpoints.
-pub const ARE_THERE: bool = cfg!(feature = "on");
+pub const ENABLED: bool = cfg!(feature = "on");
 
 #[cfg(any(test, feature = "on"))]
 pub use point::Point;
 
-/// Activates what `GOFAIL_FAILPOINTS` says and serves the control endpoint at `GOFAIL_HTTP`. To be called once, before
-/// anything else; ends the process if one of them is no good.
+/// Activates the failpoints in `GOFAIL_FAILPOINTS` and serves the control endpoint at
+/// `GOFAIL_HTTP`. Must be called once, before anything else. Exits the process if either variable
+/// is invalid.
 #[cfg(feature = "on")]
 pub fn start() {
     if let Err(error) = registry::start(|name| std::env::var(name).ok()) {
@@ -46,10 +47,10 @@ pub fn start() {
 /// Does nothing: this build has no failpoints.
 #[cfg(not(feature = "on"))]
 #[inline(always)]
-#[allow(clippy::inline_always)] // so that nothing is left of it
+#[allow(clippy::inline_always)] // so that the call compiles to nothing
 pub fn start() {}
 
-/// The member passes this failpoint, if a condition (`pass!(name, if …)`) holds.
+/// Evaluates a failpoint, optionally only if a condition holds (`pass!(name, if …)`).
 #[cfg(feature = "on")]
 #[macro_export]
 macro_rules! pass {
@@ -63,7 +64,7 @@ macro_rules! pass {
     };
 }
 
-/// Nothing: this build has no failpoints.
+/// Does nothing: this build has no failpoints.
 #[cfg(not(feature = "on"))]
 #[macro_export]
 macro_rules! pass {
@@ -72,7 +73,8 @@ macro_rules! pass {
     }};
 }
 
-/// Whether this failpoint is set to sleep. A fast path that must not block yields to the regular path then.
+/// Returns whether this failpoint is set to sleep. A fast path that must not block then falls back
+/// to the regular path.
 #[cfg(feature = "on")]
 #[macro_export]
 macro_rules! may_sleep {
@@ -81,7 +83,7 @@ macro_rules! may_sleep {
     };
 }
 
-/// False: this build has no failpoints.
+/// Returns false: this build has no failpoints.
 #[cfg(not(feature = "on"))]
 #[macro_export]
 macro_rules! may_sleep {
@@ -91,7 +93,7 @@ macro_rules! may_sleep {
     }};
 }
 
-/// [`pass!`] in asynchronous code: one that sleeps holds up this task only.
+/// The async form of [`pass!`]: a sleep suspends only the calling task.
 #[cfg(feature = "on")]
 #[macro_export]
 macro_rules! pass_async {
@@ -100,7 +102,7 @@ macro_rules! pass_async {
     };
 }
 
-/// Nothing: this build has no failpoints.
+/// Does nothing: this build has no failpoints.
 #[cfg(not(feature = "on"))]
 #[macro_export]
 macro_rules! pass_async {
@@ -109,8 +111,9 @@ macro_rules! pass_async {
     }};
 }
 
-/// Ends the function with an error when the failpoint has a text: `fail!(name => wrap)` returns `Err(wrap(error))`, where
-/// `error` is an [`std::io::Error`] with that text. A condition can stand before the arrow.
+/// Returns an error from the enclosing function if the failpoint yields a message:
+/// `fail!(name => wrap)` returns `Err(wrap(error))`, where `error` is an [`std::io::Error`] with
+/// that message. A condition may precede the arrow.
 #[cfg(feature = "on")]
 #[macro_export]
 macro_rules! fail {
@@ -122,7 +125,7 @@ macro_rules! fail {
     };
 }
 
-/// Nothing: this build has no failpoints.
+/// Does nothing: this build has no failpoints.
 #[cfg(not(feature = "on"))]
 #[macro_export]
 macro_rules! fail {
@@ -131,7 +134,7 @@ macro_rules! fail {
     }};
 }
 
-/// Whether the failpoint is on: its term is due, and is not `off`.
+/// Returns whether the failpoint is on, that is, whether a `return` term fires.
 #[cfg(feature = "on")]
 #[macro_export]
 macro_rules! on {
@@ -140,7 +143,7 @@ macro_rules! on {
     };
 }
 
-/// False: this build has no failpoints.
+/// Returns false: this build has no failpoints.
 #[cfg(not(feature = "on"))]
 #[macro_export]
 macro_rules! on {

@@ -1,8 +1,8 @@
-//! The failpoints there are, by their names.
+//! The list of failpoints.
 
 macro_rules! names {
     ($($(#[$meaning:meta])* $name:ident)*) => {
-        /// All failpoints, each under its name. What is said of them is where they stand.
+        /// All failpoints by name. Each one's documentation says where it is evaluated.
         #[allow(non_upper_case_globals)] // the names are etcd's
         pub mod points {
             #[cfg(any(test, feature = "on"))]
@@ -18,7 +18,7 @@ macro_rules! names {
                 pub const $name: () = ();
             )*
 
-            /// What the control endpoint lists.
+            /// The failpoints that the control endpoint lists.
             #[cfg(any(test, feature = "on"))]
             pub(crate) static LISTED: &[&Point] = &[$(&$name),*];
         }
@@ -26,79 +26,79 @@ macro_rules! names {
 }
 
 names! {
-    /// Leader: before messages of a Ready leave.
+    /// Leader: before the messages of a Ready are sent.
     raftBeforeLeaderSend
-    /// Follower: before messages leave, after what they speak of is durable.
+    /// Follower: before messages are sent, once the state that they acknowledge is durable.
     raftBeforeFollowerSend
-    /// Before a received raft snapshot is persisted (file and record).
+    /// Before a received Raft snapshot is persisted (file and WAL record).
     raftBeforeSaveSnap
-    /// After that.
+    /// After a received Raft snapshot is persisted.
     raftAfterSaveSnap
-    /// Before entries and hard state are appended to the log.
+    /// Before entries and hard state are appended to the WAL.
     raftBeforeSave
-    /// After they are synced.
+    /// After entries and hard state are synced.
     raftAfterSave
-    /// Between the `.snap` file and its record in the log. The name is spelled like this.
+    /// Between writing the `.snap` file and its WAL record. The misspelling is etcd's.
     raftBeforeWALSaveSnaphot
-    /// Before each sync of the log.
+    /// Before each WAL sync.
     walBeforeSync
-    /// After it.
+    /// After each WAL sync.
     walAfterSync
-    /// Before a received snapshot becomes the base of the log in memory.
+    /// Before a received snapshot becomes the base of the in-memory log.
     raftBeforeApplySnap
-    /// After that.
+    /// After a received snapshot has become the base of the in-memory log.
     raftAfterApplySnap
-    /// After old segments of the log were released.
+    /// After old WAL segments are released.
     raftAfterWALRelease
-    /// Before raft is told that a Ready is done.
+    /// Before Raft is advanced past a Ready.
     raftBeforeAdvance
     /// Before a received database is opened as the backend.
     applyBeforeOpenSnapshot
-    /// After that.
+    /// After a received database is opened as the backend.
     applyAfterOpenSnapshot
     /// Before a normal entry is applied.
     beforeApplyOneEntryNormal
-    /// Before a change of the members is applied.
+    /// Before a conf change is applied.
     beforeApplyOneConfChange
     /// Before the backend commits its transaction to the file.
     beforeCommit
-    /// After that.
+    /// After the backend has committed its transaction.
     afterCommit
-    /// Before consistent index and term go into the transaction.
+    /// Before the consistent index and term are written to the transaction.
     commitBeforePreCommitHook
-    /// After that.
+    /// After the consistent index and term are written to the transaction.
     commitAfterPreCommitHook
     /// Before the next write transaction is opened.
     beforeStartDBTxn
-    /// After that.
+    /// After the next write transaction is opened.
     afterStartDBTxn
-    /// Before readers of the next view can see what was written.
+    /// Before written data becomes visible to readers of the next view.
     beforeWritebackBuf
-    /// After that.
+    /// After written data has become visible to readers of the next view.
     afterWritebackBuf
     /// Before a scheduled compaction is made durable.
     compactBeforeCommitScheduledCompact
-    /// After that.
+    /// After a scheduled compaction is made durable.
     compactAfterCommitScheduledCompact
-    /// Before a batch of a compaction is committed.
+    /// Before a compaction batch is committed.
     compactBeforeCommitBatch
-    /// After that.
+    /// After a compaction batch is committed.
     compactAfterCommitBatch
-    /// When a batch of a compaction has the database for itself.
+    /// When a compaction batch has exclusive access to the database.
     compactAfterAcquiredBatchTxLock
-    /// Before it is recorded that a compaction is finished.
+    /// Before a compaction is recorded as finished.
     compactBeforeSetFinishedCompact
-    /// After that.
+    /// After a compaction is recorded as finished.
     compactAfterSetFinishedCompact
     /// Before a defragmentation copies anything.
     defragBeforeCopy
-    /// Before the copy takes the place of the database.
+    /// Before the defragmented copy replaces the database.
     defragBeforeRename
-    /// Text: the file of the copy cannot be opened.
+    /// Error: the file for the defragmented copy cannot be opened.
     defragOpenFileError
-    /// Text: copying fails.
+    /// Error: copying fails during defragmentation.
     defragdbFail
-    /// Before an answer is written to a watch stream.
+    /// Before a response is written to a watch stream.
     beforeSendWatchResponse
     /// Before each chunk of a RangeStream.
     beforeRangeStreamChunk
@@ -108,11 +108,11 @@ names! {
     beforeLookupWhenForwardLeaseTimeToLive
     /// Before a lease is renewed for another member.
     beforeServeHTTPLeaseRenew
-    /// In the renewal of a lease, before its checkpoint is cleared.
+    /// During a lease renewal, before the checkpoint is cleared.
     beforeCheckpointInLeaseRenew
-    /// Switch: heartbeats of the link that come from other members are dropped.
+    /// Flag: link heartbeats from peers are dropped.
     raftDropHeartbeat
-    /// After it was looked up whether a member that asks is one.
+    /// After checking whether a requesting peer is a member.
     afterIsMemberExist
     /// Before a member publishes its attributes.
     beforePublishing
@@ -120,20 +120,20 @@ names! {
     beforeSyncDataPages
     /// Before the sync of a transaction's meta page.
     beforeSyncMetaPage
-    /// Before a pair is put into a bucket.
+    /// Before a key-value pair is put into a bucket.
     beforeBucketPut
-    /// Text: the meta page cannot be written.
+    /// Error: the meta page cannot be written.
     beforeWriteMetaError
-    /// Text: there is no space for the database to grow.
+    /// Error: there is no space for the database to grow.
     lackOfDiskSpace
-    /// Text: the file of the database cannot be made longer.
+    /// Error: the database file cannot be extended.
     resizeFileError
-    /// Text: the database cannot be mapped.
+    /// Error: the database cannot be mapped.
     mapError
-    /// Text: the mapping before that cannot be given up.
+    /// Error: the previous mapping cannot be unmapped.
     unmapError
-    /// Text: the database cannot be locked in memory.
+    /// Error: the database cannot be locked in memory.
     mlockError
-    /// Text: it cannot be unlocked.
+    /// Error: the database cannot be unlocked from memory.
     munlockError
 }

@@ -1,4 +1,4 @@
-//! One failpoint: what it is to do, and doing it.
+//! A single failpoint: its state and its evaluation.
 
 use std::fs::File;
 use std::hash::{BuildHasher as _, RandomState};
@@ -7,13 +7,13 @@ use std::os::fd::AsFd as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::endpoint::ANSWERING;
-use crate::terms::{Act, Terms};
+use crate::endpoint::RESPONSE_LOCK;
+use crate::terms::{Action, Terms};
 
 /// Exit code of a panic, as in Go.
-const PANICKED: libc::c_int = 2;
+const PANIC_EXIT_CODE: libc::c_int = 2;
 
-/// A place in the code that can be told to do something.
+/// A place in the code at which a fault can be injected.
 #[derive(Debug)]
 pub struct Point {
     name: &'static str,
@@ -25,12 +25,12 @@ pub struct Point {
 #[derive(Debug)]
 struct State {
     terms: Option<Terms>,
-    /// Passes at which a term of the last ones was due.
+    /// Number of evaluations at which one of the current terms fired.
     hits: u64,
 }
 
 impl Point {
-    /// One that does nothing yet.
+    /// Creates an inactive failpoint.
     pub(crate) const fn new(name: &'static str) -> Self {
         Self {
             name,
@@ -42,7 +42,7 @@ impl Point {
         }
     }
 
-    /// Its name.
+    /// Returns the failpoint's name.
     pub(crate) fn name(&self) -> &'static str {
         self.name
     }
@@ -51,7 +51,7 @@ impl Point {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// From the next pass on it does this. Hits are counted anew.
+    /// Sets the terms for subsequent evaluations, and resets the hit count.
     pub(crate) fn set(&self, terms: Terms) {
         let mut state = self.lock();
         *state = State {
@@ -61,100 +61,100 @@ impl Point {
         self.active.store(true, Ordering::Release);
     }
 
-    /// It does nothing any more; false if it did nothing before.
+    /// Deactivates the failpoint. Returns false if it was already inactive.
     pub(crate) fn clear(&self) -> bool {
         let mut state = self.lock();
         self.active.store(false, Ordering::Release);
         state.terms.take().is_some()
     }
 
-    /// Whether a pass may sleep.
+    /// Returns whether an evaluation may sleep.
     pub fn may_sleep(&self) -> bool {
         self.active.load(Ordering::Acquire)
             && self.terms().is_some_and(|terms| terms.contains("sleep"))
     }
 
-    /// Its terms as they were given; `None` if it does nothing.
+    /// Returns the terms as they were given, or `None` if the failpoint is inactive.
     pub(crate) fn terms(&self) -> Option<String> {
         let state = self.lock();
         state.terms.as_ref().map(|terms| terms.text().to_owned())
     }
 
-    /// How often something was done since terms were last given.
+    /// Returns how often a term has fired since the terms were last set.
     pub(crate) fn hits(&self) -> u64 {
         self.lock().hits
     }
 
-    /// What is to be done at this pass, unless that is done already. Nobody may hold a lock meanwhile that the control
-    /// endpoint needs, so sleeping is left to the caller.
-    fn next(&self) -> Option<Act> {
+    /// Evaluates the terms and returns the action; `panic` and `print` are performed here. Sleeping
+    /// is left to the caller, because it must not hold a lock that the control endpoint needs.
+    fn evaluate(&self) -> Option<Action> {
         if !self.active.load(Ordering::Acquire) {
             return None;
         }
         let mut state = self.lock();
-        let act = state.terms.as_mut()?.next(random)?;
+        let action = state.terms.as_mut()?.next(random)?;
         state.hits += 1;
         drop(state);
-        match &act {
-            Act::Panic(text) => die(text.as_deref().unwrap_or(self.name)),
-            Act::Print => println!("failpoint print: {}", self.name),
-            Act::Off | Act::Return(_) | Act::Sleep(_) => {}
+        match &action {
+            Action::Panic(text) => die(text.as_deref().unwrap_or(self.name)),
+            Action::Print => println!("failpoint print: {}", self.name),
+            Action::Off | Action::Return(_) | Action::Sleep(_) => {}
         }
-        Some(act)
+        Some(action)
     }
 
-    /// The member passes here.
+    /// Evaluates the failpoint. A sleep blocks the thread.
     pub fn pass(&self) {
-        sleep(self.next().as_ref());
+        sleep(self.evaluate().as_ref());
     }
 
-    /// The member passes here, in a task that others must not wait for.
+    /// Evaluates the failpoint. A sleep suspends only the calling task.
     pub async fn pass_async(&self) {
-        if let Some(Act::Sleep(time)) = self.next() {
+        if let Some(Action::Sleep(time)) = self.evaluate() {
             tokio::time::sleep(time).await;
         }
     }
 
-    /// The error with which the step that begins here has to fail.
+    /// Evaluates the failpoint and returns the error to inject, if any.
     pub fn error(&self) -> Option<io::Error> {
-        let act = self.next();
-        sleep(act.as_ref());
-        match act {
-            Some(Act::Return(Some(text))) => Some(io::Error::other(text)),
+        let action = self.evaluate();
+        sleep(action.as_ref());
+        match action {
+            Some(Action::Return(Some(text))) => Some(io::Error::other(text)),
             _ => None,
         }
     }
 
-    /// Whether the switch is on.
+    /// Evaluates the failpoint as a boolean flag.
     pub fn is_on(&self) -> bool {
-        let act = self.next();
-        sleep(act.as_ref());
-        matches!(act, Some(Act::Return(_)))
+        let action = self.evaluate();
+        sleep(action.as_ref());
+        matches!(action, Some(Action::Return(_)))
     }
 }
 
-fn sleep(act: Option<&Act>) {
-    if let Some(Act::Sleep(time)) = act {
+fn sleep(action: Option<&Action>) {
+    if let Some(Action::Sleep(time)) = action {
         std::thread::sleep(*time);
     }
 }
 
-/// A number between 0 and 1.
+/// Returns a random number between 0 and 1.
 fn random() -> f64 {
-    // The keys are what is random here.
+    // The randomness comes from the hasher's keys.
     RandomState::new().hash_one(0) as f64 / 2_f64.powi(64)
 }
 
-/// Ends the process at once: nothing is written, synced or closed, as if it had been killed.
+/// Exits the process immediately, as if it had been killed: nothing is written, synced or closed.
 fn die(text: &str) -> ! {
-    // Whoever asked for this gets an answer first.
-    let _answered = ANSWERING.write();
-    // Not `eprintln!`: the thread that has the lock of standard error may be asleep at a failpoint.
+    // Let the client that set this failpoint get its response first.
+    let _guard = RESPONSE_LOCK.write();
+    // Avoid `eprintln!`: the thread that holds the stderr lock may be sleeping at a failpoint.
     if let Ok(own) = io::stderr().as_fd().try_clone_to_owned() {
         let _ = File::from(own).write_all(format!("panic: failpoint panic: {text}\n").as_bytes());
     }
-    // SAFETY: it takes any number, does not return, and runs no code of this process.
-    unsafe { libc::_exit(PANICKED) }
+    // SAFETY: `_exit` accepts any value, does not return, and runs no code of this process.
+    unsafe { libc::_exit(PANIC_EXIT_CODE) }
 }
 
 #[cfg(test)]
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn hits_are_counted_until_terms_are_given_anew() {
+    fn hit_count_resets_when_terms_are_set() {
         static POINT: Point = Point::new("point");
         POINT.pass();
         assert_eq!((POINT.hits(), POINT.terms()), (0, None));
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_fails_with_a_text_and_only_with_that() {
+    fn injects_error_only_for_return_with_message() {
         static POINT: Point = Point::new("point");
         assert!(POINT.error().is_none());
         set(&POINT, "return->1*return(\"boom\")");
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_switch_is_on_when_something_is_returned() {
+    fn flag_is_on_only_for_return() {
         static POINT: Point = Point::new("point");
         assert!(!POINT.is_on());
         for (terms, on) in [
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_task_that_sleeps_holds_up_no_other() {
+    async fn async_sleep_does_not_block_other_tasks() {
         static POINT: Point = Point::new("point");
         set(&POINT, "sleep(50)");
         let mut other = false;

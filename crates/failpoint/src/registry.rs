@@ -1,4 +1,4 @@
-//! Finding and setting failpoints by name.
+//! Failpoint registry: lookup and activation by name.
 
 use std::fmt;
 
@@ -7,16 +7,16 @@ use crate::point::Point;
 use crate::points::LISTED;
 use crate::terms::Terms;
 
-/// Why failpoints could not be set.
+/// An error from looking up or setting failpoints.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Refused {
-    /// No failpoint of this name.
+pub(crate) enum RegistryError {
+    /// No failpoint has this name.
     Unknown(String),
-    /// Terms, or a list of them, that cannot be read.
+    /// The terms, or a list of them, cannot be parsed.
     Malformed(String),
 }
 
-impl fmt::Display for Refused {
+impl fmt::Display for RegistryError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unknown(name) => write!(f, "failpoint {name} does not exist"),
@@ -25,15 +25,15 @@ impl fmt::Display for Refused {
     }
 }
 
-/// The failpoint of this name.
-pub(crate) fn find(name: &str) -> Result<&'static Point, Refused> {
+/// Finds a failpoint by name.
+pub(crate) fn find(name: &str) -> Result<&'static Point, RegistryError> {
     let found = LISTED.iter().find(|point| point.name() == name);
     found
         .copied()
-        .ok_or_else(|| Refused::Unknown(name.to_owned()))
+        .ok_or_else(|| RegistryError::Unknown(name.to_owned()))
 }
 
-/// All failpoints of etcd with their terms, a line for each, in order.
+/// Lists all failpoints with their terms, one per line, sorted by name.
 pub(crate) fn list() -> String {
     let lines = LISTED.iter();
     let mut lines: Vec<String> = lines
@@ -43,35 +43,35 @@ pub(crate) fn list() -> String {
     lines.concat()
 }
 
-/// Gives one failpoint its terms.
-pub(crate) fn set(name: &str, terms: &str) -> Result<(), Refused> {
+/// Sets the terms of one failpoint.
+pub(crate) fn set(name: &str, terms: &str) -> Result<(), RegistryError> {
     let point = find(name)?;
-    point.set(read(terms)?);
+    point.set(parse_terms(terms)?);
     Ok(())
 }
 
-fn read(terms: &str) -> Result<Terms, Refused> {
-    Terms::parse(terms).ok_or_else(|| Refused::Malformed(terms.to_owned()))
+fn parse_terms(terms: &str) -> Result<Terms, RegistryError> {
+    Terms::parse(terms).ok_or_else(|| RegistryError::Malformed(terms.to_owned()))
 }
 
-/// Sets what a list `name=terms;name=terms` says: all of it or nothing.
-pub(crate) fn set_all(list: &str) -> Result<(), Refused> {
+/// Applies a list of the form `name=terms;name=terms`, either entirely or not at all.
+pub(crate) fn set_all(list: &str) -> Result<(), RegistryError> {
     set_entries(&entries(list)?)
 }
 
-fn set_entries(entries: &[(&str, &str)]) -> Result<(), Refused> {
-    let mut wanted = Vec::new();
+fn set_entries(entries: &[(&str, &str)]) -> Result<(), RegistryError> {
+    let mut parsed = Vec::new();
     for (name, terms) in entries {
-        wanted.push((find(name)?, read(terms)?));
+        parsed.push((find(name)?, parse_terms(terms)?));
     }
-    for (point, terms) in wanted {
+    for (point, terms) in parsed {
         point.set(terms);
     }
     Ok(())
 }
 
-/// The entries of a list. Semicolons in quotes are part of a text.
-fn entries(list: &str) -> Result<Vec<(&str, &str)>, Refused> {
+/// Splits a list into its entries. Semicolons inside quotes do not separate entries.
+fn entries(list: &str) -> Result<Vec<(&str, &str)>, RegistryError> {
     let (mut quoted, mut escaped) = (false, false);
     let parts = list.split(|c: char| {
         quoted ^= c == '"' && !escaped;
@@ -79,23 +79,23 @@ fn entries(list: &str) -> Result<Vec<(&str, &str)>, Refused> {
         c == ';' && !quoted
     });
     let parts = parts.map(str::trim).filter(|part| !part.is_empty());
-    let pair = |part: &'_ str| Refused::Malformed(part.to_owned());
+    let pair = |part: &'_ str| RegistryError::Malformed(part.to_owned());
     parts
         .map(|part| part.split_once('=').ok_or_else(|| pair(part)))
         .collect()
 }
 
-/// Does what the environment asks for.
+/// Applies `GOFAIL_FAILPOINTS` and starts the endpoint at `GOFAIL_HTTP`.
 pub(crate) fn start(variable: impl Fn(&str) -> Option<String>) -> Result<(), String> {
-    let wanted = |name| variable(name).filter(|value| !value.is_empty());
-    if let Some(list) = wanted("GOFAIL_FAILPOINTS") {
-        let refused = |error: Refused| format!("GOFAIL_FAILPOINTS: {error}");
-        // One list may be meant for programs with different failpoints.
-        let mut known = entries(&list).map_err(refused)?;
+    let non_empty = |name| variable(name).filter(|value| !value.is_empty());
+    if let Some(list) = non_empty("GOFAIL_FAILPOINTS") {
+        let describe = |error: RegistryError| format!("GOFAIL_FAILPOINTS: {error}");
+        // Ignore unknown names: the same list may be used for binaries with different failpoints.
+        let mut known = entries(&list).map_err(describe)?;
         known.retain(|(name, _)| find(name).is_ok());
-        set_entries(&known).map_err(refused)?;
+        set_entries(&known).map_err(describe)?;
     }
-    if let Some(address) = wanted("GOFAIL_HTTP") {
+    if let Some(address) = non_empty("GOFAIL_HTTP") {
         endpoint::serve(&address).map_err(|error| format!("GOFAIL_HTTP={address}: {error}"))?;
     }
     Ok(())
@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn a_list_is_set_as_a_whole_or_not_at_all() {
         let state = || (afterIsMemberExist.terms(), beforePublishing.terms());
-        for (list, refused) in [
+        for (list, expected) in [
             (
                 "afterIsMemberExist=print;nobody=print",
                 "failpoint nobody does not exist",
@@ -123,7 +123,7 @@ mod tests {
                 "failpoint: could not parse x",
             ),
         ] {
-            assert_eq!(set_all(list).unwrap_err().to_string(), refused);
+            assert_eq!(set_all(list).unwrap_err().to_string(), expected);
             assert_eq!(state(), (None, None));
         }
         let texts = "return(\"a;b=\\\"c\")";

@@ -1,11 +1,11 @@
-//! As much of HTTP/1.1 as the control endpoint needs.
+//! Minimal HTTP/1.1 request parser for the control endpoint.
 
 use std::io::{self, BufRead, Read, Write};
 
-/// Longest request that is read.
-const MAX_REQUEST: u64 = 64 << 10;
+/// Maximum size of a request.
+const MAX_REQUEST_BYTES: u64 = 64 << 10;
 
-/// A request.
+/// An HTTP request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Request {
     pub method: String,
@@ -18,9 +18,9 @@ fn malformed() -> io::Error {
 }
 
 impl Request {
-    /// Reads one. `back` is the way to a client that waits for leave to send the body.
-    pub fn read(input: impl BufRead, back: &mut impl Write) -> io::Result<Self> {
-        let mut input = input.take(MAX_REQUEST);
+    /// Reads one request. A `100 Continue` is written to `output` if the client expects one.
+    pub fn read(input: impl BufRead, output: &mut impl Write) -> io::Result<Self> {
+        let mut input = input.take(MAX_REQUEST_BYTES);
         let first = line(&mut input)?;
         let mut words = first.split(' ');
         let (Some(method), Some(target)) = (words.next(), words.next()) else {
@@ -37,7 +37,7 @@ impl Request {
             match name.to_ascii_lowercase().as_str() {
                 "content-length" => length = value.parse().map_err(|_| malformed())?,
                 "transfer-encoding" => chunked = value.eq_ignore_ascii_case("chunked"),
-                "expect" => back.write_all(b"HTTP/1.1 100 Continue\r\n\r\n")?,
+                "expect" => output.write_all(b"HTTP/1.1 100 Continue\r\n\r\n")?,
                 _ => {}
             }
         }
@@ -54,7 +54,7 @@ impl Request {
     }
 }
 
-/// The next line, without its end.
+/// Reads the next line, without its terminator.
 fn line(input: &mut impl BufRead) -> io::Result<String> {
     let mut line = String::new();
     input.read_line(&mut line)?;
@@ -79,7 +79,7 @@ fn chunks(input: &mut impl BufRead) -> io::Result<Vec<u8>> {
         let size = size.split(';').next().unwrap_or_default().trim();
         let size = u64::from_str_radix(size, 16).map_err(|_| malformed())?;
         if size == 0 {
-            // Fields can follow.
+            // Skip the trailers.
             while !line(input)?.is_empty() {}
             return Ok(body);
         }
@@ -93,13 +93,13 @@ mod tests {
     use super::*;
 
     fn read(bytes: &str) -> Option<(Request, String)> {
-        let mut back = Vec::new();
-        let request = Request::read(bytes.as_bytes(), &mut back).ok()?;
-        Some((request, String::from_utf8(back).unwrap()))
+        let mut output = Vec::new();
+        let request = Request::read(bytes.as_bytes(), &mut output).ok()?;
+        Some((request, String::from_utf8(output).unwrap()))
     }
 
     #[test]
-    fn bodies_are_read_however_they_are_sent() {
+    fn reads_sized_and_chunked_bodies() {
         for (headers, body) in [
             ("Content-Length: 5", "panic and more"),
             ("content-length:5\r\nHost: x", "panic"),
@@ -109,18 +109,18 @@ mod tests {
             ),
         ] {
             let text = format!("PUT /name HTTP/1.1\r\n{headers}\r\n\r\n{body}");
-            let (request, back) = read(&text).unwrap();
+            let (request, output) = read(&text).unwrap();
             assert_eq!(
-                (&*request.method, &*request.target, &*request.body, &*back),
+                (&*request.method, &*request.target, &*request.body, &*output),
                 ("PUT", "/name", "panic", "")
             );
         }
-        let (_, back) = read("PUT / HTTP/1.1\r\nExpect: 100-continue\r\n\r\n").unwrap();
-        assert_eq!(back, "HTTP/1.1 100 Continue\r\n\r\n");
+        let (_, output) = read("PUT / HTTP/1.1\r\nExpect: 100-continue\r\n\r\n").unwrap();
+        assert_eq!(output, "HTTP/1.1 100 Continue\r\n\r\n");
     }
 
     #[test]
-    fn what_is_no_request_is_refused() {
+    fn rejects_malformed_requests() {
         let endless = "x".repeat(1 << 20);
         let long = format!("PUT / HTTP/1.1\r\nContent-Length: 99999999\r\n\r\n{endless}");
         for text in [

@@ -1,34 +1,34 @@
-//! What a failpoint does: `[30.0%][2*]action[(value)]`, several of them joined by `->`.
+//! Failpoint terms: `[30.0%][2*]action[(value)]`, optionally chained with `->`.
 
 use std::time::Duration;
 
-/// What is to be done at one pass.
+/// The action of a term.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Act {
-    /// Nothing.
+pub(crate) enum Action {
+    /// Do nothing.
     Off,
-    /// Give the text, if there is one, to the place that passes.
+    /// Return the message, if any, to the code that evaluates the failpoint.
     Return(Option<String>),
     Sleep(Duration),
-    /// End the process, with this text.
+    /// Exit the process with this message.
     Panic(Option<String>),
-    /// Tell of the pass.
+    /// Print the failpoint's name.
     Print,
 }
 
-/// Whether a term is due.
+/// A condition for a term to fire.
 #[derive(Debug)]
 enum Limit {
-    /// So many more times.
+    /// The number of remaining firings.
     Count(u64),
-    /// With this probability, between 0 and 1.
-    Share(f64),
+    /// The probability of firing, between 0 and 1.
+    Probability(f64),
 }
 
 #[derive(Debug)]
 struct Term {
     limits: Vec<Limit>,
-    act: Act,
+    action: Action,
 }
 
 /// The terms of one failpoint.
@@ -39,7 +39,7 @@ pub(crate) struct Terms {
 }
 
 impl Terms {
-    /// `None` if the text cannot be read.
+    /// Parses terms. Returns `None` if they are malformed.
     pub fn parse(text: &str) -> Option<Self> {
         let text = text.trim();
         let mut rest = text;
@@ -54,29 +54,30 @@ impl Terms {
         })
     }
 
-    /// As they were given.
+    /// Returns the terms as they were given.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// What the first term that is due asks for. `random` gives numbers between 0 and 1.
-    pub fn next(&mut self, mut random: impl FnMut() -> f64) -> Option<Act> {
+    /// Returns the action of the first term that fires. `random` must yield numbers between 0 and
+    /// 1.
+    pub fn next(&mut self, mut random: impl FnMut() -> f64) -> Option<Action> {
         let due = self.chain.iter_mut().find_map(|term| {
             let due = term.limits.iter_mut().all(|limit| match limit {
-                Limit::Share(share) => random() < *share,
+                Limit::Probability(probability) => random() < *probability,
                 Limit::Count(0) => false,
                 Limit::Count(left) => {
                     *left -= 1;
                     true
                 }
             });
-            due.then_some(&term.act)
+            due.then_some(&term.action)
         });
         due.cloned()
     }
 }
 
-/// Takes one term off the front.
+/// Consumes one term from the front of `rest`.
 fn term(rest: &mut &str) -> Option<Term> {
     let mut limits = Vec::new();
     while rest.starts_with(|c: char| c.is_ascii_digit()) {
@@ -87,7 +88,7 @@ fn term(rest: &mut &str) -> Option<Term> {
             *rest = after;
         } else {
             *rest = after.strip_prefix('%')?;
-            limits.push(Limit::Share(number.parse::<f64>().ok()? / 100.0));
+            limits.push(Limit::Probability(number.parse::<f64>().ok()? / 100.0));
         }
     }
     let end = rest.find(|c: char| !c.is_ascii_lowercase());
@@ -98,18 +99,18 @@ fn term(rest: &mut &str) -> Option<Term> {
         Value::None => None,
         Value::Text(text) | Value::Other(text) => Some(text),
     };
-    let act = match word {
-        "off" => Act::Off,
-        "return" => Act::Return(text(value)),
-        "sleep" => Act::Sleep(duration(&value)?),
-        "panic" => Act::Panic(text(value)),
-        "print" => Act::Print,
+    let action = match word {
+        "off" => Action::Off,
+        "return" => Action::Return(text(value)),
+        "sleep" => Action::Sleep(duration(&value)?),
+        "panic" => Action::Panic(text(value)),
+        "print" => Action::Print,
         _ => return None,
     };
-    Some(Term { limits, act })
+    Some(Term { limits, action })
 }
 
-/// What stands in the brackets behind an action.
+/// The parenthesized argument of an action.
 enum Value {
     None,
     Text(String),
@@ -117,7 +118,7 @@ enum Value {
     Other(String),
 }
 
-/// Takes a value off the front.
+/// Consumes an argument from the front of `rest`.
 fn value(rest: &mut &str) -> Option<Value> {
     let Some(inside) = rest.strip_prefix('(') else {
         return Some(Value::None);
@@ -143,18 +144,18 @@ fn value(rest: &mut &str) -> Option<Value> {
     Some(value)
 }
 
-/// Where a text in double quotes ends.
+/// Returns the end offset of a double-quoted string.
 fn literal_end(text: &str) -> Option<usize> {
     let mut escaped = false;
     let end = text.bytes().skip(1).position(|byte| {
-        let ends = byte == b'"' && !escaped;
+        let is_closing_quote = byte == b'"' && !escaped;
         escaped = byte == b'\\' && !escaped;
-        ends
+        is_closing_quote
     });
     end.map(|end| end + 2)
 }
 
-/// A duration as Go writes it, or a number of milliseconds.
+/// Parses a Go duration string, or a number of milliseconds.
 fn duration(value: &Value) -> Option<Duration> {
     match value {
         Value::None => None,
@@ -170,66 +171,66 @@ fn duration(value: &Value) -> Option<Duration> {
 mod tests {
     use super::*;
 
-    /// What so many passes lead to; chance says always yes.
-    fn passes(text: &str, count: usize) -> Vec<Option<Act>> {
+    /// Returns the actions of `count` evaluations, with every probability check succeeding.
+    fn passes(text: &str, count: usize) -> Vec<Option<Action>> {
         let mut terms = Terms::parse(text).unwrap();
         assert_eq!(terms.text(), text);
         (0..count).map(|_| terms.next(|| 0.0)).collect()
     }
 
-    fn returned(text: &str) -> Act {
-        Act::Return(Some(text.to_owned()))
+    fn returned(text: &str) -> Action {
+        Action::Return(Some(text.to_owned()))
     }
 
     #[test]
-    fn actions_are_read_with_their_values() {
-        for (text, act) in [
-            ("off", Act::Off),
-            ("print", Act::Print),
-            ("print()", Act::Print),
-            ("panic", Act::Panic(None)),
-            ("panic(\"why\")", Act::Panic(Some("why".into()))),
-            ("sleep(\"2s\")", Act::Sleep(Duration::from_secs(2))),
+    fn parses_actions_with_arguments() {
+        for (text, action) in [
+            ("off", Action::Off),
+            ("print", Action::Print),
+            ("print()", Action::Print),
+            ("panic", Action::Panic(None)),
+            ("panic(\"why\")", Action::Panic(Some("why".into()))),
+            ("sleep(\"2s\")", Action::Sleep(Duration::from_secs(2))),
             (
                 "sleep(\"1m0.5s\")",
-                Act::Sleep(Duration::from_millis(60_500)),
+                Action::Sleep(Duration::from_millis(60_500)),
             ),
-            ("sleep(100)", Act::Sleep(Duration::from_millis(100))),
-            ("return", Act::Return(None)),
+            ("sleep(100)", Action::Sleep(Duration::from_millis(100))),
+            ("return", Action::Return(None)),
             ("return(\"\")", returned("")),
             ("return(true)", returned("true")),
             ("return(\"a \\\"b\\\\\")", returned("a \"b\\")),
             ("return(\"a)->off;b=c\")", returned("a)->off;b=c")),
         ] {
-            assert_eq!(passes(text, 1), [Some(act)], "{text}");
+            assert_eq!(passes(text, 1), [Some(action)], "{text}");
         }
     }
 
     #[test]
-    fn a_count_lets_the_next_term_have_its_turn() {
-        let (nap, end) = (Act::Sleep(Duration::from_millis(1)), returned("x"));
-        let turns = passes("2*sleep(1)->1*return(\"x\")", 4);
-        assert_eq!(turns, [Some(nap.clone()), Some(nap), Some(end), None]);
-        assert_eq!(passes("1*off->panic", 2)[1], Some(Act::Panic(None)));
+    fn exhausted_count_falls_through_to_next_term() {
+        let (nap, end) = (Action::Sleep(Duration::from_millis(1)), returned("x"));
+        let actions = passes("2*sleep(1)->1*return(\"x\")", 4);
+        assert_eq!(actions, [Some(nap.clone()), Some(nap), Some(end), None]);
+        assert_eq!(passes("1*off->panic", 2)[1], Some(Action::Panic(None)));
         assert_eq!(passes("0*panic", 1), [None]);
     }
 
     #[test]
-    fn a_percentage_is_a_matter_of_luck() {
+    fn percentage_fires_by_random_draw() {
         let mut terms = Terms::parse("30.0%print->5%2*off").unwrap();
-        assert_eq!(terms.next(|| 0.29), Some(Act::Print));
+        assert_eq!(terms.next(|| 0.29), Some(Action::Print));
         assert_eq!(terms.next(|| 0.31), None);
-        let mut luck = [0.9, 0.04].into_iter();
-        assert_eq!(terms.next(|| luck.next().unwrap()), Some(Act::Off));
+        let mut draws = [0.9, 0.04].into_iter();
+        assert_eq!(terms.next(|| draws.next().unwrap()), Some(Action::Off));
         assert_eq!(
             Terms::parse("100%print").unwrap().next(|| 0.999),
-            Some(Act::Print)
+            Some(Action::Print)
         );
         assert_eq!(Terms::parse("0.0%print").unwrap().next(|| 0.0), None);
     }
 
     #[test]
-    fn what_is_no_term_is_refused() {
+    fn rejects_malformed_terms() {
         for text in [
             "",
             " ",

@@ -53,7 +53,7 @@ pub(crate) fn type_name(kind: Kind) -> &'static str {
         Kind::Duration => "duration",
         Kind::Urls => "URLs",
         Kind::Origins | Kind::TextSet | Kind::TextList | Kind::Gates => "list",
-        Kind::Choice(_) | Kind::LoudChoice(_) => "enum",
+        Kind::Choice(_) | Kind::VerboseChoice(_) => "enum",
     }
 }
 
@@ -85,7 +85,7 @@ fn argument(flag: &'static Flag) -> Arg {
             .num_args(0..=1)
             .require_equals(true)
             .value_parser(["true", "false"]),
-        Kind::Choice(values) | Kind::LoudChoice(values) => {
+        Kind::Choice(values) | Kind::VerboseChoice(values) => {
             arg.value_parser(PossibleValuesParser::new(values.iter().copied()))
         }
         _ if flag.name.ends_with("-dir") => arg.value_hint(ValueHint::DirPath),

@@ -31,7 +31,7 @@ impl Entry {
     fn of(flag: &'static Flag) -> Self {
         let value = match flag.kind {
             Kind::Bool => Value::Switch,
-            Kind::Choice(words) | Kind::LoudChoice(words) => Value::Words(words),
+            Kind::Choice(words) | Kind::VerboseChoice(words) => Value::Words(words),
             _ if flag.name.ends_with("-dir") => Value::Directory,
             _ if is_file(flag.name) => Value::File,
             _ => Value::Text,

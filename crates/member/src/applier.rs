@@ -1,4 +1,5 @@
-//! Committed entries in log order into the state machine, results to those who wait. Which thread does it: `turns`.
+//! The applier: feeds committed entries to the state machine in log order and completes the waiting
+//! requests. The `scheduling` module decides which thread runs it.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -16,44 +17,45 @@ use process::{Event, StartError};
 use wal::snap::Snapshotter;
 
 use super::pause::Pause;
-use super::pending::{Ended, Waiter};
+use super::pending::{Completion, Waiter};
 use super::snapshots::Snapshots;
-use super::{Member, Wakes, sending};
+use super::{Member, WakeBatch, snapshot_sender};
 
-/// Entries after which waiters are woken even in the middle of a batch, so that a long one does not hold
-/// back its first answers.
-const FLUSH_EVERY: usize = 64;
+/// Waiters are woken after this many entries even in the middle of a batch, so that a long batch
+/// does not delay its first responses.
+const ENTRIES_PER_WAKE: usize = 64;
 
-/// Whether the entries that follow may be applied; if not, the member is stopping.
-pub(super) type Next = ControlFlow<()>;
+/// Whether to apply the following entries. `Break` means that the member is stopping.
+pub(super) type ApplyFlow = ControlFlow<()>;
 
-/// Sees the state machine's progress on the thread that applies. The simulator checks its invariants here.
+/// Observes the state machine's progress on the applying thread. The simulator checks its
+/// invariants here.
 pub trait ApplyObserver: Send + Sync {
-    /// An entry was applied, or skipped because the database has it.
+    /// Called after an entry was applied, or skipped because the database already contains it.
     fn applied(&self, member: &Member, entry: &Entry);
-    /// The database was replaced by one from the leader.
+    /// Called after the database was replaced by one from the leader.
     fn restored(&self, member: &Member);
 }
 
-/// Applies what raft commits.
+/// Applies the entries that Raft commits.
 pub(super) struct Applier {
     pub machine: StateMachine,
     pub member: Arc<Member>,
     /// Takes disk snapshots.
     pub snapshots: Snapshots,
-    /// Knows where received databases are.
+    /// Locates received databases.
     snapshotter: Snapshotter,
-    /// Raft's members after the last applied change.
+    /// Raft's conf state after the last applied conf change.
     conf_state: ConfState,
-    /// The store's work that is in the metrics already.
-    counted: mvcc::Work,
-    /// Requests for the v2 store up to this entry have been logged.
-    told_of_v2: u64,
-    /// The waiter of an entry that has just met a corrupt record.
+    /// The store's counters as last added to the metrics.
+    reported_work: mvcc::Work,
+    /// v2 requests up to this index need no warning, because they have already been logged.
+    v2_logged_until: u64,
+    /// The waiter of an entry that has just hit a corrupt record.
     pub postponed: Option<Waiter>,
     pub pause: Option<Pause>,
-    /// Nothing more is applied: the member is stopping.
-    ended: bool,
+    /// Set once the member is stopping; nothing is applied after that.
+    stopped: bool,
     observer: Option<Arc<dyn ApplyObserver>>,
 }
 
@@ -71,38 +73,38 @@ impl Applier {
             snapshots,
             snapshotter,
             conf_state,
-            counted: mvcc::Work::default(),
-            told_of_v2: member.integrity.replay_end(),
+            reported_work: mvcc::Work::default(),
+            v2_logged_until: member.integrity.replay_end(),
             postponed: None,
             pause: None,
-            ended: false,
+            stopped: false,
             observer,
         }
     }
 
     /// Applies a batch, or queues it while apply is paused.
-    pub fn take(&mut self, batch: ApplyBatch) {
+    pub fn submit(&mut self, batch: ApplyBatch) {
         self.run(|applier| applier.apply_batch(batch));
     }
 
-    /// Whether an entry waits for the repair of a record.
+    /// Returns whether an entry is waiting for the repair of a record.
     pub fn is_paused(&self) -> bool {
-        self.pause.is_some() && !self.ended
+        self.pause.is_some() && !self.stopped
     }
 
-    /// Retries that entry, if there is one.
+    /// Retries the paused entry, if there is one.
     pub fn retry(&mut self) {
         if self.is_paused() {
             self.run(Self::retry_paused);
         }
     }
 
-    fn run(&mut self, work: impl FnOnce(&mut Self) -> Result<Next, Fatal>) {
-        if self.ended {
+    fn run(&mut self, work: impl FnOnce(&mut Self) -> Result<ApplyFlow, Fatal>) {
+        if self.stopped {
             return;
         }
         let result = work(self);
-        self.ended = !matches!(result, Ok(ControlFlow::Continue(())));
+        self.stopped = !matches!(result, Ok(ControlFlow::Continue(())));
         if let Err(fatal) = result {
             self.member.notify(Event::Fatal(StartError::Panic {
                 message: "failed to apply an entry".into(),
@@ -111,7 +113,7 @@ impl Applier {
         }
     }
 
-    pub fn apply_batch(&mut self, batch: ApplyBatch) -> Result<Next, Fatal> {
+    pub fn apply_batch(&mut self, batch: ApplyBatch) -> Result<ApplyFlow, Fatal> {
         let Some(batch) = self.defer(batch) else {
             return Ok(ControlFlow::Continue(()));
         };
@@ -129,13 +131,13 @@ impl Applier {
         Ok(ControlFlow::Continue(()))
     }
 
-    fn apply_entries(&mut self, entries: Vec<Entry>) -> Result<Next, Fatal> {
-        let (mut wakes, mut last) = (Wakes::default(), None);
+    fn apply_entries(&mut self, entries: Vec<Entry>) -> Result<ApplyFlow, Fatal> {
+        let (mut wakes, mut last) = (WakeBatch::default(), None);
         let mut entries = entries.into_iter();
         let mut count = 0_usize;
         while let Some(entry) = entries.next() {
-            let (machine, mut around) = self.split(&mut wakes);
-            match machine.follow(&entry, &mut around) {
+            let (machine, mut host) = self.split(&mut wakes);
+            match machine.follow(&entry, &mut host) {
                 Ok(ControlFlow::Continue(())) => {}
                 Ok(ControlFlow::Break(())) => return Ok(ControlFlow::Break(())),
                 Err(Fatal::CorruptRecord) => {
@@ -147,7 +149,7 @@ impl Applier {
             }
             self.observe(&entry);
             (last, count) = (Some(entry.index), count + 1);
-            if count.is_multiple_of(FLUSH_EVERY) {
+            if count.is_multiple_of(ENTRIES_PER_WAKE) {
                 self.publish(entry.index, &mut wakes);
             }
         }
@@ -163,32 +165,32 @@ impl Applier {
         }
     }
 
-    /// Everything up to entry `last` is applied.
-    pub fn finish_batch(&mut self, last: u64, wakes: &mut Wakes) {
+    /// Publishes that everything up to entry `last` is applied, and takes a snapshot if one is due.
+    pub fn finish_batch(&mut self, last: u64, wakes: &mut WakeBatch) {
         self.publish(last, wakes);
         self.member.node.applied(last);
         self.snapshots
             .after_batch(&self.machine, &self.member, &self.conf_state, last);
     }
 
-    /// Continues from a snapshot that the leader has sent, whose record in the log is durable already.
-    fn restore(&mut self, snapshot: &Snapshot) -> Result<Next, Fatal> {
-        let at = &snapshot.metadata;
-        if at.index <= self.member.applied() {
+    /// Restores from a snapshot sent by the leader. Its WAL record is already durable.
+    fn restore(&mut self, snapshot: &Snapshot) -> Result<ApplyFlow, Fatal> {
+        let metadata = &snapshot.metadata;
+        if metadata.index <= self.member.applied() {
             return Ok(ControlFlow::Continue(()));
         }
         self.log_snapshot("applying snapshot", snapshot);
         self.member.metrics.server.snapshot_apply_in_progress.set(1);
-        // A database that is ahead of its log may have everything already.
-        if self.machine.position().index < at.index {
+        // A database that is ahead of its log may already contain the snapshot.
+        if self.machine.position().index < metadata.index {
             self.replace_database(snapshot)?;
         }
-        self.conf_state = at.conf_state.clone();
+        self.conf_state = metadata.conf_state.clone();
         let index = self.machine.position().index;
-        if index > at.index {
+        if index > metadata.index {
             // The entries in between will be skipped, so raft would never see their membership changes.
             tracing::info!(
-                "snapshot-index" = at.index,
+                "snapshot-index" = metadata.index,
                 "consistent-index" = index,
                 "the database is ahead of the snapshot; skipping the entries it contains"
             );
@@ -203,12 +205,12 @@ impl Applier {
                 Err(error) => return Err(Fatal::ConfChange(error.to_string())),
             }
         }
-        self.snapshots.received(at.index);
-        if let Err(error) = self.snapshotter.release_db_before(at.index + 1) {
+        self.snapshots.received(metadata.index);
+        if let Err(error) = self.snapshotter.release_db_before(metadata.index + 1) {
             tracing::warn!(%error, "failed to remove databases of earlier snapshots");
         }
-        self.publish(at.index, &mut Wakes::default());
-        self.member.node.applied(at.index);
+        self.publish(metadata.index, &mut WakeBatch::default());
+        self.member.node.applied(metadata.index);
         self.member.signals.cluster_version.notify_one();
         self.member.metrics.server.snapshot_apply_in_progress.set(0);
         self.log_snapshot("applied snapshot", snapshot);
@@ -231,7 +233,7 @@ impl Applier {
             )));
         }
         member.repair_members(snapshot)?;
-        member.note_cluster_version();
+        member.update_compat_mode();
         tracing::info!("applySnapshot: opened snapshot backend");
         member.hub.restored();
         member.network.remove_all_peers();
@@ -251,54 +253,54 @@ impl Applier {
         );
     }
 
-    /// Has the state sent to a member that is too far behind for the log.
+    /// Starts sending a snapshot to a member that lags too far to catch up from the log.
     fn send_snapshot(&self, message: Message) {
         if self.machine.position_at(self.member.applied()).is_some() {
-            sending::start(&self.member, message);
+            snapshot_sender::start(&self.member, message);
         } else {
-            // A stopped node sends no more.
+            // A stopped node sends no snapshots, so it needs no report.
             let _ = self.member.node.report_snapshot(message.to, false);
         }
     }
 
-    /// Entries up to `index` are applied: those who waited for them go on.
-    fn publish(&mut self, index: u64, wakes: &mut Wakes) {
+    /// Publishes `index` as the applied index and wakes the requests that were waiting for it.
+    fn publish(&mut self, index: u64, wakes: &mut WakeBatch) {
         let work = self.machine.work();
-        self.member.metrics.mvcc.worked(&work.since(&self.counted));
-        self.counted = work;
+        self.member.metrics.mvcc.record_work(&work.since(&self.reported_work));
+        self.reported_work = work;
         self.member.set_applied(index);
         self.member.reads.applied(index, wakes);
         wakes.flush();
     }
 
-    /// The state machine, and what is around it.
-    pub fn split<'a>(&'a mut self, wakes: &'a mut Wakes) -> (&'a mut StateMachine, Around<'a>) {
-        let around = Around {
+    /// Splits the applier into the state machine and its host.
+    pub fn split<'a>(&'a mut self, wakes: &'a mut WakeBatch) -> (&'a mut StateMachine, MemberHost<'a>) {
+        let host = MemberHost {
             member: &self.member,
             snapshots: &mut self.snapshots,
             conf_state: &mut self.conf_state,
-            told_of_v2: &mut self.told_of_v2,
+            v2_logged_until: &mut self.v2_logged_until,
             postponed: &mut self.postponed,
-            running: "",
+            op_name: "",
             wakes,
         };
-        (&mut self.machine, around)
+        (&mut self.machine, host)
     }
 }
 
-/// What the entries concern outside of the state machine.
-pub(super) struct Around<'a> {
+/// The state outside the state machine that applying an entry affects.
+pub(super) struct MemberHost<'a> {
     member: &'a Arc<Member>,
     snapshots: &'a mut Snapshots,
     conf_state: &'a mut ConfState,
-    told_of_v2: &'a mut u64,
+    v2_logged_until: &'a mut u64,
     postponed: &'a mut Option<Waiter>,
     /// Name of the request that is being applied.
-    running: &'static str,
-    wakes: &'a mut Wakes,
+    op_name: &'static str,
+    wakes: &'a mut WakeBatch,
 }
 
-impl Surroundings for Around<'_> {
+impl Surroundings for MemberHost<'_> {
     type Waiter = Waiter;
 
     fn now(&self) -> Duration {
@@ -310,12 +312,13 @@ impl Surroundings for Around<'_> {
     }
 
     fn take_members(&mut self, id: u64, data: &Bytes) -> Option<Waiter> {
-        self.member.proposer.pending.take_members(id, data)
+        self.member.proposer.pending.take_conf_change_waiter(id, data)
     }
 
     fn begin_term(&mut self, term: u64) {
-        // Looked at under the lock: whoever loses leadership publishes that first and demotes then, so a
-        // demotion cannot come in between and be undone.
+        // Check the role under the lessor lock. A loss of leadership is published before the lessor
+        // is demoted, so a demotion cannot slip in between the check and the promotion and be
+        // undone.
         let mut lessor = self.member.lessor();
         let status = self.member.node.status();
         if status.role == consensus::Role::Leader && status.term == term {
@@ -324,18 +327,18 @@ impl Surroundings for Around<'_> {
     }
 
     fn begin(&mut self, at: Position, request: &Request) {
-        if matches!(request.op, Op::Skipped) && at.index > *self.told_of_v2 {
-            *self.told_of_v2 = u64::MAX;
+        if matches!(request.op, Op::Skipped) && at.index > *self.v2_logged_until {
+            *self.v2_logged_until = u64::MAX;
             tracing::warn!("skipping requests for the v2 store: other members still serve it");
         }
-        self.running = op_name(&request.op);
+        self.op_name = op_name(&request.op);
     }
 
     fn end(&mut self, entry: &Entry, applied: Applied, started: Duration, waiter: Option<Waiter>) {
         let took = self.member.now().saturating_sub(started);
         if let Some(result) = &applied.result {
             let metrics = &self.member.metrics;
-            metrics.applied(self.running, result, took);
+            metrics.applied(self.op_name, result, took);
             let expected = self.member.limits.warning_apply;
             if took > expected {
                 let size = result.as_ref().map(slowlog::response_size);
@@ -348,11 +351,11 @@ impl Surroundings for Around<'_> {
             }
         }
         if let Some(effect) = applied.effect {
-            self.carry_out(&effect);
+            self.run_effect(&effect);
         }
         if let Some((outcome, waiter)) = applied.result.zip(waiter) {
             let applied = Some((started, took));
-            waiter.answer(Ended { outcome, applied }, self.wakes);
+            waiter.complete(Completion { outcome, applied }, self.wakes);
         }
     }
 
@@ -377,8 +380,8 @@ impl Surroundings for Around<'_> {
 
     fn end_members(&mut self, index: u64, verdict: ConfChangeVerdict, waiter: Option<Waiter>) {
         if verdict.for_raft.is_some() {
-            // Before anybody hears of it: the next change, asked for at once, is refused by raft while this one is not
-            // applied.
+            // Report this before the client gets its response: Raft would reject an immediate next
+            // conf change while this one counts as unapplied.
             self.member.node.applied(index);
         }
         if let Ok(effect) = &verdict.result {
@@ -390,13 +393,13 @@ impl Surroundings for Around<'_> {
         if let Some(waiter) = waiter {
             let outcome = verdict.result.map(|_| Response::Done);
             let applied = None;
-            waiter.answer(Ended { outcome, applied }, self.wakes);
+            waiter.complete(Completion { outcome, applied }, self.wakes);
         }
     }
 }
 
-impl Around<'_> {
-    fn carry_out(&mut self, effect: &Effect) {
+impl MemberHost<'_> {
+    fn run_effect(&mut self, effect: &Effect) {
         match effect {
             Effect::RaiseNoSpace => {
                 let quota = self.member.quota.bytes();
@@ -406,7 +409,7 @@ impl Around<'_> {
                     error = %api::Error::NoSpace,
                     "message exceeded backend quota; raising alarm"
                 );
-                self.member.wish_no_space_alarm();
+                self.member.raise_no_space_alarm();
             }
             Effect::ClusterVersion(change) => {
                 if change.from != Some(change.to) {
@@ -425,13 +428,13 @@ impl Around<'_> {
                     }
                     self.snapshots.force();
                 }
-                self.member.note_cluster_version();
+                self.member.update_compat_mode();
                 self.member.signals.cluster_version.notify_one();
             }
         }
     }
 
-    /// This member does not belong to the cluster any more.
+    /// Schedules the shutdown of this member, which was removed from the cluster.
     fn leave(&self) {
         self.member.spawn(|member| async move {
             member.runtime.sleep(member.intervals.leave).await;

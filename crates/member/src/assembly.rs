@@ -1,5 +1,6 @@
-//! Assembles a member from its bootstrapped files. Production ([`crate::Launch`]) and the simulator share this code, and
-//! differ only in the [`Environment`] they pass and in who runs the loops.
+//! Member assembly from the bootstrapped files. Production ([`crate::Launch`]) and the simulator
+//! share this code, and differ only in the [`Environment`] they pass and in how they drive the
+//! loops.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -17,52 +18,53 @@ use process::{Event, StartError, server_version};
 
 use super::applier::{Applier, ApplyObserver};
 use super::background::{self, Signals};
-use super::bridge::{Bridge, BridgeReads};
+use super::consensus_hooks::{ConsensusHooks, ReadIndexHook};
 use super::integrity::{HashClient, Integrity, Markers, Scrubber};
 use super::leadership::Leadership;
 use super::network::RaftTransport;
 use super::proposer::Proposer;
-use super::receiving::Receiver;
+use super::snapshot_receiver::SnapshotReceiver;
 use super::snapshots::Snapshots;
 use super::state::State;
-use super::turns::{self, ApplyThread};
-use super::{Bulk, FromPeers, IdGenerator, Member, Network, Reads, Runtime, Settings};
+use super::scheduling::{self, ApplyThread};
+use super::{LargeRangePool, PeerSink, IdGenerator, Member, Network, PendingReads, Runtime, Settings};
 
-/// A failure without a message of its own.
+/// Wraps an error in a generic startup failure.
 pub(super) fn failed(error: impl std::fmt::Display) -> StartError {
     StartError::Failed(error.to_string())
 }
 
-/// What a member runs on.
+/// The external dependencies of a member.
 pub struct Environment {
     /// Time, tasks and threads.
     pub runtime: Arc<dyn Runtime>,
-    /// The other members.
+    /// Connections to the other members.
     pub network: Arc<dyn Network>,
-    /// What is counted.
+    /// The member's metrics.
     pub metrics: Arc<Metrics>,
-    /// To the process's main thread.
+    /// Channel to the process's main thread.
     pub events: Sender<Event>,
-    /// Sees every applied entry; only the simulator has one.
+    /// Observes every applied entry. Only the simulator sets one.
     pub observer: Option<Arc<dyn ApplyObserver>>,
 }
 
 /// Starts the watch hub of a store and makes it the store's event sink.
 pub type StartHub<'a> = &'a mut dyn FnMut(&Arc<mvcc::Store>) -> io::Result<watch::Hub>;
 
-/// A member whose state is in memory and whose peers can connect, but which does not take part in raft yet.
+/// A member whose state is in memory and whose peers can connect, but which does not take part in
+/// Raft yet.
 pub struct Loaded<'a> {
     config: &'a Config,
     settings: Settings,
     env: Environment,
     state: State,
     markers: Markers,
-    from_peers: Arc<FromPeers>,
-    log: Log,
+    peer_sink: Arc<PeerSink>,
+    log: RaftParts,
 }
 
-/// The parts of [`Boot`] that are needed once raft starts.
-struct Log {
+/// The parts of [`Boot`] that are needed once Raft starts.
+struct RaftParts {
     fs: Arc<dyn disk::Fs>,
     dirs: bootstrap::DataDir,
     wal: wal::Wal,
@@ -71,11 +73,11 @@ struct Log {
     peers: Vec<cluster::Member>,
     snapshot_at: Option<u64>,
     initialized: bool,
-    beside_old: bool,
-    alone: bool,
+    has_legacy_members: bool,
+    is_sole_voter: bool,
 }
 
-/// A member that takes part in raft, and the loops that its owner must run.
+/// A member that takes part in Raft, and the loops that its owner must run.
 pub struct Started {
     /// The member.
     pub member: Arc<Member>,
@@ -101,15 +103,16 @@ impl<'a> Loaded<'a> {
         }
         let stored = (boot.backend, boot.db, boot.membership);
         let state = State::open(stored, config, &settings, &env.metrics, start_hub)?;
-        let receiver = Receiver::new(&boot.fs, &boot.dirs, &boot.snapshotter);
-        // Before anything that takes long, so that the leader is heard as soon as raft starts.
-        let from_peers = FromPeers::new(&state.membership, receiver, &env.events);
+        let receiver = SnapshotReceiver::new(&boot.fs, &boot.dirs, &boot.snapshotter);
+        // Connect before any slow step, so that the leader's messages arrive as soon as Raft
+        // starts.
+        let peer_sink = PeerSink::new(&state.membership, receiver, &env.events);
         env.network
-            .connect(Arc::clone(&from_peers) as Arc<dyn peer::Sink>);
+            .connect(Arc::clone(&peer_sink) as Arc<dyn peer::Sink>);
         for member in &boot.peers {
             env.network.add_peer(member.id, &member.peer_urls);
         }
-        let log = Log {
+        let log = RaftParts {
             fs: boot.fs,
             dirs: boot.dirs,
             wal: boot.wal,
@@ -118,8 +121,8 @@ impl<'a> Loaded<'a> {
             peers: boot.peers,
             snapshot_at: boot.snapshot_at,
             initialized: boot.initialized,
-            beside_old: boot.beside_old,
-            alone: boot.alone,
+            has_legacy_members: boot.has_legacy_members,
+            is_sole_voter: boot.is_sole_voter,
         };
         Ok(Self {
             config,
@@ -127,13 +130,13 @@ impl<'a> Loaded<'a> {
             env,
             state,
             markers,
-            from_peers,
+            peer_sink,
             log,
         })
     }
 
-    /// Feature `InitialCorruptCheck`: fails if this member's data differs from a peer's.
-    pub(super) async fn check_initially(&self) -> Result<(), StartError> {
+    /// Runs the `InitialCorruptCheck` feature: fails if this member's data differs from a peer's.
+    pub(super) async fn initial_corruption_check(&self) -> Result<(), StartError> {
         let gates = &self.config.feature_gates;
         if !self.log.initialized || !gates.is_enabled(Feature::InitialCorruptCheck) {
             return Ok(());
@@ -144,14 +147,14 @@ impl<'a> Loaded<'a> {
             network: &*self.env.network,
             timeout: self.settings.limits.request_timeout,
         };
-        let checked = client.check_initially(&self.state.store, &self.log.peers);
+        let checked = client.initial_check(&self.state.store, &self.log.peers);
         checked.await.map_err(|error| {
             tracing::error!(error, "checkInitialHashKV failed");
             StartError::Failed(error)
         })
     }
 
-    /// Starts raft with `start_node`, and spawns the background tasks.
+    /// Starts Raft with `start_node`, and spawns the background tasks.
     pub fn start(
         self,
         start_node: impl FnOnce(
@@ -164,14 +167,14 @@ impl<'a> Loaded<'a> {
             (self.config, self.settings, self.env, self.state, self.log);
         let (id, cluster_id) = log_start(&state.membership);
         let signals = Arc::new(Signals::default());
-        let bridge = Bridge::new(Arc::clone(&signals), env.events.clone());
-        let (to_applier, apply) = turns::apply_thread();
+        let hooks = ConsensusHooks::new(Arc::clone(&signals), env.events.clone());
+        let (to_applier, apply) = scheduling::apply_thread();
         let wiring = Wiring {
             log: Box::new(WalStore::new(log.wal, log.snapshotter.clone())),
             transport: Box::new(RaftTransport(Arc::clone(&env.network))),
             apply: Box::new(to_applier),
-            reads: Box::new(BridgeReads(Arc::clone(&bridge))),
-            events: Arc::clone(&bridge) as Arc<dyn Events>,
+            reads: Box::new(ReadIndexHook(Arc::clone(&hooks))),
+            events: Arc::clone(&hooks) as Arc<dyn Events>,
         };
         let (applied, conf_state) = (log.start.applied, log.start.conf_state.clone());
         let snapshots = Snapshots::new(
@@ -181,8 +184,8 @@ impl<'a> Loaded<'a> {
         );
         let integrity = Integrity::new(self.markers, &log.start, &state.store);
         let node = start_node(settings.raft.clone(), log.start, wiring).map_err(failed)?;
-        self.from_peers.start(&node);
-        hasten_election(config, &node, log.alone, &env);
+        self.peer_sink.start(&node);
+        speed_up_first_election(config, &node, log.is_sole_voter, &env);
 
         let (ids, epoch) = (
             IdGenerator::new(id, settings.first_request_id),
@@ -193,7 +196,7 @@ impl<'a> Loaded<'a> {
             cluster_id,
             limits: settings.limits,
             intervals: settings.intervals,
-            proposer: Proposer::new(&node, ids, settings.limits, &env, epoch, log.beside_old),
+            proposer: Proposer::new(&node, ids, settings.limits, &env, epoch, log.has_legacy_members),
             node,
             backend: state.store.backend(),
             store: state.store,
@@ -205,7 +208,7 @@ impl<'a> Loaded<'a> {
             dirs: log.dirs,
             quota: state.quota,
             hub: state.hub,
-            bulk: Bulk::start().map_err(failed)?,
+            large_ranges: LargeRangePool::start().map_err(failed)?,
             auth: state.auth,
             passwords: state.passwords,
             runtime: env.runtime,
@@ -213,7 +216,7 @@ impl<'a> Loaded<'a> {
             fs: log.fs,
             events: env.events,
             signals,
-            reads: Reads::default(),
+            reads: PendingReads::default(),
             metrics: env.metrics,
             epoch,
             applied: AtomicU64::new(applied),
@@ -222,7 +225,7 @@ impl<'a> Loaded<'a> {
             leader_changes: AtomicU64::new(0),
             leadership: Leadership::default(),
         });
-        bridge.connect(&member);
+        hooks.connect(&member);
         background::start(&member, config);
         let files = (snapshots, log.snapshotter);
         apply.install(Applier::new(
@@ -241,7 +244,8 @@ impl<'a> Loaded<'a> {
     }
 }
 
-/// Logs the cluster version in the files, before raft can decide another one. Returns the ids of member and cluster.
+/// Logs the stored cluster version, before Raft can change it. Returns the member ID and the
+/// cluster ID.
 fn log_start(membership: &RwLock<Membership>) -> (u64, u64) {
     let membership = membership.read().unwrap_or_else(PoisonError::into_inner);
     let (id, cluster_id) = (membership.settings().local_id, membership.cluster_id());
@@ -264,37 +268,36 @@ fn log_start(membership: &RwLock<Membership>) -> (u64, u64) {
 }
 
 /// Shortens the wait for the first election as far as that is safe.
-fn hasten_election(config: &Config, node: &Node, alone: bool, env: &Environment) {
-    let elections = Elections {
+fn speed_up_first_election(config: &Config, node: &Node, is_sole_voter: bool, env: &Environment) {
+    let timing = ElectionTiming {
         ticks: config.election_ticks() as u32,
         heartbeat: config.heartbeat_interval,
         timeout: config.election_timeout,
     };
-    if alone {
-        elections.elect_itself(node);
+    if is_sole_voter {
+        timing.campaign_now(node);
     } else if config.initial_election_tick_advance {
         tracing::info!(
-            "election-ticks" = elections.ticks,
+            "election-ticks" = timing.ticks,
             "starting initial election tick advance"
         );
         let (runtime, network) = (Arc::clone(&env.runtime), Arc::clone(&env.network));
-        let task = elections.fast_forward(node.clone(), runtime, network);
+        let task = timing.fast_forward(node.clone(), runtime, network);
         env.runtime.spawn(Box::pin(task));
     }
 }
 
-/// The timing of elections.
 #[derive(Clone, Copy)]
-struct Elections {
-    /// Heartbeats in an election timeout.
+struct ElectionTiming {
+    /// Heartbeat intervals per election timeout.
     ticks: u32,
     heartbeat: Duration,
     timeout: Duration,
 }
 
-impl Elections {
-    /// The only voter does not need to wait.
-    fn elect_itself(self, node: &Node) {
+impl ElectionTiming {
+    /// Campaigns immediately, because a sole voter has no leader to wait for.
+    fn campaign_now(self, node: &Node) {
         tracing::info!(
             "local-member-id" = %Hex(node.status().id),
             "forward-ticks" = self.ticks - 1,
@@ -303,11 +306,12 @@ impl Elections {
             "election-timeout" = %GoDuration(self.timeout),
             "started as single-node; fast-forwarding election ticks"
         );
-        // A node that has stopped has reported why.
+        // A stopped node has already reported its error.
         let _ = node.campaign();
     }
 
-    /// Skips most of the first election timeout as soon as two peers are reachable: a leader among them would be heard at once.
+    /// Skips most of the first election timeout as soon as two peers are reachable. If one of them
+    /// is the leader, its heartbeat arrives within the remaining ticks.
     async fn fast_forward(self, node: Node, runtime: Arc<dyn Runtime>, network: Arc<dyn Network>) {
         const POLL_INTERVAL: Duration = Duration::from_millis(50);
         const MAX_POLLS: usize = 100;
@@ -325,7 +329,7 @@ impl Elections {
                     "active-remote-members" = active,
                     "initialized peer connections; fast-forwarding election ticks"
                 );
-                // A node that has stopped has reported why.
+                // A stopped node has already reported its error.
                 let _ = node.advance_election_ticks(ticks);
                 return;
             }

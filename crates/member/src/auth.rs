@@ -1,4 +1,4 @@
-//! Who asks, whether they may, logins, and changes of users and roles.
+//! Auth API: caller identification, permission checks, logins, and changes to users and roles.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,17 +7,18 @@ use api::Error;
 use api::etcdserverpb as pb;
 use apply::{Op, Response};
 use auth::{AuthInfo, AuthOp, AuthResponse, Credentials, Identity, Login, PasswordCheck};
-use service::{Auth, Caller, Need};
+use service::{Auth, Caller, Requirement};
 use tokio::sync::oneshot;
 
 use super::Member;
 use super::kv::expect_response;
 
-/// How often a request with a token from an entry that is not applied here looks whether it is now.
-const TOKEN_POLL: Duration = Duration::from_millis(5);
+/// How often a request polls the applied index when its token comes from an entry that is not
+/// applied here yet.
+const TOKEN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Removes what a client may have written where only members write.
-fn forget_hash(op: &mut AuthOp) {
+/// Clears any password hash supplied by the client. Only members may set that field.
+fn clear_password_hash(op: &mut AuthOp) {
     match op {
         AuthOp::UserAdd(request) => request.hashed_password.clear(),
         AuthOp::UserChangePassword(request) => request.hashed_password.clear(),
@@ -25,11 +26,11 @@ fn forget_hash(op: &mut AuthOp) {
     }
 }
 
-/// A random value that cannot be foreseen.
+/// Fills `bytes` from a cryptographically secure source.
 #[allow(clippy::disallowed_methods)] // salts and tokens are secrets, not decisions
-fn random(bytes: &mut [u8]) -> Result<(), Error> {
+fn fill_random(bytes: &mut [u8]) -> Result<(), Error> {
     aws_lc_rs::rand::fill(bytes)
-        .map_err(|_| Error::other(api::Code::Internal, "no random numbers".to_owned()))
+        .map_err(|_| Error::other(api::Code::Internal, "failed to generate random bytes".to_owned()))
 }
 
 impl auth::Clock for Member {
@@ -43,16 +44,16 @@ impl auth::Clock for Member {
 }
 
 impl Auth for Member {
-    async fn permit(&self, caller: &Caller, need: Need<'_>) -> Result<(), Error> {
+    async fn authorize(&self, caller: &Caller, requirement: Requirement<'_>) -> Result<(), Error> {
         if !self.auth.enabled() {
             return Ok(());
         }
         let info = self.identify(caller).await?;
         let permissions = self.auth.permissions();
-        match need {
-            Need::User => permissions.is_identified(info.is_some()),
-            Need::Root => permissions.is_admin((&info).into()),
-            Need::Watch(key, end) => permissions.check_watch((&info).into(), key, end),
+        match requirement {
+            Requirement::User => permissions.is_identified(info.is_some()),
+            Requirement::Root => permissions.is_admin((&info).into()),
+            Requirement::Watch(key, end) => permissions.check_watch((&info).into(), key, end),
         }
     }
 
@@ -64,9 +65,10 @@ impl Auth for Member {
     }
 
     async fn auth(&self, caller: &Caller, mut op: AuthOp) -> Result<AuthResponse, Error> {
-        if self.proposer.is_beside_old() {
-            // Members of 3.4 know no hashes in the log. They make their own of the password there, as we do.
-            forget_hash(&mut op);
+        if self.proposer.has_legacy_members() {
+            // 3.4 members do not support hashes in the log. Every member, this one included, hashes
+            // the logged password itself.
+            clear_password_hash(&mut op);
         } else if let Some(password) = op.take_password() {
             let hash = self.hash_password(password).await?;
             op.set_hash(&hash);
@@ -77,8 +79,8 @@ impl Auth for Member {
         ))
     }
 
-    /// Trades a password for a token. The password is checked here, and again if users, roles or permissions changed
-    /// before the login was applied.
+    /// Exchanges a password for a token. The password is checked again if users, roles or
+    /// permissions changed before the login was applied.
     async fn authenticate(&self, request: pb::AuthenticateRequest) -> Result<String, Error> {
         self.linearizable().await?;
         loop {
@@ -95,10 +97,11 @@ impl Auth for Member {
 }
 
 impl Member {
-    /// Finds out who asks. A token may come from an entry that others have applied already; then this waits.
+    /// Identifies the caller. Waits if the token comes from an entry that only other members have
+    /// applied so far.
     pub(crate) async fn identify(&self, caller: &Caller) -> Result<Option<AuthInfo>, Error> {
         match caller {
-            Caller::Nobody => Ok(None),
+            Caller::Anonymous => Ok(None),
             _ if !self.auth.enabled() => Ok(None),
             Caller::Root => Ok(Some(AuthInfo {
                 username: "root".into(),
@@ -109,33 +112,34 @@ impl Member {
                 revision: self.auth.revision(),
             })),
             Caller::Token(token) => {
-                // The wait is rare and would only make all requests bigger.
-                Box::pin(self.holder(token)).await
+                // Boxed, because waiting is rare and would enlarge the future of every request.
+                Box::pin(self.identify_token(token)).await
             }
         }
     }
 
-    async fn holder(&self, token: &str) -> Result<Option<AuthInfo>, Error> {
+    async fn identify_token(&self, token: &str) -> Result<Option<AuthInfo>, Error> {
         let deadline = self.runtime.now() + self.limits.request_timeout;
         loop {
             let credentials = Credentials::Token(token);
             match self.auth.identify(&credentials, self.applied(), self)? {
                 Identity::Known(info) => return Ok(info),
-                // The index is the client's own claim, so nothing is kept for it.
+                // The index comes from the client and is untrusted, so poll instead of registering
+                // a waiter.
                 Identity::AfterIndex(_) if self.runtime.now() >= deadline => {
                     return Err(Error::InvalidAuthToken);
                 }
                 Identity::AfterIndex(_) if self.is_stopping() => return Err(Error::Stopped),
-                Identity::AfterIndex(_) => self.runtime.sleep(TOKEN_POLL).await,
+                Identity::AfterIndex(_) => self.runtime.sleep(TOKEN_POLL_INTERVAL).await,
             }
         }
     }
 
     async fn hash_password(&self, password: String) -> Result<String, Error> {
         let mut salt = [0; 16];
-        random(&mut salt)?;
+        fill_random(&mut salt)?;
         let (done, result) = oneshot::channel();
-        // Whoever asked may be gone by then.
+        // The caller may be gone by the time the hash is ready.
         self.passwords.hash(password, salt, move |hash| {
             let _ = done.send(hash);
         })?;
@@ -144,8 +148,8 @@ impl Member {
 
     async fn check_password(&self, check: PasswordCheck, password: &str) -> Result<(), Error> {
         let (done, result) = oneshot::channel();
-        self.passwords.check(check, password, move |right| {
-            let _ = done.send(right);
+        self.passwords.check(check, password, move |is_valid| {
+            let _ = done.send(is_valid);
         })?;
         if result.await.map_err(|_| Error::Stopped)? {
             Ok(())
@@ -159,7 +163,7 @@ impl Member {
         let simple_token = self
             .auth
             .provider()
-            .token_prefix(|bytes| failed = random(bytes));
+            .token_prefix(|bytes| failed = fill_random(bytes));
         failed?;
         let op = AuthOp::Authenticate(pb::InternalAuthenticateRequest {
             name: name.to_owned(),
@@ -168,7 +172,7 @@ impl Member {
         });
         match expect_response!(self.propose(Op::Auth(op)).await?, Auth) {
             AuthResponse::Authenticate(login) => Ok(login),
-            other => unreachable!("a login was answered by {other:?}"),
+            other => unreachable!("unexpected response to a login: {other:?}"),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! A member's periodic tasks: publishing its attributes, expiring leases, timing requests out, purging old files.
+//! Background tasks of a member: attribute publishing, lease expiry, request timeouts and file
+//! purging.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,29 +12,30 @@ use tokio::sync::Notify;
 
 use super::Member;
 
-/// How often waiting requests are looked through for those that took too long.
-const SWEEP: Duration = Duration::from_millis(250);
-/// How often ended tokens are looked for.
-const TOKENS: Duration = Duration::from_secs(1);
-/// One round of the cache's hand. A value that is wanted so often stays in memory.
-const ROUND: Duration = Duration::from_mins(1);
-/// How often some values are looked at for that.
-const AGING: Duration = Duration::from_millis(100);
-/// Revocations of expired leases that may be under way at once.
-const REVOKES: usize = 16;
+/// How often pending requests are checked for timeouts.
+const TIMEOUT_SWEEP_INTERVAL: Duration = Duration::from_millis(250);
+/// How often expired tokens are removed.
+const TOKEN_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// Duration of one full sweep of the value cache. A value that is read at least this often stays in
+/// memory.
+const CACHE_SWEEP_PERIOD: Duration = Duration::from_mins(1);
+/// Interval between two steps of the value cache sweep.
+const CACHE_SWEEP_STEP_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum number of expired leases that are revoked concurrently.
+const MAX_CONCURRENT_REVOCATIONS: usize = 16;
 
-/// Signals between the member's threads and its background.
+/// Notifications from the member's threads to its background tasks.
 #[derive(Debug, Default)]
 pub struct Signals {
     /// An entry of the current term was committed for the first time.
     pub first_commit_in_term: Notify,
     /// The cluster version changed.
     pub cluster_version: Notify,
-    /// The member is to stop.
+    /// The member is stopping.
     pub stop: Notify,
 }
 
-/// How many old files are kept; 0 means all.
+/// How many old files to keep; 0 keeps all.
 #[derive(Clone, Copy, Debug)]
 struct Retention {
     snapshots: usize,
@@ -55,11 +57,11 @@ pub(super) fn start(member: &Arc<Member>, config: &Config) {
         segments: config.max_wals as usize,
     };
     member.spawn(|member| purge(member, retention));
-    member.spawn(sweep);
-    member.spawn(fulfil_wishes);
+    member.spawn(expire_requests);
+    member.spawn(run_internal_proposals);
     member.spawn(expire_leases);
     member.spawn(sweep_tokens);
-    member.spawn(age_values);
+    member.spawn(evict_cold_values);
     super::versions::start(member, config.downgrade_check_time);
     member.spawn(|member| async move {
         if member.lacks_leader().await {
@@ -78,58 +80,59 @@ pub(super) fn start(member: &Arc<Member>, config: &Config) {
     });
 }
 
-/// Ends requests and reads that took too long.
-async fn sweep(member: Arc<Member>) {
+/// Times out pending proposals and reads.
+async fn expire_requests(member: Arc<Member>) {
     let limit = member.limits.request_timeout;
     while !member.is_stopping() {
-        member.runtime.sleep(SWEEP).await;
+        member.runtime.sleep(TIMEOUT_SWEEP_INTERVAL).await;
         let now = member.runtime.now();
         member
             .proposer
             .pending
-            .expire(now, limit, |started| member.why_late(started));
+            .expire(now, limit, |started| member.timeout_error(started));
         let start = member.reads.expire(now, limit);
         if start.is_some() {
-            member.note_slow_read();
+            member.record_slow_read();
         }
         member.start_read_round(start);
     }
 }
 
-/// Frees what ended tokens take.
+/// Removes expired tokens.
 async fn sweep_tokens(member: Arc<Member>) {
     while !member.is_stopping() {
-        member.runtime.sleep(TOKENS).await;
+        member.runtime.sleep(TOKEN_SWEEP_INTERVAL).await;
         member.auth.provider().sweep(member.now());
     }
 }
 
-/// Frees what values take that nobody asks for.
-async fn age_values(member: Arc<Member>) {
+/// Evicts values that have not been read recently from the cache.
+async fn evict_cold_values(member: Arc<Member>) {
     while !member.is_stopping() {
-        member.runtime.sleep(AGING).await;
-        // Such a watcher wants any value when it changes. In the file a compaction may be faster than the answer.
+        member.runtime.sleep(CACHE_SWEEP_STEP_INTERVAL).await;
+        // A `prev_kv` watcher needs the old value of any key that changes. Once that value is only
+        // in the file, a compaction could delete it before the event is sent.
         if member.hub.stats().with_prev_kv == 0 {
-            member.store.age_values(AGING.div_duration_f64(ROUND));
+            member.store.age_values(CACHE_SWEEP_STEP_INTERVAL.div_duration_f64(CACHE_SWEEP_PERIOD));
         }
     }
 }
 
-/// Proposes what the member wants on its own behalf.
-async fn fulfil_wishes(member: Arc<Member>) {
-    let Some(mut wishes) = member.proposer.take_wishes() else {
+/// Proposes the member's queued internal proposals.
+async fn run_internal_proposals(member: Arc<Member>) {
+    let Some(mut proposals) = member.proposer.take_internal_receiver() else {
         return;
     };
-    while let Some(op) = wishes.recv().await {
+    while let Some(op) = proposals.recv().await {
         if let Err(error) = member.propose(op).await {
             tracing::warn!(%error, "failed to propose a request of the member's own");
         }
     }
 }
 
-/// Proposes the revocation of leases whose time is over; only the leader's lessor has any.
+/// Proposes the revocation of expired leases. Leases expire only in the leader's lessor.
 async fn expire_leases(member: Arc<Member>) {
-    let permits = Arc::new(tokio::sync::Semaphore::new(REVOKES));
+    let permits = Arc::new(tokio::sync::Semaphore::new(MAX_CONCURRENT_REVOCATIONS));
     while !member.is_stopping() {
         member.runtime.sleep(lease::ROUND).await;
         let mut left = lease::EXPIRED_PER_ROUND;
@@ -152,13 +155,14 @@ async fn expire_leases(member: Arc<Member>) {
 }
 
 async fn revoke(member: Arc<Member>, id: i64, permit: tokio::sync::OwnedSemaphorePermit) {
-    // Whoever was the leader and has not heard of the next one takes its own time for that of the cluster.
-    if !member.still_leads().await {
+    // A deposed leader that has not heard of its successor would expire leases by its own stale
+    // deadlines.
+    if !member.confirm_leadership().await {
         tracing::warn!("Ignore the lease revoking request because current member isn't a leader");
         return;
     }
     let request = api::etcdserverpb::LeaseRevokeRequest { id };
-    // As root, since the keys may be anybody's.
+    // Propose as root, because the attached keys may belong to any user.
     let result = member
         .propose_for(&Caller::Root, Op::LeaseRevoke(request))
         .await;
@@ -194,8 +198,8 @@ async fn propose_checkpoints(member: &Arc<Member>) {
     }
 }
 
-/// Publishes this member's name and client URLs, again and again until it succeeds; false if the member stops
-/// before that.
+/// Publishes this member's name and client URLs, retrying until it succeeds. Returns false if the
+/// member stops first.
 async fn publish(member: &Arc<Member>, config: &Config) -> bool {
     let (name, client_urls) = (&config.name, config.advertise_client_urls.iter());
     let client_urls: Vec<String> = client_urls.map(ToString::to_string).collect();
@@ -239,7 +243,7 @@ async fn publish(member: &Arc<Member>, config: &Config) -> bool {
     }
 }
 
-/// Removes old segments and snapshots.
+/// Periodically removes old WAL segments and snapshots.
 async fn purge(member: Arc<Member>, keep: Retention) {
     let (dirs, interval) = (&member.dirs, member.intervals.purge);
     for (dir, suffix, max) in [

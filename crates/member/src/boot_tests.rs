@@ -1,4 +1,4 @@
-//! Starts from directories that a crash, an operator or another release left behind.
+//! Startup tests on data directories left by a crash, an operator or another release.
 
 use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb as pb;
 use auth::AuthOp;
 use backend::Bucket;
-use bootstrap::{Boot, Bootstrap, DataDir, Observers, listed_founders};
+use bootstrap::{Boot, Bootstrap, DataDir, Observers, configured_initial_members};
 use bytes::Bytes;
 use config::{Config, Outcome};
 use consensus::Proposal;
@@ -23,11 +23,11 @@ use super::observers::DiskObserver;
 use super::pending::Proposed;
 use super::{Launch, Running};
 
-fn real() -> Arc<dyn Fs> {
+fn real_fs() -> Arc<dyn Fs> {
     Arc::new(RealFs)
 }
 
-/// A member by itself, in a hurry.
+/// Returns the configuration of a single-member cluster with short timeouts.
 fn config(dir: &Path) -> Config {
     let args = [
         "etcd",
@@ -76,7 +76,7 @@ fn boot(fs: &Arc<dyn Fs>, config: &Config, observers: &Observers) -> Result<Boot
         log: wal::Options::default(),
         dialer: &dialer(),
         observers,
-        founders: &|| listed_founders(config),
+        initial_members: &|| configured_initial_members(config),
     };
     start.run()
 }
@@ -90,11 +90,11 @@ fn observers(events: &Sender<Event>) -> Observers {
 }
 
 fn try_boot(dir: &Path) -> Result<Boot, StartError> {
-    boot(&real(), &config(dir), &observers(&channel().0))
+    boot(&real_fs(), &config(dir), &observers(&channel().0))
 }
 
-fn refused(dir: &Path) -> String {
-    let error = try_boot(dir).err().expect("the start must be refused");
+fn rejection(dir: &Path) -> String {
+    let error = try_boot(dir).err().expect("startup must fail");
     assert_eq!(error.exit_code(), 1);
     error.cause().to_owned()
 }
@@ -104,7 +104,7 @@ struct Started {
     events: Receiver<Event>,
 }
 
-/// A member as the program starts it, once it has published itself.
+/// Starts a member as the binary does, and waits until it has published its attributes.
 fn start_with(config: &Config) -> Started {
     let (sender, events) = channel();
     let observers = observers(&sender);
@@ -117,7 +117,7 @@ fn start_observed(
     sender: &Sender<Event>,
     events: Receiver<Event>,
 ) -> Started {
-    let boot = boot(&real(), config, observers).unwrap();
+    let boot = boot(&real_fs(), config, observers).unwrap();
     let metrics = Arc::new(Metrics::new(SERVER_VERSION, boot.member_id));
     let launch = Launch {
         config,
@@ -150,8 +150,8 @@ impl Started {
             value: "v".into(),
             ..Default::default()
         };
-        let answer = run(self.running.member.put(&Caller::Nobody, request)).unwrap();
-        answer.header.unwrap().revision
+        let response = run(self.running.member.put(&Caller::Anonymous, request)).unwrap();
+        response.header.unwrap().revision
     }
 
     fn has(&self, key: &str) -> bool {
@@ -159,7 +159,7 @@ impl Started {
             key: Bytes::copy_from_slice(key.as_bytes()),
             ..Default::default()
         };
-        run(self.running.member.range(&Caller::Nobody, request))
+        run(self.running.member.range(&Caller::Anonymous, request))
             .unwrap()
             .count
             == 1
@@ -172,7 +172,7 @@ impl Started {
     }
 }
 
-/// Directories are copied as they are while a member runs: what a process that is killed leaves.
+/// Copies a directory tree. A copy taken while a member runs is what a killed process would leave.
 fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
@@ -186,7 +186,8 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Snapshots are written in the background; the record in the log follows the file.
+/// Waits for a snapshot's WAL record. Snapshots are written in the background, the file before the
+/// record.
 fn await_snapshot(dirs: &DataDir) {
     for _ in 0..1000 {
         let known = wal::valid_snapshots(&RealFs, &dirs.wal).unwrap();
@@ -199,21 +200,21 @@ fn await_snapshot(dirs: &DataDir) {
 }
 
 #[test]
-fn a_member_founded_once_more_after_a_crash_between_log_and_first_entries() {
+fn bootstrap_resumes_after_crash_before_first_entries() {
     let home = tempfile::tempdir().unwrap();
     let dirs = DataDir::new(home.path(), None);
     let boot = try_boot(home.path()).unwrap();
     let ids = (boot.member_id, boot.cluster_id);
     boot.backend.close().unwrap();
     drop(boot);
-    // The log with nothing but its head, as Wal::create leaves it.
+    // A WAL with only its header, as `Wal::create` leaves it.
     let metadata = api::etcdserverpb::Metadata {
         node_id: ids.0,
         cluster_id: ids.1,
     };
     std::fs::remove_dir_all(&dirs.wal).unwrap();
     let wal = wal::Wal::create(
-        real(),
+        real_fs(),
         &dirs.wal,
         &prost::Message::encode_to_vec(&metadata),
         wal::Options::default(),
@@ -233,17 +234,18 @@ fn a_member_founded_once_more_after_a_crash_between_log_and_first_entries() {
 }
 
 #[test]
-fn a_log_that_names_another_cluster_is_not_founded_again() {
+fn wal_of_another_cluster_is_not_bootstrapped_again() {
     let home = tempfile::tempdir().unwrap();
     let dirs = DataDir::new(home.path(), None);
     dirs.prepare(&RealFs).unwrap();
-    // As of a member that was to join a running cluster and stopped before it heard of anybody.
+    // The WAL of a member that was joining a running cluster and stopped before it received
+    // anything.
     let metadata = api::etcdserverpb::Metadata {
         node_id: 7,
         cluster_id: 8,
     };
     let metadata = prost::Message::encode_to_vec(&metadata);
-    drop(wal::Wal::create(real(), &dirs.wal, &metadata, wal::Options::default()).unwrap());
+    drop(wal::Wal::create(real_fs(), &dirs.wal, &metadata, wal::Options::default()).unwrap());
     let boot = try_boot(home.path()).unwrap();
     assert_eq!((boot.member_id, boot.cluster_id), (7, 8));
     assert!(boot.start.conf_state.voters.is_empty() && boot.start.entries.is_empty());
@@ -270,9 +272,9 @@ fn a_member_killed_before_its_first_commit_replays_the_whole_log() {
     }
 }
 
-/// An older copy of the log's disk, or one whose end a disk has lost or damaged.
+/// The WAL is an older copy, or its tail was lost or corrupted.
 #[test]
-fn a_log_that_ends_before_the_database_is_refused_and_left_as_it_is() {
+fn rejects_wal_that_ends_before_database_without_changing_it() {
     let home = tempfile::tempdir().unwrap();
     let dirs = DataDir::new(home.path(), None);
     let member = start(home.path());
@@ -292,7 +294,7 @@ fn a_log_that_ends_before_the_database_is_refused_and_left_as_it_is() {
     let before = std::fs::read(&segment).unwrap();
     for forced in [false, true] {
         let config = config_with(home.path(), |config| config.force_new_cluster = forced);
-        let error = boot(&real(), &config, &observers(&channel().0))
+        let error = boot(&real_fs(), &config, &observers(&channel().0))
             .err()
             .unwrap();
         assert_eq!(error.exit_code(), 1);
@@ -300,15 +302,16 @@ fn a_log_that_ends_before_the_database_is_refused_and_left_as_it_is() {
         assert!(cause.starts_with("adjusted commit index "), "{cause}");
         assert!(cause.contains(" exceeds the last WAL entry index ") && cause.contains("etcdutl"));
     }
-    // Also when the end looks torn: the damaged length word of a record in the middle.
-    let mut damaged = std::fs::read(newest.join(segment.file_name().unwrap())).unwrap();
+    // The same applies if the tail looks torn, here because of a corrupt length field in the
+    // middle.
+    let mut corrupt = std::fs::read(newest.join(segment.file_name().unwrap())).unwrap();
     let end = before.iter().rposition(|b| *b != 0).unwrap() / 8 * 8 + 8;
-    damaged[end + 5] = 1;
-    std::fs::write(&segment, &damaged).unwrap();
-    assert!(refused(home.path()).starts_with("adjusted commit index "));
+    corrupt[end + 5] = 1;
+    std::fs::write(&segment, &corrupt).unwrap();
+    assert!(rejection(home.path()).starts_with("adjusted commit index "));
     assert!(
-        std::fs::read(&segment).unwrap() == damaged,
-        "nothing was repaired"
+        std::fs::read(&segment).unwrap() == corrupt,
+        "the segment must be unchanged"
     );
 
     std::fs::remove_dir_all(&dirs.wal).unwrap();
@@ -319,7 +322,7 @@ fn a_log_that_ends_before_the_database_is_refused_and_left_as_it_is() {
 }
 
 #[test]
-fn a_log_directory_that_holds_something_else_is_refused_and_left_alone() {
+fn rejects_wal_directory_with_foreign_files_without_changing_it() {
     let home = tempfile::tempdir().unwrap();
     let disk = home.path().join("disk");
     std::fs::create_dir_all(disk.join("lost+found")).unwrap();
@@ -327,19 +330,19 @@ fn a_log_directory_that_holds_something_else_is_refused_and_left_alone() {
     let config = config_with(&home.path().join("data"), |config| {
         config.wal_dir = Some(disk.clone());
     });
-    let try_boot = || boot(&real(), &config, &observers(&channel().0));
+    let try_boot = || boot(&real_fs(), &config, &observers(&channel().0));
     let error = try_boot().err().unwrap();
     assert!(error.cause().contains("letters.txt"), "{}", error.cause());
     assert_eq!(std::fs::read(disk.join("letters.txt")).unwrap(), b"dear");
     std::fs::remove_file(disk.join("letters.txt")).unwrap();
     drop(try_boot().unwrap());
     assert!(disk.join("lost+found").is_dir());
-    // Opened as the log that it is now.
+    // The directory now holds a WAL, so this is a restart.
     assert!(try_boot().unwrap().initialized);
 }
 
 #[test]
-fn leftovers_of_an_unfinished_log_directory_do_not_disturb_a_start() {
+fn starts_despite_unfinished_wal_directory() {
     let home = tempfile::tempdir().unwrap();
     let dirs = DataDir::new(home.path(), None);
     dirs.prepare(&RealFs).unwrap();
@@ -350,7 +353,7 @@ fn leftovers_of_an_unfinished_log_directory_do_not_disturb_a_start() {
         "x",
     )
     .unwrap();
-    // An empty directory under the real name has no log either.
+    // An empty directory under the final name does not count as a WAL either.
     std::fs::create_dir_all(&dirs.wal).unwrap();
     let member = start(home.path());
     assert_eq!(member.put("a"), 2);
@@ -359,10 +362,10 @@ fn leftovers_of_an_unfinished_log_directory_do_not_disturb_a_start() {
 }
 
 #[test]
-fn a_missing_database_is_refused_when_the_log_begins_at_a_snapshot() {
+fn rejects_missing_database_when_wal_has_snapshot() {
     let home = tempfile::tempdir().unwrap();
-    let few = config_with(home.path(), |config| config.snapshot_count = 5);
-    let member = start_with(&few);
+    let frequent_snapshots = config_with(home.path(), |config| config.snapshot_count = 5);
+    let member = start_with(&frequent_snapshots);
     for number in 0..20 {
         member.put(&format!("k{number}"));
     }
@@ -375,9 +378,9 @@ fn a_missing_database_is_refused_when_the_log_begins_at_a_snapshot() {
         "database file ({}) of the backend is missing",
         dirs.db().display()
     );
-    assert_eq!(refused(home.path()), expected);
-    // Refused again, and not for another reason: the first attempt left no file behind.
-    assert_eq!(refused(home.path()), expected);
+    assert_eq!(rejection(home.path()), expected);
+    // The error is the same, so the first attempt did not create a file.
+    assert_eq!(rejection(home.path()), expected);
     std::fs::rename(&kept, dirs.db()).unwrap();
     let member = start(home.path());
     assert!(member.has("k19"));
@@ -385,20 +388,20 @@ fn a_missing_database_is_refused_when_the_log_begins_at_a_snapshot() {
 }
 
 #[test]
-fn a_database_older_than_the_snapshot_wants_the_received_one() {
+fn database_older_than_snapshot_requires_snap_db_file() {
     let home = tempfile::tempdir().unwrap();
-    let few = config_with(home.path(), |config| config.snapshot_count = 2);
+    let frequent_snapshots = config_with(home.path(), |config| config.snapshot_count = 2);
     let dirs = DataDir::new(home.path(), None);
-    let member = start_with(&few);
+    let member = start_with(&frequent_snapshots);
     let old = home.path().join("old");
     for number in 0..10 {
         member.put(&format!("k{number}"));
     }
     await_snapshot(&dirs);
     member.stop();
-    // A database of the same member, but from before everything.
+    // Replace the database with an empty one.
     let config = backend::Config::new(&old);
-    backend::open(real(), config).unwrap().0.close().unwrap();
+    backend::open(real_fs(), config).unwrap().0.close().unwrap();
     std::fs::rename(&old, dirs.db()).unwrap();
     let error = try_boot(home.path()).err().unwrap();
     assert_eq!(error.exit_code(), 2);
@@ -413,14 +416,14 @@ fn a_database_older_than_the_snapshot_wants_the_received_one() {
     );
 }
 
-/// Only the real thing may be taken over: what a database lacks between its own index and the log would be lost
-/// without a word.
+/// Installing such a database would silently lose the entries between its consistent index and the
+/// snapshot.
 #[test]
-fn a_received_database_that_does_not_reach_the_snapshot_is_refused() {
+fn rejects_received_database_older_than_snapshot() {
     let home = tempfile::tempdir().unwrap();
-    let few = config_with(home.path(), |config| config.snapshot_count = 2);
+    let frequent_snapshots = config_with(home.path(), |config| config.snapshot_count = 2);
     let dirs = DataDir::new(home.path(), None);
-    let member = start_with(&few);
+    let member = start_with(&frequent_snapshots);
     for number in 0..10 {
         member.put(&format!("k{number}"));
     }
@@ -431,18 +434,18 @@ fn a_received_database_that_does_not_reach_the_snapshot_is_refused() {
     for (name, at) in [("db".to_owned(), 1), (format!("{index:016x}.snap.db"), 2)] {
         let path = dirs.snap.join(name);
         let _ = std::fs::remove_file(&path);
-        let (backend, mut writer) = backend::open(real(), backend::Config::new(path)).unwrap();
+        let (backend, mut writer) = backend::open(real_fs(), backend::Config::new(path)).unwrap();
         writer.end_entry(backend::Position { index: at, term: 1 });
         backend.close().unwrap();
     }
-    let text = refused(home.path());
+    let text = rejection(home.path());
     let expected = format!("index 2) does not match with snapshot (index {index})");
     assert!(text.ends_with(&expected), "{text}");
 }
 
-/// The power can fail at any moment of the very first start. The next one founds the same member, or finds it.
+/// After a power failure at any point of the first start, the next start yields the same member.
 #[test]
-fn a_founding_that_any_crash_cuts_off_is_finished_by_the_next_start() {
+fn bootstrap_survives_crash_at_any_point() {
     let home = tempfile::tempdir().unwrap();
     let fs = RecordingFs::new(home.path()).unwrap();
     let config = |home: &Path| {
@@ -452,15 +455,15 @@ fn a_founding_that_any_crash_cuts_off_is_finished_by_the_next_start() {
     };
     let observers = observers(&channel().0);
     let recorded: Arc<dyn Fs> = Arc::new(fs.clone());
-    let founded = boot(&recorded, &config(home.path()), &observers).unwrap();
+    let bootstrapped = boot(&recorded, &config(home.path()), &observers).unwrap();
     let durable = fs.op_count();
-    let id = founded.member_id;
-    drop(founded);
+    let id = bootstrapped.member_id;
+    drop(bootstrapped);
     for crash in 0..=durable {
         for seed in [0, 1, crash as u64 + 2] {
             let image = tempfile::tempdir().unwrap();
             fs.crash_image(crash, seed, image.path()).unwrap();
-            let next = boot(&real(), &config(image.path()), &observers)
+            let next = boot(&real_fs(), &config(image.path()), &observers)
                 .unwrap_or_else(|e| panic!("operation {crash}, seed {seed}: {}", e.cause()));
             assert_eq!((next.member_id, next.start.entries.len()), (id, 1));
             assert!(crash < durable || next.initialized, "seed {seed}");
@@ -469,23 +472,23 @@ fn a_founding_that_any_crash_cuts_off_is_finished_by_the_next_start() {
 }
 
 #[test]
-fn a_database_without_its_log_is_not_taken_into_a_new_cluster() {
+fn rejects_database_without_wal() {
     let home = tempfile::tempdir().unwrap();
     let member = start(home.path());
     member.put("a");
     member.stop();
     std::fs::remove_dir_all(DataDir::new(home.path(), None).wal).unwrap();
-    let text = refused(home.path());
+    let text = rejection(home.path());
     assert!(text.contains("there is no write-ahead log in"), "{text}");
     assert!(!wal::exists(&RealFs, &DataDir::new(home.path(), None).wal));
 }
 
 #[test]
-fn users_and_what_they_may_do_survive_a_restart_that_replays_the_log() {
+fn users_and_permissions_survive_restart() {
     let home = tempfile::tempdir().unwrap();
     let member = start(home.path());
     member.put("a");
-    let auth = |op| run(member.running.member.auth(&Caller::Nobody, op)).unwrap();
+    let auth = |op| run(member.running.member.auth(&Caller::Anonymous, op)).unwrap();
     auth(AuthOp::UserAdd(pb::AuthUserAddRequest {
         name: "root".into(),
         password: "secret".into(),
@@ -512,23 +515,23 @@ fn users_and_what_they_may_do_survive_a_restart_that_replays_the_log() {
             key: "a".into(),
             ..Default::default()
         };
-        run(member.running.member.range(caller, request)).map(|answer| answer.count)
+        run(member.running.member.range(caller, request)).map(|response| response.count)
     };
     assert_eq!(read(&caller), Ok(1));
     assert_eq!(read(&Caller::Root), Ok(1));
-    assert_eq!(read(&Caller::Nobody), Err(api::Error::UserEmpty));
+    assert_eq!(read(&Caller::Anonymous), Err(api::Error::UserEmpty));
     let forged = Caller::Token("abc.1".into());
     assert_eq!(read(&forged), Err(api::Error::InvalidAuthToken));
     member.stop();
 }
 
 #[test]
-fn a_restart_after_every_kind_of_entry_finds_the_same_members_and_keys() {
+fn members_and_revision_survive_repeated_restarts() {
     let home = tempfile::tempdir().unwrap();
-    let few = config_with(home.path(), |config| config.snapshot_count = 3);
+    let frequent_snapshots = config_with(home.path(), |config| config.snapshot_count = 3);
     let mut revision = 1;
     for round in 0..4 {
-        let member = start_with(&few);
+        let member = start_with(&frequent_snapshots);
         assert_eq!(member.running.member.store.current_revision(), revision);
         for number in 0..7 {
             revision = member.put(&format!("{round}-{number}"));
@@ -541,7 +544,7 @@ fn a_restart_after_every_kind_of_entry_finds_the_same_members_and_keys() {
 }
 
 #[test]
-fn a_stop_in_the_middle_of_a_member_change_leaves_members_and_raft_in_agreement() {
+fn stop_during_conf_change_keeps_members_and_conf_state_consistent() {
     for delay in [0, 0, 200, 1000, 5000] {
         let home = tempfile::tempdir().unwrap();
         let member = start(home.path());
@@ -581,14 +584,14 @@ fn a_stop_in_the_middle_of_a_member_change_leaves_members_and_raft_in_agreement(
 }
 
 #[test]
-fn a_read_that_comes_while_a_member_stops_is_answered() {
+fn requests_to_stopped_member_do_not_hang() {
     let home = tempfile::tempdir().unwrap();
     let member = start(home.path());
     let shared = Arc::clone(&member.running.member);
     member.stop();
-    let answer = run(async {
+    let results = run(async {
         let put = shared.put(
-            &Caller::Nobody,
+            &Caller::Anonymous,
             pb::PutRequest {
                 key: "k".into(),
                 ..Default::default()
@@ -598,21 +601,21 @@ fn a_read_that_comes_while_a_member_stops_is_answered() {
         (
             tokio::time::timeout(limit, put).await,
             tokio::time::timeout(limit, shared.linearizable()).await,
-            tokio::time::timeout(limit, shared.lease_renew(&Caller::Nobody, 1)).await,
+            tokio::time::timeout(limit, shared.lease_renew(&Caller::Anonymous, 1)).await,
         )
     });
     assert!(
-        matches!(answer.0, Ok(Err(api::Error::Stopped))),
-        "{answer:?}"
+        matches!(results.0, Ok(Err(api::Error::Stopped))),
+        "{results:?}"
     );
     assert!(
-        matches!(answer.1, Ok(Err(api::Error::Stopped))),
-        "{answer:?}"
+        matches!(results.1, Ok(Err(api::Error::Stopped))),
+        "{results:?}"
     );
-    assert!(answer.2.is_ok(), "{answer:?}");
+    assert!(results.2.is_ok(), "{results:?}");
 }
 
-/// A put as any member may have proposed it.
+/// Returns an encoded put, as any member might propose it, and its decoded form.
 fn foreign_put(id: u64, key: &'static str) -> (Bytes, apply::Request) {
     let put = pb::PutRequest {
         key: key.into(),
@@ -629,7 +632,7 @@ fn foreign_put(id: u64, key: &'static str) -> (Bytes, apply::Request) {
 }
 
 #[test]
-fn entries_of_other_members_with_the_id_of_a_waiting_request_do_what_they_say() {
+fn foreign_entry_with_id_of_pending_request_is_applied_as_logged() {
     let home = tempfile::tempdir().unwrap();
     let started = start(home.path());
     let member = &started.running.member;
@@ -651,7 +654,8 @@ fn entries_of_other_members_with_the_id_of_a_waiting_request_do_what_they_say() 
             peer_urls: urls,
         };
         member.node.propose_conf_change(update.encode(id)).unwrap();
-        // Behind both, and answered under an id of its own.
+        // This entry follows both and has its own request ID, so its response shows that they were
+        // applied.
         member.member_update(member.id, Vec::new()).await.unwrap();
         member.node.propose(vec![Proposal { id, data }]).unwrap();
         match wait.await.outcome {
@@ -664,13 +668,13 @@ fn entries_of_other_members_with_the_id_of_a_waiting_request_do_what_they_say() 
 }
 
 #[test]
-fn the_only_member_cannot_be_removed_and_survives_a_log_that_says_so() {
+fn last_member_rejects_its_removal_as_request_and_as_log_entry() {
     let home = tempfile::tempdir().unwrap();
     let lax = config_with(home.path(), |config| config.strict_reconfig_check = false);
     let started = start_with(&lax);
     let member = &started.running.member;
-    let refused = run(member.member_remove(member.id));
-    assert_eq!(refused, Err(api::Error::MemberNotEnoughStarted));
+    let result = run(member.member_remove(member.id));
+    assert_eq!(result, Err(api::Error::MemberNotEnoughStarted));
     let removal = cluster::Change::Remove(member.id).encode(5);
     member.node.propose_conf_change(removal).unwrap();
     started.put("after");
@@ -680,7 +684,7 @@ fn the_only_member_cannot_be_removed_and_survives_a_log_that_says_so() {
     started.stop();
 }
 
-/// Cuts off the empty end of the log's first segment, so that copies cost little.
+/// Truncates the unused tail of the first WAL segment, to make copies cheap.
 fn shorten_log(dirs: &DataDir) {
     let segment = dirs.wal.join("0000000000000000-0000000000000000.wal");
     let mut log = std::fs::read(&segment).unwrap();
@@ -689,9 +693,9 @@ fn shorten_log(dirs: &DataDir) {
     std::fs::write(segment, log).unwrap();
 }
 
-/// What `snapshot restore` of 3.4 left in the database, and promotions under 3.5.
+/// Reproduces the member records left by 3.4's `snapshot restore` and by promotions under 3.5.
 #[test]
-fn members_are_repaired_by_the_next_start_whatever_cuts_off_this_one() {
+fn membership_repair_survives_crash_at_any_point() {
     let home = tempfile::tempdir().unwrap();
     let data = |home: &Path| home.join("m1.etcd");
     let dirs = DataDir::new(&data(home.path()), None);
@@ -710,7 +714,7 @@ fn members_are_repaired_by_the_next_start_whatever_cuts_off_this_one() {
         name: String::new(),
         ..own.clone()
     };
-    let (backend, writer) = backend::open(real(), backend::Config::new(dirs.db())).unwrap();
+    let (backend, writer) = backend::open(real_fs(), backend::Config::new(dirs.db())).unwrap();
     let wrong = vec![member_record(&former), member_record(&learner)];
     backend.background(wrong).wait().unwrap();
     backend.close().unwrap();
@@ -721,25 +725,25 @@ fn members_are_repaired_by_the_next_start_whatever_cuts_off_this_one() {
     let config = |home: &Path| config_with(&data(home), |config| config.unsafe_no_fsync = false);
     let observers = observers(&channel().0);
     let recorded: Arc<dyn Fs> = Arc::new(fs.clone());
-    let is_right = |boot: &Boot| {
+    let is_repaired = |boot: &Boot| {
         let members: Vec<_> = boot.membership.members().cloned().collect();
-        members == [own.clone()] && boot.start.conf_state.voters == [own.id] && boot.alone
+        members == [own.clone()] && boot.start.conf_state.voters == [own.id] && boot.is_sole_voter
     };
-    assert!(is_right(
+    assert!(is_repaired(
         &boot(&recorded, &config(home.path()), &observers).unwrap()
     ));
     for crash in 0..=fs.op_count() {
         for seed in [0, 1, crash as u64 + 2] {
             let image = tempfile::tempdir().unwrap();
             fs.crash_image(crash, seed, image.path()).unwrap();
-            let next = boot(&real(), &config(image.path()), &observers);
+            let next = boot(&real_fs(), &config(image.path()), &observers);
             let next = next.unwrap_or_else(|e| panic!("operation {crash}: {}", e.cause()));
-            assert!(is_right(&next), "operation {crash}, seed {seed}");
+            assert!(is_repaired(&next), "operation {crash}, seed {seed}");
         }
     }
 }
 
-/// A disk that takes its time while somebody holds it up.
+/// Blocks backend commits while the test holds the lock.
 #[derive(Debug, Default)]
 struct SlowDisk(Mutex<()>);
 
@@ -752,7 +756,7 @@ impl backend::Observer for SlowDisk {
 }
 
 #[test]
-fn a_database_for_a_member_that_lags_waits_for_the_disk_and_nobody_waits_for_it() {
+fn snapshot_waiting_for_commit_does_not_block_requests() {
     let home = tempfile::tempdir().unwrap();
     let (sender, events) = channel();
     let disk = Arc::new(SlowDisk::default());
@@ -761,15 +765,15 @@ fn a_database_for_a_member_that_lags_waits_for_the_disk_and_nobody_waits_for_it(
         wal: observers(&sender).wal,
     };
     let started = start_observed(&config(home.path()), &observers, &sender, events);
-    let held_up = disk.0.lock().unwrap();
+    let stall = disk.0.lock().unwrap();
     started.put("before");
     let message = api::raftpb::Message {
         to: 9,
         ..Default::default()
     };
-    super::sending::start(&started.running.member, message);
+    super::snapshot_sender::start(&started.running.member, message);
     started.put("after");
     assert!(started.has("after"));
-    drop(held_up);
+    drop(stall);
     started.stop();
 }

@@ -1,4 +1,4 @@
-//! Membership as clients see and change it.
+//! Cluster API: listing and changing the membership.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use super::peer_api::promote_error;
 use super::pending::Proposed;
 
 /// How long a promotion waits for this member to apply what is committed.
-const APPLY_WAIT: Duration = Duration::from_secs(1);
-/// Pause between two attempts to have the leader promote a member.
-const RETRY: Duration = Duration::from_millis(50);
-/// Pause between two looks whether a promotion has arrived here.
-const LOOK: Duration = Duration::from_millis(5);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Delay between attempts to forward a promotion to the leader.
+const PROMOTE_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// How often to check whether a forwarded promotion has been applied locally.
+const PROMOTE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 fn to_wire(member: &cluster::Member) -> pb::Member {
     pb::Member {
@@ -29,7 +29,7 @@ fn to_wire(member: &cluster::Member) -> pb::Member {
 }
 
 impl Cluster for Member {
-    /// Adds a member, which gets its id from its URLs and the time; returns it.
+    /// Adds a member and returns it. Its ID is derived from its URLs and the current time.
     async fn member_add(
         &self,
         peer_urls: Vec<String>,
@@ -44,28 +44,29 @@ impl Cluster for Member {
     }
 
     async fn member_remove(&self, id: u64) -> Result<(), api::Error> {
-        // Looked at before it gets into the log, too: real etcd does not survive such an entry.
+        // Apply checks this too, but the entry must not reach the log: etcd members crash on it.
         if self.membership().is_last_voter(id) {
             return Err(cluster::Error::LastVoter.into());
         }
         self.check_strict(Reconfiguration::Remove(id))?;
-        self.change_members(&Change::Remove(id)).await
+        self.propose_conf_change(&Change::Remove(id)).await
     }
 
     async fn member_update(&self, id: u64, peer_urls: Vec<String>) -> Result<(), api::Error> {
-        self.change_members(&Change::Update { id, peer_urls }).await
+        self.propose_conf_change(&Change::Update { id, peer_urls }).await
     }
 
-    /// Gives a learner a vote; only the leader can tell whether it is ready, so others ask it, in the caller's name.
+    /// Promotes a learner. Only the leader knows whether the learner is ready, so other members
+    /// forward the request with the caller's token.
     async fn member_promote(&self, caller: &Caller, id: u64) -> Result<(), api::Error> {
         let token = match caller {
             Caller::Token(token) => Some(token.to_string()),
-            Caller::Nobody | Caller::CommonName(_) | Caller::Root => None,
+            Caller::Anonymous | Caller::CommonName(_) | Caller::Root => None,
         };
         let deadline = self.runtime.now() + self.limits.request_timeout;
         loop {
             if self.is_leader() {
-                let result = self.promote_here(id).await;
+                let result = self.promote_as_leader(id).await;
                 return result.inspect_err(|error| self.count_failed_promotion(error));
             }
             for url in self.leader_urls().unwrap_or_default() {
@@ -73,7 +74,7 @@ impl Cluster for Member {
                 let token = token.as_deref();
                 match self.network.promote(&url, id, token, timeout).await {
                     Ok(_) => {
-                        self.hear_of_promotion(id).await;
+                        self.wait_for_promotion(id).await;
                         return Ok(());
                     }
                     Err(peer::ForwardError::Answer(error)) => match error {
@@ -93,7 +94,7 @@ impl Cluster for Member {
             if self.runtime.now() >= deadline {
                 return Err(api::Error::Timeout);
             }
-            self.runtime.sleep(RETRY).await;
+            self.runtime.sleep(PROMOTE_RETRY_INTERVAL).await;
         }
     }
 
@@ -106,9 +107,10 @@ impl Cluster for Member {
 }
 
 impl Member {
-    /// Adds a member whose id is chosen already.
+    /// Adds a member whose ID is already chosen.
     pub async fn add_member(&self, member: cluster::Member) -> Result<(), api::Error> {
-        // A newcomer needs a snapshot, which this member cannot send and no other member could.
+        // A new member needs a snapshot. This member cannot send one, and there is no other voter
+        // that could.
         let is_only_voter = self.membership().is_last_voter(self.id);
         if is_only_voter && !self.limits.report_only && !self.store.unrepaired_records().is_empty()
         {
@@ -120,24 +122,25 @@ impl Member {
         } else {
             Reconfiguration::AddVoter
         })?;
-        self.change_members(&Change::Add { member, as_learner })
+        self.propose_conf_change(&Change::Add { member, as_learner })
             .await
     }
 
-    /// The answer lists the members as this one knows them, and the leader is ahead of it.
-    async fn hear_of_promotion(&self, id: u64) {
-        let until = self.runtime.now() + APPLY_WAIT;
-        let learns = || {
+    /// Waits until a forwarded promotion is applied locally. The response lists the local
+    /// membership, which lags behind the leader's.
+    async fn wait_for_promotion(&self, id: u64) {
+        let deadline = self.runtime.now() + APPLY_TIMEOUT;
+        let is_still_learner = || {
             let membership = self.membership();
-            membership.member(id).is_some_and(|one| one.is_learner)
+            membership.member(id).is_some_and(|member| member.is_learner)
         };
-        while learns() && !self.is_stopping() && self.runtime.now() < until {
-            self.runtime.sleep(LOOK).await;
+        while is_still_learner() && !self.is_stopping() && self.runtime.now() < deadline {
+            self.runtime.sleep(PROMOTE_POLL_INTERVAL).await;
         }
     }
 
-    pub(super) async fn promote_here(&self, id: u64) -> Result<(), api::Error> {
-        self.wait_applied_committed(APPLY_WAIT).await?;
+    pub(super) async fn promote_as_leader(&self, id: u64) -> Result<(), api::Error> {
+        self.wait_applied_committed(APPLY_TIMEOUT).await?;
         let progress = self.node.progress().map_err(|_| api::Error::Stopped)?;
         let matched = |id: u64| progress.iter().find(|p| p.id == id).map(|p| p.matched);
         let learner = matched(id).ok_or(api::Error::MemberNotFound)?;
@@ -156,7 +159,7 @@ impl Member {
             return Err(api::Error::LearnerNotReady);
         }
         self.check_strict(Reconfiguration::Promote(id))?;
-        self.change_members(&Change::Promote(id)).await?;
+        self.propose_conf_change(&Change::Promote(id)).await?;
         self.metrics.server.learner_promote_successes.inc();
         Ok(())
     }
@@ -167,47 +170,47 @@ impl Member {
         failures.with_label_values(&[&reason]).inc();
     }
 
-    fn check_strict(&self, what: Reconfiguration) -> Result<(), api::Error> {
+    fn check_strict(&self, change: Reconfiguration) -> Result<(), api::Error> {
         if !self.limits.strict_reconfig {
             return Ok(());
         }
-        let result = cluster::check_strict(&self.membership(), what, &|id| self.link(id));
+        let result = cluster::check_strict(&self.membership(), change, &|id| self.link(id));
         result.inspect_err(|error| {
-            let few = matches!(error, api::Error::MemberNotEnoughStarted);
-            let request = match what {
+            let too_few_started = matches!(error, api::Error::MemberNotEnoughStarted);
+            let request = match change {
                 Reconfiguration::Remove(_) => "remove",
                 Reconfiguration::Promote(_) => "promote",
                 _ => "add",
             };
-            let why = if few {
+            let reason = if too_few_started {
                 "not enough healthy members"
             } else {
                 "local member has not been connected to majority peers, reconfigure breaks active quorum"
             };
-            let message = format!("rejecting member {request} request; {why}");
+            let message = format!("rejecting member {request} request; {reason}");
             let record = logging::Record::new(logging::Level::Warn, message)
                 .field("local-member-id", gotext::Hex(self.id))
-                .field(format!("requested-member-{request}"), format!("{what:?}"))
+                .field(format!("requested-member-{request}"), format!("{change:?}"))
                 .field("error", error.to_string());
             logging::emit(&record);
         })
     }
 
-    /// Proposes a change of the members and waits until it is applied here.
-    async fn change_members(&self, change: &Change) -> Result<(), api::Error> {
+    /// Proposes a membership change and waits until it is applied locally.
+    async fn propose_conf_change(&self, change: &Change) -> Result<(), api::Error> {
         if self.is_stopping() {
             return Err(api::Error::Stopped);
         }
         let id = self.proposer.ids.next();
         let change = change.encode(id);
-        let proposed = Proposed::Members(change.encode_to_vec().into());
+        let proposed = Proposed::ConfChange(change.encode_to_vec().into());
         let wait = self
             .proposer
             .pending
             .register(id, proposed, self.runtime.now());
         let (kind, node_id) = (change.r#type(), change.node_id);
         if self.node.propose_conf_change(change).is_err() {
-            self.proposer.pending.refuse(id, api::Error::Stopped);
+            self.proposer.pending.reject(id, api::Error::Stopped);
         }
         wait.await.outcome?;
         tracing::info!(

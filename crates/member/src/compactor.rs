@@ -1,5 +1,5 @@
-//! Automatic compaction (`--auto-compaction-mode`, `--auto-compaction-retention`): every member keeps count, the
-//! leader compacts.
+//! Automatic compaction (`--auto-compaction-mode`, `--auto-compaction-retention`). Every member
+//! samples its revision, but only the leader compacts.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use service::{Kv as _, State as _};
 
 use super::Member;
 
-/// How often the revision mode looks.
+/// Interval between compactions in revision mode.
 const REVISION_INTERVAL: Duration = Duration::from_mins(5);
-/// A periodic compaction is due at least this often.
-const LONGEST_INTERVAL: Duration = Duration::from_hours(1);
-/// Samples of the revision taken per interval.
-const SAMPLES: u32 = 10;
+/// Maximum interval between compactions in periodic mode.
+const MAX_PERIODIC_INTERVAL: Duration = Duration::from_hours(1);
+/// Number of revision samples per compaction interval.
+const SAMPLES_PER_INTERVAL: u32 = 10;
 
 /// Compacts until the member stops.
 pub(super) async fn run(member: Arc<Member>, option: AutoCompaction) {
@@ -27,7 +27,7 @@ pub(super) async fn run(member: Arc<Member>, option: AutoCompaction) {
     }
 }
 
-/// Which revision a periodic compaction keeps: a window of samples that slides with time.
+/// A sliding window of revision samples. Periodic compaction compacts at the oldest one.
 #[derive(Debug)]
 struct Window {
     samples: VecDeque<i64>,
@@ -39,7 +39,7 @@ struct Window {
 
 impl Window {
     fn new(period: Duration, now: Duration) -> Self {
-        let interval = period.min(LONGEST_INTERVAL);
+        let interval = period.min(MAX_PERIODIC_INTERVAL);
         let sample = sample_interval(period);
         let keep = (period.as_nanos() / sample.as_nanos().max(1)) as usize + 1;
         Self {
@@ -51,7 +51,7 @@ impl Window {
         }
     }
 
-    /// Notes the present revision.
+    /// Records the current revision.
     fn sample(&mut self, revision: i64) {
         self.samples.push_back(revision);
         while self.samples.len() > self.keep {
@@ -59,20 +59,21 @@ impl Window {
         }
     }
 
-    /// The revision to compact at now, if it is time and anything has happened.
-    fn wanted(&self, now: Duration) -> Option<i64> {
+    /// Returns the revision to compact at, if a compaction is due and the revision has changed
+    /// since the last one.
+    fn due_revision(&self, now: Duration) -> Option<i64> {
         let oldest = *self.samples.front()?;
         (now >= self.due && self.last != Some(oldest)).then_some(oldest)
     }
 
-    fn done(&mut self, revision: i64, now: Duration) {
+    fn record_compaction(&mut self, revision: i64, now: Duration) {
         self.last = Some(revision);
         self.due = now + self.interval;
     }
 }
 
 fn sample_interval(period: Duration) -> Duration {
-    period.min(LONGEST_INTERVAL) / SAMPLES
+    period.min(MAX_PERIODIC_INTERVAL) / SAMPLES_PER_INTERVAL
 }
 
 async fn run_periodic(member: &Arc<Member>, period: Duration) {
@@ -82,7 +83,7 @@ async fn run_periodic(member: &Arc<Member>, period: Duration) {
         member.runtime.sleep(pause).await;
         window.sample(member.store.current_revision());
         let now = member.now();
-        let Some(revision) = window.wanted(now).filter(|_| member.is_leader()) else {
+        let Some(revision) = window.due_revision(now).filter(|_| member.is_leader()) else {
             continue;
         };
         tracing::info!(
@@ -99,7 +100,7 @@ async fn run_periodic(member: &Arc<Member>, period: Duration) {
                     took = %GoDuration(member.runtime.since(began)),
                     "completed auto periodic compaction"
                 );
-                window.done(revision, now);
+                window.record_compaction(revision, now);
             }
             Err(error) => tracing::warn!(
                 revision,
@@ -147,7 +148,7 @@ async fn run_revision(member: &Arc<Member>, retention: i64) {
     }
 }
 
-/// Somebody else's compaction is as good as ours.
+/// Compacts at `revision`. It counts as a success if that revision is already compacted.
 async fn compact(member: &Arc<Member>, revision: i64) -> Result<(), api::Error> {
     match member
         .compact(CompactionRequest {
@@ -168,30 +169,30 @@ mod tests {
     const MINUTE: Duration = Duration::from_mins(1);
 
     #[test]
-    fn the_first_compaction_comes_after_the_period_and_keeps_it() {
+    fn first_compaction_waits_for_and_retains_one_period() {
         let mut window = Window::new(10 * MINUTE, Duration::ZERO);
         let mut compacted = Vec::new();
         for minute in 1..=12_u32 {
             let now = MINUTE * minute;
             window.sample(i64::from(minute) * 100);
-            if let Some(revision) = window.wanted(now) {
+            if let Some(revision) = window.due_revision(now) {
                 compacted.push((minute, revision));
-                window.done(revision, now);
+                window.record_compaction(revision, now);
             }
         }
         assert_eq!(compacted, [(10, 100)]);
     }
 
     #[test]
-    fn a_long_period_compacts_every_hour_and_an_idle_store_is_left_alone() {
+    fn long_period_compacts_hourly_and_skips_idle_store() {
         let mut window = Window::new(24 * 60 * MINUTE, Duration::ZERO);
         let mut compacted = Vec::new();
         for step in 1..=260_u32 {
             let now = 6 * MINUTE * step;
             window.sample(i64::from(step.min(10)));
-            if let Some(revision) = window.wanted(now) {
+            if let Some(revision) = window.due_revision(now) {
                 compacted.push((step, revision));
-                window.done(revision, now);
+                window.record_compaction(revision, now);
             }
         }
         assert_eq!(compacted, [(240, 1), (250, 10)]);

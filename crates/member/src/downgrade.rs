@@ -1,4 +1,4 @@
-//! The way of a cluster to the minor release before, as clients ask for it (docs/internals/membership.md).
+//! Downgrade API: moves the cluster to the previous minor release (docs/internals/membership.md).
 
 use api::etcdserverpb as pb;
 use api::membershippb::DowngradeInfoSetRequest;
@@ -10,8 +10,7 @@ use service::{Downgrade, State as _};
 use super::Member;
 
 impl Downgrade for Member {
-    /// Checks whether the cluster could go to a version, begins to, or calls it off. The answer names the cluster
-    /// version of the moment.
+    /// Validates, enables or cancels a downgrade. The response carries the current cluster version.
     async fn downgrade(
         &self,
         request: pb::DowngradeRequest,
@@ -25,7 +24,8 @@ impl Downgrade for Member {
                 .begin_downgrade(&request.version)
                 .await
                 .inspect_err(|error| tracing::warn!(%error, "reject downgrade request"))?,
-            // A script may call off what is not there. etcd's answer hides all other failures, too.
+            // Cancelling without a downgrade in progress succeeds, because scripts may rely on
+            // that. etcd also hides all other failures.
             DowngradeAction::Cancel => {
                 if let Err(error) = self.cancel_downgrade().await {
                     tracing::warn!(%error, "failed to cancel downgrade");
@@ -47,7 +47,7 @@ impl Downgrade for Member {
 }
 
 impl Member {
-    /// The version a request names, if the cluster can go there now.
+    /// Parses the target version and checks that the cluster can be downgraded to it now.
     async fn downgrade_target(&self, text: &str) -> Result<Version, api::Error> {
         Version::parse_target(text).map_err(|_| DowngradeError::WrongFormat)?;
         self.linearizable().await?;
@@ -70,7 +70,8 @@ impl Member {
         .map(|_| ())
     }
 
-    /// Calls off what runs; the cluster version rises again to what all members can do.
+    /// Cancels the downgrade in progress. The cluster version then rises again to the lowest member
+    /// version.
     pub(crate) async fn cancel_downgrade(&self) -> Result<(), api::Error> {
         self.linearizable().await?;
         if !self.membership().downgrade().is_enabled() {

@@ -1,4 +1,4 @@
-//! Reads and writes of keys.
+//! KV API: range, put, delete, transactions and compaction.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,15 +11,15 @@ use service::{Caller, Kv};
 
 use super::Member;
 
-/// Keys from which on an answer is built apart from the frontends.
-const LONG: i64 = 1000;
+/// Ranges with more keys than this run on the large-range pool instead of a frontend thread.
+const MAX_INLINE_RANGE_KEYS: i64 = 1000;
 
-/// Takes the answer of the kind that the request has; anything else would be a defect of ours.
+/// Unwraps the response variant that matches the request. Any other variant is a bug.
 macro_rules! expect_response {
     ($response:expr, $kind:ident) => {
         match $response {
             Response::$kind(response) => response,
-            other => unreachable!("a {} was answered by {other:?}", stringify!($kind)),
+            other => unreachable!("unexpected response to {}: {other:?}", stringify!($kind)),
         }
     };
 }
@@ -32,25 +32,25 @@ impl Kv for Member {
         request: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, api::Error> {
         let started = self.runtime.now();
-        // A copy that shares the keys: the text of a slow range is made of it.
-        let asked = request.clone();
-        let mut result = self.range_counted(caller, request, started).await;
+        // A shallow copy, for a retry and for the slow-request log.
+        let original = request.clone();
+        let mut result = self.timed_range(caller, request, started).await;
         if matches!(result, Err(api::Error::Corrupt)) {
-            let read = || self.range_counted(caller, asked.clone(), started);
+            let read = || self.timed_range(caller, original.clone(), started);
             result = Box::pin(self.retry_after_repair(read)).await;
         }
         let took = self.runtime.since(started);
-        let counted = &self.metrics.server.request_duration;
-        counted.observe("Range", result.is_ok(), took.as_secs_f64());
+        let durations = &self.metrics.server.request_duration;
+        durations.observe("Range", result.is_ok(), took.as_secs_f64());
         let expected = self.limits.warning_apply;
         if took > expected {
-            let answer = result.as_ref().map(|response| {
+            let summary = result.as_ref().map(|response| {
                 let (count, size) = (response.kvs.len(), response.encoded_len());
                 format!("range_response_count:{count} size:{size}")
             });
-            let request = || slowlog::Text::of_range(&asked);
+            let request = || slowlog::RequestText::of_range(&original);
             let (metrics, prefix) = (&self.metrics, "read-only range ");
-            slowlog::read_took_too_long(metrics, (took, expected), prefix, request, answer);
+            slowlog::read_took_too_long(metrics, (took, expected), prefix, request, summary);
         }
         result
     }
@@ -62,7 +62,7 @@ impl Kv for Member {
     ) -> Result<pb::PutResponse, api::Error> {
         let response = self.propose_for(caller, Op::Put(request)).await?;
         let mut response = expect_response!(response, Put);
-        self.fill(&mut response.header);
+        self.fill_header(&mut response.header);
         Ok(response)
     }
 
@@ -73,11 +73,11 @@ impl Kv for Member {
     ) -> Result<pb::DeleteRangeResponse, api::Error> {
         let response = self.propose_for(caller, Op::DeleteRange(request)).await?;
         let mut response = expect_response!(response, DeleteRange);
-        self.fill(&mut response.header);
+        self.fill_header(&mut response.header);
         Ok(response)
     }
 
-    /// Runs a transaction; one that only reads is answered here.
+    /// Runs a transaction. A read-only one is served locally, without a proposal.
     async fn txn(
         &self,
         caller: &Caller,
@@ -90,13 +90,13 @@ impl Kv for Member {
             if matches!(result, Err(api::Error::Corrupt)) {
                 result = Box::pin(self.retry_after_repair(read)).await;
             }
-            self.note_read_only_txn(self.runtime.since(started), &request, &result);
+            self.record_read_only_txn(self.runtime.since(started), &request, &result);
             result?
         } else {
             let response = self.propose_for(caller, Op::Txn(request)).await?;
             expect_response!(response, Txn)
         };
-        self.fill(&mut response.header);
+        self.fill_header(&mut response.header);
         Ok(response)
     }
 
@@ -123,14 +123,15 @@ impl Kv for Member {
         }
         let mut response = expect_response!(result?, Compaction);
         response.header.get_or_insert_default().revision = self.store.current_revision();
-        self.fill(&mut response.header);
+        self.fill_header(&mut response.header);
         Ok(response)
     }
 }
 
 impl Member {
-    /// Waits until this member may answer from what it has applied. One that stops may have a reason not to.
-    async fn may_read(&self, caller: &Caller, serializable: bool) -> Result<(), api::Error> {
+    /// Waits until this member may serve a read from its applied state. A stopping member rejects
+    /// reads, because it may be stopping on corruption.
+    async fn wait_until_readable(&self, caller: &Caller, serializable: bool) -> Result<(), api::Error> {
         self.check_quarantine(caller)?;
         match serializable {
             true if self.is_stopping() => Err(api::Error::Stopped),
@@ -139,26 +140,26 @@ impl Member {
         }
     }
 
-    async fn range_counted(
+    async fn timed_range(
         &self,
         caller: &Caller,
         request: pb::RangeRequest,
         began: Instant,
     ) -> Result<pb::RangeResponse, api::Error> {
-        self.may_read(caller, request.serializable).await?;
-        let turn = self.runtime.now();
+        self.wait_until_readable(caller, request.serializable).await?;
+        let readable_at = self.runtime.now();
         let mut response = if self.auth.enabled() {
-            // Apart, so that the future of the usual case stays small.
-            Box::pin(self.permitted_range(caller, request)).await?
+            // Boxed, to keep the future small in the common case without auth.
+            Box::pin(self.authorized_range(caller, request)).await?
         } else {
             self.range_applied(request).await?
         };
-        self.fill(&mut response.header);
-        note_read(began, turn, self.runtime.now());
+        self.fill_header(&mut response.header);
+        record_read_latency(began, readable_at, self.runtime.now());
         Ok(response)
     }
 
-    async fn permitted_range(
+    async fn authorized_range(
         &self,
         caller: &Caller,
         request: pb::RangeRequest,
@@ -172,26 +173,26 @@ impl Member {
         Ok(response)
     }
 
-    /// Answers a range from what is applied here.
+    /// Serves a range from the applied state, on the large-range pool if necessary.
     async fn range_applied(
         &self,
         request: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, api::Error> {
         let started = self.runtime.now();
-        let result = if self.is_long(&request) {
+        let result = if self.is_large_range(&request) {
             let store = Arc::clone(&self.store);
-            self.bulk.run(move || range_now(&store, &request)).await?
+            self.large_ranges.run(move || range_now(&store, &request)).await?
         } else {
             range_now(&self.store, &request)
         };
         self.metrics.mvcc.read(1);
         let took = self.runtime.since(started).as_secs_f64();
-        self.metrics.server.ranged(result.is_ok(), took);
+        self.metrics.server.observe_range(result.is_ok(), took);
         result
     }
 
-    /// Whether building the answer takes so long that others would feel it.
-    fn is_long(&self, request: &pb::RangeRequest) -> bool {
+    /// Returns whether building the response would noticeably delay the thread's other clients.
+    fn is_large_range(&self, request: &pb::RangeRequest) -> bool {
         if request.range_end.is_empty() || request.count_only {
             return false;
         }
@@ -201,7 +202,7 @@ impl Member {
             && request.max_mod_revision == 0
             && request.min_create_revision == 0
             && request.max_create_revision == 0;
-        if plain && (1..=LONG).contains(&request.limit) {
+        if plain && (1..=MAX_INLINE_RANGE_KEYS).contains(&request.limit) {
             return false;
         }
         let count = mvcc::RangeOptions {
@@ -210,22 +211,22 @@ impl Member {
         };
         self.store
             .range(&request.key, &request.range_end, &count)
-            .is_ok_and(|result| result.count > LONG)
+            .is_ok_and(|result| result.count > MAX_INLINE_RANGE_KEYS)
     }
 
-    fn note_read_only_txn(
+    fn record_read_only_txn(
         &self,
         took: Duration,
         request: &pb::TxnRequest,
         result: &Result<pb::TxnResponse, api::Error>,
     ) {
-        let counted = &self.metrics.server.request_duration;
-        counted.observe("ReadonlyTxn", result.is_ok(), took.as_secs_f64());
+        let durations = &self.metrics.server.request_duration;
+        durations.observe("ReadonlyTxn", result.is_ok(), took.as_secs_f64());
         let expected = self.limits.warning_apply;
         if took <= expected {
             return;
         }
-        let answer = result.as_ref().map(|txn| {
+        let summary = result.as_ref().map(|txn| {
             let counts = txn.responses.iter().filter_map(|op| match &op.response {
                 Some(ResponseOp::ResponseRange(range)) => {
                     Some(format!("range_response_count:{}", range.kvs.len()))
@@ -236,9 +237,9 @@ impl Member {
             let size = txn.encoded_len();
             format!("responses:<{}> size:{size}", counts.join(" "))
         });
-        let text = || slowlog::Text::of_txn(request);
+        let text = || slowlog::RequestText::of_txn(request);
         let (metrics, prefix) = (&self.metrics, "read-only txn ");
-        slowlog::read_took_too_long(metrics, (took, expected), prefix, text, answer);
+        slowlog::read_took_too_long(metrics, (took, expected), prefix, text, summary);
     }
 
     async fn read_only_txn(
@@ -247,10 +248,10 @@ impl Member {
         request: &pb::TxnRequest,
     ) -> Result<pb::TxnResponse, api::Error> {
         let began = self.runtime.now();
-        self.may_read(caller, is_serializable(request)).await?;
-        let turn = self.runtime.now();
+        self.wait_until_readable(caller, is_serializable(request)).await?;
+        let readable_at = self.runtime.now();
         let info = self.identify(caller).await?;
-        // Its branches hold ranges only, so no lease is asked for.
+        // The branches contain only ranges, so no lease is looked up.
         let keys = |_| [] as [&[u8]; 0];
         self.auth
             .permissions()
@@ -259,24 +260,25 @@ impl Member {
         let ranges = request.compare.len() + response.responses.len();
         self.metrics.mvcc.read(ranges);
         self.auth.still_current(info.as_ref())?;
-        note_read(began, turn, self.runtime.now());
+        record_read_latency(began, readable_at, self.runtime.now());
         Ok(response)
     }
 }
 
-/// Leaves to the call where the time of a read went: it knew its index at `turn`.
-fn note_read(began: Instant, turn: Instant, ended: Instant) {
+/// Records the latency breakdown of a read for the slow-request log. The read index was applied at
+/// `readable_at`.
+fn record_read_latency(began: Instant, readable_at: Instant, finished: Instant) {
     let breakdown = slowlog::Breakdown {
         began,
         queue: Duration::ZERO,
-        raft: turn.saturating_duration_since(began),
+        raft: readable_at.saturating_duration_since(began),
         sync: Duration::ZERO,
-        apply: ended.saturating_duration_since(turn),
+        apply: finished.saturating_duration_since(readable_at),
     };
-    breakdown.note();
+    breakdown.record();
 }
 
-/// Answers a range from what is applied here.
+/// Serves a range from the applied state on the calling thread.
 fn range_now(
     store: &mvcc::Store,
     request: &pb::RangeRequest,
@@ -291,12 +293,12 @@ fn range_now(
         .map_err(apply::store_error)
 }
 
-/// Whether a transaction has nothing but ranges in both branches.
+/// Returns whether both branches of a transaction contain only ranges.
 fn is_read_only(txn: &pb::TxnRequest) -> bool {
     ranges(txn).all(|range| range.is_some())
 }
 
-/// Whether it may be answered from what is applied here: all its ranges say so, or there are none.
+/// Returns whether all ranges of a transaction are serializable, which includes having none.
 fn is_serializable(txn: &pb::TxnRequest) -> bool {
     ranges(txn).all(|range| range.is_some_and(|range| range.serializable))
 }

@@ -1,4 +1,4 @@
-//! Runs a member on real threads and sockets, and stops it.
+//! Production launcher: runs a member on real threads and sockets, and stops it.
 
 use std::convert::Infallible;
 use std::io;
@@ -15,32 +15,32 @@ use process::{Event, StartError, server_version};
 
 use super::assembly::failed;
 use super::observers::PeerObserver;
-use super::os::{OsRuntime, Sockets};
-use super::{Environment, Loaded, Member, Scrubber, Settings, bulk};
+use super::os::{OsRuntime, SocketNetwork};
+use super::{Environment, Loaded, Member, Scrubber, Settings, large_range_pool};
 
 /// How long transfers in flight may delay a stop.
 const PEER_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A running member.
 pub struct Running {
-    /// What its frontends call.
+    /// The member, shared with its frontends.
     pub member: Arc<Member>,
     peers: PeerRuntime,
     transport: peer::Transport,
     threads: [JoinHandle<()>; 3],
-    /// Carries nothing: the scrubber's thread ends when this is dropped.
+    /// Never used for sending: the scrubber thread exits when this is dropped.
     stop_scrubber: Sender<Infallible>,
 }
 
-/// What a member is started with, apart from its state.
+/// The inputs for starting a member, apart from its stored state.
 pub struct Launch<'a> {
-    /// What was configured.
+    /// The server configuration.
     pub config: &'a Config,
-    /// Makes connections to members.
+    /// Opens connections to peers.
     pub dialer: &'a Arc<dyn Dialer>,
-    /// What is counted.
+    /// The member's metrics.
     pub metrics: &'a Arc<Metrics>,
-    /// To the main thread.
+    /// Channel to the main thread.
     pub events: &'a Sender<Event>,
 }
 
@@ -65,7 +65,7 @@ impl Launch<'_> {
             observer: None,
         };
         let loaded = Loaded::open(boot, self.config, settings, env, &mut start_hub)?;
-        peers.block_on(loaded.check_initially())?;
+        peers.block_on(loaded.initial_corruption_check())?;
         let started = loaded.start(consensus::Node::start)?;
 
         let signals = Arc::clone(&started.member.signals);
@@ -86,7 +86,7 @@ impl Launch<'_> {
         })
     }
 
-    fn sockets(&self, runtime: &PeerRuntime, id: u64, cluster_id: u64) -> Sockets {
+    fn sockets(&self, runtime: &PeerRuntime, id: u64, cluster_id: u64) -> SocketNetwork {
         let urls = self.config.advertise_peer_urls.iter();
         let urls = urls.map(ToString::to_string).collect();
         let mut config = peer::Config::new(id, cluster_id, server_version(), urls);
@@ -95,7 +95,7 @@ impl Launch<'_> {
         config.write_timeout = self.config.raft_write_timeout;
         let observer = Arc::new(PeerObserver(Arc::clone(self.metrics)));
         let dialer = Arc::clone(self.dialer);
-        Sockets {
+        SocketNetwork {
             id,
             cluster_id,
             client: peer::PeerClient::new(runtime, Arc::clone(&dialer), config.dial_timeout),
@@ -107,7 +107,7 @@ impl Launch<'_> {
 fn random_number() -> Result<u64, StartError> {
     let mut bytes = [0; 8];
     #[allow(clippy::disallowed_methods)] // the one place that draws the member's seeds
-    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| failed("no random numbers"))?;
+    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| failed("failed to generate random bytes"))?;
     Ok(u64::from_ne_bytes(bytes))
 }
 
@@ -123,21 +123,21 @@ fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> Result<JoinHandle<(
 }
 
 fn scrub(mut scrubber: Scrubber, stop: &Receiver<Infallible>) {
-    bulk::stand_back();
+    large_range_pool::lower_thread_priority();
     while stop.recv_timeout(scrubber.pause()) == Err(RecvTimeoutError::Timeout) {
         scrubber.step();
     }
 }
 
 impl Running {
-    /// Serves other members on this listener from now on.
+    /// Starts serving peers on this listener.
     pub fn serve_peers(
         &self,
         listener: peer::Listener,
         acceptor: Arc<dyn peer::Acceptor>,
     ) -> io::Result<()> {
         let server = self.transport.server(self.member.peer_api());
-        // The listener ends with the transport.
+        // The listener closes when the transport stops.
         self.transport.listen(listener, acceptor, &server)?;
         Ok(())
     }
@@ -147,15 +147,17 @@ impl Running {
         self.peers.block_on(self.member.hand_over_leadership());
     }
 
-    /// Stops the threads and closes the files; nothing acknowledged is lost. Frontends must be gone.
+    /// Stops the threads and closes the files, without losing acknowledged writes. The frontends
+    /// must have stopped already.
     pub fn stop(self) {
         self.member.stop();
         self.transport.stop();
         self.peers.stop(PEER_STOP_TIMEOUT);
         drop(self.stop_scrubber);
-        // The apply thread's channel closes with the node; the thread finishes what it has.
+        // Stopping the node closes the apply thread's channel; the thread finishes its queued
+        // batches.
         for thread in self.threads {
-            // A thread that panicked has reported it.
+            // A thread that panicked has already reported it.
             let _ = thread.join();
         }
         if let Err(error) = self.member.close() {

@@ -1,5 +1,5 @@
-//! Who leads, as far as answers depend on it: why a request took too long, and whether this member may speak for the
-//! cluster.
+//! Leadership tracking: classifies request timeouts, and confirms that this member is still the
+//! leader.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -9,10 +9,10 @@ use service::State as _;
 
 use super::Member;
 
-/// How often it is looked whether the leader is still the leader while it is asked something.
-const LOOK: Duration = Duration::from_millis(50);
+/// How often to check for a leader change while a forwarded request is in flight.
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What was last heard of leaders.
+/// Times of the most recent leadership changes.
 #[derive(Debug, Default)]
 pub(crate) struct Leadership(Mutex<Times>);
 
@@ -20,7 +20,7 @@ pub(crate) struct Leadership(Mutex<Times>);
 struct Times {
     /// When this member was last elected.
     elected: Option<Instant>,
-    /// Since when no leader is known.
+    /// When the leader was lost, if none is known now.
     lost: Option<Instant>,
 }
 
@@ -31,12 +31,12 @@ impl Leadership {
 }
 
 impl Member {
-    /// Leader, role or term changed.
-    pub(crate) fn note_leadership(&self, change: &LeadershipChange) {
+    /// Handles a change of leader, role or term.
+    pub(crate) fn on_leadership_change(&self, change: &LeadershipChange) {
         let now = self.runtime.now();
         let mut times = self.leadership.lock();
         if change.now.leader != change.before.leader {
-            self.note_leader(change.now.leader);
+            self.record_leader_change(change.now.leader);
             if change.now.leader == self.id {
                 times.elected = Some(now);
             }
@@ -47,9 +47,9 @@ impl Member {
         };
     }
 
-    /// Why a proposal that was made at `started` was not applied in time, as etcd tells it: without a leader from the
-    /// beginning to the end it was never accepted, which is the deadline of the wait itself.
-    pub(crate) fn why_late(&self, started: Instant) -> api::Error {
+    /// Returns etcd's error for a proposal made at `started` that timed out. If there was no leader
+    /// during the whole wait, the proposal was never accepted, and the error is `DeadlineExceeded`.
+    pub(crate) fn timeout_error(&self, started: Instant) -> api::Error {
         let times = *self.leadership.lock();
         let elections = 2 * self.limits.election_timeout;
         let during_election = times
@@ -60,8 +60,8 @@ impl Member {
         }
         let leader = self.node.leader();
         let connected = if leader == 0 {
-            let never = times.lost.is_some_and(|lost| lost <= started);
-            if never {
+            let never_had_leader = times.lost.is_some_and(|lost| lost <= started);
+            if never_had_leader {
                 return api::Error::DeadlineExceeded;
             }
             true
@@ -91,27 +91,28 @@ impl Member {
         connected > voters.len() / 2
     }
 
-    /// The answer of the present leader, or `None` as soon as it leads no more: it may never answer, and somebody waits.
-    pub(crate) async fn while_it_leads<T>(&self, asked: impl Future<Output = T>) -> Option<T> {
+    /// Awaits a request to the current leader. Returns `None` as soon as the leader changes,
+    /// because the old one may never respond and a client is waiting.
+    pub(crate) async fn unless_leader_changes<T>(&self, request: impl Future<Output = T>) -> Option<T> {
         let leader = self.node.leader();
-        let gone = async {
+        let leader_changed = async {
             while self.node.leader() == leader && !self.is_stopping() {
-                self.runtime.sleep(LOOK).await;
+                self.runtime.sleep(LEADER_POLL_INTERVAL).await;
             }
         };
         tokio::select! {
             biased;
-            answer = asked => Some(answer),
-            () = gone => None,
+            response = request => Some(response),
+            () = leader_changed => None,
         }
     }
 
-    /// Whether this member leads now, as a quorum confirms. A leader that was cut off or stopped for a while believes
-    /// for some time that it still does; it must neither renew leases nor let them expire.
+    /// Confirms with a quorum that this member is the leader. A leader that was partitioned or
+    /// paused believes for a while that it still leads, and must neither renew nor expire leases.
     ///
-    /// The answer is about this moment and must not be kept: in a virtual machine that was stopped, the clock was, too, so that
-    /// nothing here tells how old it is.
-    pub(crate) async fn still_leads(&self) -> bool {
+    /// The result must not be cached: pausing a virtual machine also pauses its clock, so the
+    /// member cannot measure how old the result is.
+    pub(crate) async fn confirm_leadership(&self) -> bool {
         let term = self.node.term();
         if !self.is_leader() {
             return false;
@@ -120,7 +121,7 @@ impl Member {
             tracing::warn!(%error, "Failed to check current member's leadership");
             return false;
         }
-        // It may have been another one that was confirmed.
+        // The ReadIndex round may have confirmed another leader.
         self.is_leader() && self.node.term() == term
     }
 }

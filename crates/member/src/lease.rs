@@ -1,41 +1,41 @@
-//! Leases as clients see them. Only the leader times them; renewing one is not replicated.
+//! Lease API. Only the leader tracks lease deadlines; renewals are not replicated.
 
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use apply::{Op, Response};
 use lease::Renewal;
-use service::{Auth as _, Caller, Lease, Need, State as _};
+use service::{Auth as _, Caller, Lease, Requirement, State as _};
 
 use super::Member;
 use super::kv::expect_response;
 
 /// How long a renewal waits for this member to apply what is committed before the lease counts as unknown.
-const APPLY_WAIT: Duration = Duration::from_secs(1);
-/// How often a renewal looks whether an expired lease is gone.
-const EXPIRED_POLL: Duration = Duration::from_millis(50);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Delay between attempts of a lease request, for example while an expired lease is being revoked.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Lease for Member {
-    /// Grants a lease; id 0 lets this member choose one.
+    /// Grants a lease. With ID 0, this member chooses the ID.
     async fn lease_grant(
         &self,
         caller: &Caller,
         mut request: pb::LeaseGrantRequest,
     ) -> Result<pb::LeaseGrantResponse, api::Error> {
-        self.permit(caller, Need::User).await?;
-        let chosen_here = request.id == 0;
+        self.authorize(caller, Requirement::User).await?;
+        let is_generated_id = request.id == 0;
         let response = loop {
-            while chosen_here && request.id == 0 {
+            while is_generated_id && request.id == 0 {
                 request.id = (self.proposer.ids.next() & (i64::MAX as u64)) as i64;
             }
             match self.propose_for(caller, Op::LeaseGrant(request)).await {
-                // Another member, or a client, can have had the same idea.
-                Err(api::Error::LeaseExist) if chosen_here => request.id = 0,
-                answer => break answer?,
+                // Another member or a client may have chosen the same ID.
+                Err(api::Error::LeaseExist) if is_generated_id => request.id = 0,
+                result => break result?,
             }
         };
         let mut response = expect_response!(response, LeaseGrant);
-        self.fill(&mut response.header);
+        self.fill_header(&mut response.header);
         Ok(response)
     }
 
@@ -44,17 +44,17 @@ impl Lease for Member {
         caller: &Caller,
         request: pb::LeaseRevokeRequest,
     ) -> Result<pb::LeaseRevokeResponse, api::Error> {
-        self.permit(caller, Need::User).await?;
+        self.authorize(caller, Requirement::User).await?;
         let op = Op::LeaseRevoke(request);
         let response = self.propose_for(caller, op).await?;
         let mut response = expect_response!(response, LeaseRevoke);
-        self.fill(&mut response.header);
+        self.fill_header(&mut response.header);
         Ok(response)
     }
 
     async fn lease_renew(&self, caller: &Caller, id: i64) -> Result<i64, api::Error> {
         if self.auth.enabled() {
-            self.permit(caller, Need::User).await?;
+            self.authorize(caller, Requirement::User).await?;
             let info = self.identify(caller).await?;
             let lessor = self.lessor();
             let keys = |lease| lessor.keys(lease).into_iter().flatten();
@@ -66,12 +66,12 @@ impl Lease for Member {
         loop {
             let renewed = match self.leader_urls() {
                 Some(urls) => self.renew_at_leader(&urls, id).await,
-                None if self.still_leads().await => self.renew_here(id).await?,
+                None if self.confirm_leadership().await => self.renew_locally(id).await?,
                 None => None,
             };
             match renewed {
                 Some(ttl) => return Ok(ttl),
-                None => self.retry_lease(deadline).await?,
+                None => self.wait_before_lease_retry(deadline).await?,
             }
         }
     }
@@ -84,7 +84,7 @@ impl Lease for Member {
         {
             return None;
         }
-        // A sole voter leads as long as it has an index for reads.
+        // A sole voter is the leader as long as it has a read index.
         let index = self.node.read_index_now()?;
         if self.applied() < index {
             return None;
@@ -96,7 +96,7 @@ impl Lease for Member {
                 ttl,
                 clear_checkpoint: false,
             }) => Some(ttl),
-            // Who is asked next renews it again, which changes nothing.
+            // The slow path renews the lease again, which is harmless.
             _ => None,
         }
     }
@@ -107,11 +107,11 @@ impl Lease for Member {
         request: pb::LeaseTimeToLiveRequest,
     ) -> Result<pb::LeaseTimeToLiveResponse, api::Error> {
         self.check_quarantine(caller)?;
-        self.permit(caller, Need::User).await?;
+        self.authorize(caller, Requirement::User).await?;
         let info = self.identify(caller).await?;
         let revision = self.auth.revision();
         if request.keys && self.auth.enabled() {
-            // What is attached to a lease is known to every member.
+            // Every member knows the keys attached to a lease.
             let lessor = self.lessor();
             let keys = |lease| lessor.keys(lease).into_iter().flatten();
             self.auth
@@ -120,14 +120,14 @@ impl Lease for Member {
         }
         let response = self.find_time_to_live(request).await?;
         if request.keys {
-            self.no_change_since(revision)?;
+            self.check_auth_revision(revision)?;
         }
         Ok(response)
     }
 
     async fn lease_leases(&self, caller: &Caller) -> Result<Vec<i64>, api::Error> {
         self.check_quarantine(caller)?;
-        self.permit(caller, Need::User).await?;
+        self.authorize(caller, Requirement::User).await?;
         let info = self.identify(caller).await?;
         let revision = self.auth.revision();
         let listing = self.lessor().leases();
@@ -140,21 +140,21 @@ impl Lease for Member {
                 permissions.check_lease_read((&info).into(), *id, &keys)?;
             }
         }
-        self.no_change_since(revision)?;
+        self.check_auth_revision(revision)?;
         Ok(leases)
     }
 }
 
 impl Member {
-    /// Renews a lease by this member's clock; the answer is 0 when there is no such lease, and `None` while that is not
-    /// settled.
-    async fn renew_here(&self, id: i64) -> Result<Option<i64>, api::Error> {
-        // Finding it, clearing its checkpoint and renewing it are one step here.
+    /// Renews a lease in the local lessor. Returns the TTL, 0 if the lease does not exist, or
+    /// `None` if the caller must retry.
+    async fn renew_locally(&self, id: i64) -> Result<Option<i64>, api::Error> {
+        // Unlike in etcd, the lookup, the checkpoint reset and the renewal are a single step.
         failpoint::pass_async!(beforeCheckpointInLeaseRenew);
         let mut renewal = self.lessor().renew(id, self.now());
         if matches!(renewal, Err(lease::Error::NotFound)) {
-            // It may be in an entry that is not applied yet.
-            self.wait_applied_committed(APPLY_WAIT).await?;
+            // The grant may be committed but not applied yet.
+            self.wait_applied_committed(APPLY_TIMEOUT).await?;
             renewal = self.lessor().renew(id, self.now());
         }
         match renewal {
@@ -168,13 +168,13 @@ impl Member {
                 Ok(Some(ttl))
             }
             Err(lease::Error::NotFound) => Ok(Some(0)),
-            // Its revocation is on the way, or leadership is moving.
+            // Its revocation is in flight, or leadership is changing.
             Ok(Renewal::Expired) | Err(_) => Ok(None),
         }
     }
 
-    /// A pause before another try, unless it is too late for one.
-    async fn retry_lease(&self, deadline: Instant) -> Result<(), api::Error> {
+    /// Sleeps before a retry. Fails if the deadline has passed or the member is stopping.
+    async fn wait_before_lease_retry(&self, deadline: Instant) -> Result<(), api::Error> {
         if self.is_stopping() {
             return Err(api::Error::Stopped);
         }
@@ -185,16 +185,16 @@ impl Member {
                 api::Error::Timeout
             });
         }
-        self.runtime.sleep(EXPIRED_POLL).await;
+        self.runtime.sleep(RETRY_INTERVAL).await;
         Ok(())
     }
 
-    /// Renews a lease at the leader; `None` if that has to be tried again.
+    /// Forwards a renewal to the leader. Returns `None` if the caller must retry.
     async fn renew_at_leader(&self, urls: &[String], id: i64) -> Option<i64> {
         let timeout = self.limits.request_timeout;
         for url in urls {
-            let asked = self.network.renew_lease(url, id, timeout);
-            match self.while_it_leads(asked).await? {
+            let forwarded = self.network.renew_lease(url, id, timeout);
+            match self.unless_leader_changes(forwarded).await? {
                 Ok(ttl) => return Some(ttl),
                 Err(peer::ForwardError::Answer(peer::LeaseError::NotFound)) => return Some(0),
                 Err(error) => tracing::debug!(url, %error, "failed to renew a lease at the leader"),
@@ -203,20 +203,20 @@ impl Member {
         None
     }
 
-    /// Renews a lease for a member that takes this one for the leader.
+    /// Renews a lease for a peer that considers this member the leader.
     pub(crate) async fn renew_for_peer(&self, id: i64) -> Result<i64, api::Error> {
         let deadline = self.runtime.now() + self.limits.request_timeout;
-        while self.still_leads().await {
-            match self.renew_here(id).await? {
+        while self.confirm_leadership().await {
+            match self.renew_locally(id).await? {
                 Some(0) => return Err(api::Error::LeaseNotFound),
                 Some(ttl) => return Ok(ttl),
-                None => self.retry_lease(deadline).await?,
+                None => self.wait_before_lease_retry(deadline).await?,
             }
         }
         Err(api::Error::NotPrimaryLessor)
     }
 
-    /// A renewed lease starts over, so the remaining time that was replicated must not outlive it.
+    /// Resets the replicated remaining TTL of a lease, which is stale after a renewal.
     async fn clear_checkpoint(&self, id: i64) {
         let checkpoints = vec![pb::LeaseCheckpoint {
             id,
@@ -237,10 +237,10 @@ impl Member {
             let found = match self.leader_urls() {
                 Some(urls) => self.time_to_live_at_leader(&urls, request).await,
                 None if self.is_leader() => {
-                    self.wait_applied_committed(APPLY_WAIT).await?;
+                    self.wait_applied_committed(APPLY_TIMEOUT).await?;
                     failpoint::pass_async!(beforeLookupWhenLeaseTimeToLive);
-                    match self.time_to_live_here(&request) {
-                        // Just elected, or just not any more.
+                    match self.time_to_live_locally(&request) {
+                        // This member has just gained or lost leadership.
                         Err(lease::Error::NotPrimary) => None,
                         found => Some(found.unwrap_or_else(|_| no_lease(request.id))),
                     }
@@ -251,11 +251,11 @@ impl Member {
                 let header = Some(self.header());
                 return Ok(pb::LeaseTimeToLiveResponse { header, ..response });
             }
-            self.retry_lease(deadline).await?;
+            self.wait_before_lease_retry(deadline).await?;
         }
     }
 
-    /// What the leader knows of a lease; `None` if it has to be asked again.
+    /// Forwards a TTL query to the leader. Returns `None` if the caller must retry.
     async fn time_to_live_at_leader(
         &self,
         urls: &[String],
@@ -263,8 +263,8 @@ impl Member {
     ) -> Option<pb::LeaseTimeToLiveResponse> {
         let timeout = self.limits.request_timeout;
         for url in urls {
-            let asked = self.network.lease_time_to_live(url, request, timeout);
-            match self.while_it_leads(asked).await? {
+            let forwarded = self.network.lease_time_to_live(url, request, timeout);
+            match self.unless_leader_changes(forwarded).await? {
                 Ok(response) => return Some(response),
                 Err(peer::ForwardError::Answer(peer::LeaseError::NotFound)) => {
                     return Some(no_lease(request.id));
@@ -277,7 +277,7 @@ impl Member {
         None
     }
 
-    fn time_to_live_here(
+    fn time_to_live_locally(
         &self,
         request: &pb::LeaseTimeToLiveRequest,
     ) -> Result<pb::LeaseTimeToLiveResponse, lease::Error> {
@@ -296,23 +296,23 @@ impl Member {
         })
     }
 
-    /// What is known of a lease, for a member that takes this one for the leader.
+    /// Returns the TTL of a lease for a peer that considers this member the leader.
     pub(crate) async fn time_to_live_for_peer(
         &self,
         request: &pb::LeaseTimeToLiveRequest,
     ) -> Result<pb::LeaseTimeToLiveResponse, api::Error> {
-        self.wait_applied_committed(APPLY_WAIT).await?;
+        self.wait_applied_committed(APPLY_TIMEOUT).await?;
         failpoint::pass_async!(beforeLookupWhenForwardLeaseTimeToLive);
-        self.time_to_live_here(request)
+        self.time_to_live_locally(request)
             .map_err(|error| match error {
                 lease::Error::NotPrimary => api::Error::NotPrimaryLessor,
                 _ => api::Error::LeaseNotFound,
             })
     }
 
-    /// Whether what was allowed at this auth revision still is. Unlike reads of keys, leases may be asked for by a
-    /// token that was older before.
-    fn no_change_since(&self, revision: u64) -> Result<(), api::Error> {
+    /// Fails if the auth revision is no longer `revision`. Unlike key reads, lease requests accept
+    /// a token from an older auth revision.
+    fn check_auth_revision(&self, revision: u64) -> Result<(), api::Error> {
         if self.auth.enabled() && self.auth.revision() != revision {
             return Err(api::Error::AuthOldRevision);
         }
@@ -320,7 +320,7 @@ impl Member {
     }
 }
 
-/// What is said of a lease that does not exist.
+/// Returns the response for a lease that does not exist.
 fn no_lease(id: i64) -> pb::LeaseTimeToLiveResponse {
     pb::LeaseTimeToLiveResponse {
         id,

@@ -1,4 +1,4 @@
-//! One member: its shared state, its background tasks, and what clients and peers can request from it.
+//! A cluster member: its shared state, its background tasks, and its client and peer APIs.
 //!
 //! [`Member`] is what all frontends share. The `applier` is the only writer of the replicated state; `background` has the
 //! periodic tasks, and `integrity` the safeguards against corrupt data. [`Loaded`] assembles them. [`Launch`] runs the result
@@ -18,8 +18,8 @@ mod auth;
 mod background;
 #[cfg(test)]
 mod boot_tests;
-mod bridge;
-mod bulk;
+mod consensus_hooks;
+mod large_range_pool;
 mod cluster;
 mod compactor;
 mod downgrade;
@@ -33,7 +33,7 @@ mod maintenance;
 mod member;
 mod network;
 mod observers;
-mod old_cluster;
+mod compat_3_4;
 mod os;
 mod pause;
 mod peer_api;
@@ -41,17 +41,17 @@ mod peers;
 mod pending;
 mod promotion;
 mod proposer;
-mod reads;
-mod received;
-mod receiving;
+mod read_index;
+mod membership_repair;
+mod snapshot_receiver;
 mod runtime;
-mod sending;
+mod snapshot_sender;
 mod serving;
 mod settings;
 mod snapshots;
 mod state;
 mod status;
-mod turns;
+mod scheduling;
 mod versions;
 mod waiter;
 
@@ -60,17 +60,17 @@ pub use assembly::{Environment, Loaded, StartHub, Started};
 pub use integrity::Scrubber;
 pub use launch::{Launch, Running};
 pub use member::Member;
-pub use network::{Call, Network};
+pub use network::{PeerFuture, Network};
 pub use observers::DiskObserver;
 pub use runtime::Runtime;
 pub use serving::log_serving_status;
 pub use settings::{Intervals, Limits, Settings};
-pub use turns::ApplyThread;
+pub use scheduling::ApplyThread;
 pub use waiter::Wakeups;
 
-use bulk::Bulk;
+use large_range_pool::LargeRangePool;
 use ids::IdGenerator;
-use peers::FromPeers;
+use peers::PeerSink;
 use pending::Pending;
-use reads::Reads;
-use waiter::{Wait, Wakes};
+use read_index::PendingReads;
+use waiter::{Wait, WakeBatch};

@@ -1,4 +1,4 @@
-//! Maintenance of one member: alarms, defragmentation, hashes, snapshots, leadership.
+//! Maintenance API: alarms, status, defragmentation, hashes, snapshots and leadership transfer.
 
 use std::cell::RefCell;
 use std::io;
@@ -13,7 +13,7 @@ use service::{Maintenance, Snapshot, State as _};
 use super::kv::expect_response;
 use super::serving::log_serving_status;
 use super::versions::storage_version_of;
-use super::{Member, bulk};
+use super::{Member, large_range_pool};
 
 fn unknown(error: &dyn std::fmt::Display) -> api::Error {
     api::Error::Other {
@@ -26,7 +26,7 @@ impl Maintenance for Member {
     async fn alarm(&self, request: pb::AlarmRequest) -> Result<pb::AlarmResponse, api::Error> {
         let mut response = expect_response!(self.propose(Op::Alarm(request)).await?, Alarm);
         response.header.get_or_insert_default().revision = self.store.current_revision();
-        self.fill(&mut response.header);
+        self.fill_header(&mut response.header);
         Ok(response)
     }
 
@@ -72,32 +72,32 @@ impl Maintenance for Member {
     async fn defragment(&self, deadline: Option<Instant>) -> Result<(), api::Error> {
         tracing::info!("starting defragment");
         let (backend, metrics) = (Arc::clone(&self.backend), Arc::clone(&self.metrics));
-        let (serving, away) = (Arc::clone(&self.serving), self.limits.away_in_defrag);
-        let leeway = self.leeway(deadline);
-        // All of it, since the client may go before the end.
+        let (serving, stop_serving) = (Arc::clone(&self.serving), self.limits.stop_serving_on_defrag);
+        let throttle_budget = self.throttle_budget(deadline);
+        // The cleanup runs on the thread too, because the client may disconnect before the end.
         let work = move || {
-            if away {
+            if stop_serving {
                 tracing::warn!(
                     service = "",
                     status = "NOT_SERVING",
                     reason = "defrag is active",
                     "grpc service status changed"
                 );
-                serving.set_away(true);
+                serving.set_suspended(true);
             }
             metrics.disk.defrag_inflight.set(1);
-            // A member that sends its clients away wants them back soon.
-            let result = if away {
+            // Do not throttle while the member reports NOT_SERVING, so that it serves again sooner.
+            let result = if stop_serving {
                 backend.defrag()
             } else {
-                backend.defrag_paced(leeway)
+                backend.defrag_paced(throttle_budget)
             };
             metrics.disk.defrag_inflight.set(0);
             match &result {
                 Ok(()) => tracing::info!("finished defragment"),
                 Err(error) => tracing::warn!(%error, "failed to defragment"),
             }
-            if serving.set_away(false) {
+            if serving.set_suspended(false) {
                 log_serving_status();
             }
             result
@@ -133,29 +133,29 @@ impl Maintenance for Member {
         if self.is_stopping() {
             return Err(api::Error::Stopped);
         }
-        self.check_quarantine(&service::Caller::Nobody)?;
+        self.check_quarantine(&service::Caller::Anonymous)?;
         // The image is verified while it is sent, and would fail with a record whose repair is in progress.
         self.retry_after_repair(|| std::future::ready(Ok(())))
             .await?;
         let store = Arc::clone(&self.store);
-        let leeway = self.leeway(deadline);
-        let frozen = self.runtime.blocking("snapshot", move || {
+        let throttle_budget = self.throttle_budget(deadline);
+        let snapshot = self.runtime.blocking("snapshot", move || {
             let image = store.image()?;
-            let pace = Mutex::new(store.backend().pace(image.bytes.len(), leeway));
-            Ok::<_, mvcc::Error>(Frozen {
+            let throttle = Mutex::new(store.backend().pace(image.bytes.len(), throttle_budget));
+            Ok::<_, mvcc::Error>(ClientSnapshot {
                 image,
                 store,
-                pace,
-                leeway,
+                throttle,
+                throttle_budget,
             })
         });
-        let frozen = frozen.await?.map_err(|error| unknown(&error))?;
-        // The database may be at another version by now.
-        let contents = frozen.image.bytes.view().map_err(|error| unknown(&error))?;
+        let snapshot = snapshot.await?.map_err(|error| unknown(&error))?;
+        // Read the version from the image: the live database may have migrated since.
+        let contents = snapshot.image.bytes.view().map_err(|error| unknown(&error))?;
         Ok(Snapshot {
-            length: frozen.image.bytes.len(),
+            length: snapshot.image.bytes.len(),
             version: storage_version_of(&contents),
-            image: Box::new(frozen),
+            image: Box::new(snapshot),
         })
     }
 
@@ -190,57 +190,57 @@ impl Maintenance for Member {
 }
 
 impl Member {
-    /// What a copy of the database that begins now may use for its rests.
-    fn leeway(&self, deadline: Option<Instant>) -> backend::Leeway {
-        // A negative quota is none.
+    /// Returns the time and space that a database copy starting now may spend on throttling.
+    fn throttle_budget(&self, deadline: Option<Instant>) -> backend::Leeway {
+        // A negative quota means no limit.
         let quota = u64::try_from(self.quota.bytes()).unwrap_or(u64::MAX);
         let room = quota.saturating_sub(self.backend.size_in_use());
         backend::Leeway { deadline, room }
     }
 }
 
-/// The database as a client gets it.
+/// A database image that is being streamed to a client.
 #[derive(Debug)]
-struct Frozen {
+struct ClientSnapshot {
     image: mvcc::Image,
     store: Arc<mvcc::Store>,
-    /// Backups are often written to the member's own disk.
-    pace: Mutex<backend::Pace>,
-    leeway: backend::Leeway,
+    /// Throttles the transfer, because backups are often written to the member's own disk.
+    throttle: Mutex<backend::Pace>,
+    throttle_budget: backend::Leeway,
 }
 
-impl service::Image for Frozen {
+impl service::Image for ClientSnapshot {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
-        self.pace
+        self.throttle
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .reached(offset);
         self.image.bytes.read_at(offset, buf)
     }
 
-    fn check(&self, wanted: &dyn Fn() -> bool) -> Result<(), api::Error> {
-        bulk::stand_back();
-        // To be through long before the copy would be of no use.
-        let pace = self
+    fn check(&self, is_wanted: &dyn Fn() -> bool) -> Result<(), api::Error> {
+        large_range_pool::lower_thread_priority();
+        // Use the same budget as the transfer, so that the check finishes well before the deadline.
+        let throttle = self
             .store
             .backend()
-            .pace(self.image.bytes.len(), self.leeway);
-        let progress = RefCell::new((pace, 0));
+            .pace(self.image.bytes.len(), self.throttle_budget);
+        let progress = RefCell::new((throttle, 0));
         let step = |bytes| {
-            let (pace, read) = &mut *progress.borrow_mut();
+            let (throttle, read) = &mut *progress.borrow_mut();
             *read += bytes as u64;
-            pace.reached(*read);
-            wanted()
+            throttle.reached(*read);
+            is_wanted()
         };
         match self.store.check_image(&self.image, &step) {
-            // The member has got other content meanwhile, with which this one cannot be compared.
+            // The database has been replaced, so the checksums no longer describe this image.
             Err(mvcc::Error::Closed) => Ok(()),
             checked => checked.map_err(apply::store_error),
         }
     }
 }
 
-/// An alarm as Status lists it: in protobuf's text form, which leaves out what is zero.
+/// Formats an alarm for Status, in the protobuf text format, which omits zero fields.
 fn alarm_text(alarm: &pb::AlarmMember) -> String {
     let mut fields = Vec::new();
     if alarm.member_id != 0 {

@@ -1,4 +1,4 @@
-//! What all threads of a member share.
+//! Member state shared by all threads.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
@@ -19,15 +19,15 @@ use super::integrity::Integrity;
 use super::leadership::Leadership;
 use super::proposer::Proposer;
 use super::serving::Serving;
-use super::{Bulk, Intervals, Limits, Network, Reads, Runtime};
+use super::{LargeRangePool, Intervals, Limits, Network, PendingReads, Runtime};
 
-/// One member as its frontends see it.
+/// A cluster member, as used by its frontends.
 pub struct Member {
-    /// This member's id.
+    /// This member's ID.
     pub id: u64,
-    /// The cluster's id.
+    /// The cluster's ID.
     pub cluster_id: u64,
-    /// What clients may ask.
+    /// Limits on client requests.
     pub limits: Limits,
     pub(crate) intervals: Intervals,
     pub(crate) proposer: Proposer,
@@ -42,7 +42,7 @@ pub struct Member {
     pub(crate) dirs: DataDir,
     pub(crate) quota: Quota,
     pub(crate) hub: Arc<watch::Hub>,
-    pub(crate) bulk: Bulk,
+    pub(crate) large_ranges: LargeRangePool,
     pub(crate) auth: Arc<auth::AuthView>,
     pub(crate) passwords: auth::PasswordPool,
     pub(crate) runtime: Arc<dyn Runtime>,
@@ -50,29 +50,29 @@ pub struct Member {
     pub(crate) fs: Arc<dyn disk::Fs>,
     pub(crate) events: Sender<Event>,
     pub(crate) signals: Arc<Signals>,
-    pub(crate) reads: Reads,
+    pub(crate) reads: PendingReads,
     pub(crate) metrics: Arc<Metrics>,
     pub(super) epoch: Instant,
     pub(super) applied: AtomicU64,
     pub(super) stopping: AtomicBool,
-    /// What clients are told that ask whether the server serves.
+    /// The serving status reported to health checks.
     pub(super) serving: Arc<Serving>,
     pub(super) leader_changes: AtomicU64,
     pub(super) leadership: Leadership,
 }
 
 impl Member {
-    /// Time since the member started; leases count in it.
+    /// Returns the time since the member started, which is the clock for leases.
     pub(crate) fn now(&self) -> Duration {
         self.runtime.since(self.epoch)
     }
 
-    /// The key-value store.
+    /// Returns the key-value store.
     pub fn store(&self) -> &Arc<mvcc::Store> {
         &self.store
     }
 
-    /// The raft node.
+    /// Returns the Raft node.
     pub fn node(&self) -> &consensus::Node {
         &self.node
     }
@@ -100,7 +100,7 @@ impl Member {
         Ok(())
     }
 
-    /// Index of the last applied entry.
+    /// Returns the index of the last applied entry.
     pub fn applied(&self) -> u64 {
         self.applied.load(Ordering::Acquire)
     }
@@ -109,42 +109,42 @@ impl Member {
         self.applied.store(index, Ordering::Release);
     }
 
-    /// A leader was found (or lost, with id 0).
-    pub(crate) fn note_leader(&self, leader: u64) {
+    /// Counts a leader change. Losing the leader (ID 0) is not counted.
+    pub(crate) fn record_leader_change(&self, leader: u64) {
         if leader != 0 {
             self.leader_changes.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// How often a leader was found since the start.
+    /// Returns the number of leader changes since startup.
     pub(crate) fn leader_changes(&self) -> u64 {
         self.leader_changes.load(Ordering::Relaxed)
     }
 
-    /// Whether the member is on its way out.
+    /// Returns whether the member is shutting down.
     pub fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::Acquire)
     }
 
-    /// The leases.
+    /// Locks the lessor.
     pub fn lessor(&self) -> MutexGuard<'_, Lessor> {
         self.lessor.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What uses tokens and permissions, for whoever brings new keys.
+    /// Returns the view of tokens and permissions, for reloading the token keys.
     pub fn auth_view(&self) -> &Arc<auth::AuthView> {
         &self.auth
     }
 
-    /// The members of the cluster as of the last applied entry.
+    /// Returns the membership as of the last applied entry.
     pub fn membership(&self) -> RwLockReadGuard<'_, Membership> {
         self.membership
             .read()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Completes a header whose revision an operation filled.
-    pub(crate) fn fill(&self, header: &mut Option<ResponseHeader>) {
+    /// Fills in a response header, keeping the revision if the operation has set one.
+    pub(crate) fn fill_header(&self, header: &mut Option<ResponseHeader>) {
         let header = header.get_or_insert_default();
         header.cluster_id = self.cluster_id;
         header.member_id = self.id;
@@ -154,8 +154,8 @@ impl Member {
         }
     }
 
-    /// A read waited for its index longer than any request may take.
-    pub(crate) fn note_slow_read(&self) {
+    /// Counts and logs a read that timed out waiting for its read index.
+    pub(crate) fn record_slow_read(&self) {
         self.metrics.server.slow_read_indexes.inc();
         tracing::warn!(
             timeout = %gotext::GoDuration(self.limits.request_timeout),
@@ -163,37 +163,37 @@ impl Member {
         );
     }
 
-    /// Proposes a request on the member's own behalf and waits until it is applied here.
+    /// Proposes a request on the member's own behalf and waits until it is applied locally.
     pub(crate) async fn propose(&self, op: Op) -> Result<Response, api::Error> {
-        self.may_propose(&op)?;
+        self.check_can_propose(&op)?;
         self.proposer.propose(None, op).await
     }
 
-    /// Proposes a request of somebody, whose name goes with it, and waits until it is applied here.
+    /// Proposes a request on behalf of `caller` and waits until it is applied locally.
     pub(crate) async fn propose_for(
         &self,
         caller: &Caller,
         op: Op,
     ) -> Result<Response, api::Error> {
-        self.may_propose(&op)?;
+        self.check_can_propose(&op)?;
         self.check_quarantine(caller)?;
         let info = self.identify(caller).await?;
         self.proposer.propose(info, op).await
     }
 
-    fn may_propose(&self, op: &Op) -> Result<(), api::Error> {
+    fn check_can_propose(&self, op: &Op) -> Result<(), api::Error> {
         if self.is_stopping() {
             return Err(api::Error::Stopped);
         }
         self.proposer.admit(op, self.applied())
     }
 
-    /// Waits until everything that was committed when the call began is applied here.
+    /// Waits until everything that was committed when the call began is applied locally.
     pub(crate) async fn linearizable(&self) -> Result<(), api::Error> {
         if self.is_stopping() {
             return Err(api::Error::Stopped);
         }
-        // A sole voter is the quorum: what it committed is the read index.
+        // A sole voter is its own quorum, so its commit index is the read index.
         if let Some(index) = self.node.read_index_now() {
             return match self.reads.wait_applied(index, || self.applied()) {
                 None => Ok(()),
@@ -217,7 +217,7 @@ impl Member {
         }
     }
 
-    /// Waits until what is committed now is applied here, at most for `limit`.
+    /// Waits, for at most `limit`, until the current commit index is applied locally.
     pub(crate) async fn wait_applied_committed(&self, limit: Duration) -> Result<(), api::Error> {
         let index = self.node.status().committed;
         match self.reads.wait_applied(index, || self.applied()) {
@@ -230,14 +230,14 @@ impl Member {
         }
     }
 
-    /// Ends all waits: nothing will be applied any more.
+    /// Marks the member as stopping and fails all pending proposals and reads.
     pub(crate) fn begin_stop(&self) {
         self.stopping.store(true, Ordering::Release);
         self.proposer.pending.fail_all(&api::Error::Stopped);
         self.reads.fail_all(&api::Error::Stopped);
     }
 
-    /// Stops raft, the background tasks and the watchers. What was appended becomes durable.
+    /// Stops Raft, the background tasks and the watchers. Appended entries are made durable.
     pub fn stop(&self) {
         self.begin_stop();
         self.signals.stop.notify_one();
@@ -254,16 +254,16 @@ impl Member {
         self.backend.close()
     }
 
-    pub(crate) fn wish_no_space_alarm(&self) {
+    pub(crate) fn raise_no_space_alarm(&self) {
         use api::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
         let mine = |alarm: &api::etcdserverpb::AlarmMember| {
             alarm.member_id == self.id && alarm.alarm == AlarmType::Nospace as i32
         };
-        // Every refused request would write another entry into a disk that is full.
+        // Otherwise every rejected request would write another entry to a full disk.
         if self.alarms.no_space() && self.alarms.list().iter().any(mine) {
             return;
         }
-        self.proposer.wish(Op::Alarm(AlarmRequest {
+        self.proposer.propose_internal(Op::Alarm(AlarmRequest {
             action: AlarmAction::Activate as i32,
             member_id: self.id,
             alarm: AlarmType::Nospace as i32,

@@ -12,7 +12,7 @@ use peer::{
 };
 
 /// The pending response to a request to a peer.
-pub type Call<'a, T, E = ClientError> = BoxFuture<'a, Result<T, E>>;
+pub type PeerFuture<'a, T, E = ClientError> = BoxFuture<'a, Result<T, E>>;
 
 /// Raft's transport, and requests to other members. The methods are those of [`peer::Transport`] and [`peer::PeerClient`].
 pub trait Network: Send + Sync + 'static {
@@ -30,19 +30,19 @@ pub trait Network: Send + Sync + 'static {
     fn remove_peer(&self, id: u64);
     /// Stops exchanging messages with all members.
     fn remove_all_peers(&self);
-    /// Since when a member has been reachable without interruption.
+    /// Returns the time since which a member has been continuously reachable.
     fn active_since(&self, id: u64) -> Option<Instant>;
-    /// The number of reachable members.
+    /// Returns the number of reachable members.
     fn active_peers(&self) -> usize;
 
-    /// A member's release and versions.
-    fn versions<'a>(&'a self, urls: &'a [String], timeout: Duration) -> Call<'a, Versions>;
-    /// The members of the cluster as one member knows them.
+    /// Fetches a member's release and versions.
+    fn versions<'a>(&'a self, urls: &'a [String], timeout: Duration) -> PeerFuture<'a, Versions>;
+    /// Fetches a member's view of the membership.
     fn members<'a>(
         &'a self,
         urls: &'a [String],
         timeout: Duration,
-    ) -> Call<'a, Vec<cluster::Member>>;
+    ) -> PeerFuture<'a, Vec<cluster::Member>>;
     /// Forwards the promotion of a learner to the leader.
     fn promote<'a>(
         &'a self,
@@ -50,49 +50,49 @@ pub trait Network: Send + Sync + 'static {
         id: u64,
         token: Option<&'a str>,
         timeout: Duration,
-    ) -> Call<'a, Vec<cluster::Member>, ForwardError<PromoteError>>;
+    ) -> PeerFuture<'a, Vec<cluster::Member>, ForwardError<PromoteError>>;
     /// Forwards the renewal of a lease to the leader.
     fn renew_lease<'a>(
         &'a self,
         url: &'a str,
         id: i64,
         timeout: Duration,
-    ) -> Call<'a, i64, ForwardError<LeaseError>>;
+    ) -> PeerFuture<'a, i64, ForwardError<LeaseError>>;
     /// Forwards a query for a lease's remaining time to the leader.
     fn lease_time_to_live<'a>(
         &'a self,
         url: &'a str,
         request: LeaseTimeToLiveRequest,
         timeout: Duration,
-    ) -> Call<'a, LeaseTimeToLiveResponse, ForwardError<LeaseError>>;
-    /// A member's hash at a revision.
+    ) -> PeerFuture<'a, LeaseTimeToLiveResponse, ForwardError<LeaseError>>;
+    /// Fetches a member's hash at a revision.
     fn hash_kv<'a>(
         &'a self,
         url: &'a str,
         revision: i64,
         timeout: Duration,
-    ) -> Call<'a, HashKv, ForwardError<HashKvError>>;
-    /// The digests and the condition of member `id`.
+    ) -> PeerFuture<'a, HashKv, ForwardError<HashKvError>>;
+    /// Fetches the digests and the condition of member `id`.
     fn integrity<'a>(
         &'a self,
         id: u64,
         urls: &'a [String],
         timeout: Duration,
-    ) -> Call<'a, IntegrityReport>;
-    /// A member's copy of the record with this position and checksum.
+    ) -> PeerFuture<'a, IntegrityReport>;
+    /// Fetches a member's copy of the record with this position and checksum.
     fn record<'a>(
         &'a self,
         urls: &'a [String],
         wanted: (&'a [u8], u32),
         timeout: Duration,
-    ) -> Call<'a, Option<Bytes>>;
+    ) -> PeerFuture<'a, Option<Bytes>>;
     /// Notifies a member that this one shuts down because its data is corrupt.
     fn notify_of_shutdown<'a>(
         &'a self,
         urls: &'a [String],
         reason: &'a str,
         timeout: Duration,
-    ) -> Call<'a, ()>;
+    ) -> PeerFuture<'a, ()>;
 }
 
 /// The network as raft's transport.

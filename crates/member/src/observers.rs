@@ -1,4 +1,4 @@
-//! What storage and transport measure, on its way to the metrics.
+//! Observers that record storage and transport measurements in the metrics.
 
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use metrics::Metrics;
 use process::{Event, StartError};
 
-/// Feeds the metrics. They carry the member's id, which is in the files; what is measured before that is
-/// known is not counted.
+/// Records disk metrics and reports fatal backend errors. The metrics need the member ID, which is
+/// read from the data directory, so earlier measurements are dropped.
 #[derive(Debug)]
 pub struct DiskObserver {
     metrics: OnceLock<Arc<Metrics>>,
@@ -16,7 +16,7 @@ pub struct DiskObserver {
 }
 
 impl DiskObserver {
-    /// `stop` hears of failures that the member cannot go on from.
+    /// Creates an observer that sends fatal errors to `stop`.
     pub fn new(stop: Sender<Event>) -> Arc<Self> {
         Arc::new(Self {
             metrics: OnceLock::new(),
@@ -24,22 +24,22 @@ impl DiskObserver {
         })
     }
 
-    /// From now on everything is counted here.
+    /// Starts recording in `metrics`.
     pub fn set(&self, metrics: &Arc<Metrics>) {
-        // Set once, by the start.
+        // Startup calls this only once.
         let _ = self.metrics.set(Arc::clone(metrics));
     }
 
-    fn count(&self, count: impl FnOnce(&Metrics)) {
+    fn record(&self, record: impl FnOnce(&Metrics)) {
         if let Some(metrics) = self.metrics.get() {
-            count(metrics);
+            record(metrics);
         }
     }
 }
 
 impl backend::Observer for DiskObserver {
     fn committed(&self, took: Duration, parts: &bbolt::CommitStats) {
-        self.count(|m| {
+        self.record(|m| {
             m.disk.backend_commit_duration.observe(took.as_secs_f64());
             m.disk
                 .backend_commit_rebalance_duration
@@ -54,12 +54,12 @@ impl backend::Observer for DiskObserver {
     }
 
     fn defragmented(&self, took: Duration) {
-        self.count(|m| m.disk.backend_defrag_duration.observe(took.as_secs_f64()));
+        self.record(|m| m.disk.backend_defrag_duration.observe(took.as_secs_f64()));
     }
 
     fn fatal(&self, error: &backend::Error) {
         let stop = self.stop.lock().unwrap_or_else(PoisonError::into_inner);
-        // If nobody listens, the process is ending already.
+        // Without a receiver the process is already exiting.
         let _ = stop.send(Event::Fatal(StartError::Fatal {
             message: "failed to commit tx",
             error: error.to_string(),
@@ -69,18 +69,18 @@ impl backend::Observer for DiskObserver {
 
 impl wal::Observer for DiskObserver {
     fn wal_synced(&self, took: Duration) {
-        self.count(|m| m.disk.wal_synced(took));
+        self.record(|m| m.disk.wal_synced(took));
     }
 
     fn wal_written(&self, bytes: u64, took: Duration) {
-        self.count(|m| {
+        self.record(|m| {
             m.disk.wal_write_duration.observe(took.as_secs_f64());
             m.disk.wal_write_bytes.add(bytes as i64);
         });
     }
 
     fn snap_saved(&self, times: wal::SnapTimes) {
-        self.count(|m| {
+        self.record(|m| {
             m.disk.snap_fsync_duration.observe(times.sync.as_secs_f64());
             m.disk
                 .snap_marshalling_duration
@@ -90,14 +90,14 @@ impl wal::Observer for DiskObserver {
     }
 
     fn snap_db_saved(&self, sync: Duration, total: Duration) {
-        self.count(|m| {
+        self.record(|m| {
             m.disk.snap_db_fsync_duration.observe(sync.as_secs_f64());
             m.disk.snap_db_save_duration.observe(total.as_secs_f64());
         });
     }
 }
 
-/// Feeds the metrics of compactions.
+/// Records compaction metrics.
 #[derive(Debug)]
 pub(super) struct CompactionObserver(pub Arc<Metrics>);
 
@@ -119,7 +119,7 @@ impl mvcc::Observer for CompactionObserver {
     }
 }
 
-/// Feeds the metrics of what goes to and comes from other members.
+/// Records peer traffic metrics.
 #[derive(Debug)]
 pub(super) struct PeerObserver(pub Arc<Metrics>);
 
@@ -198,6 +198,6 @@ impl peer::Observer for PeerObserver {
     }
 
     fn snapshot_refused(&self) {
-        self.0.peers.snapshot_refused();
+        self.0.peers.snapshot_rejected();
     }
 }

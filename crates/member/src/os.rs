@@ -15,8 +15,8 @@ use peer::{
     SnapshotToSend, Versions,
 };
 
-use super::network::Call;
-use super::{Network, Runtime, bulk};
+use super::network::PeerFuture;
+use super::{Network, Runtime, large_range_pool};
 
 /// Spawns tasks on the member's background runtime. Timers run on the runtime of the task that waits.
 pub(super) struct OsRuntime(pub tokio::runtime::Handle);
@@ -45,19 +45,19 @@ impl Runtime for OsRuntime {
     }
 
     fn lower_priority(&self) {
-        bulk::stand_back();
+        large_range_pool::lower_thread_priority();
     }
 }
 
-/// etcd's peer protocol.
-pub(super) struct Sockets {
+/// A [`Network`] that speaks etcd's peer protocol.
+pub(super) struct SocketNetwork {
     pub id: u64,
     pub cluster_id: u64,
     pub transport: peer::Transport,
     pub client: peer::PeerClient,
 }
 
-impl Network for Sockets {
+impl Network for SocketNetwork {
     fn connect(&self, sink: Arc<dyn peer::Sink>) {
         self.transport.connect(sink);
     }
@@ -94,7 +94,7 @@ impl Network for Sockets {
         self.transport.active_peers()
     }
 
-    fn versions<'a>(&'a self, urls: &'a [String], timeout: Duration) -> Call<'a, Versions> {
+    fn versions<'a>(&'a self, urls: &'a [String], timeout: Duration) -> PeerFuture<'a, Versions> {
         Box::pin(self.client.get_versions(urls, timeout))
     }
 
@@ -102,7 +102,7 @@ impl Network for Sockets {
         &'a self,
         urls: &'a [String],
         timeout: Duration,
-    ) -> Call<'a, Vec<cluster::Member>> {
+    ) -> PeerFuture<'a, Vec<cluster::Member>> {
         Box::pin(async move { Ok(self.client.get_members(urls, timeout, false).await?.members) })
     }
 
@@ -112,7 +112,7 @@ impl Network for Sockets {
         id: u64,
         token: Option<&'a str>,
         timeout: Duration,
-    ) -> Call<'a, Vec<cluster::Member>, ForwardError<PromoteError>> {
+    ) -> PeerFuture<'a, Vec<cluster::Member>, ForwardError<PromoteError>> {
         Box::pin(self.client.promote(url, id, token, timeout))
     }
 
@@ -121,7 +121,7 @@ impl Network for Sockets {
         url: &'a str,
         id: i64,
         timeout: Duration,
-    ) -> Call<'a, i64, ForwardError<LeaseError>> {
+    ) -> PeerFuture<'a, i64, ForwardError<LeaseError>> {
         Box::pin(self.client.renew_lease(url, id, timeout))
     }
 
@@ -130,7 +130,7 @@ impl Network for Sockets {
         url: &'a str,
         request: LeaseTimeToLiveRequest,
         timeout: Duration,
-    ) -> Call<'a, LeaseTimeToLiveResponse, ForwardError<LeaseError>> {
+    ) -> PeerFuture<'a, LeaseTimeToLiveResponse, ForwardError<LeaseError>> {
         Box::pin(self.client.lease_time_to_live(url, request, timeout))
     }
 
@@ -139,7 +139,7 @@ impl Network for Sockets {
         url: &'a str,
         revision: i64,
         timeout: Duration,
-    ) -> Call<'a, HashKv, ForwardError<HashKvError>> {
+    ) -> PeerFuture<'a, HashKv, ForwardError<HashKvError>> {
         Box::pin(self.client.hash_kv(url, self.cluster_id, revision, timeout))
     }
 
@@ -148,7 +148,7 @@ impl Network for Sockets {
         id: u64,
         urls: &'a [String],
         timeout: Duration,
-    ) -> Call<'a, IntegrityReport> {
+    ) -> PeerFuture<'a, IntegrityReport> {
         Box::pin(self.client.integrity(id, urls, timeout))
     }
 
@@ -157,7 +157,7 @@ impl Network for Sockets {
         urls: &'a [String],
         wanted: (&'a [u8], u32),
         timeout: Duration,
-    ) -> Call<'a, Option<Bytes>> {
+    ) -> PeerFuture<'a, Option<Bytes>> {
         Box::pin(self.client.record(urls, self.cluster_id, wanted, timeout))
     }
 
@@ -166,7 +166,7 @@ impl Network for Sockets {
         urls: &'a [String],
         reason: &'a str,
         timeout: Duration,
-    ) -> Call<'a, ()> {
+    ) -> PeerFuture<'a, ()> {
         let notice = (self.id, reason);
         Box::pin(
             self.client

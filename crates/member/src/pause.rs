@@ -1,4 +1,4 @@
-//! What the applier does with a committed entry that needs a corrupt record.
+//! Apply pause: handling of a committed entry that needs a corrupt record.
 //!
 //! The other members apply the entry, so this one must neither fail nor skip it. Apply pauses and retries whenever the set of
 //! corrupt records changes; raft is not affected, so the member keeps voting. Only a member without any peer fails the entry.
@@ -11,9 +11,9 @@ use apply::{Fatal, Request};
 use backend::Position;
 use consensus::ApplyBatch;
 
-use super::Wakes;
-use super::applier::{Applier, Next};
-use super::pending::{Ended, Waiter};
+use super::WakeBatch;
+use super::applier::{Applier, ApplyFlow};
+use super::pending::{Completion, Waiter};
 
 /// The entry at which apply is paused.
 pub(super) struct Pause {
@@ -22,18 +22,19 @@ pub(super) struct Pause {
     waiter: Option<Waiter>,
     /// [`mvcc::Store::corruption_changes`] before the last retry.
     retried_at: Option<u64>,
-    /// What follows the entry. Raft bounds it, because none of it is reported as applied.
+    /// The batches after the entry. Raft bounds them, because none of them is reported as applied.
     backlog: VecDeque<ApplyBatch>,
 }
 
 fn reject(waiter: Option<Waiter>, error: api::Error) {
     if let Some(waiter) = waiter {
-        waiter.answer(Ended::unapplied(error), &mut Wakes::default());
+        waiter.complete(Completion::unapplied(error), &mut WakeBatch::default());
     }
 }
 
 impl Applier {
-    /// Handles an entry that needs a corrupt record. Returns false if apply is paused at it; `rest` waits behind it then.
+    /// Handles an entry that needs a corrupt record. Returns false if apply is paused at it, in
+    /// which case `rest` is queued after it.
     pub(super) fn fail_or_pause(
         &mut self,
         entry: &Entry,
@@ -73,7 +74,7 @@ impl Applier {
         }
         self.machine.fail_entry(Position { index, term })?;
         self.member.node.applied(index);
-        // A node that has stopped sends no entries.
+        // A stopped node sends no entries.
         let _ = self.member.node.compact_to(index);
         // After a rollback etcd does not read the marker, but starts its log at the snapshot.
         self.snapshots.force();
@@ -99,7 +100,7 @@ impl Applier {
             return Some(batch);
         }
         for message in batch.send_snapshots.drain(..) {
-            super::sending::start(&self.member, message);
+            super::snapshot_sender::start(&self.member, message);
         }
         if !batch.entries.is_empty() {
             pause.backlog.push_back(batch);
@@ -108,7 +109,7 @@ impl Applier {
     }
 
     /// Retries the paused entry if anything has changed, and continues with the backlog if it succeeds.
-    pub(super) fn retry_paused(&mut self) -> Result<Next, Fatal> {
+    pub(super) fn retry_paused(&mut self) -> Result<ApplyFlow, Fatal> {
         let changes = self.member.store.corruption_changes();
         let Some(mut pause) = self
             .pause
@@ -135,7 +136,7 @@ impl Applier {
         tracing::info!(index = pause.entry.index, "resuming apply");
         self.member.set_blocked(None);
         self.observe(&pause.entry);
-        self.finish_batch(pause.entry.index, &mut Wakes::default());
+        self.finish_batch(pause.entry.index, &mut WakeBatch::default());
         for batch in pause.backlog {
             if self.apply_batch(batch)?.is_break() {
                 return Ok(ControlFlow::Break(()));
@@ -150,9 +151,9 @@ impl Applier {
         if !with_previous_values {
             request.op.drop_previous_values();
         }
-        let mut wakes = Wakes::default();
-        let (machine, mut around) = self.split(&mut wakes);
-        match machine.apply_request(&pause.entry, request, pause.waiter.take(), &mut around) {
+        let mut wakes = WakeBatch::default();
+        let (machine, mut host) = self.split(&mut wakes);
+        match machine.apply_request(&pause.entry, request, pause.waiter.take(), &mut host) {
             Err(Fatal::CorruptRecord) => {
                 pause.waiter = self.postponed.take();
                 Ok(false)

@@ -1,20 +1,20 @@
-//! What this member answers other members beside raft.
+//! Peer API: the requests from other members that are not Raft messages.
 
 use std::sync::Arc;
 
 use api::etcdserverpb as pb;
 use peer::{BoxFuture, HashKv, HashKvError, LeaseError, PromoteError, Versions};
-use service::{Auth as _, Caller, Cluster as _, Maintenance as _, Need};
+use service::{Auth as _, Caller, Cluster as _, Maintenance as _, Requirement};
 
 use super::Member;
 
-/// The member as its peers ask it.
-struct ForPeers(Arc<Member>);
+/// Implements [`peer::PeerApi`] for a member.
+struct PeerService(Arc<Member>);
 
 impl Member {
-    /// What this member responds to its peers, apart from raft.
+    /// Returns the handler for peer requests other than Raft messages.
     pub fn peer_api(self: &Arc<Self>) -> Arc<dyn peer::PeerApi> {
-        Arc::new(ForPeers(Arc::clone(self)))
+        Arc::new(PeerService(Arc::clone(self)))
     }
 }
 
@@ -27,7 +27,7 @@ fn lease_error(error: api::Error) -> LeaseError {
     }
 }
 
-/// The error as members tell it each other.
+/// Converts a promotion error to its form in the peer protocol.
 pub(super) fn promote_error(error: &api::Error) -> PromoteError {
     match error {
         api::Error::MemberNotFound => PromoteError::NotFound,
@@ -37,7 +37,7 @@ pub(super) fn promote_error(error: &api::Error) -> PromoteError {
     }
 }
 
-impl peer::PeerApi for ForPeers {
+impl peer::PeerApi for PeerService {
     fn versions(&self) -> Versions {
         let storage = cluster::detect_storage_version(self.0.backend.as_ref());
         Versions {
@@ -60,8 +60,8 @@ impl peer::PeerApi for ForPeers {
             let token = token
                 .as_deref()
                 .map(|t| t.strip_prefix("Bearer ").unwrap_or(t));
-            let caller = token.map_or(Caller::Nobody, |token| Caller::Token(token.into()));
-            if let Err(error) = self.0.permit(&caller, Need::Root).await {
+            let caller = token.map_or(Caller::Anonymous, |token| Caller::Token(token.into()));
+            if let Err(error) = self.0.authorize(&caller, Requirement::Root).await {
                 return Err(PromoteError::Other(error.text().to_owned()));
             }
             let promoted = self.0.member_promote(&caller, id).await;
@@ -90,7 +90,8 @@ impl peer::PeerApi for ForPeers {
         self.0.integrity_report()
     }
 
-    /// Also while quarantined: the checksum proves the record.
+    /// Serves records even while quarantined, because the checksum proves that the record is
+    /// intact.
     fn record(&self, position: Vec<u8>, checksum: u32) -> BoxFuture<'_, Option<bytes::Bytes>> {
         let store = Arc::clone(&self.0.store);
         let read = move || store.intact_record(&position, checksum);

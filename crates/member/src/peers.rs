@@ -1,5 +1,5 @@
-//! The other members, as the transport reaches them: what comes from them, and what this member does with its way
-//! to them.
+//! Peer handling: incoming transport events, connection updates, version queries and leadership
+//! handover.
 
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
@@ -12,7 +12,7 @@ use process::{Event, server_version};
 use service::Maintenance as _;
 
 use super::Member;
-use super::receiving::Receiver;
+use super::snapshot_receiver::SnapshotReceiver;
 
 /// Another member.
 #[derive(Clone, Debug)]
@@ -30,20 +30,20 @@ impl From<&cluster::Member> for Peer {
     }
 }
 
-/// Takes what the transport receives.
-pub(crate) struct FromPeers {
-    /// Not there while the data are still compared with those of the others. What comes meanwhile is as good as lost on
-    /// the way: raft sends it again.
+/// Passes incoming messages and transport events to Raft.
+pub(crate) struct PeerSink {
+    /// Unset during the initial corruption check. Messages that arrive meanwhile are dropped, and
+    /// Raft resends them.
     node: OnceLock<consensus::Node>,
     membership: Arc<RwLock<Membership>>,
-    receiver: Receiver,
+    receiver: SnapshotReceiver,
     to_main: Mutex<Sender<Event>>,
 }
 
-impl FromPeers {
+impl PeerSink {
     pub fn new(
         membership: &Arc<RwLock<Membership>>,
-        receiver: Receiver,
+        receiver: SnapshotReceiver,
         to_main: &Sender<Event>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -54,15 +54,15 @@ impl FromPeers {
         })
     }
 
-    /// From now on raft gets what comes. To be called once.
+    /// Starts passing messages to `node`. Must be called only once.
     pub fn start(&self, node: &consensus::Node) {
         if self.node.set(node.clone()).is_err() {
-            unreachable!("a member has one node");
+            unreachable!("the peer sink was started twice");
         }
     }
 }
 
-impl peer::Sink for FromPeers {
+impl peer::Sink for PeerSink {
     fn step(&self, message: Message) -> Result<(), StepError> {
         match self.node.get() {
             Some(node) => node.enqueue_message(message),
@@ -84,7 +84,7 @@ impl peer::Sink for FromPeers {
 
     fn report_snapshot(&self, id: u64, ok: bool) {
         if let Some(node) = self.node.get() {
-            // A stopped node sends no more.
+            // A stopped node sends no snapshots, so it needs no report.
             let _ = node.report_snapshot(id, ok);
         }
     }
@@ -109,20 +109,20 @@ impl peer::Sink for FromPeers {
 
     fn removed(&self) {
         let to_main = self.to_main.lock().unwrap_or_else(PoisonError::into_inner);
-        // If nobody listens, the process is ending already.
+        // Without a receiver the process is already exiting.
         let _ = to_main.send(Event::Removed);
     }
 }
 
 impl Member {
-    /// The other members.
+    /// Returns all members except this one.
     pub(crate) fn others(&self) -> Vec<Peer> {
         let membership = self.membership();
         let others = membership.members().filter(|member| member.id != self.id);
         others.map(Peer::from).collect()
     }
 
-    /// Makes the network follow a membership change.
+    /// Updates the peer connections after a membership change.
     pub(crate) fn update_peers(&self, effect: &Effect) {
         match effect {
             Effect::AddPeer(member) => self.network.add_peer(member.id, &member.peer_urls),
@@ -132,7 +132,8 @@ impl Member {
         }
     }
 
-    /// The peer URLs of the leader; `None` while this member leads or nobody is known to.
+    /// Returns the leader's peer URLs, or `None` if this member is the leader or no leader is
+    /// known.
     pub(crate) fn leader_urls(&self) -> Option<Vec<String>> {
         let leader = self.node.leader();
         if leader == 0 || leader == self.id {
@@ -144,30 +145,31 @@ impl Member {
             .map(|member| member.peer_urls.clone())
     }
 
-    /// The release of each member, this one included; `None` for those that do not tell.
-    pub(crate) async fn releases(&self) -> Vec<Option<Version>> {
+    /// Returns the server version of each member, including this one, with `None` for those that do
+    /// not respond.
+    pub(crate) async fn member_versions(&self) -> Vec<Option<Version>> {
         let own = server_version();
         let others = self.others();
-        let asked = others
+        let requests = others
             .iter()
             .map(|peer| self.version_of(peer.id, &peer.urls));
-        let mut versions = futures_util::future::join_all(asked).await;
+        let mut versions = futures_util::future::join_all(requests).await;
         versions.push(Some(own));
         versions
     }
 
     async fn version_of(&self, id: u64, urls: &[String]) -> Option<Version> {
-        let answer = self
+        let response = self
             .network
             .versions(urls, self.intervals.peer_request)
             .await;
-        let version = answer.map_err(|error| error.to_string()).and_then(|told| {
-            let version = told.server.parse::<Version>();
+        let version = response.map_err(|error| error.to_string()).and_then(|versions| {
+            let version = versions.server.parse::<Version>();
             version.map_err(|error| error.to_string())
         });
         match version {
             Ok(version) => {
-                note_version(id, version);
+                warn_if_newer(id, version);
                 Some(version)
             }
             Err(error) => {
@@ -177,7 +179,7 @@ impl Member {
         }
     }
 
-    /// Hands leadership on before a stop, to the voter that has been connected for longest.
+    /// Transfers leadership before a stop, to the voter that has been connected the longest.
     pub async fn hand_over_leadership(&self) {
         let id = Hex(self.id);
         let leader = self.node.leader();
@@ -231,7 +233,7 @@ impl Member {
         }
     }
 
-    /// How the connection to a member is, for the checks of `--strict-reconfig-check`.
+    /// Returns the state of the connection to a member, for `--strict-reconfig-check`.
     pub(crate) fn link(&self, id: u64) -> cluster::Link {
         match self.network.active_since(id) {
             None => cluster::Link::Down,
@@ -243,8 +245,9 @@ impl Member {
     }
 }
 
-/// A member runs a later release: the cluster waits for this one, and operators forget that.
-fn note_version(id: u64, version: Version) {
+/// Warns if a peer runs a newer release: the cluster upgrade is waiting for this member, which
+/// operators tend to forget.
+fn warn_if_newer(id: u64, version: Version) {
     let own = server_version();
     if version > own {
         tracing::warn!(

@@ -1,4 +1,4 @@
-//! Requests that were proposed here and are not applied yet.
+//! Pending proposals: requests that were proposed by this member and are not applied yet.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,23 +9,23 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry as Place;
 
-use super::waiter::{Slot, Wait, Wakes};
+use super::waiter::{Slot, Wait, WakeBatch};
 
-/// What a proposer waits for.
+/// The result of a proposal.
 pub type Outcome = Result<Response, api::Error>;
 
-/// The end of a wait.
+/// What a waiter receives when its proposal completes.
 #[derive(Debug)]
-pub struct Ended {
-    /// The answer.
+pub struct Completion {
+    /// The response or error.
     pub outcome: Outcome,
-    /// When the entry's turn to be applied came, in the member's time, and how long that took; `None` if it never
-    /// came.
+    /// When applying the entry started, on the member's clock, and how long it took. `None` if it
+    /// was not applied.
     pub applied: Option<(Duration, Duration)>,
 }
 
-impl Ended {
-    /// The outcome of a request that was not applied, or whose response is lost.
+impl Completion {
+    /// Returns the completion of a request that was not applied, or whose response is lost.
     pub fn unapplied(error: api::Error) -> Self {
         Self {
             outcome: Err(error),
@@ -34,16 +34,17 @@ impl Ended {
     }
 }
 
-const SHARDS: usize = 16;
+const SHARD_COUNT: usize = 16;
 
-/// Requests that were proposed here and are not applied yet, by request id.
+/// Requests that were proposed by this member and are not applied yet, by request ID.
 ///
-/// The decoded request waits beside its entry, so that the apply thread parses nothing that this member
-/// proposed itself. An id alone proves nothing: members that share its upper 16 bits can give the same one. So an
-/// entry is only taken for what was proposed here if all its bytes are the same.
+/// The decoded request is stored with its encoding, so that the apply thread does not parse this
+/// member's own proposals. A matching ID is not enough, because members that share the upper 16
+/// bits can generate the same one. An entry therefore matches a proposal only if all its bytes are
+/// equal.
 ///
-/// The number of requests is bounded by the limit on the distance between committed and applied entries and by the
-/// bound of the consensus queue.
+/// The number of requests is bounded by the maximum gap between the commit and applied indexes, and
+/// by the capacity of the consensus queue.
 #[derive(Debug)]
 pub struct Pending {
     shards: Vec<Mutex<Shard>>,
@@ -52,50 +53,51 @@ pub struct Pending {
 #[derive(Debug, Default)]
 struct Shard {
     requests: HashMap<u64, Entry>,
-    /// Ids in the order of their start, for the time-outs; done ones are dropped when they get to the front.
+    /// Request IDs in start order, for timeouts. Completed ones are dropped when they reach the
+    /// front.
     started: VecDeque<(Instant, u64)>,
-    /// Why nobody can wait any more.
+    /// The error for new proposals once the member has stopped.
     closed: Option<api::Error>,
 }
 
 #[derive(Debug)]
 struct Entry {
     proposed: Proposed,
-    slot: Arc<Slot<Ended>>,
+    slot: Arc<Slot<Completion>>,
 }
 
-/// What an entry of the log must be to be the one that was proposed here.
+/// The content that a log entry must have to match a pending proposal.
 #[derive(Debug)]
 pub enum Proposed {
-    /// A request, as it was encoded and decoded.
+    /// A request, in encoded and decoded form.
     Request(Bytes, Request),
-    /// A change of the members, as it was encoded.
-    Members(Bytes),
+    /// An encoded conf change.
+    ConfChange(Bytes),
 }
 
-/// Who waits for an entry whose turn to be applied has come.
+/// The waiter of an entry that is being applied.
 #[derive(Debug)]
-pub struct Waiter(Option<Arc<Slot<Ended>>>);
+pub struct Waiter(Option<Arc<Slot<Completion>>>);
 
 impl Waiter {
-    /// Ends the wait.
-    pub fn answer(mut self, ended: Ended, wakes: &mut Wakes) {
+    /// Completes the request.
+    pub fn complete(mut self, completion: Completion, wakes: &mut WakeBatch) {
         if let Some(slot) = self.0.take() {
-            slot.complete(ended, wakes);
+            slot.complete(completion, wakes);
         }
     }
 }
 
 impl Drop for Waiter {
     fn drop(&mut self) {
-        // The member could not go on in the middle of the entry.
+        // Apply failed in the middle of the entry.
         if let Some(slot) = self.0.take() {
-            slot.complete(Ended::unapplied(api::Error::Stopped), &mut Wakes::default());
+            slot.complete(Completion::unapplied(api::Error::Stopped), &mut WakeBatch::default());
         }
     }
 }
 
-/// Whether an entry holds what was proposed. On the member that leads it is the same memory.
+/// Returns whether an entry contains the proposed bytes. On the leader both share the same memory.
 fn is_same(entry: &Bytes, proposed: &Bytes) -> bool {
     entry.len() == proposed.len() && (entry.as_ptr() == proposed.as_ptr() || entry == proposed)
 }
@@ -103,24 +105,24 @@ fn is_same(entry: &Bytes, proposed: &Bytes) -> bool {
 impl Default for Pending {
     fn default() -> Self {
         Self {
-            shards: (0..SHARDS).map(|_| Mutex::new(Shard::default())).collect(),
+            shards: (0..SHARD_COUNT).map(|_| Mutex::new(Shard::default())).collect(),
         }
     }
 }
 
 impl Pending {
     fn shard(&self, id: u64) -> MutexGuard<'_, Shard> {
-        self.shards[id as usize % SHARDS]
+        self.shards[id as usize % SHARD_COUNT]
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Registers what is about to be proposed.
-    pub fn register(&self, id: u64, proposed: Proposed, now: Instant) -> Wait<Ended> {
+    /// Registers a proposal before it is submitted.
+    pub fn register(&self, id: u64, proposed: Proposed, now: Instant) -> Wait<Completion> {
         let (slot, wait) = Slot::new();
         let mut shard = self.shard(id);
         if let Some(error) = &shard.closed {
-            slot.complete(Ended::unapplied(error.clone()), &mut Wakes::default());
+            slot.complete(Completion::unapplied(error.clone()), &mut WakeBatch::default());
             return wait;
         }
         while let Some(&(_, oldest)) = shard.started.front() {
@@ -134,24 +136,24 @@ impl Pending {
         wait
     }
 
-    /// The decoded request of an entry that was proposed here, and who waits for its answer.
+    /// Removes and returns the decoded request and the waiter, if this member proposed the entry.
     pub fn take_request(&self, id: u64, data: &Bytes) -> Option<(Request, Waiter)> {
         let mut shard = self.shard(id);
-        let Place::Occupied(place) = shard.requests.entry(id) else {
+        let Place::Occupied(occupied) = shard.requests.entry(id) else {
             return None;
         };
-        match &place.get().proposed {
+        match &occupied.get().proposed {
             Proposed::Request(proposed, _) if is_same(data, proposed) => {}
             _ => return None,
         }
-        let Entry { proposed, slot, .. } = place.remove();
+        let Entry { proposed, slot, .. } = occupied.remove();
         match proposed {
             Proposed::Request(_, request) => Some((request, Waiter(Some(slot)))),
-            Proposed::Members(_) => None,
+            Proposed::ConfChange(_) => None,
         }
     }
 
-    /// Whether an entry is a request that was proposed here and is applied in no time.
+    /// Returns whether an entry is a request that this member proposed and that is cheap to apply.
     pub fn is_short(&self, entry: &Bytes) -> bool {
         let Some(id) = api::raft_request_id(entry) else {
             return false;
@@ -169,34 +171,34 @@ impl Pending {
         }
     }
 
-    /// Who waits for a change of the members that was proposed here.
-    pub fn take_members(&self, id: u64, data: &Bytes) -> Option<Waiter> {
+    /// Removes and returns the waiter of a conf change that this member proposed.
+    pub fn take_conf_change_waiter(&self, id: u64, data: &Bytes) -> Option<Waiter> {
         let mut shard = self.shard(id);
-        let Place::Occupied(place) = shard.requests.entry(id) else {
+        let Place::Occupied(occupied) = shard.requests.entry(id) else {
             return None;
         };
-        match &place.get().proposed {
-            Proposed::Members(proposed) if is_same(data, proposed) => {
-                Some(Waiter(Some(place.remove().slot)))
+        match &occupied.get().proposed {
+            Proposed::ConfChange(proposed) if is_same(data, proposed) => {
+                Some(Waiter(Some(occupied.remove().slot)))
             }
             _ => None,
         }
     }
 
-    /// Ends the wait for what could not be proposed.
-    pub fn refuse(&self, id: u64, error: api::Error) {
+    /// Fails a request that could not be proposed.
+    pub fn reject(&self, id: u64, error: api::Error) {
         let entry = self.shard(id).requests.remove(&id);
         if let Some(entry) = entry {
             entry
                 .slot
-                .complete(Ended::unapplied(error), &mut Wakes::default());
+                .complete(Completion::unapplied(error), &mut WakeBatch::default());
         }
     }
 
-    /// Ends all waits that began more than `limit` before `now`, each with the error `fail` gives for
-    /// the time it began.
+    /// Fails all requests that started at least `limit` before `now`. `fail` maps a request's start
+    /// time to its error.
     pub fn expire(&self, now: Instant, limit: Duration, fail: impl Fn(Instant) -> api::Error) {
-        let mut wakes = Wakes::default();
+        let mut wakes = WakeBatch::default();
         for shard in &self.shards {
             let mut shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
             while let Some(&(started, id)) = shard.started.front() {
@@ -207,15 +209,15 @@ impl Pending {
                 if let Some(entry) = shard.requests.remove(&id) {
                     entry
                         .slot
-                        .complete(Ended::unapplied(fail(started)), &mut wakes);
+                        .complete(Completion::unapplied(fail(started)), &mut wakes);
                 }
             }
         }
     }
 
-    /// Ends all waits with one error: the member stops.
+    /// Fails all current and future requests with `error`, when the member stops.
     pub fn fail_all(&self, error: &api::Error) {
-        let mut wakes = Wakes::default();
+        let mut wakes = WakeBatch::default();
         for shard in &self.shards {
             let mut shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
             shard.started.clear();
@@ -223,12 +225,12 @@ impl Pending {
             for (_, entry) in shard.requests.drain() {
                 entry
                     .slot
-                    .complete(Ended::unapplied(error.clone()), &mut wakes);
+                    .complete(Completion::unapplied(error.clone()), &mut wakes);
             }
         }
     }
 
-    /// How many requests wait.
+    /// Returns the number of pending requests.
     pub fn count(&self) -> usize {
         self.shards
             .iter()
@@ -248,7 +250,7 @@ mod tests {
 
     use super::*;
 
-    fn on_a_runtime<T>(work: impl Future<Output = T>) -> T {
+    fn block_on<T>(work: impl Future<Output = T>) -> T {
         tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .build()
@@ -256,7 +258,7 @@ mod tests {
             .block_on(work)
     }
 
-    /// A put as a member proposes it.
+    /// Returns a put in encoded and decoded form.
     fn put(id: u64, key: &'static str) -> (Bytes, Request) {
         let put = api::etcdserverpb::PutRequest {
             key: key.into(),
@@ -277,8 +279,8 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_took_too_long_is_answered_once_and_decoded_again_when_it_comes() {
-        on_a_runtime(async {
+    fn expired_request_fails_once_and_is_removed() {
+        block_on(async {
             let (pending, begin) = (Pending::default(), Instant::now());
             let (old, young) = (begin, begin + Duration::from_secs(6));
             let slow = pending.register(1, proposed(1, "a"), old);
@@ -296,36 +298,36 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_of_another_member_with_the_same_id_leaves_the_waiter_alone() {
-        on_a_runtime(async {
+    fn foreign_entry_with_same_id_does_not_complete_waiter() {
+        block_on(async {
             let pending = Pending::default();
             let wait = pending.register(5, proposed(5, "mine"), Instant::now());
             assert!(pending.take_request(5, &put(5, "else").0).is_none());
             assert!(pending.take_request(5, &put(5, "longer").0).is_none());
             let change = cluster::Change::Remove(3).encode(5);
             let change = Bytes::from(prost::Message::encode_to_vec(&change));
-            assert!(pending.take_members(5, &change).is_none());
+            assert!(pending.take_conf_change_waiter(5, &change).is_none());
             let (request, waiter) = pending.take_request(5, &put(5, "mine").0).unwrap();
             assert_eq!(request, put(5, "mine").1);
-            let ended = Ended {
+            let completion = Completion {
                 outcome: Ok(Response::Done),
                 applied: None,
             };
-            waiter.answer(ended, &mut Wakes::default());
+            waiter.complete(completion, &mut WakeBatch::default());
             assert!(wait.await.outcome.is_ok());
 
-            // The same the other way round.
-            let wait = pending.register(6, Proposed::Members(change.clone()), Instant::now());
+            // A request does not match a pending conf change either.
+            let wait = pending.register(6, Proposed::ConfChange(change.clone()), Instant::now());
             assert!(pending.take_request(6, &put(6, "mine").0).is_none());
             assert!(pending.take_request(6, &change).is_none());
-            assert!(pending.take_members(6, &change).is_some());
+            assert!(pending.take_conf_change_waiter(6, &change).is_some());
             assert!(matches!(wait.await.outcome, Err(api::Error::Stopped)));
         });
     }
 
     #[test]
-    fn nobody_starts_to_wait_at_a_member_that_stops() {
-        on_a_runtime(async {
+    fn proposals_fail_after_stop() {
+        block_on(async {
             let pending = Pending::default();
             let before = pending.register(1, proposed(1, "a"), Instant::now());
             pending.fail_all(&api::Error::Stopped);

@@ -1,5 +1,5 @@
-//! `--auto-promote-learners`: the leader gives learners a vote as soon as they have caught up. etcd leaves that to an
-//! operator who asks again and again.
+//! Automatic learner promotion (`--auto-promote-learners`): the leader promotes learners as soon as
+//! they have caught up. With etcd, an operator has to retry the promotion until it succeeds.
 
 use std::sync::Arc;
 
@@ -8,10 +8,11 @@ use service::State as _;
 
 use super::Member;
 
-/// How many entries a learner may be behind. etcd's own condition, nine tenths of the leader's log, can be far behind.
-const BEHIND: u64 = 100;
+/// Maximum lag of a member that counts as caught up. etcd's condition, 90% of the leader's log,
+/// allows a much larger lag.
+const MAX_LAG_ENTRIES: u64 = 100;
 
-/// Looks for learners to promote until the member stops.
+/// Promotes ready learners until the member stops.
 pub(super) async fn run(member: Arc<Member>) {
     loop {
         member.runtime.sleep(member.intervals.promotion).await;
@@ -23,7 +24,7 @@ pub(super) async fn run(member: Arc<Member>) {
         }
         for id in member.ready_learners() {
             let learner = Hex(id);
-            match member.promote_here(id).await {
+            match member.promote_as_leader(id).await {
                 Ok(()) => {
                     tracing::info!("promoted-member-id" = %learner, "promoted a learner that has caught up");
                 }
@@ -36,7 +37,7 @@ pub(super) async fn run(member: Arc<Member>) {
 }
 
 impl Member {
-    /// Learners that run, answer, and have nearly everything.
+    /// Returns the learners that have started, are responsive and have caught up.
     fn ready_learners(&self) -> Vec<u64> {
         let started: Vec<u64> = self
             .membership()
@@ -54,13 +55,13 @@ impl Member {
             .collect()
     }
 
-    /// The members that respond to this leader and have nearly all of its log.
+    /// Returns the members that respond to this leader and have nearly all of its log.
     pub(crate) fn caught_up_members(&self) -> Vec<u64> {
         let progress = self.node.progress().unwrap_or_default();
         let last = self.node.status().last_index;
         let caught_up = progress
             .iter()
-            .filter(|p| p.active && p.matched + BEHIND >= last);
+            .filter(|p| p.active && p.matched + MAX_LAG_ENTRIES >= last);
         caught_up.map(|progress| progress.id).collect()
     }
 }

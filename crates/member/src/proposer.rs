@@ -1,4 +1,4 @@
-//! Bringing requests into the log, and waiting for what they do.
+//! The proposer: submits requests to Raft and waits for their results.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,30 +14,31 @@ use tokio::sync::mpsc;
 use super::pending::{Outcome, Proposed};
 use super::{Environment, IdGenerator, Limits, Pending, Runtime, Wait};
 
-/// Committed but not applied entries at which a member stops taking proposals.
+/// Number of committed but unapplied entries above which proposals are rejected.
 const MAX_APPLY_GAP: u64 = 5000;
-/// The same for ends of leases, if they come first: they make room.
+/// The limit for lease revocations with the `PriorityRequest` feature. It is higher because they
+/// free resources.
 const MAX_PRIORITY_GAP: u64 = 2 * MAX_APPLY_GAP;
-/// How many wishes may wait; more are dropped, since each will be wished again.
-const MAX_WISHES: usize = 16;
+/// Capacity of the queue of internal proposals. Overflow is dropped; the originator retries.
+const MAX_INTERNAL_PROPOSALS: usize = 16;
 
-/// Proposes what clients ask for, and what the member itself wants.
+/// Proposes client requests and the member's internal proposals.
 pub(crate) struct Proposer {
-    /// Of requests, and of leases whose id a client leaves open.
+    /// Generates request IDs, and lease IDs when the client does not choose one.
     pub ids: IdGenerator,
-    /// What waits for its entry.
+    /// Proposals that wait for their entry to be applied.
     pub pending: Pending,
-    /// There may be members of 3.4.
-    pub(super) beside_old: AtomicBool,
+    /// Whether the cluster may contain 3.4 members.
+    pub(super) has_legacy_members: AtomicBool,
     pub(super) runtime: Arc<dyn Runtime>,
     node: Node,
     limits: Limits,
     metrics: Arc<Metrics>,
-    /// The member's time begins here.
+    /// The origin of the member's clock.
     epoch: Instant,
-    /// Proposals that the member itself wants made; taken by the background runtime.
-    wishes: mpsc::Sender<Op>,
-    wishes_taken: Mutex<Option<mpsc::Receiver<Op>>>,
+    /// Queue of internal proposals, drained by a background task.
+    internal_tx: mpsc::Sender<Op>,
+    internal_rx: Mutex<Option<mpsc::Receiver<Op>>>,
 }
 
 impl Proposer {
@@ -47,27 +48,27 @@ impl Proposer {
         limits: Limits,
         env: &Environment,
         epoch: Instant,
-        beside_old: bool,
+        has_legacy_members: bool,
     ) -> Self {
-        let (wishes, taken) = mpsc::channel(MAX_WISHES);
+        let (internal_tx, receiver) = mpsc::channel(MAX_INTERNAL_PROPOSALS);
         Self {
             ids,
             pending: Pending::default(),
-            beside_old: AtomicBool::new(beside_old),
+            has_legacy_members: AtomicBool::new(has_legacy_members),
             node: node.clone(),
             limits,
             runtime: Arc::clone(&env.runtime),
             metrics: Arc::clone(&env.metrics),
             epoch,
-            wishes,
-            wishes_taken: Mutex::new(Some(taken)),
+            internal_tx,
+            internal_rx: Mutex::new(Some(receiver)),
         }
     }
 
-    /// Refuses a request while too many entries wait to be applied; those up to `applied` are.
+    /// Rejects a request if the commit index is too far ahead of `applied`.
     pub fn admit(&self, op: &Op, applied: u64) -> Result<(), Error> {
-        let first = self.limits.priority_requests && matches!(op, Op::LeaseRevoke(_));
-        let gap = if first {
+        let has_priority = self.limits.priority_requests && matches!(op, Op::LeaseRevoke(_));
+        let gap = if has_priority {
             MAX_PRIORITY_GAP
         } else {
             MAX_APPLY_GAP
@@ -78,7 +79,8 @@ impl Proposer {
         Ok(())
     }
 
-    /// Proposes a request, in the name of somebody if there is one, and waits until it is applied here.
+    /// Proposes a request on behalf of the authenticated user, if any, and waits until it is
+    /// applied locally.
     pub async fn propose(&self, info: Option<AuthInfo>, op: Op) -> Outcome {
         let (id, began) = (self.ids.next(), self.runtime.now());
         let request = Request {
@@ -97,26 +99,27 @@ impl Proposer {
         let started = self.runtime.now();
         let proposed = Proposed::Request(data.clone(), request);
         let wait = self.pending.register(id, proposed, started);
-        if let Err(refused) = self.give(Proposal { id, data }, &wait) {
-            let error = if refused.stopped {
+        if let Err(rejected) = self.submit(Proposal { id, data }, &wait) {
+            let error = if rejected.stopped {
                 Error::Stopped
             } else {
                 Error::TooManyRequests
             };
-            self.pending.refuse(id, error);
+            self.pending.reject(id, error);
         }
-        let synced = self.metrics.disk.synced();
-        let ended = wait.await;
-        if let Some(applied) = ended.applied {
-            self.note_parts((began, started), synced, applied);
+        let synced = self.metrics.disk.total_sync_time();
+        let completion = wait.await;
+        if let Some(applied) = completion.applied {
+            self.record_latency((began, started), synced, applied);
         }
-        self.count(name, started, &ended.outcome);
-        ended.outcome
+        self.record_metrics(name, started, &completion.outcome);
+        completion.outcome
     }
 
-    /// Gives a proposal to consensus. A member without others has a thread for it that writes to the disk; in a cluster,
-    /// this thread does the next step for all its clients at once.
-    fn give<T>(&self, proposal: Proposal, wait: &Wait<T>) -> Result<(), Refused> {
+    /// Submits a proposal to consensus. In a single-member cluster, the consensus thread takes it
+    /// and writes the WAL. Otherwise the calling thread runs the next Ready loop iteration later,
+    /// once for all its clients.
+    fn submit<T>(&self, proposal: Proposal, wait: &Wait<T>) -> Result<(), Refused> {
         if self.node.is_alone() {
             return self.node.propose(vec![proposal]);
         }
@@ -125,26 +128,26 @@ impl Proposer {
         Ok(())
     }
 
-    /// Leaves to the call where its time went. `synced` is how long the log had been synced for when it began to wait,
-    /// `turn` when its entry was applied, in the member's time.
-    fn note_parts(
+    /// Records the latency breakdown for the slow-request log. `synced` is the cumulative WAL sync
+    /// time when the wait began, and `apply_start` is on the member's clock.
+    fn record_latency(
         &self,
         (began, started): (Instant, Instant),
         synced: Duration,
-        (turn, took): (Duration, Duration),
+        (apply_start, took): (Duration, Duration),
     ) {
-        let turn = self.epoch + turn;
+        let apply_start = self.epoch + apply_start;
         let breakdown = slowlog::Breakdown {
             began,
             queue: started.saturating_duration_since(began),
-            raft: turn.saturating_duration_since(started),
-            sync: self.metrics.disk.synced().saturating_sub(synced),
+            raft: apply_start.saturating_duration_since(started),
+            sync: self.metrics.disk.total_sync_time().saturating_sub(synced),
             apply: took,
         };
-        breakdown.note();
+        breakdown.record();
     }
 
-    fn count(&self, name: &'static str, started: Instant, outcome: &Outcome) {
+    fn record_metrics(&self, name: &'static str, started: Instant, outcome: &Outcome) {
         if matches!(
             outcome,
             Err(Error::Timeout
@@ -154,26 +157,27 @@ impl Proposer {
         ) {
             self.metrics.server.proposals_failed.inc();
         }
-        // What is refused when it is applied was answered all the same; only what got no answer failed.
-        let answered = !matches!(
+        // A request that is rejected at apply time still got a response. Only requests without one
+        // count as failed.
+        let responded = !matches!(
             outcome,
             Err(Error::Timeout | Error::DeadlineExceeded | Error::Stopped | Error::TooManyRequests)
         );
         let took = self.runtime.since(started).as_secs_f64();
         let durations = &self.metrics.server.request_duration;
-        durations.observe(name, answered, took);
+        durations.observe(name, responded, took);
     }
 
-    /// Asks the background to propose something on the member's own behalf.
-    pub fn wish(&self, op: Op) {
-        if self.wishes.try_send(op).is_err() {
+    /// Queues an internal proposal for the background task.
+    pub fn propose_internal(&self, op: Op) {
+        if self.internal_tx.try_send(op).is_err() {
             tracing::debug!("a request of the member's own was dropped; too many wait already");
         }
     }
 
-    /// For the background, once.
-    pub fn take_wishes(&self) -> Option<mpsc::Receiver<Op>> {
-        self.wishes_taken
+    /// Takes the receiver of internal proposals. Returns `None` after the first call.
+    pub fn take_internal_receiver(&self) -> Option<mpsc::Receiver<Op>> {
+        self.internal_rx
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take()

@@ -9,10 +9,10 @@ use tokio::sync::oneshot;
 
 /// Clocks, timers, tasks and threads.
 pub trait Runtime: Send + Sync + 'static {
-    /// The monotonic clock.
+    /// Returns the time on the monotonic clock.
     fn now(&self) -> Instant;
 
-    /// The wall clock, as the time since 1970.
+    /// Returns the wall-clock time since the Unix epoch.
     fn unix_time(&self) -> Duration;
 
     /// Completes after `duration`.
@@ -29,12 +29,12 @@ pub trait Runtime: Send + Sync + 'static {
 }
 
 impl dyn Runtime {
-    /// The time since `earlier`.
+    /// Returns the time since `earlier`.
     pub(crate) fn since(&self, earlier: Instant) -> Duration {
         self.now().saturating_duration_since(earlier)
     }
 
-    /// The output of `future`, or `None` if it takes longer than `limit`.
+    /// Returns the output of `future`, or `None` if it takes longer than `limit`.
     pub async fn timeout<T>(&self, limit: Duration, future: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
@@ -43,7 +43,7 @@ impl dyn Runtime {
         }
     }
 
-    /// Runs work that waits for the disk on a thread of its own, and waits for the result.
+    /// Runs blocking work on its own thread, and waits for the result.
     pub(crate) async fn blocking<T: Send + 'static>(
         &self,
         name: &'static str,

@@ -1,4 +1,4 @@
-//! Whether clients may come, and what they are told that ask.
+//! Serving status, as reported to clients and health checks.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -8,14 +8,14 @@ use tokio::sync::watch;
 
 use super::Member;
 
-/// How often it is looked for a leader that is late.
-const LOOK: Duration = Duration::from_millis(100);
+/// How often a member that has not published itself checks for a leader.
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A member serves from the time its attributes are in the log, except while it is away or quarantined.
+/// A member serves once its attributes are published, except while it is suspended or quarantined.
 #[derive(Debug)]
 pub(crate) struct Serving {
     state: Mutex<State>,
-    /// Asked for each request.
+    /// Lock-free copy of the state, read for every request.
     is_published: AtomicBool,
     is_quarantined: AtomicBool,
     published: watch::Sender<bool>,
@@ -26,7 +26,7 @@ pub(crate) struct Serving {
 #[derive(Clone, Copy, Debug, Default)]
 struct State {
     published: bool,
-    away: bool,
+    suspended: bool,
     quarantined: bool,
 }
 
@@ -47,26 +47,27 @@ impl Serving {
     fn change(&self, change: impl FnOnce(&mut State)) -> bool {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut state);
-        let serves = state.published && !state.away && !state.quarantined;
+        let serves = state.published && !state.suspended && !state.quarantined;
         self.serves.send_replace(serves);
         self.is_published.store(state.published, Ordering::Release);
         self.published.send_replace(state.published);
         serves
     }
 
-    /// The member's attributes are in the log.
+    /// Records that the member's attributes are in the log.
     pub fn publish(&self) {
         self.change(|state| state.published = true);
     }
 
-    /// Whether they are.
+    /// Returns whether the member's attributes are in the log.
     pub fn is_published(&self) -> bool {
         self.is_published.load(Ordering::Acquire)
     }
 
-    /// Sends clients elsewhere for a while, or ends that; whether the member serves now.
-    pub fn set_away(&self, away: bool) -> bool {
-        self.change(|state| state.away = away)
+    /// Suspends or resumes serving, as reported to health checks. Returns whether the member is
+    /// serving now.
+    pub fn set_suspended(&self, suspended: bool) -> bool {
+        self.change(|state| state.suspended = suspended)
     }
 
     /// Starts or ends the quarantine.
@@ -76,32 +77,32 @@ impl Serving {
         self.change(|state| state.quarantined = quarantined);
     }
 
-    /// Whether the member serves no data.
+    /// Returns whether the member is quarantined.
     pub fn is_quarantined(&self) -> bool {
         self.is_quarantined.load(Ordering::Acquire)
     }
 
-    /// Completes once it is.
+    /// Completes once the member is quarantined.
     pub async fn quarantined(&self) {
         // The sender is a field of `self`, so the channel cannot close.
         let _ = self.quarantined.subscribe().wait_for(|is| *is).await;
     }
 
-    /// Notified when the member's attributes are in the log.
+    /// Subscribes to whether the member's attributes are in the log.
     pub fn published(&self) -> watch::Receiver<bool> {
         self.published.subscribe()
     }
 
-    /// What gRPC's health service tells.
+    /// Subscribes to the status that the gRPC health service reports.
     pub fn subscribe(&self) -> watch::Receiver<bool> {
         self.serves.subscribe()
     }
 }
 
 impl Member {
-    /// Ends when this member, started some time ago, should serve clients though it knows no leader: after two election
-    /// timeouts, and once it has applied what it knows to be committed. False if the member published itself before that,
-    /// or stops.
+    /// Returns true once this member should serve clients without a leader: after two election
+    /// timeouts, and once it has applied all entries that it knows to be committed. Returns false
+    /// if the member publishes itself or stops first.
     pub(super) async fn lacks_leader(&self) -> bool {
         self.runtime.sleep(2 * self.limits.election_timeout).await;
         while !self.is_stopping() && !self.serving.is_published() {
@@ -109,13 +110,13 @@ impl Member {
             if status.leader == 0 && self.applied() >= status.committed {
                 return true;
             }
-            self.runtime.sleep(LOOK).await;
+            self.runtime.sleep(LEADER_POLL_INTERVAL).await;
         }
         false
     }
 }
 
-/// What a quarantined member responds. The code makes clients retry on another endpoint.
+/// Returns the error of a quarantined member. Its code makes clients retry on another endpoint.
 pub(crate) fn quarantine_error() -> api::Error {
     api::Error::other(
         api::Code::Unavailable,
@@ -123,7 +124,7 @@ pub(crate) fn quarantine_error() -> api::Error {
     )
 }
 
-/// The standard health service of gRPC says yes.
+/// Logs that the gRPC health service reports `SERVING`.
 pub fn log_serving_status() {
     tracing::info!(
         service = "",
@@ -137,13 +138,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_publishes_itself_while_it_is_away_serves_when_it_is_back() {
+    fn member_published_while_suspended_serves_after_resuming() {
         let serving = Serving::default();
-        let told = serving.subscribe();
-        assert!(!serving.set_away(true));
+        let status = serving.subscribe();
+        assert!(!serving.set_suspended(true));
         serving.publish();
-        assert!(!*told.borrow());
-        assert!(serving.set_away(false));
-        assert!(*told.borrow());
+        assert!(!*status.borrow());
+        assert!(serving.set_suspended(false));
+        assert!(*status.borrow());
     }
 }

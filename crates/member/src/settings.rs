@@ -1,14 +1,14 @@
-//! Every limit, interval and seed of a member. Production derives them from the flags; the simulator then shrinks some, so
-//! that short runs reach them.
+//! Member settings: limits, intervals and seeds. Production derives them from the flags; the
+//! simulator then shrinks some, so that short runs reach them.
 
 use std::time::Duration;
 
 use config::{Config, Feature};
 
-/// What a member allows its clients; the flags of the same names.
+/// Request limits and policies, derived from the flags.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// `--max-request-bytes`: longest encoded proposal.
+    /// `--max-request-bytes`: maximum size of an encoded proposal.
     pub max_request_bytes: usize,
     /// One election timeout.
     pub election_timeout: Duration,
@@ -16,18 +16,20 @@ pub struct Limits {
     pub request_timeout: Duration,
     /// `--strict-reconfig-check`.
     pub strict_reconfig: bool,
-    /// `--warning-apply-duration`: what takes longer to apply or to read is logged.
+    /// `--warning-apply-duration`: slower applies and reads are logged.
     pub warning_apply: Duration,
-    /// Feature `PriorityRequest`: leases can still be revoked when other requests are refused for their number.
+    /// Feature `PriorityRequest`: leases can still be revoked while backpressure rejects other
+    /// requests.
     pub priority_requests: bool,
-    /// Feature `StopGRPCServiceOnDefrag`: clients that ask are told that the server does not serve while it defragments.
-    pub away_in_defrag: bool,
+    /// Feature `StopGRPCServiceOnDefrag`: the health service reports `NOT_SERVING` during
+    /// defragmentation.
+    pub stop_serving_on_defrag: bool,
     /// `--integrity-report-only`.
     pub report_only: bool,
 }
 
 impl Limits {
-    /// As configured.
+    /// Reads the limits from the configuration.
     pub fn new(config: &Config) -> Self {
         let gates = &config.feature_gates;
         Self {
@@ -37,7 +39,7 @@ impl Limits {
             strict_reconfig: config.strict_reconfig_check,
             warning_apply: config.warning_apply_duration,
             priority_requests: gates.is_enabled(Feature::PriorityRequest),
-            away_in_defrag: gates.is_enabled(Feature::StopGrpcServiceOnDefrag),
+            stop_serving_on_defrag: gates.is_enabled(Feature::StopGrpcServiceOnDefrag),
             report_only: config.integrity_report_only,
         }
     }
@@ -46,11 +48,11 @@ impl Limits {
 /// Periods and timeouts of background work that no flag sets.
 #[derive(Clone, Copy, Debug)]
 pub struct Intervals {
-    /// Between two searches for old snapshots and log segments.
+    /// Interval between purges of old snapshots and WAL segments.
     pub purge: Duration,
-    /// Between two checks of the cluster version and the storage version.
+    /// Interval between checks of the cluster version and the storage version.
     pub versions: Duration,
-    /// Between two checks for learners that have caught up.
+    /// Interval between checks for learners that have caught up.
     pub promotion: Duration,
     /// How long a connection must have been up to count for `--strict-reconfig-check`.
     pub stable_connection: Duration,
@@ -58,13 +60,15 @@ pub struct Intervals {
     pub leave: Duration,
     /// Timeout of a background request to a peer.
     pub peer_request: Duration,
-    /// Between two comparisons of digests.
+    /// Interval between digest comparisons.
     pub digests: Duration,
-    /// Between two attempts of a member with corrupt data to repair it, hand over leadership or shut down.
+    /// Interval between the attempts of a member with corrupt data to repair it, transfer
+    /// leadership or shut down.
     pub recovery: Duration,
     /// How long the first attempt to repair a record waits for unreachable peers.
     pub repair: Duration,
-    /// Between two steps of the scrubber: 11 million records or 11 GB a day, for less than a thousandth of a core.
+    /// Interval between scrubber steps. The default covers 11 million records or 11 GB a day, at
+    /// less than 0.1% of a core.
     pub scrub_step: Duration,
     /// Minimum time between the starts of two passes of the scrubber.
     pub scrub_pass: Duration,
@@ -88,12 +92,12 @@ impl Default for Intervals {
     }
 }
 
-/// Everything that tunes a member.
+/// All tunable parameters of a member.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// What clients may ask for.
+    /// Limits on client requests.
     pub limits: Limits,
-    /// Background work.
+    /// Timing of background work.
     pub intervals: Intervals,
     /// Raft and its queues.
     pub raft: consensus::Config,
@@ -101,14 +105,15 @@ pub struct Settings {
     pub store: mvcc::Config,
     /// Entries per digest; equal on all members.
     pub digest_span: u64,
-    /// Where request ids begin.
+    /// Seed of the request ID counter.
     pub first_request_id: u64,
-    /// Where the scrubber begins, from 0 to 1.
+    /// Start position of the scrubber, from 0 to 1.
     pub scrub_offset: f64,
 }
 
 impl Settings {
-    /// The settings of member `id`. `random` must be drawn anew for every start, independently on every member.
+    /// Returns the settings of member `id`. `random` must be fresh for every start and independent
+    /// between members.
     pub fn new(config: &Config, id: u64, random: [u64; 3]) -> Self {
         let [election_seed, first_request_id, scrub_seed] = random;
         let defaults = consensus::Config::new(id);

@@ -1,7 +1,7 @@
-//! Disk snapshots: the point in the log behind which a restarted member does not have to read.
+//! Disk snapshots, which bound how much of the WAL a restart has to read.
 //!
-//! What is in the `.snap` file is only the membership, for releases that read it at start; the data are the
-//! database itself, which must have reached the point first.
+//! The `.snap` file contains only the membership, for releases that read it at startup. The data is
+//! in the database, which must be committed up to the snapshot's index first.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -11,41 +11,43 @@ use gotext::Hex;
 
 use super::Member;
 
-/// etcd renews the snapshot in its memory after so many entries. Ours needs no list of members, but dashboards count them.
-const COUNTED_EVERY: u64 = 100;
+/// etcd takes an in-memory snapshot after this many entries. Stele's needs no member list, but
+/// dashboards use the metrics that etcd updates when it builds one.
+const ENTRIES_PER_MEMORY_SNAPSHOT: u64 = 100;
 
-/// Decides when a snapshot is due and has it written in the background.
+/// Decides when a snapshot is due and writes it in the background.
 pub struct Snapshots {
     plan: SnapshotPlan,
-    /// Index at which etcd would have put its last snapshot into memory.
-    last_counted: u64,
+    /// Index at which etcd would have taken its last in-memory snapshot.
+    last_memory_snapshot: u64,
     writer: Arc<Writer>,
 }
 
 impl Snapshots {
-    /// `last` is the index of the snapshot the member started from. At `wanted_at` there must be another one.
-    pub fn new(every: u64, last: u64, wanted_at: Option<u64>) -> Self {
+    /// Creates the scheduler. `last` is the index of the snapshot that the member started from, and
+    /// `required_at` is an index at which a snapshot must be taken.
+    pub fn new(interval_entries: u64, last: u64, required_at: Option<u64>) -> Self {
         Self {
-            plan: SnapshotPlan::new(every, last, wanted_at),
-            last_counted: last,
+            plan: SnapshotPlan::new(interval_entries, last, required_at),
+            last_memory_snapshot: last,
             writer: Arc::default(),
         }
     }
 
-    /// Wants a snapshot after the running batch, however few entries there were.
+    /// Forces a snapshot after the current batch, regardless of the number of entries.
     pub fn force(&mut self) {
         self.plan.force();
     }
 
-    /// Index of the last snapshot.
+    /// Returns the index of the last snapshot.
     pub fn last(&self) -> u64 {
         self.plan.last()
     }
 
-    /// The leader sent a snapshot; it is on disk.
+    /// Records that a snapshot from the leader is on disk.
     pub fn received(&mut self, index: u64) {
         self.plan.received(index);
-        self.last_counted = index;
+        self.last_memory_snapshot = index;
     }
 
     /// Takes a snapshot if one is due at `applied`.
@@ -58,13 +60,13 @@ impl Snapshots {
     ) {
         let due = self.plan.is_due(applied);
         let position = machine.position_at(applied).filter(|_| due);
-        // A forced one cannot be left to the next batch: an idle cluster has none.
-        let now = position.filter(|_| self.plan.is_forced() || !self.writer.lock().running);
-        if now.is_some() || applied.saturating_sub(self.last_counted) > COUNTED_EVERY {
-            self.last_counted = applied;
+        // A forced snapshot cannot be deferred to the next batch, because an idle cluster has none.
+        let take_at = position.filter(|_| self.plan.is_forced() || !self.writer.lock().running);
+        if take_at.is_some() || applied.saturating_sub(self.last_memory_snapshot) > ENTRIES_PER_MEMORY_SNAPSHOT {
+            self.last_memory_snapshot = applied;
             member.metrics.legacy.snapshot(&member.membership());
         }
-        let Some(position) = now else {
+        let Some(position) = take_at else {
             return;
         };
         tracing::info!(
@@ -90,14 +92,14 @@ impl Snapshots {
     }
 }
 
-/// Writes one snapshot at a time, in a task that ends when none waits.
+/// Writes one snapshot at a time, in a task that exits when the queue is empty.
 #[derive(Default)]
 struct Writer(Mutex<Queue>);
 
 #[derive(Default)]
 struct Queue {
     running: bool,
-    /// Only the newest waits, since it covers those before it.
+    /// Only the newest snapshot is queued, because it supersedes the earlier ones.
     next: Option<Snapshot>,
 }
 
@@ -120,7 +122,7 @@ impl Writer {
         });
     }
 
-    /// The task's next snapshot; without one it counts as ended.
+    /// Takes the next snapshot. If there is none, marks the task as finished.
     fn take(&self) -> Option<Snapshot> {
         let mut queue = self.lock();
         queue.running = queue.next.is_some();
@@ -128,7 +130,8 @@ impl Writer {
     }
 }
 
-/// The database first, then the file and its record: a record promises both.
+/// Commits the database, then writes the `.snap` file and its WAL record. The record implies that
+/// both are durable.
 async fn save(member: &Member, snapshot: Snapshot) {
     let backend = Arc::clone(&member.backend);
     let flush = move || backend.flush().map_err(|error| error.to_string());

@@ -1,4 +1,4 @@
-//! From an opened database to the state machine and what the rest of the member sees of it.
+//! State loading: builds the state machine and its shared views from an opened database.
 
 use std::sync::{Arc, Mutex, RwLock};
 
@@ -15,7 +15,7 @@ use super::assembly::failed;
 use super::observers::CompactionObserver;
 use super::{Settings, StartHub};
 
-/// The state machine, and the views of it that others read.
+/// The state machine, and the views of it that other threads read.
 pub(super) struct State {
     pub machine: StateMachine,
     pub store: Arc<mvcc::Store>,
@@ -52,7 +52,7 @@ impl State {
         let quota = Quota::new(config.quota_backend_bytes);
         log_quota(config.quota_backend_bytes, quota);
         let auth = AuthView::new(token_provider(config)?);
-        // Too large a number is as wrong as any other, and replaced like it.
+        // An overflowing cost is replaced like any other invalid cost.
         let cost = Cost::new(u32::try_from(config.bcrypt_cost).unwrap_or(u32::MAX));
         let users = AuthStore::open(backend.as_ref(), &mut db, Arc::clone(&auth), cost);
         let machine = StateMachine::new(Parts {
@@ -82,39 +82,39 @@ impl State {
     }
 }
 
-/// The name etcd gives the part that enforces it.
-const QUOTA: &str = "v3-applier";
-/// From here on etcd warns.
-const MAX_QUOTA: i64 = 8 << 30;
+/// etcd's name for the component that enforces the quota.
+const QUOTA_NAME: &str = "v3-applier";
+/// etcd warns about quotas above this size.
+const MAX_QUOTA_BYTES: i64 = 8 << 30;
 
 fn log_quota(configured: i64, quota: Quota) {
     let bytes = quota.bytes();
     let size = backend::human_bytes(bytes.max(0) as u64);
     if configured == 0 {
         tracing::info!(
-            "quota-name" = QUOTA,
+            "quota-name" = QUOTA_NAME,
             "quota-size-bytes" = bytes,
             "quota-size" = size,
             "enabled backend quota with default value"
         );
     } else if bytes < 0 {
         tracing::info!(
-            "quota-name" = QUOTA,
+            "quota-name" = QUOTA_NAME,
             "quota-size-bytes" = bytes,
             "disabled backend quota"
         );
-    } else if bytes > MAX_QUOTA {
+    } else if bytes > MAX_QUOTA_BYTES {
         tracing::warn!(
-            "quota-name" = QUOTA,
+            "quota-name" = QUOTA_NAME,
             "quota-size-bytes" = bytes,
             "quota-size" = size,
-            "quota-maximum-size-bytes" = MAX_QUOTA,
-            "quota-maximum-size" = backend::human_bytes(MAX_QUOTA as u64),
+            "quota-maximum-size-bytes" = MAX_QUOTA_BYTES,
+            "quota-maximum-size" = backend::human_bytes(MAX_QUOTA_BYTES as u64),
             "quota exceeds the maximum value"
         );
     } else {
         tracing::info!(
-            "quota-name" = QUOTA,
+            "quota-name" = QUOTA_NAME,
             "quota-size-bytes" = bytes,
             "quota-size" = size,
             "enabled backend quota"
@@ -130,12 +130,12 @@ fn token_provider(config: &Config) -> Result<TokenProvider, StartError> {
 #[allow(clippy::disallowed_methods)] // a secret, not a decision
 fn password_pool(cost: Cost) -> std::io::Result<PasswordPool> {
     let mut key = [0; 32];
-    aws_lc_rs::rand::fill(&mut key).map_err(|_| std::io::Error::other("no random numbers"))?;
+    aws_lc_rs::rand::fill(&mut key).map_err(|_| std::io::Error::other("failed to generate random bytes"))?;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     PasswordPool::start(PoolConfig::new(cores, cost, key))
 }
 
-/// The leases of the database, with the keys the store found attached to them.
+/// Loads the leases from the database and attaches the keys that the store found for them.
 fn recover_leases(
     backend: &Backend,
     config: &Config,

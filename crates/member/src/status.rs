@@ -1,11 +1,11 @@
-//! What a member tells of itself.
+//! Member status, for frontends and metrics.
 
 use std::sync::Arc;
 
 use api::Error;
 use api::etcdserverpb as pb;
 use process::server_version;
-use service::{Gauges, GivenUp, MemberProgress, RaftStatus, State, Versions};
+use service::{Gauges, ShutdownNotice, MemberProgress, RaftStatus, State, Versions};
 
 use super::Member;
 
@@ -27,14 +27,14 @@ impl State for Member {
         self.node.leader() == self.id
     }
 
-    /// Whether requests can be answered as the cluster wants it. Before the member has published itself, it may not have
-    /// heard yet who may do what. With nobody to hear it from, its data and what it knows of users are of one time, and
-    /// `alone` says that this is enough.
-    fn is_settled(&self, alone: bool) -> bool {
-        self.serving.is_published() || alone && self.node.leader() == 0
+    /// Returns whether the member can serve requests. Before it has published itself, its
+    /// permissions may be stale. Without a leader it cannot catch up, but its data and its
+    /// permissions are consistent with each other, and `allow_leaderless` accepts that.
+    fn is_ready(&self, allow_leaderless: bool) -> bool {
+        self.serving.is_published() || allow_leaderless && self.node.leader() == 0
     }
 
-    async fn settled(&self) -> Result<(), Error> {
+    async fn wait_until_ready(&self) -> Result<(), Error> {
         let mut published = self.serving.published();
         let limit = self.limits.request_timeout;
         let published = async { published.wait_for(|published| *published).await.is_ok() };
@@ -52,10 +52,12 @@ impl State for Member {
             .is_some_and(|member| member.is_learner)
     }
 
-    /// Checks the quota before a request is even looked at, as etcd does; over it, the alarm is raised.
+    /// Checks the quota before any other validation, as etcd does. Raises the NOSPACE alarm if it
+    /// is exceeded.
     fn check_quota(&self, cost: i64) -> Result<(), Error> {
         let fits = if self.alarms.no_space() {
-            // The request will be refused in any case; it is told why in etcd's order, which knows the size only.
+            // The request will be rejected anyway. Choose the error as etcd does, from the file
+            // size only.
             let size = self.backend.size();
             self.quota.available(size, size, cost)
         } else {
@@ -64,7 +66,7 @@ impl State for Member {
         if fits {
             return Ok(());
         }
-        self.wish_no_space_alarm();
+        self.raise_no_space_alarm();
         Err(Error::NoSpace)
     }
 
@@ -93,15 +95,15 @@ impl State for Member {
         if !self.is_leader() {
             return Vec::new();
         }
-        // A node that stops has none.
+        // A stopped node has no progress.
         let progress = self.node.progress().unwrap_or_default();
-        let told = progress.into_iter().map(|member| MemberProgress {
+        let members = progress.into_iter().map(|member| MemberProgress {
             id: member.id,
             matched: member.matched,
             next: member.next,
             active: member.active,
         });
-        told.collect()
+        members.collect()
     }
 
     fn gauges(&self) -> Gauges {
@@ -133,7 +135,7 @@ impl State for Member {
         membership.members().map(|member| member.id).collect()
     }
 
-    fn given_up(&self) -> Vec<GivenUp> {
+    fn peer_shutdown_notices(&self) -> Vec<ShutdownNotice> {
         self.shutdown_notices()
     }
 

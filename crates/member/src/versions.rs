@@ -1,5 +1,5 @@
-//! The versions of cluster and storage: the leader decides on the one, each member follows with the other
-//! (docs/internals/membership.md).
+//! Version monitors: the leader decides the cluster version, and each member moves its storage
+//! version towards it (docs/internals/membership.md).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,15 +15,15 @@ use super::Member;
 
 /// Spawns the tasks that maintain versions. `downgrade_check` is `--downgrade-check-time`.
 pub(super) fn start(member: &Arc<Member>, downgrade_check: Duration) {
-    member.spawn(follow_cluster_version);
-    member.spawn(follow_storage_version);
+    member.spawn(monitor_cluster_version);
+    member.spawn(monitor_storage_version);
     if !downgrade_check.is_zero() {
-        member.spawn(|member| end_downgrades(member, downgrade_check));
+        member.spawn(|member| monitor_downgrade(member, downgrade_check));
     }
 }
 
-/// The leader's part in agreeing on the cluster version.
-async fn follow_cluster_version(member: Arc<Member>) {
+/// Updates the cluster version while this member is the leader.
+async fn monitor_cluster_version(member: Arc<Member>) {
     loop {
         let signal = member.signals.first_commit_in_term.notified();
         member
@@ -36,7 +36,7 @@ async fn follow_cluster_version(member: Arc<Member>) {
         if !member.is_leader() {
             continue;
         }
-        let lowest = cluster::min_member_version(member.releases().await);
+        let lowest = cluster::min_member_version(member.member_versions().await);
         let (decision, current) = {
             let membership = member.membership();
             let current = membership.version();
@@ -92,17 +92,17 @@ async fn set_cluster_version(
     std::ops::ControlFlow::Continue(())
 }
 
-/// The leader ends a downgrade when all members run the release it was for.
-async fn end_downgrades(member: Arc<Member>, every: Duration) {
+/// On the leader, finishes a downgrade once all members run the target release.
+async fn monitor_downgrade(member: Arc<Member>, interval: Duration) {
     loop {
-        member.runtime.sleep(every).await;
+        member.runtime.sleep(interval).await;
         if member.is_stopping() {
             return;
         }
         let Some(target) = member.membership().downgrade().target() else {
             continue;
         };
-        if !member.is_leader() || !cluster::downgrade_finished(target, member.releases().await) {
+        if !member.is_leader() || !cluster::downgrade_finished(target, member.member_versions().await) {
             continue;
         }
         tracing::info!("cluster-version" = %target, "the cluster has been downgraded");
@@ -112,8 +112,8 @@ async fn end_downgrades(member: Arc<Member>, every: Duration) {
     }
 }
 
-/// Brings the storage version step by step to the cluster version.
-async fn follow_storage_version(member: Arc<Member>) {
+/// Keeps the storage version aligned with the cluster version.
+async fn monitor_storage_version(member: Arc<Member>) {
     loop {
         let signal = member.signals.cluster_version.notified();
         member
@@ -123,7 +123,8 @@ async fn follow_storage_version(member: Arc<Member>) {
         if member.is_stopping() {
             return;
         }
-        // It waits for commits and reads the log, and neither leases nor time-outs must wait with it.
+        // The update waits for commits and reads the WAL, which must not delay lease expiry or
+        // request timeouts.
         let for_thread = Arc::clone(&member);
         let update = move || for_thread.update_storage_version();
         if member
@@ -137,7 +138,7 @@ async fn follow_storage_version(member: Arc<Member>) {
     }
 }
 
-/// The storage version as answers tell it, empty where it cannot be told.
+/// Returns the storage version for a response, or an empty string if it cannot be determined.
 pub(super) fn storage_version_of(source: &dyn backend::Source) -> String {
     cluster::detect_storage_version(source)
         .map(|version| version.to_string())
@@ -145,17 +146,17 @@ pub(super) fn storage_version_of(source: &dyn backend::Source) -> String {
 }
 
 impl Member {
-    /// The storage version in the database, empty while it cannot be told.
+    /// Returns the database's storage version, or an empty string if it cannot be determined.
     pub fn storage_version(&self) -> String {
         storage_version_of(self.backend.as_ref())
     }
 
-    /// Brings the storage version to the cluster version, one minor at a time.
+    /// Migrates the storage version to the cluster version, one minor version at a time.
     fn update_storage_version(&self) {
         let Some(target) = self.membership().version().map(Version::cluster) else {
             return;
         };
-        // Nobody has agreed on one yet, or it is from before storage had any.
+        // The cluster version is still the initial placeholder, or predates storage versions.
         if target < Version::V3_5 {
             return;
         }
@@ -198,7 +199,7 @@ impl Member {
     }
 }
 
-/// What an older release would have to understand of the log behind its newest snapshot.
+/// Returns the minimum release that can read the WAL entries after the newest snapshot.
 fn wal_version(fs: &dyn disk::Fs, dir: &Path) -> Result<Option<Version>, StorageVersionError> {
     let read = || {
         let snapshots = wal::valid_snapshots(fs, dir)?;

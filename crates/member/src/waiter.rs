@@ -1,8 +1,8 @@
-//! Waiting on a frontend's runtime for something another thread completes.
+//! Cross-thread waiters with batched wake-ups.
 //!
-//! Waking a task of another thread's runtime costs a system call. The apply thread completes requests
-//! in batches, so it only notes the tasks to wake in the [`Wakeups`] of their runtime and wakes one task
-//! there when the batch is done; that one wakes the others from inside.
+//! Waking a task on another thread's runtime costs a system call. The apply thread completes
+//! requests in batches, so it collects the wakers in the [`Wakeups`] of their runtime. At the end
+//! of a batch it wakes a single task there, which wakes the others from inside the runtime.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -13,14 +13,14 @@ use std::task::{Context, Poll, Waker};
 
 use futures_util::task::AtomicWaker;
 
-/// Tasks of one runtime that are to be woken together.
+/// The tasks of one runtime that are due to be woken together.
 #[derive(Debug, Default)]
 pub struct Wakeups {
     ready: Mutex<Vec<Waker>>,
     drain: AtomicWaker,
-    /// Whose consensus has something to do once the tasks that are ready had their turn.
-    waiting: Mutex<Option<consensus::Node>>,
-    /// The runtime is gone, and with it the task that wakes the others.
+    /// The node whose Ready loop should run once the currently runnable tasks have been polled.
+    deferred_node: Mutex<Option<consensus::Node>>,
+    /// Set once the runtime is gone, and with it the drain task.
     closed: AtomicBool,
 }
 
@@ -29,19 +29,20 @@ thread_local! {
 }
 
 impl Wakeups {
-    /// The wake-ups of one executor, and the task that delivers them, which that executor must run.
+    /// Creates the wake-up queue for one executor, and the drain task, which that executor must
+    /// run.
     pub fn with_task() -> (Arc<Self>, impl Future<Output = ()> + Send) {
         let runtime = Arc::new(Self::default());
         (Arc::clone(&runtime), Drain { runtime })
     }
 
-    /// Makes these the wake-ups of the tasks that the calling thread polls next. For an executor other than tokio, which gets
-    /// its wake-ups on first use.
+    /// Selects this queue for the tasks that the calling thread polls next. Only needed for
+    /// executors other than tokio, where the queue is created on first use.
     pub fn enter(self: &Arc<Self>) {
         HERE.set(Some(Arc::clone(self)));
     }
 
-    /// Those of the runtime that drives the calling thread.
+    /// Returns the queue of the runtime that drives the calling thread.
     fn current() -> Arc<Self> {
         HERE.with_borrow_mut(|known| {
             if let Some(runtime) = known
@@ -56,19 +57,19 @@ impl Wakeups {
         })
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Option<consensus::Node>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn deferred_node(&self) -> MutexGuard<'_, Option<consensus::Node>> {
+        self.deferred_node.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The task that wakes the others of its runtime.
+/// The task that wakes the queued tasks of its runtime.
 struct Drain {
     runtime: Arc<Wakeups>,
 }
 
 impl Drop for Drain {
     fn drop(&mut self) {
-        // The thread may get another runtime, whose tasks this would never wake.
+        // The thread may get another runtime, which then needs its own queue.
         self.runtime.closed.store(true, Ordering::Relaxed);
     }
 }
@@ -88,8 +89,8 @@ impl Future for Drain {
         for waker in ready {
             waker.wake();
         }
-        let waiting = self.runtime.waiting().take();
-        if let Some(node) = waiting {
+        let deferred_node = self.runtime.deferred_node().take();
+        if let Some(node) = deferred_node {
             node.run_waiting();
         }
         Poll::Pending
@@ -103,19 +104,20 @@ enum State<T> {
     Taken,
 }
 
-/// One awaited result.
+/// Holds the result that one task is waiting for.
 #[derive(Debug)]
 pub struct Slot<T> {
     state: Mutex<State<T>>,
     runtime: Arc<Wakeups>,
 }
 
-/// The future of a result that another thread gives.
+/// A future for a result that another thread provides.
 #[derive(Debug)]
 pub struct Wait<T>(Arc<Slot<T>>);
 
 impl<T> Slot<T> {
-    /// A slot and the future that ends when it is completed; to be called on the runtime that waits.
+    /// Creates a slot and the future for its result. Must be called on the runtime that will await
+    /// the future.
     pub fn new() -> (Arc<Self>, Wait<T>) {
         let slot = Arc::new(Self {
             state: Mutex::new(State::Waiting(None)),
@@ -124,8 +126,9 @@ impl<T> Slot<T> {
         (Arc::clone(&slot), Wait(slot))
     }
 
-    /// Completes the slot; the first result counts. The task is woken when `wakes` is flushed.
-    pub fn complete(&self, value: T, wakes: &mut Wakes) {
+    /// Completes the slot, unless it is already complete. The task is woken when `wakes` is
+    /// flushed.
+    pub fn complete(&self, value: T, wakes: &mut WakeBatch) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if let State::Waiting(waker) = &mut *state {
             let waker = waker.take();
@@ -139,14 +142,14 @@ impl<T> Slot<T> {
 }
 
 impl<T> Wait<T> {
-    /// Lets consensus work as soon as the tasks of this runtime that are ready had their turn: what they propose goes
-    /// into the same round.
+    /// Schedules a Ready loop iteration for after this runtime's runnable tasks have been polled,
+    /// so that their proposals share it.
     pub fn run_later(&self, node: &consensus::Node) {
         let runtime = &self.0.runtime;
-        let before = runtime.waiting().replace(node.clone());
+        let before = runtime.deferred_node().replace(node.clone());
         match before {
             None => runtime.drain.wake(),
-            // Woken already. Members that share a thread exist in tests only.
+            // The drain task is already woken. Only tests run several members on one thread.
             Some(other) if !other.is_same(node) => other.run_waiting(),
             Some(_) => {}
         }
@@ -171,13 +174,13 @@ impl<T> Future for Wait<T> {
 
 /// Wake-ups collected over a batch.
 #[derive(Debug, Default)]
-pub struct Wakes {
+pub struct WakeBatch {
     runtimes: Vec<(Arc<Wakeups>, Vec<Waker>)>,
 }
 
-impl Wakes {
+impl WakeBatch {
     fn add(&mut self, runtime: &Arc<Wakeups>, waker: Waker) {
-        // There are as many runtimes as cores, so a scan is the fastest map.
+        // There is one runtime per core, so a linear scan beats a map.
         match self
             .runtimes
             .iter_mut()
@@ -188,7 +191,7 @@ impl Wakes {
         }
     }
 
-    /// Hands everything collected to its runtimes, with one wake-up for each.
+    /// Passes the collected wakers to their runtimes, with one wake-up per runtime.
     pub fn flush(&mut self) {
         for (runtime, wakers) in &mut self.runtimes {
             if wakers.is_empty() {
@@ -204,7 +207,7 @@ impl Wakes {
     }
 }
 
-impl Drop for Wakes {
+impl Drop for WakeBatch {
     fn drop(&mut self) {
         self.flush();
     }
@@ -226,7 +229,7 @@ mod tests {
             tokio::task::yield_now().await;
             std::thread::scope(|scope| {
                 scope.spawn(|| {
-                    let mut wakes = Wakes::default();
+                    let mut wakes = WakeBatch::default();
                     for (i, slot) in slots.iter().enumerate() {
                         slot.complete(i, &mut wakes);
                     }
@@ -249,7 +252,7 @@ mod tests {
                 let (slot, wait) = Slot::new();
                 let thread = std::thread::spawn(move || {
                     std::thread::sleep(std::time::Duration::from_millis(10));
-                    slot.complete(1, &mut Wakes::default());
+                    slot.complete(1, &mut WakeBatch::default());
                 });
                 let limit = std::time::Duration::from_secs(5);
                 assert_eq!(tokio::time::timeout(limit, wait).await, Ok(1));
@@ -265,7 +268,7 @@ mod tests {
             .unwrap();
         runtime.block_on(async {
             let (slot, wait) = Slot::new();
-            let mut wakes = Wakes::default();
+            let mut wakes = WakeBatch::default();
             slot.complete(1, &mut wakes);
             slot.complete(2, &mut wakes);
             assert_eq!(wait.await, 1);

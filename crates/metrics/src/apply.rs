@@ -1,4 +1,4 @@
-//! What the apply thread did.
+//! Apply metrics.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use apply::{Op, Response};
 
 use super::buckets::COMMIT;
 use super::lazy::ByOperation;
-use super::maker::Maker;
+use super::factory::MetricFactory;
 use super::storage::LeaseMetrics;
 
 /// `etcd_server_apply_duration_seconds`.
@@ -15,8 +15,8 @@ use super::storage::LeaseMetrics;
 pub struct ApplyMetrics(ByOperation);
 
 impl ApplyMetrics {
-    pub(super) fn new(maker: &Maker<'_>) -> Self {
-        let family = maker.histogram_vec(
+    pub(super) fn new(factory: &MetricFactory<'_>) -> Self {
+        let family = factory.histogram_vec(
             "etcd_server_apply_duration_seconds",
             "The latency distributions of v2 apply called by backend.",
             &["version", "op", "success"],
@@ -26,7 +26,7 @@ impl ApplyMetrics {
     }
 }
 
-/// The label of a request; etcd's own names.
+/// Returns etcd's metric label for a request.
 pub fn op_name(op: &Op) -> &'static str {
     match op {
         Op::Range(_) => "Range",
@@ -48,15 +48,16 @@ pub fn op_name(op: &Op) -> &'static str {
 }
 
 impl super::Metrics {
-    /// Counts an applied request; `op` from [`op_name`]. What it did to keys is counted by the store.
+    /// Records an applied request; `op` comes from [`op_name`]. The store counts the key operations
+    /// itself.
     pub fn applied(&self, op: &'static str, result: &Result<Response, Error>, took: Duration) {
-        // That history is gone already is no failure of a compaction.
+        // A compaction of already compacted history does not count as a failure.
         let success = matches!(result, Ok(_) | Err(Error::Compacted));
         self.apply.0.observe(op, success, took.as_secs_f64());
         match result {
             Ok(Response::LeaseGrant(grant)) => self.lease.granted(grant.ttl),
             Ok(Response::LeaseRevoke(_)) => self.lease.revoked.inc(),
-            // The present revision is read for the answer's header, and that counts.
+            // etcd counts reading the current revision for the response header as a range.
             Ok(Response::Compaction(_)) => self.mvcc.ranges.inc(),
             _ => {}
         }

@@ -1,8 +1,8 @@
-//! Upper bounds of histograms; each series doubles.
+//! Histogram bucket bounds. Except in `CALL`, each bound is twice the previous one.
 
 /// Syncs, commits and requests: 1 ms to 8 s.
 pub const DISK: &[f64] = &doubling::<14>(0.001);
-/// Databases on their way between members: 0.1 s to 51 s.
+/// Snapshot transfers between members: 0.1 s to 51 s.
 pub const SNAPSHOT_SAVE: &[f64] = &doubling::<10>(0.1);
 /// Applying and reading: 0.1 ms to 52 s.
 pub const COMMIT: &[f64] = &doubling::<20>(0.0001);
@@ -22,7 +22,7 @@ pub const COMPACTION_PAUSE: &[f64] = &doubling::<13>(1.0);
 pub const COMPACTION: &[f64] = &doubling::<14>(100.0);
 /// Compactions of the index: 0.5 ms to 4 s, in milliseconds.
 pub const INDEX_PAUSE: &[f64] = &doubling::<14>(0.5);
-/// Whole calls: 5 ms to 10 s, the usual bounds of gRPC libraries.
+/// Whole calls: 5 ms to 10 s, the default bounds of gRPC libraries.
 pub const CALL: &[f64] = &[
     0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
 ];

@@ -1,4 +1,4 @@
-//! Histograms of durations that many threads fill at the same time.
+//! Duration histograms that scale to many concurrent writers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,12 +6,12 @@ use std::time::Duration;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{Bucket, Histogram, Metric, MetricFamily, MetricType};
 
-use super::maker::{Maker, family};
-use super::spread::Spread;
+use super::factory::{MetricFactory, family};
+use super::sharded::ShardedCounters;
 
-/// A histogram of durations, told in seconds.
+/// A sharded histogram of durations, exposed in seconds.
 #[derive(Clone, Debug)]
-pub(crate) struct Durations(Arc<Inner>);
+pub(crate) struct DurationHistogram(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -19,42 +19,42 @@ struct Inner {
     help: &'static str,
     description: Desc,
     bounds: &'static [f64],
-    /// One number for each bound, one for what is beyond them, and the sum in nanoseconds.
-    numbers: Spread,
+    /// One counter per bound, one for the overflow bucket, and one for the sum in nanoseconds.
+    counters: ShardedCounters,
 }
 
-impl Durations {
-    /// A registered one with these upper bounds.
+impl DurationHistogram {
+    /// Creates and registers a histogram with these upper bounds.
     pub fn new(
-        maker: &Maker<'_>,
+        factory: &MetricFactory<'_>,
         name: String,
         help: &'static str,
         bounds: &'static [f64],
     ) -> Self {
-        let description = Maker::describe(&name, help);
-        maker.collector(Self(Arc::new(Inner {
+        let description = MetricFactory::describe(&name, help);
+        factory.collector(Self(Arc::new(Inner {
             name,
             help,
             description,
             bounds,
-            numbers: Spread::new(bounds.len() + 2),
+            counters: ShardedCounters::new(bounds.len() + 2),
         })))
     }
 
-    /// Something took so long.
+    /// Records one duration.
     pub fn observe(&self, took: Duration) {
         let Inner {
-            bounds, numbers, ..
+            bounds, counters, ..
         } = &*self.0;
         let nanos = took.as_nanos() as u64;
         let seconds = nanos as f64 / 1e9;
         let bucket = bounds.iter().position(|bound| seconds <= *bound);
-        numbers.add(bucket.unwrap_or(bounds.len()), 1);
-        numbers.add(bounds.len() + 1, nanos);
+        counters.add(bucket.unwrap_or(bounds.len()), 1);
+        counters.add(bounds.len() + 1, nanos);
     }
 }
 
-impl Collector for Durations {
+impl Collector for DurationHistogram {
     fn desc(&self) -> Vec<&Desc> {
         vec![&self.0.description]
     }
@@ -64,12 +64,12 @@ impl Collector for Durations {
             name,
             help,
             bounds,
-            numbers,
+            counters,
             ..
         } = &*self.0;
         let mut count = 0;
         let mut up_to = |number| {
-            count += numbers.sum(number);
+            count += counters.sum(number);
             count
         };
         let buckets = bounds.iter().enumerate().map(|(number, bound)| {
@@ -81,7 +81,7 @@ impl Collector for Durations {
         let mut histogram = Histogram::default();
         histogram.set_bucket(buckets.collect());
         histogram.set_sample_count(up_to(bounds.len()));
-        let sum = Duration::from_nanos(numbers.sum(bounds.len() + 1));
+        let sum = Duration::from_nanos(counters.sum(bounds.len() + 1));
         histogram.set_sample_sum(sum.as_secs_f64());
         let mut metric = Metric::default();
         metric.set_histogram(histogram);
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn a_duration_counts_in_the_bucket_of_its_bound_and_all_above() {
         let registry = prometheus::Registry::new();
-        let durations = Durations::new(&Maker(&registry), "took".into(), "How long.", &[0.5, 1.0]);
+        let durations = DurationHistogram::new(&MetricFactory(&registry), "took".into(), "How long.", &[0.5, 1.0]);
         for millis in [1, 500, 501, 1000, 1001] {
             durations.observe(Duration::from_millis(millis));
         }

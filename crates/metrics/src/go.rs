@@ -1,5 +1,6 @@
-//! `go_*`: what a Go program tells of its runtime. Dashboards and alerts made for etcd ask for some of it, so all of it is
-//! there; each number is that of the nearest thing we have, or 0 where we have none (docs/operating/monitoring.md).
+//! Go runtime metrics (`go_*`). Dashboards and alerts written for etcd use some of them, so all are
+//! exposed. Each reports the closest equivalent, or 0 if there is none
+//! (docs/operating/monitoring.md).
 
 use std::fs;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,24 +12,24 @@ use prometheus::proto::{
 use tokio::runtime::RuntimeMetrics;
 
 use super::COMPILER;
-use super::maker::family;
+use super::factory::family;
 
-/// Bytes per page in `/proc`, on the machines this runs on.
-const PAGE: u64 = 4096;
+/// Bytes per page in `/proc`, on the supported machines.
+const PAGE_BYTES: u64 = 4096;
 
-/// The state of the process.
+/// A sample of the process state.
 #[derive(Clone, Copy, Debug, Default)]
-struct Now {
-    /// Resident memory that no file is behind.
+struct Sample {
+    /// Resident memory that is not file-backed.
     heap: u64,
     threads: u64,
-    /// Threads, and what runs in turn on those of the frontends: connections, calls, streams.
+    /// Threads plus the frontends' tasks: connections, calls and streams.
     tasks: u64,
     processors: u64,
 }
 
-/// A family of one number: name without `go_`, help, type, what it reads.
-type Row = (&'static str, &'static str, MetricType, fn(&Now) -> f64);
+/// A single-value family: its name without `go_`, help, type and value function.
+type Row = (&'static str, &'static str, MetricType, fn(&Sample) -> f64);
 
 const GC: (&str, &str) = (
     "go_gc_duration_seconds",
@@ -201,15 +202,15 @@ const ROWS: &[Row] = &[
     ),
 ];
 
-const fn none(_: &Now) -> f64 {
+const fn none(_: &Sample) -> f64 {
     0.0
 }
 
-fn heap(now: &Now) -> f64 {
-    now.heap as f64
+fn heap(sample: &Sample) -> f64 {
+    sample.heap as f64
 }
 
-/// Reads all of it when it is asked for.
+/// Collects the `go_*` metrics at scrape time.
 #[derive(Clone, Debug)]
 pub(super) struct GoMetrics {
     descriptions: Vec<Desc>,
@@ -230,7 +231,7 @@ impl GoMetrics {
             describe(INFO.0, INFO.1, &["version"]),
         ];
         Self {
-            // The names above are valid; the first test would tell.
+            // The names above are valid, which the unit test checks.
             descriptions: rows.chain(others).flatten().collect(),
             runtimes: Arc::default(),
         }
@@ -242,15 +243,15 @@ impl GoMetrics {
         known.extend(runtimes);
     }
 
-    fn now(&self) -> Now {
+    fn sample(&self) -> Sample {
         let statm = fs::read_to_string("/proc/self/statm").unwrap_or_default();
         let mut pages = statm.split(' ').map(|pages| pages.parse().unwrap_or(0));
         let (resident, of_files) = (pages.nth(1).unwrap_or(0), pages.next().unwrap_or(0_u64));
         let threads = fs::read_dir("/proc/self/task").map_or(0, Iterator::count) as u64;
         let runtimes = self.runtimes.lock().unwrap_or_else(PoisonError::into_inner);
         let tasks: usize = runtimes.iter().map(RuntimeMetrics::num_alive_tasks).sum();
-        Now {
-            heap: resident.saturating_sub(of_files) * PAGE,
+        Sample {
+            heap: resident.saturating_sub(of_files) * PAGE_BYTES,
             threads,
             tasks: threads + tasks as u64,
             processors: std::thread::available_parallelism().map_or(1, |count| count.get() as u64),
@@ -272,7 +273,7 @@ fn counter(value: f64) -> Metric {
     metric
 }
 
-/// Pauses for the sake of memory: none.
+/// Returns the GC pause summary, which is always empty.
 fn pauses() -> Metric {
     let (mut metric, mut summary) = (Metric::default(), Summary::default());
     let quantiles = [0.0, 0.25, 0.5, 0.75, 1.0].map(|part| {
@@ -299,13 +300,13 @@ impl Collector for GoMetrics {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let now = self.now();
+        let sample = self.sample();
         let mut families = vec![
             family(GC.0, GC.1, MetricType::SUMMARY, pauses()),
             family(INFO.0, INFO.1, MetricType::GAUGE, info()),
         ];
         families.extend(ROWS.iter().map(|(name, help, kind, read)| {
-            let value = read(&now);
+            let value = read(&sample);
             let metric = match kind {
                 MetricType::COUNTER => counter(value),
                 _ => gauge(value),

@@ -1,4 +1,4 @@
-//! Counts of calls.
+//! gRPC call metrics.
 
 use std::sync::OnceLock;
 use std::time::Instant;
@@ -7,8 +7,8 @@ use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec};
 use service::method::{Info, Method};
 
 use super::buckets::CALL;
-use super::maker::Maker;
-use super::spread::Spread;
+use super::factory::MetricFactory;
+use super::sharded::ShardedCounters;
 
 /// Values of the label `grpc_code`, in the order of the codes' numbers.
 const CODES: [&str; 17] = [
@@ -31,32 +31,33 @@ const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
-/// Services whose methods appear with their first call; those of all others are there with zero from the beginning.
-const ON_USE: [&str; 2] = ["v3lockpb.Lock", "v3electionpb.Election"];
+/// Services whose series appear with their first call. All others are exposed at zero from the
+/// start.
+const LAZY_SERVICES: [&str; 2] = ["v3lockpb.Lock", "v3electionpb.Election"];
 
-/// What is counted of each method with each call or message; the numbers of a method stand together. Read in this order, no
-/// more calls have ended than begun.
+/// The counters of one method, which are stored contiguously. Reading them in this order never
+/// shows more finished calls than started ones.
 #[derive(Clone, Copy)]
 enum Count {
-    /// Calls that ended well.
+    /// Calls that finished with status OK.
     Ok,
     Sent,
     Received,
     Started,
 }
 
-const COUNTS: usize = 4;
-/// Behind the methods: bytes that came from clients, and went to them.
-const RECEIVED_BYTES: usize = Method::ALL.len() * COUNTS;
-const SENT_BYTES: usize = RECEIVED_BYTES + 1;
+const COUNTS_PER_METHOD: usize = 4;
+/// Index of the counter for bytes received from clients, which follows the per-method counters.
+const RECEIVED_BYTES_INDEX: usize = Method::ALL.len() * COUNTS_PER_METHOD;
+const SENT_BYTES_INDEX: usize = RECEIVED_BYTES_INDEX + 1;
 
-/// Counters of all methods, by their number.
+/// Counters for all gRPC methods, indexed by method.
 #[derive(Debug)]
 pub struct GrpcMetrics {
     families: Families,
     methods: Vec<OnceLock<MethodMetrics>>,
-    /// What the counters below, and most of those above, do not have yet.
-    counts: Spread,
+    /// Sharded counts that are flushed into the Prometheus counters at scrape time.
+    counts: ShardedCounters,
     received_bytes: IntCounter,
     sent_bytes: IntCounter,
 }
@@ -81,11 +82,11 @@ struct MethodMetrics {
 }
 
 impl Families {
-    fn new(maker: &Maker<'_>, extensive: bool) -> Self {
+    fn new(factory: &MetricFactory<'_>, extensive: bool) -> Self {
         let labels = ["grpc_type", "grpc_service", "grpc_method"];
         let with_code = ["grpc_type", "grpc_service", "grpc_method", "grpc_code"];
         let vec = |name: &str, help, labels: &[&str]| {
-            maker.counter_vec(&format!("grpc_server_{name}_total"), help, labels)
+            factory.counter_vec(&format!("grpc_server_{name}_total"), help, labels)
         };
         Self {
             started: vec(
@@ -109,7 +110,7 @@ impl Families {
                 &with_code,
             ),
             handling: extensive.then(|| {
-                maker.histogram_vec(
+                factory.histogram_vec(
                     "grpc_server_handling_seconds",
                     "Histogram of response latency (seconds) of gRPC that had been application-level \
                      handled by the server.",
@@ -141,11 +142,11 @@ impl Families {
 }
 
 impl GrpcMetrics {
-    pub(super) fn new(maker: &Maker<'_>, extensive: bool) -> Self {
-        let families = Families::new(maker, extensive);
+    pub(super) fn new(factory: &MetricFactory<'_>, extensive: bool) -> Self {
+        let families = Families::new(factory, extensive);
         let resolve = |method: &Method| {
             let (series, info) = (OnceLock::new(), method.info());
-            if !ON_USE.contains(&info.service) {
+            if !LAZY_SERVICES.contains(&info.service) {
                 series.get_or_init(|| families.resolve(info));
             }
             series
@@ -154,70 +155,70 @@ impl GrpcMetrics {
         Self {
             families,
             methods,
-            counts: Spread::new(SENT_BYTES + 1),
-            received_bytes: maker.counter(
+            counts: ShardedCounters::new(SENT_BYTES_INDEX + 1),
+            received_bytes: factory.counter(
                 "etcd_network_client_grpc_received_bytes_total",
                 "The total number of bytes received from grpc clients.",
             ),
-            sent_bytes: maker.counter(
+            sent_bytes: factory.counter(
                 "etcd_network_client_grpc_sent_bytes_total",
                 "The total number of bytes sent to grpc clients.",
             ),
         }
     }
 
-    /// How often each method was called, and how many of its calls ended.
+    /// Returns the name of each method with its numbers of started and finished calls.
     pub fn calls(&self) -> impl Iterator<Item = (String, u64, u64)> + '_ {
-        self.settle();
+        self.flush();
         let methods = Method::ALL.iter().zip(&self.methods);
         methods.filter_map(|(method, series)| {
             let series = series.get()?;
-            let ended = series.handled.iter().map(IntCounter::get).sum();
-            Some((method.full_name(), series.started.get(), ended))
+            let finished = series.handled.iter().map(IntCounter::get).sum();
+            Some((method.full_name(), series.started.get(), finished))
         })
     }
 
-    /// Brings the counters up to date.
-    pub(super) fn settle(&self) {
-        self.counts.news(|number, more| match number {
-            RECEIVED_BYTES => self.received_bytes.inc_by(more),
-            SENT_BYTES => self.sent_bytes.inc_by(more),
+    /// Flushes the sharded counts into the Prometheus counters.
+    pub(super) fn flush(&self) {
+        self.counts.drain_deltas(|index, delta| match index {
+            RECEIVED_BYTES_INDEX => self.received_bytes.inc_by(delta),
+            SENT_BYTES_INDEX => self.sent_bytes.inc_by(delta),
             _ => {
-                let counters = self.method(Method::ALL[number / COUNTS]);
-                let counter = match number % COUNTS {
+                let counters = self.method(Method::ALL[index / COUNTS_PER_METHOD]);
+                let counter = match index % COUNTS_PER_METHOD {
                     0 => &counters.handled[0],
                     1 => &counters.sent,
                     2 => &counters.received,
                     _ => &counters.started,
                 };
-                counter.inc_by(more);
+                counter.inc_by(delta);
             }
         });
     }
 
     fn count(&self, method: Method, what: Count) {
-        self.counts.add(method as usize * COUNTS + what as usize, 1);
+        self.counts.add(method as usize * COUNTS_PER_METHOD + what as usize, 1);
     }
 
-    /// A call began.
+    /// Counts a started call.
     pub fn started(&self, method: Method) {
         self.count(method, Count::Started);
     }
 
-    /// A message of `bytes` came from a client.
+    /// Counts a message of `bytes` received from a client.
     pub fn received(&self, method: Method, bytes: usize) {
         self.count(method, Count::Received);
-        self.counts.add(RECEIVED_BYTES, bytes as u64);
+        self.counts.add(RECEIVED_BYTES_INDEX, bytes as u64);
     }
 
-    /// A message of `bytes` went to a client.
+    /// Counts a message of `bytes` sent to a client.
     pub fn sent(&self, method: Method, bytes: usize) {
         self.count(method, Count::Sent);
-        self.counts.add(SENT_BYTES, bytes as u64);
+        self.counts.add(SENT_BYTES_INDEX, bytes as u64);
     }
 
-    /// A call that began at `started` ended; `code` is the number of its status.
-    pub fn ended(&self, method: Method, code: usize, started: Instant) {
+    /// Counts a finished call that began at `started`. `code` is its numeric gRPC status.
+    pub fn finished(&self, method: Method, code: usize, started: Instant) {
         if code == 0 {
             self.count(method, Count::Ok);
         } else if let Some(counter) = self.method(method).handled.get(code) {

@@ -1,12 +1,12 @@
-//! Series that appear with their first use.
+//! Lazily created series.
 
 use std::sync::OnceLock;
 
 use prometheus::core::{MetricVec, MetricVecBuilder};
 use prometheus::{HistogramVec, IntCounterVec, IntGaugeVec};
 
-/// One series of a family with labels. It is exposed from its first use on, as etcd's are; from then on it costs what
-/// a metric without labels costs.
+/// One series of a labelled family. As in etcd, it is exposed only from its first use on; after
+/// that it costs no more than a metric without labels.
 pub struct Lazy<B: MetricVecBuilder> {
     family: MetricVec<B>,
     labels: Vec<String>,
@@ -20,9 +20,9 @@ pub type LazyGauge = Lazy<<IntGaugeVec as Family>::Builder>;
 /// A histogram that appears with its first use.
 pub type LazyHistogram = Lazy<<HistogramVec as Family>::Builder>;
 
-/// What a family makes its series with.
+/// Names the series builder of a metric family.
 pub trait Family {
-    /// The maker.
+    /// The builder type.
     type Builder: MetricVecBuilder;
 }
 
@@ -31,7 +31,8 @@ impl<B: MetricVecBuilder> Family for MetricVec<B> {
 }
 
 impl<B: MetricVecBuilder> Lazy<B> {
-    /// The series of `family` with these labels, in the order the family names them.
+    /// Creates a handle for the series of `family` with these label values, in the family's label
+    /// order.
     pub fn new(family: &MetricVec<B>, labels: &[&str]) -> Self {
         Self {
             family: family.clone(),
@@ -40,13 +41,13 @@ impl<B: MetricVecBuilder> Lazy<B> {
         }
     }
 
-    /// The series.
+    /// Returns the series, creating it on first use.
     pub fn get(&self) -> &B::M {
         self.series
             .get_or_init(|| self.family.with_label_values(&self.labels))
     }
 
-    /// Whether it is exposed.
+    /// Returns whether the series is exposed yet.
     pub fn is_used(&self) -> bool {
         self.series.get().is_some()
     }
@@ -58,17 +59,17 @@ impl<B: MetricVecBuilder> std::fmt::Debug for Lazy<B> {
     }
 }
 
-/// Durations by request and success: two series per name, found by the name alone.
+/// Duration histograms by operation and success, with two series per operation.
 #[derive(Debug)]
 pub struct ByOperation {
     family: HistogramVec,
-    /// Labels before the name and behind the success.
+    /// The value of the `version` label, if the family has one.
     version: Option<&'static str>,
     known: Vec<(&'static str, [LazyHistogram; 2])>,
 }
 
-/// What clients ask for most; it is found first.
-const FREQUENT: [&str; 8] = [
+/// The most frequent operations, whose series are cached and searched in this order.
+const FREQUENT_OPERATIONS: [&str; 8] = [
     "Put",
     "Range",
     "Txn",
@@ -80,19 +81,20 @@ const FREQUENT: [&str; 8] = [
 ];
 
 impl ByOperation {
-    /// `version` is the value of a label before that of the name, if the family has one.
+    /// Wraps `family`. `version` is the value of the label before the operation name, if the family
+    /// has one.
     pub fn new(family: HistogramVec, version: Option<&'static str>) -> Self {
-        let mut made = Self {
+        let mut this = Self {
             family,
             version,
             known: Vec::new(),
         };
-        for name in FREQUENT {
+        for name in FREQUENT_OPERATIONS {
             let series =
-                ["false", "true"].map(|ok| Lazy::new(&made.family, &made.labels(name, ok)));
-            made.known.push((name, series));
+                ["false", "true"].map(|ok| Lazy::new(&this.family, &this.labels(name, ok)));
+            this.known.push((name, series));
         }
-        made
+        this
     }
 
     fn labels<'a>(&self, name: &'a str, success: &'a str) -> Vec<&'a str> {
@@ -102,7 +104,7 @@ impl ByOperation {
             .collect::<Vec<_>>()
     }
 
-    /// Counts one request.
+    /// Records one request.
     pub fn observe(&self, name: &'static str, success: bool, seconds: f64) {
         if let Some((_, series)) = self.known.iter().find(|(known, _)| *known == name) {
             series[usize::from(success)].get().observe(seconds);

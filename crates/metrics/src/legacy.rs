@@ -1,9 +1,9 @@
-//! The store of etcd 2. All that is left of it is the list of members in snapshots.
+//! Metrics of the v2 store, of which only the member list in snapshots remains.
 
 use super::lazy::LazyCounter;
-use super::maker::Maker;
+use super::factory::MetricFactory;
 
-/// Counters of that store.
+/// Counters of the v2 store.
 #[derive(Debug)]
 pub struct LegacyMetrics {
     lists: LazyCounter,
@@ -12,25 +12,25 @@ pub struct LegacyMetrics {
 }
 
 impl LegacyMetrics {
-    pub(super) fn new(maker: &Maker<'_>) -> Self {
-        maker.counter(
+    pub(super) fn new(factory: &MetricFactory<'_>) -> Self {
+        factory.counter(
             "etcd_debugging_store_expires_total",
             "Total number of expired keys.",
         );
-        maker.counter(
+        factory.counter(
             "etcd_debugging_store_watch_requests_total",
             "Total number of incoming watch requests (new or reestablished).",
         );
-        maker.gauge(
+        factory.gauge(
             "etcd_debugging_store_watchers",
             "Count of currently active watchers.",
         );
-        let reads = maker.counter_vec(
+        let reads = factory.counter_vec(
             "etcd_debugging_store_reads_total",
             "Total number of reads action by (get/getRecursive), local to this member.",
             &["action"],
         );
-        let writes = maker.counter_vec(
+        let writes = factory.counter_vec(
             "etcd_debugging_store_writes_total",
             "Total number of writes (e.g. set/compareAndDelete) seen by this member.",
             &["action"],
@@ -42,8 +42,9 @@ impl LegacyMetrics {
         }
     }
 
-    /// Counts what etcd does to that store for a snapshot: it makes sure that it is empty, creates a record for each
-    /// member that is there or was removed, then adds what members have published, and the cluster version.
+    /// Counts the v2 store operations that etcd performs for a snapshot: a read to check that the
+    /// store is empty, a create per current or removed member, and a set per published member and
+    /// for the cluster version.
     pub fn snapshot(&self, membership: &cluster::Membership) {
         let published = membership.members().filter(|member| member.is_started());
         let versions = usize::from(membership.version().is_some());

@@ -1,9 +1,10 @@
-//! What `/metrics` tells, under the names dashboards know.
+//! Prometheus metrics for `/metrics`, under etcd's names.
 //!
-//! Counters are resolved once and then only counted; nothing on the way of a request looks up a label, except a
-//! client's version that was not seen before. Gauges are read from the member when someone asks.
+//! Series are resolved once and then only incremented. The request path looks up no labels, except
+//! for a client version that it has not seen before. Gauges are read from the member at scrape
+//! time.
 
-// Some numbers are points in time.
+// Some metrics are timestamps.
 #![allow(clippy::disallowed_methods)]
 
 mod apply;
@@ -13,23 +14,23 @@ mod go;
 mod grpc;
 mod lazy;
 mod legacy;
-mod maker;
+mod factory;
 mod own;
 mod peers;
 mod process;
 mod proxy;
-mod readings;
+mod scraped;
 mod server;
-mod spread;
+mod sharded;
 mod storage;
 mod text;
 mod tls;
 mod watch;
 
 use go::GoMetrics;
-use maker::Maker;
+use factory::MetricFactory;
 use prometheus::{IntCounter, IntGauge, IntGaugeVec, Registry};
-use readings::Readings;
+use scraped::ScrapedGauges;
 use service::Frontend;
 
 pub use apply::{ApplyMetrics, op_name};
@@ -41,20 +42,20 @@ pub use proxy::ProxyMetrics;
 pub use server::ServerMetrics;
 pub use storage::{CompactionMetrics, DiskMetrics, LeaseMetrics, MvccMetrics};
 pub use tls::{PortMetrics, TlsMetrics};
-pub use watch::{Sent, WatchMetrics};
+pub use watch::{WatchResponseKind, WatchMetrics};
 
-/// What stands where etcd tells its Go version.
+/// The value reported in place of etcd's Go version.
 const COMPILER: &str = concat!("rust", env!("CARGO_PKG_RUST_VERSION"));
 
 /// All metrics of a member.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
-    /// Calls.
+    /// gRPC calls.
     pub grpc: GrpcMetrics,
-    /// Requests and raft.
+    /// Requests and Raft.
     pub server: ServerMetrics,
-    /// Keys.
+    /// The key-value store.
     pub mvcc: MvccMetrics,
     /// WAL and database file.
     pub disk: DiskMetrics,
@@ -62,93 +63,94 @@ pub struct Metrics {
     pub lease: LeaseMetrics,
     /// Watch streams.
     pub watch: WatchMetrics,
-    /// Other members.
+    /// Peer traffic.
     pub peers: std::sync::Arc<PeerMetrics>,
-    /// What a proxy does for members.
+    /// The gRPC proxy.
     pub proxy: ProxyMetrics,
-    /// The store of etcd 2.
+    /// The v2 store.
     pub legacy: LegacyMetrics,
-    /// What etcd does not tell.
+    /// Metrics that etcd does not have.
     pub own: OwnMetrics,
     apply: ApplyMetrics,
     go: GoMetrics,
     features: IntGaugeVec,
     scrapes: IntCounter,
     scrapes_in_flight: IntGauge,
-    readings: Readings,
+    scraped: ScrapedGauges,
 }
 
 impl Metrics {
-    /// Registers everything; `server_version` is the program's, `member_id` this member's.
+    /// Registers all metrics for the member with this server version and ID.
     pub fn new(server_version: &str, member_id: u64) -> Self {
         Self::with(server_version, member_id, false)
     }
 
-    /// As [`Self::new`]; `extensive` adds the durations of calls (`--metrics=extensive`).
+    /// Like [`Self::new`], but `extensive` adds call duration histograms (`--metrics=extensive`).
     pub fn with(server_version: &str, member_id: u64, extensive: bool) -> Self {
         let registry = Registry::new();
-        let maker = Maker(&registry);
+        let factory = MetricFactory(&registry);
         let id = format!("{member_id:x}");
-        constants(&maker, server_version, &id);
+        constants(&factory, server_version, &id);
         Self {
-            grpc: GrpcMetrics::new(&maker, extensive),
-            server: ServerMetrics::new(&maker),
-            mvcc: MvccMetrics::new(&maker),
-            disk: DiskMetrics::new(&maker),
-            lease: LeaseMetrics::new(&maker),
-            watch: WatchMetrics::new(&maker),
-            peers: std::sync::Arc::new(PeerMetrics::new(&maker, member_id)),
-            proxy: ProxyMetrics::new(&maker),
-            legacy: LegacyMetrics::new(&maker),
-            own: OwnMetrics::new(&maker),
-            apply: ApplyMetrics::new(&maker),
-            go: maker.collector(GoMetrics::new()),
-            features: maker.gauge_vec(
+            grpc: GrpcMetrics::new(&factory, extensive),
+            server: ServerMetrics::new(&factory),
+            mvcc: MvccMetrics::new(&factory),
+            disk: DiskMetrics::new(&factory),
+            lease: LeaseMetrics::new(&factory),
+            watch: WatchMetrics::new(&factory),
+            peers: std::sync::Arc::new(PeerMetrics::new(&factory, member_id)),
+            proxy: ProxyMetrics::new(&factory),
+            legacy: LegacyMetrics::new(&factory),
+            own: OwnMetrics::new(&factory),
+            apply: ApplyMetrics::new(&factory),
+            go: factory.collector(GoMetrics::new()),
+            features: factory.gauge_vec(
                 "etcd_server_feature_enabled",
                 "Whether or not a feature is enabled. 1 is enabled, 0 is not.",
                 &["name", "stage"],
             ),
-            scrapes: scrapes(&maker),
-            scrapes_in_flight: maker.gauge(
+            scrapes: scrapes(&factory),
+            scrapes_in_flight: factory.gauge(
                 "promhttp_metric_handler_requests_in_flight",
                 "Current number of scrapes being served.",
             ),
-            readings: Readings::new(&maker, id),
+            scraped: ScrapedGauges::new(&factory, id),
             registry,
         }
     }
 
-    /// Shows the metrics of certificates, once.
+    /// Registers the TLS metrics. Must be called only once.
     pub fn register_tls(&self, metrics: &TlsMetrics) {
         if let Err(error) = metrics.register(&self.registry) {
             tracing::error!(%error, "metrics of certificates are not shown");
         }
     }
 
-    /// Counts what runs on these runtimes where etcd counts goroutines.
+    /// Counts the tasks of these runtimes in `go_goroutines`.
     pub fn watch_runtimes(&self, runtimes: Vec<tokio::runtime::RuntimeMetrics>) {
         self.go.watch(runtimes);
     }
 
-    /// Tells whether a feature gate is on; `stage` as in the flag's documentation ("ALPHA", "BETA", "").
+    /// Records whether a feature gate is enabled. `stage` is `"ALPHA"`, `"BETA"` or empty.
     pub fn set_feature(&self, name: &str, stage: &str, enabled: bool) {
         self.features
             .with_label_values(&[name, stage])
             .set(enabled.into());
     }
 
-    /// Everything as text in Prometheus' format 0.0.4.
+    /// Updates the gauges from `member` and renders all metrics in the Prometheus text format
+    /// 0.0.4.
     pub fn render(&self, member: &impl Frontend) -> String {
-        self.readings.update(member);
+        self.scraped.update(member);
         self.peers.set_known(&member.member_ids());
-        self.render_counted()
+        self.render_without_member()
     }
 
-    /// As [`Self::render`], of a process that is no member.
-    pub fn render_counted(&self) -> String {
+    /// Like [`Self::render`], for a process that is not a member.
+    pub fn render_without_member(&self) -> String {
         self.scrapes_in_flight.inc();
-        self.grpc.settle();
-        self.lease.settle();
+        self.grpc.flush();
+        self.lease.flush();
         let text = text::render(&self.registry.gather());
         self.scrapes_in_flight.dec();
         self.scrapes.inc();
@@ -156,11 +158,10 @@ impl Metrics {
     }
 }
 
-/// What never changes: who this is, and what only the store of the second API would count. etcd exposes that from any
-/// server.
-fn constants(maker: &Maker<'_>, server_version: &str, id: &str) {
+/// Registers the constant metrics: the server version, the compiler version and the member ID.
+fn constants(factory: &MetricFactory<'_>, server_version: &str, id: &str) {
     let one = |name, help, label: &str, value: &str| {
-        maker
+        factory
             .gauge_vec(name, help, &[label])
             .with_label_values(&[value])
             .set(1);
@@ -185,9 +186,10 @@ fn constants(maker: &Maker<'_>, server_version: &str, id: &str) {
     );
 }
 
-/// The counter of answered scrapes; those of failed ones stay zero.
-fn scrapes(maker: &Maker<'_>) -> IntCounter {
-    let all = maker.counter_vec(
+/// Registers the scrape counter and returns its series for status 200. The series for failures stay
+/// at zero.
+fn scrapes(factory: &MetricFactory<'_>) -> IntCounter {
+    let all = factory.counter_vec(
         "promhttp_metric_handler_requests_total",
         "Total number of scrapes by HTTP status code.",
         &["code"],

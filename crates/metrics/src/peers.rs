@@ -1,4 +1,4 @@
-//! What goes to and comes from other members.
+//! Peer traffic metrics.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -8,19 +8,20 @@ use prometheus::{HistogramVec, IntCounterVec, IntGaugeVec};
 
 use super::buckets::{ROUND_TRIP, SNAPSHOT_SAVE};
 use super::lazy::{Lazy, LazyCounter, LazyGauge, LazyHistogram};
-use super::maker::Maker;
+use super::factory::MetricFactory;
 
-/// Members whose series are resolved. More ids than that are senders that make them up, and they are not counted.
+/// Maximum number of peers with series. Any further IDs are assumed to be forged and are not
+/// counted.
 const MAX_PEERS: usize = 256;
-/// Whose snapshot it was when that is not known.
+/// The label for a snapshot whose sender is unknown.
 const UNKNOWN_SENDER: &str = "UNKNOWN_SNAPSHOT_SENDER";
 
-/// `etcd_network_*` about other members. Series appear with their first use.
+/// The `etcd_network_*` metrics for peers. Series appear with their first use.
 #[derive(Debug)]
 pub struct PeerMetrics {
     families: Families,
     local: String,
-    /// Series by member. A message finds them without a lock; only a member that was not seen before takes one.
+    /// Series by member. Lookups are lock-free; only adding a new member takes a lock.
     peers: ArcSwap<Vec<(u64, Arc<Peer>)>>,
     adding: Mutex<()>,
 }
@@ -68,25 +69,25 @@ pub struct Peer {
 }
 
 impl Families {
-    fn new(maker: &Maker<'_>) -> Self {
+    fn new(factory: &MetricFactory<'_>) -> Self {
         let name = |name: &str| format!("etcd_network_{name}");
-        let counter = |end: &str, help, label| maker.counter_vec(&name(end), help, &[label]);
-        let inflights = |end: &str, help, label| maker.gauge_vec(&name(end), help, &[label]);
+        let counter = |suffix: &str, help, label| factory.counter_vec(&name(suffix), help, &[label]);
+        let inflights = |suffix: &str, help, label| factory.gauge_vec(&name(suffix), help, &[label]);
         let duration =
-            |end: &str, help, label| maker.histogram_vec(&name(end), help, &[label], SNAPSHOT_SAVE);
+            |suffix: &str, help, label| factory.histogram_vec(&name(suffix), help, &[label], SNAPSHOT_SAVE);
         let pair = ["Local", "Remote"];
         Self {
-            active: maker.gauge_vec(
+            active: factory.gauge_vec(
                 &name("active_peers"),
                 "The current number of active peer connections.",
                 &pair,
             ),
-            known: maker.gauge_vec(
+            known: factory.gauge_vec(
                 &name("known_peers"),
                 "The current number of known peers.",
                 &pair,
             ),
-            disconnected: maker.counter_vec(
+            disconnected: factory.counter_vec(
                 &name("disconnected_peers_total"),
                 "The total number of disconnected peers.",
                 &pair,
@@ -111,7 +112,7 @@ impl Families {
                 "The total number of receive failures from peers.",
                 "From",
             ),
-            round_trip: maker.histogram_vec(
+            round_trip: factory.histogram_vec(
                 &name("peer_round_trip_time_seconds"),
                 "Round-Trip-Time histogram between peers",
                 &["To"],
@@ -185,16 +186,16 @@ impl Families {
 }
 
 impl PeerMetrics {
-    pub(super) fn new(maker: &Maker<'_>, local: u64) -> Self {
+    pub(super) fn new(factory: &MetricFactory<'_>, local: u64) -> Self {
         Self {
-            families: Families::new(maker),
+            families: Families::new(factory),
             local: Hex(local).to_string(),
             peers: ArcSwap::default(),
             adding: Mutex::default(),
         }
     }
 
-    /// Does something with the series of a member.
+    /// Calls `act` with the series of a member.
     pub fn with(&self, id: u64, act: impl FnOnce(&Peer)) {
         let peers = self.peers.load();
         if let Some((_, peer)) = peers.iter().find(|(known, _)| *known == id) {
@@ -220,7 +221,7 @@ impl PeerMetrics {
         Some(peer)
     }
 
-    /// Who belongs to the cluster now, this member included; whoever did before is 0 from now on.
+    /// Sets the current members, including this one. Former members are reported as 0.
     pub fn set_known(&self, members: &[u64]) {
         for (id, peer) in self.peers.load().iter() {
             if !members.contains(id) && peer.known.is_used() {
@@ -232,9 +233,9 @@ impl PeerMetrics {
         }
     }
 
-    /// A snapshot was refused before its sender was known.
-    pub fn snapshot_refused(&self) {
-        let refused = &self.families.receive_failures;
-        refused.with_label_values(&[UNKNOWN_SENDER]).inc();
+    /// Counts a snapshot that was rejected before its sender was known.
+    pub fn snapshot_rejected(&self) {
+        let failures = &self.families.receive_failures;
+        failures.with_label_values(&[UNKNOWN_SENDER]).inc();
     }
 }

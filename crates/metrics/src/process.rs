@@ -1,18 +1,19 @@
-//! What the operating system knows about the process.
+//! Process metrics from the operating system.
 
 use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use prometheus::{Counter, Gauge, IntCounter, IntGauge};
 
-use super::maker::Maker;
+use super::factory::MetricFactory;
 
-/// Clock ticks per second in `/proc/*/stat`: fixed by Linux' interface to programs.
-const TICKS: f64 = 100.0;
-/// Bytes per page in the same file, on the machines this runs on.
-const PAGE: i64 = 4096;
+/// Clock ticks per second in `/proc/*/stat`, fixed by the Linux user-space ABI.
+const TICKS_PER_SECOND: f64 = 100.0;
+/// Bytes per page in `/proc/*/stat`, on the supported machines.
+const PAGE_BYTES: i64 = 4096;
 
-/// `process_*`, `os_fd_*` and `stele_process_*`, read from `/proc`; what cannot be read keeps its last value.
+/// `process_*`, `os_fd_*` and `stele_process_*`, read from `/proc`. A value that cannot be read
+/// keeps its last value.
 #[derive(Debug)]
 pub(super) struct ProcessMetrics {
     cpu_seconds: Counter,
@@ -30,14 +31,14 @@ pub(super) struct ProcessMetrics {
 }
 
 impl ProcessMetrics {
-    pub(super) fn new(maker: &Maker<'_>) -> Self {
-        let gauge = |name, help| maker.gauge(name, help);
+    pub(super) fn new(factory: &MetricFactory<'_>) -> Self {
+        let gauge = |name, help| factory.gauge(name, help);
         Self {
-            cpu_seconds: maker.float_counter(
+            cpu_seconds: factory.float_counter(
                 "process_cpu_seconds_total",
                 "Total user and system CPU time spent in seconds.",
             ),
-            start_time: maker.float_gauge(
+            start_time: factory.float_gauge(
                 "process_start_time_seconds",
                 "Start time of the process since unix epoch in seconds.",
             ),
@@ -49,7 +50,7 @@ impl ProcessMetrics {
                 "process_virtual_memory_bytes",
                 "Virtual memory size in bytes.",
             ),
-            virtual_max: maker.float_gauge(
+            virtual_max: factory.float_gauge(
                 "process_virtual_memory_max_bytes",
                 "Maximum amount of virtual memory available in bytes.",
             ),
@@ -58,30 +59,30 @@ impl ProcessMetrics {
                 "process_max_fds",
                 "Maximum number of open file descriptors.",
             ),
-            network_received: maker.counter(
+            network_received: factory.counter(
                 "process_network_receive_bytes_total",
                 "Number of bytes received by the process over the network.",
             ),
-            network_sent: maker.counter(
+            network_sent: factory.counter(
                 "process_network_transmit_bytes_total",
                 "Number of bytes sent by the process over the network.",
             ),
             os_fd_used: gauge("os_fd_used", "The number of used file descriptors."),
             os_fd_limit: gauge("os_fd_limit", "The file descriptor limit."),
-            threads: gauge("stele_process_threads", "Threads of the process."),
+            threads: gauge("stele_process_threads", "Number of threads in the process."),
         }
     }
 
     pub(super) fn update(&self) {
         if let Some(stat) = read("/proc/self/stat").as_deref().and_then(Stat::parse) {
-            let used = stat.cpu_ticks as f64 / TICKS;
+            let used = stat.cpu_ticks as f64 / TICKS_PER_SECOND;
             self.cpu_seconds
                 .inc_by((used - self.cpu_seconds.get()).max(0.0));
             self.threads.set(stat.threads);
-            self.resident.set(stat.resident_pages * PAGE);
+            self.resident.set(stat.resident_pages * PAGE_BYTES);
             self.virtual_bytes.set(stat.virtual_bytes);
             if let Some(boot) = boot_time() {
-                self.start_time.set(boot + stat.start_ticks as f64 / TICKS);
+                self.start_time.set(boot + stat.start_ticks as f64 / TICKS_PER_SECOND);
             }
         }
         if let Some(limits) = read("/proc/self/limits") {
@@ -89,7 +90,7 @@ impl ProcessMetrics {
             self.max_fds.set(fds);
             self.os_fd_limit.set(fds);
             let virtual_max = soft_limit(&limits, "Max address space");
-            // No limit is the largest number there is.
+            // Unlimited is reported as the maximum value.
             self.virtual_max.set(if virtual_max < 0 {
                 u64::MAX as f64
             } else {
@@ -140,7 +141,7 @@ impl Stat {
     }
 }
 
-/// Unix time of the machine's start, from its uptime.
+/// Returns the Unix time at which the machine booted, from its uptime.
 fn boot_time() -> Option<f64> {
     let uptime: f64 = read("/proc/uptime")?
         .split_whitespace()
@@ -156,14 +157,14 @@ fn boot_time() -> Option<f64> {
     )
 }
 
-/// The soft limit of a line of `/proc/self/limits`; -1 for none.
+/// Returns the soft limit from a line of `/proc/self/limits`, or -1 if it is unlimited.
 fn soft_limit(limits: &str, name: &str) -> i64 {
     let line = limits.lines().find_map(|line| line.strip_prefix(name));
     line.and_then(|rest| rest.split_whitespace().next()?.parse().ok())
         .unwrap_or(-1)
 }
 
-/// Bytes received and sent on all interfaces.
+/// Returns the bytes received and sent on all interfaces.
 fn traffic(table: &str) -> (u64, u64) {
     let rows = table.lines().filter_map(|line| {
         let fields: Vec<u64> = line
@@ -182,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_with_a_strange_name_is_read() {
+    fn parses_stat_with_parentheses_in_name() {
         let mut text = String::from("42 (a) b (c) S");
         for number in 4..=52 {
             text = format!("{text} {number}");

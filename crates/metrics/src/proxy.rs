@@ -1,12 +1,12 @@
-//! What a proxy does for members. etcd exposes it from any server.
+//! gRPC proxy metrics, which etcd exposes on every server.
 
 use prometheus::{IntCounter, IntGauge};
 
-use super::maker::Maker;
+use super::factory::MetricFactory;
 
 /// `etcd_grpc_proxy_*`.
 #[derive(Debug)]
-#[allow(missing_docs)] // each says what it is where it is registered
+#[allow(missing_docs)] // the help strings describe the fields
 pub struct ProxyMetrics {
     pub cache_hits: IntGauge,
     pub cache_keys: IntGauge,
@@ -16,8 +16,8 @@ pub struct ProxyMetrics {
 }
 
 impl ProxyMetrics {
-    pub(super) fn new(maker: &Maker<'_>) -> Self {
-        let gauge = |name: &str, help| maker.gauge(&format!("etcd_grpc_proxy_{name}"), help);
+    pub(super) fn new(factory: &MetricFactory<'_>) -> Self {
+        let gauge = |name: &str, help| factory.gauge(&format!("etcd_grpc_proxy_{name}"), help);
         Self {
             cache_hits: gauge("cache_hits_total", "Total number of cache hits"),
             cache_keys: gauge("cache_keys_total", "Total number of keys/ranges cached"),
@@ -26,7 +26,7 @@ impl ProxyMetrics {
                 "watchers_coalescing_total",
                 "Total number of current watchers coalescing",
             ),
-            events_coalescing: maker.counter(
+            events_coalescing: factory.counter(
                 "etcd_grpc_proxy_events_coalescing_total",
                 "Total number of events coalescing",
             ),

@@ -1,4 +1,4 @@
-//! Requests and raft.
+//! Request and Raft metrics.
 
 use std::collections::BTreeMap;
 use std::sync::{PoisonError, RwLock};
@@ -7,9 +7,9 @@ use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 
 use super::buckets::{COMMIT, DISK};
 use super::lazy::{ByOperation, Lazy, LazyHistogram};
-use super::maker::Maker;
+use super::factory::MetricFactory;
 
-/// `etcd_server_*`: what is counted as it happens.
+/// The `etcd_server_*` metrics that are updated as events happen.
 #[derive(Debug)]
 #[allow(missing_docs)] // each field is the metric of its name
 pub struct ServerMetrics {
@@ -22,36 +22,36 @@ pub struct ServerMetrics {
     pub health_success: IntCounter,
     pub health_failures: IntCounter,
     pub learner_promote_successes: IntCounter,
-    /// Label Reason: the error.
+    /// The label `Reason` holds the error.
     pub learner_promote_failures: IntCounterVec,
     pub snapshot_apply_in_progress: IntGauge,
-    /// Labels Type (receive), API (watch, lease-keepalive).
+    /// Labels: `Type` (receive) and `API` (watch, lease-keepalive).
     pub stream_failures: IntCounterVec,
-    /// Proposals of this member, and its reads.
+    /// Durations of this member's proposals and reads.
     pub request_duration: ByOperation,
-    /// Label type (livez, readyz), name: result of the last check.
+    /// The result of the last check. Labels: `type` (livez, readyz) and `name`.
     pub healthcheck: IntGaugeVec,
-    /// Labels type, name, status.
+    /// Labels: `type`, `name` and `status`.
     pub healthchecks: IntCounterVec,
-    /// By success.
+    /// Indexed by success.
     range_duration: [LazyHistogram; 2],
     client_requests: IntCounterVec,
     client_versions: RwLock<BTreeMap<(&'static str, String), IntCounter>>,
 }
 
-/// Clients can name any version; beyond so many, they share a label.
+/// Clients can report any version, so versions beyond this many share one label.
 const MAX_CLIENT_VERSIONS: usize = 64;
 
 impl ServerMetrics {
-    pub(super) fn new(maker: &Maker<'_>) -> Self {
-        let counter = |name: &str, help| maker.counter(&format!("etcd_server_{name}"), help);
-        let range_duration = maker.histogram_vec(
+    pub(super) fn new(factory: &MetricFactory<'_>) -> Self {
+        let counter = |name: &str, help| factory.counter(&format!("etcd_server_{name}"), help);
+        let range_duration = factory.histogram_vec(
             "etcd_server_range_duration_seconds",
             "The latency distributions of txn.Range",
             &["success"],
             COMMIT,
         );
-        let request_duration = maker.histogram_vec(
+        let request_duration = factory.histogram_vec(
             "etcd_server_request_duration_seconds",
             "Response latency distribution in seconds for each type.",
             &["type", "success"],
@@ -79,7 +79,7 @@ impl ServerMetrics {
                 "heartbeat_send_failures_total",
                 "The total number of leader heartbeat send failures (likely overloaded from slow disk).",
             ),
-            lease_expired: maker.counter(
+            lease_expired: factory.counter(
                 "etcd_debugging_server_lease_expired_total",
                 "The total number of expired leases.",
             ),
@@ -95,34 +95,34 @@ impl ServerMetrics {
                 "learner_promote_successes",
                 "The total number of successful learner promotions while this member is leader.",
             ),
-            learner_promote_failures: maker.counter_vec(
+            learner_promote_failures: factory.counter_vec(
                 "etcd_server_learner_promote_failures",
                 "The total number of failed learner promotions (likely learner not ready) while this member is \
                  leader.",
                 &["Reason"],
             ),
-            snapshot_apply_in_progress: maker.gauge(
+            snapshot_apply_in_progress: factory.gauge(
                 "etcd_server_snapshot_apply_in_progress_total",
                 "1 if the server is applying the incoming snapshot. 0 if none.",
             ),
-            stream_failures: maker.counter_vec(
+            stream_failures: factory.counter_vec(
                 "etcd_network_server_stream_failures_total",
                 "The total number of stream failures from the local server.",
                 &["Type", "API"],
             ),
             request_duration: ByOperation::new(request_duration, None),
-            healthcheck: maker.gauge_vec(
+            healthcheck: factory.gauge_vec(
                 "etcd_server_healthcheck",
                 "The result of each kind of healthcheck.",
                 &["type", "name"],
             ),
-            healthchecks: maker.counter_vec(
+            healthchecks: factory.counter_vec(
                 "etcd_server_healthchecks_total",
                 "The total number of each kind of healthcheck.",
                 &["type", "name", "status"],
             ),
             range_duration: ["false", "true"].map(|ok| Lazy::new(&range_duration, &[ok])),
-            client_requests: maker.counter_vec(
+            client_requests: factory.counter_vec(
                 "etcd_server_client_requests_total",
                 "The total number of client requests per client version.",
                 &["type", "client_api_version"],
@@ -131,16 +131,16 @@ impl ServerMetrics {
         }
     }
 
-    /// Counts a range that was read from what is applied.
-    pub fn ranged(&self, success: bool, seconds: f64) {
+    /// Records the duration of a range read.
+    pub fn observe_range(&self, success: bool, seconds: f64) {
         self.range_duration[usize::from(success)]
             .get()
             .observe(seconds);
     }
 
-    /// Counts a request of `kind` ("unary" or "stream") by a client of a version.
+    /// Counts a request of `kind` ("unary" or "stream") from a client with this API version.
     pub fn count_client(&self, kind: &'static str, version: &str) {
-        // Keys are few; comparing them costs less than hashing labels.
+        // There are few keys, so comparing them is cheaper than hashing the labels.
         let known = self
             .client_versions
             .read()

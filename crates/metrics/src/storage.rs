@@ -1,4 +1,4 @@
-//! Keys, files and leases.
+//! MVCC, disk and lease metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,10 +8,10 @@ use prometheus::{Histogram, IntCounter, IntGauge};
 use super::buckets::{
     COMPACTION, COMPACTION_PAUSE, DEFRAG, DISK, HASH, INDEX_PAUSE, SNAPSHOT, SNAPSHOT_SAVE, TTL,
 };
-use super::maker::Maker;
-use super::spread::Spread;
+use super::factory::MetricFactory;
+use super::sharded::ShardedCounters;
 
-/// `etcd_mvcc_*` and `etcd_debugging_mvcc_*`: what is counted as it happens.
+/// The `etcd_mvcc_*` and `etcd_debugging_mvcc_*` metrics that are updated as events happen.
 #[derive(Debug)]
 #[allow(missing_docs)] // each field is the metric of its name
 pub struct MvccMetrics {
@@ -36,7 +36,7 @@ pub struct CompactionMetrics {
     last: IntGauge,
 }
 
-/// `etcd_disk_*` and `etcd_snap_*`: what is counted as it happens; durations in seconds.
+/// The `etcd_disk_*` and `etcd_snap_*` metrics. Durations are in seconds.
 #[derive(Debug)]
 #[allow(missing_docs)] // each field is the metric of its name
 pub struct DiskMetrics {
@@ -55,27 +55,27 @@ pub struct DiskMetrics {
     pub snap_db_save_duration: Histogram,
     pub snap_save_duration: Histogram,
     pub snap_marshalling_duration: Histogram,
-    /// Nanoseconds the WAL was synced for so far.
-    synced: AtomicU64,
+    /// Cumulative WAL sync time in nanoseconds.
+    sync_nanos: AtomicU64,
 }
 
-/// `etcd_debugging_lease_*`: what is counted as it happens.
+/// The `etcd_debugging_lease_*` metrics.
 #[derive(Debug)]
 #[allow(missing_docs)] // each field is the metric of its name
 pub struct LeaseMetrics {
     pub granted: IntCounter,
     pub revoked: IntCounter,
     renewed: IntCounter,
-    /// What `renewed` does not have yet.
-    renewals: Spread,
+    /// Sharded count that is flushed into `renewed` at scrape time.
+    renewals: ShardedCounters,
     /// Granted TTLs in seconds.
     pub ttl: Histogram,
 }
 
 impl MvccMetrics {
-    pub(super) fn new(maker: &Maker<'_>) -> Self {
+    pub(super) fn new(factory: &MetricFactory<'_>) -> Self {
         let seen = |what: &str| {
-            maker.counter(
+            factory.counter(
                 &format!("etcd_mvcc_{what}_total"),
                 &format!("Total number of {what}s seen by this member."),
             )
@@ -85,26 +85,26 @@ impl MvccMetrics {
             deletes: seen("delete"),
             ranges: seen("range"),
             txns: seen("txn"),
-            total_put_size: maker.gauge(
+            total_put_size: factory.gauge(
                 "etcd_debugging_mvcc_total_put_size_in_bytes",
                 "The total size of put kv pairs seen by this member.",
             ),
-            hash_duration: maker.histogram(
+            hash_duration: factory.histogram(
                 "etcd_mvcc_hash_duration_seconds",
                 "The latency distribution of storage hash operation.",
                 HASH,
             ),
-            hash_rev_duration: maker.histogram(
+            hash_rev_duration: factory.histogram(
                 "etcd_mvcc_hash_rev_duration_seconds",
                 "The latency distribution of storage hash by revision operation.",
                 HASH,
             ),
-            compaction: CompactionMetrics::new(maker),
+            compaction: CompactionMetrics::new(factory),
         }
     }
 
-    /// Counts what write transactions did.
-    pub fn worked(&self, work: &mvcc::Work) {
+    /// Counts the operations of write transactions.
+    pub fn record_work(&self, work: &mvcc::Work) {
         let counts = [
             (&self.puts, work.puts),
             (&self.deletes, work.deletes),
@@ -121,7 +121,7 @@ impl MvccMetrics {
         }
     }
 
-    /// Counts a transaction that only reads: so many ranges, those of its conditions included.
+    /// Counts a read-only transaction with this many ranges, including those of its compares.
     pub fn read(&self, ranges: usize) {
         self.ranges.inc_by(ranges as u64);
         if ranges > 1 {
@@ -131,9 +131,9 @@ impl MvccMetrics {
 }
 
 impl CompactionMetrics {
-    fn new(maker: &Maker<'_>) -> Self {
+    fn new(factory: &MetricFactory<'_>) -> Self {
         let milliseconds = |name: &str, what: &str, bounds| {
-            maker.histogram(
+            factory.histogram(
                 &format!("etcd_debugging_mvcc_{name}_duration_milliseconds"),
                 &format!("Bucketed histogram of {what} duration."),
                 bounds,
@@ -151,29 +151,29 @@ impl CompactionMetrics {
                 COMPACTION_PAUSE,
             ),
             total: milliseconds("db_compaction_total", "db compaction total", COMPACTION),
-            keys: maker.counter(
+            keys: factory.counter(
                 "etcd_debugging_mvcc_db_compaction_keys_total",
                 "Total number of db keys compacted.",
             ),
-            last: maker.gauge(
+            last: factory.gauge(
                 "etcd_debugging_mvcc_db_compaction_last",
                 "The unix time of the last db compaction. Resets to 0 on start.",
             ),
         }
     }
 
-    /// The index forgot what is compacted.
+    /// Records an index compaction.
     pub fn index_compacted(&self, took: Duration) {
         self.index_pause.observe(milliseconds(took));
     }
 
-    /// A step of the deletion in the database.
+    /// Records one step of deleting compacted records from the database.
     pub fn step(&self, took: Duration, keys: usize) {
         self.pause.observe(milliseconds(took));
         self.keys.inc_by(keys as u64);
     }
 
-    /// A compaction is complete.
+    /// Records a finished compaction.
     pub fn compacted(&self, took: Duration, unix: Duration) {
         self.total.observe(milliseconds(took));
         self.last.set(unix.as_secs() as i64);
@@ -185,9 +185,9 @@ fn milliseconds(time: Duration) -> f64 {
 }
 
 impl DiskMetrics {
-    pub(super) fn new(maker: &Maker<'_>) -> Self {
+    pub(super) fn new(factory: &MetricFactory<'_>) -> Self {
         let latency = |name: &str, what: &str, buckets| {
-            maker.histogram(
+            factory.histogram(
                 &format!("etcd_{name}_duration_seconds"),
                 &format!("The {what}"),
                 buckets,
@@ -204,7 +204,7 @@ impl DiskMetrics {
                 "latency distributions of write called by WAL.",
                 DISK,
             ),
-            wal_write_bytes: maker.gauge(
+            wal_write_bytes: factory.gauge(
                 "etcd_disk_wal_write_bytes_total",
                 "Total number of bytes written in WAL.",
             ),
@@ -238,7 +238,7 @@ impl DiskMetrics {
                 "latency distribution of backend snapshots.",
                 SNAPSHOT,
             ),
-            defrag_inflight: maker.gauge(
+            defrag_inflight: factory.gauge(
                 "etcd_disk_defrag_inflight",
                 "Whether or not defrag is active on the member. 1 means active, 0 means not.",
             ),
@@ -267,27 +267,27 @@ impl DiskMetrics {
                 "marshalling cost distributions of save called by snapshot.",
                 DISK,
             ),
-            synced: AtomicU64::new(0),
+            sync_nanos: AtomicU64::new(0),
         }
     }
 
-    /// A sync of the WAL took so long.
+    /// Records the duration of a WAL sync.
     pub fn wal_synced(&self, took: Duration) {
         self.wal_fsync_duration.observe(took.as_secs_f64());
-        self.synced
+        self.sync_nanos
             .fetch_add(took.as_nanos() as u64, Ordering::Relaxed);
     }
 
-    /// How long the WAL was synced for since the start.
-    pub fn synced(&self) -> Duration {
-        Duration::from_nanos(self.synced.load(Ordering::Relaxed))
+    /// Returns the cumulative WAL sync time since startup.
+    pub fn total_sync_time(&self) -> Duration {
+        Duration::from_nanos(self.sync_nanos.load(Ordering::Relaxed))
     }
 }
 
 impl LeaseMetrics {
-    pub(super) fn new(maker: &Maker<'_>) -> Self {
+    pub(super) fn new(factory: &MetricFactory<'_>) -> Self {
         let counter =
-            |name: &str, help| maker.counter(&format!("etcd_debugging_lease_{name}"), help);
+            |name: &str, help| factory.counter(&format!("etcd_debugging_lease_{name}"), help);
         Self {
             granted: counter("granted_total", "The total number of granted leases."),
             revoked: counter("revoked_total", "The total number of revoked leases."),
@@ -295,8 +295,8 @@ impl LeaseMetrics {
                 "renewed_total",
                 "The number of renewed leases seen by the leader.",
             ),
-            renewals: Spread::new(1),
-            ttl: maker.histogram(
+            renewals: ShardedCounters::new(1),
+            ttl: factory.histogram(
                 "etcd_debugging_lease_ttl_total",
                 "Bucketed histogram of lease TTLs.",
                 TTL,
@@ -304,13 +304,13 @@ impl LeaseMetrics {
         }
     }
 
-    /// A lease was renewed.
+    /// Counts a lease renewal.
     pub fn renewed(&self) {
         self.renewals.add(0, 1);
     }
 
-    /// Brings the counters up to date.
-    pub(super) fn settle(&self) {
-        self.renewals.news(|_, more| self.renewed.inc_by(more));
+    /// Flushes the sharded count into the Prometheus counter.
+    pub(super) fn flush(&self) {
+        self.renewals.drain_deltas(|_, delta| self.renewed.inc_by(delta));
     }
 }

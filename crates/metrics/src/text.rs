@@ -1,13 +1,13 @@
-//! Prometheus' text format 0.0.4 as Go's library writes it.
+//! Writer for the Prometheus text format 0.0.4, matching Go's client library.
 //!
-//! The numbers are the reason for not using the crate's own writer: the bounds of buckets are labels, so that
-//! `le="1.048576e+06"` and `le="1048576"` are different series to those who store them.
+//! The `prometheus` crate's own writer formats numbers differently. That matters because bucket
+//! bounds are labels: `le="1.048576e+06"` and `le="1048576"` are different series.
 
 use std::fmt::Write;
 
 use prometheus::proto::{LabelPair, Metric, MetricFamily, MetricType};
 
-/// Everything that was gathered, family by family.
+/// Renders the gathered metric families.
 pub fn render(families: &[MetricFamily]) -> String {
     let mut out = String::with_capacity(256 << 10);
     for family in families {
@@ -75,13 +75,13 @@ fn write_summary(out: &mut String, name: &str, metric: &Metric) {
     sample(out, name, "_count", metric, None, count);
 }
 
-/// A line. `of` is the label that tells which part of a distribution it is about.
+/// Writes one sample line. `extra` is the `le` or `quantile` label of a distribution.
 fn sample(
     out: &mut String,
     name: &str,
     suffix: &str,
     metric: &Metric,
-    of: Option<(&str, f64)>,
+    extra: Option<(&str, f64)>,
     value: f64,
 ) {
     out.push_str(name);
@@ -93,14 +93,14 @@ fn sample(
         label(out, pair);
         separator = ',';
     }
-    if let Some((label, part)) = of {
+    if let Some((label, part)) = extra {
         out.push(separator);
         out.push_str(label);
         out.push_str("=\"");
         number(out, part);
         out.push('"');
     }
-    if of.is_some() || !labels.is_empty() {
+    if extra.is_some() || !labels.is_empty() {
         out.push('}');
     }
     out.push(' ');
@@ -126,7 +126,8 @@ fn escape(out: &mut String, text: &str, quotes: bool) {
     }
 }
 
-/// As Go's shortest form: with an exponent of at least two digits from a million on, and below a ten-thousandth.
+/// Writes a number in Go's shortest form, which uses an exponent of at least two digits from 1e6 up
+/// and below 1e-4.
 fn number(out: &mut String, value: f64) {
     if value.is_nan() {
         out.push_str("NaN");
@@ -155,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_have_gos_form() {
+    fn numbers_match_go_format() {
         let cases = [
             (0.0, "0"),
             (1.0, "1"),

@@ -1,9 +1,10 @@
-//! Certificates, under our own prefix: etcd has no metrics of them.
+//! TLS metrics, with the prefix `stele_` because etcd has none.
 
 use prometheus::{IntCounterVec, IntGaugeVec, Opts, Registry};
 use tls::{Material, Observer};
 
-/// `stele_tls_*`. Made before the other metrics are, because files are read before the member has an id.
+/// `stele_tls_*`. Created before the other metrics, because TLS files are read before the member ID
+/// is known.
 #[derive(Clone, Debug)]
 pub struct TlsMetrics {
     expiry: IntGaugeVec,
@@ -14,31 +15,31 @@ pub struct TlsMetrics {
 
 impl Default for TlsMetrics {
     fn default() -> Self {
-        let made = "metrics have valid, unique names";
+        let valid_names = "metrics have valid, unique names";
         let counter =
-            |name, help, labels| IntCounterVec::new(Opts::new(name, help), labels).expect(made);
+            |name, help, labels| IntCounterVec::new(Opts::new(name, help), labels).expect(valid_names);
         Self {
             expiry: IntGaugeVec::new(
                 Opts::new(
                     "stele_tls_expiry_timestamp_seconds",
-                    "When the first certificate of a file ends, or the next revocation list is due.",
+                    "The unix time when the first certificate in a file expires, or the next revocation list is due.",
                 ),
                 &["port", "material"],
             )
-            .expect(made),
+            .expect(valid_names),
             loads: counter(
                 "stele_tls_loads_total",
-                "Files that were read and taken into use, at the start or because they changed.",
+                "Successful loads of TLS files, at startup or after a change.",
                 &["port", "material"],
             ),
             failures: counter(
                 "stele_tls_load_failures_total",
-                "Files that changed and cannot be used; the previous ones stay in use.",
+                "Failed reloads of changed TLS files. The previous files stay in use.",
                 &["port", "material"],
             ),
             rejected: counter(
                 "stele_tls_rejected_connections_total",
-                "Connections whose handshake or certificate was refused.",
+                "Connections whose handshake or certificate was rejected.",
                 &["port"],
             ),
         }
@@ -46,7 +47,7 @@ impl Default for TlsMetrics {
 }
 
 impl TlsMetrics {
-    /// Shows them from now on.
+    /// Adds these metrics to `registry`.
     pub(super) fn register(&self, registry: &Registry) -> prometheus::Result<()> {
         registry.register(Box::new(self.expiry.clone()))?;
         registry.register(Box::new(self.loads.clone()))?;
@@ -54,7 +55,8 @@ impl TlsMetrics {
         registry.register(Box::new(self.rejected.clone()))
     }
 
-    /// Counts for one kind of port: `client`, `peer`, `metrics`, or `dial` for connections to members.
+    /// Returns the observer for one kind of port: `client`, `peer`, `metrics`, or `dial` for
+    /// outgoing peer connections.
     pub fn of(&self, port: &'static str) -> PortMetrics {
         PortMetrics {
             all: self.clone(),
@@ -71,12 +73,12 @@ pub struct PortMetrics {
 }
 
 impl Observer for PortMetrics {
-    fn loaded(&self, material: Material, ends: Option<i64>) {
+    fn loaded(&self, material: Material, expires_at: Option<i64>) {
         let labels = [self.port, material.name()];
         self.all.loads.with_label_values(&labels).inc();
-        match ends {
-            Some(ends) => self.all.expiry.with_label_values(&labels).set(ends),
-            // There is none with this label unless the previous version had an end.
+        match expires_at {
+            Some(expires_at) => self.all.expiry.with_label_values(&labels).set(expires_at),
+            // The series exists only if the previous version of the file had an expiry time.
             None => drop(self.all.expiry.remove_label_values(&labels)),
         }
     }

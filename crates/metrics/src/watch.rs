@@ -1,36 +1,37 @@
-//! What streams of watchers are sent.
+//! Watch stream metrics.
 
 use std::time::Duration;
 
 use super::buckets::DISK;
-use super::durations::Durations;
-use super::maker::Maker;
+use super::durations::DurationHistogram;
+use super::factory::MetricFactory;
 
-/// `etcd_debugging_server_watch_send_loop_*`: how long it takes to hand an answer to the transport, in seconds.
+/// `etcd_debugging_server_watch_send_loop_*`: the time to pass a response to the transport, in
+/// seconds.
 #[derive(Debug)]
 pub struct WatchMetrics {
-    events: Durations,
-    per_event: Durations,
-    control: Durations,
-    progress: Durations,
+    events: DurationHistogram,
+    per_event: DurationHistogram,
+    control: DurationHistogram,
+    progress: DurationHistogram,
 }
 
-/// What an answer on a watch stream is about.
+/// The kind of a watch response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sent {
-    /// So many events.
+pub enum WatchResponseKind {
+    /// This many events.
     Events(usize),
-    /// A watcher that was created, cancelled or refused.
+    /// A watcher was created, cancelled or rejected.
     Control,
-    /// That nothing happened up to a revision.
+    /// A progress notification.
     Progress,
 }
 
 impl WatchMetrics {
-    pub(super) fn new(maker: &Maker<'_>) -> Self {
+    pub(super) fn new(factory: &MetricFactory<'_>) -> Self {
         let seconds = |name: &str, help| {
             let name = format!("etcd_debugging_server_watch_send_loop_{name}_seconds");
-            Durations::new(maker, name, help, DISK)
+            DurationHistogram::new(factory, name, help, DISK)
         };
         Self {
             events: seconds(
@@ -52,17 +53,17 @@ impl WatchMetrics {
         }
     }
 
-    /// Counts an answer that took so long.
-    pub fn sent(&self, what: Sent, took: Duration) {
-        match what {
-            Sent::Events(count) => {
+    /// Records the time taken to send a response.
+    pub fn sent(&self, kind: WatchResponseKind, took: Duration) {
+        match kind {
+            WatchResponseKind::Events(count) => {
                 self.events.observe(took);
                 if count > 0 {
                     self.per_event.observe(took / count as u32);
                 }
             }
-            Sent::Control => self.control.observe(took),
-            Sent::Progress => self.progress.observe(took),
+            WatchResponseKind::Control => self.control.observe(took),
+            WatchResponseKind::Progress => self.progress.observe(took),
         }
     }
 }

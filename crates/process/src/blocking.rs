@@ -1,8 +1,8 @@
-//! Work that waits, on behalf of a task.
+//! Blocking work on behalf of an async task.
 
 use tokio::sync::oneshot;
 
-/// Runs work that waits for the disk on a thread of its own and waits for it here.
+/// Runs blocking work on its own thread, and waits for the result.
 pub async fn blocking<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,

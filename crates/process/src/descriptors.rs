@@ -1,33 +1,33 @@
-//! How many files and connections the process may have open.
+//! File descriptor limits.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::StartError;
 
-/// Files and connections a member needs for itself.
+/// Number of file descriptors that a member reserves for its own use.
 pub const RESERVED_FILES: u64 = 150;
 
-/// Raises the limit of open files to what the process may give itself, and tells how many connections a client
-/// listener may have.
+/// Raises the soft limit on open files to the hard limit, and returns the maximum number of
+/// connections for a client listener.
 ///
 /// # Errors
-/// When the limit leaves nothing for clients.
+/// Fails if the limit leaves no descriptors for clients.
 pub fn raise_limit() -> Result<usize, StartError> {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
         current: limit.maximum,
         maximum: limit.maximum,
     };
-    // Where that is forbidden, the present limit stays.
+    // If that is not permitted, the current limit stays.
     let _ = setrlimit(Resource::Nofile, raised);
-    for_clients(getrlimit(Resource::Nofile).current)
+    max_client_connections(getrlimit(Resource::Nofile).current)
 }
 
-/// No limit is `None`.
-fn for_clients(limit: Option<u64>) -> Result<usize, StartError> {
+/// Returns the share of `limit` that is left for clients. `None` means unlimited.
+fn max_client_connections(limit: Option<u64>) -> Result<usize, StartError> {
     let limit = limit.unwrap_or(u64::MAX);
     match limit.checked_sub(RESERVED_FILES) {
-        None | Some(0) => Err(StartError::FewFiles { limit }),
+        None | Some(0) => Err(StartError::FileLimitTooLow { limit }),
         Some(left) => Ok(usize::try_from(left)
             .unwrap_or(usize::MAX)
             .min(tokio::sync::Semaphore::MAX_PERMITS)),
@@ -39,11 +39,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_get_what_the_member_does_not_need() {
-        assert_eq!(for_clients(Some(20_000)).unwrap(), 19_850);
-        assert_eq!(for_clients(Some(151)).unwrap(), 1);
-        assert!(for_clients(None).unwrap() > 1_000_000);
-        let error = for_clients(Some(150)).unwrap_err();
+    fn clients_get_the_unreserved_descriptors() {
+        assert_eq!(max_client_connections(Some(20_000)).unwrap(), 19_850);
+        assert_eq!(max_client_connections(Some(151)).unwrap(), 1);
+        assert!(max_client_connections(None).unwrap() > 1_000_000);
+        let error = max_client_connections(Some(150)).unwrap_err();
         assert_eq!((error.exit_code(), error.cause()), (1, ""));
     }
 }

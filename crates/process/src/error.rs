@@ -1,13 +1,13 @@
-//! Why a process ends that would have gone on.
+//! Fatal errors and their exit codes.
 
-/// Why a member did not start, in the form operators of etcd know: what is logged and how the process
-/// ends (docs/operating/install.md, exit codes).
+/// A startup failure or other fatal error. Each variant has etcd's log line and exit code
+/// (docs/operating/install.md).
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// Most failures: logged as fatal with the message `discovery failed`, exit code 1.
     #[error("{0}")]
     Failed(String),
-    /// A fatal message of its own, exit code 1.
+    /// A failure with its own fatal message, exit code 1.
     #[error("{message}: {error}")]
     Fatal {
         /// The log line's message.
@@ -15,23 +15,23 @@ pub enum StartError {
         /// The log line's `error` field.
         error: String,
     },
-    /// The discovery service could not be used, or does not want this member: exit code 1.
+    /// The discovery service failed or rejected this member: exit code 1.
     #[error("{error}")]
     Discovery {
         /// `--discovery-token`.
         token: String,
         /// `--discovery-endpoints`.
         endpoints: Vec<String>,
-        /// Why.
+        /// The cause.
         error: String,
     },
-    /// The process may open this many files only: exit code 1.
+    /// The limit on open files is too low: exit code 1.
     #[error("file descriptor limit of etcd process is too low: {limit}")]
-    FewFiles {
+    FileLimitTooLow {
         /// The limit.
         limit: u64,
     },
-    /// What etcd panics on: exit code 2.
+    /// A failure on which etcd panics: exit code 2.
     #[error("{message}: {error}")]
     Panic {
         /// The log line's message.
@@ -42,38 +42,38 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// The exit code of the process.
+    /// Returns the exit code of the process.
     pub fn exit_code(&self) -> i32 {
         match self {
             Self::Failed(_)
             | Self::Fatal { .. }
             | Self::Discovery { .. }
-            | Self::FewFiles { .. } => 1,
+            | Self::FileLimitTooLow { .. } => 1,
             Self::Panic { .. } => 2,
         }
     }
 
-    /// The message of the log line that ends the process.
+    /// Returns the message of the final log line.
     pub fn message(&self) -> &str {
         match self {
             Self::Failed(_) => "discovery failed",
             Self::Fatal { message, .. } => message,
             Self::Discovery { .. } => "failed to bootstrap; discovery token was already used",
-            Self::FewFiles { .. } => {
+            Self::FileLimitTooLow { .. } => {
                 "file descriptor limit of etcd process is too low; please set higher"
             }
             Self::Panic { message, .. } => message,
         }
     }
 
-    /// The `error` field of that line; empty if it has other ones.
+    /// Returns the `error` field of the final log line; empty if the line has none.
     pub fn cause(&self) -> &str {
         match self {
             Self::Failed(error)
             | Self::Fatal { error, .. }
             | Self::Discovery { error, .. }
             | Self::Panic { error, .. } => error,
-            Self::FewFiles { .. } => "",
+            Self::FileLimitTooLow { .. } => "",
         }
     }
 }

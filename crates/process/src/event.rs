@@ -1,18 +1,18 @@
-//! What the main thread hears of.
+//! Events for the main thread.
 
 use super::StartError;
 
-/// Something the main thread acts on.
+/// An event that the main thread handles.
 #[derive(Debug)]
 pub enum Event {
-    /// The member's name and URLs are in the log: clients may come.
+    /// The member's name and URLs are in the log, so it can serve clients.
     Published,
-    /// No leader was found in time: clients are served with what needs none.
+    /// No leader was found in time, so the member serves the requests that need none.
     Leaderless,
-    /// SIGTERM or SIGINT, by its number.
+    /// SIGTERM or SIGINT arrived; holds the signal number.
     Signal(i32),
     /// This member was removed from the cluster.
     Removed,
-    /// What cannot be gone on from, as it is logged at the end.
+    /// An unrecoverable error, which is logged before the process exits.
     Fatal(StartError),
 }

@@ -1,6 +1,7 @@
-//! The process around a server or a proxy: which release it says it is, signals, open files, systemd, and how it ends.
+//! Process-level support for a server or proxy: release version, signals, file limits, systemd and
+//! exit codes.
 //!
-//! Architecture invariant: nothing here knows what is served.
+//! Architecture invariant: nothing here depends on the services.
 
 mod blocking;
 mod descriptors;
@@ -16,4 +17,4 @@ pub use error::StartError;
 pub use event::Event;
 pub use notify::ready as notify_ready;
 pub use release::{SERVER_VERSION, act_as, server_version};
-pub use signals::{SignalWatch, die_of, end_by_signals};
+pub use signals::{SignalWatch, reraise_signal, exit_on_signals};

@@ -1,4 +1,4 @@
-//! Telling systemd that the member is ready (the protocol of sd_notify(3)).
+//! Readiness notification for systemd, by the protocol of sd_notify(3).
 
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};

@@ -1,26 +1,27 @@
-//! Which release of etcd this process says it is.
+//! The etcd release that this process reports.
 
 use std::sync::OnceLock;
 
 use cluster::Version;
 
-/// The release of etcd this program is: what clients, peers and tools read as its version.
+/// The etcd release that this binary implements, and reports to clients, peers and tools.
 pub const SERVER_VERSION: &str = api::RELEASE;
 
-/// The releases this program can say it is, the newest first: that of [`SERVER_VERSION`], and the one before
-/// (`--act-as-release`).
+/// The releases that `--act-as-release` can select, newest first: [`SERVER_VERSION`] and the
+/// previous minor release.
 const RELEASES: [Version; 2] = [Version::RELEASE, Version::new(3, 6, 17)];
 
-/// What this process says it is. One process is one server, and everything that leaves it tells the same.
-static ACTING: OnceLock<Version> = OnceLock::new();
+/// The selected release. A process runs one server, so this can be global.
+static SELECTED_RELEASE: OnceLock<Version> = OnceLock::new();
 
-/// The release that clients and other members are told, which also decides which data and clusters are too new.
+/// Returns the release reported to clients and peers, which also determines which data and clusters
+/// are too new.
 pub fn server_version() -> Version {
-    *ACTING.get().unwrap_or(&RELEASES[0])
+    *SELECTED_RELEASE.get().unwrap_or(&RELEASES[0])
 }
 
-/// From now on this process is a server of another minor release, as `3.6`; empty means the newest. Before anything
-/// is started.
+/// Selects the minor release to report, such as `3.6`; empty means the newest. Must be called
+/// before anything is started.
 pub fn act_as(minor: &str) -> Result<(), String> {
     let known = |release: &&Version| minor == format!("{}.{}", release.major, release.minor);
     let release = match minor {
@@ -34,7 +35,7 @@ pub fn act_as(minor: &str) -> Result<(), String> {
             known.join(", ")
         )
     })?;
-    // Whoever came first has decided; a process starts one server.
-    let _ = ACTING.set(*release);
+    // The first call wins; a process starts only one server.
+    let _ = SELECTED_RELEASE.set(*release);
     Ok(())
 }

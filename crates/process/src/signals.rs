@@ -1,4 +1,4 @@
-//! What signals do to the server.
+//! Signal handling.
 
 use std::fmt::Write as _;
 use std::io;
@@ -12,27 +12,28 @@ use signal_hook::consts::{
 
 use super::Event;
 
-/// Signals that end other programs and that etcd does not notice. A file that may not grow any more is an error of the
-/// write then, which is logged.
-const UNNOTICED: [i32; 8] = [
+/// Signals that terminate a process by default, but that etcd ignores. With SIGXFSZ ignored,
+/// exceeding the file size limit is a write error, which is logged.
+const IGNORED_SIGNALS: [i32; 8] = [
     SIGUSR1, SIGUSR2, SIGALRM, SIGVTALRM, SIGXCPU, SIGXFSZ, SIGIO, SIGPWR,
 ];
-/// Of Linux; the power fails.
+/// Linux's signal for a power failure.
 const SIGPWR: i32 = 30;
-/// What a program written in Go ends with after SIGQUIT, and after a signal that cannot kill it.
-const QUIT: i32 = 2;
+/// The exit code of a Go program after SIGQUIT, or after a signal that cannot kill it.
+const QUIT_EXIT_CODE: i32 = 2;
 
-/// The thread that waits for signals.
+/// Handle of the thread that waits for signals.
 pub struct SignalWatch {
-    /// There is a server that can be stopped.
+    /// Whether there is a server to shut down gracefully.
     serving: Arc<AtomicBool>,
 }
 
 impl SignalWatch {
-    /// From now on SIGQUIT shows the threads before it ends the process, stray signals do nothing, and SIGTERM and SIGINT end
-    /// the process at once: as the first process of a container, too, where nothing that is left to the kernel would.
+    /// Installs the signal handlers. SIGQUIT dumps the threads and exits, stray signals are
+    /// ignored, and SIGTERM and SIGINT terminate the process immediately. That also holds for PID 1
+    /// in a container, for which the kernel takes no default action.
     pub fn start(stop: Sender<Event>) -> io::Result<Self> {
-        for signal in UNNOTICED {
+        for signal in IGNORED_SIGNALS {
             signal_hook::flag::register(signal, Arc::new(AtomicBool::new(false)))?;
         }
         let mut signals = signal_hook::iterator::Signals::new([SIGQUIT, SIGTERM, SIGINT])?;
@@ -45,12 +46,12 @@ impl SignalWatch {
             .spawn(move || {
                 for signal in signals.forever() {
                     if signal == SIGQUIT {
-                        logging::print_last(format!("SIGQUIT: quit\n\n{}", threads()));
-                        signal_hook::low_level::exit(QUIT);
+                        logging::print_last(format!("SIGQUIT: quit\n\n{}", thread_dump()));
+                        signal_hook::low_level::exit(QUIT_EXIT_CODE);
                     }
                     if !serving.load(Ordering::Acquire) {
-                        signal_hook::low_level::exit(match die_of(signal) {
-                            0 => QUIT,
+                        signal_hook::low_level::exit(match reraise_signal(signal) {
+                            0 => QUIT_EXIT_CODE,
                             code => code,
                         });
                     }
@@ -62,24 +63,25 @@ impl SignalWatch {
         Ok(watch)
     }
 
-    /// From now on SIGTERM and SIGINT are a wish to stop. A second one while stopping is swallowed.
-    pub fn stop_cleanly(&self) {
+    /// Makes SIGTERM and SIGINT request a graceful shutdown from now on. Further signals during the
+    /// shutdown are ignored.
+    pub fn enable_graceful_shutdown(&self) {
         self.serving.store(true, Ordering::Release);
     }
 }
 
-/// Signals do to this process, which has nothing to stop cleanly, what they do to etcd's proxies.
-pub fn end_by_signals() -> io::Result<()> {
-    let (nobody, _) = std::sync::mpsc::channel();
-    SignalWatch::start(nobody).map(drop)
+/// Installs the signal handling of etcd's proxies, which exit without a graceful shutdown.
+pub fn exit_on_signals() -> io::Result<()> {
+    let (sender, _) = std::sync::mpsc::channel();
+    SignalWatch::start(sender).map(drop)
 }
 
-/// Ends the process the way it was asked to, so that its parent sees which signal it was. The first process of a
-/// container cannot die of a signal and exits with 0.
-pub fn die_of(signal: i32) -> i32 {
+/// Terminates the process with `signal`, so that its parent sees which one it was. PID 1 in a
+/// container cannot be killed that way, and gets exit code 0 instead.
+pub fn reraise_signal(signal: i32) -> i32 {
     logging::flush();
     if std::process::id() != 1 {
-        // It does not return; if it ever does, the exit code of a shell says the same.
+        // This normally does not return. If it fails, use the shell's exit code for the signal.
         if signal_hook::low_level::emulate_default_handler(signal).is_err() {
             return 128 + signal;
         }
@@ -87,21 +89,21 @@ pub fn die_of(signal: i32) -> i32 {
     0
 }
 
-/// A line for each thread: its number, its name, its state (`R` runs, `S` sleeps, `D` waits for a disk), and what it
-/// waits for in the kernel.
-fn threads() -> String {
+/// Returns one line per thread: its ID, its name, its state (`R` running, `S` sleeping, `D` waiting
+/// for disk), and its kernel wait channel.
+fn thread_dump() -> String {
     let mut text = String::new();
     let tasks = std::fs::read_dir("/proc/self/task").into_iter().flatten();
     for task in tasks.flatten() {
         let read = |name| std::fs::read_to_string(task.path().join(name)).unwrap_or_default();
-        let (name, stat, waits) = (read("comm"), read("stat"), read("wchan"));
-        // The name stands in parentheses before it and may hold anything.
+        let (name, stat, wchan) = (read("comm"), read("stat"), read("wchan"));
+        // The state follows the name, which is in parentheses and may contain any character.
         let state = stat.rsplit(')').next().unwrap_or_default().trim_start();
         let number = task.file_name();
         // Writing to a string does not fail.
         let _ = writeln!(
             text,
-            "thread {} {} [{}] {waits}",
+            "thread {} {} [{}] {wchan}",
             number.display(),
             name.trim_end(),
             state.get(..1).unwrap_or("?"),
@@ -123,8 +125,8 @@ mod tests {
             let mut lines = text.lines();
             lines.any(|line| line.contains(" a) b [") && line.starts_with("thread "))
         };
-        // A thread gives itself its name.
-        while !shown(&threads()) {
+        // The new thread sets its own name, so wait for it.
+        while !shown(&thread_dump()) {
             std::thread::yield_now();
         }
         drop(hold);

@@ -29,7 +29,7 @@ pub fn is_command(first: &str) -> bool {
 
 /// Runs the command given by the process's arguments and returns its exit code.
 pub fn main() -> i32 {
-    if let Err(error) = process::end_by_signals() {
+    if let Err(error) = process::exit_on_signals() {
         tracing::error!(%error, "cannot watch for signals");
     }
     let root = Command::new("etcd", "etcd server")

@@ -1,14 +1,15 @@
-//! The address of this machine that others reach it by, when the configuration leaves it open.
+//! Default host detection, for advertised URLs that are not configured.
 
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
 use config::Config;
 
-/// Somewhere in the world: an address for documents, which nobody has. Nothing is sent there.
-const SOMEWHERE: (Ipv4Addr, u16) = (Ipv4Addr::new(203, 0, 113, 1), 9);
+/// A non-local address from a documentation range (TEST-NET-3), used only for a route lookup. No
+/// packet is sent to it.
+const ROUTE_PROBE_ADDRESS: (Ipv4Addr, u16) = (Ipv4Addr::new(203, 0, 113, 1), 9);
 
-/// A member that listens on all addresses (`0.0.0.0`) and was not told which to advertise advertises the one that
-/// belongs to the default route, as in etcd.
+/// Advertises the address of the default route, as etcd does, if the member listens on `0.0.0.0`
+/// and has no advertised URL configured.
 pub fn advertise_default_host(config: &mut Config) {
     match default_host() {
         Some(host) => {
@@ -24,9 +25,9 @@ pub fn advertise_default_host(config: &mut Config) {
     }
 }
 
-/// The kernel tells which address a datagram to the world would come from.
+/// Returns the source address that the kernel would use for the default route.
 fn default_host() -> Option<IpAddr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
-    socket.connect(SOMEWHERE).ok()?;
+    socket.connect(ROUTE_PROBE_ADDRESS).ok()?;
     Some(socket.local_addr().ok()?.ip())
 }

@@ -1,21 +1,21 @@
-//! Start-up: from the configuration to a server that serves, and back.
+//! Server startup and shutdown.
 //!
-//! [`run`] opens the ports, has [`bootstrap`] read the files and [`member`] start its threads, and puts [`frontend`] in
-//! front of them.
+//! [`run`] opens the listeners, loads the data directory with [`bootstrap`], starts the [`member`]
+//! threads, and serves clients through [`frontend`].
 
-// The edge of the program: it waits for others.
+// This crate is the edge of the process, so it uses real clocks and I/O.
 #![allow(clippy::disallowed_methods)]
 
 mod default_host;
-mod founders;
+mod initial_members;
 mod local_address;
-mod observe;
-mod peers;
+mod telemetry;
+mod peer_tls;
 mod ports;
-mod program;
+mod main_loop;
 mod reload;
 mod serving;
 
 pub use default_host::advertise_default_host;
 pub use process::SERVER_VERSION;
-pub use program::run;
+pub use main_loop::run;

@@ -1,13 +1,13 @@
-//! Where connections to other members come from (feature `SetMemberLocalAddr`).
+//! Source address of peer connections (feature `SetMemberLocalAddr`).
 
 use std::net::IpAddr;
 
 use config::{Config, Feature};
 use gotext::Url;
 
-/// The first address among the advertised peer URLs that others can know this member by, if the feature is on: their
-/// certificates may be checked against where a connection comes from, which on a machine with several addresses is not
-/// always the advertised one.
+/// Returns the first routable IP address among the advertised peer URLs, if the feature is enabled.
+/// Peers may check this member's certificate against the source address, which on a multi-homed
+/// machine is not always the advertised one.
 pub(super) fn local_address(config: &Config) -> Option<IpAddr> {
     if !config.feature_gates.is_enabled(Feature::SetMemberLocalAddr) {
         return None;
@@ -18,7 +18,7 @@ pub(super) fn local_address(config: &Config) -> Option<IpAddr> {
         "advertise-peer-urls" = %logging::Json(&texts),
         "searching for a suitable member local address in AdvertisePeerURLs"
     );
-    let found = suitable(urls);
+    let found = first_routable(urls);
     match found {
         Some(address) => {
             tracing::info!("LocalAddr" = %address, "setting member local address");
@@ -31,7 +31,7 @@ pub(super) fn local_address(config: &Config) -> Option<IpAddr> {
     found
 }
 
-fn suitable(urls: &[Url]) -> Option<IpAddr> {
+fn first_routable(urls: &[Url]) -> Option<IpAddr> {
     let mut addresses = urls.iter().filter_map(|url| url.hostname().parse().ok());
     addresses.find(|ip: &IpAddr| !ip.is_loopback() && !ip.is_unspecified())
 }
@@ -41,10 +41,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_address_that_others_can_know_is_taken() {
+    fn picks_first_routable_address() {
         let found = |texts: &[&str]| {
             let urls: Vec<Url> = texts.iter().map(|url| Url::parse(url).unwrap()).collect();
-            suitable(&urls).map(|address| address.to_string())
+            first_routable(&urls).map(|address| address.to_string())
         };
         let urls = [
             "http://localhost:1",

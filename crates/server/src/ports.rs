@@ -1,4 +1,4 @@
-//! Opening all ports of a member, and what they speak (docs/reference/tls.md).
+//! Listener setup: opens all ports of a member and configures their TLS (docs/reference/tls.md).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,7 +14,7 @@ use peer::Dialer;
 use process::StartError;
 use tls::{AutoTls, ClientOptions, Protocol, ServerOptions, ServerTls, TlsFiles};
 
-use super::peers::{TlsAcceptor, tls_dialer};
+use super::peer_tls::{TlsAcceptor, tls_dialer};
 
 fn files(config: &TlsConfig) -> TlsFiles {
     TlsFiles {
@@ -32,34 +32,34 @@ fn files(config: &TlsConfig) -> TlsFiles {
     }
 }
 
-/// All ports, open, and the way to other members.
+/// All open ports, and the dialer for peers.
 pub(super) struct Ports {
     pub peers: Vec<PeerPort>,
     pub dialer: Arc<dyn Dialer>,
     pub clients: Vec<ClientPort>,
     pub metrics: Vec<MetricsPort>,
-    /// The field `tls-info` of client ports, when they have certificates.
+    /// The `tls-info` log field for the client ports, if they have certificates.
     pub client_info: Option<String>,
-    /// Ports whose files are looked at now and then.
+    /// TLS configurations whose files are polled for changes.
     pub watched: Vec<ServerTls>,
 }
 
-/// A port for other members.
+/// A listener for peers.
 pub(super) struct PeerPort {
     pub name: String,
     pub listener: peer::Listener,
     pub acceptor: Arc<dyn peer::Acceptor>,
-    /// Of a socket in the file system; it goes with the port.
+    /// The file of a Unix socket, which is removed when this is dropped.
     pub file: Option<SocketFile>,
 }
 
-/// A port for clients.
+/// A listener for clients.
 pub(super) struct ClientPort {
     pub port: Port,
     pub traffic: Traffic,
 }
 
-/// A port for scrapers.
+/// A listener for metrics and health checks.
 pub(super) struct MetricsPort {
     pub url: String,
     pub port: Port,
@@ -83,7 +83,8 @@ impl Traffic {
     }
 }
 
-/// Opens every port before any file of the member is touched, and reads all certificates. Peers come first, as in etcd.
+/// Opens all ports and reads all certificates, before any of the member's data is touched. Peer
+/// ports come first, as in etcd.
 pub(super) fn open(
     fs: &dyn Fs,
     config: &Config,
@@ -98,7 +99,7 @@ pub(super) fn open(
             "configuring socket options"
         );
     }
-    let mut opening = Opening {
+    let mut opener = PortOpener {
         fs,
         config,
         local_address,
@@ -107,24 +108,24 @@ pub(super) fn open(
         watched: Vec::new(),
         protocol: Protocol::default(),
     };
-    let (peers, dialer) = opening.peers()?;
-    let client_files = opening.client_files()?;
-    let clients = opening.clients(&client_files)?;
-    let metrics = opening.metrics(&client_files)?;
+    let (peers, dialer) = opener.peers()?;
+    let client_files = opener.client_files()?;
+    let clients = opener.clients(&client_files)?;
+    let metrics = opener.metrics(&client_files)?;
     Ok(Ports {
         peers,
         dialer,
         clients,
         metrics,
         client_info: (!client_files.is_empty()).then(|| client_files.to_string()),
-        watched: opening.watched,
+        watched: opener.watched,
     })
 }
 
-struct Opening<'a> {
+struct PortOpener<'a> {
     fs: &'a dyn Fs,
     config: &'a Config,
-    /// Where connections to other members come from, if that matters.
+    /// The source address for peer connections, if one is required.
     local_address: Option<IpAddr>,
     dirs: &'a DataDir,
     metrics: &'a TlsMetrics,
@@ -132,11 +133,11 @@ struct Opening<'a> {
     protocol: Protocol,
 }
 
-impl Opening<'_> {
+impl PortOpener<'_> {
     fn peers(&mut self) -> Result<(Vec<PeerPort>, Arc<dyn Dialer>), StartError> {
         let config = self.config;
         tracing::info!(
-            "listen-peer-urls" = %logging::Json(texts(&config.listen_peer_urls)),
+            "listen-peer-urls" = %logging::Json(url_strings(&config.listen_peer_urls)),
             "configuring peer listeners"
         );
         self.protocol = Protocol::new(
@@ -145,7 +146,7 @@ impl Opening<'_> {
             &config.cipher_suites,
         )
         .map_err(|error| StartError::Failed(error.to_string()))?;
-        let files = self.or_made(
+        let files = self.configured_or_self_signed(
             &config.peer_tls,
             &config.listen_peer_urls,
             "peer",
@@ -162,7 +163,8 @@ impl Opening<'_> {
             tracing::error!(error, "creating peer listener failed");
             StartError::Failed(error)
         })?;
-        // As in etcd: members found by DNS have certificates for the domain, unless an authority says who they are.
+        // As in etcd, peers found by DNS must have certificates for the domain, unless a trusted CA
+        // is configured.
         let by_domain =
             !config.discovery_srv.is_empty() && config.peer_tls.trusted_ca_file.is_empty();
         let client = ClientOptions {
@@ -228,14 +230,14 @@ impl Opening<'_> {
         Ok(ports)
     }
 
-    /// The certificates of client and metrics ports.
+    /// Returns the TLS files for the client and metrics ports.
     fn client_files(&self) -> Result<TlsFiles, StartError> {
         let config = self.config;
         tracing::info!(
-            "listen-client-urls" = %logging::Json(texts(&config.listen_client_urls)),
+            "listen-client-urls" = %logging::Json(url_strings(&config.listen_client_urls)),
             "configuring client listeners"
         );
-        self.or_made(
+        self.configured_or_self_signed(
             &config.client_tls,
             &config.listen_client_urls,
             "client",
@@ -263,7 +265,8 @@ impl Opening<'_> {
         }
         let mut tls = None;
         if urls.iter().any(|(url, _)| url.is_tls()) {
-            // etcd finds such errors when the port is served, after the member has joined its cluster.
+            // etcd detects these errors only when it starts serving the port, after the member has
+            // joined its cluster.
             let server = self
                 .server(files, ServerOptions::client(), "client")
                 .map_err(|error| StartError::Fatal {
@@ -277,16 +280,16 @@ impl Opening<'_> {
         }
         process::raise_limit()?;
         let mut ports = Vec::new();
-        for place in places(&urls)? {
-            let listener = listen(place.url, &place.address, config.socket_reuse_port)
+        for entry in group_by_address(&urls)? {
+            let listener = listen(entry.url, &entry.address, config.socket_reuse_port)
                 .map_err(StartError::Failed)?;
             let security = match &tls {
-                Some(tls) if place.plain && place.tls => Security::Both(tls.clone()),
-                Some(tls) if place.tls => Security::Tls(tls.clone()),
+                Some(tls) if entry.plain && entry.tls => Security::Both(tls.clone()),
+                Some(tls) if entry.tls => Security::Tls(tls.clone()),
                 _ => Security::Plain,
             };
             let port = Port { listener, security };
-            let traffic = place.traffic;
+            let traffic = entry.traffic;
             ports.push(ClientPort { port, traffic });
         }
         Ok(ports)
@@ -339,13 +342,14 @@ impl Opening<'_> {
         Ok(server)
     }
 
-    /// The configured files, or those that `--auto-tls` makes.
-    fn or_made(
+    /// Returns the configured TLS files, or self-signed ones with `--auto-tls` or
+    /// `--peer-auto-tls`.
+    fn configured_or_self_signed(
         &self,
         tls: &TlsConfig,
         urls: &[Url],
         kind: &str,
-        failed: &'static str,
+        error_message: &'static str,
     ) -> Result<TlsFiles, StartError> {
         let files = files(tls);
         if !tls.auto_tls {
@@ -356,19 +360,19 @@ impl Opening<'_> {
             return Ok(files);
         }
         let hosts: Vec<String> = urls.iter().map(|url| url.host.clone()).collect();
-        let what = AutoTls {
+        let auto_tls = AutoTls {
             dir: &self.dirs.root.join("fixtures").join(kind),
             hosts: &hosts,
             years: self.config.self_signed_cert_validity_years,
         };
-        tls::self_signed(self.fs, &what).map_err(|error| StartError::Fatal {
-            message: failed,
+        tls::self_signed(self.fs, &auto_tls).map_err(|error| StartError::Fatal {
+            message: error_message,
             error: error.to_string(),
         })
     }
 }
 
-fn texts(urls: &[Url]) -> Vec<String> {
+fn url_strings(urls: &[Url]) -> Vec<String> {
     urls.iter().map(ToString::to_string).collect()
 }
 
@@ -398,8 +402,8 @@ fn check_client_url(url: &Url, files: &TlsFiles) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Where clients connect: URLs with the same address share one listener.
-struct Place<'a> {
+/// A client listen address. URLs with the same address share one listener.
+struct ListenAddress<'a> {
     url: &'a Url,
     address: String,
     plain: bool,
@@ -407,32 +411,32 @@ struct Place<'a> {
     traffic: Traffic,
 }
 
-/// The places of URLs, in the order of the list.
-fn places<'a>(urls: &[(&'a Url, Traffic)]) -> Result<Vec<Place<'a>>, StartError> {
+/// Groups URLs by address, keeping their order.
+fn group_by_address<'a>(urls: &[(&'a Url, Traffic)]) -> Result<Vec<ListenAddress<'a>>, StartError> {
     let mut known: BTreeMap<String, usize> = BTreeMap::new();
-    let mut places: Vec<Place<'a>> = Vec::new();
+    let mut addresses: Vec<ListenAddress<'a>> = Vec::new();
     for &(url, traffic) in urls {
         let address = address(url, true);
         let at = *known.entry(address.clone()).or_insert_with(|| {
-            places.push(Place {
+            addresses.push(ListenAddress {
                 url,
                 address,
                 plain: false,
                 tls: false,
                 traffic,
             });
-            places.len() - 1
+            addresses.len() - 1
         });
-        let place = &mut places[at];
-        if place.traffic != traffic {
+        let entry = &mut addresses[at];
+        if entry.traffic != traffic {
             return Err(StartError::Failed(format!(
                 "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url {url}"
             )));
         }
-        place.tls |= url.is_tls();
-        place.plain |= !url.is_tls();
+        entry.tls |= url.is_tls();
+        entry.plain |= !url.is_tls();
     }
-    Ok(places)
+    Ok(addresses)
 }
 
 #[cfg(test)]
@@ -446,10 +450,10 @@ mod tests {
             .map(|text| Url::parse(text).unwrap())
             .collect();
         let both: Vec<(&Url, Traffic)> = urls.iter().map(|url| (url, Traffic::Both)).collect();
-        let places = places(&both).unwrap();
-        let seen: Vec<(&str, bool, bool)> = places
+        let addresses = group_by_address(&both).unwrap();
+        let seen: Vec<(&str, bool, bool)> = addresses
             .iter()
-            .map(|place| (place.address.as_str(), place.plain, place.tls))
+            .map(|entry| (entry.address.as_str(), entry.plain, entry.tls))
             .collect();
         assert_eq!(
             seen,
@@ -466,7 +470,7 @@ mod tests {
         let url = Url::parse("https://h:1").unwrap();
         let urls = [(&url, Traffic::Grpc), (&url, Traffic::Http)];
         assert_eq!(
-            places(&urls).err().unwrap().to_string(),
+            group_by_address(&urls).err().unwrap().to_string(),
             "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url https://h:1"
         );
     }

@@ -1,4 +1,4 @@
-//! Files that are looked at while the member runs: certificates, revocation lists, keys of signed tokens.
+//! File reloader: polls certificates, revocation lists and JWT keys for changes.
 
 use std::io;
 use std::sync::Arc;
@@ -9,46 +9,46 @@ use std::time::Duration;
 use auth::AuthView;
 use tls::ServerTls;
 
-/// Pause between two looks. Certificates are looked at for every connection as well; this finds what is wrong, or ends
-/// soon, on ports nobody connects to.
-const PAUSE: Duration = Duration::from_secs(5);
+/// Interval between checks. Certificates are also checked for every connection; polling detects
+/// invalid or expiring ones on idle ports.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The thread that looks.
+/// Handle of the reload thread.
 #[derive(Debug)]
 pub(super) struct Reloader {
-    /// Dropped to stop.
+    /// Dropping this stops the thread.
     stop: Sender<()>,
     thread: JoinHandle<()>,
 }
 
 impl Reloader {
-    /// Starts to look after the files of `ports`, and after the keys of signed tokens if there are any.
+    /// Starts polling the TLS files of `ports`, and the JWT keys if there are any.
     pub fn start(ports: Vec<ServerTls>, auth: Arc<AuthView>) -> io::Result<Self> {
         let (stop, stopped) = channel::<()>();
-        let look = move || {
-            let mut last = None;
-            while stopped.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
+        let poll = move || {
+            let mut last_error = None;
+            while stopped.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 ports.iter().for_each(ServerTls::refresh);
-                reload_keys(&auth, &mut last);
+                reload_keys(&auth, &mut last_error);
             }
         };
         let thread = std::thread::Builder::new().name("reload".into());
         Ok(Self {
             stop,
-            thread: thread.spawn(look)?,
+            thread: thread.spawn(poll)?,
         })
     }
 
-    /// Ends the thread.
+    /// Stops the thread.
     pub fn stop(self) {
         drop(self.stop);
-        // A panic there was reported by its own thread.
+        // A thread that panicked has already reported it.
         let _ = self.thread.join();
     }
 }
 
-/// Takes new keys into use. What is wrong is said once: `last` is what was said last.
-fn reload_keys(auth: &AuthView, last: &mut Option<String>) {
+/// Reloads changed JWT keys. `last_error` keeps the same error from being logged repeatedly.
+fn reload_keys(auth: &AuthView, last_error: &mut Option<String>) {
     let Some(jwt) = auth.provider().jwt() else {
         return;
     };
@@ -61,17 +61,17 @@ fn reload_keys(auth: &AuthView, last: &mut Option<String>) {
                     "keys of signed tokens have changed; the new ones are in use"
                 );
             }
-            *last = None;
+            *last_error = None;
         }
         Err(error) => {
             let error = error.to_string();
-            if last.as_ref() != Some(&error) {
+            if last_error.as_ref() != Some(&error) {
                 tracing::error!(
                     files = %logging::Json(&files),
                     error,
                     "keys of signed tokens have changed and cannot be used; the previous ones stay in use"
                 );
-                *last = Some(error);
+                *last_error = Some(error);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! A running server: the member, and what is served in front of it.
+//! The running server: a member and its frontends.
 
 use std::io;
 use std::net::IpAddr;
@@ -19,12 +19,12 @@ use peer::Dialer;
 use process::{Event, StartError};
 use tokio_util::sync::CancellationToken;
 
-use super::founders;
-use super::observe::{self, Tracing};
+use super::initial_members;
+use super::telemetry::{self, Tracing};
 use super::ports::{self, ClientPort, MetricsPort, PeerPort, Ports, Traffic};
 use super::reload::Reloader;
 
-/// The member, the threads that serve it, and what has to be told and closed at the end.
+/// The member, its frontend threads, and the resources to release at shutdown.
 pub(super) struct Server {
     config: Config,
     running: Running,
@@ -33,20 +33,21 @@ pub(super) struct Server {
     serving: CancellationToken,
     metrics: Arc<Metrics>,
     endpoints: Arc<Endpoints<Member>>,
-    /// Client ports, until they are served.
+    /// Client ports that are not served yet.
     clients: Vec<ClientPort>,
-    /// Those that are served, until the member is ready.
-    unannounced: Vec<Place>,
-    /// How many connections each of them may have.
-    connections: usize,
-    /// Files of peer ports; they are removed with this.
+    /// Client ports that are served, but are not logged until the member is ready.
+    unannounced: Vec<ServedPort>,
+    /// Maximum number of connections per client port.
+    max_connections: usize,
+    /// Unix socket files of peer ports, which are removed on drop.
     files: Vec<SocketFile>,
     reloader: Reloader,
     tracing: Option<Tracing>,
 }
 
 impl Server {
-    /// Opens the ports, then the files, starts the member and serves its peers. `events` go to the main thread.
+    /// Opens the ports and the data directory, starts the member and serves its peers. `events`
+    /// leads to the main thread.
     pub fn start(
         mut config: Config,
         local_address: Option<IpAddr>,
@@ -58,20 +59,20 @@ impl Server {
         log_kind(&dirs, dirs.kind(fs.as_ref())?);
         let tls_metrics = TlsMetrics::default();
         let ports = ports::open(fs.as_ref(), &config, local_address, &dirs, &tls_metrics)?;
-        let connections = process::raise_limit()?;
-        observe::log(&config);
+        let max_connections = process::raise_limit()?;
+        telemetry::log(&config);
         let initialized = wal::exists(fs.as_ref(), &dirs.wal);
         if !initialized {
-            founders::prepare(&mut config)?;
+            initial_members::prepare(&mut config)?;
         }
         logging::emit(&record(&config, initialized));
 
         let observer = DiskObserver::new(events.clone());
-        let boot = read_files(&fs, &config, &ports.dialer, &observer, initialized)?;
-        let metrics = observe::metrics(&config, boot.member_id);
+        let boot = bootstrap_member(&fs, &config, &ports.dialer, &observer, initialized)?;
+        let metrics = telemetry::metrics(&config, boot.member_id);
         observer.set(&metrics);
         metrics.register_tls(&tls_metrics);
-        let tracing = observe::start_tracing(&config, &metrics)?;
+        let tracing = telemetry::start_tracing(&config, &metrics)?;
         let launch = Launch {
             config: &config,
             dialer: &ports.dialer,
@@ -89,7 +90,7 @@ impl Server {
             Arc::clone(&running.member),
             Arc::clone(&metrics),
             config.request_timeout(),
-            observe::debug_options(&config),
+            telemetry::debug_options(&config),
         );
         log_tls(&config, &ports);
         let Ports {
@@ -109,17 +110,17 @@ impl Server {
             endpoints,
             clients,
             unannounced: Vec::new(),
-            connections,
+            max_connections,
             files: Vec::new(),
             reloader: Reloader::start(watched, auth).map_err(failed)?,
             tracing,
         };
-        server.serve_others(peers, scrapers).map_err(failed)?;
+        server.serve_peers_and_metrics(peers, scrapers).map_err(failed)?;
         Ok(server)
     }
 
-    /// Peers and scrapers are served at once.
-    fn serve_others(&mut self, peers: Vec<PeerPort>, scrapers: Vec<MetricsPort>) -> io::Result<()> {
+    /// Starts serving the peer and metrics ports, which do not wait for readiness.
+    fn serve_peers_and_metrics(&mut self, peers: Vec<PeerPort>, scrapers: Vec<MetricsPort>) -> io::Result<()> {
         for port in peers {
             tracing::info!(address = port.name, "serving peer traffic");
             tracing::info!(address = port.name, "cmux::serve");
@@ -135,7 +136,8 @@ impl Server {
         Ok(())
     }
 
-    /// Clients are served once the cluster knows the member, or no leader can be found. Does nothing the second time.
+    /// Starts serving clients, once the member has published itself or has found no leader. Later
+    /// calls do nothing.
     pub fn serve_clients(&mut self) -> io::Result<()> {
         if self.clients.is_empty() {
             return Ok(());
@@ -157,7 +159,7 @@ impl Server {
         });
         for ClientPort { port, traffic } in std::mem::take(&mut self.clients) {
             let connection = net::Options {
-                max_connections: self.connections,
+                max_connections: self.max_connections,
                 limit_tls_pings: traffic == Traffic::Grpc,
                 ..connection_options(config)
             };
@@ -167,23 +169,23 @@ impl Server {
                 Filter::new(config.cors.clone(), config.host_whitelist.clone(), false),
             )
             .with_gateway(gateway.clone());
-            self.unannounced.push(Place::of(&port, traffic));
+            self.unannounced.push(ServedPort::of(&port, traffic));
             self.threads.serve(port, handler, connection)?;
         }
         Ok(())
     }
 
-    /// The member is ready: scripts, orchestrators and systemd wait for this.
+    /// Logs that the member is ready and notifies systemd. Scripts and orchestrators wait for this.
     pub fn announce(&mut self) {
-        for place in std::mem::take(&mut self.unannounced) {
+        for served in std::mem::take(&mut self.unannounced) {
             tracing::info!("ready to serve client requests");
             log_serving_status();
-            place.log();
+            served.log();
         }
         process::notify_ready();
     }
 
-    /// Clients are served though the member is not ready.
+    /// Logs that clients are served although the member is not ready.
     pub fn log_leaderless(&self) {
         tracing::warn!(
             "election-timeout" = %gotext::GoDuration(self.config.election_timeout),
@@ -191,7 +193,7 @@ impl Server {
         );
     }
 
-    /// The cluster has removed this member.
+    /// Logs that this member was removed from the cluster.
     pub fn log_removed(&self) {
         tracing::warn!(
             error = "the member has been permanently removed from the cluster",
@@ -203,10 +205,10 @@ impl Server {
         );
     }
 
-    /// Answers what is under way and closes everything; nothing acknowledged is lost.
+    /// Finishes the requests in flight and closes everything, without losing acknowledged writes.
     pub fn stop(self) {
         let config = self.config;
-        log_end(&config, "closing etcd server");
+        log_shutdown(&config, "closing etcd server");
         self.threads.stop(config.request_timeout());
         if let Some((_, running)) = self.tracing {
             running.stop();
@@ -221,7 +223,7 @@ impl Server {
             tracing::info!(address = url.host, "stopped serving peer traffic");
         }
         drop(self.files);
-        log_end(&config, "closed etcd server");
+        log_shutdown(&config, "closed etcd server");
     }
 }
 
@@ -229,21 +231,21 @@ fn failed(error: impl std::fmt::Display) -> StartError {
     StartError::Failed(error.to_string())
 }
 
-/// From the files of the member, or from those who found its cluster, to its state.
-fn read_files(
+/// Builds the member's initial state: restarts, bootstraps or joins.
+fn bootstrap_member(
     fs: &Arc<dyn Fs>,
     config: &Config,
     dialer: &Arc<dyn Dialer>,
     observer: &Arc<DiskObserver>,
     initialized: bool,
 ) -> Result<Boot, StartError> {
-    let founders = || {
+    let find_members = || {
         let mut config = config.clone();
-        // A log without entries is founded again, and nothing was prepared for that.
+        // An interrupted bootstrap has a WAL, so `start` did not resolve the initial cluster.
         if initialized {
-            founders::prepare(&mut config)?;
+            initial_members::prepare(&mut config)?;
         }
-        founders::members(&config)
+        initial_members::members(&config)
     };
     let start = Bootstrap {
         fs,
@@ -254,12 +256,12 @@ fn read_files(
             backend: observer.clone(),
             wal: observer.clone(),
         },
-        founders: &founders,
+        initial_members: &find_members,
     };
     start.run()
 }
 
-/// What the gRPC services need to know.
+/// Returns the settings of the gRPC services.
 fn settings(config: &Config, tracer: Option<Arc<otlp::Tracer>>) -> Settings {
     Settings {
         max_request_bytes: config.max_request_bytes as usize,
@@ -271,7 +273,7 @@ fn settings(config: &Config, tracer: Option<Arc<otlp::Tracer>>) -> Settings {
     }
 }
 
-/// How connections of clients and scrapers are treated.
+/// Returns the connection options for client and metrics ports.
 fn connection_options(config: &Config) -> net::Options {
     let keepalive = config.grpc.keepalive.unwrap_or_default();
     net::Options {
@@ -283,7 +285,7 @@ fn connection_options(config: &Config) -> net::Options {
     }
 }
 
-/// Whether this is a new member, in etcd's two different wordings.
+/// Logs whether this is a new member, with etcd's two messages.
 fn log_kind(dirs: &DataDir, kind: &str) {
     let data_dir = dirs.root.display().to_string();
     if kind == "empty" {
@@ -301,18 +303,18 @@ fn log_kind(dirs: &DataDir, kind: &str) {
     }
 }
 
-fn texts(urls: &[Url]) -> Vec<String> {
+fn url_strings(urls: &[Url]) -> Vec<String> {
     urls.iter().map(ToString::to_string).collect()
 }
 
 fn log_addresses(member: &Member, config: &Config) {
     tracing::info!(
         "local-member-id" = %Hex(member.id),
-        "initial-advertise-peer-urls" = %logging::Json(texts(&config.advertise_peer_urls)),
-        "listen-peer-urls" = %logging::Json(texts(&config.listen_peer_urls)),
-        "advertise-client-urls" = %logging::Json(texts(&config.advertise_client_urls)),
-        "listen-client-urls" = %logging::Json(texts(&config.listen_client_urls)),
-        "listen-metrics-urls" = %logging::Json(texts(&config.listen_metrics_urls)),
+        "initial-advertise-peer-urls" = %logging::Json(url_strings(&config.advertise_peer_urls)),
+        "listen-peer-urls" = %logging::Json(url_strings(&config.listen_peer_urls)),
+        "advertise-client-urls" = %logging::Json(url_strings(&config.advertise_client_urls)),
+        "listen-client-urls" = %logging::Json(url_strings(&config.listen_client_urls)),
+        "listen-metrics-urls" = %logging::Json(url_strings(&config.listen_metrics_urls)),
         "now serving peer/client/metrics"
     );
 }
@@ -327,25 +329,25 @@ fn log_tls(config: &Config, ports: &Ports) {
     }
 }
 
-fn log_end(config: &Config, message: &'static str) {
+fn log_shutdown(config: &Config, message: &'static str) {
     tracing::info!(
         name = config.name,
         "data-dir" = %config.data_dir.display(),
-        "advertise-peer-urls" = %logging::Json(texts(&config.advertise_peer_urls)),
-        "advertise-client-urls" = %logging::Json(texts(&config.advertise_client_urls)),
+        "advertise-peer-urls" = %logging::Json(url_strings(&config.advertise_peer_urls)),
+        "advertise-client-urls" = %logging::Json(url_strings(&config.advertise_client_urls)),
         "{message}"
     );
 }
 
-/// Where clients are served, and what is spoken there.
-struct Place {
+/// The address and protocols of a client port, for the log.
+struct ServedPort {
     address: String,
     traffic: &'static str,
     plain: bool,
     tls: bool,
 }
 
-impl Place {
+impl ServedPort {
     fn of(port: &net::Port, traffic: Traffic) -> Self {
         Self {
             address: port.listener.to_string(),

@@ -1,4 +1,4 @@
-//! Users and roles.
+//! The Auth service.
 
 use std::future::Future;
 
@@ -6,15 +6,16 @@ use api::Error;
 use api::etcdserverpb as pb;
 use auth::{AuthOp, AuthResponse};
 
-use super::{Caller, Need};
+use super::{Caller, Requirement};
 
-/// The Auth service, and whether somebody may do what the others ask for.
+/// The Auth service, and authorization for the other services.
 pub trait Auth {
-    /// Whether somebody may do what the member does not check by itself: everything that takes no [`Caller`].
-    fn permit(
+    /// Checks a caller's permission for a request that the member does not check itself, that is,
+    /// any method without a [`Caller`] parameter.
+    fn authorize(
         &self,
         caller: &Caller,
-        need: Need<'_>,
+        requirement: Requirement<'_>,
     ) -> impl Future<Output = Result<(), Error>> + Send;
 
     /// Replaces a token by the user it identifies, for a call that waits longer than the token may
@@ -23,14 +24,14 @@ pub trait Auth {
         std::future::ready(caller.clone())
     }
 
-    /// Reads or changes users and roles; passwords are plain in `op`.
+    /// Reads or changes users and roles. Passwords in `op` are in plain text.
     fn auth(
         &self,
         caller: &Caller,
         op: AuthOp,
     ) -> impl Future<Output = Result<AuthResponse, Error>> + Send;
 
-    /// Trades a password for a token.
+    /// Exchanges a password for a token.
     fn authenticate(
         &self,
         request: pb::AuthenticateRequest,

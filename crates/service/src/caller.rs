@@ -1,27 +1,27 @@
-//! Who asks, and what that takes.
+//! Caller credentials and access requirements.
 
 use std::sync::Arc;
 
-/// Who sends a request, by what it shows. Whom that names is found out when the request is answered, since an answer
-/// may have to wait for others.
+/// The credentials presented with a request. They are resolved to a user only while the request is
+/// served, because that may have to wait for other members.
 #[derive(Clone, Default)]
 pub enum Caller {
-    /// Nobody in particular.
+    /// No credentials.
     #[default]
-    Nobody,
-    /// The holder of a token.
+    Anonymous,
+    /// An auth token.
     Token(Arc<str>),
-    /// Who presented a certificate with this common name, where that is a user's name.
+    /// The common name of a client certificate, where that is used as the user name.
     CommonName(Arc<str>),
-    /// The member itself, which may do everything.
+    /// The member itself, which has all permissions.
     Root,
 }
 
 impl std::fmt::Debug for Caller {
-    /// Without the token: who has it may use it.
+    /// Omits the token, which is a secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Self::Nobody => "Nobody",
+            Self::Anonymous => "Anonymous",
             Self::Token(_) => "Token",
             Self::CommonName(_) => "CommonName",
             Self::Root => "Root",
@@ -29,13 +29,13 @@ impl std::fmt::Debug for Caller {
     }
 }
 
-/// What a request needs while authentication is on.
+/// The access that a request requires while authentication is enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Need<'a> {
-    /// Any user.
+pub enum Requirement<'a> {
+    /// Any authenticated user.
     User,
-    /// A user with the role root.
+    /// A user with the root role.
     Root,
-    /// A user who may read a range; key and end as a watcher is created with.
+    /// A user with read permission on a range, given by the key and range end of a watch request.
     Watch(&'a [u8], &'a [u8]),
 }

@@ -1,4 +1,4 @@
-//! Members.
+//! The Cluster service.
 
 use std::future::Future;
 
@@ -9,31 +9,31 @@ use super::Caller;
 
 /// The Cluster service.
 pub trait Cluster {
-    /// Adds a member that is reached under these URLs; returns it.
+    /// Adds a member with these peer URLs and returns it.
     fn member_add(
         &self,
         peer_urls: Vec<String>,
         as_learner: bool,
     ) -> impl Future<Output = Result<pb::Member, Error>> + Send;
 
-    /// Removes a member for good.
+    /// Removes a member permanently.
     fn member_remove(&self, id: u64) -> impl Future<Output = Result<(), Error>> + Send;
 
-    /// Changes where a member is reached by others.
+    /// Changes a member's peer URLs.
     fn member_update(
         &self,
         id: u64,
         peer_urls: Vec<String>,
     ) -> impl Future<Output = Result<(), Error>> + Send;
 
-    /// Gives a learner a vote.
+    /// Promotes a learner to a voter.
     fn member_promote(
         &self,
         caller: &Caller,
         id: u64,
     ) -> impl Future<Output = Result<(), Error>> + Send;
 
-    /// All members by ascending id.
+    /// Lists all members in ascending ID order.
     fn member_list(
         &self,
         linearizable: bool,

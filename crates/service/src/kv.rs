@@ -1,4 +1,4 @@
-//! Keys.
+//! The KV service.
 
 use std::future::Future;
 
@@ -9,7 +9,7 @@ use super::Caller;
 
 /// The KV service.
 pub trait Kv {
-    /// Reads; linearizable unless the request says otherwise.
+    /// Reads keys. The read is linearizable unless the request is marked serializable.
     fn range(
         &self,
         caller: &Caller,
@@ -23,7 +23,7 @@ pub trait Kv {
         request: pb::PutRequest,
     ) -> impl Future<Output = Result<pb::PutResponse, Error>> + Send;
 
-    /// Removes keys.
+    /// Deletes keys.
     fn delete_range(
         &self,
         caller: &Caller,
@@ -37,7 +37,7 @@ pub trait Kv {
         request: pb::TxnRequest,
     ) -> impl Future<Output = Result<pb::TxnResponse, Error>> + Send;
 
-    /// Forgets history.
+    /// Compacts the history.
     fn compact(
         &self,
         request: pb::CompactionRequest,

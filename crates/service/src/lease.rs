@@ -1,4 +1,4 @@
-//! Leases.
+//! The Lease service.
 
 use std::future::Future;
 use std::time::Instant;
@@ -24,25 +24,25 @@ pub trait Lease {
         request: pb::LeaseRevokeRequest,
     ) -> impl Future<Output = Result<pb::LeaseRevokeResponse, Error>> + Send;
 
-    /// Renews a lease; its TTL in seconds, 0 when there is no such lease.
+    /// Renews a lease. Returns its TTL in seconds, or 0 if the lease does not exist.
     fn lease_renew(
         &self,
         caller: &Caller,
         id: i64,
     ) -> impl Future<Output = Result<i64, Error>> + Send;
 
-    /// Renews a lease as [`Self::lease_renew`] does for anybody, if nobody has to be asked or waited for: its TTL in seconds.
-    /// The request came at `at`.
+    /// Fast path of [`Self::lease_renew`] for a request that arrived at `at`. Returns the TTL in
+    /// seconds, or `None` if the renewal needs a permission check, another member or any waiting.
     fn lease_renew_now(&self, id: i64, at: Instant) -> Option<i64>;
 
-    /// How long a lease has to live.
+    /// Returns the remaining TTL of a lease.
     fn lease_time_to_live(
         &self,
         caller: &Caller,
         request: pb::LeaseTimeToLiveRequest,
     ) -> impl Future<Output = Result<pb::LeaseTimeToLiveResponse, Error>> + Send;
 
-    /// Ids of all leases, those that end first at the front.
+    /// Lists the IDs of all leases, earliest expiry first.
     fn lease_leases(&self, caller: &Caller)
     -> impl Future<Output = Result<Vec<i64>, Error>> + Send;
 }

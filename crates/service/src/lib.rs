@@ -1,11 +1,12 @@
-//! The client API as a member answers it: a trait for each service, and the methods there are.
+//! The client API of a member: one trait per service, and the list of gRPC methods.
 //!
-//! The frontends know these traits only, so they can be tested against a fake, and the member behind them can change
-//! its inside. Whoever implements them answers requests that were already checked (crate `frontend` refuses malformed
-//! ones) and fills all of an answer, its header included: cluster, member and term of the answering member, and its
-//! current revision where the operation has none of its own.
+//! The frontends depend only on these traits, so they can be tested against a fake and do not
+//! depend on the member's internals. An implementation receives validated requests (crate
+//! `frontend` rejects malformed ones) and fills in the whole response. That includes the header:
+//! the responding member's cluster ID, member ID and term, and its current revision if the
+//! operation has none of its own.
 //!
-//! A future that is dropped means that the client is gone.
+//! A dropped future means that the client is gone.
 
 mod auth;
 mod caller;
@@ -17,14 +18,14 @@ pub mod method;
 mod state;
 
 pub use auth::Auth;
-pub use caller::{Caller, Need};
+pub use caller::{Caller, Requirement};
 pub use cluster::Cluster;
 pub use kv::Kv;
 pub use lease::Lease;
 pub use maintenance::{Downgrade, Image, Maintenance, Snapshot};
-pub use state::{Gauges, GivenUp, MemberProgress, RaftStatus, State, Versions};
+pub use state::{Gauges, ShutdownNotice, MemberProgress, RaftStatus, State, Versions};
 
-/// One member as its clients see it.
+/// All client services of one member.
 pub trait Frontend:
     State + Auth + Kv + Lease + Cluster + Maintenance + Downgrade + Send + Sync + 'static
 {

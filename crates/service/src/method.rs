@@ -1,18 +1,18 @@
-//! The methods clients can call, and how a path names one.
+//! The gRPC methods of the client API, and their request paths.
 
-/// Who sends how many messages, with the names that metrics use.
+/// The streaming type of a method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// One request, one answer.
+    /// One request, one response.
     Unary,
-    /// One request, a stream of answers.
+    /// One request, a stream of responses.
     ServerStream,
-    /// Streams both ways.
+    /// Streams in both directions.
     BidiStream,
 }
 
 impl Kind {
-    /// Value of the label `grpc_type`.
+    /// Returns the value of the `grpc_type` metric label.
     pub const fn label(self) -> &'static str {
         match self {
             Self::Unary => "unary",
@@ -22,12 +22,12 @@ impl Kind {
     }
 }
 
-/// What there is to know about a method.
+/// The description of a method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Info {
-    /// Service with its package.
+    /// The service name, including its package.
     pub service: &'static str,
-    /// Method within the service.
+    /// The method name within the service.
     pub name: &'static str,
     /// Unary or streaming.
     pub kind: Kind,
@@ -35,29 +35,29 @@ pub struct Info {
 
 macro_rules! methods {
     ($($variant:ident = $service:literal / $name:literal $kind:ident;)*) => {
-        /// A method that is served here.
-        #[allow(missing_docs)] // the methods of the API under their own names
+        /// A gRPC method that this server implements.
+        #[allow(missing_docs)] // the variants are the API's method names
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Method { $($variant,)* }
 
         impl Method {
-            /// All of them, in the order of their numbers.
+            /// All methods, in discriminant order.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
-            /// Service, name, kind.
+            /// Returns the method's service, name and kind.
             pub const fn info(self) -> Info {
                 match self {
                     $(Self::$variant => Info { service: $service, name: $name, kind: Kind::$kind },)*
                 }
             }
 
-            /// `service/method`.
+            /// Returns `service/method`.
             pub fn full_name(self) -> String {
                 let info = self.info();
                 format!("{}/{}", info.service, info.name)
             }
 
-            /// The method a request path names.
+            /// Returns the method for a request path.
             pub fn of(path: &str) -> Option<Self> {
                 match path {
                     $(concat!("/", $service, "/", $name) => Some(Self::$variant),)*
@@ -123,7 +123,7 @@ methods! {
     HealthWatch = "grpc.health.v1.Health" / "Watch" ServerStream;
 }
 
-/// What a client is told about a path that no method has.
+/// Returns the error message for a path that matches no method.
 pub fn unknown(path: &str) -> String {
     let Some((service, method)) = path
         .strip_prefix('/')
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_name_methods() {
+    fn resolves_paths_to_methods() {
         for method in Method::ALL {
             let Info { service, name, .. } = method.info();
             assert_eq!(Method::of(&format!("/{service}/{name}")), Some(*method));
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_paths_are_told_apart() {
+    fn distinguishes_unknown_method_service_and_malformed_path() {
         assert_eq!(
             unknown("/etcdserverpb.KV/Nope"),
             "unknown method Nope for service etcdserverpb.KV"

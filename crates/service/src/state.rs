@@ -1,4 +1,4 @@
-//! What a member knows of itself.
+//! Member status, for frontends and metrics.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -7,25 +7,25 @@ use std::time::Duration;
 use api::Error;
 use api::etcdserverpb as pb;
 
-/// Versions as `/version` tells them.
+/// The versions that `/version` reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Versions {
-    /// Of the program, as `3.7.1`.
+    /// The server version, such as `3.7.1`.
     pub server: String,
-    /// Of the cluster, as `3.7.0`; empty while undecided.
+    /// The cluster version, such as `3.7.0`; empty while undecided.
     pub cluster: String,
-    /// Of the data, as `3.7.0`; empty while unknown.
+    /// The storage version, such as `3.7.0`; empty while unknown.
     pub storage: String,
 }
 
-/// State of raft as `/debug/vars` tells it.
+/// The Raft status that `/debug/vars` reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RaftStatus {
-    /// This member.
+    /// This member's ID.
     pub id: u64,
     /// Current term.
     pub term: u64,
-    /// Who got this member's vote; 0 if nobody.
+    /// The member that this one voted for, or 0.
     pub vote: u64,
     /// Last committed entry.
     pub commit: u64,
@@ -35,34 +35,34 @@ pub struct RaftStatus {
     pub leader: u64,
 }
 
-/// A member that does not start with its data any more.
+/// The notice of a member that has shut down on corruption and will not restart with its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GivenUp {
-    /// The member.
+pub struct ShutdownNotice {
+    /// The member's ID.
     pub id: u64,
-    /// When it said so, as time since 1970.
+    /// When the notice arrived, as the time since the Unix epoch.
     pub since: Duration,
-    /// Why, in its words.
+    /// The reason that the member gave.
     pub reason: String,
 }
 
-/// How far a member is, as the leader thinks.
+/// A member's replication progress, as tracked by the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberProgress {
-    /// The member.
+    /// The member's ID.
     pub id: u64,
-    /// The last entry that it is known to have.
+    /// The last index known to be replicated to the member.
     pub matched: u64,
-    /// The next entry that it is sent.
+    /// The next index to send to the member.
     pub next: u64,
-    /// Whether it has answered lately.
+    /// Whether the member has responded recently.
     pub active: bool,
 }
 
-/// Numbers that `/metrics` reads when it is asked.
+/// Values that are read from the member when `/metrics` is scraped.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Gauges {
-    /// How often this member saw the leader change since it started.
+    /// Leader changes seen since startup.
     pub leader_changes: u64,
     /// Index of the last committed entry.
     pub committed: u64,
@@ -70,93 +70,95 @@ pub struct Gauges {
     pub applied: u64,
     /// Proposals that wait for their result.
     pub proposals_pending: u64,
-    /// Limit of the database file in bytes; negative means none.
+    /// The backend quota in bytes; negative means unlimited.
     pub quota_bytes: i64,
     /// Allocated bytes of the database file.
     pub db_size: u64,
     /// Bytes of the database file in use.
     pub db_size_in_use: u64,
-    /// Bytes of values that are kept in memory.
+    /// Size of the value cache in bytes.
     pub cached_bytes: u64,
-    /// How often users, roles or permissions were changed.
+    /// Revision of the auth store.
     pub auth_revision: u64,
     /// Read transactions open on the database file.
     pub open_reads: u64,
     /// Revision of the store.
     pub current_revision: i64,
-    /// Revision up to which history is gone; negative if none is.
+    /// The compacted revision; negative if there was no compaction.
     pub compact_revision: i64,
-    /// Keys in the index, deleted ones that are not compacted included.
+    /// Keys in the index, including deleted ones that are not compacted yet.
     pub keys: u64,
     /// Watch streams.
     pub watch_streams: u64,
     /// Watchers on all streams.
     pub watchers: u64,
-    /// Watchers that lag.
+    /// Unsynced watchers.
     pub slow_watchers: u64,
     /// Events that wait to be sent.
     pub pending_events: u64,
 }
 
-/// What gRPC services and HTTP endpoints ask before they answer, and what operators are told.
+/// The member state that gRPC services and HTTP endpoints check and report.
 pub trait State {
-    /// A header for an answer given now.
+    /// Returns a response header for the current state.
     fn header(&self) -> pb::ResponseHeader;
 
-    /// Whether this member knows a leader.
+    /// Returns whether this member knows a leader.
     fn has_leader(&self) -> bool;
 
-    /// Whether this member leads.
+    /// Returns whether this member is the leader.
     fn is_leader(&self) -> bool;
 
-    /// Whether the member can answer as the cluster wants it: it may have started too short a time ago. `alone` says that
-    /// without a leader its own data are enough.
-    fn is_settled(&self, _alone: bool) -> bool {
+    /// Returns whether the member has caught up enough since startup to serve requests. With
+    /// `_allow_leaderless`, its local data suffices while there is no leader.
+    fn is_ready(&self, _allow_leaderless: bool) -> bool {
         true
     }
 
-    /// Waits until it can; fails when that takes too long.
-    fn settled(&self) -> impl Future<Output = Result<(), Error>> + Send {
+    /// Waits until the member is ready. Fails on a timeout.
+    fn wait_until_ready(&self) -> impl Future<Output = Result<(), Error>> + Send {
         std::future::ready(Ok(()))
     }
 
-    /// Whether this member only listens.
+    /// Returns whether this member is a learner.
     fn is_learner(&self) -> bool;
 
-    /// Whether a write of this cost in bytes fits; raises the alarm when it does not. Asked before the request is
-    /// looked at any closer.
+    /// Checks that a write of `cost` bytes fits the quota, and raises the NOSPACE alarm if not.
+    /// Called before any other validation of the request.
     fn check_quota(&self, cost: i64) -> Result<(), Error>;
 
-    /// What `/version` tells.
+    /// Returns the versions for `/version`.
     fn versions(&self) -> Versions;
 
-    /// What `/debug/vars` tells.
+    /// Returns the Raft status for `/debug/vars`.
     fn raft_status(&self) -> RaftStatus;
 
-    /// How far the leader, if this member is it, thinks the members are, for `/debug/vars`.
+    /// Returns the replication progress of all members for `/debug/vars`; empty unless this member
+    /// is the leader.
     fn raft_progress(&self) -> Vec<MemberProgress> {
         Vec::new()
     }
 
-    /// What `/metrics` reads.
+    /// Returns the gauge values for `/metrics`.
     fn gauges(&self) -> Gauges;
 
-    /// Ids of the members of the cluster, this one included, for `/metrics`.
+    /// Returns the IDs of all members, including this one, for `/metrics`.
     fn member_ids(&self) -> Vec<u64> {
         Vec::new()
     }
 
-    /// The other members that gave their data up and are still members, for `/metrics`.
-    fn given_up(&self) -> Vec<GivenUp> {
+    /// Returns the notices of peers that shut down on corruption and are still members, for
+    /// `/metrics`.
+    fn peer_shutdown_notices(&self) -> Vec<ShutdownNotice> {
         Vec::new()
     }
 
-    /// What is wrong with this member's data, for `/readyz`; `None` if nothing is.
+    /// Describes the corruption of this member's data, if any, for `/readyz`.
     fn corruption(&self) -> Option<String> {
         None
     }
 
-    /// Whether the member votes but serves no data, because its data is corrupt.
+    /// Returns whether the member votes but serves no data, because its data is corrupt.
     fn is_quarantined(&self) -> bool {
         false
     }
@@ -166,9 +168,9 @@ pub trait State {
         std::future::pending()
     }
 
-    /// Whether the server serves, as clients are told that ask before they call.
+    /// Subscribes to the serving status that the gRPC health service reports.
     fn serving(&self) -> tokio::sync::watch::Receiver<bool>;
 
-    /// Where watchers are registered.
+    /// Returns the watch hub, with which watchers are registered.
     fn watch_hub(&self) -> &Arc<watch::Hub>;
 }

@@ -167,7 +167,7 @@ impl World {
         };
         let request = pb::LeaseGrantRequest { ttl, id: lease };
         process.request(|member| async move {
-            let granted = member.lease_grant(&Caller::Nobody, request).await.ok()?;
+            let granted = member.lease_grant(&Caller::Anonymous, request).await.ok()?;
             Some(Outcome::Granted(lease, granted.ttl, now))
         });
         self.clients.leases = lease;
@@ -214,7 +214,7 @@ impl World {
         process.request(|member| async move {
             let ttl = match member.lease_renew_now(lease, at) {
                 Some(ttl) => ttl,
-                None => member.lease_renew(&Caller::Nobody, lease).await.ok()?,
+                None => member.lease_renew(&Caller::Anonymous, lease).await.ok()?,
             };
             (ttl > 0).then_some(Outcome::Renewed(lease, now))
         });
@@ -256,7 +256,7 @@ impl World {
 /// Sends a request; returns the revision and the rest of the response. With a number of its own, the request's bytes are those
 /// of no other: members that use the same ids tell requests apart by nothing else.
 async fn send(member: &Member, ask: &Ask, number: usize) -> Result<(i64, Got), api::Error> {
-    let (caller, pair) = (&Caller::Nobody, |kv: &api::RawKv| Pair::of(kv).1);
+    let (caller, pair) = (&Caller::Anonymous, |kv: &api::RawKv| Pair::of(kv).1);
     let (header, got) = match ask {
         Ask::Put { key, value, lease } => {
             let request = pb::PutRequest {

@@ -181,7 +181,7 @@ impl World {
             .any(|host| host.id == id && !host.gone && !host.condemned);
         if is_running {
             self.call(member, async move |member| {
-                drop(member.member_promote(&Caller::Nobody, id).await);
+                drop(member.member_promote(&Caller::Anonymous, id).await);
             });
         }
     }

@@ -196,7 +196,7 @@ impl World {
                 self.plan_work(member, Work::Leave, MS);
             }
             process::Event::Fatal(StartError::Fatal { message, .. })
-                if message == bootstrap::CONDEMNED =>
+                if message == bootstrap::DATA_DIVERGED =>
             {
                 self.shut_down(member);
             }

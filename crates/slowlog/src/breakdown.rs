@@ -1,36 +1,37 @@
-//! Where the time of a request went.
+//! Latency breakdown of a request.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-/// The parts of a request's time inside the member.
+/// The phases of a request's latency inside the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Breakdown {
-    /// When the member began with it.
+    /// When the member started handling the request.
     pub began: Instant,
-    /// Until it was proposed (or asked for its read index): user and checks.
+    /// Time until it was proposed, or requested its read index: authentication and checks.
     pub queue: Duration,
-    /// From then until this member began to apply it (or was as far as the read index): agreement.
+    /// Time from then until this member started to apply it, or reached the read index: consensus.
     pub raft: Duration,
-    /// Of that, how long this member's log was being synced.
+    /// The part of `raft` during which this member was syncing its WAL.
     pub sync: Duration,
-    /// Applying (or reading).
+    /// Time spent applying or reading.
     pub apply: Duration,
 }
 
 thread_local! {
-    /// The request that ended last on this thread. A call that ends takes it in the same poll in which the member
-    /// noted it, so no other can come between; a call checks all the same that it is not older than itself.
+    /// The breakdown of the last request that finished on this thread. The RPC takes it in the same
+    /// poll in which the member recorded it, so no other request can intervene. As a precaution, an
+    /// RPC ignores a breakdown that began before it did.
     static LAST: Cell<Option<Breakdown>> = const { Cell::new(None) };
 }
 
 impl Breakdown {
-    /// Leaves it to the call that this request belongs to.
-    pub fn note(self) {
+    /// Stores the breakdown for the RPC that this request belongs to.
+    pub fn record(self) {
         LAST.set(Some(self));
     }
 
-    /// What was noted for a call that began at `started`.
+    /// Takes the breakdown that was recorded for an RPC that began at `started`.
     pub fn take(started: Instant) -> Option<Self> {
         LAST.take().filter(|last| last.began >= started)
     }
@@ -41,19 +42,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_breakdown_is_taken_once_and_not_by_a_younger_call() {
+    fn breakdown_is_taken_once_and_not_by_a_later_call() {
         let began = Instant::now();
-        let made = Breakdown {
+        let breakdown = Breakdown {
             began,
             queue: Duration::ZERO,
             raft: Duration::from_millis(2),
             sync: Duration::from_millis(1),
             apply: Duration::ZERO,
         };
-        made.note();
-        assert_eq!(Breakdown::take(began), Some(made));
+        breakdown.record();
+        assert_eq!(Breakdown::take(began), Some(breakdown));
         assert_eq!(Breakdown::take(began), None);
-        made.note();
+        breakdown.record();
         assert_eq!(Breakdown::take(began + Duration::from_nanos(1)), None);
     }
 }

@@ -1,9 +1,10 @@
-//! Lines about what took too long (docs/operating/monitoring.md): `apply request took too long`, `request stats`.
+//! Slow-request log (docs/operating/monitoring.md): `apply request took too long` and
+//! `request stats`.
 //!
-//! Nothing here runs before something was slow, except taking the time. The request's text is made from its encoded
-//! form then; values, passwords and tokens are never in it.
+//! Only the timing runs for every request. A request is formatted, from its encoded form, only once
+//! it has turned out slow. Values, passwords and tokens are never logged.
 
-// Lines say when something was, and how long it took.
+// The log lines contain wall-clock times and durations.
 #![allow(clippy::disallowed_methods)]
 
 mod breakdown;
@@ -12,7 +13,7 @@ mod text;
 
 pub use breakdown::Breakdown;
 pub use lines::{
-    Answer, Call, apply_took_too_long, failed_to_apply, read_took_too_long, request_stats,
+    ResponseSummary, UnaryCall, apply_took_too_long, failed_to_apply, read_took_too_long, request_stats,
     response_size,
 };
-pub use text::Text;
+pub use text::RequestText;

@@ -1,4 +1,4 @@
-//! The lines themselves.
+//! Rate-limited log lines for slow and failed requests.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,25 +14,26 @@ use metrics::Metrics;
 use prost::Message;
 use service::method::Method;
 
-use super::{Breakdown, Text};
+use super::{Breakdown, RequestText};
 
-/// Lines of one kind per second. Making one costs more than answering a request does.
-const PER_SECOND: u64 = 100;
+/// Rate limit for each kind of line. Formatting a line costs more than serving a request.
+const MAX_LINES_PER_SECOND: u64 = 100;
 
-/// How many lines of a kind were written in the present second.
-struct Limit(AtomicU64);
+/// Counts the lines of one kind in the current second.
+struct RateLimit(AtomicU64);
 
-static APPLY: Limit = Limit(AtomicU64::new(0));
-static STATS: Limit = Limit(AtomicU64::new(0));
-static FAILED: Limit = Limit(AtomicU64::new(0));
+static SLOW_APPLY_LIMIT: RateLimit = RateLimit(AtomicU64::new(0));
+static REQUEST_STATS_LIMIT: RateLimit = RateLimit(AtomicU64::new(0));
+static FAILED_APPLY_LIMIT: RateLimit = RateLimit(AtomicU64::new(0));
 
-impl Limit {
-    /// Whether another line may be written. Second and count share a word, so no lock is needed.
+impl RateLimit {
+    /// Returns whether another line may be written. The second and the count share one word, so no
+    /// lock is needed.
     fn admits(&self, second: u64) -> bool {
-        const COUNT: u64 = 0xffff;
+        const COUNT_MASK: u64 = 0xffff;
         let next = |old: u64| {
             if old >> 16 == second & (u64::MAX >> 16) {
-                (old & COUNT < PER_SECOND).then_some(old + 1)
+                (old & COUNT_MASK < MAX_LINES_PER_SECOND).then_some(old + 1)
             } else {
                 Some((second << 16) | 1)
             }
@@ -43,7 +44,7 @@ impl Limit {
     }
 }
 
-fn admitted(limit: &Limit, metrics: &Metrics) -> bool {
+fn admitted(limit: &RateLimit, metrics: &Metrics) -> bool {
     let second = SystemTime::UNIX_EPOCH
         .elapsed()
         .unwrap_or_default()
@@ -69,12 +70,12 @@ fn took_too_long(
         .field("request", request);
     match result {
         Ok(response) => record.field("response", response),
-        Err(error) => record.field("response", "").field("error", inner(error)),
+        Err(error) => record.field("response", "").field("error", internal_message(error)),
     }
 }
 
-/// An entry took longer to apply than `--warning-apply-duration`. `data` is the entry's content, `size` that of the
-/// answer if it has one.
+/// Logs an entry that took longer than `--warning-apply-duration` to apply. `data` is the entry's
+/// content, and `result` holds the size of the response, if there is one.
 pub fn apply_took_too_long(
     metrics: &Metrics,
     (took, expected): (Duration, Duration),
@@ -82,33 +83,33 @@ pub fn apply_took_too_long(
     result: Result<Option<usize>, &api::Error>,
 ) {
     metrics.server.slow_apply.inc();
-    if !admitted(&APPLY, metrics) {
+    if !admitted(&SLOW_APPLY_LIMIT, metrics) {
         return;
     }
     let request =
-        Request::decode(data).map_or_else(|_| String::new(), |request| Text::of_request(&request));
+        Request::decode(data).map_or_else(|_| String::new(), |request| RequestText::of_request(&request));
     let response = result.map(|size| size.map_or_else(String::new, |size| format!("size:{size}")));
     logging::emit(&took_too_long(took, expected, "", request, response));
 }
 
-/// An entry was refused when its turn came. Clients can make that happen as often as they like, so it is limited like
-/// the other lines.
+/// Logs an entry that was rejected at apply time. Clients can trigger this at will, so it is
+/// rate-limited too.
 pub fn failed_to_apply(metrics: &Metrics, took: Duration, data: &Bytes, error: &api::Error) {
-    if !admitted(&FAILED, metrics) {
+    if !admitted(&FAILED_APPLY_LIMIT, metrics) {
         return;
     }
     let request =
-        Request::decode(data).map_or_else(|_| String::new(), |request| Text::of_request(&request));
+        Request::decode(data).map_or_else(|_| String::new(), |request| RequestText::of_request(&request));
     let record = Record::new(Level::Warn, "failed to apply request")
         .field("took", took)
         .field("request", request)
         .field("response", "")
-        .field("error", inner(error));
+        .field("error", internal_message(error));
     logging::emit(&record);
 }
 
-/// The text of an error inside etcd, before it is made one for clients.
-fn inner(error: &api::Error) -> String {
+/// Returns etcd's internal message for an error, as opposed to the one that clients see.
+fn internal_message(error: &api::Error) -> String {
     match error {
         api::Error::LeaseNotFound => "lease not found".to_owned(),
         other => {
@@ -121,8 +122,8 @@ fn inner(error: &api::Error) -> String {
     }
 }
 
-/// A read that does not go through the log took longer than `--warning-apply-duration`. `texts` makes request and
-/// response.
+/// Logs a read that took longer than `--warning-apply-duration`. `request` is called only if the
+/// line is written.
 pub fn read_took_too_long(
     metrics: &Metrics,
     (took, expected): (Duration, Duration),
@@ -131,41 +132,41 @@ pub fn read_took_too_long(
     response: Result<String, &api::Error>,
 ) {
     metrics.server.slow_apply.inc();
-    if admitted(&APPLY, metrics) {
+    if admitted(&SLOW_APPLY_LIMIT, metrics) {
         logging::emit(&took_too_long(took, expected, prefix, request(), response));
     }
 }
 
-/// A unary call that has been answered.
+/// A completed unary RPC.
 #[derive(Debug)]
-pub struct Call<'a> {
-    /// What was called.
+pub struct UnaryCall<'a> {
+    /// The method that was called.
     pub method: Method,
-    /// Since when.
+    /// When the call started.
     pub started: Instant,
-    /// When its result was there, before it was encoded.
+    /// When the result was ready, before it was encoded.
     pub finished: Instant,
-    /// From where.
+    /// The client's address.
     pub remote: Option<SocketAddr>,
-    /// The request as it came.
+    /// The encoded request.
     pub request: &'a Bytes,
-    /// The answer; `None` for an error.
-    pub response: Option<Answer>,
+    /// The response; `None` for an error.
+    pub response: Option<ResponseSummary>,
 }
 
-/// What is told about an answer.
+/// The properties of a response that are logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Answer {
-    /// Its length in bytes.
+pub struct ResponseSummary {
+    /// The encoded size in bytes.
     pub size: usize,
-    /// Pairs of a range, keys that were deleted.
+    /// The number of key-value pairs returned, or of keys deleted.
     pub count: i64,
-    /// Whether the first branch of a transaction was taken.
+    /// Whether a transaction took its success branch.
     pub succeeded: bool,
 }
 
-/// The encoded length of what an entry was answered with, its header included as far as it is filled; `None` if it has
-/// no answer.
+/// Returns the encoded size of an entry's response, including its header as far as that is filled
+/// in, or `None` if the entry has no response.
 pub fn response_size(response: &Response) -> Option<usize> {
     Some(match response {
         Response::Done => return None,
@@ -185,13 +186,14 @@ pub fn response_size(response: &Response) -> Option<usize> {
     })
 }
 
-/// A call took longer than `--warning-unary-request-duration`, or everything is logged (level debug).
-pub fn request_stats(metrics: &Metrics, call: &Call<'_>, level: Level) {
-    if !admitted(&STATS, metrics) {
+/// Logs a call that took longer than `--warning-unary-request-duration`, or any call at debug
+/// level.
+pub fn request_stats(metrics: &Metrics, call: &UnaryCall<'_>, level: Level) {
+    if !admitted(&REQUEST_STATS_LIMIT, metrics) {
         return;
     }
     let took = call.started.elapsed();
-    let facts = Facts::of(call).unwrap_or(Facts {
+    let stats = RequestStats::of(call).unwrap_or(RequestStats {
         request_count: -1,
         request_size: -1,
         response_count: -1,
@@ -209,11 +211,11 @@ pub fn request_stats(metrics: &Metrics, call: &Call<'_>, level: Level) {
         .field("time spent", took)
         .field("remote", remote)
         .field("response type", format!("/{}/{}", info.service, info.name))
-        .field("request count", facts.request_count)
-        .field("request size", facts.request_size)
-        .field("response count", facts.response_count)
-        .field("response size", facts.response_size)
-        .field("request content", facts.content);
+        .field("request count", stats.request_count)
+        .field("request size", stats.request_size)
+        .field("response count", stats.response_count)
+        .field("response size", stats.response_size)
+        .field("request content", stats.content);
     if let Some(parts) = Breakdown::take(call.started) {
         let encode = call.finished.elapsed();
         for (name, time) in [
@@ -229,7 +231,7 @@ pub fn request_stats(metrics: &Metrics, call: &Call<'_>, level: Level) {
     logging::emit(&record);
 }
 
-struct Facts {
+struct RequestStats {
     request_count: i64,
     request_size: i64,
     response_count: i64,
@@ -237,21 +239,21 @@ struct Facts {
     content: String,
 }
 
-impl Facts {
-    /// What there is to tell about the methods etcd tells about.
-    fn of(call: &Call<'_>) -> Option<Self> {
+impl RequestStats {
+    /// Collects the statistics, for the methods for which etcd does.
+    fn of(call: &UnaryCall<'_>) -> Option<Self> {
         let bytes = call.request.clone();
         let (request_count, content) = match call.method {
-            Method::Range => (0, Text::of_range(&Message::decode(bytes).ok()?)),
-            Method::Put => (1, Text::of_put(&Message::decode(bytes).ok()?)),
-            Method::DeleteRange => (0, Text::of_delete(&Message::decode(bytes).ok()?)),
-            Method::Txn => (0, Text::of_txn(&Message::decode(bytes).ok()?)),
+            Method::Range => (0, RequestText::of_range(&Message::decode(bytes).ok()?)),
+            Method::Put => (1, RequestText::of_put(&Message::decode(bytes).ok()?)),
+            Method::DeleteRange => (0, RequestText::of_delete(&Message::decode(bytes).ok()?)),
+            Method::Txn => (0, RequestText::of_txn(&Message::decode(bytes).ok()?)),
             _ => return None,
         };
         let (response_size, response_count) = call
             .response
-            .map_or((0, 0), |answer| (answer.size, answer.count));
-        let mut facts = Self {
+            .map_or((0, 0), |summary| (summary.size, summary.count));
+        let mut stats = Self {
             request_count,
             request_size: call.request.len() as i64,
             response_count,
@@ -259,14 +261,14 @@ impl Facts {
             content,
         };
         if call.method == Method::Txn {
-            facts.count_branch(call);
+            stats.count_branch(call);
         }
-        Some(facts)
+        Some(stats)
     }
 
-    /// Of a transaction, what counts is the branch that was taken.
-    fn count_branch(&mut self, call: &Call<'_>) {
-        let Some(Answer { succeeded, .. }) = call.response else {
+    /// For a transaction, counts only the branch that was taken.
+    fn count_branch(&mut self, call: &UnaryCall<'_>) {
+        let Some(ResponseSummary { succeeded, .. }) = call.response else {
             return;
         };
         let Ok(txn) = pb::TxnRequest::decode(call.request.clone()) else {
@@ -287,10 +289,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn so_many_lines_a_second_and_no_more() {
-        let limit = Limit(AtomicU64::new(0));
+    fn limits_lines_per_second() {
+        let limit = RateLimit(AtomicU64::new(0));
         let admitted = |second| (0..1000).filter(|_| limit.admits(second)).count() as u64;
-        assert_eq!(admitted(5), PER_SECOND);
-        assert_eq!(admitted(6), PER_SECOND);
+        assert_eq!(admitted(5), MAX_LINES_PER_SECOND);
+        assert_eq!(admitted(6), MAX_LINES_PER_SECOND);
     }
 }

@@ -1,4 +1,5 @@
-//! Requests as text, in the form etcd logs them: keys are shown, values only by their size, secrets not at all.
+//! Request formatting, as in etcd's logs: keys are shown, values only by their size, and secrets
+//! not at all.
 
 use std::fmt::{self, Write};
 
@@ -8,22 +9,22 @@ use auth::AuthOp;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request as RequestOp;
 
-/// Characters after which a text is cut off; a transaction may have a thousand keys of any length.
-const MAX: usize = 8192;
+/// Longer output is truncated, because a transaction may have a thousand keys of any length.
+const MAX_TEXT_BYTES: usize = 8192;
 
-/// A text in the making. Fields that are not set are left out.
+/// Formats a request for the log. Unset fields are omitted.
 #[derive(Debug, Default)]
-pub struct Text {
+pub struct RequestText {
     out: String,
     full: bool,
 }
 
-impl Write for Text {
+impl Write for RequestText {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         if self.full {
             return Ok(());
         }
-        let room = MAX - self.out.len();
+        let room = MAX_TEXT_BYTES - self.out.len();
         if text.len() <= room {
             self.out.push_str(text);
             return Ok(());
@@ -39,36 +40,36 @@ impl Write for Text {
     }
 }
 
-impl Text {
-    /// An entry of the log.
+impl RequestText {
+    /// Formats the request of a log entry.
     pub fn of_request(request: &Request) -> String {
         let mut text = Self::default();
         text.request(request);
         text.out
     }
 
-    /// A range.
+    /// Formats a range request.
     pub fn of_range(range: &pb::RangeRequest) -> String {
         let mut text = Self::default();
         text.range(range);
         text.out
     }
 
-    /// A put.
+    /// Formats a put request.
     pub fn of_put(put: &pb::PutRequest) -> String {
         let mut text = Self::default();
         text.put(put);
         text.out
     }
 
-    /// A deletion.
+    /// Formats a delete request.
     pub fn of_delete(delete: &pb::DeleteRangeRequest) -> String {
         let mut text = Self::default();
         text.delete(delete);
         text.out
     }
 
-    /// A transaction.
+    /// Formats a transaction.
     pub fn of_txn(txn: &pb::TxnRequest) -> String {
         let mut text = Self::default();
         text.txn(txn);
@@ -76,7 +77,7 @@ impl Text {
     }
 
     fn add(&mut self, text: impl fmt::Display) {
-        // Writing here does not fail.
+        // This writer never fails.
         let _ = write!(self, "{text}");
     }
 
@@ -86,7 +87,7 @@ impl Text {
         }
     }
 
-    /// A field with a text or bytes, if there are any.
+    /// Writes a string or bytes field, unless it is empty.
     fn bytes(&mut self, name: &str, value: &[u8]) {
         if !value.is_empty() {
             self.separate();
@@ -140,7 +141,7 @@ impl Text {
         self.add(format_args!("{name}:{value}"));
     }
 
-    /// `name:{…}`
+    /// Writes `name:{…}`.
     fn braces(&mut self, name: &str, inside: impl FnOnce(&mut Self)) {
         self.separate();
         self.add(format_args!("{name}:{{"));
@@ -148,7 +149,7 @@ impl Text {
         self.add('}');
     }
 
-    /// `name:<…>`: what etcd shows in a form without values.
+    /// Writes `name:<…>`, the form that etcd uses for redacted requests.
     fn angles(&mut self, name: &str, inside: impl FnOnce(&mut Self)) {
         self.separate();
         self.add(format_args!("{name}:<"));
@@ -251,8 +252,8 @@ impl Text {
         }
     }
 
-    /// Of requests that carry a password or a token only the name is shown. etcd logs the token of a login; whoever
-    /// reads the log could use it.
+    /// Formats an auth request. Those with a password or token show only the name. etcd logs the
+    /// token of a login, which any reader of the log could use.
     fn auth(&mut self, op: &AuthOp) {
         let named = |text: &mut Self, name: &str| text.add(format_args!("name:{name}"));
         match op {
@@ -336,7 +337,7 @@ impl Text {
         self.number("max_create_revision", range.max_create_revision);
     }
 
-    /// Every field is followed by a blank, the last one, too.
+    /// Writes a space after every field, including the last, as etcd does.
     fn put(&mut self, put: &pb::PutRequest) {
         let begin = self.out.len();
         self.bytes("key", &put.key);
@@ -436,7 +437,7 @@ mod tests {
     }
 
     fn entry(op: Op) -> String {
-        Text::of_request(&Request {
+        RequestText::of_request(&Request {
             id: 7,
             username: String::new(),
             auth_revision: 0,
@@ -455,13 +456,13 @@ mod tests {
         weird.ignore_value = true;
         weird.prev_kv = true;
         assert_eq!(
-            Text::of_put(&weird),
+            RequestText::of_put(&weird),
             r#"key:"we\"ird\nkey\x00" prev_kv:true ignore_value:true "#
         );
     }
 
     #[test]
-    fn transactions_have_etcds_form() {
+    fn transactions_match_etcd_format() {
         let op = |request| pb::RequestOp {
             request: Some(request),
         };
@@ -497,14 +498,14 @@ mod tests {
              failure:<request_put:<key:\"x\" value_size:1 > request_range:{key:\"a\"}>>"
         );
         assert_eq!(
-            Text::of_txn(&pb::TxnRequest::default()),
+            RequestText::of_txn(&pb::TxnRequest::default()),
             "compare:<> success:<> failure:<>"
         );
     }
 
     #[test]
-    fn long_texts_are_cut() {
-        let text = Text::of_put(&put(&"ä".repeat(MAX), "v"));
-        assert!(text.len() <= MAX + 3 && text.ends_with("..."));
+    fn long_output_is_truncated() {
+        let text = RequestText::of_put(&put(&"ä".repeat(MAX_TEXT_BYTES), "v"));
+        assert!(text.len() <= MAX_TEXT_BYTES + 3 && text.ends_with("..."));
     }
 }

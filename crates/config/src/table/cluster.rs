@@ -1,4 +1,4 @@
-//! Options about the cluster.
+//! Clustering options.
 
 use crate::{FileKey, Flag, Kind, Section};
 
@@ -11,7 +11,7 @@ const fn clustering(
     Flag::new(Section::Clustering, name, kind, default, help)
 }
 
-/// A discovery option and its keys below `discovery-config`.
+/// Describes a discovery option, with its key path below `discovery-config`.
 const fn discovery(
     name: &'static str,
     kind: Kind,
@@ -27,74 +27,74 @@ pub(super) static FLAGS: &[Flag] = &[
         "initial-advertise-peer-urls",
         Kind::Urls,
         "http://localhost:2380",
-        "URLs of this member that are told to other members.",
+        "Peer URLs that this member advertises to the rest of the cluster.",
     ),
     clustering(
         "initial-cluster",
         Kind::Text,
         "default=http://localhost:2380",
-        "Founding members as name=url,name=url; only looked at before the first start.",
+        "Initial members as name=url,name=url; only used at the first start.",
     ),
     clustering(
         "initial-cluster-state",
         Kind::Choice(&["new", "existing"]),
         "new",
-        "'new' to found a cluster, 'existing' to join one.\nOnly looked at before the first start.",
+        "'new' to bootstrap a cluster, 'existing' to join one.\nOnly used at the first start.",
     ),
     clustering(
         "initial-cluster-token",
         Kind::Text,
         "etcd-cluster",
-        "Goes into the ids of a new cluster, so that clusters with the same URLs cannot be mistaken for\n\
-         each other.",
+        "Token from which a new cluster's IDs are derived, so that clusters with the same URLs\n\
+         get different IDs.",
     ),
     clustering(
         "advertise-client-urls",
         Kind::Urls,
         "http://localhost:2379",
-        "URLs of this member that are told to clients.\nThey must be reachable from where the clients are.",
+        "Client URLs that this member advertises.\nThey must be reachable by the clients.",
     ),
     discovery(
         "discovery-token",
         Kind::Text,
         "",
         &["discovery-config", "token"],
-        "Discovery: token of the cluster to be founded.",
+        "Discovery: token of the cluster to bootstrap.",
     ),
     discovery(
         "discovery-endpoints",
         Kind::TextSet,
         "",
         &["discovery-config", "client", "endpoints"],
-        "Discovery: endpoints of the etcd that serves as discovery service.",
+        "Discovery: endpoints of the etcd cluster that acts as the discovery service.",
     ),
     discovery(
         "discovery-dial-timeout",
         Kind::Duration,
         "2s",
         &["discovery-config", "client", "dial-timeout"],
-        "Discovery: time to connect.",
+        "Discovery: dial timeout.",
     ),
     discovery(
         "discovery-request-timeout",
         Kind::Duration,
         "5s",
         &["discovery-config", "client", "request-timeout"],
-        "Discovery: time for one request once connected.",
+        "Discovery: request timeout, excluding the time to connect.",
     ),
     discovery(
         "discovery-keepalive-time",
         Kind::Duration,
         "2s",
         &["discovery-config", "client", "keepalive-time"],
-        "Discovery: time after which a silent connection is pinged.",
+        "Discovery: idle time before a keepalive ping.",
     ),
     discovery(
         "discovery-keepalive-timeout",
         Kind::Duration,
         "6s",
         &["discovery-config", "client", "keepalive-timeout"],
-        "Discovery: time to wait for the answer to such a ping.",
+        "Discovery: timeout for the response to a keepalive ping.",
     ),
     discovery(
         "discovery-insecure-transport",
@@ -113,97 +113,97 @@ pub(super) static FLAGS: &[Flag] = &[
             "secure",
             "insecure-skip-tls-verify",
         ],
-        "Discovery: do not verify the certificate of the service (only for tests).",
+        "Discovery: skip verification of the service's certificate (for testing only).",
     ),
     discovery(
         "discovery-cert",
         Kind::Text,
         "",
         &["discovery-config", "client", "secure", "cert"],
-        "Discovery: certificate file to present.",
+        "Discovery: client certificate file.",
     ),
     discovery(
         "discovery-key",
         Kind::Text,
         "",
         &["discovery-config", "client", "secure", "key"],
-        "Discovery: key file of that certificate.",
+        "Discovery: client key file.",
     ),
     discovery(
         "discovery-cacert",
         Kind::Text,
         "",
         &["discovery-config", "client", "secure", "cacert"],
-        "Discovery: file with the authorities that may have signed the certificate of the service.",
+        "Discovery: CA bundle for verifying the service's certificate.",
     ),
     discovery(
         "discovery-user",
         Kind::Text,
         "",
         &["discovery-config", "client", "auth", "username"],
-        "Discovery: user to log in as; name:password gives both.",
+        "Discovery: user name for authentication, or name:password.",
     ),
     discovery(
         "discovery-password",
         Kind::Text,
         "",
         &["discovery-config", "client", "auth", "password"],
-        "Discovery: password of that user.",
+        "Discovery: password for authentication.",
     ),
     clustering(
         "discovery-fallback",
         Kind::Choice(&["exit", "proxy"]),
         "exit",
-        "What to do when discovery fails; only 'exit' is left.",
+        "Action when discovery fails; only 'exit' is supported.",
     )
     .in_file(FileKey::None),
     clustering(
         "discovery-srv",
         Kind::Text,
         "",
-        "DNS domain whose SRV records name the founding members.",
+        "DNS domain whose SRV records list the initial members.",
     ),
     clustering(
         "discovery-srv-name",
         Kind::Text,
         "",
-        "Suffix of the service name that is asked for.",
+        "Suffix of the service name in SRV queries.",
     ),
     clustering(
         "strict-reconfig-check",
         Kind::Bool,
         "true",
-        "Refuse membership changes that would lose the quorum.",
+        "Reject membership changes that would cause a loss of quorum.",
     ),
     clustering(
         "pre-vote",
         Kind::Bool,
         "true",
-        "Ask for votes before an election, so that a member that was cut off does not disturb the others.",
+        "Enable Raft pre-vote, so that a partitioned member does not disrupt the cluster when it rejoins.",
     ),
     clustering(
         "auto-compaction-retention",
         Kind::Text,
         "0",
-        "How much history automatic compaction keeps; 0 switches it off.",
+        "How much history auto-compaction retains; 0 disables it.",
     ),
     clustering(
         "auto-compaction-mode",
         Kind::Text,
         "periodic",
-        "What the retention counts: 'periodic' time (hours without a unit, or '5m'), 'revision' revisions.",
+        "Unit of the retention: 'periodic' for a duration (such as '5m', or hours without a unit), 'revision' for revisions.",
     ),
     clustering(
         "v2-deprecation",
-        Kind::LoudChoice(&[
+        Kind::VerboseChoice(&[
             "write-only",
             "write-only-skip-check",
             "write-only-drop-data",
             "gone",
         ]),
         "write-only",
-        "Stage of the removal of the v2 store. Only 'write-only-drop-data' has an effect: a directory whose v2 store still \
-         holds keys is started all the same, and they are dropped.",
+        "Deprecation stage of the v2 store. Only 'write-only-drop-data' has an effect: the member starts even if the v2 store \
+         still holds keys, and drops them.",
     )
     .deprecated(
         "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is \

@@ -1,6 +1,6 @@
-//! Starts that end before anything is served, of real etcd and of ours.
+//! Differential test helpers: run etcd and Stele's parser on starts that exit before serving.
 
-#![allow(dead_code)] // Each test uses its part.
+#![allow(dead_code)] // Each test uses only some of the helpers.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,17 +9,17 @@ use config::{Input, Outcome, Version, parse};
 use logging::{Record, Value};
 use serde_json::Value as Json;
 
-/// What can be seen of a start: the exit code (0 for a good configuration), the first line that is
-/// no log line, the log lines up to the end of configuration.
+/// The observable result of a start: the exit code (0 for a valid configuration), the first line
+/// that is not a log line, and the log lines up to the end of configuration.
 #[derive(Debug, PartialEq)]
-pub struct Seen {
+pub struct Observed {
     pub code: i32,
     pub plain: String,
     pub lines: Vec<Json>,
 }
 
-/// Makes etcd stop after it has accepted all other options.
-pub const LATER: &str = "--auto-compaction-retention=abc";
+/// Makes etcd exit after it has accepted all other options.
+pub const LATE_FAILURE: &str = "--auto-compaction-retention=abc";
 
 pub const VERSION: Version<'_> = Version {
     release: api::RELEASE,
@@ -29,7 +29,7 @@ pub const VERSION: Version<'_> = Version {
 
 pub type Case<'a> = (&'a [&'a str], &'a [(&'a str, &'a str)]);
 
-pub fn real(etcd: &Path, (args, variables): Case<'_>, dir: &Path) -> Seen {
+pub fn run_etcd(etcd: &Path, (args, variables): Case<'_>, dir: &Path) -> Observed {
     let output = Command::new(etcd)
         .args(args)
         .env_clear()
@@ -37,39 +37,39 @@ pub fn real(etcd: &Path, (args, variables): Case<'_>, dir: &Path) -> Seen {
         .current_dir(dir)
         .output()
         .unwrap();
-    let mut seen = Seen {
+    let mut result = Observed {
         code: output.status.code().unwrap(),
         plain: String::new(),
         lines: vec![],
     };
     for line in String::from_utf8_lossy(&output.stderr).lines() {
         let Ok(Json::Object(mut map)) = serde_json::from_str(line) else {
-            if seen.plain.is_empty() {
-                line.clone_into(&mut seen.plain);
+            if result.plain.is_empty() {
+                line.clone_into(&mut result.plain);
             }
             continue;
         };
         if map["msg"] == "discovery failed" {
-            seen.code = 0;
+            result.code = 0;
             break;
         }
         for key in ["ts", "caller", "stacktrace"] {
             map.remove(key);
         }
-        seen.lines.push(Json::Object(map));
+        result.lines.push(Json::Object(map));
     }
-    sort_deprecations(&mut seen.lines);
-    let end = seen
+    sort_deprecations(&mut result.lines);
+    let end = result
         .lines
         .iter()
         .position(|line| line["msg"] == "Running: ");
-    if let Some(end) = end.filter(|_| seen.code == 0) {
-        seen.lines.truncate(end + 1);
+    if let Some(end) = end.filter(|_| result.code == 0) {
+        result.lines.truncate(end + 1);
     }
-    seen
+    result
 }
 
-/// Go walks a map here: the order is another one each time.
+/// Sorts the deprecation warnings, which etcd logs in Go's random map order.
 fn sort_deprecations(lines: &mut [Json]) {
     let is_deprecation = |line: &Json| line["msg"].as_str().is_some_and(|m| m.starts_with("--"));
     for group in lines.chunk_by_mut(|a, b| is_deprecation(a) && is_deprecation(b)) {
@@ -95,7 +95,7 @@ pub fn as_json(record: &Record) -> Json {
     Json::Object(map)
 }
 
-pub fn ours(etcd: &Path, (args, variables): Case<'_>) -> Outcome {
+pub fn run_stele(etcd: &Path, (args, variables): Case<'_>) -> Outcome {
     let program = std::iter::once(etcd.to_str().unwrap());
     let args: Vec<String> = program
         .chain(args.iter().copied())
@@ -112,14 +112,14 @@ pub fn ours(etcd: &Path, (args, variables): Case<'_>) -> Outcome {
     })
 }
 
-pub fn seen(outcome: &Outcome) -> Seen {
+pub fn observe(outcome: &Outcome) -> Observed {
     match outcome {
-        Outcome::Run(start) => Seen {
+        Outcome::Run(start) => Observed {
             code: 0,
             plain: String::new(),
             lines: start.early.iter().chain(&start.late).map(as_json).collect(),
         },
-        Outcome::Exit(exit) => Seen {
+        Outcome::Exit(exit) => Observed {
             code: exit.code,
             plain: exit.stderr.lines().next().unwrap_or_default().to_owned(),
             lines: exit.records.iter().map(as_json).collect(),
@@ -150,17 +150,17 @@ fn redact_like(want: &mut Json, got: &Json) {
     }
 }
 
-/// What the two programs say differently about one case.
+/// Describes how etcd and Stele differ on one case, if they do.
 pub fn difference(etcd: &Path, case: Case<'_>, dir: &Path) -> Option<String> {
-    let mut want = real(etcd, case, dir);
-    let got = seen(&ours(etcd, case));
+    let mut want = run_etcd(etcd, case, dir);
+    let got = observe(&run_stele(etcd, case));
     for (want, got) in want.lines.iter_mut().zip(&got.lines) {
         redact_like(want, got);
     }
     (want != got).then(|| format!("{case:?}\n  etcd {want:?}\n  ours {got:?}"))
 }
 
-/// Runs every case in both programs and reports all differences at once.
+/// Runs every case on etcd and Stele and reports all differences at once.
 pub fn compare(etcd: &Path, cases: &[Case<'_>]) {
     let dir = tempfile::tempdir().unwrap();
     let differences: Vec<String> = cases

@@ -167,8 +167,8 @@ fn caller(headers: &HeaderMap, common_name: Option<&Arc<str>>) -> Caller {
         auth::Credentials::Token(token) => Caller::Token(token.into()),
         auth::Credentials::CommonName(_) => common_name
             .cloned()
-            .map_or(Caller::Nobody, Caller::CommonName),
-        auth::Credentials::None => Caller::Nobody,
+            .map_or(Caller::Anonymous, Caller::CommonName),
+        auth::Credentials::None => Caller::Anonymous,
     }
 }
 
@@ -270,7 +270,7 @@ mod tests {
             match caller(&headers, Some(&"alice".into())) {
                 Caller::Token(token) => Some(token.to_string()),
                 Caller::CommonName(name) => Some(format!("CN {name}")),
-                Caller::Nobody => None,
+                Caller::Anonymous => None,
                 Caller::Root => panic!("headers must never yield the root caller"),
             }
         };

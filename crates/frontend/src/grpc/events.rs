@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use api::Error;
 use api::etcdserverpb as pb;
 use bytes::Bytes;
-use metrics::Sent;
+use metrics::WatchResponseKind;
 use prost::Message as _;
 use service::Frontend;
 use tonic::Status;
@@ -28,7 +28,7 @@ const OVERHEAD_BYTES: usize = 80;
 const REPAIR_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A framed response and its classification for the metrics.
-type EncodedResponse = (Sent, Bytes);
+type EncodedResponse = (WatchResponseKind, Bytes);
 
 /// The encoded responses for all watchers of one stream.
 pub(super) struct WatchResponses<F> {
@@ -40,7 +40,7 @@ pub(super) struct WatchResponses<F> {
     rest: VecDeque<EncodedResponse>,
     /// The classification and encoding start time of the last message, until the transport has
     /// taken it.
-    sending: Option<(Sent, Instant)>,
+    sending: Option<(WatchResponseKind, Instant)>,
     /// Whether the last poll drained the receiver.
     idle: bool,
     /// An item that waits for the repair of a record, and the time of its next attempt.
@@ -69,7 +69,7 @@ impl<F: Frontend> WatchResponses<F> {
         if let Body::Events(events) = &item.body
             && events.are_plain()
         {
-            return Some((Sent::Events(events.len()), self.encode_events(&item, events)));
+            return Some((WatchResponseKind::Events(events.len()), self.encode_events(&item, events)));
         }
         let history = self.services.member.watch_hub().history();
         let limit = self.services.settings.max_receive_bytes();
@@ -123,7 +123,7 @@ impl<F: Frontend> WatchResponses<F> {
     }
 
     fn pass_failpoint(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if failpoint::ARE_THERE {
+        if failpoint::ENABLED {
             let failpoint = self.failpoint.get_or_insert_with(|| {
                 Box::pin(async {
                     failpoint::pass_async!(beforeSendWatchResponse);
@@ -176,12 +176,12 @@ impl<F: Frontend> Feed for WatchResponses<F> {
 }
 
 /// Classifies a response for the metrics.
-fn classify(response: &pb::WatchResponse) -> Sent {
+fn classify(response: &pb::WatchResponse) -> WatchResponseKind {
     if response.created || response.canceled {
-        Sent::Control
+        WatchResponseKind::Control
     } else if response.events.is_empty() {
-        Sent::Progress
+        WatchResponseKind::Progress
     } else {
-        Sent::Events(response.events.len())
+        WatchResponseKind::Events(response.events.len())
     }
 }

@@ -1,7 +1,7 @@
 //! The KV service.
 
 use api::etcdserverpb as pb;
-use service::{Frontend, Need};
+use service::{Frontend, Requirement};
 use tonic::Status;
 
 use super::body::ResponseBody;
@@ -98,7 +98,7 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<pb::CompactionResponse, Status> {
         let request = self.receive(call, tally).await?;
-        self.member.permit(&call.caller(), Need::Root).await?;
+        self.member.authorize(&call.caller(), Requirement::Root).await?;
         let span = trace::compact(tally, &request);
         let result = self.member.compact(request).await;
         trace::finish(span);

@@ -5,7 +5,7 @@ use std::time::Instant;
 use api::Error;
 use api::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
-use service::{Frontend, Need};
+use service::{Frontend, Requirement};
 use tonic::Status;
 
 use super::call::Call;
@@ -24,11 +24,11 @@ impl<F: Frontend> Services<F> {
             return Err(Error::UnknownMethod.into());
         }
         let need = if request.action == AlarmAction::Get as i32 {
-            Need::User
+            Requirement::User
         } else {
-            Need::Root
+            Requirement::Root
         };
-        self.member.permit(&call.caller(), need).await?;
+        self.member.authorize(&call.caller(), need).await?;
         Ok(self.member.alarm(request).await?)
     }
 
@@ -38,7 +38,7 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<pb::StatusResponse, Status> {
         let pb::StatusRequest {} = self.receive_with(call, tally, |_| Needs::Nothing).await?;
-        self.member.permit(&call.caller(), Need::User).await?;
+        self.member.authorize(&call.caller(), Requirement::User).await?;
         Ok(self.member.status())
     }
 
@@ -49,7 +49,7 @@ impl<F: Frontend> Services<F> {
     ) -> Result<pb::DefragmentResponse, Status> {
         // etcd's learners reject this request, so they can only be shrunk by a restart.
         let pb::DefragmentRequest {} = self.receive_with(call, tally, |_| Needs::LocalData).await?;
-        self.member.permit(&call.caller(), Need::Root).await?;
+        self.member.authorize(&call.caller(), Requirement::Root).await?;
         self.member
             .defragment(call.deadline(tally.started()))
             .await?;
@@ -62,7 +62,7 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<pb::HashResponse, Status> {
         let pb::HashRequest {} = self.receive_with(call, tally, |_| Needs::Voter).await?;
-        self.member.permit(&call.caller(), Need::Root).await?;
+        self.member.authorize(&call.caller(), Requirement::Root).await?;
         let started = Instant::now();
         let hash = self.member.hash().await?;
         self.metrics
@@ -81,7 +81,7 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<pb::HashKvResponse, Status> {
         let request: pb::HashKvRequest = self.receive_with(call, tally, |_| Needs::Voter).await?;
-        self.member.permit(&call.caller(), Need::Root).await?;
+        self.member.authorize(&call.caller(), Requirement::Root).await?;
         let started = Instant::now();
         let response = self.member.hash_kv(request.revision).await?;
         self.metrics
@@ -97,7 +97,7 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<pb::MoveLeaderResponse, Status> {
         let request: pb::MoveLeaderRequest = self.receive(call, tally).await?;
-        self.member.permit(&call.caller(), Need::Root).await?;
+        self.member.authorize(&call.caller(), Requirement::Root).await?;
         self.member.move_leader(request.target_id).await?;
         Ok(pb::MoveLeaderResponse { header: None })
     }
@@ -108,7 +108,7 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<pb::DowngradeResponse, Status> {
         let request: pb::DowngradeRequest = self.receive(call, tally).await?;
-        self.member.permit(&call.caller(), Need::Root).await?;
+        self.member.authorize(&call.caller(), Requirement::Root).await?;
         Ok(self.member.downgrade(request).await?)
     }
 }

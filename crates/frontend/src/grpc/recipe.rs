@@ -15,7 +15,7 @@ use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::range_request::{SortOrder, SortTarget};
 use pb::request_op::Request as Op;
 use pb::response_op::Response as Outcome;
-use service::{Caller, Frontend, Need};
+use service::{Caller, Frontend, Requirement};
 use tonic::Status;
 use watch::{Body, Filters, StreamConfig, StreamReceiver, WatchItem, WatchSpec};
 
@@ -295,8 +295,8 @@ impl<F: Frontend> Services<F> {
         spec: WatchSpec,
         denied: impl FnOnce() -> Status,
     ) -> Result<StreamReceiver, Status> {
-        let need = Need::Watch(&spec.key, &spec.end);
-        if self.member.permit(caller, need).await.is_err() {
+        let need = Requirement::Watch(&spec.key, &spec.end);
+        if self.member.authorize(caller, need).await.is_err() {
             return Err(denied());
         }
         let (control, receiver) = self.member.watch_hub().stream(StreamConfig::default());

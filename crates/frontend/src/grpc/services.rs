@@ -271,7 +271,7 @@ impl<F: Frontend> Services<F> {
         } else {
             return;
         };
-        let call = slowlog::Call {
+        let call = slowlog::UnaryCall {
             method: call.method,
             started: tally.started(),
             finished,
@@ -340,9 +340,9 @@ impl<F: Frontend> Services<F> {
     /// Waits until the member can serve a request with these requirements.
     pub(super) async fn wait_until_ready(&self, needs: Needs) -> Result<(), Status> {
         let local_only = needs != Needs::Cluster;
-        if needs != Needs::Nothing && !self.member.is_settled(local_only) {
+        if needs != Needs::Nothing && !self.member.is_ready(local_only) {
             // This path is rare. Boxing keeps the future of every call small.
-            Box::pin(self.member.settled()).await?;
+            Box::pin(self.member.wait_until_ready()).await?;
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use api::Error;
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use prost::encoding::{WireType, encode_key, encode_varint, string, uint64};
-use service::{Frontend, Need, Snapshot};
+use service::{Frontend, Requirement, Snapshot};
 use sha2::{Digest, Sha256};
 use tokio::sync::mpsc;
 use tonic::{Code, Status};
@@ -45,7 +45,7 @@ impl<F: Frontend> Services<F> {
         out: ResponseSender,
     ) -> Result<(), Status> {
         let pb::SnapshotRequest {} = single_message(&mut call, &out.tally).await?;
-        self.member.permit(&call.caller(), Need::Root).await?;
+        self.member.authorize(&call.caller(), Requirement::Root).await?;
         let started = Instant::now();
         let deadline = call.deadline(out.tally.started());
         let snapshot = self.member.snapshot(deadline).await?;

@@ -7,7 +7,7 @@ use std::time::Instant;
 use metrics::Metrics;
 use otlp::Span;
 use service::method::Method;
-use slowlog::Answer;
+use slowlog::ResponseSummary;
 use tonic::{Code, Status};
 
 use super::trace::{CODE_NAMES, is_server_error};
@@ -82,7 +82,7 @@ impl Tally {
             }
         }
         let metrics = &self.metrics.grpc;
-        metrics.ended(self.method, code as usize, self.started);
+        metrics.finished(self.method, code as usize, self.started);
     }
 
     /// Records the response's count and transaction outcome for the slow-request log.
@@ -92,9 +92,9 @@ impl Tally {
     }
 
     /// Returns the response details for the slow-request log, if a response was sent.
-    pub fn response_stats(&self) -> Option<Answer> {
+    pub fn response_stats(&self) -> Option<ResponseSummary> {
         let size = self.response.0.load(Ordering::Relaxed);
-        (size > 0).then(|| Answer {
+        (size > 0).then(|| ResponseSummary {
             size,
             count: self.response.1.load(Ordering::Relaxed),
             succeeded: self.response.2.load(Ordering::Relaxed),

@@ -8,7 +8,7 @@ use api::Error;
 use api::etcdserverpb as pb;
 use http::Response;
 use pb::watch_request::RequestUnion;
-use service::{Caller, Frontend, Need};
+use service::{Caller, Frontend, Requirement};
 use tokio::time::{Instant, MissedTickBehavior};
 use tonic::{Code, Status};
 use watch::{StreamConfig, StreamControl};
@@ -98,8 +98,8 @@ impl<F: Frontend> Services<F> {
         if create.start_revision < 0 {
             return None;
         }
-        let need = Need::Watch(&create.key, &create.range_end);
-        let error = self.member.permit(caller, need).await.err()?;
+        let need = Requirement::Watch(&create.key, &create.range_end);
+        let error = self.member.authorize(caller, need).await.err()?;
         let (code, text) = (error.code(), error.text());
         Some(format!("rpc error: code = {code:?} desc = {text}"))
     }

@@ -15,7 +15,7 @@ use frontend::{ClientHandler, MetricsHandler};
 use metrics::Metrics;
 use net::{Options, Threads};
 use service::{
-    Auth, Caller, Cluster, Downgrade, Gauges, Kv, Lease, Maintenance, Need, RaftStatus, Snapshot,
+    Auth, Caller, Cluster, Downgrade, Gauges, Kv, Lease, Maintenance, Requirement, RaftStatus, Snapshot,
     State, Versions,
 };
 use tokio_util::sync::CancellationToken;
@@ -259,9 +259,9 @@ impl State for Fake {
 
 impl Auth for Fake {
     /// Denies watches on keys that start with `secret`.
-    async fn permit(&self, _: &Caller, need: Need<'_>) -> Result<(), Error> {
+    async fn authorize(&self, _: &Caller, need: Requirement<'_>) -> Result<(), Error> {
         match need {
-            Need::Watch(key, _) if key.starts_with(b"secret") => Err(Error::PermissionDenied),
+            Requirement::Watch(key, _) if key.starts_with(b"secret") => Err(Error::PermissionDenied),
             _ => Ok(()),
         }
     }

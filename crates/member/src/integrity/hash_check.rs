@@ -1,6 +1,6 @@
-//! Comparing the data of the members: before a member serves, from time to time, and by the hashes of compactions
-//! (docs/operating/corruption.md). Which of them run is decided by flags; the rules are those of etcd, so that a mixed cluster
-//! finds the same member guilty whoever leads.
+//! etcd's corruption checks: initial, periodic and compaction hash (docs/operating/corruption.md).
+//! Flags select which of them run. The rules are etcd's, so a mixed cluster blames the same member
+//! regardless of which one leads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use service::State as _;
 use crate::peers::Peer;
 use crate::{Member, Network, Runtime};
 
-/// What it answered; `Err(None)` if nothing that can be compared.
-type Answer = Result<peer::HashKv, Option<HashKvError>>;
+/// A peer's response. `Err(None)` means that the request itself failed.
+type HashResponse = Result<peer::HashKv, Option<HashKvError>>;
 
 /// Requests hashes from peers.
 pub(crate) struct HashClient<'a> {
@@ -31,20 +31,20 @@ pub(crate) struct HashClient<'a> {
 }
 
 impl HashClient<'_> {
-    /// The hash each member has at a revision, all asked at once.
-    async fn hashes(&self, others: Vec<Peer>, revision: i64) -> Vec<(Peer, Answer)> {
-        let asked = others.into_iter().map(|other| async move {
-            let answer = self.hash_of(&other, revision).await;
-            (other, answer)
+    /// Requests each peer's hash at `revision`, concurrently.
+    async fn hashes(&self, others: Vec<Peer>, revision: i64) -> Vec<(Peer, HashResponse)> {
+        let requests = others.into_iter().map(|other| async move {
+            let response = self.hash_of(&other, revision).await;
+            (other, response)
         });
-        futures_util::future::join_all(asked).await
+        futures_util::future::join_all(requests).await
     }
 
-    async fn hash_of(&self, other: &Peer, revision: i64) -> Answer {
+    async fn hash_of(&self, other: &Peer, revision: i64) -> HashResponse {
         let mut last = None;
         for url in &other.urls {
-            let asked = self.network.hash_kv(url, revision, self.timeout);
-            let error = match asked.await {
+            let request = self.network.hash_kv(url, revision, self.timeout);
+            let error = match request.await {
                 Ok(hash) => return Ok(hash),
                 Err(error) => error,
             };
@@ -56,16 +56,16 @@ impl HashClient<'_> {
                 "failed hash kv request"
             );
             last = match error {
-                ForwardError::Answer(answer) => Some(answer),
+                ForwardError::Answer(rejection) => Some(rejection),
                 ForwardError::Failed(_) => None,
             };
         }
         Err(last)
     }
 
-    /// Before a member takes part: whether its data are those of the others, as far as they answer. The error is the
-    /// reason not to start.
-    pub async fn check_initially(
+    /// Compares this member's data with that of the peers that respond, before it joins Raft. An
+    /// error is the reason not to start.
+    pub async fn initial_check(
         &self,
         store: &Arc<mvcc::Store>,
         members: &[cluster::Member],
@@ -81,10 +81,10 @@ impl HashClient<'_> {
         let own = hash(self.runtime, store)
             .await
             .map_err(|error| format!("{id} failed to fetch hash ({error})"))?;
-        let answers = self.hashes(others, own.hash_revision).await;
-        let different = answers
+        let responses = self.hashes(others, own.hash_revision).await;
+        let different = responses
             .iter()
-            .filter(|(other, answer)| self.differs(&own, other, answer))
+            .filter(|(other, response)| self.differs(&own, other, response))
             .count();
         if different > 0 {
             return Err(format!("{id} found data inconsistency with peers"));
@@ -96,9 +96,10 @@ impl HashClient<'_> {
         Ok(())
     }
 
-    /// Whether an answer shows that one of the two is damaged; says what was found.
-    fn differs(&self, own: &HashKv, other: &Peer, answer: &Answer) -> bool {
-        let say = |message: &'static str, answer: Option<&peer::HashKv>| {
+    /// Returns whether a response proves that this member or the peer is corrupt. Logs any
+    /// discrepancy.
+    fn differs(&self, own: &HashKv, other: &Peer, response: &HashResponse) -> bool {
+        let warn = |message: &'static str, response: Option<&peer::HashKv>| {
             tracing::warn!(
                 "local-member-id" = %Hex(self.id),
                 "local-member-revision" = own.hash_revision,
@@ -106,31 +107,31 @@ impl HashClient<'_> {
                 "local-member-hash" = own.hash,
                 "remote-peer-id" = %Hex(other.id),
                 "remote-peer-endpoints" = ?other.urls,
-                "remote-peer-revision" = answer.map(|a| a.revision),
-                "remote-peer-compact-revision" = answer.map(|a| a.compact_revision),
-                "remote-peer-hash" = answer.map(|a| a.hash),
+                "remote-peer-revision" = response.map(|a| a.revision),
+                "remote-peer-compact-revision" = response.map(|a| a.compact_revision),
+                "remote-peer-hash" = response.map(|a| a.hash),
                 "{message}"
             );
         };
-        match answer {
+        match response {
             Ok(theirs) if theirs.hash == own.hash => false,
             Ok(theirs) if theirs.compact_revision == own.compact_revision => {
-                say("found different hash values from remote peer", Some(theirs));
+                warn("found different hash values from remote peer", Some(theirs));
                 true
             }
             Ok(theirs) => {
-                say(
+                warn(
                     "found different compact revision values from remote peer",
                     Some(theirs),
                 );
                 false
             }
             Err(Some(HashKvError::FutureRevision)) => {
-                say("cannot fetch hash from slow remote peer", None);
+                warn("cannot fetch hash from slow remote peer", None);
                 false
             }
             Err(Some(HashKvError::Compacted)) => {
-                say(
+                warn(
                     "cannot fetch hash from remote peer; local member is behind",
                     None,
                 );
@@ -141,7 +142,7 @@ impl HashClient<'_> {
     }
 }
 
-/// Takes as long as reading all data takes, so on a thread of its own.
+/// Hashes the store. This reads all data, so it runs on its own thread.
 async fn hash(
     runtime: &(dyn Runtime + 'static),
     store: &Arc<mvcc::Store>,
@@ -153,26 +154,26 @@ async fn hash(
         .map_err(apply::store_error)
 }
 
-/// Starts the comparisons that are wanted.
+/// Spawns the checks that are enabled.
 pub(super) fn start(member: &Arc<Member>, config: &Config) {
-    let every = config.corrupt_check_time;
-    if !every.is_zero() {
+    let interval = config.corrupt_check_time;
+    if !interval.is_zero() {
         tracing::info!(
             "local-member-id" = %Hex(member.id),
-            interval = %GoDuration(every),
+            interval = %GoDuration(interval),
             "enabled corruption checking"
         );
-        member.spawn(|member| check_periodically(member, every));
+        member.spawn(|member| check_periodically(member, interval));
     }
     if config.feature_gates.is_enabled(Feature::CompactHashCheck) {
-        let every = config.compact_hash_check_time;
-        member.spawn(|member| check_compactions(member, every));
+        let interval = config.compact_hash_check_time;
+        member.spawn(|member| check_compactions(member, interval));
     }
 }
 
-async fn check_periodically(member: Arc<Member>, every: Duration) {
+async fn check_periodically(member: Arc<Member>, interval: Duration) {
     loop {
-        member.runtime.sleep(every).await;
+        member.runtime.sleep(interval).await;
         if member.is_stopping() {
             return;
         }
@@ -185,10 +186,10 @@ async fn check_periodically(member: Arc<Member>, every: Duration) {
     }
 }
 
-async fn check_compactions(member: Arc<Member>, every: Duration) {
+async fn check_compactions(member: Arc<Member>, interval: Duration) {
     let mut checked = 0;
     loop {
-        member.runtime.sleep(every).await;
+        member.runtime.sleep(interval).await;
         if member.is_stopping() {
             return;
         }
@@ -208,17 +209,17 @@ impl Member {
         }
     }
 
-    /// The leader compares everybody's data with its own. One pass raises one alarm at most: what is wrong with one
-    /// member can make others look wrong.
+    /// Compares each peer's data with the leader's. A pass raises at most one alarm, because one
+    /// corrupt member can make others look corrupt too.
     async fn check_data(&self) -> Result<(), api::Error> {
         let before = hash(&*self.runtime, &self.store).await?;
-        let answers = self
+        let responses = self
             .hash_client()
             .hashes(self.others(), before.hash_revision)
             .await;
         self.linearizable().await?;
         let after = hash(&*self.runtime, &self.store).await?;
-        let mut guilty = None;
+        let mut corrupt_id = None;
         if after.hash != before.hash
             && after.hash_revision == before.hash_revision
             && after.compact_revision == before.compact_revision
@@ -232,27 +233,28 @@ impl Member {
                 "hash-2" = after.hash,
                 "found hash mismatch"
             );
-            guilty = Some(self.id);
+            corrupt_id = Some(self.id);
         }
         let mut checked = 0;
-        for (other, answer) in &answers {
-            let Ok(theirs) = answer else { continue };
+        for (other, response) in &responses {
+            let Ok(theirs) = response else { continue };
             checked += 1;
             if contradicts(&before, &after, other.id, theirs) {
-                guilty.get_or_insert(other.id);
+                corrupt_id.get_or_insert(other.id);
             }
         }
         tracing::info!(
             "number-of-peers-checked" = checked,
             "finished peer corruption check"
         );
-        if let Some(id) = guilty {
+        if let Some(id) = corrupt_id {
             self.raise_corrupt(id).await;
         }
         Ok(())
     }
 
-    /// The leader compares the hashes that compactions left; those up to `checked` are known to be equal everywhere.
+    /// Compares the leader's compaction hashes with those of the peers. Hashes up to revision
+    /// `checked` are known to match on all members.
     async fn check_compaction_hashes(&self, checked: &mut i64) {
         let client = self.hash_client();
         tracing::info!(
@@ -263,8 +265,8 @@ impl Member {
         let mut hashes = self.store.compaction_hashes();
         hashes.retain(|hash| hash.revision > *checked);
         for hash in hashes.iter().rev() {
-            let answers = client.hashes(self.others(), hash.revision).await;
-            if !answers.is_empty() && self.compare_compaction(hash, &answers, checked).await {
+            let responses = client.hashes(self.others(), hash.revision).await;
+            if !responses.is_empty() && self.compare_compaction(hash, &responses, checked).await {
                 return;
             }
         }
@@ -274,18 +276,19 @@ impl Member {
         );
     }
 
-    /// Whether nothing is left to be compared: all agree on this compaction, or some do not.
+    /// Compares one compaction hash. Returns true if the check is finished, because all members
+    /// agree or a mismatch was found.
     async fn compare_compaction(
         &self,
         own: &CompactionHash,
-        answers: &[(Peer, Answer)],
+        responses: &[(Peer, HashResponse)],
         checked: &mut i64,
     ) -> bool {
-        let (id, all) = (Hex(self.id), answers.len());
+        let (id, all) = (Hex(self.id), responses.len());
         let mut members = BTreeMap::from([(own.hash, vec![self.id])]);
         let mut compared = 0;
-        for (other, answer) in answers {
-            let reason = match answer {
+        for (other, response) in responses {
+            let reason = match response {
                 Ok(theirs) if theirs.compact_revision == own.compact_revision => {
                     compared += 1;
                     members.entry(theirs.hash).or_default().push(other.id);
@@ -303,7 +306,7 @@ impl Member {
             );
         }
         if members.len() > 1 {
-            self.accuse(own, members, all + 1).await;
+            self.report_mismatch(own, members, all + 1).await;
             return true;
         }
         if compared < all {
@@ -325,8 +328,9 @@ impl Member {
         true
     }
 
-    /// Who is not of the majority is damaged; without a majority nobody can be named.
-    async fn accuse(
+    /// Raises the CORRUPT alarm for each member outside the majority. Without a majority, raises it
+    /// for member 0.
+    async fn report_mismatch(
         &self,
         own: &CompactionHash,
         mut members: BTreeMap<u32, Vec<u64>>,
@@ -368,7 +372,7 @@ impl Member {
         }
     }
 
-    /// Raises the alarm CORRUPT for a member; 0 if it cannot be named.
+    /// Raises the CORRUPT alarm for member `id`, which is 0 if the corrupt member is unknown.
     async fn raise_corrupt(&self, id: u64) {
         let alarm = AlarmRequest {
             action: AlarmAction::Activate as i32,
@@ -381,9 +385,10 @@ impl Member {
     }
 }
 
-/// Whether what a follower tells cannot be, given the leader's hashes from before and after it was asked.
+/// Returns whether a follower's response contradicts the leader's hashes from before and after the
+/// request.
 fn contradicts(before: &HashKv, after: &HashKv, id: u64, theirs: &peer::HashKv) -> bool {
-    let mut wrong = false;
+    let mut mismatch = false;
     if theirs.revision > after.current_revision {
         tracing::warn!(
             "leader-revision" = after.current_revision,
@@ -391,7 +396,7 @@ fn contradicts(before: &HashKv, after: &HashKv, id: u64, theirs: &peer::HashKv) 
             "follower-peer-id" = %Hex(id),
             "revision from follower must be less than or equal to leader's"
         );
-        wrong = true;
+        mismatch = true;
     }
     if theirs.compact_revision > after.compact_revision {
         tracing::warn!(
@@ -400,7 +405,7 @@ fn contradicts(before: &HashKv, after: &HashKv, id: u64, theirs: &peer::HashKv) 
             "follower-peer-id" = %Hex(id),
             "compact revision from follower must be less than or equal to leader's"
         );
-        wrong = true;
+        mismatch = true;
     }
     if theirs.compact_revision == before.compact_revision && theirs.hash != before.hash {
         tracing::warn!(
@@ -411,7 +416,7 @@ fn contradicts(before: &HashKv, after: &HashKv, id: u64, theirs: &peer::HashKv) 
             "follower-peer-id" = %Hex(id),
             "same compact revision then hashes must match"
         );
-        wrong = true;
+        mismatch = true;
     }
-    wrong
+    mismatch
 }

@@ -11,7 +11,7 @@ use prost::Message;
 
 use crate::Member;
 
-/// What the marker files about the database hold.
+/// The contents of the marker files that describe the database.
 #[derive(Debug, Default)]
 pub(crate) struct Markers {
     /// The unrepaired records; `None` if there is no such file.
@@ -102,7 +102,8 @@ fn encode(list: &CorruptList, index: u64, lease_of: impl Fn(&[u8]) -> i64) -> Ve
     content
 }
 
-/// `None` if the content is corrupt, or was written for a database that had come further than entry `index`.
+/// Returns `None` if the content is corrupt, or was written for a database that was past entry
+/// `index`.
 fn decode(content: &[u8], index: u64) -> Option<CorruptList> {
     let (message, checksum) = content.split_last_chunk::<4>()?;
     let is_intact = crc32c::crc32c(message) == u32::from_be_bytes(*checksum);
@@ -139,7 +140,7 @@ impl Member {
         saved.inspect_err(log).is_ok()
     }
 
-    /// Makes `member/corrupt-records` hold `list`. Blocks.
+    /// Writes `list` to `member/corrupt-records`, or removes the file if the list is empty. Blocks.
     pub(super) fn save_corrupt_list(&self, markers: &mut Markers, list: &CorruptList) {
         let wanted = Some(list).filter(|list| !list.records.is_empty());
         if markers.corrupt.as_ref() == wanted {
@@ -150,15 +151,16 @@ impl Member {
             let index = self.backend.position().map_or(0, |position| position.index);
             encode(list, index, |key| lessor.lease_of(key).unwrap_or(0))
         });
-        // A restart must not replay an entry that has used a record while it was intact, nor see the leases of an earlier
-        // moment than the list's. A failed commit stops the member.
+        // Commit the backend first. A restart must neither replay an entry that used a record while
+        // it was still intact, nor see leases older than the list. A failed commit stops the
+        // member.
         let is_durable = content.is_none() || self.backend.flush().is_ok();
         if is_durable && self.save_marker(Marker::CorruptRecords, content.as_deref()) {
             markers.corrupt = wanted.cloned();
         }
     }
 
-    /// Makes `member/quarantined` agree with the findings. Blocks.
+    /// Updates `member/quarantined` to match the findings. Blocks.
     pub(super) fn save_divergence(&self) {
         let mut markers = self.integrity.markers();
         let diverged = self.integrity.findings().diverged.clone();
@@ -175,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_is_read_back_only_if_it_is_intact_and_the_database_has_come_as_far() {
+    fn decode_rejects_corrupt_list_and_list_ahead_of_database() {
         let expected = Expected {
             key: "key".into(),
             checksum: 0,

@@ -33,15 +33,17 @@ pub use self::scrubber::Scrubber;
 use self::survey::Mismatch;
 use super::Member;
 
-/// The reason that a member gives for a corrupt record that it could not repair. Released: operators match it.
+/// The reason reported for a corrupt record that could not be repaired. Operators match this
+/// string, so it must not change.
 const CORRUPT_RECORD: &str = "disk or memory changed what was stored";
-/// Between two log lines of a member that waits for a leader with an incomplete log.
-const INCOMPLETE_LOG_REMINDER: Duration = Duration::from_secs(10);
+/// Interval between warnings while a member with an incomplete log waits for a leader.
+const INCOMPLETE_LOG_WARN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What a member knows about the integrity of its own data and its peers'.
 pub(crate) struct Integrity {
     findings: Mutex<Findings>,
-    /// What the marker files hold. The lock is held across their I/O, and across a replacement of the database.
+    /// The contents of the marker files. The lock is held across their I/O, and across a
+    /// replacement of the database.
     markers: Mutex<Markers>,
     notices: Notices,
     /// Wakes the repair task.
@@ -52,7 +54,7 @@ pub(crate) struct Integrity {
 
 #[derive(Clone, Debug, Default)]
 struct Findings {
-    /// Counts replacements of the database. A finding about an earlier database is void.
+    /// Counts replacements of the database. A finding about an earlier database is obsolete.
     generation: u64,
     /// Why the majority contradicts this member.
     diverged: Option<String>,
@@ -104,18 +106,19 @@ impl Integrity {
         self.markers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Has the repair task bring the marker file and the metrics up to date.
+    /// Wakes the repair task to update the marker file and the metrics.
     pub fn request_review(&self) {
         self.corruption.notify_one();
     }
 
-    /// The last entry of the log when the member started. An earlier process may have applied entries up to it.
+    /// Returns the last index of the log at startup. An earlier process may have applied entries up
+    /// to it.
     pub fn replay_end(&self) -> u64 {
         self.replay_end
     }
 }
 
-/// Puts what the markers say into effect, and spawns the tasks.
+/// Applies the findings from the marker files, and spawns the integrity tasks.
 pub(crate) fn start(member: &Arc<Member>, config: &Config) {
     member.update_findings(|_| {});
     member.spawn(repair::run);
@@ -134,7 +137,7 @@ async fn remind_of_incomplete_log(member: Arc<Member>) {
                 "the write-ahead log is incomplete; waiting for a leader without voting"
             );
         }
-        member.runtime.sleep(INCOMPLETE_LOG_REMINDER).await;
+        member.runtime.sleep(INCOMPLETE_LOG_WARN_INTERVAL).await;
     }
 }
 
@@ -168,7 +171,7 @@ impl Member {
         }
     }
 
-    /// The condition that this member reports to its peers.
+    /// Returns the condition that this member reports to its peers.
     pub fn condition(&self) -> Condition {
         let findings = self.integrity.findings().clone();
         if findings.is_fatal() && self.limits.report_only {
@@ -188,7 +191,7 @@ impl Member {
         }
     }
 
-    /// What is known to be wrong with this member's own data.
+    /// Describes the known corruption of this member's own data.
     pub(crate) fn corruption_errors(&self) -> Vec<String> {
         let findings = self.integrity.findings().clone();
         let records = self.store.unrepaired_records();
@@ -212,7 +215,7 @@ impl Member {
         errors
     }
 
-    /// The errors that Status reports in addition to etcd's.
+    /// Returns the errors that Status reports in addition to etcd's.
     pub(crate) fn integrity_errors(&self) -> Vec<String> {
         let mut errors = self.corruption_errors();
         let findings = self.integrity.findings().clone();
@@ -223,14 +226,14 @@ impl Member {
         for notice in self.shutdown_notices() {
             let id = gotext::Hex(notice.id);
             errors.push(format!(
-                "member {id} has given its data up: {}",
+                "member {id} shut down on corruption: {}",
                 notice.reason
             ));
         }
         errors
     }
 
-    /// The apply thread cannot get past the entry at this index, or can again.
+    /// Records the index of the entry at which apply is blocked, or `None` once it can continue.
     pub(crate) fn set_blocked(&self, index: Option<u64>) {
         self.update_findings(|findings| findings.blocked_at = index);
     }
@@ -241,7 +244,7 @@ impl Member {
         replace: impl FnOnce() -> Result<(), apply::Fatal>,
     ) -> Result<(), apply::Fatal> {
         let mut markers = self.integrity.markers();
-        // The snapshot is in the log already, so a restart from here on installs it too.
+        // The snapshot is already in the WAL, so a restart from this point on installs it too.
         for marker in Marker::OF_DATABASE {
             let removed = self.dirs.remove_marker(self.fs.as_ref(), marker);
             removed.map_err(|error| apply::Fatal::Restore(error.to_string()))?;

@@ -1,4 +1,5 @@
-//! Surveys the peers and acts on the result: quarantine, transfer of leadership, shutdown. [`super::survey`] has the rules.
+//! Integrity monitor: surveys the peers and acts on the result with quarantine, leadership transfer
+//! or shutdown. [`super::survey`] has the rules.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,7 +15,7 @@ use super::survey::{Exit, Mismatch, Report, Survey};
 use crate::Member;
 use crate::peers::Peer;
 
-/// How often a new digest is compared. Peers that lag do not have it the first time.
+/// How many times a new digest is compared. Lagging peers do not have it yet the first time.
 const COMPARISONS_PER_DIGEST: u32 = 3;
 
 /// Decides when digests are compared. An idle cluster sends no requests.
@@ -22,7 +23,7 @@ struct Schedule {
     next: Instant,
     /// The newest span at the last comparison.
     span: u64,
-    /// Comparisons that are left for that span.
+    /// Remaining comparisons for that span.
     left: u32,
 }
 
@@ -61,7 +62,7 @@ pub(super) async fn run(member: Arc<Member>) {
         }
         let generation = member.integrity.findings().generation;
         let survey = member.survey().await;
-        member.judge(&survey, generation).await;
+        member.evaluate_survey(&survey, generation).await;
         if must_act && member.is_leader() {
             member.resign(&survey);
         } else if must_act {
@@ -71,7 +72,7 @@ pub(super) async fn run(member: Arc<Member>) {
 }
 
 impl Member {
-    /// What this member reports to its peers.
+    /// Returns the report that this member sends to its peers.
     pub(crate) fn integrity_report(&self) -> IntegrityReport {
         let digests = self.digests.all().into_iter();
         IntegrityReport {
@@ -80,7 +81,7 @@ impl Member {
         }
     }
 
-    /// The peers with a working raft connection.
+    /// Returns the peers with a working Raft connection.
     pub(super) fn reachable_peers(&self) -> Vec<Peer> {
         let mut peers = self.others();
         peers.retain(|peer| self.network.active_since(peer.id).is_some());
@@ -105,7 +106,7 @@ impl Member {
     }
 
     /// Updates the findings about this member's digests.
-    async fn judge(self: &Arc<Self>, survey: &Survey, generation: u64) {
+    async fn evaluate_survey(self: &Arc<Self>, survey: &Survey, generation: u64) {
         let (contradiction, mismatch) = (survey.contradiction(&survey.own), survey.mismatch());
         let has_no_majority = survey.verdicts_conflict() || self.is_single_member();
         self.update_findings(|findings| {
@@ -163,7 +164,8 @@ impl Member {
         }
     }
 
-    /// Transfers leadership to a voter in better condition. A transfer holds proposals back, so the voter must have caught up.
+    /// Transfers leadership to a voter in better condition. A transfer blocks proposals, so the
+    /// voter must have caught up.
     fn resign(&self, survey: &Survey) {
         let caught_up = self.caught_up_members();
         let successor = survey
@@ -172,7 +174,7 @@ impl Member {
             .find(|id| caught_up.contains(id));
         if let Some(to) = successor {
             tracing::warn!("transferee-member-id" = %Hex(to), "transferring leadership because this member's data is corrupt");
-            // A node that has stopped leads no more.
+            // A stopped node is no longer the leader anyway.
             let _ = self.node.transfer_leader(to);
         }
     }
@@ -208,7 +210,8 @@ impl Member {
         }
     }
 
-    /// The voters as this member and each reachable peer list them. Empty unless another member leads and has responded.
+    /// Returns the voters as this member and each reachable peer list them. Empty unless another
+    /// member is the leader and has responded.
     async fn configurations(&self) -> Vec<Vec<u64>> {
         let (leader, peers) = (self.node.leader(), self.reachable_peers());
         let voters_of = async |peer: &Peer| {
@@ -238,10 +241,11 @@ impl Member {
             .collect()
     }
 
-    /// Marks the data directory so that it does not start again, notifies the peers, and ends the process.
+    /// Marks the data directory so that the member does not start again, notifies the peers, and
+    /// shuts the process down.
     async fn shut_down(self: &Arc<Self>, reason: String) {
         let (member, text) = (Arc::clone(self), reason.clone());
-        let mark = move || member.dirs.condemn(member.fs.as_ref(), &text);
+        let mark = move || member.dirs.mark_diverged(member.fs.as_ref(), &text);
         if let Ok(Err(error)) = self.runtime.blocking("marker", mark).await {
             tracing::error!(%error, "failed to mark the data directory");
         }
@@ -249,13 +253,13 @@ impl Member {
         self.hub.shutdown();
         self.notify_peers_of_shutdown(&reason).await;
         self.notify(Event::Fatal(StartError::Fatal {
-            message: bootstrap::CONDEMNED,
+            message: bootstrap::DATA_DIVERGED,
             error: reason,
         }));
     }
 
-    /// Whether anything speaks against the data of a learner that is about to be promoted. A learner that does not respond is
-    /// judged as etcd judges it, by its progress alone.
+    /// Returns whether there is evidence that a learner about to be promoted has corrupt or
+    /// incomplete data. A learner that does not respond is judged by its progress only, as in etcd.
     pub(crate) async fn is_suspect_learner(&self, id: u64) -> bool {
         if self.limits.report_only {
             return false;

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use gotext::Hex;
 use peer::ClientError;
-use service::GivenUp;
+use service::ShutdownNotice;
 
 use crate::Member;
 use crate::peers::Peer;
 
-/// Between two attempts to notify an unreachable peer.
+/// Delay between attempts to notify an unreachable peer.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// A member may stay connected, or reconnect, for this long after its notice. A later connection means that it is back.
 const LINGER_TIME: Duration = Duration::from_secs(10);
@@ -23,7 +23,7 @@ const LINGER_TIME: Duration = Duration::from_secs(10);
 pub(super) struct Notices(Mutex<Received>);
 
 /// Each member's notice, and when it arrived.
-type Received = BTreeMap<u64, (Instant, GivenUp)>;
+type Received = BTreeMap<u64, (Instant, ShutdownNotice)>;
 
 impl Notices {
     fn lock(&self) -> MutexGuard<'_, Received> {
@@ -32,7 +32,8 @@ impl Notices {
 }
 
 impl Member {
-    /// Notifies the reachable peers that this member shuts down. Takes a bounded time.
+    /// Notifies the reachable peers that this member is shutting down. Returns within a bounded
+    /// time.
     pub(super) async fn notify_peers_of_shutdown(&self, reason: &str) {
         let (peers, timeout) = (self.reachable_peers(), self.intervals.peer_request);
         let notify = async |peer: &Peer| {
@@ -53,7 +54,7 @@ impl Member {
         self.runtime.timeout(timeout, notified).await;
     }
 
-    /// Member `id` shuts down because its data is corrupt.
+    /// Records that member `id` is shutting down because its data is corrupt.
     pub(crate) fn on_shutdown_notice(&self, id: u64, reason: String) {
         if id == self.id || self.membership().member(id).is_none() {
             return;
@@ -68,11 +69,11 @@ impl Member {
             "a member has given its data up; remove it and add it again with an empty directory"
         );
         let since = self.runtime.unix_time();
-        first.insert((self.runtime.now(), GivenUp { id, since, reason }));
+        first.insert((self.runtime.now(), ShutdownNotice { id, since, reason }));
     }
 
-    /// The notices of members that are neither removed nor back.
-    pub(crate) fn shutdown_notices(&self) -> Vec<GivenUp> {
+    /// Returns the notices of members that have neither been removed nor come back.
+    pub(crate) fn shutdown_notices(&self) -> Vec<ShutdownNotice> {
         let mut all = self.integrity.notices.lock();
         let membership = self.membership();
         all.retain(|id, (received, _)| {

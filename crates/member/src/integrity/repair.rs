@@ -14,7 +14,7 @@ use mvcc::CorruptRecord;
 use crate::Member;
 use crate::peers::Peer;
 
-/// Between two attempts to reach a peer while the first repair attempt lasts.
+/// Delay between attempts to reach a peer during the first repair attempt.
 const PEER_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a waiting read checks whether the repair is over.
 const READ_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -39,16 +39,16 @@ impl Member {
     async fn repair_all(self: &Arc<Self>) {
         let records = self.review().await;
         if !records.is_empty() && !self.limits.report_only {
-            let patience = if self.store.is_repair_pending() {
+            let timeout = if self.store.is_repair_pending() {
                 self.intervals.repair
             } else {
                 Duration::ZERO
             };
-            let deadline = self.runtime.now() + patience;
+            let deadline = self.runtime.now() + timeout;
             while !self.fetch_from_peers(&records).await && self.runtime.now() < deadline {
                 self.runtime.sleep(PEER_RETRY_INTERVAL).await;
             }
-            // Takes the repaired records off the marker file.
+            // Removes the repaired records from the marker file.
             self.review().await;
         }
         let before = self.store.unrepaired_records();
@@ -68,7 +68,7 @@ impl Member {
         }
     }
 
-    /// The records that are corrupt now; none while the database is being replaced.
+    /// Returns the records that are currently corrupt; none while the database is being replaced.
     pub(crate) async fn review(self: &Arc<Self>) -> Vec<CorruptRecord> {
         let member = Arc::clone(self);
         let reviewed = self.runtime.blocking("repair", move || member.review_now());
@@ -96,8 +96,8 @@ impl Member {
         list.records
     }
 
-    /// Asks all peers concurrently, so that a frozen one delays nothing. Returns false if some peer did not respond, and
-    /// records remain.
+    /// Queries all peers concurrently, so that a frozen one delays nothing. Returns false if
+    /// corrupt records remain and some peer did not respond.
     async fn fetch_from_peers(self: &Arc<Self>, records: &[CorruptRecord]) -> bool {
         let peers = self.others();
         let fetches = peers
@@ -138,7 +138,7 @@ impl Member {
             if let Some(copy) = self.network.record(&peer.urls, wanted, timeout).await? {
                 let (member, record, from) = (Arc::clone(self), record.clone(), peer.id);
                 let write = move || member.write_back(&record, copy, from);
-                // The next attempt repeats what did not happen.
+                // The next attempt retries a failed write.
                 let _ = self.runtime.blocking("repair", write).await;
             }
         }
@@ -167,7 +167,8 @@ impl Member {
         }
     }
 
-    /// Repeats a read that met a corrupt record once the first repair attempt is over, for a bounded time.
+    /// Waits, for a bounded time, until the first repair attempt is over, then retries a read that
+    /// hit a corrupt record.
     pub(crate) async fn retry_after_repair<T, F>(
         &self,
         read: impl Fn() -> F,
@@ -190,7 +191,7 @@ impl Member {
         }
     }
 
-    /// Whether no other member, voter or learner, applies this log.
+    /// Returns whether this is the only member of the cluster, learners included.
     pub(crate) fn is_single_member(&self) -> bool {
         self.membership()
             .members()
@@ -203,7 +204,7 @@ impl Member {
     pub(crate) fn may_fail_entry(&self, index: u64) -> bool {
         let known = self.integrity.markers().corrupt.clone();
         let records = self.review_now();
-        // With a record that was intact before this start, the entry may have succeeded then.
+        // If a record was intact before this start, the entry may have succeeded back then.
         let was_known = |record: &CorruptRecord| {
             let mut known = known.iter().flat_map(|list| &list.records);
             known.any(|known| known.position == record.position)

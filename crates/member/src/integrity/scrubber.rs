@@ -1,4 +1,5 @@
-//! Paces the store's scrubber, which finds corruption before a client reads it.
+//! Scrubber scheduling: throttles the store's scrubber, which finds corruption before a client
+//! reads it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,7 +16,7 @@ pub struct Scrubber {
 }
 
 impl Scrubber {
-    /// `offset`, from 0 to 1, is where the first pass begins.
+    /// Creates a scrubber. `offset`, from 0 to 1, is the position at which the first pass begins.
     pub(crate) fn new(member: &Arc<Member>, offset: f64) -> Self {
         Self {
             member: Arc::clone(member),
@@ -25,7 +26,7 @@ impl Scrubber {
         }
     }
 
-    /// How long to sleep before the next step.
+    /// Returns how long to sleep before the next step.
     pub fn pause(&self) -> Duration {
         self.pause
     }

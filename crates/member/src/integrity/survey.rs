@@ -1,4 +1,5 @@
-//! The rules by which a member judges its own data from its peers' reports. Pure functions of one survey.
+//! Survey rules: how a member judges its own data from its peers' reports. All are pure functions
+//! of one survey.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,7 +13,7 @@ pub(super) struct Report {
     pub id: u64,
     /// Checksum of each span, by the index of its last entry.
     digests: BTreeMap<u64, u32>,
-    /// `None` from etcd.
+    /// `None` if the member runs etcd.
     pub condition: Option<Condition>,
 }
 
@@ -87,7 +88,7 @@ pub(super) enum Exit {
 /// What a member and its reachable peers reported at about the same time.
 #[derive(Clone, Debug)]
 pub(super) struct Survey {
-    /// This member's report from before the peers were asked.
+    /// This member's report, taken before the peers were queried.
     pub own: Report,
     pub peers: Vec<Report>,
     /// All voters, reachable or not.
@@ -141,8 +142,8 @@ impl Survey {
         })
     }
 
-    /// Whether so many voters consider themselves diverged that the rest are no majority. Their verdicts rest on each other
-    /// then, and none of them is proof.
+    /// Returns whether the voters that do not consider themselves diverged are too few for a
+    /// majority. The verdicts then depend on each other, and none of them is proof.
     pub fn verdicts_conflict(&self) -> bool {
         let is_diverged = |voter: &&Report| voter.condition == Some(Condition::Diverged);
         let diverged = self.voting().filter(is_diverged).count();
@@ -175,7 +176,7 @@ impl Survey {
         }
     }
 
-    /// The voters that would lead better than this member, the healthy ones first.
+    /// Returns the voters that are in better condition than this member, the healthy ones first.
     pub fn successors(&self) -> Vec<u64> {
         let is_quarantined = self.own.condition.is_some_and(Condition::is_quarantined);
         let is_better = |peer: &&Report| {
@@ -305,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_contradicted_learner_stops_whatever_the_voters_can_spare() {
+    fn contradicted_learner_stops_regardless_of_quorum() {
         let mut survey = survey(1, &[(&[1], Some(Healthy)), (&[2], Some(Stopping))]);
         std::mem::swap(&mut survey.own, &mut survey.peers[0]);
         assert_eq!(survey.contradiction(&survey.own), Some(1));
@@ -315,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn verdicts_that_leave_no_majority_are_void() {
+    fn verdicts_that_leave_no_majority_conflict() {
         let (diverged, healthy) = ((&[][..], Some(Diverged)), (&[][..], Some(Healthy)));
         assert!(survey(3, &[diverged, diverged, healthy]).verdicts_conflict());
         assert!(!survey(5, &[diverged, diverged, healthy]).verdicts_conflict());

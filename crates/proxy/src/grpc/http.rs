@@ -85,7 +85,7 @@ impl HttpEndpoints {
         }
         match request.uri().path() {
             "/metrics" => self.member_metrics().await,
-            "/proxy/metrics" => endpoints::metrics(request, self.metrics.render_counted()),
+            "/proxy/metrics" => endpoints::metrics(request, self.metrics.render_without_member()),
             "/health" => self.health(request, probe_read(&self.upstream).await),
             "/proxy/health" => {
                 let reason = match &self.proxy {

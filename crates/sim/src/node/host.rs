@@ -280,7 +280,7 @@ impl Host {
                 Ok(())
             }
             Err(_) if self.disk.killed() || self.has_met_faults() => Err(Refused::Fault),
-            Err(StartError::Fatal { message, .. }) if message == bootstrap::CONDEMNED => {
+            Err(StartError::Fatal { message, .. }) if message == bootstrap::DATA_DIVERGED => {
                 Err(Refused::Condemned)
             }
             Err(error) => Err(Refused::Files(error.to_string())),

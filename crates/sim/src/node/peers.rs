@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use api::raftpb::Message;
 use bytes::Bytes;
-use member::{Call, Network, Runtime};
+use member::{PeerFuture, Network, Runtime};
 use peer::{
     BoxFuture, ClientError, ForwardError, HashKv, HashKvError, IntegrityReport, LeaseError,
     PeerApi, PromoteError, Sink, SnapshotToSend, Versions,
@@ -69,7 +69,7 @@ impl Peers {
         url: Option<&str>,
         timeout: Duration,
         serve: impl FnOnce(Arc<dyn PeerApi>, bool) -> F + Send + 'static,
-    ) -> Call<'_, T>
+    ) -> PeerFuture<'_, T>
     where
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
@@ -93,7 +93,7 @@ impl Peers {
 }
 
 /// A call whose response can itself be an error.
-fn forwarded<'a, T: 'a, E: 'a>(call: Call<'a, Result<T, E>>) -> Call<'a, T, ForwardError<E>> {
+fn forwarded<'a, T: 'a, E: 'a>(call: PeerFuture<'a, Result<T, E>>) -> PeerFuture<'a, T, ForwardError<E>> {
     Box::pin(async move { call.await?.map_err(ForwardError::Answer) })
 }
 
@@ -128,7 +128,7 @@ impl Network for Peers {
         lock(&self.active).len()
     }
 
-    fn versions<'a>(&'a self, urls: &'a [String], timeout: Duration) -> Call<'a, Versions> {
+    fn versions<'a>(&'a self, urls: &'a [String], timeout: Duration) -> PeerFuture<'a, Versions> {
         self.call(first(urls), timeout, async |api, _| api.versions())
     }
 
@@ -136,7 +136,7 @@ impl Network for Peers {
         &'a self,
         urls: &'a [String],
         timeout: Duration,
-    ) -> Call<'a, Vec<cluster::Member>> {
+    ) -> PeerFuture<'a, Vec<cluster::Member>> {
         self.call(first(urls), timeout, async |api, _| api.members())
     }
 
@@ -146,7 +146,7 @@ impl Network for Peers {
         id: u64,
         _: Option<&'a str>,
         timeout: Duration,
-    ) -> Call<'a, Vec<cluster::Member>, ForwardError<PromoteError>> {
+    ) -> PeerFuture<'a, Vec<cluster::Member>, ForwardError<PromoteError>> {
         forwarded(self.call(Some(url), timeout, async move |api, _| {
             api.promote(id, None).await
         }))
@@ -157,7 +157,7 @@ impl Network for Peers {
         url: &'a str,
         id: i64,
         timeout: Duration,
-    ) -> Call<'a, i64, ForwardError<LeaseError>> {
+    ) -> PeerFuture<'a, i64, ForwardError<LeaseError>> {
         forwarded(self.call(Some(url), timeout, async move |api, _| {
             api.renew_lease(id).await
         }))
@@ -168,7 +168,7 @@ impl Network for Peers {
         url: &'a str,
         request: LeaseTimeToLiveRequest,
         timeout: Duration,
-    ) -> Call<'a, LeaseTimeToLiveResponse, ForwardError<LeaseError>> {
+    ) -> PeerFuture<'a, LeaseTimeToLiveResponse, ForwardError<LeaseError>> {
         forwarded(self.call(Some(url), timeout, async move |api, _| {
             api.lease_time_to_live(request).await
         }))
@@ -179,7 +179,7 @@ impl Network for Peers {
         url: &'a str,
         revision: i64,
         timeout: Duration,
-    ) -> Call<'a, HashKv, ForwardError<HashKvError>> {
+    ) -> PeerFuture<'a, HashKv, ForwardError<HashKvError>> {
         forwarded(self.call(Some(url), timeout, async move |api, _| {
             api.hash_kv(revision).await
         }))
@@ -190,7 +190,7 @@ impl Network for Peers {
         _: u64,
         urls: &'a [String],
         timeout: Duration,
-    ) -> Call<'a, IntegrityReport> {
+    ) -> PeerFuture<'a, IntegrityReport> {
         self.call(first(urls), timeout, async |api, is_etcd| {
             if is_etcd {
                 IntegrityReport::default()
@@ -205,7 +205,7 @@ impl Network for Peers {
         urls: &'a [String],
         (position, checksum): (&'a [u8], u32),
         timeout: Duration,
-    ) -> Call<'a, Option<Bytes>> {
+    ) -> PeerFuture<'a, Option<Bytes>> {
         let position = position.to_vec();
         self.call(first(urls), timeout, async move |api, is_etcd| {
             assert!(!is_etcd, "a member asks etcd for a record");
@@ -218,7 +218,7 @@ impl Network for Peers {
         urls: &'a [String],
         reason: &'a str,
         timeout: Duration,
-    ) -> Call<'a, ()> {
+    ) -> PeerFuture<'a, ()> {
         let (id, reason) = (self.id, reason.to_owned());
         self.call(first(urls), timeout, async move |api, is_etcd| {
             if !is_etcd {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::Metadata;
 use api::raftpb::{Entry, HardState, Snapshot};
-use bootstrap::{Boot, Bootstrap, DataDir, Observers, listed_founders};
+use bootstrap::{Boot, Bootstrap, DataDir, Observers, configured_initial_members};
 use config::{ClusterState, Config, Outcome};
 use consensus::{LogStore, Node, StoreError};
 use disk::Fs;
@@ -234,7 +234,7 @@ fn boot(fs: &Arc<dyn Fs>, config: &Config) -> Result<Boot, StartError> {
         log: log_options(),
         dialer: &(Arc::new(Nobody) as Arc<dyn Dialer>),
         observers: &observers,
-        founders: &|| listed_founders(config),
+        initial_members: &|| configured_initial_members(config),
     };
     bootstrap.run()
 }

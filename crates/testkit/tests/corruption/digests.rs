@@ -82,7 +82,7 @@ async fn a_contradicted_voter_stops_while_the_others_are_a_quorum_and_otherwise_
         "{stdout}"
     );
     let notice = format!(
-        "member {lost:x} has given its data up: the majority changed other data with the entries up to"
+        "member {lost:x} shut down on corruption: the majority changed other data with the entries up to"
     );
     for server in &cluster.servers[..2] {
         errors_until(server, |errors| {

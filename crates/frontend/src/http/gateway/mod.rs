@@ -19,7 +19,7 @@ use ::gateway::{Route, Schema};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 use net::Incoming;
 use service::method::{Kind, Method as Rpc};
-use service::{Caller, Frontend, Need};
+use service::{Caller, Frontend, Requirement};
 use tokio::sync::Semaphore;
 use tonic::{Code, Status};
 
@@ -78,8 +78,8 @@ impl<F: Frontend> Gateway<F> {
         if name.is_empty() || !(path.starts_with(PREFIX) || path.starts_with(BETA_PREFIX)) {
             return None;
         }
-        let (member, anonymous) = (self.services.member(), Caller::Nobody);
-        member.permit(&anonymous, Need::User).await.err()?;
+        let (member, anonymous) = (self.services.member(), Caller::Anonymous);
+        member.authorize(&anonymous, Requirement::User).await.err()?;
         Some(reply::error(StatusCode::BAD_REQUEST, MESSAGE))
     }
 

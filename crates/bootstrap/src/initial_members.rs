@@ -1,4 +1,4 @@
-//! Who founds a cluster, as the configuration lists them.
+//! Initial members of a new cluster, from the configuration.
 
 use cluster::{InitialCluster, Member};
 use config::Config;
@@ -11,8 +11,9 @@ fn failed(error: impl std::fmt::Display) -> StartError {
     StartError::Failed(error)
 }
 
-/// The members that `--initial-cluster` lists, checked as far as that goes without asking them.
-pub fn listed_founders(config: &Config) -> Result<Vec<Member>, StartError> {
+/// Returns the members listed in `--initial-cluster`, validated as far as possible without
+/// contacting them.
+pub fn configured_initial_members(config: &Config) -> Result<Vec<Member>, StartError> {
     let cluster = InitialCluster::parse(&config.initial_cluster).map_err(failed)?;
     let (name, urls) = (&config.name, &config.advertise_peer_urls);
     cluster

@@ -1,4 +1,4 @@
-//! Gauges that are read when someone asks.
+//! Gauges that are read at scrape time.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -6,61 +6,61 @@ use gotext::Hex;
 use prometheus::{IntCounter, IntGauge, IntGaugeVec};
 use service::{Frontend, Gauges};
 
-use super::maker::Maker;
+use super::factory::MetricFactory;
 use super::process::ProcessMetrics;
 
 /// Gauges that are read from the member on demand.
 #[derive(Debug)]
-pub(super) struct Readings {
+pub(super) struct ScrapedGauges {
     member_id: String,
     has_leader: IntGauge,
     is_leader: IntGauge,
     is_learner: IntGauge,
     leader_changes: IntCounter,
     events: IntCounter,
-    /// Metric and what it reads.
-    plain: Vec<PlainReading>,
+    /// Each gauge with the function that reads its value.
+    plain: Vec<PlainGauge>,
     cluster_version: IntGaugeVec,
     last_version: Mutex<String>,
     alarms: IntGaugeVec,
-    given_up: IntGaugeVec,
+    shutdown_notices: IntGaugeVec,
     process: ProcessMetrics,
 }
 
-impl Readings {
-    pub(super) fn new(maker: &Maker<'_>, member_id: String) -> Self {
-        let server = |name: &str, help| maker.gauge(&format!("etcd_server_{name}"), help);
+impl ScrapedGauges {
+    pub(super) fn new(factory: &MetricFactory<'_>, member_id: String) -> Self {
+        let server = |name: &str, help| factory.gauge(&format!("etcd_server_{name}"), help);
         Self {
             member_id,
             has_leader: server("has_leader", "Whether or not a leader exists. 1 is existence, 0 is not."),
             is_leader: server("is_leader", "Whether or not this member is a leader. 1 if is, 0 otherwise."),
             is_learner: server("is_learner", "Whether or not this member is a learner. 1 if is, 0 otherwise."),
-            leader_changes: maker.counter(
+            leader_changes: factory.counter(
                 "etcd_server_leader_changes_seen_total",
                 "The number of leader changes seen.",
             ),
-            events: maker.counter(
+            events: factory.counter(
                 "etcd_debugging_mvcc_events_total",
                 "Total number of events sent by this member.",
             ),
-            plain: plain_readings(maker),
-            cluster_version: maker.gauge_vec(
+            plain: plain_gauges(factory),
+            cluster_version: factory.gauge_vec(
                 "etcd_cluster_version",
                 "Which version is running. 1 for 'cluster_version' label with current cluster version",
                 &["cluster_version"],
             ),
             last_version: Mutex::default(),
-            alarms: maker.gauge_vec(
+            alarms: factory.gauge_vec(
                 "etcd_debugging_server_alarms",
                 "1 while the alarm is raised.",
                 &["server_id", "alarm_type"],
             ),
-            given_up: maker.gauge_vec(
+            shutdown_notices: factory.gauge_vec(
                 "stele_member_given_up_timestamp_seconds",
-                "When another member gave its data up and ended, until it is removed.",
+                "The unix time when a peer shut down on data corruption. Reported until that member is removed.",
                 &["member_id"],
             ),
-            process: ProcessMetrics::new(maker),
+            process: ProcessMetrics::new(factory),
         }
     }
 
@@ -102,19 +102,19 @@ impl Readings {
                     .set(1);
             }
         }
-        self.given_up.reset();
-        for lost in member.given_up() {
-            self.given_up
-                .with_label_values(&[Hex(lost.id).to_string()])
-                .set(lost.since.as_secs() as i64);
+        self.shutdown_notices.reset();
+        for notice in member.peer_shutdown_notices() {
+            self.shutdown_notices
+                .with_label_values(&[Hex(notice.id).to_string()])
+                .set(notice.since.as_secs() as i64);
         }
         self.process.update();
     }
 }
 
-type PlainReading = (IntGauge, fn(&Gauges) -> i64);
+type PlainGauge = (IntGauge, fn(&Gauges) -> i64);
 
-fn plain_readings(maker: &Maker<'_>) -> Vec<PlainReading> {
+fn plain_gauges(factory: &MetricFactory<'_>) -> Vec<PlainGauge> {
     type Row = (&'static str, &'static str, fn(&Gauges) -> i64);
     let table: [Row; 15] = [
         (
@@ -193,6 +193,6 @@ fn plain_readings(maker: &Maker<'_>) -> Vec<PlainReading> {
     ];
     table
         .into_iter()
-        .map(|(name, help, read)| (maker.gauge(&format!("etcd_{name}"), help), read))
+        .map(|(name, help, read)| (factory.gauge(&format!("etcd_{name}"), help), read))
         .collect()
 }

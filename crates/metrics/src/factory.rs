@@ -1,4 +1,4 @@
-//! Making and registering metrics.
+//! Metric creation and registration.
 
 use prometheus::core::Desc;
 use prometheus::proto::{Metric, MetricFamily, MetricType};
@@ -7,28 +7,28 @@ use prometheus::{
     IntGaugeVec, Opts, Registry,
 };
 
-/// Makes registered metrics. Names are constants of this module, so a refusal is a mistake in it that the first
-/// test finds.
-pub(super) struct Maker<'a>(pub &'a Registry);
+/// Creates and registers metrics. The names are constants, so a registration failure is a bug that
+/// any test finds.
+pub(super) struct MetricFactory<'a>(pub &'a Registry);
 
-const CONSISTENT: &str = "metrics have valid, unique names";
+const VALID_NAMES: &str = "metrics have valid, unique names";
 
-impl Maker<'_> {
+impl MetricFactory<'_> {
     fn register<C: prometheus::core::Collector + Clone + 'static>(
         &self,
         metric: prometheus::Result<C>,
     ) -> C {
-        let metric = metric.expect(CONSISTENT);
-        self.0.register(Box::new(metric.clone())).expect(CONSISTENT);
+        let metric = metric.expect(VALID_NAMES);
+        self.0.register(Box::new(metric.clone())).expect(VALID_NAMES);
         metric
     }
 
-    /// The description of a metric without labels.
+    /// Returns the descriptor of a metric without labels.
     pub fn describe(name: &str, help: &str) -> Desc {
-        Desc::new(name.to_owned(), help.to_owned(), Vec::new(), [].into()).expect(CONSISTENT)
+        Desc::new(name.to_owned(), help.to_owned(), Vec::new(), [].into()).expect(VALID_NAMES)
     }
 
-    /// Registers what makes its metrics itself.
+    /// Registers a custom collector.
     pub fn collector<C: prometheus::core::Collector + Clone + 'static>(&self, collector: C) -> C {
         self.register(Ok(collector))
     }
@@ -74,7 +74,7 @@ impl Maker<'_> {
     }
 }
 
-/// A family of one metric.
+/// Builds a family with a single metric.
 pub(super) fn family(name: &str, help: &str, kind: MetricType, metric: Metric) -> MetricFamily {
     let mut family = MetricFamily::default();
     family.set_name(name.to_owned());

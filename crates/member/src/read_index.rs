@@ -1,22 +1,23 @@
-//! Linearizable reads that wait.
+//! ReadIndex batching for linearizable reads.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::waiter::{Slot, Wait, Wakes};
+use super::waiter::{Slot, Wait, WakeBatch};
 
-/// What a linearizable read waits for: that everything committed when it began is applied here.
+/// The result of waiting until everything that was committed when a read began is applied locally.
 pub type ReadOutcome = Result<(), api::Error>;
 
 type Waiters = Vec<Arc<Slot<ReadOutcome>>>;
 
 /// Linearizable reads that wait for their read index or for the apply thread to reach it.
 ///
-/// All reads that arrive while a round is under way share the next one (docs/internals/consensus.md, ReadIndex).
-/// The rounds themselves are the consensus node's; this only keeps who waits for which.
+/// All reads that arrive while a ReadIndex round is in flight share the next one
+/// (docs/internals/consensus.md). The consensus node runs the rounds; this type only tracks their
+/// waiters.
 #[derive(Debug, Default)]
-pub struct Reads {
+pub struct PendingReads {
     state: Mutex<State>,
 }
 
@@ -24,19 +25,19 @@ pub struct Reads {
 struct State {
     /// Readers for the next round.
     next: Waiters,
-    /// The round under way: when it began and who is in it.
+    /// The round in flight: its number, start time and readers.
     round: Option<(u64, Instant, Waiters)>,
     /// Readers whose index is known but not applied yet.
     confirmed: BTreeMap<u64, Waiters>,
     rounds: u64,
-    /// Why nobody can wait any more.
+    /// The error for new reads once the member has stopped.
     closed: Option<api::Error>,
 }
 
-/// Whether the caller has to start a round, and under which number.
+/// The number of the round that the caller must start, if any.
 pub type StartRound = Option<u64>;
 
-impl Reads {
+impl PendingReads {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -46,7 +47,7 @@ impl Reads {
         let (slot, wait) = Slot::new();
         let mut state = self.lock();
         if let Some(error) = &state.closed {
-            slot.complete(Err(error.clone()), &mut Wakes::default());
+            slot.complete(Err(error.clone()), &mut WakeBatch::default());
             return (wait, None);
         }
         state.next.push(slot);
@@ -54,7 +55,7 @@ impl Reads {
         (wait, start)
     }
 
-    /// Waits until `index` is applied, without a round.
+    /// Returns a wait for `index` to be applied, or `None` if it already is. Starts no round.
     pub fn wait_applied(&self, index: u64, applied: impl Fn() -> u64) -> Option<Wait<ReadOutcome>> {
         if applied() >= index {
             return None;
@@ -66,17 +67,18 @@ impl Reads {
             return None;
         }
         if let Some(error) = &state.closed {
-            slot.complete(Err(error.clone()), &mut Wakes::default());
+            slot.complete(Err(error.clone()), &mut WakeBatch::default());
             return Some(wait);
         }
         state.confirmed.entry(index).or_default().push(slot);
         Some(wait)
     }
 
-    /// A round got its index. Returns the number of the next round if one must start.
+    /// Completes a round with its read index. Returns the number of the next round if one must
+    /// start.
     ///
-    /// `applied` is asked while the lock is held: the apply thread publishes its index before it takes the lock, so
-    /// either this sees the index, or the apply thread sees the readers.
+    /// `applied` is called with the lock held. The apply thread publishes its index before it takes
+    /// the lock, so either this call sees the index, or the apply thread sees the readers.
     pub fn round_confirmed(
         &self,
         number: u64,
@@ -84,7 +86,7 @@ impl Reads {
         applied: impl Fn() -> u64,
         now: Instant,
     ) -> StartRound {
-        let mut wakes = Wakes::default();
+        let mut wakes = WakeBatch::default();
         let mut state = self.lock();
         let waiters = match state.round.take() {
             Some((current, _, waiters)) if current == number => waiters,
@@ -103,14 +105,15 @@ impl Reads {
         state.begin_round(now)
     }
 
-    /// A round failed, or all did: its readers get the error. Returns the next round to start.
+    /// Fails the readers of round `number`, or of whichever round is in flight for `None`. Returns
+    /// the next round to start.
     pub fn round_failed(
         &self,
         number: Option<u64>,
         error: &api::Error,
         now: Instant,
     ) -> StartRound {
-        let mut wakes = Wakes::default();
+        let mut wakes = WakeBatch::default();
         let mut state = self.lock();
         match state.round.take() {
             Some((current, _, waiters)) if number.is_none_or(|n| n == current) => {
@@ -126,8 +129,8 @@ impl Reads {
         }
     }
 
-    /// Entries up to `applied` are applied: readers that waited for them go on.
-    pub fn applied(&self, applied: u64, wakes: &mut Wakes) {
+    /// Wakes the readers whose read index is at most `applied`.
+    pub fn applied(&self, applied: u64, wakes: &mut WakeBatch) {
         let mut state = self.lock();
         while let Some(first) = state.confirmed.first_entry() {
             if *first.key() > applied {
@@ -150,9 +153,9 @@ impl Reads {
         }
     }
 
-    /// Ends all waits with one error: the member stops.
+    /// Fails all current and future reads with `error`, when the member stops.
     pub fn fail_all(&self, error: &api::Error) {
-        let mut wakes = Wakes::default();
+        let mut wakes = WakeBatch::default();
         let mut state = self.lock();
         state.closed = Some(error.clone());
         let round = state
@@ -190,7 +193,7 @@ mod tests {
 
     use super::*;
 
-    fn on_a_runtime<T>(work: impl Future<Output = T>) -> T {
+    fn block_on<T>(work: impl Future<Output = T>) -> T {
         tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .build()
@@ -198,7 +201,7 @@ mod tests {
             .block_on(work)
     }
 
-    async fn soon(wait: Wait<ReadOutcome>) -> ReadOutcome {
+    async fn with_timeout(wait: Wait<ReadOutcome>) -> ReadOutcome {
         tokio::time::timeout(Duration::from_secs(5), wait)
             .await
             .expect("a lost wake-up")
@@ -206,31 +209,32 @@ mod tests {
 
     #[test]
     fn an_index_applied_while_its_round_is_confirmed_wakes_the_readers() {
-        on_a_runtime(async {
-            let reads = Reads::default();
+        block_on(async {
+            let reads = PendingReads::default();
             let (wait, round) = reads.join(Instant::now());
-            // The apply thread gets there just before the confirmation takes the lock, and finds nobody.
+            // The apply thread reaches the index just before the confirmation takes the lock, and
+            // finds no readers.
             let applied = Cell::new(9);
-            reads.applied(10, &mut Wakes::default());
+            reads.applied(10, &mut WakeBatch::default());
             applied.set(10);
             let next = reads.round_confirmed(round.unwrap(), 10, || applied.get(), Instant::now());
             assert_eq!(next, None);
-            assert!(soon(wait).await.is_ok());
+            assert!(with_timeout(wait).await.is_ok());
         });
     }
 
     #[test]
     fn readers_wait_until_their_index_is_applied_and_not_for_more() {
-        on_a_runtime(async {
-            let reads = Reads::default();
+        block_on(async {
+            let reads = PendingReads::default();
             let (wait, round) = reads.join(Instant::now());
             let later = reads.wait_applied(11, || 9).unwrap();
             reads.round_confirmed(round.unwrap(), 10, || 9, Instant::now());
-            let mut wakes = Wakes::default();
+            let mut wakes = WakeBatch::default();
             reads.applied(9, &mut wakes);
             reads.applied(10, &mut wakes);
             drop(wakes);
-            assert!(soon(wait).await.is_ok());
+            assert!(with_timeout(wait).await.is_ok());
             assert!(
                 tokio::time::timeout(Duration::from_millis(20), later)
                     .await
@@ -240,47 +244,47 @@ mod tests {
     }
 
     #[test]
-    fn readers_that_come_during_a_round_share_the_next_one() {
-        on_a_runtime(async {
-            let reads = Reads::default();
+    fn readers_arriving_during_a_round_share_the_next_one() {
+        block_on(async {
+            let reads = PendingReads::default();
             let (first, one) = reads.join(Instant::now());
             let (second, none) = reads.join(Instant::now());
             let (third, none_either) = reads.join(Instant::now());
             assert_eq!((one, none, none_either), (Some(1), None, None));
             let next = reads.round_confirmed(1, 5, || 5, Instant::now());
             assert_eq!(next, Some(2));
-            assert!(soon(first).await.is_ok());
-            // An answer to the old round is not one to the new: the index could be too low.
+            assert!(with_timeout(first).await.is_ok());
+            // A result of the old round must not complete the new one: its index could be too low.
             assert_eq!(reads.round_confirmed(1, 5, || 5, Instant::now()), None);
             assert_eq!(reads.round_confirmed(2, 6, || 6, Instant::now()), None);
-            assert!(soon(second).await.is_ok() && soon(third).await.is_ok());
+            assert!(with_timeout(second).await.is_ok() && with_timeout(third).await.is_ok());
         });
     }
 
     #[test]
-    fn a_round_that_takes_too_long_fails_its_readers_and_the_next_begins() {
-        on_a_runtime(async {
-            let (reads, begin) = (Reads::default(), Instant::now());
+    fn expired_round_fails_its_readers_and_starts_the_next() {
+        block_on(async {
+            let (reads, begin) = (PendingReads::default(), Instant::now());
             let (wait, _) = reads.join(begin);
             let (_next, _) = reads.join(begin);
             let limit = Duration::from_secs(7);
             assert_eq!(reads.expire(begin + limit / 2, limit), None);
             assert_eq!(reads.expire(begin + limit, limit), Some(2));
-            assert!(matches!(soon(wait).await, Err(api::Error::Timeout)));
+            assert!(matches!(with_timeout(wait).await, Err(api::Error::Timeout)));
         });
     }
 
     #[test]
-    fn nobody_starts_to_wait_at_a_member_that_stops() {
-        on_a_runtime(async {
-            let reads = Reads::default();
+    fn reads_fail_after_stop() {
+        block_on(async {
+            let reads = PendingReads::default();
             let (before, _) = reads.join(Instant::now());
             reads.fail_all(&api::Error::Stopped);
             let (after, round) = reads.join(Instant::now());
             assert_eq!(round, None);
             let applied = reads.wait_applied(5, || 4).unwrap();
             for wait in [before, after, applied] {
-                assert!(matches!(soon(wait).await, Err(api::Error::Stopped)));
+                assert!(matches!(with_timeout(wait).await, Err(api::Error::Stopped)));
             }
         });
     }

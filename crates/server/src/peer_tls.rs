@@ -1,4 +1,4 @@
-//! TLS between members: what the transport puts its connections through.
+//! Peer TLS: the dialer and the acceptor for the transport.
 
 use std::io;
 use std::net::IpAddr;
@@ -7,21 +7,22 @@ use std::sync::{Arc, OnceLock};
 use peer::{Accepted, Acceptor, BoxFuture, BoxIo, Dialer, PeerUrl, PlainDialer};
 use tls::{ClientOptions, ClientTls, Ends, Protocol, ServerTls, TlsFiles};
 
-/// Speaks TLS to members with such URLs. Files are checked now; without any, servers are verified against the system's
-/// authorities, which are read when the first such member is dialled.
+/// Creates a dialer that uses TLS for peers with TLS URLs. Configured files are checked now.
+/// Without any, peers are verified against the system's CAs, which are loaded when the first TLS
+/// peer is dialled.
 ///
-/// Connections come `from` that address, or from whichever the system takes.
+/// `from` is the source address of the connections; with `None` the system chooses one.
 pub(super) fn tls_dialer(
     files: &TlsFiles,
     protocol: &Protocol,
     options: ClientOptions,
     from: Option<IpAddr>,
 ) -> Result<Arc<dyn Dialer>, tls::Error> {
-    let now = (*files != TlsFiles::default())
+    let eager = (*files != TlsFiles::default())
         .then(|| ClientTls::new(files, protocol, options.clone()))
         .transpose()?;
     Ok(Arc::new(TlsDialer {
-        tls: now.map_or_else(OnceLock::new, OnceLock::from),
+        tls: eager.map_or_else(OnceLock::new, OnceLock::from),
         protocol: protocol.clone(),
         options,
         from,
@@ -40,9 +41,9 @@ impl TlsDialer {
         if let Some(tls) = self.tls.get() {
             return Ok(tls);
         }
-        let made = ClientTls::new(&TlsFiles::default(), &self.protocol, self.options.clone());
-        let made = made.map_err(io::Error::other)?;
-        Ok(self.tls.get_or_init(|| made))
+        let created = ClientTls::new(&TlsFiles::default(), &self.protocol, self.options.clone());
+        let created = created.map_err(io::Error::other)?;
+        Ok(self.tls.get_or_init(|| created))
     }
 }
 
@@ -62,13 +63,13 @@ impl Dialer for TlsDialer {
     }
 }
 
-/// Accepts connections of members over TLS.
+/// Accepts peer connections over TLS.
 pub(super) struct TlsAcceptor(pub ServerTls);
 
 impl Acceptor for TlsAcceptor {
     fn accept(&self, io: Accepted) -> BoxFuture<'_, Option<BoxIo>> {
         Box::pin(async move {
-            // A refusal was logged.
+            // A failed handshake has already been logged.
             match io {
                 Accepted::Tcp(stream, remote) => {
                     let ends = Ends {

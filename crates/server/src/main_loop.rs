@@ -1,20 +1,21 @@
-//! The server as a process: from its configuration to its exit code.
+//! The server's main loop, from the configuration to the exit code.
 
 use std::net::IpAddr;
 use std::sync::mpsc::{Receiver, channel};
 
 use config::Config;
-use process::{Event, RESERVED_FILES, SignalWatch, StartError, die_of};
+use process::{Event, RESERVED_FILES, SignalWatch, StartError, reraise_signal};
 use signal_hook::consts::SIGINT;
 
 use super::local_address::local_address;
 use super::serving::Server;
 
-/// Runs a server until it is told to stop; returns the exit code of the process. After SIGTERM or SIGINT
-/// the process dies of that signal instead of returning.
+/// Runs a server until it stops, and returns the exit code. After SIGTERM or SIGINT, the process
+/// re-raises that signal instead of returning.
 ///
-/// `record` makes the log line that tells the whole configuration (with the initial cluster as it was found), given
-/// whether the member was there before, and where its connections to others come from.
+/// `record` builds the log line with the whole configuration. It receives the configuration with
+/// the initial cluster resolved, whether the member was already initialized, and the source address
+/// for peer connections.
 pub fn run(config: &Config, record: impl FnOnce(&Config, bool, &str) -> logging::Record) -> i32 {
     let local_address = match check(config) {
         Ok(address) => address,
@@ -34,29 +35,30 @@ pub fn run(config: &Config, record: impl FnOnce(&Config, bool, &str) -> logging:
         Ok(server) => server,
         Err(error) => return fail(&error),
     };
-    // Not before: a start may wait for a file's lock for ever, and until it is through a signal ends the process at
-    // once, as in etcd. What it interrupts is what a crash interrupts.
+    // Enable graceful shutdown only now: startup may wait for a file lock forever, so until here a
+    // signal terminates the process immediately, as in etcd. Startup is crash-safe, so that is
+    // harmless.
     match signals {
-        Ok(signals) => signals.stop_cleanly(),
+        Ok(signals) => signals.enable_graceful_shutdown(),
         Err(error) => tracing::error!(%error, "failed to watch for signals"),
     }
     serve(server, &events)
 }
 
-/// Refuses what is wrong although each flag is right by itself. Returns where connections to other members come from, if
-/// that matters.
+/// Runs the configuration checks that are not part of flag parsing. Returns the source address for
+/// peer connections, if one is required.
 fn check(config: &Config) -> Result<Option<IpAddr>, String> {
     process::act_as(&config.act_as_release)?;
     config.auto_compaction()?;
     Ok(local_address(config))
 }
 
-/// Does what events ask for until one ends the server; returns the exit code.
+/// Handles events until one stops the server, and returns the exit code.
 fn serve(mut server: Server, events: &Receiver<Event>) -> i32 {
     loop {
         let event = events
             .recv()
-            .unwrap_or_else(|_| Event::Fatal(StartError::Failed("all threads ended".into())));
+            .unwrap_or_else(|_| Event::Fatal(StartError::Failed("all threads have exited".into())));
         match event {
             Event::Published | Event::Leaderless => {
                 if let Err(error) = server.serve_clients() {
@@ -81,14 +83,15 @@ fn serve(mut server: Server, events: &Receiver<Event>) -> i32 {
                 };
                 tracing::info!(signal = name, "received signal; shutting down");
                 server.stop();
-                return die_of(signal);
+                return reraise_signal(signal);
             }
             Event::Removed => {
                 server.log_removed();
                 server.stop();
                 return 0;
             }
-            // Nothing more may be written: what the disk holds is all there is. So nothing is closed either.
+            // Nothing more may be written to disk, so skip the destructors that would flush and
+            // close files.
             Event::Fatal(error) => {
                 std::mem::forget(server);
                 return fail(&error);
@@ -97,7 +100,7 @@ fn serve(mut server: Server, events: &Receiver<Event>) -> i32 {
     }
 }
 
-/// Logs why the server does not run; returns the exit code.
+/// Logs a fatal error and returns the exit code.
 fn fail(error: &StartError) -> i32 {
     if let StartError::Discovery {
         token, endpoints, ..
@@ -113,7 +116,7 @@ fn fail(error: &StartError) -> i32 {
         tracing::warn!("do not reuse discovery token; generate a new one to bootstrap a cluster");
         return error.exit_code();
     }
-    if let StartError::FewFiles { limit } = error {
+    if let StartError::FileLimitTooLow { limit } = error {
         let record = logging::Record::new(logging::Level::Fatal, error.message().to_owned());
         let record = record.field("limit", *limit);
         logging::emit(&record.field("recommended-limit", RESERVED_FILES));

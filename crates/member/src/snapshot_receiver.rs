@@ -1,5 +1,5 @@
-//! Receives a database from the leader and validates it before raft hears of it. A rejected transfer changes nothing, and
-//! the leader sends another one.
+//! Snapshot receiver: stores a database from the leader and validates it before Raft sees the
+//! snapshot. A rejected transfer changes nothing, and the leader sends another one.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -18,7 +18,7 @@ const MAX_MAPPED_BYTES: usize = 64 << 20;
 
 /// Stores incoming databases.
 #[derive(Clone)]
-pub(crate) struct Receiver {
+pub(crate) struct SnapshotReceiver {
     fs: Arc<dyn Fs>,
     dirs: DataDir,
     snapshotter: Snapshotter,
@@ -26,7 +26,7 @@ pub(crate) struct Receiver {
     marker: Arc<Mutex<()>>,
 }
 
-impl Receiver {
+impl SnapshotReceiver {
     pub fn new(fs: &Arc<dyn Fs>, dirs: &DataDir, snapshotter: &Snapshotter) -> Self {
         Self {
             fs: Arc::clone(fs),
@@ -53,7 +53,7 @@ impl Receiver {
 
 struct Transfer {
     file: DbReceiver,
-    receiver: Receiver,
+    receiver: SnapshotReceiver,
     index: u64,
     settings: cluster::Settings,
 }
@@ -64,7 +64,7 @@ impl peer::SnapshotFile for Transfer {
     }
 
     fn finish(self: Box<Self>) -> Result<u64, BoxError> {
-        let Receiver {
+        let SnapshotReceiver {
             fs, dirs, marker, ..
         } = &self.receiver;
         let index = validate(fs, self.file.path(), self.settings)
@@ -76,8 +76,9 @@ impl peer::SnapshotFile for Transfer {
             )
             .into());
         }
-        // An etcd leader that still replays its log sends such a database. A restart must not mistake the gap between this
-        // member's log and that database for lost entries.
+        // An etcd leader that is still replaying its log sends a database that is ahead of its
+        // snapshot. A restart must not mistake the gap between this member's log and that database
+        // for lost entries.
         if index > self.index {
             let _exclusive = marker.lock().unwrap_or_else(PoisonError::into_inner);
             dirs.write_marker(
@@ -161,7 +162,7 @@ mod tests {
         let dirs = DataDir::new(dir.path(), None);
         dirs.prepare(fs.as_ref()).unwrap();
         let snapshotter = Snapshotter::new(Arc::clone(&fs), &dirs.snap, Arc::new(wal::NoObserver));
-        let receiver = Receiver::new(&fs, &dirs, &snapshotter);
+        let receiver = SnapshotReceiver::new(&fs, &dirs, &snapshotter);
         let settings = cluster::Settings {
             local_id: 1,
             cluster_id: 1,

@@ -1,4 +1,4 @@
-//! `--force-new-cluster`: a member whose cluster is lost goes on alone, with what it knows to be committed.
+//! `--force-new-cluster`: turns the committed state of one member into a single-member cluster.
 
 use api::raftpb::{Entry, EntryType};
 use cluster::{Change, Membership, Replay};
@@ -7,12 +7,13 @@ use process::StartError;
 use prost::Message as _;
 use wal::{Recovered, Wal};
 
-/// Where etcd says a member is reached that its own cluster does not know.
-const UNKNOWN_URL: &str = "http://localhost:2380";
+/// The peer URL that etcd assigns to a member that is missing from its own membership.
+const FALLBACK_PEER_URL: &str = "http://localhost:2380";
 
-/// Cuts the log behind what is committed and appends the removal of everybody else, as committed. `consistent` is the
-/// last entry in the database, which may know of more than the log, since commits need no sync.
-pub(super) fn go_on_alone(
+/// Discards the uncommitted entries and appends committed conf changes that remove all other
+/// members. `consistent` is the database's consistent index, which may exceed the WAL's commit
+/// index because that is not synced.
+pub(super) fn force_new_cluster(
     wal: &mut Wal,
     recovered: &mut Recovered,
     membership: &Membership,
@@ -25,7 +26,7 @@ pub(super) fn go_on_alone(
     let members = members_at_end(membership, &recovered.entries, consistent);
     if members.is_removed(local) {
         return Err(StartError::Failed(format!(
-            "member {} was removed from its cluster and cannot go on alone; to use its data, restore them as a new \
+            "member {} was removed from its cluster and cannot force a new one; to use its data, restore it as a new \
              cluster: etcdutl snapshot restore --skip-hash-check <data-dir>/member/snap/db",
             Hex(local)
         )));
@@ -34,19 +35,20 @@ pub(super) fn go_on_alone(
     if members.local().is_none() {
         let member = cluster::Member {
             id: local,
-            peer_urls: vec![UNKNOWN_URL.to_owned()],
+            peer_urls: vec![FALLBACK_PEER_URL.to_owned()],
             ..cluster::Member::default()
         };
         let as_learner = false;
         changes.push(Change::Add { member, as_learner });
     }
     if members.local().is_some_and(|member| member.is_learner) {
-        // Without this nobody could ever lead. etcd leaves such a member waiting for ever.
+        // Otherwise there would be no voter. etcd leaves such a member waiting for a leader
+        // forever.
         changes.push(Change::Promote(local));
     }
     let others = members.members().filter(|member| member.id != local);
     changes.extend(others.map(|member| Change::Remove(member.id)));
-    // A hard state that was lost with entries behind it is of an older term than they are.
+    // If the latest hard state was lost, the stored one has an older term than the last entries.
     let last_term = recovered.entries.last().map_or(0, |entry| entry.term);
     let term = recovered.hard_state.term.max(last_term);
     let forced: Vec<Entry> = changes
@@ -76,7 +78,7 @@ pub(super) fn go_on_alone(
     Ok(())
 }
 
-/// What only this member may have seen is nobody's.
+/// Discards the entries after `commit`, which no other member may have seen.
 fn discard_uncommitted(recovered: &mut Recovered, commit: u64) {
     let keep = commit.saturating_sub(recovered.snapshot.index);
     let keep = usize::try_from(keep).unwrap_or(usize::MAX);
@@ -91,10 +93,11 @@ fn discard_uncommitted(recovered: &mut Recovered, commit: u64) {
     }
 }
 
-/// The members after the last entry: those of the database, and what the log changes behind it.
+/// Returns the membership after the last entry: the database's, plus the later conf changes in the
+/// log.
 fn members_at_end(membership: &Membership, entries: &[Entry], consistent: u64) -> Membership {
     let mut replay = Replay::after(membership);
-    let behind = entries.iter().filter(|entry| entry.index > consistent);
-    behind.for_each(|entry| replay.follow(entry));
+    let unapplied = entries.iter().filter(|entry| entry.index > consistent);
+    unapplied.for_each(|entry| replay.follow(entry));
     replay.finish()
 }

@@ -1,67 +1,69 @@
-//! Beside members of 3.4 only what they understand may go into the log: they end at anything else (docs/internals/membership.md).
+//! Compatibility with 3.4 members, which crash on log entries that they do not know
+//! (docs/internals/membership.md).
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::raftpb::Entry;
 use apply::{Op, Request};
-use bootstrap::is_old;
+use bootstrap::is_legacy_version;
 use bytes::Bytes;
 use cluster::{LegacyRequest, Version};
 
 use super::Member;
 use super::proposer::Proposer;
 
-/// How long a request that is too new waits for the cluster to get there: after the last old member is gone, the leader
-/// raises the cluster version within moments.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// How often it looks.
-const LOOK: Duration = Duration::from_millis(20);
+/// How long a request that 3.4 does not support waits for the cluster version to rise. The leader
+/// raises it shortly after the last 3.4 member is gone.
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often such a request checks the cluster version.
+const UPGRADE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Member {
-    /// To be called when the cluster version may have changed.
-    pub(super) fn note_cluster_version(&self) {
+    /// Updates the compatibility mode. Must be called whenever the cluster version may have
+    /// changed.
+    pub(super) fn update_compat_mode(&self) {
         let version = self.membership().version();
-        if let Some(is_old) = is_old(version) {
-            self.proposer.beside_old.store(is_old, Ordering::Release);
+        if let Some(is_legacy) = is_legacy_version(version) {
+            self.proposer.has_legacy_members.store(is_legacy, Ordering::Release);
         }
     }
 }
 
 impl Proposer {
-    /// Whether there may be members of 3.4.
-    pub(super) fn is_beside_old(&self) -> bool {
-        self.beside_old.load(Ordering::Acquire)
+    /// Returns whether the cluster may contain 3.4 members.
+    pub(super) fn has_legacy_members(&self) -> bool {
+        self.has_legacy_members.load(Ordering::Acquire)
     }
 
-    /// The entry for a request, in a form that all members understand.
+    /// Encodes a request in a form that all members understand.
     pub(super) async fn encode(&self, request: &Request) -> Result<Bytes, api::Error> {
-        if self.is_beside_old() {
-            // That is rare and would only make all requests bigger.
-            return Box::pin(self.encode_for_old(request)).await;
+        if self.has_legacy_members() {
+            // Boxed, because this is rare and would enlarge the future of every request.
+            return Box::pin(self.encode_or_wait_for_upgrade(request)).await;
         }
         Ok(apply::encode(request))
     }
 
-    async fn encode_for_old(&self, request: &Request) -> Result<Bytes, api::Error> {
+    async fn encode_or_wait_for_upgrade(&self, request: &Request) -> Result<Bytes, api::Error> {
         let began = self.runtime.now();
         loop {
-            if let Some(data) = for_old_members(request) {
+            if let Some(data) = encode_for_3_4(request) {
                 return Ok(data);
             }
-            if self.runtime.since(began) > PATIENCE {
+            if self.runtime.since(began) > UPGRADE_TIMEOUT {
                 return Err(api::Error::NotCapable);
             }
-            self.runtime.sleep(LOOK).await;
-            if !self.is_beside_old() {
+            self.runtime.sleep(UPGRADE_POLL_INTERVAL).await;
+            if !self.has_legacy_members() {
                 return Ok(apply::encode(request));
             }
         }
     }
 }
 
-/// The entry for a request, if members of 3.4 understand it.
-fn for_old_members(request: &Request) -> Option<Bytes> {
+/// Encodes a request for 3.4 members. Returns `None` if they do not support it.
+fn encode_for_3_4(request: &Request) -> Option<Bytes> {
     let legacy = match &request.op {
         Op::ClusterMemberAttrSet(set) => {
             let attributes = set.member_attributes.clone().unwrap_or_default();
@@ -74,7 +76,7 @@ fn for_old_members(request: &Request) -> Option<Bytes> {
         Op::ClusterVersionSet(set) => {
             let version: Version = set.ver.parse().ok()?;
             if version >= Version::V3_5 {
-                // All members have told that they are at least that.
+                // All members have reported at least this version.
                 return Some(apply::encode(request));
             }
             Some(LegacyRequest::SetVersion(version))
@@ -99,7 +101,7 @@ mod tests {
     use super::*;
 
     fn data(op: Op) -> Option<Bytes> {
-        for_old_members(&Request {
+        encode_for_3_4(&Request {
             id: 7,
             username: String::new(),
             auth_revision: 0,
@@ -108,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn members_of_3_4_get_what_they_know() {
+    fn encodes_only_requests_that_3_4_supports() {
         let version = |text: &str| {
             Op::ClusterVersionSet(api::membershippb::ClusterVersionSetRequest {
                 ver: text.to_owned(),

@@ -1,8 +1,9 @@
-//! Who applies committed entries: the apply thread, or the consensus thread of a member that has no others.
+//! Apply scheduling: committed entries are applied by the apply thread, or by the consensus thread
+//! in a single-member cluster.
 //!
-//! To wake the apply thread costs a single client's request more than to apply it. So while the apply thread has nothing
-//! to do, the consensus thread applies such an entry itself, if that takes no time: what others propose meanwhile waits
-//! for this thread.
+//! For a single client's request, waking the apply thread costs more than applying the entry. So
+//! while the apply thread is idle, the consensus thread applies such an entry itself. It does so
+//! only for cheap entries, because new proposals wait for it meanwhile.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -18,24 +19,25 @@ use super::applier::Applier;
 /// How often a paused apply thread checks whether a repair lets it continue.
 const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The applier, and what waits for it.
+/// The applier, shared between the apply thread and the consensus thread.
 #[derive(Default)]
-struct Turns {
-    /// Gone before the member is there, and after it has ended.
+struct SharedApplier {
+    /// `None` until the member is assembled, and after the apply thread has exited.
     applier: Mutex<Option<Applier>>,
-    /// Batches that were handed to the apply thread and are not applied.
+    /// Number of batches that were sent to the apply thread and are not applied yet.
     waiting: AtomicUsize,
 }
 
-impl Turns {
+impl SharedApplier {
     fn lock(&self) -> MutexGuard<'_, Option<Applier>> {
-        // Who panicked has left an entry half applied; this thread must not go on either.
+        // A panic leaves an entry half applied, so this thread must not continue either.
         self.applier.lock().expect("the applier panicked")
     }
 
-    /// The applier for a batch that the calling thread may apply, which is the one that hands out all batches.
-    fn take_over(&self, batch: &ApplyBatch) -> Option<MutexGuard<'_, Option<Applier>>> {
-        // One that sleeps at a failpoint must not stop the clock of elections.
+    /// Locks the applier if the calling thread may apply `batch` inline. Only the thread that hands
+    /// out all batches may call this.
+    fn try_lock_inline(&self, batch: &ApplyBatch) -> Option<MutexGuard<'_, Option<Applier>>> {
+        // A failpoint that sleeps must not stall the election clock.
         if failpoint::may_sleep!(beforeApplyOneEntryNormal)
             || self.waiting.load(Ordering::Acquire) > 0
         {
@@ -48,52 +50,53 @@ impl Turns {
     }
 }
 
-/// Applies a batch unless the applier has ended.
+/// Applies a batch, if the applier exists.
 fn apply(slot: &mut Option<Applier>, batch: ApplyBatch) {
     if let Some(applier) = slot {
-        applier.take(batch);
+        applier.submit(batch);
     }
 }
 
-/// The data of the only entry of a batch that has nothing else. Changes of the members wait for the consensus thread.
+/// Returns the entry's data if the batch is just one normal entry. Conf changes are excluded,
+/// because applying them waits for the consensus thread.
 fn only_request(batch: &ApplyBatch) -> Option<&Bytes> {
     let [entry] = &batch.entries[..] else {
         return None;
     };
-    let alone = batch.snapshot.is_none() && batch.send_snapshots.is_empty();
-    (alone && entry.r#type == EntryType::Normal as i32).then_some(&entry.data)
+    let has_no_snapshots = batch.snapshot.is_none() && batch.send_snapshots.is_empty();
+    (has_no_snapshots && entry.r#type == EntryType::Normal as i32).then_some(&entry.data)
 }
 
-/// Takes committed entries to who applies them.
-pub(super) struct ToApplier {
+/// Passes committed entries to the applier.
+pub(super) struct ApplySender {
     batches: Sender<ApplyBatch>,
-    turns: Arc<Turns>,
+    shared: Arc<SharedApplier>,
 }
 
 /// The work of the apply thread. Production calls [`ApplyThread::run`]; the simulator calls [`ApplyThread::step`].
 pub struct ApplyThread {
     batches: Receiver<ApplyBatch>,
-    turns: Arc<Turns>,
+    shared: Arc<SharedApplier>,
 }
 
-/// The way to the apply thread, and the thread.
-pub(super) fn apply_thread() -> (ToApplier, ApplyThread) {
+/// Creates both ends of the channel to the apply thread.
+pub(super) fn apply_thread() -> (ApplySender, ApplyThread) {
     let (sender, batches) = channel();
-    let turns = Arc::new(Turns::default());
-    let to_applier = ToApplier {
+    let shared = Arc::new(SharedApplier::default());
+    let to_applier = ApplySender {
         batches: sender,
-        turns: Arc::clone(&turns),
+        shared: Arc::clone(&shared),
     };
-    (to_applier, ApplyThread { batches, turns })
+    (to_applier, ApplyThread { batches, shared })
 }
 
 impl ApplyThread {
-    /// Provides the applier, which can only be built once raft runs.
+    /// Installs the applier, which can only be built once Raft is running.
     pub(super) fn install(&self, applier: Applier) {
-        *self.turns.lock() = Some(applier);
+        *self.shared.lock() = Some(applier);
     }
 
-    /// Applies batches until raft has stopped.
+    /// Applies batches until Raft has stopped.
     pub fn run(self) {
         let mut is_paused = false;
         loop {
@@ -111,24 +114,24 @@ impl ApplyThread {
         }
     }
 
-    /// One iteration of [`ApplyThread::run`] that does not wait.
+    /// Runs one iteration of [`ApplyThread::run`] without blocking.
     pub fn step(&self) {
         self.work(self.batches.try_recv().ok());
     }
 
-    /// The number of batches that wait.
+    /// Returns the number of queued batches.
     pub fn waiting(&self) -> usize {
-        self.turns.waiting.load(Ordering::Acquire)
+        self.shared.waiting.load(Ordering::Acquire)
     }
 
-    /// Whether an entry waits for the repair of a record.
+    /// Returns whether an entry is waiting for the repair of a record.
     pub fn is_paused(&self) -> bool {
-        self.turns.lock().as_ref().is_some_and(Applier::is_paused)
+        self.shared.lock().as_ref().is_some_and(Applier::is_paused)
     }
 
-    /// Retries a paused entry, then takes the batch. Returns whether apply is paused afterwards.
+    /// Retries a paused entry, then applies the batch. Returns whether apply is paused afterwards.
     fn work(&self, batch: Option<ApplyBatch>) -> bool {
-        let mut applier = self.turns.lock();
+        let mut applier = self.shared.lock();
         if let Some(applier) = &mut *applier {
             applier.retry();
         }
@@ -138,16 +141,17 @@ impl ApplyThread {
         }
         let is_paused = applier.as_ref().is_some_and(Applier::is_paused);
         drop(applier);
-        self.turns.waiting.fetch_sub(taken, Ordering::Release);
+        self.shared.waiting.fetch_sub(taken, Ordering::Release);
         is_paused
     }
 }
 
 impl Drop for ApplyThread {
     fn drop(&mut self) {
-        // The applier holds the member, which holds raft, which holds the way to the applier.
+        // Break the reference cycle: the applier holds the member, which holds the Raft node, which
+        // holds the `ApplySender`.
         let applier = self
-            .turns
+            .shared
             .applier
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -156,15 +160,15 @@ impl Drop for ApplyThread {
     }
 }
 
-impl consensus::Apply for ToApplier {
+impl consensus::Apply for ApplySender {
     fn apply(&self, batch: ApplyBatch) {
-        self.turns.waiting.fetch_add(1, Ordering::Relaxed);
-        // The apply thread ends only when the process does.
+        self.shared.waiting.fetch_add(1, Ordering::Relaxed);
+        // The apply thread exits only when the process does.
         let _ = self.batches.send(batch);
     }
 
     fn apply_alone(&self, batch: ApplyBatch) {
-        match self.turns.take_over(&batch) {
+        match self.shared.try_lock_inline(&batch) {
             Some(mut applier) => apply(&mut applier, batch),
             None => self.apply(batch),
         }

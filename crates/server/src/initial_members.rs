@@ -1,7 +1,7 @@
-//! Who founds a cluster beside those that the configuration lists: the records of a DNS domain, or those who register
-//! with a discovery service (docs/operating/discovery.md).
+//! Initial members of a new cluster, from the configuration, DNS SRV records or a discovery service
+//! (docs/operating/discovery.md).
 
-use bootstrap::listed_founders;
+use bootstrap::configured_initial_members;
 use cluster::{InitialCluster, Member};
 use config::Config;
 use discovery::{Applicant, Dns, srv};
@@ -14,12 +14,13 @@ fn failed(error: impl std::fmt::Display) -> StartError {
     StartError::Failed(error)
 }
 
-fn setting_up(error: impl std::fmt::Display) -> StartError {
+fn setup_error(error: impl std::fmt::Display) -> StartError {
     StartError::Failed(format!("error setting up initial cluster: {error}"))
 }
 
-/// Fills in `--initial-cluster` and `--initial-cluster-token` as a start without a log needs them: DNS is asked, and a
-/// discovery service begins with this member alone and with its own token.
+/// Resolves `--initial-cluster` and `--initial-cluster-token` for a start without a WAL. DNS
+/// discovery queries the SRV records. With a discovery service, the initial cluster is only this
+/// member, and the token is the discovery token.
 pub(super) fn prepare(config: &mut Config) -> Result<(), StartError> {
     if config.discovery.is_used() {
         let mut own = InitialCluster::default();
@@ -32,14 +33,14 @@ pub(super) fn prepare(config: &mut Config) -> Result<(), StartError> {
     }
     let by_dns = !config.discovery_srv.is_empty();
     let text = if by_dns {
-        ask_dns(config).map_err(setting_up)?
+        query_dns(config).map_err(setup_error)?
     } else {
         config.initial_cluster.clone()
     };
-    let cluster = InitialCluster::parse(&text).map_err(setting_up)?;
+    let cluster = InitialCluster::parse(&text).map_err(setup_error)?;
     if by_dns && cluster.get(&config.name).is_none() {
         let name = gotext::quote(&config.name);
-        return Err(setting_up(format!(
+        return Err(setup_error(format!(
             "cannot find local etcd member {name} in SRV records"
         )));
     }
@@ -47,16 +48,16 @@ pub(super) fn prepare(config: &mut Config) -> Result<(), StartError> {
     Ok(())
 }
 
-/// The members of a new cluster. `config` is [prepared](prepare).
+/// Returns the members of a new cluster. `config` must have been passed to [`prepare`].
 pub(super) fn members(config: &Config) -> Result<Vec<Member>, StartError> {
-    let listed = listed_founders(config)?;
+    let listed = configured_initial_members(config)?;
     match listed.first() {
         Some(own) if config.discovery.is_used() => discover(own, config),
         _ => Ok(listed),
     }
 }
 
-fn ask_dns(config: &Config) -> Result<String, String> {
+fn query_dns(config: &Config) -> Result<String, String> {
     let query = srv::Query {
         domain: &config.discovery_srv,
         service_name: &config.discovery_srv_name,
@@ -67,7 +68,7 @@ fn ask_dns(config: &Config) -> Result<String, String> {
     block_on(srv::founding_members(&dns, query)).map_err(|error| os_error(&error))?
 }
 
-/// Registers with the discovery service and waits for the others.
+/// Registers with the discovery service and waits for the other members.
 fn discover(own: &Member, config: &Config) -> Result<Vec<Member>, StartError> {
     let applicant = Applicant {
         id: own.id,
@@ -93,7 +94,7 @@ fn discover(own: &Member, config: &Config) -> Result<Vec<Member>, StartError> {
     let members = cluster
         .members(&config.initial_cluster_token)
         .map_err(failed)?;
-    // etcd takes two members with one name for one, and crashes.
+    // etcd merges two members with the same name, and crashes.
     if members.iter().any(|member| member.id == own.id) {
         Ok(members)
     } else {

@@ -1,4 +1,4 @@
-//! From the consensus threads to the member they work for.
+//! Consensus hooks: callbacks from the consensus threads into the member.
 
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -10,46 +10,47 @@ use super::Member;
 use super::background::Signals;
 
 /// Connects the consensus threads to a member that does not exist yet when they start.
-pub(super) struct Bridge {
+pub(super) struct ConsensusHooks {
     member: OnceLock<Arc<Member>>,
-    /// The last that consensus told. Its lock is held while the member hears of it, so it hears each leader once and in order.
-    told: Mutex<Leadership>,
+    /// The last leadership state that consensus reported. The lock is held while the member is
+    /// notified, so the member sees each leader once and in order.
+    reported: Mutex<Leadership>,
     signals: Arc<Signals>,
     to_main: Mutex<Sender<Event>>,
 }
 
-impl Bridge {
+impl ConsensusHooks {
     pub(super) fn new(signals: Arc<Signals>, to_main: Sender<Event>) -> Arc<Self> {
         Arc::new(Self {
             member: OnceLock::new(),
-            told: Mutex::default(),
+            reported: Mutex::default(),
             signals,
             to_main: Mutex::new(to_main),
         })
     }
 
-    /// From now on the member hears what happens. To be called once.
+    /// Starts forwarding events to `member`. Must be called only once.
     pub(super) fn connect(&self, member: &Arc<Member>) {
-        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
         if self.member.set(Arc::clone(member)).is_err() {
-            unreachable!("the bridge is connected once");
+            unreachable!("the consensus hooks were connected twice");
         }
-        let (now, before) = (*told, Leadership::default());
-        member.note_leadership(&LeadershipChange { now, before });
+        let (now, before) = (*reported, Leadership::default());
+        member.on_leadership_change(&LeadershipChange { now, before });
     }
 }
 
-impl Events for Bridge {
+impl Events for ConsensusHooks {
     fn leadership(&self, change: LeadershipChange) {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        *told = change.now;
+        let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        *reported = change.now;
         let Some(member) = self.member.get() else {
             return;
         };
         if change.stepped_down() {
             member.lessor().demote();
         }
-        member.note_leadership(&change);
+        member.on_leadership_change(&change);
     }
 
     fn heartbeat_late(&self) {
@@ -64,7 +65,7 @@ impl Events for Bridge {
 
     fn fatal(&self, error: &consensus::Error) {
         let to_main = self.to_main.lock().unwrap_or_else(PoisonError::into_inner);
-        // If nobody listens, the process is ending already.
+        // Without a receiver the process is already exiting.
         let _ = to_main.send(Event::Fatal(StartError::Fatal {
             message: "failed to save Raft hard state and entries",
             error: error.to_string(),
@@ -72,10 +73,10 @@ impl Events for Bridge {
     }
 }
 
-/// Takes the answers to rounds of the read index to the member.
-pub(super) struct BridgeReads(pub Arc<Bridge>);
+/// Passes the results of ReadIndex rounds to the member.
+pub(super) struct ReadIndexHook(pub Arc<ConsensusHooks>);
 
-impl consensus::ReadSink for BridgeReads {
+impl consensus::ReadSink for ReadIndexHook {
     fn read_done(&self, outcome: ReadOutcome) {
         let Some(member) = self.0.member.get() else {
             return;
@@ -90,7 +91,7 @@ impl consensus::ReadSink for BridgeReads {
                     let error = match error {
                         ReadError::LeaderChanged => api::Error::LeaderChanged,
                         ReadError::TimedOut => {
-                            member.note_slow_read();
+                            member.record_slow_read();
                             api::Error::Timeout
                         }
                         ReadError::Stopped => api::Error::Stopped,

@@ -1,4 +1,4 @@
-//! What is told about a running member: metrics, profiles, spans.
+//! Telemetry setup: metrics, profiles and tracing.
 
 use std::sync::Arc;
 
@@ -7,10 +7,10 @@ use frontend::http::{DebugOptions, PPROF};
 use metrics::Metrics;
 use process::{StartError, server_version};
 
-/// What traces calls, and the thread that sends the traces.
+/// The tracer, and the thread that exports its spans.
 pub(super) type Tracing = (Arc<otlp::Tracer>, otlp::Running);
 
-/// What is served below `/debug`: `--enable-pprof`, and what a level of debug adds.
+/// Returns what is served under `/debug`, which depends on `--enable-pprof` and the log level.
 pub(super) fn debug_options(config: &Config) -> DebugOptions {
     let verbose = config.logging.level <= logging::Level::Debug;
     DebugOptions {
@@ -19,41 +19,41 @@ pub(super) fn debug_options(config: &Config) -> DebugOptions {
     }
 }
 
-/// Says what is served beside the usual.
+/// Logs the optional debug endpoints that are enabled.
 pub(super) fn log(config: &Config) {
     if debug_options(config).pprof {
         tracing::info!(path = PPROF, "pprof is enabled");
     }
 }
 
-/// The metrics of a member.
+/// Creates the metrics of a member.
 pub(super) fn metrics(config: &Config, member_id: u64) -> Arc<Metrics> {
     let release = server_version().to_string();
     let metrics = Metrics::with(&release, member_id, config.extensive_metrics);
     for (_, name, stage, enabled) in config.feature_gates.all() {
         metrics.set_feature(name, stage.name(), enabled);
     }
-    // Groups of gates are in the metric as if they were gates.
+    // Gate groups appear in the metric like individual gates.
     for (name, stage) in config::GROUPS {
         metrics.set_feature(name, stage.name(), config.feature_gates.group(name));
     }
     Arc::new(metrics)
 }
 
-/// Starts to trace if that is wanted (`--distributed-tracing-*`).
+/// Starts distributed tracing if it is enabled (`--distributed-tracing-*`).
 pub(super) fn start_tracing(
     config: &Config,
     metrics: &Arc<Metrics>,
 ) -> Result<Option<Tracing>, StartError> {
-    let wanted = &config.tracing;
-    if !wanted.enabled {
+    let options = &config.tracing;
+    if !options.enabled {
         return Ok(None);
     }
     let config = otlp::Config {
-        address: wanted.address.clone(),
-        service_name: wanted.service_name.clone(),
-        instance_id: wanted.instance_id.clone(),
-        per_million: u32::try_from(wanted.sampling_rate).unwrap_or(0),
+        address: options.address.clone(),
+        service_name: options.service_name.clone(),
+        instance_id: options.instance_id.clone(),
+        per_million: u32::try_from(options.sampling_rate).unwrap_or(0),
     };
     let observer = Arc::new(SpanObserver(Arc::clone(metrics)));
     let started = otlp::Tracer::start(&config, observer)
@@ -62,7 +62,7 @@ pub(super) fn start_tracing(
     Ok(Some(started))
 }
 
-/// Counts what becomes of spans.
+/// Counts exported and dropped spans.
 #[derive(Debug)]
 struct SpanObserver(Arc<Metrics>);
 

@@ -1,8 +1,8 @@
-//! The database on its way to a member that is too far behind for the log.
+//! Snapshot sender: sends the database to a member that lags too far to catch up from the log.
 //!
-//! An image waits for a commit, and its records are compared with their checksums, so it is taken on a thread of its own,
-//! and entries are applied meanwhile. It may hold more of them than there were when it was asked for: how far it goes, and
-//! who the members were then, is read from it.
+//! Taking an image waits for a commit and verifies the record checksums, so it runs on its own
+//! thread while apply continues. The image may therefore be newer than the request, so its log
+//! position and membership are read from the image itself.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -14,9 +14,9 @@ use consensus::CompactionPause;
 
 use super::Member;
 
-/// Takes an image and sends it to the addressee of `message`, unless this member's data is corrupt.
+/// Takes an image and sends it to the recipient of `message`, unless this member's data is corrupt.
 pub(super) fn start(member: &Arc<Member>, message: Message) {
-    // From now on, since the image needs the entries behind it.
+    // Pause log compaction now, because the recipient will need the entries after the image.
     let hold = member.node.pause_compaction();
     member.spawn(|member| async move {
         let (sender, to) = (Arc::clone(&member), message.to);
@@ -28,20 +28,22 @@ pub(super) fn start(member: &Arc<Member>, message: Message) {
         let Err(error) = sent.unwrap_or_else(|error| Err(error.to_string())) else {
             return;
         };
-        // The backend closes while the member stops, which is nothing to warn of.
+        // The backend closes when the member stops, which needs no warning.
         if !member.is_stopping() {
             tracing::warn!(error, "failed to open the database for a snapshot");
         }
         if check_data(&member).is_err() {
-            // Raft would ask again at once. A repair or another leader takes longer.
+            // Delay the report, because Raft would retry at once, before a repair or leadership
+            // transfer could finish.
             member.runtime.sleep(member.intervals.recovery).await;
         }
-        // A stopped node sends no more.
+        // A stopped node sends no snapshots, so it needs no report.
         let _ = member.node.report_snapshot(to, false);
     });
 }
 
-/// The receiver computes its checksums from the image, so it would accept whatever is corrupt in it.
+/// Fails if this member's data is corrupt. The receiver computes its checksums from the image, so
+/// it would accept the corruption.
 fn check_data(member: &Member) -> Result<(), &'static str> {
     let is_corrupt = member.serving.is_quarantined() || member.store.has_corrupt_records();
     if is_corrupt && !member.limits.report_only {
@@ -69,7 +71,8 @@ fn send(
     Ok(())
 }
 
-/// The log position of an image and the membership at that point, for a message of this `term`.
+/// Builds the Raft snapshot for an image, from its log position and membership. `term` is the term
+/// of the message.
 fn describe(content: &View, settings: Settings, term: u64) -> Result<Snapshot, Box<dyn Error>> {
     let position = content.position().ok_or("the database is empty")?;
     if position.term > term {
@@ -87,7 +90,7 @@ fn describe(content: &View, settings: Settings, term: u64) -> Result<Snapshot, B
     })
 }
 
-/// Reads an image of the database from its beginning to its end.
+/// Reads a database image sequentially.
 struct ImageReader {
     image: backend::SnapshotImage,
     offset: u64,
@@ -140,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_is_described_as_it_is_and_not_as_the_member_is_by_now() {
+    fn snapshot_metadata_comes_from_image_not_live_database() {
         let metadata = describe_in(3).unwrap().metadata;
         assert_eq!((metadata.index, metadata.term), (5, 3));
         assert_eq!(metadata.conf_state.voters, [7]);

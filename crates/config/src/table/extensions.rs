@@ -1,0 +1,29 @@
+//! Stele's extensions: options that etcd does not have.
+
+use crate::{Flag, Kind, Section};
+
+pub(super) static FLAGS: &[Flag] = &[
+    extension(
+        "act-as-release",
+        Kind::Text,
+        "",
+        "Minor release to report to clients and peers and to use for data on disk, such as '3.6'.\n\
+         Empty means the newest.",
+    ),
+    extension(
+        "auto-promote-learners",
+        Kind::Bool,
+        "false",
+        "Promote learners automatically once they have caught up. The leader's setting applies.",
+    ),
+    extension(
+        "integrity-report-only",
+        Kind::Bool,
+        "false",
+        "Only report corruption, divergence and an incomplete log: serve the stored data, as etcd does, and never repair, quarantine or stop this member.",
+    ),
+];
+
+const fn extension(name: &'static str, kind: Kind, default: &'static str, help: &'static str) -> Flag {
+    Flag::new(Section::Own, name, kind, default, help)
+}
