@@ -1,14 +1,15 @@
-//! Plays the seeds of a fuzz target, and changes of them, without a fuzzer: the short run that ordinary tests do.
+//! Mutation driver for ordinary tests: runs a fuzz target's seeds and mutations of them, without a
+//! fuzzer.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 
-/// Bytes that mean something to most readers.
+/// Bytes that are significant to most parsers.
 const TELLING: &[u8] = b"\x00\x01\x7f\x80\xff\"\\{}[]:,.-+0189 \n\t/=;'#&*|>%@";
-/// Longest input.
+/// Maximum input length in bytes.
 const LONGEST: usize = 4 << 10;
 
-/// Gives `body` all seeds of `target` and then `rounds` changes of them, always the same ones.
+/// Runs `body` on all seeds of `target`, then on `rounds` deterministic mutations of them.
 pub fn play(target: &str, rounds: usize, body: fn(&[u8])) {
     let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/seeds");
     let files = std::fs::read_dir(seeds.join(target)).expect("the seeds are there");
@@ -32,7 +33,7 @@ pub fn play(target: &str, rounds: usize, body: fn(&[u8])) {
     }
 }
 
-/// Shows the input that breaks something.
+/// Runs `body`, and prints the input if it panics.
 fn run(input: &[u8], body: fn(&[u8])) {
     if let Err(panic) = catch_unwind(AssertUnwindSafe(|| body(input))) {
         eprintln!("the input was b\"{}\"", input.escape_ascii());
@@ -61,11 +62,11 @@ fn change(input: &mut Vec<u8>, seeds: &[Vec<u8>], numbers: &mut Numbers) {
     }
 }
 
-/// Numbers that look random.
+/// A xorshift pseudo-random number generator.
 struct Numbers(u64);
 
 impl Numbers {
-    /// The next one, below `limit`.
+    /// Returns the next number below `limit`.
     fn below(&mut self, limit: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;

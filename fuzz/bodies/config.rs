@@ -1,8 +1,9 @@
-//! A configuration file; lines in front that begin with `--` are arguments.
+//! Fuzz body for configuration files. Leading lines that start with `--` are command-line
+//! arguments.
 
 use config::{Input, Outcome, Version};
 
-/// Reads it. A server starts with it, or ends with a proper exit code.
+/// Parses the input. The result must be a usable configuration or a valid exit code.
 pub fn run(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let lines = text.lines().take_while(|line| line.starts_with("--"));

@@ -1,4 +1,4 @@
-//! Entries of a log that others wrote. Each begins with its length in two bytes.
+//! Fuzz body for untrusted log entries. Each entry is prefixed with its length in two bytes.
 
 #[path = "../../crates/apply/tests/support/mod.rs"]
 mod support;
@@ -10,7 +10,7 @@ use prost::Message;
 
 use support::{Host, NOW};
 
-/// Applies them, as far as they can be read; what is in the database afterwards must be there after a restart, too.
+/// Applies the entries up to the first fatal one. The resulting database must survive a restart.
 pub fn run(input: &[u8]) {
     let dir = tempfile::tempdir().unwrap();
     let mut host = Host::open(dir.path(), 0);
@@ -20,7 +20,7 @@ pub fn run(input: &[u8]) {
         let (data, next) = after.split_at(length);
         rest = next;
         if !apply(&mut host, data) {
-            // The member ends in the middle of this entry.
+            // The member would exit in the middle of this entry.
             drop(host);
             drop(Host::open(dir.path(), 0));
             return;
@@ -32,7 +32,7 @@ pub fn run(input: &[u8]) {
     assert_eq!(again.store.hash_kv(0).unwrap(), before);
 }
 
-/// Whether the member would go on.
+/// Applies one entry and returns whether the member would keep running.
 fn apply(host: &mut Host, data: &[u8]) -> bool {
     let at = host.next();
     if let Ok(request) = Request::decode(&Bytes::copy_from_slice(data)) {

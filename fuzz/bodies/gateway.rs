@@ -1,4 +1,4 @@
-//! What a client sends to the JSON gateway. The first byte chooses the method.
+//! Fuzz body for JSON gateway requests. The first byte selects the method.
 
 use std::sync::{Arc, OnceLock};
 
@@ -6,10 +6,11 @@ use api::etcdserverpb as pb;
 use gateway::{MessageId, ROUTES, Renderer, Schema, Splitter};
 use prost::Message;
 
-/// Longest value.
+/// Maximum size of one JSON value, in bytes.
 const LIMIT: usize = 1 << 20;
 
-/// Reads it, whole and in pieces; what comes out must be protobuf, and be the same after a way there and back.
+/// Parses the input both whole and in chunks. The result must be valid protobuf and must survive a
+/// round trip through JSON.
 pub fn run(input: &[u8]) {
     static SCHEMA: OnceLock<Arc<Schema>> = OnceLock::new();
     let schema = SCHEMA.get_or_init(|| Arc::new(Schema::for_client_api()));
@@ -29,7 +30,7 @@ pub fn run(input: &[u8]) {
             "kv/put" => same::<pb::PutRequest>(schema, id, &encoded),
             "kv/deleterange" => same::<pb::DeleteRangeRequest>(schema, id, &encoded),
             "lease/grant" => same::<pb::LeaseGrantRequest>(schema, id, &encoded),
-            // Its list of numbers is in no answer, so there is no way back.
+            // No response has a list of numbers like this request's, so it cannot be rendered back.
             "watch" => drop(pb::WatchRequest::decode(&*encoded).expect("protobuf")),
             "auth/role/grant" => same::<pb::AuthRoleGrantPermissionRequest>(schema, id, &encoded),
             "auth/user/add" => same::<pb::AuthUserAddRequest>(schema, id, &encoded),
@@ -40,7 +41,7 @@ pub fn run(input: &[u8]) {
     }
 }
 
-/// The values of a stream that arrives in pieces of this length, up to the first error.
+/// Returns the values of a stream that arrives in chunks of `piece` bytes, up to the first error.
 fn split(stream: &[u8], piece: usize) -> Vec<Vec<u8>> {
     let mut splitter = Splitter::new(LIMIT);
     let mut values = Vec::new();

@@ -1,5 +1,6 @@
-//! Feeds any bytes to a connection of HTTP/2, cut in pieces: as they are, or as the payloads of frames whose heads are
-//! right. Whatever comes, the server sends proper frames, and answers nobody who did not ask.
+//! Fuzz body for HTTP/2 connections. Sends the input in chunks, either raw or as the payloads of
+//! frames with valid headers. The server must always send valid frames, and respond only on streams
+//! that the client opened.
 
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -16,7 +17,7 @@ use http2::{Call, Content, Options, Service, Trace};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
-/// Bytes before each frame.
+/// Length of a frame header.
 const HEAD: usize = 9;
 
 thread_local! {
@@ -26,7 +27,7 @@ thread_local! {
         .unwrap();
 }
 
-/// One connection. The first two bytes say how the others are sent.
+/// Runs one connection. The first two bytes select how the rest is sent.
 pub fn run(input: &[u8]) {
     let Some((&[mode, piece], bytes)) = input.split_first_chunk::<2>() else {
         return;
@@ -35,7 +36,7 @@ pub fn run(input: &[u8]) {
     if mode % 4 == 0 {
         sent.extend(bytes);
     } else {
-        // SETTINGS without any, then whatever there is.
+        // An empty SETTINGS frame, followed by the input.
         sent.extend([0, 0, 0, 4, 0, 0, 0, 0, 0]);
         frames(bytes, &mut sent);
     }
@@ -58,17 +59,17 @@ pub fn run(input: &[u8]) {
         Trace::default(),
         CancellationToken::new(),
     );
-    // How it ends is the client's doing.
+    // Any outcome of the connection is acceptable.
     let _ = RUNTIME.with(|runtime| runtime.block_on(serving));
     let mut rest = client.received.as_slice();
     while let Some((head, behind)) = rest.split_first_chunk::<HEAD>() {
         let (kind, stream, length) = parse(head);
         assert!(kind <= 9 && kind != 5 && length <= 1 << 16);
-        // HEADERS answer HEADERS.
+        // The server sends HEADERS only on streams that the client opened.
         assert!(kind != 1 || opened.contains(&stream));
         match behind.get(length..) {
             Some(behind) => rest = behind,
-            // The client was gone before it had read everything.
+            // The connection closed in the middle of a frame.
             None => break,
         }
     }
@@ -80,7 +81,7 @@ fn parse(head: &[u8; HEAD]) -> (u8, u32, usize) {
     (head[3], stream, length)
 }
 
-/// Cuts the input into frames: kind and flags, stream, length, payload.
+/// Converts the input into frames. Each is read as type, flags, stream, length and payload.
 fn frames(mut rest: &[u8], sent: &mut Vec<u8>) {
     while let Some((&[what, flags, stream, length], behind)) = rest.split_first_chunk::<4>() {
         let length = usize::from(length).min(behind.len());
@@ -93,7 +94,7 @@ fn frames(mut rest: &[u8], sent: &mut Vec<u8>) {
     }
 }
 
-/// The streams of all frames that may begin a call.
+/// Returns the stream IDs of all frames that may open a stream.
 fn headers(mut rest: &[u8]) -> HashSet<u32> {
     let mut streams = HashSet::new();
     while let Some((head, behind)) = rest.split_first_chunk::<HEAD>() {
@@ -106,7 +107,7 @@ fn headers(mut rest: &[u8]) -> HashSet<u32> {
     streams
 }
 
-/// A client that sends what it has and reads everything.
+/// A client that sends fixed bytes and records everything that it receives.
 struct Client {
     sent: Vec<u8>,
     at: usize,
@@ -145,7 +146,7 @@ impl AsyncWrite for Client {
     }
 }
 
-/// Answers with what came.
+/// Echoes each request.
 struct Echo;
 
 struct Answer(Option<Bytes>, bool);

@@ -1,14 +1,14 @@
-//! Tokens that clients show, and the options that say which are good: a text on each line.
+//! Fuzz body for client tokens and `--auth-token` options, one per line.
 
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use auth::{Jwt, TokenConfig, TokenProvider, simple_token_index};
 
-/// In 2027.
+/// A time in 2027.
 const NOW: Duration = Duration::from_hours(500_000);
 
-/// The key that the tokens among the seeds were signed with.
+/// Returns the provider whose key signed the seed tokens.
 fn provider() -> &'static TokenProvider {
     static PROVIDER: OnceLock<TokenProvider> = OnceLock::new();
     PROVIDER.get_or_init(|| {
@@ -23,7 +23,7 @@ fn provider() -> &'static TokenProvider {
     })
 }
 
-/// Nobody becomes somebody else: the only user whose tokens were ever signed is alice.
+/// Checks that no token impersonates another user. Only tokens for alice were ever signed.
 pub fn run(input: &[u8]) {
     let jwt = provider().jwt().expect("signed tokens");
     for line in input.split(|byte| *byte == b'\n') {
@@ -31,7 +31,7 @@ pub fn run(input: &[u8]) {
         let _ = simple_token_index(&text);
         check(jwt, &text);
         if let Ok(config) = TokenConfig::parse(&text, NOW) {
-            // Whatever is in the key files.
+            // Use the input as the content of the key files.
             let other = TokenProvider::new(config, |_| Ok(input.to_vec()));
             if let Ok(TokenProvider::Jwt(other)) = other {
                 let _ = other.verify(&text, NOW);

@@ -1,7 +1,8 @@
-//! Opens any bytes as a database, reads, checks and changes it.
+//! Fuzz target for bbolt: opens arbitrary bytes as a database, then reads, checks and modifies it.
 //!
-//! An input that begins with an even byte is a file. Otherwise it is a list of changes to a sound file, five bytes
-//! each (page, offset in it, value), which gets deeper. The checksums of the meta pages are made valid in any case.
+//! If the first byte is even, the rest is the file. Otherwise it is a list of five-byte edits
+//! (page, offset, value) to a valid file, which reaches deeper code. In both cases the meta page
+//! checksums are recomputed.
 #![no_main]
 
 #[path = "../../crates/bbolt/tests/exercise/mod.rs"]
@@ -44,7 +45,7 @@ fn changed(changes: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// A file with branches, leaves, long values, nested and inline buckets.
+/// Builds a file with branches, leaves, large values, and nested and inline buckets.
 fn sound() -> Vec<u8> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");

@@ -1,4 +1,4 @@
-//! Configuration files and arguments.
+//! Fuzz target for configuration files and arguments.
 #![no_main]
 
 #[path = "../bodies/config.rs"]

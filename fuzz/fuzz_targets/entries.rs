@@ -1,4 +1,4 @@
-//! Entries of the log on their way through the state machine.
+//! Fuzz target for applying log entries to the state machine.
 #![no_main]
 
 #[path = "../bodies/entries.rs"]

@@ -1,4 +1,4 @@
-//! What a client sends to the JSON gateway.
+//! Fuzz target for JSON gateway requests.
 #![no_main]
 
 #[path = "../bodies/gateway.rs"]

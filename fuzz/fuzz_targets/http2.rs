@@ -1,4 +1,4 @@
-//! What a client sends over HTTP/2.
+//! Fuzz target for HTTP/2 client input.
 #![no_main]
 
 #[path = "../bodies/http2.rs"]

@@ -1,5 +1,5 @@
-//! Feeds any bytes to the decoders of both streams between members. How the bytes are cut on their way must make no
-//! difference.
+//! Fuzz target for the decoders of both peer streams. The result must not depend on how the input
+//! is split into chunks.
 #![no_main]
 
 use bytes::BytesMut;
@@ -32,7 +32,7 @@ fuzz_target!(|input: &[u8]| {
     }
 });
 
-/// Both decoders.
+/// Common interface of the two decoders.
 trait Stream {
     fn take(&mut self, bytes: &[u8]);
     fn next(&mut self) -> Decoded;
@@ -56,7 +56,7 @@ impl Stream for MsgAppDecoder {
     }
 }
 
-/// What comes out until the end or the first error.
+/// Decodes frames until the end of the input or the first error.
 fn read(stream: &mut impl Stream, bytes: &[u8], piece: usize) -> (Vec<Frame>, Option<CodecError>) {
     let mut frames = Vec::new();
     for part in bytes.chunks(piece) {

@@ -1,4 +1,5 @@
-//! Reads any bytes as a `.snap` file: as they are, and as the content of a sound envelope.
+//! Fuzz target for `.snap` files: reads the input both as a whole file and as the content of a
+//! valid envelope.
 #![no_main]
 
 use disk::{Fs, OpenOptions, RealFs};

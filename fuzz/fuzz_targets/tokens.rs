@@ -1,4 +1,4 @@
-//! Tokens of clients, and the options about them.
+//! Fuzz target for client tokens and token options.
 #![no_main]
 
 #[path = "../bodies/tokens.rs"]

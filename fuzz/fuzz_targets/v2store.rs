@@ -1,4 +1,5 @@
-//! Reads any bytes as the document of the v2 store, and as entries of the log behind it.
+//! Fuzz target for the v2 store: reads the input as its JSON document, and as the log entries that
+//! follow it.
 #![no_main]
 
 use api::raftpb::Entry;

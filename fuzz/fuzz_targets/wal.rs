@@ -1,7 +1,7 @@
-//! Reads, repairs and continues any log.
+//! Fuzz target for the WAL: reads, repairs and appends to an arbitrary log.
 //!
-//! The first byte says how many segments there are and whether their bytes are taken as they come or are records
-//! (kind, length, data) that get valid frames and checksums.
+//! The first byte selects the number of segments, and whether the remaining bytes are used raw or
+//! as records (type, length, data) that get valid frames and checksums.
 #![no_main]
 
 use std::path::Path;
@@ -25,7 +25,7 @@ fuzz_target!(|input: &[u8]| {
         } else {
             framed(part, &mut crc)
         };
-        // The second one can begin anywhere in the log.
+        // Later segments can start at any index.
         let index = number * usize::from(first / 8);
         put(
             &dir.path().join(format!("{number:x}-{index:x}.wal")),
@@ -40,7 +40,7 @@ fn put(path: &Path, content: &[u8]) {
     file.write_all_at(content, 0).unwrap();
 }
 
-/// Frames as a sound log has them, around data that need not be.
+/// Wraps arbitrary record data in valid frames.
 fn framed(mut input: &[u8], crc: &mut u32) -> Vec<u8> {
     let mut out = Vec::new();
     frame(&mut out, 4, *crc, None);

@@ -1,14 +1,15 @@
-//! The buckets of a database.
+//! Top-level buckets of the database.
 
-/// One of the ten top-level buckets of etcd's database; see `docs/internals/backend.md` for what each holds.
+/// One of the ten top-level buckets of etcd's database. `docs/internals/backend.md` lists their
+/// contents.
 ///
-/// The variants are in the bytewise order of the names, which is the order hashes and copies go by.
+/// The variants are sorted bytewise by name, which is the order that hashing and copying use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Bucket {
-    /// Raised alarms.
+    /// Active alarms.
     Alarm,
-    /// Whether authentication is on, and its revision.
+    /// Whether authentication is enabled, and the auth revision.
     Auth,
     /// Roles by name.
     AuthRoles,
@@ -18,18 +19,18 @@ pub enum Bucket {
     Cluster,
     /// Every revision of every key, by revision.
     Key,
-    /// Leases by id.
+    /// Leases by ID.
     Lease,
-    /// Members by hexadecimal id.
+    /// Members by hexadecimal ID.
     Members,
-    /// Ids of removed members.
+    /// IDs of removed members.
     MembersRemoved,
-    /// Consistent index, term, conf state, compaction marks, storage version.
+    /// Consistent index, term, conf state, compaction revisions and storage version.
     Meta,
 }
 
 impl Bucket {
-    /// All buckets, in order of their names.
+    /// All buckets, sorted by name.
     pub const ALL: [Self; Self::COUNT] = [
         Self::Alarm,
         Self::Auth,
@@ -45,7 +46,7 @@ impl Bucket {
 
     pub(crate) const COUNT: usize = 10;
 
-    /// The name in the file.
+    /// Returns the bucket's name in the database file.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Alarm => "alarm",
@@ -61,7 +62,7 @@ impl Bucket {
         }
     }
 
-    /// The bucket of this name.
+    /// Returns the bucket with the given name.
     pub fn from_name(name: &[u8]) -> Option<Self> {
         Self::ALL
             .into_iter()
@@ -78,7 +79,7 @@ mod tests {
     use super::Bucket;
 
     #[test]
-    fn variants_are_in_the_order_of_their_names() {
+    fn variants_are_sorted_by_name() {
         let names: Vec<_> = Bucket::ALL.iter().map(|bucket| bucket.name()).collect();
         let mut sorted = names.clone();
         sorted.sort_unstable();

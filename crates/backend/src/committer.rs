@@ -1,23 +1,24 @@
-//! The thread that brings sealed batches into the file.
+//! Commit thread: writes sealed batches to the database file.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use crate::control::Task;
 use crate::layers::Batch;
-use crate::shared::{Shared, Store};
+use crate::shared::{BackendState, Store};
 use crate::{Bucket, Error};
 
-/// Revisions are appended in order and pages of the past hardly change, so they are filled up, as etcd does.
+/// Fill factor of the `key` bucket, as in etcd. Revisions are appended in order and old pages
+/// rarely change, so pages can be packed densely.
 const FILL_PERCENT: f64 = 0.9;
 
 /// Runs until the backend is closed or a commit fails.
-pub(crate) fn run(shared: &Shared) {
-    let _stopped = Stopped(shared);
+pub(crate) fn run(shared: &BackendState) {
+    let _exit_guard = ExitGuard(shared);
     loop {
         match shared.control.next_task(shared.config.batch_interval) {
-            Task::Commit { position_too } => {
-                if commit(shared, position_too).is_err() {
+            Task::Commit { force_position } => {
+                if commit(shared, force_position).is_err() {
                     break;
                 }
             }
@@ -29,44 +30,45 @@ pub(crate) fn run(shared: &Shared) {
     }
 }
 
-/// Tells waiters that nobody will serve them any more, even if the thread ends by a panic.
-struct Stopped<'s>(&'s Shared);
+/// Notifies waiters that the commit thread has exited, even if it panics.
+struct ExitGuard<'s>(&'s BackendState);
 
-impl Drop for Stopped<'_> {
+impl Drop for ExitGuard<'_> {
     fn drop(&mut self) {
         self.0.control.stopped();
     }
 }
 
-/// One commit of everything that waits.
-fn commit(shared: &Shared, position_too: bool) -> Result<(), Error> {
+/// Commits all pending changes in one transaction.
+fn commit(shared: &BackendState, force_position: bool) -> Result<(), Error> {
     let start = Instant::now();
-    let (frozen, mark) = shared.layers_mut().take(position_too);
+    let (frozen, watermark) = shared.layers_mut().take(force_position);
     if !frozen.batches.is_empty() {
         let mut store = shared.store();
         let written = write(&mut store, &frozen.batches);
-        let (base, parts) = match written {
+        let (base, stats) = match written {
             Ok(written) => written,
             Err(error) => return Err(shared.fail(&error)),
         };
-        if let Some(rewrite) = &mut store.rewrite {
-            rewrite.record(&frozen.batches);
+        if let Some(tracker) = &mut store.defrag_tracker {
+            tracker.record(&frozen.batches);
         }
-        let replaced = shared.layers_mut().committed(mark, base);
-        // The old state goes, and with it the need for the pages that this commit has replaced.
+        let replaced = shared.layers_mut().committed(watermark, base);
+        // Dropping the old state unpins the pages that this commit replaced.
         drop((replaced, frozen));
         store.db.reclaim();
         shared.refresh_sizes(&store.db);
         drop(store);
         if let Some(observer) = &shared.config.observer {
-            observer.committed(start.elapsed(), &parts);
+            observer.committed(start.elapsed(), &stats);
         }
     }
-    shared.control.committed(mark);
+    shared.control.committed(watermark);
     Ok(())
 }
 
-/// Writes batches, oldest first, in one transaction and opens the state after it.
+/// Writes `batches`, oldest first, in one transaction and returns a read transaction on the
+/// resulting state.
 fn write(
     store: &mut Store,
     batches: &[Arc<Batch>],
@@ -81,8 +83,8 @@ fn write(
         {
             continue;
         }
-        // Consistent index, term and conf state were sealed into the batch with the data they stand for, and are records
-        // of this bucket.
+        // The consistent index, term and conf state are records of the `meta` bucket. They were
+        // sealed into the same batch as their data.
         failpoint::pass!(commitBeforePreCommitHook, if bucket == Bucket::Meta);
         let mut target = tx
             .bucket(bucket.name().as_bytes())?

@@ -1,4 +1,4 @@
-//! How a backend is set up.
+//! Backend configuration.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -7,26 +7,26 @@ use std::time::Duration;
 
 use crate::Error;
 
-/// How a backend is set up.
+/// Backend configuration.
 #[derive(Clone)]
 pub struct Config {
-    /// The database file; its directory must exist.
+    /// Path of the database file. Its directory must exist.
     pub path: PathBuf,
-    /// Commit when so many changes have gathered (`--backend-batch-limit`).
+    /// Number of pending changes that triggers a commit (`--backend-batch-limit`).
     pub batch_limit: usize,
-    /// Commit changes that are so old (`--backend-batch-interval`).
+    /// Age of the oldest pending change that triggers a commit (`--backend-batch-interval`).
     pub batch_interval: Duration,
-    /// Bytes of memory that changes not yet in the file may take. The thread that applies waits at the end of an
-    /// entry while there is more.
+    /// Memory limit for uncommitted changes, in bytes. While it is exceeded, the apply thread
+    /// blocks at the end of each entry.
     pub max_pending_bytes: usize,
-    /// How the file is opened.
+    /// Options for opening the file.
     pub bbolt: bbolt::Options,
-    /// Is told what happens in the background.
+    /// Receives notifications about background activity.
     pub observer: Option<Arc<dyn Observer>>,
 }
 
 impl Config {
-    /// etcd's defaults for the database at `path`.
+    /// Returns etcd's default configuration for the database at `path`.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self {
             path: path.into(),
@@ -51,12 +51,14 @@ impl fmt::Debug for Config {
     }
 }
 
-/// Is told what happens in the background. Called on the backend's own threads; must return soon.
+/// Callbacks for background activity. They run on the backend's own threads and must return
+/// quickly.
 pub trait Observer: Send + Sync {
-    /// A batch was made durable; how long the whole commit took, and bbolt's parts of it.
-    fn committed(&self, _took: Duration, _parts: &bbolt::CommitStats) {}
-    /// The file was rewritten.
+    /// Called after a durable commit, with its total duration and bbolt's breakdown.
+    fn committed(&self, _took: Duration, _stats: &bbolt::CommitStats) {}
+    /// Called after a successful defragmentation.
     fn defragmented(&self, _took: Duration) {}
-    /// A commit failed, so the state of the disk is unknown. The process must end; nothing will be written any more.
+    /// Called when a commit fails, which leaves the disk state unknown. Nothing is written
+    /// afterwards, and the process must exit.
     fn fatal(&self, _error: &Error) {}
 }

@@ -1,28 +1,28 @@
-//! What writers, waiters and the commit thread tell each other.
+//! Commit coordination between writers, waiters and the commit thread.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::Error;
-use crate::layers::Mark;
+use crate::layers::Watermark;
 
 #[derive(Debug, Default)]
 struct State {
-    durable: Mark,
-    requested: Mark,
+    durable: Watermark,
+    requested: Watermark,
     /// Commit as soon as possible.
     urgent: bool,
-    /// When the oldest change that waits came in.
+    /// Time of the oldest pending change.
     dirty_since: Option<Instant>,
     shutdown: bool,
     stopped: bool,
     failed: Option<Error>,
 }
 
-/// The rendezvous of all threads that have to do with commits.
+/// Synchronizes all threads that request, perform or wait for commits.
 #[derive(Debug, Default)]
-pub(crate) struct Control {
+pub(crate) struct CommitControl {
     state: Mutex<State>,
     wake: Condvar,
     done: Condvar,
@@ -33,67 +33,69 @@ pub(crate) struct Control {
     failed: AtomicBool,
 }
 
-/// What the commit thread shall do next.
+/// The next action of the commit thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Task {
-    /// Commit; `position_too` even if nothing but the position moved.
-    Commit { position_too: bool },
-    /// Commit what is there and stop.
+    /// Commit. With `force_position`, commit even if only the position has advanced.
+    Commit { force_position: bool },
+    /// Commit all pending changes and exit.
     Stop,
 }
 
-impl Control {
+impl CommitControl {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells of changes that want to be committed within the batch interval, or at once.
-    pub fn changed(&self, mark: Mark, urgent: bool) {
-        let wanted = mark.entry <= self.requested_entry.load(Ordering::Acquire);
-        if !urgent && !wanted && self.dirty.swap(true, Ordering::AcqRel) {
+    /// Reports new changes, to be committed within the batch interval, or immediately if `urgent`.
+    pub fn changed(&self, watermark: Watermark, urgent: bool) {
+        let requested = watermark.entry <= self.requested_entry.load(Ordering::Acquire);
+        if !urgent && !requested && self.dirty.swap(true, Ordering::AcqRel) {
             return;
         }
         let mut state = self.lock();
-        state.urgent |= urgent || wanted;
+        state.urgent |= urgent || requested;
         self.dirty.store(true, Ordering::Release);
         state.dirty_since.get_or_insert_with(Instant::now);
         self.wake.notify_one();
     }
 
-    /// Nothing but the position moved; only who asked for it gets a commit.
-    pub fn moved(&self, mark: Mark) {
-        if mark.entry <= self.requested_entry.load(Ordering::Acquire) {
+    /// Reports that only the position has advanced. This triggers a commit only if one was
+    /// requested.
+    pub fn position_advanced(&self, watermark: Watermark) {
+        if watermark.entry <= self.requested_entry.load(Ordering::Acquire) {
             self.lock().urgent = true;
             self.wake.notify_one();
         }
     }
 
-    /// Asks for everything up to `mark` to be made durable. Entries that have not ended yet are committed when they
-    /// have.
-    pub fn request(&self, mark: Mark, ended: Mark) {
+    /// Requests that everything up to `watermark` becomes durable. An entry that is still
+    /// incomplete is committed once it completes.
+    pub fn request(&self, watermark: Watermark, completed: Watermark) {
         let mut state = self.lock();
-        if state.durable.covers(mark) {
+        if state.durable.covers(watermark) {
             return;
         }
-        state.requested = state.requested.max(mark);
+        state.requested = state.requested.max(watermark);
         self.requested_entry
             .store(state.requested.entry, Ordering::Release);
-        // An entry may end between the look at `ended` and now; it sees the request then.
-        if ended.covers(mark) {
+        // If the entry is still incomplete, it sees the request and triggers the commit when it
+        // completes.
+        if completed.covers(watermark) {
             state.urgent = true;
             self.wake.notify_one();
         }
     }
 
-    pub fn is_done(&self, mark: Mark) -> bool {
+    pub fn is_done(&self, watermark: Watermark) -> bool {
         let state = self.lock();
-        state.durable.covers(mark) || state.failed.is_some() || state.stopped
+        state.durable.covers(watermark) || state.failed.is_some() || state.stopped
     }
 
-    pub fn wait(&self, mark: Mark) -> Result<(), Error> {
+    pub fn wait(&self, watermark: Watermark) -> Result<(), Error> {
         let mut state = self.lock();
         loop {
-            if state.durable.covers(mark) {
+            if state.durable.covers(watermark) {
                 return Ok(());
             }
             if let Some(error) = &state.failed {
@@ -109,10 +111,10 @@ impl Control {
         }
     }
 
-    /// Blocks while `too_much` and commits go on.
-    pub fn wait_for_room(&self, too_much: &dyn Fn() -> bool) {
+    /// Blocks while `over_limit` returns true and the commit thread is still working.
+    pub fn wait_for_capacity(&self, over_limit: &dyn Fn() -> bool) {
         let mut state = self.lock();
-        while state.failed.is_none() && !state.stopped && too_much() {
+        while state.failed.is_none() && !state.stopped && over_limit() {
             state.urgent = true;
             self.wake.notify_one();
             state = self
@@ -122,7 +124,7 @@ impl Control {
         }
     }
 
-    /// Blocks the commit thread until there is something to do.
+    /// Blocks the commit thread until it has work to do.
     pub fn next_task(&self, interval: Duration) -> Task {
         let mut state = self.lock();
         loop {
@@ -135,7 +137,7 @@ impl Control {
                 state.dirty_since = None;
                 self.dirty.store(false, Ordering::Release);
                 return Task::Commit {
-                    position_too: !state.durable.covers(state.requested),
+                    force_position: !state.durable.covers(state.requested),
                 };
             }
             state = match waited {
@@ -144,30 +146,30 @@ impl Control {
                     .wait(state)
                     .unwrap_or_else(PoisonError::into_inner),
                 Some(waited) => {
-                    let rest = interval.saturating_sub(waited);
-                    let woken = self.wake.wait_timeout(state, rest);
+                    let remaining = interval.saturating_sub(waited);
+                    let woken = self.wake.wait_timeout(state, remaining);
                     woken.unwrap_or_else(PoisonError::into_inner).0
                 }
             };
         }
     }
 
-    /// Everything up to `mark` is synced.
-    pub fn committed(&self, mark: Mark) {
+    /// Records that everything up to `watermark` is synced.
+    pub fn committed(&self, watermark: Watermark) {
         let mut state = self.lock();
-        state.durable = state.durable.max(mark);
+        state.durable = state.durable.max(watermark);
         drop(state);
         self.done.notify_all();
     }
 
-    /// A commit failed: nobody may hope any more.
+    /// Records a failed commit and fails all current and future waiters.
     pub fn fail(&self, error: Error) {
         self.failed.store(true, Ordering::Release);
         self.lock().failed = Some(error);
         self.done.notify_all();
     }
 
-    /// Why nothing is written any more.
+    /// Returns the error that stopped all commits, if any.
     pub fn failure(&self) -> Option<Error> {
         if self.failed.load(Ordering::Acquire) {
             self.lock().failed.clone()
@@ -181,13 +183,13 @@ impl Control {
         self.wake.notify_one();
     }
 
-    /// Whether the backend is being closed.
+    /// Returns whether the backend is closing or closed.
     pub fn is_stopping(&self) -> bool {
         let state = self.lock();
         state.shutdown || state.stopped
     }
 
-    /// The commit thread is gone.
+    /// Records that the commit thread has exited.
     pub fn stopped(&self) {
         self.lock().stopped = true;
         self.done.notify_all();

@@ -1,47 +1,53 @@
-//! Rewriting the file without its holes while it is in use.
+//! Online defragmentation: rewrites the database file without its free pages.
 //!
-//! The copy is made in steps, each from the newest committed state, so no old state is pinned for long. Commits to
-//! the old file go on meanwhile; keys they change behind the copy are noted ([`crate::rewrite`]) and copied again.
-//! When little is left, commits are held back, the rest is copied, and the new file takes the old one's name. Held
-//! back commits wait in memory: neither readers nor writers notice.
+//! The database is copied in steps, each from the latest committed state, so no old state stays
+//! pinned for long. Commits to the old file continue meanwhile. If they change keys that the copy
+//! has already passed, those keys are tracked ([`crate::defrag_tracker`]) and copied again. When
+//! few remain, commits are suspended, the remaining keys are copied, and the new file is renamed
+//! over the old one. Changes wait in memory during the suspension, so neither readers nor writers
+//! are blocked.
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use crate::rewrite::Rewrite;
-use crate::shared::{Shared, Store};
+use crate::defrag_tracker::DefragTracker;
+use crate::shared::{BackendState, Store};
 use crate::text::human_bytes;
 use crate::{Bucket, Error};
 
-/// Puts per commit of the copy; etcd's choice.
-const STEP: usize = 10_000;
-/// Bytes per commit of the copy: what is read and written at once, before others get the disk.
-const STEP_BYTES: usize = 4 << 20;
-/// So much of the old file is read before the system gets the memory back.
-const MAPPED: u64 = 64 << 20;
+/// Maximum number of puts per commit of the copy, as in etcd.
+const MAX_PUTS_PER_STEP: usize = 10_000;
+/// Maximum number of bytes per commit of the copy. Bounds how long one step occupies the disk.
+const MAX_BYTES_PER_STEP: usize = 4 << 20;
+/// Number of bytes read from the old file before its mapped pages are released to the OS.
+const RELEASE_INTERVAL_BYTES: u64 = 64 << 20;
 const FILL_PERCENT: f64 = 0.9;
-/// Keys that may be left for the moment commits are held back.
-const REST: usize = 1000;
-/// After so many rounds the rest is copied however large it is.
-const ROUNDS: usize = 16;
+/// Maximum number of stale keys left to copy while commits are suspended.
+const MAX_FINAL_STALE_KEYS: usize = 1000;
+/// Maximum number of catch-up passes. After that, commits are suspended however many stale keys
+/// remain.
+const MAX_CATCH_UP_PASSES: usize = 16;
 
-/// Space that a copy leaves to commits and to the log, which go on meanwhile and end the member if they find none.
-const SPARE: u64 = 64 << 20;
+/// Disk space reserved for commits and the WAL, which continue during the copy and stop the member
+/// if the disk is full.
+const DISK_RESERVE_BYTES: u64 = 64 << 20;
 
-/// Names of the files a rewrite works on start like this.
-pub(crate) const TEMPORARY: &str = "db.tmp.";
+/// File name prefix of the temporary copy.
+pub(crate) const TEMP_FILE_PREFIX: &str = "db.tmp.";
 
-/// Hears how many bytes of keys and values have been copied; false ends the rewrite.
-pub(crate) type Step<'s> = &'s dyn Fn(u64) -> bool;
+/// Progress callback. Receives the number of key and value bytes copied so far, and returns false
+/// to abort.
+pub(crate) type ProgressCallback<'s> = &'s dyn Fn(u64) -> bool;
 
-/// Rewrites the file. On an error before the new file took over, the old one goes on being used.
-pub(crate) fn run(shared: &Shared, on: Step<'_>) -> Result<(), Error> {
+/// Defragments the file. If an error occurs before the switch to the new file, the old one stays in
+/// use.
+pub(crate) fn run(shared: &BackendState, on_progress: ProgressCallback<'_>) -> Result<(), Error> {
     let _exclusive = shared.maintenance();
     let start = Instant::now();
     let (size, in_use) = (shared.size(), shared.in_use());
-    let path = shared.dir().join(format!("{TEMPORARY}{}", random()));
+    let path = shared.dir().join(format!("{TEMP_FILE_PREFIX}{}", random_suffix()));
     tracing::info!(
         path = %shared.path().display(),
         "current-db-size-bytes" = size,
@@ -50,10 +56,10 @@ pub(crate) fn run(shared: &Shared, on: Step<'_>) -> Result<(), Error> {
         "current-db-size-in-use" = human_bytes(in_use),
         "defragmenting"
     );
-    let result = rewrite(shared, &path, on);
+    let result = rewrite(shared, &path, on_progress);
     if let Err(error) = result {
-        shared.store().rewrite = None;
-        // Gone already if it took over.
+        shared.store().defrag_tracker = None;
+        // The temporary file no longer exists if it was already renamed.
         let _ = shared.fs.remove_file(&path);
         tracing::error!(path = %shared.path().display(), error = %error, "failed to defragment");
         return Err(error);
@@ -76,29 +82,29 @@ pub(crate) fn run(shared: &Shared, on: Step<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// The suffix only has to differ from those of leftovers.
-fn random() -> u32 {
+/// Returns a file name suffix. It only has to differ from those of orphaned copies.
+fn random_suffix() -> u32 {
     RandomState::new().build_hasher().finish() as u32
 }
 
-/// Fails if the file system has no room for `bytes` and what others need.
-fn check_room(shared: &Shared, path: &Path, bytes: u64) -> Result<(), Error> {
-    let spare = SPARE.min(shared.in_use());
+/// Fails unless the file system has `bytes` of free space plus the reserve.
+fn check_free_space(shared: &BackendState, path: &Path, bytes: u64) -> Result<(), Error> {
+    let reserve = DISK_RESERVE_BYTES.min(shared.in_use());
     match shared.fs.free_space(&shared.dir()) {
-        Ok(free) if free < bytes.saturating_add(spare) => Err(Error::io(path, disk::no_space())),
-        // Not every file system says.
+        Ok(free) if free < bytes.saturating_add(reserve) => Err(Error::io(path, disk::no_space())),
+        // Some file systems do not report their free space.
         _ => Ok(()),
     }
 }
 
-fn rewrite(shared: &Shared, path: &Path, on: Step<'_>) -> Result<(), Error> {
-    check_room(shared, path, shared.in_use())?;
+fn rewrite(shared: &BackendState, path: &Path, on_progress: ProgressCallback<'_>) -> Result<(), Error> {
+    check_free_space(shared, path, shared.in_use())?;
     let mut options = shared.config.bbolt.clone();
     options.page_size = shared.store().db.page_size();
     failpoint::fail!(defragOpenFileError => |error| Error::io(path, error));
     let target = bbolt::Db::open(shared.fs.clone(), path, options)?;
-    shared.store().rewrite = Some(Rewrite::new());
-    let mut copy = Copy {
+    shared.store().defrag_tracker = Some(DefragTracker::new());
+    let mut copy = Copier {
         shared,
         target,
         name: Vec::new(),
@@ -109,71 +115,72 @@ fn rewrite(shared: &Shared, path: &Path, on: Step<'_>) -> Result<(), Error> {
     failpoint::fail!(defragdbFail => |error| Error::io(path, error));
     while copy.step()? {
         check_alive(shared)?;
-        if !on(copy.copied) {
-            return Err(Error::Rewrite("it is not wanted any more"));
+        if !on_progress(copy.copied) {
+            return Err(Error::Rewrite("the operation was canceled"));
         }
-        check_room(shared, path, 0)?;
+        check_free_space(shared, path, 0)?;
     }
-    for _ in 0..ROUNDS {
+    for _ in 0..MAX_CATCH_UP_PASSES {
         check_alive(shared)?;
-        if copy.catch_up()? <= REST {
+        if copy.catch_up()? <= MAX_FINAL_STALE_KEYS {
             break;
         }
     }
-    copy.take_over(path)
+    copy.switch_files(path)
 }
 
-/// A backend that has failed, or whose content is about to go, needs no new file.
-fn check_alive(shared: &Shared) -> Result<(), Error> {
+/// Fails if the backend has failed, is closing or is about to be replaced: a new file would be
+/// useless.
+fn check_alive(shared: &BackendState) -> Result<(), Error> {
     match shared.control.failure() {
         Some(error) => Err(error),
         None if shared.control.is_stopping() => Err(Error::Closed),
-        None if !shared.may_rewrite() => {
-            Err(Error::Rewrite("it is about to be closed or replaced"))
+        None if !shared.may_defrag() => {
+            Err(Error::Rewrite("the database is about to be closed or replaced"))
         }
         None => Ok(()),
     }
 }
 
-struct Copy<'s> {
-    shared: &'s Shared,
+struct Copier<'s> {
+    shared: &'s BackendState,
     target: bbolt::Db,
-    /// Bucket and key copied last. An empty key stands before all keys of the bucket.
+    /// The last bucket name and key copied. An empty key sorts before all keys of the bucket.
     name: Vec<u8>,
     key: Vec<u8>,
-    /// Bytes of keys and values so far.
+    /// Key and value bytes copied so far.
     copied: u64,
 }
 
-impl Copy<'_> {
-    /// Copies the next keys from the newest state. Returns whether more are left.
+impl Copier<'_> {
+    /// Copies the next keys from the latest committed state. Returns whether more remain.
     fn step(&mut self) -> Result<bool, Error> {
-        let source = self.with_rewrite(|store| {
-            store.rewrite.get_or_insert_with(Rewrite::new).start_step();
+        let source = self.with_store(|store| {
+            store.defrag_tracker.get_or_insert_with(DefragTracker::new).start_step();
             store.db.read()
         })?;
         let before = self.copied;
-        let more = self.copy_some(&source)?;
-        if before / MAPPED != self.copied / MAPPED {
+        let more = self.copy_batch(&source)?;
+        if before / RELEASE_INTERVAL_BYTES != self.copied / RELEASE_INTERVAL_BYTES {
             source.release_memory();
         }
-        self.with_rewrite(|store| {
-            if more && let Some(rewrite) = &mut store.rewrite {
-                rewrite.end_step(&self.name, &self.key);
+        self.with_store(|store| {
+            if more && let Some(tracker) = &mut store.defrag_tracker {
+                tracker.end_step(&self.name, &self.key);
             }
         });
         Ok(more)
     }
 
-    fn with_rewrite<T>(&self, act: impl FnOnce(&mut Store) -> T) -> T {
-        act(&mut self.shared.store())
+    fn with_store<T>(&self, f: impl FnOnce(&mut Store) -> T) -> T {
+        f(&mut self.shared.store())
     }
 
-    fn copy_some(&mut self, source: &bbolt::ReadTx) -> Result<bool, Error> {
+    fn copy_batch(&mut self, source: &bbolt::ReadTx) -> Result<bool, Error> {
         let mut tx = self.target.write()?;
-        let mut room = Room {
-            ops: STEP,
-            bytes: STEP_BYTES,
+        let mut budget = StepBudget {
+            ops: MAX_PUTS_PER_STEP,
+            bytes: MAX_BYTES_PER_STEP,
         };
         for name in source.buckets() {
             let name = name?;
@@ -184,7 +191,7 @@ impl Copy<'_> {
                 self.name = name.to_vec();
                 self.key.clear();
             }
-            if !self.copy_bucket(source, &mut tx, &mut room)? {
+            if !self.copy_bucket(source, &mut tx, &mut budget)? {
                 tx.commit()?;
                 return Ok(true);
             }
@@ -193,12 +200,12 @@ impl Copy<'_> {
         Ok(false)
     }
 
-    /// Copies the rest of the current bucket; `false` if the step is full before its end.
+    /// Copies the rest of the current bucket. Returns `false` if the step's budget runs out first.
     fn copy_bucket(
         &mut self,
         source: &bbolt::ReadTx,
         tx: &mut bbolt::WriteTx,
-        room: &mut Room,
+        budget: &mut StepBudget,
     ) -> Result<bool, Error> {
         let Some(from) = source.bucket(&self.name)? else {
             return Ok(true);
@@ -217,12 +224,12 @@ impl Copy<'_> {
         }
         let mut last = None;
         while let Some((key, value)) = item {
-            if room.is_full() {
+            if budget.is_exhausted() {
                 break;
             }
-            let value = value.ok_or(Error::Rewrite("a bucket within a bucket"))?;
+            let value = value.ok_or(Error::Rewrite("nested buckets are not supported"))?;
             to.put(key, value)?;
-            room.take(key.len() + value.len());
+            budget.consume(key.len() + value.len());
             self.copied += (key.len() + value.len()) as u64;
             last = Some(key);
             item = cursor.next()?;
@@ -233,32 +240,32 @@ impl Copy<'_> {
         Ok(item.is_none())
     }
 
-    /// Copies keys again that were changed behind the copy; returns how many there were.
+    /// Re-copies the keys that changed after the copy passed them, and returns their number.
     fn catch_up(&mut self) -> Result<usize, Error> {
-        let (source, stale) = self.with_rewrite(|store| {
+        let (source, stale) = self.with_store(|store| {
             let stale = store
-                .rewrite
+                .defrag_tracker
                 .as_mut()
-                .map(Rewrite::take_stale)
+                .map(DefragTracker::take_stale)
                 .unwrap_or_default();
             store.db.read().map(|source| (source, stale))
         })?;
         let count = stale.len();
-        copy_again(&self.target, &source, stale)?;
+        recopy(&self.target, &source, stale)?;
         Ok(count)
     }
 
-    /// Copies the last keys while commits are held back, and lets the new file take the old one's place.
-    fn take_over(self, path: &Path) -> Result<(), Error> {
+    /// Copies the last stale keys with commits suspended, then switches to the new file.
+    fn switch_files(self, path: &Path) -> Result<(), Error> {
         let mut store = self.shared.store();
         check_alive(self.shared)?;
         let stale = store
-            .rewrite
+            .defrag_tracker
             .as_mut()
-            .map(Rewrite::take_stale)
+            .map(DefragTracker::take_stale)
             .unwrap_or_default();
         let source = store.db.read()?;
-        copy_again(&self.target, &source, stale)?;
+        recopy(&self.target, &source, stale)?;
         drop(source);
         let base = self.target.read()?;
         failpoint::pass!(defragBeforeRename);
@@ -266,11 +273,11 @@ impl Copy<'_> {
             .fs
             .rename(path, self.shared.path())
             .map_err(|e| Error::io(path, e))?;
-        // From here on the old file may be gone after a crash, so there is no way back.
+        // After the rename, a crash may lose the old file, so a failure cannot be rolled back.
         if let Err(error) = self.shared.fs.sync_dir(&self.shared.dir()) {
             return Err(self.shared.fail(&Error::io(path, error)));
         }
-        store.rewrite = None;
+        store.defrag_tracker = None;
         let old = std::mem::replace(&mut store.db, self.target);
         self.shared.set_handle(store.db.clone());
         self.shared.refresh_sizes(&store.db);
@@ -281,8 +288,8 @@ impl Copy<'_> {
     }
 }
 
-/// Brings some keys of the target to the source's state.
-fn copy_again(
+/// Updates `keys` in `target` to their state in `source`.
+fn recopy(
     target: &bbolt::Db,
     source: &bbolt::ReadTx,
     keys: impl IntoIterator<Item = (Bucket, crate::layer::Key)>,
@@ -302,34 +309,34 @@ fn copy_again(
     Ok(())
 }
 
-/// What still fits into a step.
-struct Room {
+/// Remaining capacity of one copy step.
+struct StepBudget {
     ops: usize,
     bytes: usize,
 }
 
-impl Room {
-    fn is_full(&self) -> bool {
+impl StepBudget {
+    fn is_exhausted(&self) -> bool {
         self.ops == 0 || self.bytes == 0
     }
 
-    fn take(&mut self, bytes: usize) {
+    fn consume(&mut self, bytes: usize) {
         self.ops -= 1;
         self.bytes = self.bytes.saturating_sub(bytes);
     }
 }
 
-/// Removes what rewrites left behind that a crash cut short. The caller has the database's lock, so nobody else is
-/// rewriting it.
-pub(crate) fn remove_leftovers(fs: &dyn disk::Fs, dir: &Path) -> Vec<PathBuf> {
+/// Removes temporary files left by a crash during defragmentation. The caller holds the database
+/// lock, so no other process is defragmenting.
+pub(crate) fn remove_orphaned_files(fs: &dyn disk::Fs, dir: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs.read_dir(dir) else {
         return Vec::new();
     };
-    let leftovers = entries
+    let orphans = entries
         .into_iter()
-        .filter(|entry| !entry.is_dir && entry.name.starts_with(TEMPORARY));
+        .filter(|entry| !entry.is_dir && entry.name.starts_with(TEMP_FILE_PREFIX));
     let mut removed = Vec::new();
-    for entry in leftovers {
+    for entry in orphans {
         let path = dir.join(&entry.name);
         match fs.remove_file(&path) {
             Ok(()) => {

@@ -1,30 +1,30 @@
-//! What can go wrong.
+//! Backend errors.
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Why the database could not be opened, read or written.
+/// An error from opening, reading or writing the database.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// The file could not be opened, read or written; also damage found in its pages.
+    /// The database file could not be opened, read or written, or has corrupt pages.
     #[error(transparent)]
     File(#[from] Arc<bbolt::Error>),
-    /// A file beside the database could not be handled.
+    /// An operation on another file or on the directory failed.
     #[error("{path}: {source}")]
     Io {
-        /// Which file or directory.
+        /// The affected file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: Arc<io::Error>,
     },
-    /// A commit failed earlier: what the file holds is unknown, nothing is written any more.
+    /// An earlier commit failed. The file's content is unknown, and nothing more is written.
     #[error("failed to commit tx: {0}")]
     Poisoned(Arc<str>),
-    /// The backend was closed before the wish was fulfilled.
+    /// The backend was closed before the operation completed.
     #[error("backend is closed")]
     Closed,
-    /// A rewrite met something that etcd never writes.
+    /// Defragmentation was aborted, or found a structure that etcd never writes.
     #[error("cannot rewrite the database: {0}")]
     Rewrite(&'static str),
 }

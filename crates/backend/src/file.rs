@@ -1,10 +1,10 @@
-//! The only place that reads from the file.
+//! Reads from the database file. All lookups and scans of committed data go through this module.
 
 use bytes::Bytes;
 
 use crate::{Bucket, Error};
 
-/// Copies a value out of a state of the file. A missing bucket counts as empty, as in etcd.
+/// Returns a copy of the value of `key` in `tx`. A missing bucket counts as empty, as in etcd.
 pub(crate) fn get(tx: &bbolt::ReadTx, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
     let Some(bucket) = tx.bucket(bucket.name().as_bytes())? else {
         return Ok(None);
@@ -15,7 +15,7 @@ pub(crate) fn get(tx: &bbolt::ReadTx, bucket: Bucket, key: &[u8]) -> Result<Opti
 /// A key and its value.
 pub(crate) type Pair<'t> = (&'t [u8], &'t [u8]);
 
-/// Walks a part of a bucket in key order.
+/// Scans a key range of a bucket in key order.
 pub(crate) struct Scan<'t> {
     cursor: Option<bbolt::Cursor<'t>>,
     start: Option<Vec<u8>>,
@@ -23,7 +23,7 @@ pub(crate) struct Scan<'t> {
 }
 
 impl<'t> Scan<'t> {
-    /// From `start` on and before `end`.
+    /// Creates a scan of the range `[start, end)`.
     pub fn new(
         tx: &'t bbolt::ReadTx,
         bucket: Bucket,
@@ -40,7 +40,7 @@ impl<'t> Scan<'t> {
         })
     }
 
-    /// The next pair. Nested buckets, which etcd never makes, are passed over.
+    /// Returns the next pair. Skips nested buckets, which etcd never creates.
     pub fn next(&mut self) -> Result<Option<Pair<'t>>, Error> {
         let Some(cursor) = &mut self.cursor else {
             return Ok(None);

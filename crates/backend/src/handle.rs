@@ -1,4 +1,4 @@
-//! The shared side of a backend.
+//! Shared backend handle for reads and maintenance.
 
 use std::cell::RefCell;
 use std::ops::ControlFlow;
@@ -10,61 +10,62 @@ use bytes::Bytes;
 
 use crate::layer::Change;
 use crate::position::Position;
-use crate::shared::Shared;
+use crate::shared::BackendState;
 use crate::view::Frozen;
 use crate::{
-    Bucket, Error, Leeway, Pace, SnapshotImage, Ticket, View, defrag, hash, replace, text, writer,
+    Bucket, Error, ThrottleBudget, Throttle, SnapshotImage, Ticket, View, defrag, hash, replace, text, writer,
 };
 
-/// Gets key and value; breaking ends the walk.
+/// Callback for each key and value. Returning `Break` stops the iteration.
 pub type Visitor<'f> = &'f mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
-/// One change that belongs to no raft entry.
+/// A change that belongs to no Raft entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
-    /// Store a value.
+    /// Stores a value.
     Put {
-        /// Where.
+        /// The target bucket.
         bucket: Bucket,
-        /// Under which key.
+        /// The key to write.
         key: Bytes,
-        /// What.
+        /// The value to store.
         value: Bytes,
     },
-    /// Delete a key; nothing happens if it is not there.
+    /// Deletes a key. A missing key is ignored.
     Delete {
-        /// Where.
+        /// The target bucket.
         bucket: Bucket,
-        /// Which key.
+        /// The key to delete.
         key: Bytes,
     },
 }
 
-/// Excludes a rewrite of the file while it lives; see [`Backend::maintenance`].
+/// Guard that keeps defragmentation from starting. See [`Backend::maintenance`].
 #[derive(Debug)]
-pub struct Maintenance<'b> {
+pub struct MaintenanceGuard<'b> {
     _guard: MutexGuard<'b, ()>,
 }
 
-/// Reads and maintains the database from any thread.
+/// Handle for reading and maintaining the database from any thread.
 ///
-/// Dropping the last handle commits what waits and stops the commit thread, like [`Backend::close`].
+/// Dropping the last handle commits pending changes and stops the commit thread, like
+/// [`Backend::close`].
 #[derive(Debug)]
 pub struct Backend {
-    shared: Arc<Shared>,
+    shared: Arc<BackendState>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Backend {
-    pub(crate) fn new(shared: Arc<Shared>, thread: Mutex<Option<JoinHandle<()>>>) -> Self {
+    pub(crate) fn new(shared: Arc<BackendState>, thread: Mutex<Option<JoinHandle<()>>>) -> Self {
         Self { shared, thread }
     }
 
-    pub(crate) fn shared(&self) -> &Shared {
+    pub(crate) fn shared(&self) -> &BackendState {
         &self.shared
     }
 
-    /// The newest value of a key, including what the running entry wrote.
+    /// Returns the latest value of a key, including writes of the current entry.
     pub fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let layers = self.shared.layers();
         if let Some(change) = layers.get(bucket, key) {
@@ -75,15 +76,15 @@ impl Backend {
         frozen.get(bucket, key)
     }
 
-    /// The newest values of many keys of one bucket, in their order. The same as [`Backend::get`] for each, but all
-    /// from one moment.
+    /// Returns the latest values of `keys`, in the same order. Like [`Backend::get`] for each key,
+    /// but all values come from the same state.
     pub fn get_many<K: AsRef<[u8]>>(
         &self,
         bucket: Bucket,
         keys: &[K],
     ) -> Result<Vec<Option<Bytes>>, Error> {
         let layers = self.shared.layers();
-        let above: Vec<Option<Change>> = keys
+        let unsealed: Vec<Option<Change>> = keys
             .iter()
             .map(|key| layers.get(bucket, key.as_ref()).cloned())
             .collect();
@@ -93,11 +94,11 @@ impl Backend {
             Some(change) => Ok(change),
             None => frozen.get(bucket, key.as_ref()),
         };
-        keys.iter().zip(above).map(resolve).collect()
+        keys.iter().zip(unsealed).map(resolve).collect()
     }
 
-    /// Calls `visit` for each key from `start` on and before `end` (`None`: to the end of the bucket) in key order,
-    /// until it breaks. Includes what the running entry wrote.
+    /// Calls `visit` for each key in `[start, end)` in key order, until it returns `Break`. An
+    /// `end` of `None` means the end of the bucket. Includes writes of the current entry.
     pub fn for_each(
         &self,
         bucket: Bucket,
@@ -107,13 +108,14 @@ impl Backend {
     ) -> Result<(), Error> {
         let mut layers = self.shared.layers_mut();
         layers.seal(false);
-        let running = layers.running_range(bucket, start, end);
-        let view = View::new(layers.frozen().clone(), Some(running));
+        let current = layers.current_range(bucket, start, end);
+        let view = View::new(layers.frozen().clone(), Some(current));
         drop(layers);
         view.for_each(bucket, start, end, &mut |key, value| visit(key, value))
     }
 
-    /// The pairs [`Backend::for_each`] would visit, at most `limit` of them (0: all).
+    /// Returns up to `limit` of the pairs that [`Backend::for_each`] would visit. A limit of 0
+    /// means no limit.
     pub fn range(
         &self,
         bucket: Bucket,
@@ -133,23 +135,24 @@ impl Backend {
         Ok(pairs)
     }
 
-    /// Pins the state after the last ended entry.
+    /// Pins the state after the last completed entry.
     pub fn view(&self) -> View {
         let mut layers = self.shared.layers_mut();
         layers.seal(false);
         View::new(layers.frozen().clone(), None)
     }
 
-    /// Pins the present state, with what the running entry has written to one bucket.
+    /// Pins the latest state, including the current entry's writes to `bucket`.
     pub fn latest(&self, bucket: Bucket) -> View {
         let mut layers = self.shared.layers_mut();
         layers.seal(false);
-        let running = layers.running_range(bucket, b"", None);
-        View::new(layers.frozen().clone(), Some(running))
+        let current = layers.current_range(bucket, b"", None);
+        View::new(layers.frozen().clone(), Some(current))
     }
 
-    /// Pins a state that has all that was written so far under keys of one bucket up to `last`; of others, something may be
-    /// missing. Where the latest keys are the highest, that mostly takes no more than a moment.
+    /// Pins a state that contains every write so far to keys of `bucket` up to and including
+    /// `last`. Writes to other keys may be missing. This usually needs only the read lock if the
+    /// most recently written keys are the highest.
     pub fn view_until(&self, bucket: Bucket, last: &[u8]) -> View {
         let layers = self.shared.layers();
         if layers.first(bucket).is_none_or(|first| first > last) {
@@ -163,117 +166,123 @@ impl Backend {
         self.shared.layers().frozen().clone()
     }
 
-    /// Writes changes that belong to no raft entry: deletions of compacted revisions, the storage version. They are
-    /// committed soon; the ticket says when.
+    /// Writes changes that belong to no Raft entry, such as compaction deletions or the storage
+    /// version. Requests an immediate commit and returns a ticket for it.
     ///
     /// # Panics
-    /// On an empty key and on the keys that make up the position, like [`crate::Writer::put`].
+    /// Panics on an empty key or a position key, like [`crate::Writer::put`].
     pub fn background(&self, ops: Vec<Op>) -> Ticket {
         let changes = ops.into_iter().map(|op| match op {
-            Op::Put { bucket, key, value } => (bucket, writer::checked(bucket, &key), Some(value)),
-            Op::Delete { bucket, key } => (bucket, writer::checked(bucket, &key), None),
+            Op::Put { bucket, key, value } => (bucket, writer::validated_key(bucket, &key), Some(value)),
+            Op::Delete { bucket, key } => (bucket, writer::validated_key(bucket, &key), None),
         });
         let changes: Vec<_> = changes.collect();
-        let mark = self.shared.layers_mut().background(changes.into_iter());
-        self.shared.control.request(mark, mark);
-        Ticket::new(self.shared.control.clone(), mark)
+        let watermark = self.shared.layers_mut().background(changes.into_iter());
+        self.shared.control.request(watermark, watermark);
+        Ticket::new(self.shared.control.clone(), watermark)
     }
 
-    /// Starts a commit of everything up to the last ended entry.
+    /// Starts a commit of everything up to the last completed entry.
     pub fn commit(&self) -> Ticket {
-        let mark = self.shared.layers().mark();
-        self.shared.control.request(mark, mark);
-        Ticket::new(self.shared.control.clone(), mark)
+        let watermark = self.shared.layers().watermark();
+        self.shared.control.request(watermark, watermark);
+        Ticket::new(self.shared.control.clone(), watermark)
     }
 
-    /// Makes everything up to the last ended entry durable.
+    /// Blocks until everything up to the last completed entry is durable.
     pub fn flush(&self) -> Result<(), Error> {
         self.commit().wait()
     }
 
-    /// The last ended entry, durable or not; `None` before the first.
+    /// Returns the position of the last completed entry, durable or not, or `None` if there is none
+    /// yet.
     pub fn position(&self) -> Option<Position> {
         self.shared.layers().position()
     }
 
-    /// Size of the file's used part in bytes: what quota is measured against. As of the last commit.
+    /// Returns the size of the file up to its high-water mark as of the last commit, in bytes. The
+    /// quota applies to this size.
     pub fn size(&self) -> u64 {
         self.shared.size()
     }
 
-    /// The part of [`Backend::size`] that is not free pages.
+    /// Returns [`Backend::size`] minus the free pages.
     pub fn size_in_use(&self) -> u64 {
         self.shared.in_use()
     }
 
-    /// Bytes of memory that changes not yet in the file take.
+    /// Returns the memory used by uncommitted changes, in bytes.
     pub fn pending_bytes(&self) -> usize {
         self.shared.layers().pending()
     }
 
-    /// How many states of the file are pinned by readers.
+    /// Returns the number of open read transactions.
     pub fn open_read_txs(&self) -> u64 {
         self.file_stats().open_readers
     }
 
-    /// What the file engine counts.
+    /// Returns bbolt's statistics.
     pub fn file_stats(&self) -> bbolt::Stats {
         self.shared.handle().stats()
     }
 
-    /// Why nothing is written any more; `None` while all is well.
+    /// Returns the error that stopped all commits, or `None` if the backend is healthy.
     pub fn failure(&self) -> Option<Error> {
         self.shared.control.failure()
     }
 
-    /// Commits everything up to the last ended entry and pins that state as a file image.
+    /// Commits everything up to the last completed entry and pins that state as a file image.
     pub fn snapshot(&self) -> Result<SnapshotImage, Error> {
         self.flush()?;
         Ok(SnapshotImage::new(self.committed().base.clone()))
     }
 
-    /// Keeps the file from being rewritten while the guard lives. A compaction holds it for each of its batches, so
-    /// that a copy never sees half of one. Waits for a rewrite that runs.
-    pub fn maintenance(&self) -> Maintenance<'_> {
-        Maintenance {
+    /// Keeps defragmentation from starting until the guard is dropped, and waits for a running one.
+    /// Compaction holds the guard for each of its batches, so that the copy never sees a partial
+    /// batch.
+    pub fn maintenance(&self) -> MaintenanceGuard<'_> {
+        MaintenanceGuard {
             _guard: self.shared.maintenance(),
         }
     }
 
-    /// Has a rewrite that is under way fail soon, and others that begin while the answer lives: for who waits for something
-    /// that waits for them, and ends or replaces the database after it.
-    pub fn end_rewrites(&self) -> crate::NoRewrites<'_> {
-        self.shared.end_rewrites()
+    /// Makes a running defragmentation fail soon, as well as any that starts before the guard is
+    /// dropped. Use it before closing or replacing the database, when waiting for work that a
+    /// defragmentation could block.
+    pub fn cancel_defrag(&self) -> crate::CancelDefragGuard<'_> {
+        self.shared.cancel_defrag()
     }
 
-    /// Rewrites the file without its holes. Takes as long as copying takes; reads, writes and commits go on. Blocks
-    /// the caller only. After an error the old file is used on, unless [`Backend::failure`] says otherwise.
+    /// Rewrites the file without its free pages. Blocks only the caller; reads, writes and commits
+    /// continue. After an error the old file stays in use, unless [`Backend::failure`] reports a
+    /// failure.
     pub fn defrag(&self) -> Result<(), Error> {
         defrag::run(&self.shared, &|_| true)
     }
 
-    /// [`Backend::defrag`] that keeps a [`Pace`].
-    pub fn defrag_paced(&self, leeway: Leeway) -> Result<(), Error> {
-        let pace = RefCell::new(self.pace(self.size_in_use(), leeway));
+    /// Like [`Backend::defrag`], but rate-limited by a [`Throttle`].
+    pub fn defrag_throttled(&self, budget: ThrottleBudget) -> Result<(), Error> {
+        let throttle = RefCell::new(self.throttle(self.size_in_use(), budget));
         self.defrag_while(&|copied| {
-            pace.borrow_mut().reached(copied);
+            throttle.borrow_mut().on_progress(copied);
             true
         })
     }
 
-    /// The pace of a copy of about `length` bytes that begins now.
-    pub fn pace(&self, length: u64, leeway: Leeway) -> Pace {
-        Pace::new(Arc::clone(&self.shared), length, leeway)
+    /// Returns a throttle for a copy of about `length` bytes that starts now.
+    pub fn throttle(&self, length: u64, budget: ThrottleBudget) -> Throttle {
+        Throttle::new(Arc::clone(&self.shared), length, budget)
     }
 
-    /// [`Backend::defrag`] that can be given up: now and then `on` hears how many bytes have been copied, and ends the
-    /// rewrite by returning false. The old file is used on then.
-    pub fn defrag_while(&self, on: &dyn Fn(u64) -> bool) -> Result<(), Error> {
-        defrag::run(&self.shared, on)
+    /// Like [`Backend::defrag`], but cancelable. `on_progress` is called periodically with the
+    /// number of bytes copied. If it returns false, the defragmentation is aborted and the old file
+    /// stays in use.
+    pub fn defrag_while(&self, on_progress: &dyn Fn(u64) -> bool) -> Result<(), Error> {
+        defrag::run(&self.shared, on_progress)
     }
 
-    /// [`Backend::defrag`] if at least `threshold` bytes of the file are free (`--bootstrap-defrag-threshold-megabytes`
-    /// at start). Returns whether it was done.
+    /// Runs [`Backend::defrag`] if at least `threshold` bytes of the file are free, and returns
+    /// whether it did. Implements `--bootstrap-defrag-threshold-megabytes`.
     pub fn defrag_if(&self, threshold: u64) -> Result<bool, Error> {
         let (size, in_use) = (self.size(), self.size_in_use());
         if size.saturating_sub(in_use) < threshold {
@@ -291,22 +300,24 @@ impl Backend {
         self.defrag().map(|()| true)
     }
 
-    /// Goes on with the content of the database file at `path`, which takes the name of the present one: the state
-    /// that a leader has sent. All handles and the [`crate::Writer`] stay what they are; what was written and is not
-    /// committed is given up. To be called by the thread that has the writer, between two entries. Returns the new
-    /// position. On an error the old content is used on, unless [`Backend::failure`] says otherwise.
+    /// Replaces the database with the file at `path`, a snapshot received from the leader, and
+    /// returns the new position. The file is renamed over the current one.
+    ///
+    /// All handles and the [`crate::Writer`] remain valid. Uncommitted changes are discarded. Must
+    /// be called between two entries by the thread that owns the writer. After an error the old
+    /// database stays in use, unless [`Backend::failure`] reports a failure.
     pub fn replace(&self, path: &Path) -> Result<Option<Position>, Error> {
         replace::run(&self.shared, path)
     }
 
-    /// The maintenance service's hash over all buckets, after making everything durable.
+    /// Flushes all changes and returns the Maintenance service's hash over all buckets.
     pub fn hash(&self) -> Result<u32, Error> {
         self.flush()?;
         hash::hash_database(&self.committed().base, true)
     }
 
-    /// Commits everything up to the last ended entry and stops the commit thread. Reads go on working, writes stay in
-    /// memory.
+    /// Commits everything up to the last completed entry and stops the commit thread. Reads keep
+    /// working; later writes stay in memory.
     pub fn close(&self) -> Result<(), Error> {
         self.shared.control.shutdown();
         let thread = self

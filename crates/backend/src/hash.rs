@@ -1,11 +1,12 @@
-//! The hash of a whole database.
+//! Hash of a whole database.
 
 use crate::position::{CONSISTENT_INDEX, STORAGE_VERSION, TERM};
 use crate::{Bucket, Error};
 
-/// CRC-32C over the name of each bucket and each key and value, in order. With `skip_local` the records that differ
-/// between members of the same content are left out (the maintenance service's hash); without it nothing is (the
-/// hash `etcdutl snapshot status` shows).
+/// Returns the CRC-32C over each bucket's name, keys and values, in order.
+///
+/// With `skip_local`, excludes the records that can differ between members with the same data, like
+/// the Maintenance service. Without it, excludes nothing, like `etcdutl snapshot status`.
 pub fn hash_database(tx: &bbolt::ReadTx, skip_local: bool) -> Result<u32, Error> {
     let mut crc = 0;
     for name in tx.buckets() {

@@ -1,4 +1,4 @@
-//! Changes held in memory.
+//! In-memory layer of changes.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -8,22 +8,22 @@ use smallvec::SmallVec;
 
 use crate::Bucket;
 
-/// A key; revisions (17 or 18 bytes) need no allocation of their own.
+/// A key. Revision keys (17 or 18 bytes) are stored inline.
 pub(crate) type Key = SmallVec<[u8; 24]>;
 
-/// A value to store, or `None` where a key was deleted.
+/// A value to store, or `None` for a deletion.
 pub(crate) type Change = Option<Bytes>;
 
-/// What one change costs beside its bytes: two tree slots and the allocation of the value.
-const OVERHEAD: usize = 128;
+/// Memory overhead of one change: two tree slots and the value's allocation.
+const CHANGE_OVERHEAD_BYTES: usize = 128;
 
-/// Memory one change is counted with.
+/// Returns the memory accounted to one change, in bytes.
 pub(crate) fn cost(key: &[u8], change: Option<&Bytes>) -> usize {
-    OVERHEAD + key.len() + change.map_or(0, Bytes::len)
+    CHANGE_OVERHEAD_BYTES + key.len() + change.map_or(0, Bytes::len)
 }
 
-/// The newest change of each key it knows, by bucket. A deletion is a change like any other, so a layer above hides
-/// what layers below still hold.
+/// The latest change of each key, by bucket. Deletions are recorded too, so that they hide values
+/// in lower layers.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Layer {
     buckets: [BTreeMap<Key, Change>; Bucket::COUNT],
@@ -32,12 +32,13 @@ pub(crate) struct Layer {
 }
 
 impl Layer {
-    /// Number of changes made, overwritten ones included: the unit of the batch limit.
+    /// Returns the number of changes, including overwritten ones. The batch limit applies to this
+    /// count.
     pub fn ops(&self) -> usize {
         self.ops
     }
 
-    /// Memory held, as counted by [`cost`]; overwritten changes stay counted.
+    /// Returns the memory accounted by [`cost`], including overwritten changes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -52,12 +53,12 @@ impl Layer {
         self.buckets[bucket.index()].insert(key, change);
     }
 
-    /// `Some(None)` means: known to be deleted.
+    /// Returns the change of `key`. `Some(None)` means that the key was deleted.
     pub fn get(&self, bucket: Bucket, key: &[u8]) -> Option<&Change> {
         self.buckets[bucket.index()].get(key)
     }
 
-    /// Changes from `start` on and before `end` (`None`: to the last), in key order.
+    /// Returns the changes in `[start, end)` in key order. An `end` of `None` is unbounded.
     pub fn range<'a>(
         &'a self,
         bucket: Bucket,
@@ -86,18 +87,18 @@ impl Layer {
             .map(|(key, change)| (&key[..], change))
     }
 
-    /// The lowest key of one bucket.
+    /// Returns the lowest key of `bucket`.
     pub fn first(&self, bucket: Bucket) -> Option<&[u8]> {
         let first = self.bucket(bucket).first_key_value();
         first.map(|(key, _)| &key[..])
     }
 
-    /// All changes of one bucket, in key order.
+    /// Returns all changes of `bucket`, in key order.
     pub fn bucket(&self, bucket: Bucket) -> &BTreeMap<Key, Change> {
         &self.buckets[bucket.index()]
     }
 
-    /// Lays newer changes on top of these.
+    /// Applies the changes of `newer` on top of this layer.
     pub fn absorb(&mut self, newer: Self) {
         self.ops += newer.ops;
         self.bytes += newer.bytes;
@@ -116,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_inverted_range_is_empty() {
+    fn inverted_range_is_empty() {
         let mut layer = Layer::default();
         layer.insert(Bucket::Lease, Key::from_slice(b"b"), None);
         assert_eq!(layer.range(Bucket::Lease, b"c", Some(b"a")).count(), 0);

@@ -1,4 +1,4 @@
-//! The memory above the file: running entry, open batch, sealed batches.
+//! Write buffers above the file: the current entry, the open batch and the sealed batches.
 
 use std::sync::Arc;
 
@@ -7,22 +7,24 @@ use crate::layer::{Change, Key, Layer};
 use crate::position::Position;
 use crate::view::Frozen;
 
-/// Changes of one entry that are kept in a plain list before a tree pays off.
-const SMALL: usize = 64;
-/// Sealed batches below this many changes are merged when another one follows, so that frequent sealing does not
-/// make a long list of layers. Also bounds how long the merge takes, as it runs under the lock.
-const MERGE: usize = 256;
+/// Maximum number of changes of one entry that are kept in a plain list. Beyond that, a tree is
+/// faster.
+const MAX_LIST_CHANGES: usize = 64;
+/// Adjacent sealed batches are merged up to this many changes, so that frequent sealing does not
+/// produce a long list of layers. Also bounds the time of a merge, which runs under the lock.
+const MAX_MERGED_CHANGES: usize = 256;
 
-/// How much has happened: raft entries ended and background batches taken in. A state of the database is named by
-/// the mark up to which it contains everything.
+/// Counts of completed Raft entries and background batches. Identifies the database state that
+/// contains all of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Mark {
+pub(crate) struct Watermark {
     pub entry: u64,
     pub background: u64,
 }
 
-impl Mark {
-    /// Marks of successive batches grow in at least one part and shrink in none, so the sum orders them.
+impl Watermark {
+    /// Returns a sum that orders batches: from one batch to the next, at least one counter grows
+    /// and neither shrinks.
     fn total(self) -> u64 {
         self.entry + self.background
     }
@@ -39,25 +41,26 @@ impl Mark {
     }
 }
 
-/// Changes that reach the file together. Immutable; ends at an entry boundary and then carries the position of that
-/// entry, or holds background changes only.
+/// Immutable changes that are committed together. A batch either ends at an entry boundary and
+/// carries that entry's position, or contains only background changes.
 #[derive(Debug)]
 pub(crate) struct Batch {
     pub layer: Layer,
-    pub mark: Mark,
+    pub watermark: Watermark,
 }
 
-/// Changes of the entry that is being applied. They are visible to lookups, but never sealed before the entry ends.
+/// Changes of the entry being applied. They are visible to lookups, but are not sealed until the
+/// entry completes.
 #[derive(Debug, Default)]
-struct Running {
+struct CurrentEntry {
     small: Vec<(Bucket, Key, Change)>,
     layer: Layer,
 }
 
-impl Running {
+impl CurrentEntry {
     fn push(&mut self, bucket: Bucket, key: Key, change: Change) {
         self.small.push((bucket, key, change));
-        if self.small.len() > SMALL {
+        if self.small.len() > MAX_LIST_CHANGES {
             self.spill();
         }
     }
@@ -80,30 +83,30 @@ impl Running {
     }
 }
 
-/// What end of an entry or sealing asks the caller to do after it has let go of the lock.
+/// State after completing an entry or sealing. The caller acts on it after releasing the lock.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct After {
-    /// The batch limit was reached: commit now.
+pub(crate) struct PendingState {
+    /// Whether the batch limit was reached, which requires an immediate commit.
     pub full: bool,
-    /// Bytes that wait for the file.
+    /// Uncommitted bytes.
     pub pending: usize,
-    /// Everything up to here has happened.
-    pub mark: Mark,
-    /// Whether there is anything but a moved position to commit.
-    pub changes: bool,
+    /// The current watermark.
+    pub watermark: Watermark,
+    /// Whether there is anything to commit other than the position.
+    pub has_changes: bool,
 }
 
 #[derive(Debug)]
 pub(crate) struct Layers {
-    running: Running,
+    current: CurrentEntry,
     open: Layer,
     position: Option<Position>,
-    /// All entries ended and all background batches taken in.
-    mark: Mark,
-    /// The same at the last sealing.
-    sealed: Mark,
-    /// Batches up to here are being written and must stay as they are.
-    taken: Mark,
+    /// Covers all completed entries and background batches.
+    watermark: Watermark,
+    /// The watermark of the most recently sealed batch.
+    sealed: Watermark,
+    /// Batches up to this watermark are being committed and must not be modified.
+    taken: Watermark,
     frozen: Arc<Frozen>,
     frozen_bytes: usize,
     batch_limit: usize,
@@ -112,12 +115,12 @@ pub(crate) struct Layers {
 impl Layers {
     pub fn new(base: bbolt::ReadTx, position: Option<Position>, batch_limit: usize) -> Self {
         Self {
-            running: Running::default(),
+            current: CurrentEntry::default(),
             open: Layer::default(),
             position,
-            mark: Mark::default(),
-            sealed: Mark::default(),
-            taken: Mark::default(),
+            watermark: Watermark::default(),
+            sealed: Watermark::default(),
+            taken: Watermark::default(),
             frozen: Arc::new(Frozen {
                 batches: Vec::new(),
                 base,
@@ -132,53 +135,53 @@ impl Layers {
         self.position
     }
 
-    pub fn mark(&self) -> Mark {
-        self.mark
+    pub fn watermark(&self) -> Watermark {
+        self.watermark
     }
 
     pub fn frozen(&self) -> &Arc<Frozen> {
         &self.frozen
     }
 
-    /// Bytes that wait for the file.
+    /// Returns the number of uncommitted bytes.
     pub fn pending(&self) -> usize {
-        self.frozen_bytes + self.open.bytes() + self.running.layer.bytes()
+        self.frozen_bytes + self.open.bytes() + self.current.layer.bytes()
     }
 
     pub fn push(&mut self, bucket: Bucket, key: Key, change: Change) {
-        self.running.push(bucket, key, change);
+        self.current.push(bucket, key, change);
     }
 
-    /// Whether an entry has changes and has not ended.
-    pub fn is_running(&self) -> bool {
-        !self.running.small.is_empty() || !self.running.layer.is_empty()
+    /// Returns whether an incomplete entry has written changes.
+    pub fn has_current_entry(&self) -> bool {
+        !self.current.small.is_empty() || !self.current.layer.is_empty()
     }
 
-    /// Newest change of the layers that are not frozen.
+    /// Returns the latest change of `key` in the current entry or the open batch.
     pub fn get(&self, bucket: Bucket, key: &[u8]) -> Option<&Change> {
-        self.running
+        self.current
             .get(bucket, key)
             .or_else(|| self.open.get(bucket, key))
     }
 
-    /// The lowest key of a bucket that the layers which are not frozen know.
+    /// Returns the lowest key of `bucket` in the current entry or the open batch.
     pub fn first(&self, bucket: Bucket) -> Option<&[u8]> {
-        let small = self.running.small.iter();
+        let small = self.current.small.iter();
         let small = small
             .filter(|(b, ..)| *b == bucket)
             .map(|(_, key, _)| &key[..]);
-        let large = [&self.running.layer, &self.open];
+        let large = [&self.current.layer, &self.open];
         let large = large.into_iter().filter_map(|layer| layer.first(bucket));
         small.chain(large).min()
     }
 
-    /// The running entry's changes in a range, as a layer of their own.
-    pub fn running_range(&self, bucket: Bucket, start: &[u8], end: Option<&[u8]>) -> Layer {
+    /// Returns a copy of the current entry's changes in `[start, end)`.
+    pub fn current_range(&self, bucket: Bucket, start: &[u8], end: Option<&[u8]>) -> Layer {
         let mut copy = Layer::default();
-        for (key, change) in self.running.layer.range(bucket, start, end) {
+        for (key, change) in self.current.layer.range(bucket, start, end) {
             copy.insert(bucket, Key::from_slice(key), change.clone());
         }
-        for (b, key, change) in &self.running.small {
+        for (b, key, change) in &self.current.small {
             if *b == bucket && key[..] >= *start && end.is_none_or(|end| key[..] < *end) {
                 copy.insert(bucket, key.clone(), change.clone());
             }
@@ -186,23 +189,23 @@ impl Layers {
         copy
     }
 
-    /// The running entry is complete: its changes move to the open batch and take the position along.
-    pub fn end_entry(&mut self, position: Position) -> After {
-        let huge = !self.running.layer.is_empty();
+    /// Completes the current entry: moves its changes to the open batch and advances the position.
+    pub fn end_entry(&mut self, position: Position) -> PendingState {
+        let huge = !self.current.layer.is_empty();
         if huge {
-            // What earlier entries left is sealed with their position, before this one's is taken over.
+            // Seal the changes of earlier entries with their own position before it advances.
             self.seal(false);
         }
         if self.position.is_none_or(|old| position.index > old.index) {
             self.position = Some(position);
         }
-        self.mark.entry += 1;
+        self.watermark.entry += 1;
         if huge {
-            // Moving a huge entry change by change would keep readers out for long.
-            self.running.spill();
-            self.open = std::mem::take(&mut self.running.layer);
+            // Moving a huge entry change by change would block readers for too long.
+            self.current.spill();
+            self.open = std::mem::take(&mut self.current.layer);
         } else {
-            for (bucket, key, change) in self.running.small.drain(..) {
+            for (bucket, key, change) in self.current.small.drain(..) {
                 self.open.insert(bucket, key, change);
             }
         }
@@ -210,59 +213,60 @@ impl Layers {
         if full {
             self.seal(false);
         }
-        self.after(full)
+        self.pending_state(full)
     }
 
-    fn after(&self, full: bool) -> After {
-        let changes = !self.frozen.batches.is_empty() || !self.open.is_empty();
-        After {
+    fn pending_state(&self, full: bool) -> PendingState {
+        let has_changes = !self.frozen.batches.is_empty() || !self.open.is_empty();
+        PendingState {
             full,
             pending: self.pending(),
-            mark: self.mark,
-            changes,
+            watermark: self.watermark,
+            has_changes,
         }
     }
 
-    /// Makes the open batch immutable. With `position_too` it is also made when it has no changes but entries have
-    /// ended, so that the position gets to the file.
-    pub fn seal(&mut self, position_too: bool) -> After {
-        let moved = self.mark.entry != self.sealed.entry;
-        if !self.open.is_empty() || (position_too && moved) {
+    /// Seals the open batch. With `force_position`, also seals an empty batch if entries have
+    /// completed, so that the position reaches the file.
+    pub fn seal(&mut self, force_position: bool) -> PendingState {
+        let advanced = self.watermark.entry != self.sealed.entry;
+        if !self.open.is_empty() || (force_position && advanced) {
             let mut layer = std::mem::take(&mut self.open);
-            self.stamp(&mut layer);
+            self.add_position_records(&mut layer);
             self.freeze(Batch {
                 layer,
-                mark: self.mark,
+                watermark: self.watermark,
             });
         }
-        self.after(false)
+        self.pending_state(false)
     }
 
-    fn stamp(&self, layer: &mut Layer) {
+    fn add_position_records(&self, layer: &mut Layer) {
         for (key, value) in self.position.into_iter().flat_map(Position::records) {
             layer.insert(Bucket::Meta, Key::from_slice(key), Some(value));
         }
     }
 
-    /// Takes in changes that belong to no entry, on top of everything so far. The position goes with it, or a mark
-    /// that counts an entry could be durable before its position.
-    pub fn background(&mut self, ops: impl Iterator<Item = (Bucket, Key, Change)>) -> Mark {
+    /// Adds a batch of changes that belong to no entry, on top of all earlier changes. The position
+    /// is sealed first; otherwise a watermark that counts an entry could become durable before that
+    /// entry's position.
+    pub fn background(&mut self, ops: impl Iterator<Item = (Bucket, Key, Change)>) -> Watermark {
         self.seal(true);
         let mut layer = Layer::default();
         for (bucket, key, change) in ops {
             layer.insert(bucket, key, change);
         }
-        self.mark.background += 1;
+        self.watermark.background += 1;
         self.freeze(Batch {
             layer,
-            mark: self.mark,
+            watermark: self.watermark,
         });
-        self.mark
+        self.watermark
     }
 
     fn freeze(&mut self, batch: Batch) {
         self.frozen_bytes += batch.layer.bytes();
-        self.sealed = batch.mark;
+        self.sealed = batch.watermark;
         let mut batches = self.frozen.batches.clone();
         match batches.last_mut() {
             Some(last) if self.mergeable(last, &batch) => {
@@ -270,7 +274,7 @@ impl Layers {
                 layer.absorb(batch.layer);
                 *last = Arc::new(Batch {
                     layer,
-                    mark: batch.mark,
+                    watermark: batch.watermark,
                 });
             }
             _ => batches.push(Arc::new(batch)),
@@ -284,24 +288,25 @@ impl Layers {
     }
 
     fn mergeable(&self, last: &Batch, next: &Batch) -> bool {
-        last.mark.total() > self.taken.total() && last.layer.ops() + next.layer.ops() <= MERGE
+        last.watermark.total() > self.taken.total() && last.layer.ops() + next.layer.ops() <= MAX_MERGED_CHANGES
     }
 
-    /// Seals and hands out everything that waits for the file. The batches handed out stay visible and unchanged
-    /// until [`Layers::committed`].
-    pub fn take(&mut self, position_too: bool) -> (Arc<Frozen>, Mark) {
-        self.seal(position_too);
+    /// Seals the open batch and returns all uncommitted batches. They stay visible and unchanged
+    /// until [`Layers::committed`] is called.
+    pub fn take(&mut self, force_position: bool) -> (Arc<Frozen>, Watermark) {
+        self.seal(force_position);
         self.taken = self.sealed.max(self.taken);
         (self.frozen.clone(), self.taken)
     }
 
-    /// Everything up to `mark` is in `base` now. Returns what was replaced, to be dropped outside of the lock.
-    pub fn committed(&mut self, mark: Mark, base: bbolt::ReadTx) -> Arc<Frozen> {
+    /// Records that `base` contains everything up to `watermark`. Returns the previous state, which
+    /// the caller drops outside the lock.
+    pub fn committed(&mut self, watermark: Watermark, base: bbolt::ReadTx) -> Arc<Frozen> {
         let batches: Vec<_> = self
             .frozen
             .batches
             .iter()
-            .filter(|batch| !mark.covers(batch.mark))
+            .filter(|batch| !watermark.covers(batch.watermark))
             .cloned()
             .collect();
         self.frozen_bytes = batches.iter().map(|batch| batch.layer.bytes()).sum();
@@ -313,7 +318,7 @@ impl Layers {
         std::mem::replace(&mut self.frozen, next)
     }
 
-    /// The same content lies in another file now.
+    /// Switches to another file with the same content, and returns the previous state.
     pub fn rebase(&mut self, base: bbolt::ReadTx) -> Arc<Frozen> {
         let next = Arc::new(Frozen {
             batches: self.frozen.batches.clone(),
@@ -323,29 +328,31 @@ impl Layers {
         std::mem::replace(&mut self.frozen, next)
     }
 
-    /// Whether all sealed batches are in the file. Only the commit thread removes them, while it holds the file.
-    pub fn nothing_waits(&self) -> bool {
+    /// Returns whether all sealed batches are committed. Only the commit thread removes batches,
+    /// and it holds the store lock while doing so.
+    pub fn is_fully_committed(&self) -> bool {
         self.frozen.batches.is_empty()
     }
 
-    /// Another file with other content is used from now on. What waited for the old one is given up; it counts as
-    /// written up to the returned mark. Returns what was replaced, too, to be dropped outside of the lock.
+    /// Switches to a file with different content and discards all pending changes. Returns the
+    /// previous state, which the caller drops outside the lock, and the watermark that now counts
+    /// as committed.
     pub fn replace(
         &mut self,
         base: bbolt::ReadTx,
         position: Option<Position>,
-    ) -> (Arc<Frozen>, Mark) {
-        self.running = Running::default();
+    ) -> (Arc<Frozen>, Watermark) {
+        self.current = CurrentEntry::default();
         self.open = Layer::default();
         self.position = position;
-        self.sealed = self.mark;
-        self.taken = self.mark;
+        self.sealed = self.watermark;
+        self.taken = self.watermark;
         self.frozen_bytes = 0;
         let next = Arc::new(Frozen {
             batches: Vec::new(),
             base,
             position,
         });
-        (std::mem::replace(&mut self.frozen, next), self.mark)
+        (std::mem::replace(&mut self.frozen, next), self.watermark)
     }
 }

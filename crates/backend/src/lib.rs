@@ -1,18 +1,21 @@
-//! The database of a member: ten buckets in one file of bbolt's format, with memory above it.
+//! Storage backend: a member's ten buckets in one bbolt file, with in-memory write buffers on top.
 //!
-//! The thread that applies raft entries writes through [`Writer`] and never waits for the file. Its changes gather in
-//! an open batch; a batch is sealed at an entry boundary only, together with the position of that entry, and becomes
-//! immutable; the backend's own thread brings sealed batches into the file, many per commit. Readers see running
-//! entry, open batch, sealed batches and the newest committed state of the file as one. `docs/internals/backend.md` tells more.
+//! The apply thread writes through [`Writer`] and does not wait for the file. Its changes
+//! accumulate in an open batch. A batch is sealed, which makes it immutable, only at an entry
+//! boundary and together with the position of that entry. The commit thread writes sealed batches
+//! to the file, many per commit. Readers see a merged view of the current entry, the open batch,
+//! the sealed batches and the latest committed state of the file. See `docs/internals/backend.md`
+//! for details.
 //!
 //! **Architecture invariants:**
 //!
-//! * Data and the position they stand for (consistent index, term, conf state) reach the file in one commit: only
-//!   [`Writer::end_entry`] moves the position, and only complete entries are sealed.
-//! * Nobody who serves clients takes a lock that is held during I/O: not for a commit, not for a rewrite of the file.
-//! * This crate does not know what the keys mean.
+//! * Data and its position (consistent index, term, conf state) reach the file in one commit: only
+//!   [`Writer::end_entry`] advances the position, and only complete entries are sealed.
+//! * Threads that serve clients never take a lock that is held during I/O, whether by a commit or
+//!   by defragmentation.
+//! * This crate does not interpret keys.
 
-#![allow(clippy::disallowed_methods)] // The edge: it owns a thread and keeps the batch interval.
+#![allow(clippy::disallowed_methods)] // This crate owns a thread and times the batch interval.
 
 mod bucket;
 mod committer;
@@ -27,11 +30,11 @@ mod layer;
 mod layers;
 mod merge;
 mod open;
-mod pace;
+mod throttle;
 mod position;
 mod records;
 mod replace;
-mod rewrite;
+mod defrag_tracker;
 mod shared;
 mod snapshot;
 mod text;
@@ -42,13 +45,13 @@ mod writer;
 pub use bucket::Bucket;
 pub use config::{Config, Observer};
 pub use error::Error;
-pub use handle::{Backend, Maintenance, Op, Visitor};
+pub use handle::{Backend, MaintenanceGuard, Op, Visitor};
 pub use hash::hash_database;
 pub use open::{exists, open, read_position};
-pub use pace::{Leeway, Pace};
+pub use throttle::{ThrottleBudget, Throttle};
 pub use position::{CONF_STATE, Position};
 pub use records::{Records, Source, SourceError};
-pub use shared::NoRewrites;
+pub use shared::CancelDefragGuard;
 pub use snapshot::SnapshotImage;
 pub use text::human_bytes;
 pub use ticket::Ticket;

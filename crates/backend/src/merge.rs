@@ -1,4 +1,4 @@
-//! Walking several layers and the file as if they were one.
+//! Merged iteration over the in-memory layers and the file.
 
 use std::iter::Peekable;
 use std::ops::ControlFlow;
@@ -7,11 +7,11 @@ use crate::file::Scan;
 use crate::layer::{Change, Layer};
 use crate::{Bucket, Error};
 
-/// Gets key and value; breaking ends the walk.
+/// Callback for each key and value. Returning `Break` stops the iteration.
 pub(crate) type Visit<'v, 'f> = &'f mut dyn FnMut(&'v [u8], &'v [u8]) -> ControlFlow<()>;
 
-/// Visits what is in `layers` (newest first) and, below them, in `base`. The newest layer that knows a key decides;
-/// deleted keys are not visited.
+/// Visits the merged content of `layers` (newest first) and `base`. The newest layer that contains
+/// a key takes precedence, and deleted keys are skipped.
 pub(crate) fn merge<'v>(
     layers: &[&'v Layer],
     base: &'v bbolt::ReadTx,
@@ -28,7 +28,7 @@ pub(crate) fn merge<'v>(
         .collect();
     let mut stored = file.next()?;
     while let Some(key) = lowest(&mut memory) {
-        // Everything in the file before the next change in memory comes first.
+        // Visit the file's keys that sort before the next in-memory change.
         while let Some((k, v)) = stored.filter(|(k, _)| *k < key) {
             if visit(k, v).is_break() {
                 return Ok(());
@@ -63,7 +63,7 @@ where
         .min()
 }
 
-/// Takes `key` out of all layers that have it and gives the newest one's value.
+/// Advances all layers past `key` and returns the value from the newest layer that has it.
 fn newest<'a, I>(memory: &mut [Peekable<I>], key: &[u8]) -> Option<&'a [u8]>
 where
     I: Iterator<Item = (&'a [u8], &'a Change)>,

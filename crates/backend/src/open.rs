@@ -9,13 +9,13 @@ use disk::Fs;
 
 use crate::layers::Layers;
 use crate::position::{self, Position};
-use crate::shared::Shared;
+use crate::shared::BackendState;
 use crate::{Backend, Bucket, Config, Error, Writer, committer, defrag, file};
 
-/// When the wait for another process's lock is worth a line in the log.
-const LONG_WAIT: Duration = Duration::from_secs(10);
+/// A wait for another process's file lock is logged after this long.
+const LOCK_WAIT_LOG_THRESHOLD: Duration = Duration::from_secs(10);
 
-/// In which order etcd makes its buckets.
+/// The order in which etcd creates the buckets.
 const CREATION_ORDER: [Bucket; Bucket::COUNT] = [
     Bucket::Meta,
     Bucket::Members,
@@ -29,20 +29,20 @@ const CREATION_ORDER: [Bucket; Bucket::COUNT] = [
     Bucket::Alarm,
 ];
 
-/// Opens the database file or creates it, waiting for its lock as [`bbolt::Options::lock_timeout`] says, makes sure
-/// that all buckets exist, and starts the commit thread.
+/// Opens or creates the database file, creates any missing buckets and starts the commit thread.
+/// Waits for the file lock according to [`bbolt::Options::lock_timeout`].
 pub fn open(fs: Arc<dyn Fs>, config: Config) -> Result<(Arc<Backend>, Writer), Error> {
     let start = Instant::now();
     let db = open_file(&fs, &config, start)?;
     if !config.bbolt.read_only {
-        defrag::remove_leftovers(&*fs, &disk::parent(&config.path));
+        defrag::remove_orphaned_files(&*fs, &disk::parent(&config.path));
         create_buckets(&db)?;
     }
     let base = db.read()?;
     let position = read_position(&base)?;
     let layers = Layers::new(base, position, config.batch_limit);
     let path = config.path.clone();
-    let shared = Arc::new(Shared::new(fs, config, db, layers));
+    let shared = Arc::new(BackendState::new(fs, config, db, layers));
     let worker = shared.clone();
     let thread = thread::Builder::new()
         .name("backend".into())
@@ -62,11 +62,11 @@ fn open_file(fs: &Arc<dyn Fs>, config: &Config, start: Instant) -> Result<bbolt:
             config.bbolt.clone(),
         )?);
     }
-    let impatient = bbolt::Options {
-        lock_timeout: Some(LONG_WAIT),
+    let with_timeout = bbolt::Options {
+        lock_timeout: Some(LOCK_WAIT_LOG_THRESHOLD),
         ..config.bbolt.clone()
     };
-    match bbolt::Db::open(fs.clone(), &config.path, impatient) {
+    match bbolt::Db::open(fs.clone(), &config.path, with_timeout) {
         Err(bbolt::Error::Timeout) => {
             tracing::info!(
                 path = %config.path.display(),
@@ -102,14 +102,14 @@ pub(crate) fn create_buckets(db: &bbolt::Db) -> Result<(), Error> {
     Ok(())
 }
 
-/// The position that a state of the file records.
+/// Returns the position stored in `tx`.
 pub fn read_position(tx: &bbolt::ReadTx) -> Result<Option<Position>, Error> {
     let index = file::get(tx, Bucket::Meta, position::CONSISTENT_INDEX)?;
     let term = file::get(tx, Bucket::Meta, position::TERM)?;
     Ok(Position::parse(index.as_deref(), term.as_deref()))
 }
 
-/// Whether a file is there that [`open`] would open.
+/// Returns whether there is a file at `path` for [`open`] to open.
 pub fn exists(fs: &dyn Fs, path: &Path) -> bool {
     fs.exists(path)
 }

@@ -1,4 +1,4 @@
-//! Records as state machines see them, so that their tests need no database.
+//! Record access traits, which let state machines be tested without a database.
 
 use std::ops::ControlFlow;
 
@@ -7,22 +7,22 @@ use bytes::Bytes;
 use crate::position::{Position, TERM};
 use crate::{Backend, Bucket, View, Writer};
 
-/// Where records are written: the apply thread's [`Writer`].
+/// Destination for records, implemented by the apply thread's [`Writer`].
 pub trait Records {
     /// Stores a record.
     fn put(&mut self, bucket: Bucket, key: &[u8], value: Bytes);
-    /// Deletes a record; a missing one is no error.
+    /// Deletes a record. A missing record is ignored.
     fn delete(&mut self, bucket: Bucket, key: &[u8]);
 }
 
-/// Reading a database failed.
+/// An error from reading a database.
 pub type SourceError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Where records are read from, at start and after a snapshot.
+/// Source of records, read at startup and after installing a snapshot.
 pub trait Source {
-    /// One record.
+    /// Returns one record.
     fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, SourceError>;
-    /// All records of a bucket in key order.
+    /// Visits all records of a bucket in key order.
     fn for_each(
         &self,
         bucket: Bucket,
@@ -82,7 +82,8 @@ impl Source for View {
     }
 }
 
-/// The term belongs to the position, which is kept apart from the other records until a batch is sealed.
+/// Returns whether this is the term record. It is part of the position, which is kept separate from
+/// the other records until a batch is sealed.
 fn is_term(bucket: Bucket, key: &[u8]) -> bool {
     bucket == Bucket::Meta && key == TERM
 }

@@ -1,18 +1,19 @@
-//! Going on with another file's content: a database received from the leader.
+//! Replacement of the database with one received from the leader.
 
 use std::io;
 use std::path::Path;
 
 use crate::open::{create_buckets, read_position};
-use crate::shared::Shared;
+use crate::shared::BackendState;
 use crate::{Error, Position};
 
-/// Lets the file at `path` take the place of the present one. On an error before it did, all stays as it was.
-pub(crate) fn run(shared: &Shared, path: &Path) -> Result<Option<Position>, Error> {
-    // Neither a rewrite of the old file nor half a compaction may end up in the new one.
-    let _unwanted = shared.end_rewrites();
+/// Replaces the current file with the one at `path`. An error before the rename changes nothing.
+pub(crate) fn run(shared: &BackendState, path: &Path) -> Result<Option<Position>, Error> {
+    // Neither a defragmentation of the old file nor a partial compaction batch may end up in the
+    // new database.
+    let _cancel_defrag = shared.cancel_defrag();
     let _exclusive = shared.maintenance();
-    // The opening would make an empty database.
+    // Opening a missing file would create an empty database.
     if !shared.fs.exists(path) {
         return Err(Error::io(path, io::ErrorKind::NotFound.into()));
     }
@@ -22,12 +23,13 @@ pub(crate) fn run(shared: &Shared, path: &Path) -> Result<Option<Position>, Erro
     let base = db.read()?;
     let position = read_position(&base)?;
     let mut store = loop {
-        let mark = shared.layers().mark();
-        shared.control.request(mark, mark);
-        shared.control.wait(mark)?;
-        // A commit that is under way has batches waiting until it lets go of the store.
+        let watermark = shared.layers().watermark();
+        shared.control.request(watermark, watermark);
+        shared.control.wait(watermark)?;
+        // The batches of an in-flight commit stay pending until the commit thread releases the
+        // store lock.
         let store = shared.store();
-        if shared.layers().nothing_waits() {
+        if shared.layers().is_fully_committed() {
             break store;
         }
     };
@@ -35,18 +37,18 @@ pub(crate) fn run(shared: &Shared, path: &Path) -> Result<Option<Position>, Erro
         .fs
         .rename(path, shared.path())
         .map_err(|e| Error::io(path, e))?;
-    // From here on the old file may be gone after a crash, so there is no way back.
+    // After the rename, a crash may lose the old file, so a failure cannot be rolled back.
     if let Err(error) = shared.fs.sync_dir(&shared.dir()) {
         return Err(shared.fail(&Error::io(path, error)));
     }
     let old = std::mem::replace(&mut store.db, db);
     shared.set_handle(store.db.clone());
     shared.refresh_sizes(&store.db);
-    let (replaced, mark) = shared.layers_mut().replace(base, position);
+    let (replaced, watermark) = shared.layers_mut().replace(base, position);
     drop(store);
-    shared.control.committed(mark);
+    shared.control.committed(watermark);
     drop((old, replaced));
-    // Opened, and in the place of the old one.
+    // The new database is open and has replaced the old one.
     failpoint::pass!(applyAfterOpenSnapshot);
     Ok(position)
 }

@@ -1,4 +1,4 @@
-//! What the handles and threads of one backend share.
+//! State shared by the handles and threads of one backend.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -6,52 +6,53 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Rw
 
 use disk::Fs;
 
-use crate::control::Control;
+use crate::control::CommitControl;
 use crate::layers::Layers;
-use crate::rewrite::Rewrite;
+use crate::defrag_tracker::DefragTracker;
 use crate::{Config, Error};
 
-/// The file, held during a commit and while a rewritten file takes its place. Nobody that serves clients takes it.
+/// The database file. Locked during a commit and while another file replaces it, and never by a
+/// thread that serves clients.
 #[derive(Debug)]
 pub(crate) struct Store {
     pub db: bbolt::Db,
-    pub rewrite: Option<Rewrite>,
+    pub defrag_tracker: Option<DefragTracker>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct BackendState {
     pub fs: Arc<dyn Fs>,
     pub config: Config,
     layers: RwLock<Layers>,
-    pub control: Arc<Control>,
+    pub control: Arc<CommitControl>,
     store: Mutex<Store>,
-    /// Held by a rewrite for its whole time, and by a compaction per batch.
+    /// Held for a whole defragmentation, and by compaction for each batch.
     maintenance: Mutex<()>,
-    /// How many want no rewrite to go on.
-    against_rewrites: AtomicUsize,
-    /// The file's engine, for numbers: never held for longer than a look.
+    /// Number of live [`CancelDefragGuard`]s.
+    defrag_cancel_count: AtomicUsize,
+    /// A handle to the database for reading statistics. The lock is only held briefly.
     handle: Mutex<bbolt::Db>,
     size: AtomicU64,
     in_use: AtomicU64,
 }
 
-/// No rewrite of the file goes on while this lives; see [`crate::Backend::end_rewrites`].
+/// Cancels any defragmentation until it is dropped. See [`crate::Backend::cancel_defrag`].
 #[derive(Debug)]
-pub struct NoRewrites<'s>(&'s Shared);
+pub struct CancelDefragGuard<'s>(&'s BackendState);
 
-impl Drop for NoRewrites<'_> {
+impl Drop for CancelDefragGuard<'_> {
     fn drop(&mut self) {
-        self.0.against_rewrites.fetch_sub(1, Ordering::SeqCst);
+        self.0.defrag_cancel_count.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
-/// A panic of one thread must not take the others' locks away from them: what these protect is changed in steps that
-/// cannot panic half-way.
-fn whole<T>(result: Result<T, PoisonError<T>>) -> T {
+/// Ignores lock poisoning, so that one thread's panic does not spread to the others. The protected
+/// state is only changed in steps that cannot panic partway.
+fn ignore_poison<T>(result: Result<T, PoisonError<T>>) -> T {
     result.unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Shared {
+impl BackendState {
     pub fn new(fs: Arc<dyn Fs>, config: Config, db: bbolt::Db, layers: Layers) -> Self {
         let shared = Self {
             fs,
@@ -59,9 +60,9 @@ impl Shared {
             layers: RwLock::new(layers),
             control: Arc::default(),
             handle: Mutex::new(db.clone()),
-            store: Mutex::new(Store { db, rewrite: None }),
+            store: Mutex::new(Store { db, defrag_tracker: None }),
             maintenance: Mutex::default(),
-            against_rewrites: AtomicUsize::new(0),
+            defrag_cancel_count: AtomicUsize::new(0),
             size: AtomicU64::new(0),
             in_use: AtomicU64::new(0),
         };
@@ -70,36 +71,36 @@ impl Shared {
     }
 
     pub fn layers(&self) -> RwLockReadGuard<'_, Layers> {
-        whole(self.layers.read())
+        ignore_poison(self.layers.read())
     }
 
     pub fn layers_mut(&self) -> RwLockWriteGuard<'_, Layers> {
-        whole(self.layers.write())
+        ignore_poison(self.layers.write())
     }
 
     pub fn store(&self) -> MutexGuard<'_, Store> {
-        whole(self.store.lock())
+        ignore_poison(self.store.lock())
     }
 
     pub fn maintenance(&self) -> MutexGuard<'_, ()> {
-        whole(self.maintenance.lock())
+        ignore_poison(self.maintenance.lock())
     }
 
-    pub fn end_rewrites(&self) -> NoRewrites<'_> {
-        self.against_rewrites.fetch_add(1, Ordering::SeqCst);
-        NoRewrites(self)
+    pub fn cancel_defrag(&self) -> CancelDefragGuard<'_> {
+        self.defrag_cancel_count.fetch_add(1, Ordering::SeqCst);
+        CancelDefragGuard(self)
     }
 
-    pub fn may_rewrite(&self) -> bool {
-        self.against_rewrites.load(Ordering::SeqCst) == 0
+    pub fn may_defrag(&self) -> bool {
+        self.defrag_cancel_count.load(Ordering::SeqCst) == 0
     }
 
     pub fn handle(&self) -> bbolt::Db {
-        whole(self.handle.lock()).clone()
+        ignore_poison(self.handle.lock()).clone()
     }
 
     pub fn set_handle(&self, db: bbolt::Db) {
-        *whole(self.handle.lock()) = db;
+        *ignore_poison(self.handle.lock()) = db;
     }
 
     pub fn size(&self) -> u64 {
@@ -115,23 +116,25 @@ impl Shared {
         self.in_use.store(db.size_in_use(), Ordering::Relaxed);
     }
 
-    /// Blocks while too many bytes wait for the file; `pending` is what the caller last saw.
-    pub fn wait_for_room(&self, pending: usize) {
+    /// Blocks while the uncommitted bytes exceed the limit. `pending` is the value that the caller
+    /// last observed.
+    pub fn wait_for_capacity(&self, pending: usize) {
         let limit = self.config.max_pending_bytes;
         if pending > limit {
             self.control
-                .wait_for_room(&|| self.layers().pending() > limit);
+                .wait_for_capacity(&|| self.layers().pending() > limit);
         }
     }
 
-    /// The state of the disk is unknown from now on.
+    /// Poisons the backend after an error that leaves the disk state unknown.
     pub fn fail(&self, error: &Error) -> Error {
         tracing::error!(error = %error, "failed to commit tx");
         let poisoned = Error::Poisoned(error.to_string().into());
         if let Some(observer) = &self.config.observer {
             observer.fatal(&poisoned);
         }
-        // Only now: whoever waits must not act on the failure before the process knows of it.
+        // Notify the observer first: waiters must not act on the failure before the process knows
+        // about it.
         self.control.fail(poisoned.clone());
         poisoned
     }

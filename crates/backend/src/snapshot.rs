@@ -1,4 +1,4 @@
-//! A copy of the whole database while it is in use.
+//! Online snapshot of the whole database.
 
 use std::io;
 use std::sync::Arc;
@@ -6,8 +6,9 @@ use std::sync::Arc;
 use crate::view::Frozen;
 use crate::{Error, View, read_position};
 
-/// The image of a database file at one commit: a complete, valid file of [`SnapshotImage::len`] bytes, readable
-/// piece by piece while the database goes on. Holds back the reuse of pages while it lives.
+/// Image of the database at one commit: a complete, valid file of [`SnapshotImage::len`] bytes that
+/// can be read in chunks while the database stays in use. Its pages cannot be reused until it is
+/// dropped.
 #[derive(Debug)]
 pub struct SnapshotImage {
     tx: bbolt::ReadTx,
@@ -18,7 +19,7 @@ impl SnapshotImage {
         Self { tx }
     }
 
-    /// Opens a database file that no process writes to, without changing it.
+    /// Opens a database file read-only. No process may be writing to it.
     pub fn open(fs: Arc<dyn disk::Fs>, path: &std::path::Path) -> Result<Self, Error> {
         let options = bbolt::Options {
             read_only: true,
@@ -27,17 +28,17 @@ impl SnapshotImage {
         Ok(Self::new(bbolt::Db::open(fs, path, options)?.read()?))
     }
 
-    /// Length of the image in bytes: used pages only, not the file's preallocated rest.
+    /// Returns the length of the image in bytes, excluding the file's preallocated tail.
     pub fn len(&self) -> u64 {
         self.tx.size()
     }
 
-    /// Never true: an image has at least its two meta pages.
+    /// Always returns false: an image has at least its two meta pages.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// What the image contains, to be looked into.
+    /// Returns a view of the image's content.
     pub fn view(&self) -> Result<View, Error> {
         let frozen = Frozen {
             batches: Vec::new(),
@@ -47,12 +48,12 @@ impl SnapshotImage {
         Ok(View::new(Arc::new(frozen), None))
     }
 
-    /// Reads bytes of the image from `offset` on; 0 means its end.
+    /// Reads from the image at `offset`. Returns the number of bytes read, which is 0 at the end.
     pub fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
         self.tx.copy_chunk(offset, buf)
     }
 
-    /// Writes the whole image; returns its length.
+    /// Writes the whole image to `out` and returns its length.
     pub fn write_to(&self, out: &mut dyn io::Write) -> io::Result<u64> {
         self.tx.write_to(out)
     }

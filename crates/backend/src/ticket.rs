@@ -1,34 +1,34 @@
-//! Waiting until something is durable.
+//! Tickets for waiting until changes are durable.
 
 use std::sync::Arc;
 
 use crate::Error;
-use crate::control::Control;
-use crate::layers::Mark;
+use crate::control::CommitControl;
+use crate::layers::Watermark;
 
-/// Stands for changes that are on their way to the file.
+/// Handle to changes whose commit has been requested.
 #[derive(Clone, Debug)]
 #[must_use = "changes are durable only after `wait`"]
 pub struct Ticket {
-    control: Arc<Control>,
-    mark: Mark,
+    control: Arc<CommitControl>,
+    watermark: Watermark,
 }
 
 impl Ticket {
-    pub(crate) fn new(control: Arc<Control>, mark: Mark) -> Self {
-        Self { control, mark }
+    pub(crate) fn new(control: Arc<CommitControl>, watermark: Watermark) -> Self {
+        Self { control, watermark }
     }
 
-    /// Blocks until the changes are synced. A ticket drawn inside of an entry waits for the end of that entry, so
-    /// the thread that applies must not wait before it has ended it.
+    /// Blocks until the changes are synced. A ticket taken inside an entry also waits for the end
+    /// of that entry, so the apply thread must complete the entry before waiting.
     ///
     /// Fails if a commit failed or the backend was closed first.
     pub fn wait(&self) -> Result<(), Error> {
-        self.control.wait(self.mark)
+        self.control.wait(self.watermark)
     }
 
-    /// Whether [`Ticket::wait`] would return at once.
+    /// Returns whether [`Ticket::wait`] would return immediately.
     pub fn is_done(&self) -> bool {
-        self.control.is_done(self.mark)
+        self.control.is_done(self.watermark)
     }
 }

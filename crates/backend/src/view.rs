@@ -1,4 +1,4 @@
-//! Consistent reading across the layers.
+//! Consistent reads across the layers.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::merge::{self, Visit};
 use crate::position::Position;
 use crate::{Bucket, Error};
 
-/// Sealed batches above a state of the file.
+/// Sealed batches on top of a committed state of the file.
 #[derive(Debug)]
 pub(crate) struct Frozen {
     /// Oldest first.
@@ -30,25 +30,25 @@ impl Frozen {
     }
 }
 
-/// A pinned state of the database: everything up to the end of some raft entry, and nothing later (unless it is from
-/// [`crate::Backend::latest`]). It never changes, and holds back the reuse of the file's pages while it lives, so keep
-/// it short.
+/// An immutable, pinned state of the database. It contains everything up to the end of some Raft
+/// entry and nothing later, unless it comes from [`crate::Backend::latest`]. Its pages cannot be
+/// reused until it is dropped, so do not hold it for long.
 #[derive(Clone, Debug)]
 pub struct View {
     frozen: Arc<Frozen>,
-    running: Option<Arc<Layer>>,
+    current: Option<Arc<Layer>>,
 }
 
 impl View {
-    pub(crate) fn new(frozen: Arc<Frozen>, running: Option<Layer>) -> Self {
-        let running = running.filter(|layer| !layer.is_empty()).map(Arc::new);
-        Self { frozen, running }
+    pub(crate) fn new(frozen: Arc<Frozen>, current: Option<Layer>) -> Self {
+        let current = current.filter(|layer| !layer.is_empty()).map(Arc::new);
+        Self { frozen, current }
     }
 
-    /// The same state for those who read what nobody has read for long: what the disk cannot give is an error, where it
-    /// otherwise ends the process.
+    /// Returns the same state for reading cold data: a disk read error is returned instead of
+    /// crashing the process.
     #[must_use]
-    pub fn careful(&self) -> Self {
+    pub fn with_checked_reads(&self) -> Self {
         let Frozen {
             batches,
             base,
@@ -56,24 +56,24 @@ impl View {
         } = &*self.frozen;
         let frozen = Frozen {
             batches: batches.clone(),
-            base: base.careful(),
+            base: base.with_checked_reads(),
             position: *position,
         };
         Self {
             frozen: Arc::new(frozen),
-            running: self.running.clone(),
+            current: self.current.clone(),
         }
     }
 
-    /// The last raft entry contained as a whole; `None` before the first.
+    /// Returns the position of the last complete entry in this view, or `None` if there is none.
     pub fn position(&self) -> Option<Position> {
         self.frozen.position
     }
 
-    /// The value of a key.
+    /// Returns the value of a key.
     pub fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
         match self
-            .running
+            .current
             .as_ref()
             .and_then(|layer| layer.get(bucket, key))
         {
@@ -82,8 +82,8 @@ impl View {
         }
     }
 
-    /// Calls `visit` for each key from `start` on and before `end` (`None`: to the end of the bucket) in key order,
-    /// until it breaks. What it gets lives as long as the view.
+    /// Calls `visit` for each key in `[start, end)` in key order, until it returns `Break`. An
+    /// `end` of `None` means the end of the bucket. The slices live as long as the view.
     pub fn for_each<'v>(
         &'v self,
         bucket: Bucket,
@@ -91,20 +91,20 @@ impl View {
         end: Option<&[u8]>,
         visit: Visit<'v, '_>,
     ) -> Result<(), Error> {
-        let running = self.running.as_deref();
+        let current = self.current.as_deref();
         let sealed = self.frozen.batches.iter().rev().map(|batch| &batch.layer);
-        let layers: Vec<&Layer> = running.into_iter().chain(sealed).collect();
+        let layers: Vec<&Layer> = current.into_iter().chain(sealed).collect();
         merge::merge(&layers, &self.frozen.base, bucket, start, end, visit)
     }
 
-    /// Gives the memory that reading the file has taken back to the system. What is read later comes from the system's
-    /// cache again, or from the disk.
+    /// Releases the file's mapped pages to the OS. Later reads fault them in again from the page
+    /// cache or the disk.
     pub fn release_memory(&self) {
         self.frozen.base.release_memory();
     }
 
-    /// Keys that cut a bucket into at most `parts` ranges of similar size, for reading them in parallel. Only a hint:
-    /// what has not reached the file yet is not considered.
+    /// Returns keys that split a bucket into at most `parts` ranges of similar size, for parallel
+    /// reads. This is only a hint: uncommitted changes are ignored.
     pub fn split_keys(&self, bucket: Bucket, parts: usize) -> Result<Vec<Bytes>, Error> {
         let Some(bucket) = self.frozen.base.bucket(bucket.name().as_bytes())? else {
             return Ok(Vec::new());

@@ -1,19 +1,20 @@
-//! The side of the thread that applies raft entries.
+//! Write handle of the apply thread.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::layer::Key;
-use crate::layers::Mark;
+use crate::layers::Watermark;
 use crate::position::{self, Position};
-use crate::shared::Shared;
+use crate::shared::BackendState;
 use crate::{Backend, Bucket, Error, Ticket};
 
-/// Changes the database, entry by entry. There is one, and whoever has it applies the raft log.
+/// Writes to the database, entry by entry. Each backend has one writer, owned by the thread that
+/// applies the Raft log.
 ///
-/// Everything written between two calls of [`Writer::end_entry`] belongs to one raft entry and reaches the file in
-/// one commit with that entry's position; there is no other way to write the position.
+/// Everything written between two calls of [`Writer::end_entry`] belongs to one Raft entry and is
+/// committed atomically with that entry's position. There is no other way to write the position.
 #[derive(Debug)]
 pub struct Writer {
     backend: Arc<Backend>,
@@ -24,22 +25,23 @@ impl Writer {
         Self { backend }
     }
 
-    /// The shared side. Lookups through it see what this writer has written.
+    /// Returns the shared handle. Lookups through it see this writer's changes.
     pub fn backend(&self) -> &Arc<Backend> {
         &self.backend
     }
 
-    fn shared(&self) -> &Shared {
+    fn shared(&self) -> &BackendState {
         self.backend.shared()
     }
 
-    /// Stores a value. The keys that make up the position are refused.
+    /// Stores a value.
     ///
     /// # Panics
-    /// On an empty key and on the keys of bucket `meta` that [`Writer::end_entry`] and [`Writer::set_conf_state`]
-    /// write: that is a bug of the caller, never input.
+    /// Panics on an empty key, and on the keys of the `meta` bucket that are reserved for
+    /// [`Writer::end_entry`] and [`Writer::set_conf_state`]. Either is a bug in the caller and
+    /// cannot result from input.
     pub fn put(&mut self, bucket: Bucket, key: impl AsRef<[u8]>, value: Bytes) {
-        let key = checked(bucket, key.as_ref());
+        let key = validated_key(bucket, key.as_ref());
         self.shared().layers_mut().push(bucket, key, Some(value));
     }
 
@@ -51,17 +53,17 @@ impl Writer {
     ) {
         let mut layers = self.shared().layers_mut();
         for (key, value) in pairs {
-            layers.push(bucket, checked(bucket, key.as_ref()), Some(value));
+            layers.push(bucket, validated_key(bucket, key.as_ref()), Some(value));
         }
     }
 
-    /// Deletes a key; nothing happens if it is not there.
+    /// Deletes a key. A missing key is ignored.
     pub fn delete(&mut self, bucket: Bucket, key: impl AsRef<[u8]>) {
-        let key = checked(bucket, key.as_ref());
+        let key = validated_key(bucket, key.as_ref());
         self.shared().layers_mut().push(bucket, key, None);
     }
 
-    /// Stores the conf state (JSON) that is in force after the running entry.
+    /// Stores the conf state (JSON) that is in effect after the current entry.
     pub fn set_conf_state(&mut self, json: Bytes) {
         let key = Key::from_slice(position::CONF_STATE);
         self.shared()
@@ -69,51 +71,51 @@ impl Writer {
             .push(Bucket::Meta, key, Some(json));
     }
 
-    /// The value of a key, the running entry's changes included.
+    /// Returns the value of a key, including changes of the current entry.
     pub fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
         self.backend.get(bucket, key)
     }
 
-    /// The running entry is complete and has this position. Blocks only while more than
-    /// [`Config::max_pending_bytes`](crate::Config::max_pending_bytes) wait for the file. A position that is not
-    /// ahead of the last one leaves it as it is.
+    /// Completes the current entry at `position`. Blocks only while more than
+    /// [`Config::max_pending_bytes`](crate::Config::max_pending_bytes) are uncommitted. The stored
+    /// position never moves backwards.
     pub fn end_entry(&mut self, position: Position) {
         let shared = self.shared();
-        // A view shows entries that have ended.
+        // Completing the entry makes it visible to new views.
         failpoint::pass!(beforeWritebackBuf);
-        let after = shared.layers_mut().end_entry(position);
+        let state = shared.layers_mut().end_entry(position);
         failpoint::pass!(afterWritebackBuf);
-        if after.changes {
-            shared.control.changed(after.mark, after.full);
+        if state.has_changes {
+            shared.control.changed(state.watermark, state.full);
         } else {
-            shared.control.moved(after.mark);
+            shared.control.position_advanced(state.watermark);
         }
-        shared.wait_for_room(after.pending);
+        shared.wait_for_capacity(state.pending);
     }
 
-    /// Starts a commit of everything written so far, the position included, and gives a ticket to wait for it.
-    /// Within an entry the commit happens when the entry has ended.
+    /// Starts a commit of everything written so far, including the position, and returns a ticket
+    /// for it. If called inside an entry, the commit starts when that entry completes.
     pub fn commit(&mut self) -> Ticket {
         let shared = self.shared();
         let layers = shared.layers();
-        let ended = layers.mark();
-        let running = u64::from(layers.is_running());
+        let completed = layers.watermark();
+        let in_progress = u64::from(layers.has_current_entry());
         drop(layers);
-        let mark = Mark {
-            entry: ended.entry + running,
-            ..ended
+        let watermark = Watermark {
+            entry: completed.entry + in_progress,
+            ..completed
         };
-        shared.control.request(mark, ended);
-        Ticket::new(shared.control.clone(), mark)
+        shared.control.request(watermark, completed);
+        Ticket::new(shared.control.clone(), watermark)
     }
 }
 
-/// An owned key that may be written.
-pub(crate) fn checked(bucket: Bucket, key: &[u8]) -> Key {
-    assert!(!key.is_empty(), "no record of etcd has an empty key");
+/// Asserts that `key` may be written and returns an owned copy.
+pub(crate) fn validated_key(bucket: Bucket, key: &[u8]) -> Key {
+    assert!(!key.is_empty(), "key must not be empty");
     assert!(
         !position::is_reserved(bucket, key),
-        "the position is written by end_entry only"
+        "only end_entry may write the position"
     );
     Key::from_slice(key)
 }

@@ -1,6 +1,6 @@
-//! What a crash or a failing disk leaves.
+//! Crash recovery and disk failure tests.
 
-#![allow(clippy::disallowed_methods)] // Tests are at the edge.
+#![allow(clippy::disallowed_methods)] // Tests may use real clocks and threads.
 
 mod common;
 
@@ -13,8 +13,8 @@ use common::{Model, at, bytes, config, content};
 use disk::Fs;
 use disk::testing::{Fault, OpKind, RecordingFs};
 
-/// Applies entry `index`: a revision appended, a record overwritten, one deleted now and then. All of it depends on
-/// the index only, so the state after each entry is known.
+/// Applies entry `index`: appends a revision, overwrites a record and occasionally deletes one. The
+/// changes depend only on the index, so the state after each entry is known.
 fn apply(writer: &mut Writer, index: u64) {
     writer.put(
         Bucket::Key,
@@ -50,7 +50,8 @@ fn model(index: u64) -> Model {
     model
 }
 
-/// The database holds exactly what some entry left, and says which; returns its index.
+/// Asserts that the database holds exactly the state at its consistent index, and returns that
+/// index.
 fn check(backend: &Backend) -> u64 {
     let index = backend.position().map_or(0, |position| position.index);
     assert_eq!(content(backend), model(index), "state at {index}");
@@ -60,9 +61,9 @@ fn check(backend: &Backend) -> u64 {
     index
 }
 
-/// Runs `work` on a recorded file system and checks images of crashes all along. `work` returns, for acknowledged
-/// entries, after how many operations they were acknowledged.
-fn crash_everywhere(
+/// Runs `work` on a recording file system and checks crash images taken throughout the run. `work`
+/// returns the operation count and index of each acknowledged entry.
+fn check_crash_images(
     work: impl FnOnce(&Arc<Backend>, &mut Writer, &RecordingFs) -> Vec<(usize, u64)>,
 ) {
     let dir = tempfile::tempdir().unwrap();
@@ -82,15 +83,15 @@ fn crash_everywhere(
             }
             let (backend, _writer) = common::open(image.path());
             let index = check(&backend);
-            let promised = acknowledged
+            let last_acknowledged = acknowledged
                 .iter()
                 .filter(|(ops, _)| *ops <= n)
                 .map(|(_, index)| *index)
                 .max()
                 .unwrap_or(0);
             assert!(
-                index >= promised,
-                "operation {n}, seed {seed}: {index} < {promised}"
+                index >= last_acknowledged,
+                "operation {n}, seed {seed}: {index} < {last_acknowledged}"
             );
             let leftovers = std::fs::read_dir(image.path()).unwrap().count();
             assert_eq!(leftovers, 1, "only the database is left");
@@ -98,12 +99,12 @@ fn crash_everywhere(
     }
 }
 
-/// Upstream issue 13766 (and 14370): after a crash the consistent index did not fit the data, so that entries were
-/// applied twice or lost. Here every crash leaves the state of one entry with that entry's index, and no durable
-/// entry is lost.
+/// Regression test for etcd issues 13766 and 14370: after a crash the consistent index did not
+/// match the data, so entries were applied twice or lost. Every crash must leave the state after
+/// some entry together with that entry's index, and must not lose a durable entry.
 #[test]
 fn issue_13766_data_and_consistent_index_agree_after_any_crash() {
-    crash_everywhere(|backend, writer, fs| {
+    check_crash_images(|backend, writer, fs| {
         let mut acknowledged = Vec::new();
         for index in 1..=120 {
             apply(writer, index);
@@ -112,7 +113,8 @@ fn issue_13766_data_and_consistent_index_agree_after_any_crash() {
                 acknowledged.push((fs.op_count(), index));
             }
             if index.is_multiple_of(13) {
-                // Deleting what is not there changes nothing, but commits without a position of its own.
+                // Deleting a missing key changes no data, but commits a batch that has no position
+                // of its own.
                 let key = Bytes::from_static(b"none");
                 backend
                     .background(vec![Op::Delete {
@@ -128,15 +130,15 @@ fn issue_13766_data_and_consistent_index_agree_after_any_crash() {
     });
 }
 
-/// Upstream issue 14685: a crash during defragmentation damaged the database. Also checks that commits that happened
-/// while the copy was made survive in the new file.
+/// Regression test for etcd issue 14685: a crash during defragmentation corrupted the database.
+/// Also checks that commits made during the copy survive in the new file.
 #[test]
 fn issue_14685_a_crash_during_defragmentation_loses_nothing() {
-    crash_everywhere(|backend, writer, fs| {
+    check_crash_images(|backend, writer, fs| {
         let mut acknowledged = Vec::new();
         for round in 0..4 {
             let other = backend.clone();
-            let rewriting = std::thread::spawn(move || other.defrag());
+            let defrag = std::thread::spawn(move || other.defrag());
             for index in round * 40 + 1..=round * 40 + 40 {
                 apply(writer, index);
                 if index.is_multiple_of(3) {
@@ -144,16 +146,16 @@ fn issue_14685_a_crash_during_defragmentation_loses_nothing() {
                     acknowledged.push((fs.op_count(), index));
                 }
             }
-            rewriting.join().unwrap().unwrap();
+            defrag.join().unwrap().unwrap();
         }
         acknowledged
     });
 }
 
 #[derive(Default)]
-struct Count(AtomicUsize);
+struct FatalCounter(AtomicUsize);
 
-impl Observer for Count {
+impl Observer for FatalCounter {
     fn fatal(&self, error: &Error) {
         assert!(matches!(error, Error::Poisoned(_)));
         self.0.fetch_add(1, Ordering::SeqCst);
@@ -161,11 +163,11 @@ impl Observer for Count {
 }
 
 #[test]
-fn a_failed_commit_stops_everything_and_blocks_nobody() {
+fn failed_commit_poisons_backend_without_blocking() {
     for kind in [OpKind::Sync, OpKind::Write] {
         let dir = tempfile::tempdir().unwrap();
         let fs = RecordingFs::new(dir.path()).unwrap();
-        let observer = Arc::new(Count::default());
+        let observer = Arc::new(FatalCounter::default());
         let config = Config {
             observer: Some(observer.clone()),
             max_pending_bytes: 50_000,
@@ -191,7 +193,7 @@ fn a_failed_commit_stops_everything_and_blocks_nobody() {
         }
         assert!(backend.snapshot().is_err());
         assert!(backend.hash().is_err());
-        assert_eq!(content(&backend), model(1000), "reads go on");
+        assert_eq!(content(&backend), model(1000), "reads keep working");
         drop((writer, backend));
         let (backend, _writer) = common::open(dir.path());
         assert!([10, 11].contains(&check(&backend)));
@@ -199,7 +201,7 @@ fn a_failed_commit_stops_everything_and_blocks_nobody() {
 }
 
 #[test]
-fn a_failing_rewrite_leaves_the_old_file_in_use() {
+fn failed_defrag_keeps_old_file() {
     for kind in [OpKind::Sync, OpKind::Write, OpKind::Open, OpKind::Rename] {
         let dir = tempfile::tempdir().unwrap();
         let fs = RecordingFs::new(dir.path()).unwrap();
@@ -230,9 +232,10 @@ fn a_failing_rewrite_leaves_the_old_file_in_use() {
     }
 }
 
-/// Commits and the log go on during a rewrite: one that filled the disk would end the member.
+/// Commits and WAL appends continue during defragmentation, so filling the disk would stop the
+/// member.
 #[test]
-fn a_rewrite_that_would_fill_the_disk_is_refused() {
+fn rejects_defrag_that_would_fill_the_disk() {
     let dir = tempfile::tempdir().unwrap();
     let fs = RecordingFs::new(dir.path()).unwrap();
     let (backend, mut writer) = backend::open(Arc::new(fs.clone()), config(dir.path())).unwrap();
@@ -250,7 +253,7 @@ fn a_rewrite_that_would_fill_the_disk_is_refused() {
 }
 
 #[test]
-fn only_a_file_that_is_there_can_take_the_place_of_the_database() {
+fn replace_rejects_missing_file() {
     let dir = tempfile::tempdir().unwrap();
     let (backend, mut writer) = common::open(dir.path());
     apply(&mut writer, 1);
@@ -261,7 +264,7 @@ fn only_a_file_that_is_there_can_take_the_place_of_the_database() {
 }
 
 #[test]
-fn an_unknown_state_after_the_rename_is_fatal() {
+fn failed_directory_sync_after_rename_is_fatal() {
     let dir = tempfile::tempdir().unwrap();
     let fs = RecordingFs::new(dir.path()).unwrap();
     let (backend, mut writer) = backend::open(Arc::new(fs.clone()), config(dir.path())).unwrap();
@@ -284,7 +287,7 @@ fn an_unknown_state_after_the_rename_is_fatal() {
 }
 
 #[test]
-fn a_file_system_that_fails_at_opening_gives_an_error() {
+fn open_returns_file_system_errors() {
     for kind in [
         OpKind::Open,
         OpKind::Write,

@@ -1,4 +1,4 @@
-//! Reading and writing through the layers, against a plain map.
+//! Tests of reads and writes through the layers, checked against a plain map.
 
 mod common;
 
@@ -10,7 +10,7 @@ use common::{Model, at, bytes, config, content, open};
 use proptest::prelude::*;
 
 #[test]
-fn what_an_entry_writes_is_seen_at_once_but_pinned_only_when_it_has_ended() {
+fn current_entry_is_visible_to_lookups_but_not_to_views() {
     let dir = tempfile::tempdir().unwrap();
     let (backend, mut writer) = open(dir.path());
     writer.put(Bucket::Lease, b"a", bytes("1"));
@@ -34,7 +34,7 @@ fn what_an_entry_writes_is_seen_at_once_but_pinned_only_when_it_has_ended() {
 }
 
 #[test]
-fn a_deletion_in_memory_hides_what_the_file_holds() {
+fn pending_deletion_hides_committed_value() {
     let dir = tempfile::tempdir().unwrap();
     let (backend, mut writer) = open(dir.path());
     for key in ["a", "b", "c"] {
@@ -57,7 +57,7 @@ fn a_deletion_in_memory_hides_what_the_file_holds() {
 }
 
 #[test]
-fn position_term_and_conf_state_are_found_again_after_reopening() {
+fn position_and_conf_state_survive_reopen() {
     let dir = tempfile::tempdir().unwrap();
     {
         let (backend, mut writer) = open(dir.path());
@@ -77,7 +77,7 @@ fn position_term_and_conf_state_are_found_again_after_reopening() {
 }
 
 #[test]
-fn a_moved_position_alone_is_committed_when_somebody_asks() {
+fn position_only_change_is_committed_on_request() {
     let dir = tempfile::tempdir().unwrap();
     {
         let (backend, mut writer) = open(dir.path());
@@ -120,7 +120,7 @@ fn a_moved_position_alone_is_committed_when_somebody_asks() {
 }
 
 #[test]
-fn a_ticket_drawn_within_an_entry_waits_for_its_end() {
+fn ticket_taken_inside_entry_waits_for_entry_end() {
     let dir = tempfile::tempdir().unwrap();
     let (backend, mut writer) = open(dir.path());
     writer.put(Bucket::Meta, b"scheduledCompactRev", bytes("x"));
@@ -132,7 +132,7 @@ fn a_ticket_drawn_within_an_entry_waits_for_its_end() {
 }
 
 #[test]
-fn the_position_cannot_be_written_by_hand() {
+fn put_panics_on_position_key() {
     let dir = tempfile::tempdir().unwrap();
     let (_backend, mut writer) = open(dir.path());
     let forged = std::panic::AssertUnwindSafe(|| {
@@ -142,7 +142,7 @@ fn the_position_cannot_be_written_by_hand() {
 }
 
 #[test]
-fn writers_wait_when_too_much_is_pending_and_go_on_after_a_commit() {
+fn backpressure_bounds_pending_bytes() {
     let dir = tempfile::tempdir().unwrap();
     let config = backend::Config {
         max_pending_bytes: 10_000,
@@ -162,7 +162,7 @@ fn writers_wait_when_too_much_is_pending_and_go_on_after_a_commit() {
 }
 
 #[test]
-fn a_huge_entry_is_one_unit() {
+fn huge_entry_is_atomic() {
     let dir = tempfile::tempdir().unwrap();
     {
         let (backend, mut writer) = open(dir.path());
@@ -243,11 +243,11 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
     #[test]
-    fn all_layers_together_are_one_map(steps in proptest::collection::vec(step(), 1..120)) {
+    fn merged_layers_match_model(steps in proptest::collection::vec(step(), 1..120)) {
         let dir = tempfile::tempdir().unwrap();
         let (mut backend, mut writer) = open(dir.path());
-        // With the running entry, and without.
-        let (mut now, mut ended) = (Model::new(), Model::new());
+        // Expected content with and without the current entry.
+        let (mut now, mut completed) = (Model::new(), Model::new());
         let mut index = 0;
         let mut views: Vec<(View, Model)> = Vec::new();
         for step in steps {
@@ -263,11 +263,11 @@ proptest! {
                 Step::End => {
                     index += 1;
                     writer.end_entry(at(index));
-                    ended.clone_from(&now);
+                    completed.clone_from(&now);
                 }
                 Step::Background(bucket, key, value) => {
                     change(&mut now, bucket, key, value);
-                    change(&mut ended, bucket, key, value);
+                    change(&mut completed, bucket, key, value);
                     let key = Bytes::from(vec![key]);
                     let op = match value {
                         Some(value) => Op::Put { bucket, key, value: Bytes::from(vec![value]) },
@@ -276,13 +276,13 @@ proptest! {
                     let _ = backend.background(vec![op]);
                 }
                 Step::Flush => backend.flush().unwrap(),
-                Step::View => views.push((backend.view(), ended.clone())),
+                Step::View => views.push((backend.view(), completed.clone())),
                 Step::Reopen => {
                     views.clear();
                     drop(writer);
                     drop(backend);
                     (backend, writer) = open(dir.path());
-                    now.clone_from(&ended);
+                    now.clone_from(&completed);
                     prop_assert_eq!(backend.position().map_or(0, |p| p.index), index);
                 }
             }

@@ -1,6 +1,6 @@
-//! Snapshots, hashes and rewriting while the database is in use.
+//! Tests of snapshots, hashes and defragmentation while the database is in use.
 
-#![allow(clippy::disallowed_methods)] // Tests are at the edge.
+#![allow(clippy::disallowed_methods)] // Tests may use real clocks and threads.
 
 mod common;
 
@@ -33,7 +33,7 @@ fn delete_revisions(backend: &Backend, range: std::ops::Range<u64>) {
     backend.background(ops).wait().unwrap();
 }
 
-/// The file is a sound database and nothing lies beside it.
+/// Asserts that the database file is valid and is the only file in `dir`.
 fn check_file(dir: &std::path::Path) {
     let db = bbolt::Db::open(real(), &dir.join("db"), bbolt::Options::default()).unwrap();
     let errors = db.read().unwrap().check();
@@ -42,7 +42,7 @@ fn check_file(dir: &std::path::Path) {
 }
 
 #[test]
-fn a_rewrite_gives_the_space_of_deleted_records_back() {
+fn defrag_reclaims_space_of_deleted_records() {
     let dir = tempfile::tempdir().unwrap();
     let (backend, mut writer) = open(dir.path());
     fill(&mut writer, 1, 20_000);
@@ -51,7 +51,7 @@ fn a_rewrite_gives_the_space_of_deleted_records_back() {
     let (before, size) = (content(&backend), backend.size());
     assert!(
         backend.size_in_use() < size / 5,
-        "what was deleted is free at once"
+        "pages of deleted records are freed immediately"
     );
     assert!(!backend.defrag_if(1 << 40).unwrap());
     assert!(backend.defrag_if(1).unwrap());
@@ -67,9 +67,10 @@ fn a_rewrite_gives_the_space_of_deleted_records_back() {
     assert_eq!(backend.position(), Some(at(20_100)));
 }
 
-/// All buckets change while the file is rewritten again and again: behind the copy, ahead of it, and under it.
+/// Changes all buckets during repeated defragmentations: before, after and at the position of the
+/// copy.
 #[test]
-fn rewriting_under_load_loses_no_change_and_keeps_serving() {
+fn defrag_under_load_loses_no_change() {
     let dir = tempfile::tempdir().unwrap();
     let config = Config {
         batch_interval: Duration::from_millis(1),
@@ -77,15 +78,15 @@ fn rewriting_under_load_loses_no_change_and_keeps_serving() {
     };
     let (backend, mut writer) = backend::open(real(), config).unwrap();
     let stop = Arc::new(AtomicBool::new(false));
-    let rewriter = std::thread::spawn({
+    let defragmenter = std::thread::spawn({
         let (backend, stop) = (backend.clone(), stop.clone());
         move || {
-            let mut rounds = 0;
+            let mut runs = 0;
             while !stop.load(Ordering::SeqCst) {
                 backend.defrag().unwrap();
-                rounds += 1;
+                runs += 1;
             }
-            rounds
+            runs
         }
     });
     let mut model = common::Model::new();
@@ -114,7 +115,7 @@ fn rewriting_under_load_loses_no_change_and_keeps_serving() {
         }
     }
     stop.store(true, Ordering::SeqCst);
-    assert!(rewriter.join().unwrap() > 0);
+    assert!(defragmenter.join().unwrap() > 0);
     assert_eq!(content(&backend), model);
     drop((writer, backend));
     check_file(dir.path());
@@ -122,30 +123,30 @@ fn rewriting_under_load_loses_no_change_and_keeps_serving() {
     assert_eq!(content(&backend), model);
 }
 
-/// A compaction waits for the rewrite, and whoever ends the member for the compaction.
+/// Shutdown waits for a compaction, which in turn waits for the defragmentation.
 #[test]
-fn a_rewrite_ends_early_when_the_database_is_about_to_go() {
+fn cancel_defrag_aborts_running_defrag() {
     let dir = tempfile::tempdir().unwrap();
     let (backend, mut writer) = open(dir.path());
     fill(&mut writer, 1, 30_000);
     backend.flush().unwrap();
     let before = content(&backend);
-    let unwanted = std::cell::OnceCell::new();
+    let cancel_guard = std::cell::OnceCell::new();
     let result = backend.defrag_while(&|_| {
-        unwanted.get_or_init(|| backend.end_rewrites());
+        cancel_guard.get_or_init(|| backend.cancel_defrag());
         true
     });
     let error = result.unwrap_err().to_string();
     assert!(error.contains("about to be closed or replaced"), "{error}");
     assert!(backend.defrag().is_err());
     assert_eq!(content(&backend), before);
-    drop(unwanted);
+    drop(cancel_guard);
     backend.defrag().unwrap();
     assert_eq!(content(&backend), before);
 }
 
 #[test]
-fn a_snapshot_is_the_database_at_one_moment_even_across_a_rewrite() {
+fn snapshot_stays_consistent_across_defrag() {
     let dir = tempfile::tempdir().unwrap();
     let (backend, mut writer) = open(dir.path());
     fill(&mut writer, 1, 500);
@@ -179,7 +180,7 @@ fn a_snapshot_is_the_database_at_one_moment_even_across_a_rewrite() {
     });
 }
 
-/// The rule of the maintenance hash, written out.
+/// Reference implementation of the Maintenance hash.
 fn naive_hash(content: &common::Model) -> u32 {
     let mut crc = 0;
     for bucket in Bucket::ALL {
@@ -196,7 +197,7 @@ fn naive_hash(content: &common::Model) -> u32 {
 }
 
 #[test]
-fn the_hash_leaves_out_what_differs_between_equal_members() {
+fn hash_excludes_member_local_records() {
     let dir = tempfile::tempdir().unwrap();
     let (backend, mut writer) = open(dir.path());
     let empty = backend.hash().unwrap();
@@ -213,7 +214,7 @@ fn the_hash_leaves_out_what_differs_between_equal_members() {
 }
 
 #[test]
-fn leftovers_of_an_interrupted_rewrite_are_removed_at_the_next_opening() {
+fn open_removes_orphaned_defrag_files() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path()));
     for name in ["db.tmp.123", "db.tmp.9"] {
@@ -228,7 +229,7 @@ fn leftovers_of_an_interrupted_rewrite_are_removed_at_the_next_opening() {
 }
 
 #[test]
-fn a_locked_database_is_reported_when_the_caller_does_not_want_to_wait() {
+fn open_times_out_on_locked_database() {
     let dir = tempfile::tempdir().unwrap();
     let (_backend, _writer) = open(dir.path());
     let mut config = config(dir.path());
@@ -238,7 +239,7 @@ fn a_locked_database_is_reported_when_the_caller_does_not_want_to_wait() {
 }
 
 #[test]
-fn dropping_the_handles_commits_what_is_left() {
+fn drop_commits_pending_changes() {
     let dir = tempfile::tempdir().unwrap();
     let (backend, mut writer) = open(dir.path());
     fill(&mut writer, 1, 10);

@@ -1,6 +1,6 @@
-//! Times the engine on a file in the current directory (or in the one given): `cargo bench -p bbolt`.
-//! `interop/bin/boltcheck bench FILE N` times Go's on the same load.
-#![allow(clippy::disallowed_methods)] // a clock is what it is about
+//! Engine benchmark: `cargo bench -p bbolt`. Uses a file in the current directory, or in the one
+//! given as an argument. `interop/bin/boltcheck bench FILE N` runs the same workload on Go's bbolt.
+#![allow(clippy::disallowed_methods)] // Benchmarks need the clock.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,8 +9,8 @@ use std::time::Instant;
 use bbolt::{Db, Options};
 use disk::RealFs;
 
-const COUNT: u64 = 100_000;
-const BATCH: u64 = 5_000;
+const KEY_COUNT: u64 = 100_000;
+const PUTS_PER_COMMIT: u64 = 5_000;
 
 fn main() {
     let dir = std::env::args()
@@ -29,7 +29,7 @@ fn main() {
             let db = Db::open(Arc::new(RealFs), &path, options).expect("open");
             let took = fill(&db, random);
             println!(
-                "{COUNT} {order} puts, {name}: {took} ns/put, {} bytes",
+                "{KEY_COUNT} {order} puts, {name}: {took} ns/put, {} bytes",
                 db.size()
             );
             single(&db);
@@ -49,7 +49,7 @@ fn main() {
     }
 }
 
-/// A revision-like key; a bijection on numbers gives random order.
+/// Returns a key shaped like a revision. With `random`, a bijection shuffles the order.
 fn key(n: u64, random: bool) -> [u8; 17] {
     let n = if random {
         n.wrapping_mul(0x9e37_79b9_7f4a_7c15)
@@ -64,13 +64,13 @@ fn key(n: u64, random: bool) -> [u8; 17] {
 fn fill(db: &Db, random: bool) -> u64 {
     let value = [7; 256];
     let started = Instant::now();
-    for batch in 0..COUNT / BATCH {
+    for batch in 0..KEY_COUNT / PUTS_PER_COMMIT {
         let mut tx = db.write().expect("write");
         let mut bucket = tx.create_bucket_if_missing(b"key").expect("bucket");
         if !random {
             bucket.set_fill_percent(0.9);
         }
-        for n in batch * BATCH..(batch + 1) * BATCH {
+        for n in batch * PUTS_PER_COMMIT..(batch + 1) * PUTS_PER_COMMIT {
             bucket.put(&key(n, random), &value).expect("put");
         }
         let stats = tx.commit().expect("commit");
@@ -78,7 +78,7 @@ fn fill(db: &Db, random: bool) -> u64 {
             println!("  {stats:?}");
         }
     }
-    started.elapsed().as_nanos() as u64 / COUNT
+    started.elapsed().as_nanos() as u64 / KEY_COUNT
 }
 
 fn single(db: &Db) {
@@ -87,7 +87,7 @@ fn single(db: &Db) {
         let mut tx = db.write().expect("write");
         let mut bucket = tx.bucket(b"key").expect("bucket").expect("bucket");
         bucket
-            .put(&key(COUNT * 2 + n, false), &[1; 256])
+            .put(&key(KEY_COUNT * 2 + n, false), &[1; 256])
             .expect("put");
         tx.commit().expect("commit");
     }

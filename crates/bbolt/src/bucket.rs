@@ -1,19 +1,19 @@
-//! Buckets, for reading.
+//! Read access to buckets.
 
 use crate::changes::{BucketId, Changes};
 use crate::cursor::Cursor;
 use crate::error::{Error, corrupt};
-use crate::format::{BUCKET_HEADER, BucketHeader, ELEMENT_BUCKET, MAX_DEPTH};
+use crate::format::{BUCKET_HEADER_LEN, BucketHeader, ELEMENT_BUCKET, MAX_DEPTH};
 use crate::page::{Element, Page};
 use crate::space::{NodeRef, Space};
 
-/// A bucket as a transaction sees it, for reading. What it returns lives as long as the transaction.
+/// Read-only view of a bucket in a transaction. Returned slices live as long as the transaction.
 #[derive(Clone, Copy, Debug)]
 pub struct Bucket<'a> {
     space: Space<'a>,
     root: NodeRef<'a>,
     sequence: u64,
-    /// In a write transaction, where the changes to nested buckets are.
+    /// In a write transaction, gives access to the changes of nested buckets.
     changed: Option<(&'a Changes, BucketId)>,
 }
 
@@ -27,20 +27,20 @@ impl<'a> Bucket<'a> {
         }
     }
 
-    pub(crate) fn in_changes(self, changes: &'a Changes, id: BucketId) -> Self {
+    pub(crate) fn with_changes(self, changes: &'a Changes, id: BucketId) -> Self {
         Self {
             changed: Some((changes, id)),
             ..self
         }
     }
 
-    /// Reads a bucket's value: the header, and the page that may follow inline.
+    /// Decodes a bucket value: the header, followed by a page image if the bucket is inline.
     pub(crate) fn from_value(space: Space<'a>, element: Element<'a>) -> Result<Self, Error> {
         let header = BucketHeader::decode(element.value)
             .ok_or(corrupt(0, "bucket value shorter than its header"))?;
         let root = if header.root == 0 {
-            let place = element.place.plus(element.key.len() + BUCKET_HEADER);
-            NodeRef::Inline(Page::inline(&element.value[BUCKET_HEADER..], place)?)
+            let location = element.location.plus(element.key.len() + BUCKET_HEADER_LEN);
+            NodeRef::Inline(Page::inline(&element.value[BUCKET_HEADER_LEN..], location)?)
         } else {
             NodeRef::Page(header.root)
         };
@@ -55,7 +55,7 @@ impl<'a> Bucket<'a> {
         self.root
     }
 
-    /// The element of `key`, be it a value or a bucket.
+    /// Returns the leaf element for `key`, whether it holds a value or a bucket.
     pub(crate) fn element(&self, key: &[u8]) -> Result<Option<Element<'a>>, Error> {
         let mut node = self.root;
         for _ in 0..MAX_DEPTH {
@@ -76,7 +76,7 @@ impl<'a> Bucket<'a> {
         Err(corrupt(0, "tree too deep"))
     }
 
-    /// The value of a key; none for a missing key or a nested bucket.
+    /// Returns the value of `key`, or `None` if the key is missing or names a nested bucket.
     pub fn get(&self, key: &[u8]) -> Result<Option<&'a [u8]>, Error> {
         let element = self.element(key)?;
         Ok(element
@@ -84,7 +84,7 @@ impl<'a> Bucket<'a> {
             .map(|e| e.value))
     }
 
-    /// A nested bucket.
+    /// Returns the nested bucket `name`.
     pub fn bucket(&self, name: &[u8]) -> Result<Option<Bucket<'a>>, Error> {
         if let Some((changes, id)) = self.changed
             && let Some(child) = changes.loaded(id, name)
@@ -99,17 +99,17 @@ impl<'a> Bucket<'a> {
         }
     }
 
-    /// A cursor over all keys, nested buckets included.
+    /// Returns a cursor over all keys, including nested buckets.
     pub fn cursor(&self) -> Cursor<'a> {
         Cursor::new(self.space, self.root)
     }
 
-    /// A number that the owner of the bucket may keep with it; etcd leaves it at 0.
+    /// Returns the bucket's application-defined sequence number. etcd leaves it at 0.
     pub fn sequence(&self) -> u64 {
         self.sequence
     }
 
-    /// How many keys (nested buckets included, their content not) there are. Reads every leaf.
+    /// Counts the keys, including nested buckets but not their content. Reads every leaf.
     pub fn key_count(&self) -> Result<u64, Error> {
         let mut cursor = self.cursor();
         let mut count = 0;
@@ -121,9 +121,9 @@ impl<'a> Bucket<'a> {
         Ok(count)
     }
 
-    /// Keys that cut the bucket into at most `parts` ranges of roughly equal numbers of pages, ascending,
-    /// for reading them in parallel: part 0 ends before the first of them, the last part begins at the last
-    /// of them. A small bucket gives fewer keys or none.
+    /// Returns ascending keys that split the bucket into at most `parts` ranges with roughly equal
+    /// page counts, for parallel reads. Each key is the start of one range and the exclusive end of
+    /// the previous one. A small bucket yields fewer keys, or none.
     pub fn split_keys(&self, parts: usize) -> Result<Vec<&'a [u8]>, Error> {
         let mut level = vec![(self.root, None)];
         for _ in 0..MAX_DEPTH {
@@ -150,24 +150,24 @@ impl<'a> Bucket<'a> {
         Ok(keys.collect())
     }
 
-    /// The nested buckets' names.
+    /// Returns the names of the nested buckets.
     pub fn buckets(&self) -> BucketNames<'a> {
         BucketNames {
             cursor: self.cursor(),
-            state: Names::Start,
+            state: IterState::Start,
         }
     }
 }
 
-/// Iterator over the names of buckets, ascending. It ends after an error.
+/// Iterator over bucket names in ascending order. Stops after the first error.
 #[derive(Debug)]
 pub struct BucketNames<'a> {
     cursor: Cursor<'a>,
-    state: Names,
+    state: IterState,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Names {
+enum IterState {
     Start,
     Middle,
     End,
@@ -176,10 +176,10 @@ enum Names {
 impl<'a> BucketNames<'a> {
     fn step(&mut self) -> Result<Option<&'a [u8]>, Error> {
         loop {
-            let item = match std::mem::replace(&mut self.state, Names::Middle) {
-                Names::Start => self.cursor.first()?,
-                Names::Middle => self.cursor.next()?,
-                Names::End => None,
+            let item = match std::mem::replace(&mut self.state, IterState::Middle) {
+                IterState::Start => self.cursor.first()?,
+                IterState::Middle => self.cursor.next()?,
+                IterState::End => None,
             };
             match item {
                 Some((name, None)) => return Ok(Some(name)),
@@ -196,7 +196,7 @@ impl<'a> Iterator for BucketNames<'a> {
     fn next(&mut self) -> Option<Self::Item> {
         let step = self.step();
         if !matches!(step, Ok(Some(_))) {
-            self.state = Names::End;
+            self.state = IterState::End;
         }
         step.transpose()
     }

@@ -1,4 +1,4 @@
-//! What a write transaction has changed so far.
+//! Uncommitted changes of a write transaction.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,29 +8,29 @@ use disk::Map;
 use crate::bucket::Bucket;
 use crate::error::{Error, corrupt};
 use crate::format::{
-    BUCKET_HEADER, BucketHeader, ELEMENT_BUCKET, FLAG_LEAF, Header, MAX_DEPTH, MAX_KEY_LEN,
-    MAX_VALUE_LEN, Meta, PAGE_HEADER, PageId,
+    BUCKET_HEADER_LEN, BucketHeader, ELEMENT_BUCKET, FLAG_LEAF, Header, MAX_DEPTH, MAX_KEY_LEN,
+    MAX_VALUE_LEN, Meta, PAGE_HEADER_LEN, PageId,
 };
 use crate::freelist::Span;
 use crate::nodes::{BranchEntry, Child, Entries, LeafEntry, Node, NodeId, Nodes};
-use crate::page::{Page, Place};
+use crate::page::{Page, Location};
 use crate::space::{NodeRef, Space};
 
-/// Index of a bucket that the transaction has touched; 0 is the one that holds all others.
+/// Index of a bucket that the transaction has opened. 0 is the root bucket.
 pub(crate) type BucketId = usize;
 pub(crate) const ROOT_BUCKET: BucketId = 0;
 
-/// A leaf in memory that is longer is cut in two before something is inserted into its middle, so that
-/// inserting in random order stays cheap. Appending does not move anything and needs no cut.
-const MAX_LEAF_INSERT: usize = 512;
+/// An in-memory leaf with this many entries is split before an insertion into its middle, so that
+/// random inserts stay cheap. Appends move no entries and need no split.
+const LEAF_SPLIT_THRESHOLD_ENTRIES: usize = 512;
 
-/// Where a bucket's tree begins.
+/// Root of a bucket's tree.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Root {
     /// Unchanged page.
     Page(PageId),
-    /// Unchanged page image inside of the bucket's value.
-    Inline(Place, usize),
+    /// Unchanged page image inside the bucket's value.
+    Inline(Location, usize),
     /// Changed node.
     Node(NodeId),
 }
@@ -40,22 +40,22 @@ pub(crate) struct BucketState {
     pub(crate) root: Root,
     pub(crate) sequence: u64,
     pub(crate) fill_percent: f64,
-    /// Nested buckets that have been touched.
+    /// Nested buckets that the transaction has opened.
     pub(crate) children: BTreeMap<Box<[u8]>, BucketId>,
     pub(crate) dirty: bool,
     hint: Option<Hint>,
 }
 
-/// The leaf of the last change and the range of keys that belong into it: changes that come in order find
-/// their leaf without a descent.
+/// The most recently changed leaf and the key range that it covers. Lets sequential changes skip
+/// the tree descent.
 #[derive(Clone, Copy, Debug)]
 struct Hint {
     leaf: NodeId,
-    low: Option<(Place, u32)>,
-    high: Option<(Place, u32)>,
+    low: Option<(Location, u32)>,
+    high: Option<(Location, u32)>,
 }
 
-/// Changed nodes and buckets over an unchanged state of the file.
+/// Changed nodes and buckets on top of a committed state of the file.
 #[derive(Debug)]
 pub(crate) struct Changes {
     map: Arc<Map>,
@@ -64,7 +64,7 @@ pub(crate) struct Changes {
     fill_percent: f64,
     pub(crate) nodes: Nodes,
     pub(crate) buckets: Vec<BucketState>,
-    /// Pages of the unchanged state that have been replaced.
+    /// Pages of the committed state that this transaction has replaced.
     pub(crate) freed: Vec<Span>,
 }
 
@@ -96,9 +96,9 @@ impl Changes {
     }
 
     pub(crate) fn space(&self) -> Space<'_> {
-        // SAFETY: these are the pages of the committed state that the write transaction began with, whose
-        // high-water mark lies inside the file. While the transaction is open no other one commits, and
-        // its own commit writes only pages that this state does not contain.
+        // SAFETY: these are the pages of the committed state at which the write transaction began,
+        // and its high-water mark lies inside the file. No other transaction commits while this one
+        // is open, and its own commit writes only pages outside that state.
         unsafe {
             Space::new(
                 &self.map,
@@ -109,21 +109,21 @@ impl Changes {
         }
     }
 
-    /// A bucket for reading, with all changes.
+    /// Returns a read-only view of a bucket that includes all changes.
     pub(crate) fn view(&self, id: BucketId) -> Result<Bucket<'_>, Error> {
         let space = self.space();
         let state = &self.buckets[id];
         let root = match state.root {
             Root::Page(page) => NodeRef::Page(page),
             Root::Node(node) => NodeRef::Node(node),
-            Root::Inline(place, len) => {
-                NodeRef::Inline(Page::inline(space.bytes(place, len), place)?)
+            Root::Inline(location, len) => {
+                NodeRef::Inline(Page::inline(space.bytes(location, len), location)?)
             }
         };
-        Ok(Bucket::new(space, root, state.sequence).in_changes(self, id))
+        Ok(Bucket::new(space, root, state.sequence).with_changes(self, id))
     }
 
-    /// All buckets that have been touched and not been removed.
+    /// Returns all buckets that have been opened and not deleted.
     pub(crate) fn live_buckets(&self) -> Vec<BucketId> {
         let mut live = vec![ROOT_BUCKET];
         let mut next = 0;
@@ -134,16 +134,16 @@ impl Changes {
         live
     }
 
-    pub(crate) fn forget_hint(&mut self, id: BucketId) {
+    pub(crate) fn clear_hint(&mut self, id: BucketId) {
         self.buckets[id].hint = None;
     }
 
-    /// A nested bucket that has been touched.
+    /// Returns a nested bucket if the transaction has already opened it.
     pub(crate) fn loaded(&self, id: BucketId, name: &[u8]) -> Option<BucketId> {
         self.buckets[id].children.get(name).copied()
     }
 
-    /// Finds a nested bucket.
+    /// Opens a nested bucket.
     pub(crate) fn bucket(&mut self, id: BucketId, name: &[u8]) -> Result<Option<BucketId>, Error> {
         if let Some(child) = self.loaded(id, name) {
             return Ok(Some(child));
@@ -157,10 +157,10 @@ impl Changes {
         let header = BucketHeader::decode(element.value)
             .ok_or(corrupt(0, "bucket value shorter than its header"))?;
         let root = if header.root == 0 {
-            let place = element.place.plus(element.key.len() + BUCKET_HEADER);
-            let image = &element.value[BUCKET_HEADER..];
-            Page::inline(image, place)?;
-            Root::Inline(place, image.len())
+            let location = element.location.plus(element.key.len() + BUCKET_HEADER_LEN);
+            let image = &element.value[BUCKET_HEADER_LEN..];
+            Page::inline(image, location)?;
+            Root::Inline(location, image.len())
         } else {
             Root::Page(header.root)
         };
@@ -184,14 +184,14 @@ impl Changes {
             Some(_) => return Err(Error::IncompatibleValue),
             None => {}
         }
-        let mut value = [0; BUCKET_HEADER + PAGE_HEADER];
+        let mut value = [0; BUCKET_HEADER_LEN + PAGE_HEADER_LEN];
         let header = Header {
             id: 0,
             flags: FLAG_LEAF,
             count: 0,
             overflow: 0,
         };
-        header.encode(&mut value[BUCKET_HEADER..]);
+        header.encode(&mut value[BUCKET_HEADER_LEN..]);
         self.put_element(id, name, &value, ELEMENT_BUCKET)?;
         let node = self.nodes.add(Node::leaf());
         let child = self.add_bucket(Root::Node(node), 0);
@@ -200,7 +200,7 @@ impl Changes {
         Ok(child)
     }
 
-    /// Removes a nested bucket with all in it.
+    /// Deletes a nested bucket and all its content.
     pub(crate) fn delete_bucket(&mut self, id: BucketId, name: &[u8]) -> Result<(), Error> {
         let Some(child) = self.bucket(id, name)? else {
             let exists = self.view(id)?.element(name)?.is_some();
@@ -217,7 +217,7 @@ impl Changes {
         Ok(())
     }
 
-    /// The unchanged pages that a bucket and the buckets in it consist of.
+    /// Returns the unchanged pages of a bucket and of its nested buckets.
     fn pages_of(&mut self, id: BucketId) -> Result<Vec<Span>, Error> {
         let mut spans = Vec::new();
         let mut buckets = vec![id];
@@ -261,7 +261,7 @@ impl Changes {
         Ok(spans)
     }
 
-    /// Puts a value.
+    /// Inserts or overwrites a value.
     pub(crate) fn put(&mut self, id: BucketId, key: &[u8], value: &[u8]) -> Result<(), Error> {
         if key.is_empty() {
             return Err(Error::KeyRequired);
@@ -275,7 +275,8 @@ impl Changes {
         self.put_element(id, key, value, 0)
     }
 
-    /// Puts an element of either kind; it must not replace one of the other kind.
+    /// Inserts or overwrites a value or a bucket element. Fails if `key` holds an element of the
+    /// other kind.
     pub(crate) fn put_element(
         &mut self,
         id: BucketId,
@@ -286,20 +287,20 @@ impl Changes {
         let mut leaf = self.leaf_for(id, key)?;
         let (mut index, exact) = self.position(leaf, key)?;
         let len = self.nodes.get(leaf).len();
-        if !exact && index < len && len >= MAX_LEAF_INSERT {
-            self.cut_leaf(id, key)?;
+        if !exact && index < len && len >= LEAF_SPLIT_THRESHOLD_ENTRIES {
+            self.split_leaf(id, key)?;
             leaf = self.leaf_for(id, key)?;
             index = self.position(leaf, key)?.0;
         }
         let entries = self.nodes.leaf_mut(leaf)?;
-        // Other flags mean nothing, to bbolt neither.
+        // Other flag bits are ignored, as in Go's bbolt.
         if exact && (entries[index].flags ^ flags) & ELEMENT_BUCKET != 0 {
             return Err(Error::IncompatibleValue);
         }
-        let place = self.nodes.arena.add([key, value]);
+        let location = self.nodes.arena.add([key, value]);
         let (key_len, value_len) = (key.len() as u32, value.len() as u32);
         let entry = LeafEntry {
-            place,
+            location,
             key_len,
             value_len,
             flags,
@@ -313,9 +314,9 @@ impl Changes {
         Ok(())
     }
 
-    /// Deletes a value; says whether there was one.
+    /// Deletes a value and returns whether it existed.
     pub(crate) fn delete(&mut self, id: BucketId, key: &[u8]) -> Result<bool, Error> {
-        // Looking first keeps a delete of nothing from changing pages.
+        // Look the key up first, so that deleting a missing key dirties no pages.
         if self.hinted(id, key).is_none() && self.view(id)?.element(key)?.is_none() {
             return Ok(false);
         }
@@ -343,7 +344,8 @@ impl Changes {
         Ok(())
     }
 
-    /// Where in a leaf a key is or belongs. Keys that come in order are found with one comparison.
+    /// Returns the index at which `key` is or would be inserted in a leaf, and whether it exists.
+    /// Appends need only one comparison.
     fn position(&self, leaf: NodeId, key: &[u8]) -> Result<(usize, bool), Error> {
         let view = self.space().view(NodeRef::Node(leaf))?;
         let len = view.count();
@@ -354,23 +356,23 @@ impl Changes {
         }
     }
 
-    /// The leaf of the last change, if the key belongs into it.
+    /// Returns the most recently changed leaf if its range covers `key`.
     fn hinted(&self, id: BucketId, key: &[u8]) -> Option<NodeId> {
         let hint = self.buckets[id].hint?;
         let space = self.space();
-        let bytes = |(place, len): (Place, u32)| space.bytes(place, len as usize);
+        let bytes = |(location, len): (Location, u32)| space.bytes(location, len as usize);
         let inside = hint.low.is_none_or(|low| bytes(low) <= key)
             && hint.high.is_none_or(|high| key < bytes(high));
         inside.then_some(hint.leaf)
     }
 
-    /// The changed leaf that a key is in or belongs into.
+    /// Returns the in-memory leaf whose range covers `key`, materializing the path to it.
     fn leaf_for(&mut self, id: BucketId, key: &[u8]) -> Result<NodeId, Error> {
         if let Some(leaf) = self.hinted(id, key) {
             return Ok(leaf);
         }
         let mut hint = Hint {
-            leaf: self.own_root(id)?,
+            leaf: self.materialize_root(id)?,
             low: None,
             high: None,
         };
@@ -383,49 +385,49 @@ impl Changes {
             let index = view.search_child(key)?;
             let entries = self.nodes.branch_mut(hint.leaf)?;
             if index > 0 {
-                hint.low = entries.get(index).map(|e| (e.place, e.key_len));
+                hint.low = entries.get(index).map(|e| (e.location, e.key_len));
             }
             if let Some(next) = entries.get(index + 1) {
-                hint.high = Some((next.place, next.key_len));
+                hint.high = Some((next.location, next.key_len));
             }
-            hint.leaf = self.own_child(hint.leaf, index)?;
+            hint.leaf = self.materialize_child(hint.leaf, index)?;
         }
         Err(corrupt(0, "tree too deep"))
     }
 
-    /// Makes a bucket's root a changed node.
-    fn own_root(&mut self, id: BucketId) -> Result<NodeId, Error> {
+    /// Converts a bucket's root into an in-memory node.
+    fn materialize_root(&mut self, id: BucketId) -> Result<NodeId, Error> {
         let node = match self.buckets[id].root {
             Root::Node(node) => return Ok(node),
-            Root::Page(page) => self.own_page(page)?,
-            Root::Inline(place, len) => {
-                let image = Page::inline(self.space().bytes(place, len), place)?;
+            Root::Page(page) => self.materialize_page(page)?,
+            Root::Inline(location, len) => {
+                let image = Page::inline(self.space().bytes(location, len), location)?;
                 let node = Node::from_page(&image)?;
                 self.nodes.add(node)
             }
         };
         self.buckets[id].root = Root::Node(node);
-        // The pages that changed nodes replace are given up by the commit, so it must write the nodes,
-        // whatever became of the change that they were needed for.
+        // The commit frees the pages that in-memory nodes replace, so it must write the nodes even
+        // if the change that needed them fails.
         self.buckets[id].dirty = true;
         Ok(node)
     }
 
-    /// Makes a child a changed node.
-    pub(crate) fn own_child(&mut self, parent: NodeId, index: usize) -> Result<NodeId, Error> {
+    /// Converts a child into an in-memory node.
+    pub(crate) fn materialize_child(&mut self, parent: NodeId, index: usize) -> Result<NodeId, Error> {
         let child = self.nodes.branch_mut(parent)?.get(index).map(|e| e.child);
         match child.ok_or(corrupt(0, "branch without children"))? {
             Child::Node(node) => Ok(node),
             Child::Page(page) => {
-                let node = self.own_page(page)?;
+                let node = self.materialize_page(page)?;
                 self.nodes.branch_mut(parent)?[index].child = Child::Node(node);
                 Ok(node)
             }
         }
     }
 
-    /// Takes a page's elements over into a changed node that replaces it.
-    pub(crate) fn own_page(&mut self, id: PageId) -> Result<NodeId, Error> {
+    /// Copies a page's elements into an in-memory node that replaces the page.
+    pub(crate) fn materialize_page(&mut self, id: PageId) -> Result<NodeId, Error> {
         let page = self.space().page(id)?;
         let len = (page.len() / self.page_size as usize) as u64;
         let node = Node::from_page(&page)?;
@@ -433,15 +435,15 @@ impl Changes {
         Ok(self.nodes.add(node))
     }
 
-    /// Cuts the changed leaf that a key belongs into in two halves.
-    fn cut_leaf(&mut self, id: BucketId, key: &[u8]) -> Result<(), Error> {
-        let mut node = self.own_root(id)?;
+    /// Splits the in-memory leaf that covers `key` in half.
+    fn split_leaf(&mut self, id: BucketId, key: &[u8]) -> Result<(), Error> {
+        let mut node = self.materialize_root(id)?;
         if self.nodes.get(node).is_leaf() {
-            // The root stays a node of its own; the leaf becomes its only child.
+            // Add a new branch root with the leaf as its only child.
             let first = self.nodes.leaf_mut(node)?[0];
-            let (place, key_len) = (first.place, first.key_len);
+            let (location, key_len) = (first.location, first.key_len);
             let entry = BranchEntry {
-                place,
+                location,
                 key_len,
                 child: Child::Node(node),
             };
@@ -453,7 +455,7 @@ impl Changes {
         }
         for _ in 0..MAX_DEPTH {
             let index = self.space().view(NodeRef::Node(node))?.search_child(key)?;
-            let child = self.own_child(node, index)?;
+            let child = self.materialize_child(node, index)?;
             if !self.nodes.get(child).is_leaf() {
                 node = child;
                 continue;
@@ -467,9 +469,9 @@ impl Changes {
                 entries: Entries::Leaf(right),
                 shrunk: false,
             });
-            let (place, key_len) = (first.place, first.key_len);
+            let (location, key_len) = (first.location, first.key_len);
             let entry = BranchEntry {
-                place,
+                location,
                 key_len,
                 child: Child::Node(right),
             };

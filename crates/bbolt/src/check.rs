@@ -1,62 +1,63 @@
-//! The consistency check.
+//! Consistency check.
 
 use std::fmt;
 
 use crate::error::Error;
 use crate::format::{
-    BUCKET_HEADER, BucketHeader, ELEMENT_BUCKET, FLAG_FREELIST, MAX_DEPTH, Meta, NO_FREELIST,
-    PAGE_HEADER, PageId, u64_at,
+    BUCKET_HEADER_LEN, BucketHeader, ELEMENT_BUCKET, FLAG_FREELIST, MAX_DEPTH, Meta, NO_FREELIST,
+    PAGE_HEADER_LEN, PageId, u64_at,
 };
 use crate::page::Page;
 use crate::space::Space;
 use crate::walk::PageSet;
 
-/// After so many findings the check gives up: the file is lost, and the list must stay printable.
+/// Maximum number of findings reported. A file with more is beyond repair, and the list must stay
+/// printable.
 const MAX_FINDINGS: usize = 10_000;
 
-/// One thing wrong with a file.
+/// One inconsistency in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckError {
-    /// The page it is about.
+    /// ID of the affected page.
     pub page: u64,
-    text: String,
+    message: String,
 }
 
 impl fmt::Display for CheckError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
+        f.write_str(&self.message)
     }
 }
 
 impl std::error::Error for CheckError {}
 
-/// How much is asked of a file.
+/// Strictness of the check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rules {
-    /// What bbolt's check asks.
+    /// The rules of Go bbolt's own check.
     Readers,
-    /// What bbolt's writer needs on top of it.
+    /// Also the invariants that Go bbolt's writer relies on.
     Writers,
 }
 
-/// The range that the keys of a subtree must lie in.
+/// Key range that a subtree must stay within.
 #[derive(Clone, Copy, Default)]
 struct Bounds<'a> {
     low: Option<&'a [u8]>,
     high: Option<&'a [u8]>,
 }
 
-/// Hears how many bytes have been checked so far; false ends the check.
-pub(crate) type Step<'s> = &'s mut dyn FnMut(u64) -> bool;
+/// Progress callback. Receives the number of bytes checked so far, and returns false to abort.
+pub(crate) type ProgressCallback<'s> = &'s mut dyn FnMut(u64) -> bool;
 
-/// So many bytes lie between two steps.
-const STEP: u64 = 16 << 20;
+/// Number of bytes checked between two progress reports.
+const PROGRESS_INTERVAL_BYTES: u64 = 16 << 20;
 
 struct Checker<'a, 's> {
     space: Space<'a>,
-    step: Step<'s>,
+    on_progress: ProgressCallback<'s>,
     checked: u64,
-    next_step: u64,
+    next_report: u64,
     stopped: bool,
     rules: Rules,
     reached: PageSet,
@@ -69,13 +70,13 @@ pub(crate) fn check(
     space: Space<'_>,
     meta: &Meta,
     rules: Rules,
-    step: Step<'_>,
+    on_progress: ProgressCallback<'_>,
 ) -> Vec<CheckError> {
     let mut checker = Checker {
         space,
-        step,
+        on_progress,
         checked: 0,
-        next_step: STEP,
+        next_report: PROGRESS_INTERVAL_BYTES,
         stopped: false,
         rules,
         reached: PageSet::new(space.high_water()),
@@ -93,9 +94,9 @@ pub(crate) fn check(
 }
 
 impl<'a> Checker<'a, '_> {
-    fn report(&mut self, page: PageId, text: String) {
+    fn report(&mut self, page: PageId, message: String) {
         if self.findings.len() < MAX_FINDINGS {
-            self.findings.push(CheckError { page, text });
+            self.findings.push(CheckError { page, message });
         }
     }
 
@@ -108,21 +109,22 @@ impl<'a> Checker<'a, '_> {
         self.report(page, error.to_string());
     }
 
-    /// Marks a page and its overflow as reached; false if something else has reached it before.
-    fn reach(&mut self, id: PageId, pages: u64) -> bool {
+    /// Marks a page and its overflow pages as reachable. Returns false if any of them was already
+    /// marked.
+    fn mark_reachable(&mut self, id: PageId, pages: u64) -> bool {
         self.checked += pages * self.space.page_size() as u64;
-        if self.checked >= self.next_step {
-            self.next_step = self.checked + STEP;
-            self.stopped |= !(self.step)(self.checked);
+        if self.checked >= self.next_report {
+            self.next_report = self.checked + PROGRESS_INTERVAL_BYTES;
+            self.stopped |= !(self.on_progress)(self.checked);
         }
-        let mut alone = true;
+        let mut unique = true;
         for id in id..id + pages {
             if !self.reached.insert(id) {
                 self.report(id, format!("page {id}: multiple references"));
-                alone = false;
+                unique = false;
             }
         }
-        alone
+        unique
     }
 
     /// Reads the persisted freelist, if there is one.
@@ -133,11 +135,11 @@ impl<'a> Checker<'a, '_> {
         let header = match self.space.header(id) {
             Ok(header) if header.flags == FLAG_FREELIST => header,
             Ok(header) => {
-                let text = format!(
+                let message = format!(
                     "page {id}: invalid type: flags {:#06x}, not a freelist",
                     header.flags
                 );
-                self.report(id, text);
+                self.report(id, message);
                 return None;
             }
             Err(e) => {
@@ -145,9 +147,9 @@ impl<'a> Checker<'a, '_> {
                 return None;
             }
         };
-        self.reach(id, u64::from(header.overflow) + 1);
-        let bytes = match self.space.run(header) {
-            Ok(bytes) => &bytes[PAGE_HEADER..],
+        self.mark_reachable(id, u64::from(header.overflow) + 1);
+        let bytes = match self.space.page_bytes(header) {
+            Ok(bytes) => &bytes[PAGE_HEADER_LEN..],
             Err(e) => {
                 self.report_error(&e);
                 return None;
@@ -173,7 +175,7 @@ impl<'a> Checker<'a, '_> {
         Some(freed)
     }
 
-    /// Every page must be either reached or free.
+    /// Checks that every page is either reachable or free.
     fn compare(&mut self, freed: &PageSet) {
         for id in 2..self.space.high_water() {
             match (self.reached.contains(id), freed.contains(id)) {
@@ -187,8 +189,8 @@ impl<'a> Checker<'a, '_> {
         }
     }
 
-    /// Checks a page and what is below it. Pages already reached are not entered again, and the depth is
-    /// limited, so this ends on every file.
+    /// Checks a page and its descendants. Terminates on any file, because no page is visited twice
+    /// and the depth is limited.
     fn subtree(&mut self, id: PageId, bounds: Bounds<'a>, depth: usize) {
         if self.stopped {
             return;
@@ -201,7 +203,7 @@ impl<'a> Checker<'a, '_> {
             Ok(page) => page,
             Err(e) => return self.report_error(&e),
         };
-        if !self.reach(id, (page.len() / self.space.page_size()) as u64) {
+        if !self.mark_reachable(id, (page.len() / self.space.page_size()) as u64) {
             return;
         }
         if page.count() == 0 && (!page.is_leaf() || (depth > 0 && self.rules == Rules::Writers)) {
@@ -232,7 +234,7 @@ impl<'a> Checker<'a, '_> {
         }
     }
 
-    /// Keys must ascend and lie in the bounds.
+    /// Checks that the keys are ascending and within `bounds`.
     fn keys(&mut self, page: &Page<'a>, bounds: Bounds<'a>) {
         let kind = if page.is_leaf() { "leaf" } else { "branch" };
         let at = |i: usize, key: &[u8]| {
@@ -249,41 +251,41 @@ impl<'a> Checker<'a, '_> {
             };
             if let (0, Some(low)) = (i, bounds.low) {
                 if key < low {
-                    let text = format!(
+                    let message = format!(
                         "the first {} needs to be >= the key in the ancestor ({})",
                         at(i, key),
                         Hex(low)
                     );
-                    self.report(page.id(), text);
+                    self.report(page.id(), message);
                 } else if key != low && self.rules == Rules::Writers {
-                    let text = format!(
+                    let message = format!(
                         "the first {} differs from its branch key ({})",
                         at(i, key),
                         Hex(low)
                     );
-                    self.report(page.id(), text);
+                    self.report(page.id(), message);
                 }
             }
             if let Some(last) = last
                 && key <= last
             {
                 let found = if key == last { "=" } else { "<" };
-                let text = format!(
+                let message = format!(
                     "{} needs to be > (found {found}) than previous element (hex){}",
                     at(i, key),
                     Hex(last)
                 );
-                self.report(page.id(), text);
+                self.report(page.id(), message);
             }
             if let Some(high) = bounds.high
                 && key >= high
             {
-                let text = format!(
+                let message = format!(
                     "{} needs to be < than key of the next element in ancestor (hex){}",
                     at(i, key),
                     Hex(high)
                 );
-                self.report(page.id(), text);
+                self.report(page.id(), message);
             }
             if key.is_empty() && self.rules == Rules::Writers {
                 self.report(page.id(), format!("{} is empty", at(i, key)));
@@ -292,7 +294,8 @@ impl<'a> Checker<'a, '_> {
         }
     }
 
-    /// Values must lie inside of the page, and buckets must have a tree or an inline page.
+    /// Checks that values lie inside the page, and that each bucket has a root page or an inline
+    /// page.
     fn elements(&mut self, page: &Page<'a>) {
         for i in 0..page.count() {
             let element = match page.element(i) {
@@ -316,21 +319,21 @@ impl<'a> Checker<'a, '_> {
                 self.roots.push(header.root);
                 continue;
             }
-            match Page::inline(&element.value[BUCKET_HEADER..], element.place) {
+            match Page::inline(&element.value[BUCKET_HEADER_LEN..], element.location) {
                 Ok(inline) => self.inline(page.id(), &inline),
                 Err(e) => self.report_error(&e),
             }
         }
     }
 
-    fn inline(&mut self, holder: PageId, inline: &Page<'a>) {
+    fn inline(&mut self, parent: PageId, inline: &Page<'a>) {
         self.keys(inline, Bounds::default());
         for i in 0..inline.count() {
             match inline.element(i) {
                 Ok(element) if element.flags & ELEMENT_BUCKET == 0 => {}
                 Ok(_) => {
-                    let text = format!("page {holder}: bucket inside of an inline bucket");
-                    self.report(holder, text);
+                    let message = format!("page {parent}: bucket inside of an inline bucket");
+                    self.report(parent, message);
                 }
                 Err(e) => self.report_error(&e),
             }
@@ -338,17 +341,17 @@ impl<'a> Checker<'a, '_> {
     }
 }
 
-/// Hexadecimal digits of a key; a long one is cut.
+/// Formats a key in hexadecimal, truncating long keys.
 struct Hex<'a>(&'a [u8]);
 
 impl fmt::Display for Hex<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const SHOWN: usize = 256;
+        const MAX_SHOWN_BYTES: usize = 256;
         self.0
             .iter()
-            .take(SHOWN)
+            .take(MAX_SHOWN_BYTES)
             .try_for_each(|b| write!(f, "{b:02x}"))?;
-        if self.0.len() > SHOWN {
+        if self.0.len() > MAX_SHOWN_BYTES {
             f.write_str("...")
         } else {
             Ok(())

@@ -1,5 +1,5 @@
-//! Bringing a write transaction to the disk.
-#![allow(clippy::disallowed_methods)] // the clock is read for metrics only
+//! Commit of a write transaction.
+#![allow(clippy::disallowed_methods)] // The clock is read only for metrics.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -8,53 +8,53 @@ use std::time::{Duration, Instant};
 use disk::{File, Map};
 
 use crate::changes::{Changes, ROOT_BUCKET, Root};
-use crate::db::{Shared, Writer};
+use crate::db::{DbInner, Writer};
 use crate::encode;
 use crate::error::{Error, corrupt};
 use crate::format::{
-    FLAG_BRANCH, FLAG_FREELIST, FLAG_LEAF, Header, Meta, NO_FREELIST, PAGE_HEADER, PageId,
+    FLAG_BRANCH, FLAG_FREELIST, FLAG_LEAF, Header, Meta, NO_FREELIST, PAGE_HEADER_LEN, PageId,
 };
 use crate::freelist::Span;
 use crate::nodes::Entries;
 use crate::open;
 use crate::spill::{self, Allocator, Plan};
 
-/// Pages that lie side by side are written together, up to this many bytes.
-const WRITE_CHUNK: usize = 1 << 20;
+/// Maximum size of one write of adjacent pages.
+const MAX_WRITE_BYTES: usize = 1 << 20;
 
-/// A mapping of at most this size makes the file grow to the mapping's size; a larger one lets it grow by
-/// this much.
-const GROW_STEP: u64 = 16 << 20;
+/// Up to a mapping of this size, the file grows to the size of the mapping. Beyond that, it grows
+/// to this many bytes more than needed.
+const GROW_STEP_BYTES: u64 = 16 << 20;
 
-/// What a commit did.
+/// Statistics of one commit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CommitStats {
-    /// Number of the state that was committed; that of the state before if there was nothing to commit.
+    /// ID of the committed transaction, or of the previous one if there was nothing to commit.
     pub txid: u64,
-    /// Time taken for joining small nodes.
+    /// Time spent merging underfull nodes.
     pub rebalance: Duration,
-    /// Time taken for cutting nodes and finding pages for them.
+    /// Time spent splitting nodes and allocating pages.
     pub spill: Duration,
-    /// Time taken for writing pages, without syncs.
+    /// Time spent writing pages, excluding syncs.
     pub write: Duration,
-    /// Time taken by syncs.
+    /// Time spent in syncs.
     pub sync: Duration,
-    /// Pages written, the meta page included.
+    /// Pages written, including the meta page.
     pub pages: u64,
     /// Bytes written.
     pub bytes: u64,
 }
 
-/// What is going to be written, and where.
+/// The pages that a commit will write, and their locations.
 struct Layout {
     plans: Vec<Plan>,
-    took: Vec<Span>,
+    allocated: Vec<Span>,
     freelist: Option<(Span, Vec<PageId>)>,
     meta: Meta,
 }
 
 pub(crate) fn commit(
-    shared: &Shared,
+    shared: &DbInner,
     writer: &mut Writer,
     base: &Meta,
     changes: &mut Changes,
@@ -71,14 +71,14 @@ pub(crate) fn commit(
     let mut allocator = Allocator {
         freelist: &mut writer.freelist,
         high_water: base.high_water,
-        took: Vec::new(),
+        allocated: Vec::new(),
     };
     let mut plans = Vec::new();
     let spilled = spill::spill(changes, &mut allocator, page_size, &mut plans);
-    let (took, high_water) = (allocator.took, allocator.high_water);
+    let (allocated, high_water) = (allocator.allocated, allocator.high_water);
     let mut layout = Layout {
         plans,
-        took,
+        allocated,
         freelist: None,
         meta: Meta {
             high_water,
@@ -93,48 +93,48 @@ pub(crate) fn commit(
     });
     stats.spill = started.elapsed();
     let map = match prepared {
-        Ok(true) => make_room(shared, writer, base, &layout.meta),
+        Ok(true) => grow_file(shared, writer, base, &layout.meta),
         Ok(false) => return Ok(stats),
         Err(e) => Err(e),
     };
     let map = match map {
         Ok(map) => map,
         Err(e) => {
-            undo(writer, base, &layout.took);
+            release_allocated(writer, base, &layout.allocated);
             return Err(e);
         }
     };
     if let Err(e) = write(shared, &mut writer.scratch, changes, &layout, &mut stats) {
-        // What has reached the disk is not known, and a later sync that succeeds would prove nothing.
+        // The disk state is unknown, and a later successful sync would prove nothing.
         shared.set_poison(&e);
-        undo(writer, base, &layout.took);
+        release_allocated(writer, base, &layout.allocated);
         return Err(e);
     }
     stats.txid = layout.meta.txid;
-    writer.freelist.settle();
+    writer.freelist.release_active_span();
     writer.freelist_page = layout.freelist.as_ref().map(|(span, _)| *span);
     shared.publish(
         writer,
         layout.meta,
         map,
-        &layout.took,
+        &layout.allocated,
         &changes.freed,
         stats,
     );
     Ok(stats)
 }
 
-/// Gives the allocated pages back.
-fn undo(writer: &mut Writer, base: &Meta, took: &[Span]) {
-    writer.freelist.settle();
-    for span in took.iter().filter(|span| span.start < base.high_water) {
+/// Returns the allocated pages to the freelist.
+fn release_allocated(writer: &mut Writer, base: &Meta, allocated: &[Span]) {
+    writer.freelist.release_active_span();
+    for span in allocated.iter().filter(|span| span.start < base.high_water) {
         writer.freelist.insert(*span);
     }
 }
 
-/// Decides on the freelist page and the new meta.
+/// Allocates the freelist page and fills in the new meta page.
 fn lay_out(
-    shared: &Shared,
+    shared: &DbInner,
     writer: &mut Writer,
     changes: &mut Changes,
     layout: &mut Layout,
@@ -146,18 +146,18 @@ fn lay_out(
     if !shared.options.no_freelist_sync {
         let freed: u64 = changes.freed.iter().map(|span| span.len).sum();
         let list = &writer.freelist;
-        // Taking pages for the list makes it shorter, never longer. One number more holds its length
-        // when that is too large for the header.
-        let most = list.free_pages() + list.pending_pages() + freed + 1;
-        let bytes = PAGE_HEADER as u64 + 8 * most;
+        // This is an upper bound, because allocating pages for the list can only shorten it. The
+        // extra slot holds the length if that is too large for the header.
+        let max_ids = list.free_pages() + list.pending_pages() + freed + 1;
+        let bytes = PAGE_HEADER_LEN as u64 + 8 * max_ids;
         let mut allocator = Allocator {
             freelist: &mut writer.freelist,
             high_water: layout.meta.high_water,
-            took: std::mem::take(&mut layout.took),
+            allocated: std::mem::take(&mut layout.allocated),
         };
         let span = allocator.allocate(bytes.div_ceil(u64::from(shared.page_size)));
         layout.meta.high_water = allocator.high_water;
-        layout.took = allocator.took;
+        layout.allocated = allocator.allocated;
         let mut ids = writer.freelist.all();
         ids.extend(changes.freed.iter().flat_map(|span| span.start..span.end()));
         ids.sort_unstable();
@@ -173,9 +173,9 @@ fn lay_out(
     Ok(())
 }
 
-/// Makes the file long enough for the new pages, and maps more of it if need be.
-fn make_room(
-    shared: &Shared,
+/// Extends the file to hold the new pages, and remaps it if necessary.
+fn grow_file(
+    shared: &DbInner,
     writer: &mut Writer,
     base: &Meta,
     meta: &Meta,
@@ -185,7 +185,7 @@ fn make_room(
         return Ok(map);
     }
     failpoint::fail!(lackOfDiskSpace => Error::io("grow database"));
-    // One page more than needed, as bbolt counts: file sizes then come out as its own.
+    // Add one page, as Go's bbolt does, so that the file sizes are identical.
     let target = (meta.high_water + 1) * u64::from(shared.page_size);
     let map_len = map.len() as u64;
     let remap = target > map_len;
@@ -195,10 +195,10 @@ fn make_room(
         map_len
     };
     if target > writer.file_len {
-        let len = if map_len <= GROW_STEP {
+        let len = if map_len <= GROW_STEP_BYTES {
             map_len
         } else {
-            target + GROW_STEP
+            target + GROW_STEP_BYTES
         };
         let file: &dyn File = shared.file.as_ref();
         failpoint::fail!(resizeFileError => Error::io("grow database"));
@@ -215,7 +215,7 @@ fn make_room(
         }
     }
     if remap {
-        // Readers keep the mapping that they have; only new ones use this.
+        // Existing readers keep their mapping; only new ones use this one.
         let map = open::map(
             shared.file.as_ref(),
             &shared.options,
@@ -227,9 +227,9 @@ fn make_room(
     Ok(map)
 }
 
-/// Writes the pages, then, after a sync, the meta page that makes them count.
+/// Writes and syncs the data pages, then the meta page that commits them.
 fn write(
-    shared: &Shared,
+    shared: &DbInner,
     scratch: &mut Vec<u8>,
     changes: &Changes,
     layout: &Layout,
@@ -256,7 +256,7 @@ fn write(
     sync(shared, stats)
 }
 
-fn sync(shared: &Shared, stats: &mut CommitStats) -> Result<(), Error> {
+fn sync(shared: &DbInner, stats: &mut CommitStats) -> Result<(), Error> {
     if shared.options.no_sync {
         return Ok(());
     }
@@ -270,61 +270,61 @@ fn sync(shared: &Shared, stats: &mut CommitStats) -> Result<(), Error> {
 }
 
 fn write_pages(
-    shared: &Shared,
+    shared: &DbInner,
     scratch: &mut Vec<u8>,
     changes: &Changes,
     layout: &Layout,
     stats: &mut CommitStats,
 ) -> Result<(), Error> {
     let page_size = shared.page_size as usize;
-    let mut out = Run {
+    let mut out = PageWriter {
         shared,
         buf: scratch,
         used: 0,
         start: 0,
-        piece: None,
+        chunk: None,
         stats,
     };
     let mut order: Vec<&Plan> = layout.plans.iter().collect();
     order.sort_unstable_by_key(|plan| plan.span.start);
     for plan in order {
-        let page = out.room(plan.span, page_size)?;
+        let page = out.reserve(plan.span, page_size)?;
         encode_plan(changes, plan, page)?;
     }
     if let Some((span, ids)) = &layout.freelist {
-        let page = out.room(*span, page_size)?;
+        let page = out.reserve(*span, page_size)?;
         encode_freelist(*span, ids, page)?;
     }
     out.flush()
 }
 
-/// Written bytes that are sent to the disk together.
-struct Piece {
-    /// Where they lie in the file. There may be gaps.
+/// Written bytes whose writeback is started together.
+struct WritebackChunk {
+    /// The file range that contains them. It may have gaps.
     range: Range<u64>,
-    /// How many there are.
+    /// Number of bytes written.
     len: usize,
 }
 
-/// Consecutive pages that are written together.
-struct Run<'a> {
-    shared: &'a Shared,
-    /// Longer than what is used of it; kept from commit to commit.
+/// Coalesces consecutive pages into single writes.
+struct PageWriter<'a> {
+    shared: &'a DbInner,
+    /// Reused across commits. Only the first `used` bytes are valid.
     buf: &'a mut Vec<u8>,
     used: usize,
     start: PageId,
-    /// What was written and not sent to the disk yet.
-    piece: Option<Piece>,
+    /// Data that has been written but not yet written back to the disk.
+    chunk: Option<WritebackChunk>,
     stats: &'a mut CommitStats,
 }
 
-impl Run<'_> {
-    /// Room for the pages of a span, behind those of the run if they are neighbours. All of it must be
-    /// overwritten.
-    fn room(&mut self, span: Span, page_size: usize) -> Result<&mut [u8], Error> {
+impl PageWriter<'_> {
+    /// Returns buffer space for the pages of `span`, appended to the current run if they are
+    /// adjacent. The caller must overwrite all of it.
+    fn reserve(&mut self, span: Span, page_size: usize) -> Result<&mut [u8], Error> {
         let len = span.len as usize * page_size;
         let next = self.start + (self.used / page_size) as u64;
-        if span.start != next || self.used + len > WRITE_CHUNK {
+        if span.start != next || self.used + len > MAX_WRITE_BYTES {
             self.flush()?;
             self.start = span.start;
         }
@@ -353,29 +353,29 @@ impl Run<'_> {
         self.write_back(written, len)
     }
 
-    /// Sends a piece to the disk if `written` completes one.
+    /// Adds `written` to the pending chunk, and writes the chunk back once it is large enough.
     fn write_back(&mut self, written: Range<u64>, len: usize) -> Result<(), Error> {
         let options = &self.shared.options;
-        let Some(most) = options.piece.filter(|_| !options.no_sync) else {
+        let Some(chunk_bytes) = options.writeback_chunk_bytes.filter(|_| !options.no_sync) else {
             return Ok(());
         };
-        let piece = match self.piece.take() {
-            Some(Piece { range, len: before }) => Piece {
-                // The list of free pages comes last and may lie before the others.
+        let chunk = match self.chunk.take() {
+            Some(WritebackChunk { range, len: before }) => WritebackChunk {
+                // The freelist is written last, but may lie before the other pages.
                 range: range.start.min(written.start)..range.end.max(written.end),
                 len: before + len,
             },
-            None => Piece {
+            None => WritebackChunk {
                 range: written,
                 len,
             },
         };
-        if piece.len < most.get() {
-            self.piece = Some(piece);
+        if chunk.len < chunk_bytes.get() {
+            self.chunk = Some(chunk);
             return Ok(());
         }
-        let Range { start, end } = piece.range;
-        // An error that is told here is not told again by the sync.
+        let Range { start, end } = chunk.range;
+        // An error reported here is not reported again by the sync.
         self.shared
             .file
             .write_back(start, end - start)
@@ -383,11 +383,11 @@ impl Run<'_> {
     }
 }
 
-impl Drop for Run<'_> {
-    /// One big value must not make the buffer big for ever.
+impl Drop for PageWriter<'_> {
+    /// Shrinks the buffer, so that one large value does not keep it large forever.
     fn drop(&mut self) {
-        if self.buf.len() > WRITE_CHUNK {
-            self.buf.truncate(WRITE_CHUNK);
+        if self.buf.len() > MAX_WRITE_BYTES {
+            self.buf.truncate(MAX_WRITE_BYTES);
             self.buf.shrink_to_fit();
         }
     }
@@ -424,7 +424,7 @@ fn encode_freelist(span: Span, ids: &[PageId], page: &mut [u8]) -> Result<(), Er
     }
     .encode(page);
     let length = long.then_some(ids.len() as u64);
-    let mut words = page[PAGE_HEADER..].chunks_exact_mut(8);
+    let mut words = page[PAGE_HEADER_LEN..].chunks_exact_mut(8);
     for id in length.iter().chain(ids) {
         let word = words
             .next()

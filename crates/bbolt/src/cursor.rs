@@ -1,4 +1,4 @@
-//! A way through the keys of a bucket, in both directions.
+//! Bidirectional cursor over the keys of a bucket.
 
 use smallvec::SmallVec;
 
@@ -7,13 +7,14 @@ use crate::format::{ELEMENT_BUCKET, MAX_DEPTH};
 use crate::page::Element;
 use crate::space::{NodeRef, Space, View};
 
-/// A key and its value; a nested bucket has no value.
+/// A key and its value. The value is `None` for a nested bucket.
 pub type Item<'a> = (&'a [u8], Option<&'a [u8]>);
 
-/// Walks the keys of a bucket in ascending or descending order.
+/// Iterates over the keys of a bucket in ascending or descending order.
 ///
-/// At the end, `next` returns nothing and stays; `prev` at the start does the same. A new cursor stands
-/// nowhere: call `first`, `last` or `seek` before `next` or `prev`, which return nothing until then.
+/// At the last key, `next` returns `None` and does not move; `prev` does the same at the first key.
+/// A new cursor is unpositioned: `next` and `prev` return `None` until `first`, `last` or `seek`
+/// has been called.
 #[derive(Clone, Debug)]
 pub struct Cursor<'a> {
     space: Space<'a>,
@@ -27,7 +28,7 @@ struct Frame<'a> {
     index: usize,
 }
 
-/// Which way down a step into a subtree goes.
+/// The side of a subtree to descend into.
 #[derive(Clone, Copy)]
 enum Edge {
     First,
@@ -43,17 +44,17 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Moves to the least key.
+    /// Moves to the first key.
     pub fn first(&mut self) -> Result<Option<Item<'a>>, Error> {
         self.start_at(Edge::First)
     }
 
-    /// Moves to the greatest key.
+    /// Moves to the last key.
     pub fn last(&mut self) -> Result<Option<Item<'a>>, Error> {
         self.start_at(Edge::Last)
     }
 
-    /// Moves to the least key that is not less than `key`.
+    /// Moves to the first key that is greater than or equal to `key`.
     pub fn seek(&mut self, key: &[u8]) -> Result<Option<Item<'a>>, Error> {
         self.stack.clear();
         let mut node = self.root;
@@ -81,7 +82,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Moves to the next key.
-    #[allow(clippy::should_implement_trait)] // an iterator could not go back
+    #[allow(clippy::should_implement_trait)] // An `Iterator` could not move backwards.
     pub fn next(&mut self) -> Result<Option<Item<'a>>, Error> {
         let Some(leaf) = self.stack.last_mut() else {
             return Ok(None);
@@ -103,7 +104,8 @@ impl<'a> Cursor<'a> {
         self.descend(Edge::First)?;
         let element = self.current()?;
         match (before, element) {
-            // Keys that ascend also mean that no page is met twice: every walk comes to an end.
+            // Ascending keys also prove that no page is visited twice, so iteration always
+            // terminates.
             (Some(before), Some(element)) if element.key <= before => {
                 Err(corrupt(self.page_id(), "keys out of order"))
             }
@@ -136,7 +138,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// What the cursor stands on.
+    /// Returns the item at the current position.
     pub fn item(&self) -> Result<Option<Item<'a>>, Error> {
         Ok(self.current()?.map(item_of))
     }
@@ -149,8 +151,8 @@ impl<'a> Cursor<'a> {
         self.item()
     }
 
-    /// Goes down from the top frame to a leaf. A write transaction can have emptied leaves, which only
-    /// its commit removes: they are passed over.
+    /// Descends from the top frame to a leaf. Skips leaves that a write transaction has emptied,
+    /// which are only removed at commit.
     fn descend(&mut self, edge: Edge) -> Result<(), Error> {
         while let Some(top) = self.stack.last().copied() {
             if !top.view.is_leaf() {
@@ -164,11 +166,11 @@ impl<'a> Cursor<'a> {
             if top.view.count() > 0 || self.stack.len() == 1 {
                 break;
             }
-            let room = |f: &Frame<'_>| match edge {
+            let has_sibling = |f: &Frame<'_>| match edge {
                 Edge::First => f.index + 1 < f.view.count(),
                 Edge::Last => f.index > 0,
             };
-            let Some(level) = self.stack.iter().rposition(room) else {
+            let Some(level) = self.stack.iter().rposition(has_sibling) else {
                 break;
             };
             self.stack.truncate(level + 1);

@@ -1,4 +1,4 @@
-//! An open database: opening, locking, closing, and what its transactions share.
+//! Database handle: opening, locking, closing, and the state shared by transactions.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,39 +17,39 @@ use crate::space::Space;
 use crate::write::WriteTx;
 use crate::{open, walk};
 
-/// An open database. Clones share it; it is closed by [`Db::close`] or when the last clone and the last
-/// transaction are dropped.
+/// A handle to an open database. Clones share the database. It is closed by [`Db::close`], or when
+/// the last clone and the last transaction are dropped.
 #[derive(Clone, Debug)]
 pub struct Db {
-    shared: Arc<Shared>,
+    shared: Arc<DbInner>,
 }
 
-/// Numbers for metrics.
+/// Database statistics, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Number of the last committed transaction.
+    /// ID of the last committed transaction.
     pub txid: u64,
-    /// Pages that can be used at once.
+    /// Pages that can be allocated immediately.
     pub free_pages: u64,
-    /// Pages that become free when the readers of older states are gone.
+    /// Pages that become free once the readers of older states have finished.
     pub pending_pages: u64,
     /// Open read transactions.
     pub open_readers: u64,
-    /// Commits since opening.
+    /// Commits since the database was opened.
     pub commits: u64,
-    /// What the last commit did.
+    /// Statistics of the last commit.
     pub last_commit: CommitStats,
 }
 
-/// What all handles and transactions share.
+/// State shared by all handles and transactions.
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct DbInner {
     pub(crate) file: Arc<dyn File>,
     pub(crate) options: Options,
     pub(crate) page_size: u32,
     state: Mutex<State>,
     writer: Mutex<Option<Box<Writer>>>,
-    writer_back: Condvar,
+    writer_returned: Condvar,
     poison: OnceLock<String>,
     closed: AtomicBool,
     free_pages: AtomicU64,
@@ -57,43 +57,43 @@ pub(crate) struct Shared {
     stats: Mutex<(u64, CommitStats)>,
 }
 
-/// The committed state, and who reads what.
+/// The last committed state and the open readers.
 #[derive(Debug)]
 struct State {
     meta: Meta,
     map: Arc<Map>,
     readers: Readers,
-    /// Oldest state whose last reader has gone since pages were released.
-    closed: Option<TxId>,
+    /// The oldest state whose last reader has finished since pages were last released.
+    oldest_closed: Option<TxId>,
 }
 
-/// What belongs to the one open write transaction.
+/// State owned by the open write transaction.
 #[derive(Debug)]
 pub(crate) struct Writer {
     pub(crate) freelist: Freelist,
     pub(crate) freelist_page: Option<Span>,
     pub(crate) file_len: u64,
-    /// Where pages are put together for writing.
+    /// Buffer in which pages are encoded for writing.
     pub(crate) scratch: Vec<u8>,
 }
 
-/// How often a lock that somebody else has is asked for.
-const LOCK_RETRY: Duration = Duration::from_millis(50);
+/// Interval between attempts to acquire a file lock that another process holds.
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Db {
-    /// Opens a database, creating it if it is missing (unless for reading only). Waits for the lock of
-    /// another process as [`Options::lock_timeout`] says.
+    /// Opens a database, and creates it if it is missing and not opened read-only. Waits for
+    /// another process's lock according to [`Options::lock_timeout`].
     ///
-    /// For writing, every page of the file is visited to find the free ones; this fails if a page is used
-    /// twice or out of bounds.
-    #[allow(clippy::needless_pass_by_value)] // handed over like a file to its owner
+    /// Opening for writing visits every reachable page to find the free ones. It fails if a page is
+    /// referenced twice or is out of bounds.
+    #[allow(clippy::needless_pass_by_value)] // Callers hand the file system over, like a file to its owner.
     pub fn open(fs: Arc<dyn Fs>, path: &Path, options: Options) -> Result<Db, Error> {
         let file = open_locked(fs.as_ref(), path, &options)?;
         let created =
             !options.read_only && open::create_if_new(fs.as_ref(), file.as_ref(), path, &options)?;
         let newest = open::read_meta(file.as_ref())?;
         if !options.read_only && !options.no_sync && !created {
-            open::settle(fs.as_ref(), file.as_ref(), path, &newest)?;
+            open::make_durable(fs.as_ref(), file.as_ref(), path, &newest)?;
         }
         let meta = newest.meta;
         let file_len = file.len().map_err(Error::io("read length of database"))?;
@@ -109,12 +109,12 @@ impl Db {
             // SAFETY: `read_meta` has compared the high-water mark with the length of the file, and nothing
             // writes to it before this function returns.
             let space = unsafe { Space::new(&map, meta.page_size, meta.high_water, None) };
-            let found = if options.append_only {
+            let inventory = if options.append_only {
                 walk::Inventory::default()
             } else {
                 walk::inventory(space, &meta)?
             };
-            let (freelist, freelist_page) = (found.freelist, found.freelist_page);
+            let (freelist, freelist_page) = (inventory.freelist, inventory.freelist_page);
             Some(Box::new(Writer {
                 freelist,
                 freelist_page,
@@ -123,7 +123,7 @@ impl Db {
             }))
         };
         let free = writer.as_ref().map_or(0, |w| w.freelist.free_pages());
-        let shared = Shared {
+        let shared = DbInner {
             file,
             page_size: meta.page_size,
             options,
@@ -131,10 +131,10 @@ impl Db {
                 meta,
                 map,
                 readers: Readers::new(),
-                closed: None,
+                oldest_closed: None,
             }),
             writer: Mutex::new(writer),
-            writer_back: Condvar::new(),
+            writer_returned: Condvar::new(),
             poison: OnceLock::new(),
             closed: AtomicBool::new(false),
             free_pages: AtomicU64::new(free),
@@ -151,44 +151,46 @@ impl Db {
         ReadTx::begin(&self.shared)
     }
 
-    /// Begins the write transaction; waits until the one that is open has ended.
+    /// Begins a write transaction. Blocks while another one is open.
     pub fn write(&self) -> Result<WriteTx, Error> {
         WriteTx::begin(&self.shared)
     }
 
-    /// Size of the last committed state in bytes, free pages included. The file may be longer.
+    /// Returns the size of the last committed state in bytes, including free pages. The file may be
+    /// longer.
     pub fn size(&self) -> u64 {
         let meta = self.shared.lock_state().meta;
         meta.high_water * u64::from(meta.page_size)
     }
 
-    /// [`Db::size`] without the free pages. Pages that an old reader holds count as in use. Of a database
-    /// opened for reading only, free pages are not known.
+    /// Returns [`Db::size`] minus the free pages. Pages pinned by an old reader count as in use. A
+    /// read-only database does not know its free pages.
     pub fn size_in_use(&self) -> u64 {
         let free = self.shared.free_pages.load(Ordering::Relaxed);
         self.size()
             .saturating_sub(free * u64::from(self.shared.page_size))
     }
 
-    /// Counts the pages that readers who have gone since the last commit have left free. The next write transaction
-    /// does so by itself; this is for those who want [`Db::size_in_use`] to be right before it. Waits for an open one.
+    /// Frees the pages of readers that have finished since the last commit. The next write
+    /// transaction does this anyway; call it to update [`Db::size_in_use`] sooner. Blocks while a
+    /// write transaction is open.
     pub fn reclaim(&self) {
         if let Ok(writer) = self.shared.take_writer() {
             self.shared.return_writer(writer);
         }
     }
 
-    /// Size of a page in bytes.
+    /// Returns the page size in bytes.
     pub fn page_size(&self) -> u32 {
         self.shared.page_size
     }
 
-    /// Whether the database was opened for reading only.
+    /// Returns whether the database was opened read-only.
     pub fn is_read_only(&self) -> bool {
         self.shared.options.read_only
     }
 
-    /// Numbers for metrics.
+    /// Returns the current statistics.
     pub fn stats(&self) -> Stats {
         let (txid, open_readers) = {
             let state = self.shared.lock_state();
@@ -208,8 +210,9 @@ impl Db {
         }
     }
 
-    /// Waits for the open write transaction and refuses new ones. Open read transactions go on to work; the lock of
-    /// the file is given back with the last of them, since another process that wrote would change what they read.
+    /// Waits for the open write transaction and rejects new transactions. Open read transactions
+    /// keep working. The file lock is held until the last of them finishes, because another process
+    /// could otherwise overwrite their pages.
     pub fn close(self) -> Result<(), Error> {
         let writer = if self.is_read_only() {
             None
@@ -217,13 +220,13 @@ impl Db {
             self.shared.take_writer().ok()
         };
         {
-            // Under the lock that waiters check it with, so that none of them sleeps on.
+            // Set the flag under the lock that waiters check it with, so that no wakeup is lost.
             let _slot = lock_mutex(&self.shared.writer);
             self.shared.closed.store(true, Ordering::SeqCst);
         }
         drop(writer);
-        // Whoever waits for the write transaction learns that there will be none.
-        self.shared.writer_back.notify_all();
+        // Wake the threads that wait for the write transaction, so that they fail with `Closed`.
+        self.shared.writer_returned.notify_all();
         let state = self.shared.lock_state();
         if state.readers.is_empty() {
             self.shared.unlock().map_err(Error::io("unlock database"))
@@ -233,7 +236,7 @@ impl Db {
     }
 }
 
-impl Shared {
+impl DbInner {
     fn lock_state(&self) -> MutexGuard<'_, State> {
         lock_mutex(&self.state)
     }
@@ -255,17 +258,17 @@ impl Shared {
         Ok((meta, state.map.clone()))
     }
 
-    /// Takes a reader back.
+    /// Unregisters a reader.
     pub(crate) fn end_read(&self, txid: TxId) {
         let mut state = self.lock_state();
         if let Some(count) = state.readers.get_mut(&txid) {
             *count -= 1;
             if *count == 0 {
                 state.readers.remove(&txid);
-                state.closed = Some(state.closed.map_or(txid, |c| c.min(txid)));
+                state.oldest_closed = Some(state.oldest_closed.map_or(txid, |c| c.min(txid)));
             }
             if state.readers.is_empty() && self.closed.load(Ordering::SeqCst) {
-                // Should this fail, closing the file does the same a moment later.
+                // If this fails, closing the file releases the lock a moment later.
                 let _ = self.unlock();
             }
         }
@@ -275,13 +278,13 @@ impl Shared {
         self.file.unlock(lock_kind(&self.options))
     }
 
-    /// The last committed state, for the writer.
+    /// Returns the last committed state, for the writer.
     pub(crate) fn committed(&self) -> (Meta, Arc<Map>) {
         let state = self.lock_state();
         (state.meta, state.map.clone())
     }
 
-    /// Waits for the right to write.
+    /// Blocks until the writer state is available and takes it.
     pub(crate) fn take_writer(&self) -> Result<Box<Writer>, Error> {
         if self.options.read_only {
             return Err(Error::ReadOnly);
@@ -297,24 +300,25 @@ impl Shared {
                 return Ok(writer);
             }
             slot = self
-                .writer_back
+                .writer_returned
                 .wait(slot)
                 .unwrap_or_else(PoisonError::into_inner);
         }
     }
 
-    /// Gives the right to write back.
+    /// Returns the writer state and wakes the next writer.
     pub(crate) fn return_writer(&self, writer: Box<Writer>) {
         *lock_mutex(&self.writer) = Some(writer);
-        self.writer_back.notify_one();
+        self.writer_returned.notify_one();
     }
 
-    /// Frees the pages that no reader needs any more. The readers are copied so that beginning ones do not
-    /// wait: those see the last committed state, to which no pending page belongs.
+    /// Frees the pages that no reader needs anymore. Works on a copy of the reader list, so that
+    /// new readers are not blocked. Those see the last committed state, which contains no pending
+    /// page.
     fn release(&self, freelist: &mut Freelist) {
         let (readers, closed) = {
             let mut state = self.lock_state();
-            (state.readers.clone(), state.closed.take())
+            (state.readers.clone(), state.oldest_closed.take())
         };
         freelist.release(&readers, closed);
         self.free_pages
@@ -323,13 +327,13 @@ impl Shared {
             .store(freelist.pending_pages(), Ordering::Relaxed);
     }
 
-    /// Makes a committed state the one that new transactions begin with.
+    /// Makes a committed state visible to new transactions.
     pub(crate) fn publish(
         &self,
         writer: &mut Writer,
         meta: Meta,
         map: Arc<Map>,
-        took: &[Span],
+        allocated: &[Span],
         freed: &[Span],
         stats: CommitStats,
     ) {
@@ -341,22 +345,23 @@ impl Shared {
                 std::mem::replace(&mut state.map, map),
             )
         };
-        // Giving a large mapping up takes time; nobody waits for it here.
+        // Unmapping a large file is slow, so do it outside the lock.
         drop(old_map);
-        writer.freelist.commit(meta.txid, took, freed, &readers);
+        writer.freelist.commit(meta.txid, allocated, freed, &readers);
         self.release(&mut writer.freelist);
         let mut commits = lock_mutex(&self.stats);
         *commits = (commits.0 + 1, stats);
     }
 
-    /// Refuses all later writes.
+    /// Rejects all later writes.
     pub(crate) fn set_poison(&self, error: &Error) {
-        // The first reason counts.
+        // Keep the first error.
         let _ = self.poison.set(error.to_string());
     }
 }
 
-/// A panic elsewhere cannot leave these data half changed: every holder changes them in one step.
+/// Locks `mutex`, ignoring poisoning. Every holder updates the data in one step, so a panic cannot
+/// leave it inconsistent.
 fn lock_mutex<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -369,14 +374,15 @@ fn lock_kind(options: &Options) -> LockKind {
     }
 }
 
-/// More often than this nobody puts another file in the place of a database while it is being opened. A file system
-/// that never gives a file the same number twice must not keep it from being opened at all.
-const MAX_REPLACED: usize = 10;
+/// Maximum number of retries because the file was replaced while it was being opened. The limit
+/// lets the open succeed on file systems whose inode numbers are not stable.
+const MAX_REOPEN_ATTEMPTS: usize = 10;
 
-/// Opens the file and takes its lock. Whoever had the lock until then may have put another file in its place, as a
-/// defragmentation does: what was opened has no name any more then, and all that is written to it would be lost.
+/// Opens and locks the file. The previous lock holder may have replaced it meanwhile, as
+/// defragmentation does. The opened file would then be unlinked and writes to it lost, so this
+/// retries.
 fn open_locked(fs: &dyn Fs, path: &Path, options: &Options) -> Result<Arc<dyn File>, Error> {
-    let how = if options.read_only {
+    let open_options = if options.read_only {
         OpenOptions::read()
     } else {
         OpenOptions::create()
@@ -384,11 +390,11 @@ fn open_locked(fs: &dyn Fs, path: &Path, options: &Options) -> Result<Arc<dyn Fi
     let mut waited = Duration::ZERO;
     let mut replaced = 0;
     loop {
-        let file = fs.open(path, how).map_err(Error::io("open database"))?;
+        let file = fs.open(path, open_options).map_err(Error::io("open database"))?;
         lock(file.as_ref(), options, &mut waited)?;
         let opened = file.id().map_err(Error::io("identify database"))?;
         match fs.id(path) {
-            Ok(named) if named == opened || replaced == MAX_REPLACED => return Ok(file),
+            Ok(named) if named == opened || replaced == MAX_REOPEN_ATTEMPTS => return Ok(file),
             Ok(_) => replaced += 1,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
             Err(e) => return Err(Error::io("identify database")(e)),
@@ -407,7 +413,7 @@ fn lock(file: &dyn File, options: &Options, waited: &mut Duration) -> Result<(),
         if options.lock_timeout.is_some_and(|limit| *waited >= limit) {
             return Err(Error::Timeout);
         }
-        std::thread::sleep(LOCK_RETRY);
-        *waited += LOCK_RETRY;
+        std::thread::sleep(LOCK_RETRY_INTERVAL);
+        *waited += LOCK_RETRY_INTERVAL;
     }
 }

@@ -1,11 +1,11 @@
-//! Writing a changed node's elements as a page image.
+//! Encoding of in-memory nodes as page images.
 
 use crate::error::{Error, corrupt};
-use crate::format::{ELEMENT, FLAG_LEAF, Header, PAGE_HEADER};
+use crate::format::{ELEMENT_LEN, FLAG_LEAF, Header, PAGE_HEADER_LEN};
 use crate::nodes::{BranchEntry, Child, LeafEntry};
 use crate::space::Space;
 
-/// Writes the image of an inline bucket's page into `out`, which has exactly its length.
+/// Encodes an inline bucket's page into `out`, which must have exactly the required length.
 pub(crate) fn inline(
     space: &Space<'_>,
     entries: &[LeafEntry],
@@ -24,8 +24,7 @@ fn too_small() -> Error {
     corrupt(0, "page image longer than planned")
 }
 
-/// Writes a leaf into `out`, whose length is that of the page with its overflow. What is left over is
-/// filled with zeros.
+/// Encodes a leaf into `out`, which spans the page and its overflow. Unused bytes are zeroed.
 pub(crate) fn leaf(
     space: &Space<'_>,
     entries: &[LeafEntry],
@@ -33,15 +32,15 @@ pub(crate) fn leaf(
     out: &mut [u8],
 ) -> Result<(), Error> {
     header.encode(out);
-    let data_at = PAGE_HEADER + entries.len() * ELEMENT;
+    let data_at = PAGE_HEADER_LEN + entries.len() * ELEMENT_LEN;
     if data_at > out.len() {
         return Err(too_small());
     }
     let (table, mut data) = out.split_at_mut(data_at);
-    let mut pos = entries.len() * ELEMENT;
+    let mut pos = entries.len() * ELEMENT_LEN;
     for (entry, element) in entries
         .iter()
-        .zip(table[PAGE_HEADER..].chunks_exact_mut(ELEMENT))
+        .zip(table[PAGE_HEADER_LEN..].chunks_exact_mut(ELEMENT_LEN))
     {
         let len = entry.key_len as usize + entry.value_len as usize;
         element[0..4].copy_from_slice(&entry.flags.to_le_bytes());
@@ -49,15 +48,15 @@ pub(crate) fn leaf(
         element[8..12].copy_from_slice(&entry.key_len.to_le_bytes());
         element[12..16].copy_from_slice(&entry.value_len.to_le_bytes());
         let (here, rest) = data.split_at_mut_checked(len).ok_or_else(too_small)?;
-        here.copy_from_slice(space.bytes(entry.place, len));
+        here.copy_from_slice(space.bytes(entry.location, len));
         data = rest;
-        pos = pos + len - ELEMENT;
+        pos = pos + len - ELEMENT_LEN;
     }
     data.fill(0);
     Ok(())
 }
 
-/// Writes a branch, in the same way; all its children must have pages.
+/// Encodes a branch into `out`, like [`leaf`]. All children must already have pages.
 pub(crate) fn branch(
     space: &Space<'_>,
     entries: &[BranchEntry],
@@ -65,15 +64,15 @@ pub(crate) fn branch(
     out: &mut [u8],
 ) -> Result<(), Error> {
     header.encode(out);
-    let data_at = PAGE_HEADER + entries.len() * ELEMENT;
+    let data_at = PAGE_HEADER_LEN + entries.len() * ELEMENT_LEN;
     if data_at > out.len() {
         return Err(too_small());
     }
     let (table, mut data) = out.split_at_mut(data_at);
-    let mut pos = entries.len() * ELEMENT;
+    let mut pos = entries.len() * ELEMENT_LEN;
     for (entry, element) in entries
         .iter()
-        .zip(table[PAGE_HEADER..].chunks_exact_mut(ELEMENT))
+        .zip(table[PAGE_HEADER_LEN..].chunks_exact_mut(ELEMENT_LEN))
     {
         let Child::Page(child) = entry.child else {
             return Err(corrupt(0, "child without a page"));
@@ -83,9 +82,9 @@ pub(crate) fn branch(
         element[4..8].copy_from_slice(&entry.key_len.to_le_bytes());
         element[8..16].copy_from_slice(&child.to_le_bytes());
         let (here, rest) = data.split_at_mut_checked(len).ok_or_else(too_small)?;
-        here.copy_from_slice(space.bytes(entry.place, len));
+        here.copy_from_slice(space.bytes(entry.location, len));
         data = rest;
-        pos = pos + len - ELEMENT;
+        pos = pos + len - ELEMENT_LEN;
     }
     data.fill(0);
     Ok(())

@@ -1,58 +1,58 @@
-//! What can go wrong with a database.
+//! Database errors.
 
 use std::io;
 
-/// What can go wrong with a database. The texts are those that etcd's users know from bbolt.
+/// A database error. The messages match those of Go's bbolt.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The operating system refused something.
+    /// An I/O operation failed.
     #[error("{context}: {source}")]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         context: &'static str,
-        /// Why it failed.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// Neither meta page is one of a bbolt file.
+    /// Neither meta page belongs to a bbolt file.
     #[error("invalid database")]
     Invalid,
-    /// The file has another version of the format.
+    /// The file has an unsupported format version.
     #[error("version mismatch")]
     VersionMismatch,
-    /// The meta pages are damaged.
+    /// The meta pages are corrupt.
     #[error("checksum error")]
     Checksum,
-    /// The file cannot even hold the two meta pages.
+    /// The file is too short to hold the two meta pages.
     #[error("file size too small {0}")]
     FileTooSmall(u64),
-    /// A page breaks the rules of the format.
-    #[error("page {page}: {what}")]
+    /// A page violates the format.
+    #[error("page {page}: {reason}")]
     Corrupt {
-        /// Number of the page; 0 for an inline page or a page that has no number of its own.
+        /// The page ID, or 0 for an inline page or a node that has no page.
         page: u64,
-        /// The broken rule.
-        what: &'static str,
+        /// Description of the violation.
+        reason: &'static str,
     },
-    /// Somebody else kept the file locked for longer than [`crate::Options::lock_timeout`].
+    /// Another process held the file lock for longer than [`crate::Options::lock_timeout`].
     #[error("timeout")]
     Timeout,
-    /// A write was asked of a database opened for reading.
+    /// A write was attempted on a read-only database.
     #[error("database is in read-only mode")]
     ReadOnly,
     /// The database has been closed.
     #[error("database not open")]
     Closed,
-    /// An earlier write or sync failed in a way that leaves the state of the disk unknown; nothing more
-    /// is written.
-    #[error("database refuses writes after a failed commit: {0}")]
+    /// An earlier write or sync failed and left the disk state unknown. All further writes are
+    /// rejected.
+    #[error("database rejects writes after a failed commit: {0}")]
     Poisoned(String),
     /// A bucket name was empty.
     #[error("bucket name required")]
     BucketNameRequired,
-    /// No bucket of this name.
+    /// No bucket has this name.
     #[error("bucket not found")]
     BucketNotFound,
-    /// A bucket of this name exists.
+    /// A bucket with this name already exists.
     #[error("bucket already exists")]
     BucketExists,
     /// A key was empty.
@@ -75,6 +75,6 @@ impl Error {
     }
 }
 
-pub(crate) fn corrupt(page: u64, what: &'static str) -> Error {
-    Error::Corrupt { page, what }
+pub(crate) fn corrupt(page: u64, reason: &'static str) -> Error {
+    Error::Corrupt { page, reason }
 }

@@ -1,21 +1,22 @@
-//! Numbers and fixed structures of the file format; `docs/internals/bbolt-format.md` draws them.
+//! Constants and fixed structures of the file format. `docs/internals/bbolt-format.md` has
+//! diagrams.
 
 use crate::error::Error;
 
-/// Longest key in bytes.
+/// Maximum key length in bytes.
 pub const MAX_KEY_LEN: usize = 32768;
-/// Longest value in bytes.
+/// Maximum value length in bytes.
 pub const MAX_VALUE_LEN: usize = (1 << 31) - 2;
 
-/// Number of a page; its position in the file is this times the page size.
+/// Page ID. The page starts at this number times the page size.
 pub(crate) type PageId = u64;
-/// Number of a transaction.
+/// Transaction ID.
 pub(crate) type TxId = u64;
 
-pub(crate) const PAGE_HEADER: usize = 16;
-pub(crate) const ELEMENT: usize = 16;
-pub(crate) const BUCKET_HEADER: usize = 16;
-pub(crate) const META_BODY: usize = 64;
+pub(crate) const PAGE_HEADER_LEN: usize = 16;
+pub(crate) const ELEMENT_LEN: usize = 16;
+pub(crate) const BUCKET_HEADER_LEN: usize = 16;
+pub(crate) const META_BODY_LEN: usize = 64;
 
 pub(crate) const FLAG_BRANCH: u16 = 0x01;
 pub(crate) const FLAG_LEAF: u16 = 0x02;
@@ -25,18 +26,18 @@ pub(crate) const FLAG_FREELIST: u16 = 0x10;
 /// Flag of a leaf element whose value is a bucket.
 pub(crate) const ELEMENT_BUCKET: u32 = 0x01;
 
-/// Most elements that a page header can count; one less than the number that marks a long freelist.
+/// Maximum element count in a page header: one less than the value that marks a long freelist.
 pub(crate) const MAX_ELEMENTS: usize = 0xFFFE;
 
-/// Value of [`Meta::freelist`] when the list is not in the file.
+/// Value of [`Meta::freelist`] when the freelist is not persisted.
 pub(crate) const NO_FREELIST: PageId = u64::MAX;
 
-/// Page sizes that are looked for and accepted.
+/// Range of supported page sizes, in bytes.
 pub(crate) const MIN_PAGE_SIZE: u32 = 1024;
 pub(crate) const MAX_PAGE_SIZE: u32 = 1024 << 14;
 
-/// A descent that takes more steps is going round in circles: with two children per branch page a tree
-/// of this depth would have more pages than a file can number.
+/// Maximum tree depth. A deeper descent must be a cycle: with two children per branch page, such a
+/// tree would have more pages than there are page IDs.
 pub(crate) const MAX_DEPTH: usize = 64;
 
 const MAGIC: u32 = 0xED0C_DAED;
@@ -101,7 +102,7 @@ pub(crate) struct Meta {
     pub(crate) root: PageId,
     pub(crate) sequence: u64,
     pub(crate) freelist: PageId,
-    /// First page number that was never used.
+    /// The first page ID that has never been used.
     pub(crate) high_water: PageId,
     pub(crate) txid: TxId,
 }
@@ -130,8 +131,8 @@ impl Meta {
         })
     }
 
-    pub(crate) fn encode(&self) -> [u8; META_BODY] {
-        let mut body = [0; META_BODY];
+    pub(crate) fn encode(&self) -> [u8; META_BODY_LEN] {
+        let mut body = [0; META_BODY_LEN];
         body[0..4].copy_from_slice(&MAGIC.to_le_bytes());
         body[4..8].copy_from_slice(&VERSION.to_le_bytes());
         body[8..12].copy_from_slice(&self.page_size.to_le_bytes());
@@ -145,7 +146,7 @@ impl Meta {
         body
     }
 
-    /// The whole meta page as it stands at page `id`.
+    /// Encodes the complete meta page with page ID `id`.
     pub(crate) fn encode_page(&self, id: PageId) -> Vec<u8> {
         let mut page = vec![0; self.page_size as usize];
         Header {
@@ -155,7 +156,7 @@ impl Meta {
             overflow: 0,
         }
         .encode(&mut page);
-        page[PAGE_HEADER..PAGE_HEADER + META_BODY].copy_from_slice(&self.encode());
+        page[PAGE_HEADER_LEN..PAGE_HEADER_LEN + META_BODY_LEN].copy_from_slice(&self.encode());
         page
     }
 }
@@ -176,8 +177,8 @@ impl BucketHeader {
         })
     }
 
-    pub(crate) fn encode(&self) -> [u8; BUCKET_HEADER] {
-        let mut out = [0; BUCKET_HEADER];
+    pub(crate) fn encode(&self) -> [u8; BUCKET_HEADER_LEN] {
+        let mut out = [0; BUCKET_HEADER_LEN];
         out[..8].copy_from_slice(&self.root.to_le_bytes());
         out[8..].copy_from_slice(&self.sequence.to_le_bytes());
         out
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn meta_body_is_etcds_byte_for_byte() {
+    fn meta_body_matches_etcd() {
         let meta = Meta {
             page_size: 4096,
             root: 4,
@@ -218,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn meta_faults_are_told_apart_in_order() {
+    fn meta_validation_checks_magic_version_checksum_in_order() {
         let meta = Meta {
             page_size: 4096,
             root: 3,
@@ -238,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn bucket_header_of_a_tree_at_page_3() {
+    fn bucket_header_round_trips() {
         let value = [3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
         let header = BucketHeader {
             root: 3,

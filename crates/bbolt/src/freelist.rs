@@ -1,4 +1,4 @@
-//! Pages that are free, and those that will be when their readers are gone.
+//! Freelist: free pages, and pending pages that become free when their readers finish.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use hashbrown::HashMap;
 
 use crate::format::{PageId, TxId};
 
-/// Consecutive pages.
+/// A run of consecutive pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Span {
     pub(crate) start: PageId,
@@ -25,27 +25,27 @@ impl Span {
 pub(crate) struct Freelist {
     by_start: BTreeMap<PageId, u64>,
     by_len: BTreeSet<(u64, PageId)>,
-    /// The span that single pages are taken from, so that a commit's pages lie side by side.
+    /// The span that pages are currently allocated from, so that a commit's pages are adjacent.
     active: Option<Span>,
     free_pages: u64,
     pending: Vec<Pending>,
     pending_pages: u64,
-    /// Which transaction allocated a span, by its first page; only for spans that some reader is too old
-    /// to see.
+    /// The transaction that allocated each span, keyed by its first page. Only tracked for spans
+    /// that some open reader is too old to see.
     allocated: HashMap<PageId, TxId>,
     newest_allocated: TxId,
 }
 
-/// What one transaction freed.
+/// Pages freed by one transaction.
 #[derive(Debug)]
 struct Pending {
     txid: TxId,
     spans: Vec<(Span, TxId)>,
-    /// Not yet compared with the readers.
+    /// Whether the spans have yet to be checked against the readers.
     fresh: bool,
 }
 
-/// How many readers are open at each state.
+/// Number of open readers at each transaction ID.
 pub(crate) type Readers = BTreeMap<TxId, usize>;
 
 impl Freelist {
@@ -57,7 +57,7 @@ impl Freelist {
         self.pending_pages
     }
 
-    /// Adds pages that nobody uses.
+    /// Adds unused pages.
     pub(crate) fn insert(&mut self, span: Span) {
         self.free_pages += span.len;
         self.merge_in(span);
@@ -89,8 +89,8 @@ impl Freelist {
         self.by_len.remove(&(span.len, span.start));
     }
 
-    /// Takes `len` consecutive pages: from the span in use if it is long enough, else for one page the
-    /// first free one, for more the shortest span that suffices.
+    /// Allocates `len` consecutive pages. Uses the active span if it is long enough. Otherwise uses
+    /// the first free page for a single page, and the shortest sufficient span for more.
     pub(crate) fn allocate(&mut self, len: u64) -> Option<PageId> {
         if let Some(active) = self.active
             && active.len >= len
@@ -127,15 +127,16 @@ impl Freelist {
         Some(found.start)
     }
 
-    /// Puts the span in use back; to be called at the end of a commit.
-    pub(crate) fn settle(&mut self) {
+    /// Returns the rest of the active span to the list. Call this at the end of a commit.
+    pub(crate) fn release_active_span(&mut self) {
         if let Some(active) = self.active.take() {
             self.merge_in(active);
         }
     }
 
-    /// Takes note of a committed transaction: what it allocated and freed. `readers` are those open now.
-    pub(crate) fn commit(&mut self, txid: TxId, took: &[Span], freed: &[Span], readers: &Readers) {
+    /// Records the pages that a committed transaction allocated and freed. `readers` are the
+    /// readers open now.
+    pub(crate) fn commit(&mut self, txid: TxId, allocated: &[Span], freed: &[Span], readers: &Readers) {
         let mut spans = Vec::with_capacity(freed.len());
         for span in freed {
             self.pending_pages += span.len;
@@ -148,17 +149,17 @@ impl Freelist {
                 fresh: true,
             });
         }
-        // Only a reader that is open now can be older than what was just allocated.
+        // Only a reader that is already open can be older than these allocations.
         if readers.range(..txid).next().is_some() {
             self.newest_allocated = txid;
             self.allocated
-                .extend(took.iter().map(|span| (span.start, txid)));
+                .extend(allocated.iter().map(|span| (span.start, txid)));
         }
     }
 
-    /// Frees what no reader can see: a span is seen by the readers from the transaction that allocated
-    /// it to the one before it was freed. `closed` is the oldest state whose last reader has gone since
-    /// the last call.
+    /// Frees the pending spans that no reader can see. A span is visible from the transaction that
+    /// allocated it up to, but not including, the one that freed it. `closed` is the oldest state
+    /// whose last reader has finished since the last call.
     pub(crate) fn release(&mut self, readers: &Readers, closed: Option<TxId>) {
         let oldest = readers.keys().next().copied().unwrap_or(TxId::MAX);
         if oldest >= self.newest_allocated {
@@ -169,13 +170,13 @@ impl Freelist {
             let changed = closed.is_some_and(|closed| closed < entry.txid);
             if std::mem::take(&mut entry.fresh) || changed {
                 entry.spans.retain(|(span, allocated)| {
-                    let seen = oldest < entry.txid
+                    let visible = oldest < entry.txid
                         && readers.range(*allocated..entry.txid).next().is_some();
-                    if !seen {
+                    if !visible {
                         self.pending_pages -= span.len;
                         self.insert(*span);
                     }
-                    seen
+                    visible
                 });
             }
             !entry.spans.is_empty()
@@ -183,7 +184,8 @@ impl Freelist {
         self.pending = pending;
     }
 
-    /// Free and pending pages, ascending: what a persisted list contains.
+    /// Returns the free and pending pages in ascending order, which is the content of a persisted
+    /// freelist.
     pub(crate) fn all(&self) -> Vec<PageId> {
         let free = self
             .by_start
@@ -216,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_are_joined_and_runs_found() {
+    fn merges_adjacent_spans_and_allocates_runs() {
         let mut list = Freelist::default();
         for start in [10, 12, 11, 20, 30, 31] {
             list.insert(span(start, 1));
@@ -230,12 +232,12 @@ mod tests {
         assert_eq!(list.allocate(1), None);
         list.insert(span(10, 5));
         assert_eq!(list.allocate(1), Some(10));
-        list.settle();
+        list.release_active_span();
         assert_eq!((list.all(), list.free_pages()), (vec![11, 12, 13, 14], 4));
     }
 
     #[test]
-    fn pages_stay_while_a_reader_can_see_them() {
+    fn pages_stay_pending_while_visible_to_a_reader() {
         let mut list = Freelist::default();
         list.commit(5, &[], &[span(10, 2)], &readers(&[4]));
         list.release(&readers(&[4]), None);
@@ -246,13 +248,14 @@ mod tests {
     }
 
     #[test]
-    fn pages_that_came_and_went_between_readers_are_reused() {
+    fn reuses_pages_that_no_reader_can_see() {
         let mut list = Freelist::default();
         list.commit(5, &[span(10, 1)], &[span(3, 1)], &readers(&[4]));
         list.release(&readers(&[4]), None);
         list.commit(6, &[span(11, 1)], &[span(10, 1)], &readers(&[4]));
         list.release(&readers(&[4]), None);
-        // Page 10 was born at 5 and freed at 6; the only reader is at 4. Page 3 is what it reads.
+        // Page 10 was allocated at 5 and freed at 6. The only reader is at 4 and still needs page
+        // 3.
         assert_eq!((list.free_pages(), list.pending_pages()), (1, 1));
         list.release(&readers(&[]), Some(4));
         assert_eq!((list.free_pages(), list.pending_pages()), (2, 0));

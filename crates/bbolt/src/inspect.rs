@@ -1,16 +1,16 @@
-//! The pages of a file, for people who look into it.
+//! Page listing for inspection tools.
 
 use crate::error::Error;
 use crate::format::{FLAG_BRANCH, FLAG_FREELIST, FLAG_LEAF, NO_FREELIST};
 use crate::read::ReadTx;
 use crate::walk;
 
-/// What a page is used for.
+/// The type of a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PageKind {
-    /// Where a state of the file begins.
+    /// The root of a committed state.
     Meta,
-    /// Keys and where they lead.
+    /// Keys and child page IDs.
     Branch,
     /// Keys and values.
     Leaf,
@@ -20,21 +20,21 @@ pub enum PageKind {
     Free,
 }
 
-/// One page, with those that it spills over into.
+/// Summary of one page and its overflow pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageInfo {
-    /// Its number.
+    /// The page ID.
     pub id: u64,
-    /// What it is used for.
+    /// The page type.
     pub kind: PageKind,
-    /// How many elements it has.
+    /// Number of elements.
     pub items: u64,
-    /// How many pages behind it belong to it.
+    /// Number of overflow pages that follow it.
     pub overflow: u64,
 }
 
 impl ReadTx {
-    /// All pages of this state in the order of the file. Fails on a file with damaged pages.
+    /// Returns all pages of this state in file order. Fails if a page is corrupt.
     pub fn pages(&self) -> Result<Vec<PageInfo>, Error> {
         let (space, meta) = (self.space(), self.meta());
         let mut free = walk::inventory(space, meta)?.freelist.all();
@@ -68,7 +68,7 @@ impl ReadTx {
         Ok(pages)
     }
 
-    /// Whether the file has its list of free pages in it; etcd's has not.
+    /// Returns whether the freelist is persisted. etcd does not persist it.
     pub fn has_freelist(&self) -> bool {
         self.meta().freelist != NO_FREELIST
     }

@@ -1,21 +1,21 @@
-//! bbolt's file format and transactions: one B+tree file with nested buckets, one writer, any number of
-//! readers on stable states. Files are exchanged with Go's bbolt in both directions; the format and its
-//! rules are in `docs/internals/bbolt-format.md`.
+//! The bbolt file format and its transactions: one B+tree file with nested buckets, a single
+//! writer, and any number of readers with snapshot isolation. Files are interchangeable with Go's
+//! bbolt. `docs/internals/bbolt-format.md` describes the format.
 //!
-//! * [`Db`] is a shared handle. [`Db::read`] gives a [`ReadTx`] on the last committed state; it is owned,
-//!   can be sent and shared between threads, and neither waits for the writer nor makes it wait.
-//!   [`Db::write`] gives the one [`WriteTx`].
-//! * Everything that reads returns a `Result`: bytes of a file are not trusted, and a damaged page shows
-//!   as [`Error::Corrupt`] where it is met, never as a panic or a read outside of the file.
-//! * A commit is durable when [`WriteTx::commit`] returns. After a failed write or sync the database
-//!   refuses all further writes ([`Error::Poisoned`]).
+//! * [`Db`] is a shared handle. [`Db::read`] returns a [`ReadTx`] on the last committed state. A
+//!   read transaction is owned, `Send` and `Sync`, and neither blocks the writer nor is blocked by
+//!   it. [`Db::write`] returns the single [`WriteTx`].
+//! * Every read returns a `Result`, because file content is untrusted. A corrupt page causes
+//!   [`Error::Corrupt`] when it is accessed, never a panic or an out-of-bounds read.
+//! * A commit is durable when [`WriteTx::commit`] returns. After a failed write or sync, the
+//!   database rejects all further writes ([`Error::Poisoned`]).
 //!
-//! Architecture invariant: this crate does not know what etcd keeps in the file.
+//! Architecture invariant: this crate knows nothing about the data that etcd stores in the file.
 //!
-//! How a commit works: a write transaction copies the pages on the way to a change into nodes in memory
-//! (`changes`, `nodes`); the commit joins and cuts them (`spill`), gives each piece a page that no state
-//! in use contains (`freelist`), writes these pages, syncs, and writes one of the two meta pages
-//! (`commit`). `space` is the only place where the mapping becomes slices.
+//! A write transaction copies the pages on the path to each change into in-memory nodes (`changes`,
+//! `nodes`). The commit merges and splits these nodes (`spill`) and assigns each part pages that no
+//! live state references (`freelist`). It then writes those pages, syncs, and writes one of the two
+//! meta pages (`commit`). `space` is the only module that creates slices from the memory mapping.
 
 mod bucket;
 mod changes;

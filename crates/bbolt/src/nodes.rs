@@ -1,8 +1,8 @@
-//! The part of the tree that a write transaction has changed, kept in memory until the commit.
+//! In-memory nodes: the part of the tree that a write transaction has changed.
 
 use crate::error::{Error, corrupt};
 use crate::format::PageId;
-use crate::page::{Page, Place};
+use crate::page::{Page, Location};
 
 /// Index of a changed node in its transaction.
 pub(crate) type NodeId = u32;
@@ -19,7 +19,7 @@ pub(crate) enum Child {
 /// An element of a leaf; the value follows the key directly.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeafEntry {
-    pub(crate) place: Place,
+    pub(crate) location: Location,
     pub(crate) key_len: u32,
     pub(crate) value_len: u32,
     pub(crate) flags: u32,
@@ -28,7 +28,7 @@ pub(crate) struct LeafEntry {
 /// An element of a branch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BranchEntry {
-    pub(crate) place: Place,
+    pub(crate) location: Location,
     pub(crate) key_len: u32,
     pub(crate) child: Child,
 }
@@ -44,7 +44,7 @@ pub(crate) enum Entries {
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub(crate) entries: Entries,
-    /// Something was removed: the node may have become too small to stay alone.
+    /// Whether elements were removed, so that the node may need to be merged with a sibling.
     pub(crate) shrunk: bool,
 }
 
@@ -67,8 +67,8 @@ impl Node {
         matches!(self.entries, Entries::Leaf(_))
     }
 
-    /// Takes over the elements of a page. Their keys must ascend, or searches would go astray and the
-    /// damage would spread with the next commit.
+    /// Creates a node from the elements of a page. Fails unless the keys are ascending: otherwise
+    /// searches would be wrong and the next commit would spread the corruption.
     pub(crate) fn from_page(page: &Page<'_>) -> Result<Node, Error> {
         let mut last: &[u8] = &[];
         let mut ordered = |index: usize, key| {
@@ -85,7 +85,7 @@ impl Node {
                 let element = page.element(i)?;
                 ordered(i, element.key)?;
                 entries.push(LeafEntry {
-                    place: element.place,
+                    location: element.location,
                     key_len: element.key.len() as u32,
                     value_len: element.value.len() as u32,
                     flags: element.flags,
@@ -95,11 +95,11 @@ impl Node {
         } else {
             let mut entries = Vec::with_capacity(page.count() + 1);
             for i in 0..page.count() {
-                let (key, place) = page.key(i)?;
+                let (key, location) = page.key(i)?;
                 ordered(i, key)?;
                 let child = Child::Page(page.child(i)?);
                 entries.push(BranchEntry {
-                    place,
+                    location,
                     key_len: key.len() as u32,
                     child,
                 });
@@ -113,20 +113,20 @@ impl Node {
     }
 }
 
-/// Bytes put by a transaction, in chunks that never move.
+/// Storage for the keys and values that a transaction writes, in chunks that never move.
 #[derive(Debug, Default)]
 pub(crate) struct Arena {
     chunks: Vec<Vec<u8>>,
 }
 
-/// Chunks start small, for transactions that change one key, and double. They end below the size from which
-/// allocators ask the system for fresh memory every time.
-const MIN_CHUNK: usize = 4 << 10;
-const MAX_CHUNK: usize = 64 << 10;
+/// Chunks start small, for transactions that change one key, and double in size. The maximum is
+/// below the size at which allocators request fresh memory from the OS for every allocation.
+const MIN_CHUNK_BYTES: usize = 4 << 10;
+const MAX_CHUNK_BYTES: usize = 64 << 10;
 
 impl Arena {
-    /// Copies `parts` one behind the other.
-    pub(crate) fn add(&mut self, parts: [&[u8]; 2]) -> Place {
+    /// Copies `parts` contiguously into the arena and returns their location.
+    pub(crate) fn add(&mut self, parts: [&[u8]; 2]) -> Location {
         let len = parts[0].len() + parts[1].len();
         let fits = self
             .chunks
@@ -136,7 +136,7 @@ impl Arena {
             let grown = self
                 .chunks
                 .last()
-                .map_or(MIN_CHUNK, |c| (c.capacity() * 2).min(MAX_CHUNK));
+                .map_or(MIN_CHUNK_BYTES, |c| (c.capacity() * 2).min(MAX_CHUNK_BYTES));
             self.chunks.push(Vec::with_capacity(grown.max(len)));
         }
         let number = self.chunks.len();
@@ -144,16 +144,16 @@ impl Arena {
         let offset = chunk.len() as u64;
         chunk.extend_from_slice(parts[0]);
         chunk.extend_from_slice(parts[1]);
-        Place {
+        Location {
             chunk: number as u32,
             offset,
         }
     }
 
-    /// The bytes at a place that [`Arena::add`] returned.
-    pub(crate) fn get(&self, place: Place, len: usize) -> &[u8] {
-        let start = place.offset as usize;
-        &self.chunks[place.chunk as usize - 1][start..start + len]
+    /// Returns `len` bytes at a location that [`Arena::add`] returned.
+    pub(crate) fn get(&self, location: Location, len: usize) -> &[u8] {
+        let start = location.offset as usize;
+        &self.chunks[location.chunk as usize - 1][start..start + len]
     }
 }
 
@@ -178,7 +178,7 @@ impl Nodes {
         &mut self.nodes[id as usize]
     }
 
-    /// Elements of a node that is known to be a leaf.
+    /// Returns the elements of a node that must be a leaf.
     pub(crate) fn leaf_mut(&mut self, id: NodeId) -> Result<&mut Vec<LeafEntry>, Error> {
         match &mut self.nodes[id as usize].entries {
             Entries::Leaf(entries) => Ok(entries),
@@ -186,7 +186,7 @@ impl Nodes {
         }
     }
 
-    /// Elements of a node that is known to be a branch.
+    /// Returns the elements of a node that must be a branch.
     pub(crate) fn branch_mut(&mut self, id: NodeId) -> Result<&mut Vec<BranchEntry>, Error> {
         match &mut self.nodes[id as usize].entries {
             Entries::Branch(entries) => Ok(entries),

@@ -1,4 +1,4 @@
-//! Steps of opening a file: creating it, finding its page size and its last state, mapping it.
+//! Opening a file: creation, detection of the page size and the latest state, and mapping.
 
 use std::path::Path;
 
@@ -6,18 +6,19 @@ use disk::{File, Fs, Map};
 
 use crate::error::{Error, corrupt};
 use crate::format::{
-    FLAG_FREELIST, FLAG_LEAF, Header, MAX_PAGE_SIZE, META_BODY, MIN_PAGE_SIZE, Meta, NO_FREELIST,
-    PAGE_HEADER,
+    FLAG_FREELIST, FLAG_LEAF, Header, MAX_PAGE_SIZE, META_BODY_LEN, MIN_PAGE_SIZE, Meta, NO_FREELIST,
+    PAGE_HEADER_LEN,
 };
 use crate::options::Options;
 
-/// Pages of a new file: two metas, an empty freelist, an empty root.
-const NEW_PAGES: u64 = 4;
+/// Number of pages in a new file: two meta pages, an empty freelist and an empty root.
+const INITIAL_PAGE_COUNT: u64 = 4;
 
-/// Writes the first pages into an empty file; says whether it did.
+/// Initializes the file if it is new, and returns whether it did.
 ///
-/// The metas are written after the other pages are durable. A crash in between leaves a short file with
-/// nothing where the metas belong; nobody has been told that such a database exists, so it is begun anew.
+/// The meta pages are written only after the other pages are durable. A crash in between leaves a
+/// short file with zeros in place of the meta pages. Its creation was never acknowledged, so it is
+/// initialized again.
 pub(crate) fn create_if_new(
     fs: &dyn Fs,
     file: &dyn File,
@@ -31,7 +32,7 @@ pub(crate) fn create_if_new(
     };
     let size = u64::from(page_size);
     let len = file.len().map_err(Error::io("read length of database"))?;
-    if len > NEW_PAGES * size || !zeros_at_start(file, len.min(2 * size))? {
+    if len > INITIAL_PAGE_COUNT * size || !zeros_at_start(file, len.min(2 * size))? {
         return Ok(false);
     }
     let page = |id, flags| {
@@ -50,7 +51,7 @@ pub(crate) fn create_if_new(
         root: 3,
         sequence: 0,
         freelist: 2,
-        high_water: NEW_PAGES,
+        high_water: INITIAL_PAGE_COUNT,
         txid,
     };
     let tail = [page(2, FLAG_FREELIST), page(3, FLAG_LEAF)].concat();
@@ -69,24 +70,26 @@ pub(crate) fn create_if_new(
     Ok(true)
 }
 
-/// Makes durable what the last process may have left in the memory of the system only, by being killed or by a sync
-/// that failed: the meta page that counts from now on, and the name of the file. The pages it stands for were synced
-/// before it was written. But if it were lost after the first commit has used pages that are free in its state, the
-/// older meta page would lead to them.
-pub(crate) fn settle(
+/// Makes the current meta page and the file's directory entry durable.
+///
+/// If the previous process was killed or its sync failed, they may exist only in the page cache.
+/// The pages that the meta page references were synced before it was written. But if the meta page
+/// were lost after the next commit has reused free pages, the older meta page would point to
+/// overwritten pages.
+pub(crate) fn make_durable(
     fs: &dyn Fs,
     file: &dyn File,
     path: &Path,
-    newest: &Found,
+    newest: &LocatedMeta,
 ) -> Result<(), Error> {
     let mut page = vec![0; newest.meta.page_size as usize];
     file.read_exact_at(&mut page, newest.offset)
         .map_err(Error::io("read meta page"))?;
-    // After a failed sync the system takes the page for written, and would not write it again by itself.
+    // After a failed sync the kernel considers the page clean, and would not write it again.
     file.write_all_at(&page, newest.offset)
         .map_err(Error::io("write meta page again"))?;
     file.sync_data().map_err(Error::io("sync database"))?;
-    disk::settle_dir(fs, &disk::parent(path)).map_err(Error::io("sync directory of database"))
+    disk::sync_dir_if_supported(fs, &disk::parent(path)).map_err(Error::io("sync directory of database"))
 }
 
 fn zeros_at_start(file: &dyn File, len: u64) -> Result<bool, Error> {
@@ -107,23 +110,23 @@ fn valid_page_size(size: u32) -> bool {
     size.is_power_of_two() && (MIN_PAGE_SIZE..=MAX_PAGE_SIZE).contains(&size)
 }
 
-/// A meta page and its place in the file.
-pub(crate) struct Found {
+/// A decoded meta page and its file offset.
+pub(crate) struct LocatedMeta {
     pub meta: Meta,
     pub offset: u64,
 }
 
-/// The newest valid meta page, checked against the length of the file.
-pub(crate) fn read_meta(file: &dyn File) -> Result<Found, Error> {
+/// Returns the newest valid meta page, validated against the file length.
+pub(crate) fn read_meta(file: &dyn File) -> Result<LocatedMeta, Error> {
     let len = file.len().map_err(Error::io("read length of database"))?;
     let page_size = find_page_size(file, len)?;
     if len < 2 * u64::from(page_size) {
         return Err(Error::FileTooSmall(len));
     }
-    let found_at = |offset| meta_at(file, offset, page_size).map(|meta| Found { meta, offset });
+    let found_at = |offset| meta_at(file, offset, page_size).map(|meta| LocatedMeta { meta, offset });
     let first = found_at(0);
     let second = found_at(u64::from(page_size));
-    // The consistent copy puts any number into page 0: only the greater number tells the newer one.
+    // An online copy puts any txid into page 0, so compare the txids instead of relying on parity.
     let newest = match (first, second) {
         (Ok(a), Ok(b)) => {
             if a.meta.txid >= b.meta.txid {
@@ -140,8 +143,8 @@ pub(crate) fn read_meta(file: &dyn File) -> Result<Found, Error> {
 }
 
 pub(crate) fn meta_at(file: &dyn File, offset: u64, page_size: u32) -> Result<Meta, Error> {
-    let mut body = [0; META_BODY];
-    file.read_exact_at(&mut body, offset + PAGE_HEADER as u64)
+    let mut body = [0; META_BODY_LEN];
+    file.read_exact_at(&mut body, offset + PAGE_HEADER_LEN as u64)
         .map_err(|_| Error::Invalid)?;
     let meta = Meta::decode(&body)?;
     if meta.page_size == page_size {
@@ -151,12 +154,12 @@ pub(crate) fn meta_at(file: &dyn File, offset: u64, page_size: u32) -> Result<Me
     }
 }
 
-/// Takes the page size from the first meta page, or, if that is damaged, from the second one, whose
-/// place depends on the size itself.
+/// Reads the page size from the first meta page. If that is corrupt, probes for the second one,
+/// whose offset depends on the page size.
 fn find_page_size(file: &dyn File, len: u64) -> Result<u32, Error> {
     let size_at = |offset: u64| {
-        let mut body = [0; META_BODY];
-        file.read_exact_at(&mut body, offset + PAGE_HEADER as u64)
+        let mut body = [0; META_BODY_LEN];
+        file.read_exact_at(&mut body, offset + PAGE_HEADER_LEN as u64)
             .ok()?;
         Meta::decode(&body)
             .ok()
@@ -180,7 +183,7 @@ fn find_page_size(file: &dyn File, len: u64) -> Result<u32, Error> {
     }
 }
 
-/// A valid checksum does not make the numbers sensible.
+/// Checks that the page IDs in `meta` are in bounds, which a valid checksum does not guarantee.
 fn validate(meta: &Meta, len: u64) -> Result<(), Error> {
     let in_file = |id| id >= 2 && id < meta.high_water;
     if !in_file(meta.root) {
@@ -198,20 +201,20 @@ fn validate(meta: &Meta, len: u64) -> Result<(), Error> {
     Ok(())
 }
 
-/// How much to map when `needed` bytes are: the steps that bbolt takes, powers of two up to 1 GiB, then
-/// whole GiB.
+/// Returns the mapping size for `needed` bytes. As in Go's bbolt, sizes are powers of two up to 1
+/// GiB, then multiples of 1 GiB.
 pub(crate) fn map_len(options: &Options, needed: u64) -> u64 {
-    const SMALLEST: u64 = 32 << 10;
-    const STEP: u64 = 1 << 30;
+    const MIN_MAP_BYTES: u64 = 32 << 10;
+    const MAP_STEP_BYTES: u64 = 1 << 30;
     let wanted = needed.max(options.initial_mmap);
-    if wanted <= STEP {
-        wanted.next_power_of_two().max(SMALLEST)
+    if wanted <= MAP_STEP_BYTES {
+        wanted.next_power_of_two().max(MIN_MAP_BYTES)
     } else {
-        wanted.div_ceil(STEP).saturating_mul(STEP)
+        wanted.div_ceil(MAP_STEP_BYTES).saturating_mul(MAP_STEP_BYTES)
     }
 }
 
-/// Keeps the first `len` bytes of the file in memory.
+/// Locks the first `len` bytes of the mapping in memory.
 pub(crate) fn lock(map: &Map, len: u64) -> Result<(), Error> {
     failpoint::fail!(mlockError => Error::io("lock database in memory"));
     map.lock(len).map_err(Error::io("lock database in memory"))
@@ -224,7 +227,8 @@ pub(crate) fn map(
     needed: u64,
     file_len: u64,
 ) -> Result<Map, Error> {
-    // The mapping before this one goes with its last reader, by itself. etcd unlocks and gives it up first.
+    // The previous mapping is dropped with its last reader. etcd unlocks and unmaps it at this
+    // point, hence the failpoints.
     failpoint::fail!(munlockError, if options.mlock => Error::io("unlock database in memory"));
     failpoint::fail!(unmapError => Error::io("unmap database"));
     let len = map_len(options, needed);

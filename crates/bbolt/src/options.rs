@@ -1,35 +1,37 @@
-//! How a database is opened.
+//! Options for opening a database.
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-/// How a database is opened.
+/// Options for opening a database.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Only reading; takes a shared lock and never changes the file.
+    /// Opens the file read-only, with a shared lock.
     pub read_only: bool,
-    /// Leave out every sync. A crash of the machine can then lose or damage everything.
+    /// Skips all syncs. A machine crash can then lose or corrupt all data.
     pub no_sync: bool,
-    /// Do not write the list of free pages; it is rebuilt at the next opening. etcd does this.
+    /// Does not persist the freelist, as in etcd. It is rebuilt at the next open.
     pub no_freelist_sync: bool,
-    /// Least number of bytes of address space to map. A larger one saves mapping again as the file grows.
+    /// Minimum size of the mapping in bytes. A larger mapping avoids remapping as the file grows.
     pub initial_mmap: u64,
-    /// Read the whole file into memory when mapping it.
+    /// Prefaults the whole file when mapping it.
     pub populate: bool,
-    /// Keep the mapped file in memory (`mlock`).
+    /// Locks the mapped file in memory (`mlock`).
     pub mlock: bool,
-    /// Page size of a new file in bytes; 0 means that of the operating system. An existing file keeps
+    /// Page size of a new file in bytes, or 0 for the system's page size. An existing file keeps
     /// its own.
     pub page_size: u32,
-    /// Do not look for free pages when opening for writing: all changes go to the end of the file. For a few changes
-    /// to a large file that is known to be sound, because nobody checks it then.
+    /// Skips the scan for free pages when opening for writing, so all changes are appended. This
+    /// also skips validation: use it only for a few changes to a large file that is known to be
+    /// intact.
     pub append_only: bool,
-    /// Let a commit of more bytes than this reach the disk in pieces of that size, one after the other, instead of all at
-    /// once at its sync: syncs of other files on the same disk then wait for a piece, not for the commit.
-    pub piece: Option<NonZeroUsize>,
-    /// How long to wait for another process's lock on the file; `None` waits for ever.
+    /// Writes a large commit back to the disk in sequential chunks of this many bytes, instead of
+    /// all at once at its sync. Syncs of other files on the same disk then wait for one chunk, not
+    /// for the whole commit.
+    pub writeback_chunk_bytes: Option<NonZeroUsize>,
+    /// How long to wait for another process's lock on the file. `None` waits forever.
     pub lock_timeout: Option<Duration>,
-    /// How full (0.1 to 1.0) pages are made when one is split, unless a bucket sets its own.
+    /// Fill factor (0.1 to 1.0) for pages that are split, unless a bucket sets its own.
     pub fill_percent: f64,
 }
 
@@ -44,7 +46,7 @@ impl Default for Options {
             mlock: false,
             page_size: 0,
             append_only: false,
-            piece: None,
+            writeback_chunk_bytes: None,
             lock_timeout: None,
             fill_percent: 0.5,
         }

@@ -1,21 +1,21 @@
-//! Single pages as they lie in a file, whether any state of it uses them or not: for people who look into damaged files
-//! and operate on copies.
+//! Raw access to single pages, whether reachable or not, for inspecting corrupt files and repairing
+//! copies of them.
 
 use disk::File;
 
 use crate::error::{Error, corrupt};
 use crate::format::{
-    BucketHeader, ELEMENT, ELEMENT_BUCKET, FLAG_BRANCH, FLAG_FREELIST, FLAG_LEAF, FLAG_META,
-    Header, META_BODY, PAGE_HEADER, fnv1a, u32_at, u64_at,
+    BucketHeader, ELEMENT_LEN, ELEMENT_BUCKET, FLAG_BRANCH, FLAG_FREELIST, FLAG_LEAF, FLAG_META,
+    Header, META_BODY_LEN, PAGE_HEADER_LEN, fnv1a, u32_at, u64_at,
 };
 use crate::inspect::PageKind;
 use crate::open;
-use crate::page::{Page, Place};
+use crate::page::{Page, Location};
 
-/// Number in the header of a freelist whose length stands before its pages.
-const LONG_FREELIST: u16 = 0xFFFF;
+/// Header count of a freelist whose real length precedes the page IDs.
+const LONG_FREELIST_MARKER: u16 = 0xFFFF;
 
-/// A page with those it spills over into.
+/// A page and its overflow pages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RawPage {
     header: Header,
@@ -30,57 +30,57 @@ pub enum RawItem<'a> {
     Value {
         /// The key.
         key: &'a [u8],
-        /// Its value.
+        /// The value.
         value: &'a [u8],
     },
     /// A bucket.
     Bucket {
-        /// Its name.
+        /// The bucket name.
         key: &'a [u8],
-        /// What stands for it in the page.
+        /// The encoded bucket value.
         value: &'a [u8],
-        /// The page where it begins; 0 if it is in the value.
+        /// The root page, or 0 for an inline bucket.
         root: u64,
-        /// The number that is kept with it.
+        /// The bucket's sequence number.
         sequence: u64,
     },
-    /// Where keys from this one on are.
+    /// A branch element.
     Child {
-        /// The first key.
+        /// The first key of the child.
         key: &'a [u8],
-        /// The page.
+        /// The child's page ID.
         page: u64,
     },
 }
 
-/// What a meta page says, right or wrong.
+/// The fields of a meta page, without validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MetaFields {
-    /// Version of the format.
+    /// Format version.
     pub version: u32,
-    /// Bytes of a page.
+    /// Page size in bytes.
     pub page_size: u32,
-    /// Not used by anybody.
+    /// Unused.
     pub flags: u32,
-    /// The page of the root bucket.
+    /// Root page of the root bucket.
     pub root: u64,
-    /// The page of the list of free pages; the highest number means none.
+    /// ID of the freelist page, or `u64::MAX` if the freelist is not persisted.
     pub freelist: u64,
-    /// The first page that was never used.
+    /// The first page ID that has never been used.
     pub high_water: u64,
-    /// Number of the transaction.
+    /// Transaction ID.
     pub txid: u64,
-    /// Checksum as it stands there.
+    /// The stored checksum.
     pub checksum: u64,
 }
 
-/// Size of the pages of a file in bytes.
+/// Returns the page size of a file in bytes.
 pub fn page_size(file: &dyn File) -> Result<u32, Error> {
     Ok(open::read_meta(file)?.meta.page_size)
 }
 
 impl RawPage {
-    /// Reads page `id`, which may call itself something else; `page_size` is that of the file.
+    /// Reads page `id`, even if its header has a different ID. `page_size` is the file's page size.
     pub fn read(file: &dyn File, id: u64, page_size: u32) -> Result<Self, Error> {
         let len = file.len().map_err(Error::io("read length of database"))?;
         let size = u64::from(page_size);
@@ -94,13 +94,13 @@ impl RawPage {
         file.read_exact_at(&mut bytes, id * size)
             .map_err(Error::io("read page"))?;
         let header = Header::decode(&bytes).ok_or(corrupt(id, "shorter than a header"))?;
-        // A page that calls itself another one may be in the middle of a longer one.
+        // If the header has a different ID, this may be an overflow page of another page.
         if header.id == id && header.flags != FLAG_META && header.overflow > 0 {
-            let whole = (u64::from(header.overflow) + 1) * size;
-            if whole > left {
+            let total_len = (u64::from(header.overflow) + 1) * size;
+            if total_len > left {
                 return Err(corrupt(id, "overflow out of bounds"));
             }
-            bytes.resize(whole as usize, 0);
+            bytes.resize(total_len as usize, 0);
             file.read_exact_at(&mut bytes, id * size)
                 .map_err(Error::io("read page"))?;
         }
@@ -111,12 +111,12 @@ impl RawPage {
         })
     }
 
-    /// The number the page gives itself.
+    /// Returns the page ID stored in the header.
     pub fn id(&self) -> u64 {
         self.header.id
     }
 
-    /// What it is for; `None` if it says nothing that makes sense.
+    /// Returns the page type, or `None` if the flags are invalid.
     pub fn kind(&self) -> Option<PageKind> {
         match self.header.flags {
             FLAG_BRANCH => Some(PageKind::Branch),
@@ -127,35 +127,35 @@ impl RawPage {
         }
     }
 
-    /// The flags that say so.
+    /// Returns the raw type flags.
     pub fn flags(&self) -> u16 {
         self.header.flags
     }
 
-    /// How many pages behind it belong to it.
+    /// Returns the number of overflow pages.
     pub fn overflow(&self) -> u32 {
         self.header.overflow
     }
 
-    /// How many elements it has.
+    /// Returns the number of elements.
     pub fn count(&self) -> u64 {
         match (self.kind(), self.header.count) {
-            (Some(PageKind::Freelist), LONG_FREELIST) => {
-                u64_at(&self.bytes, PAGE_HEADER).unwrap_or(0)
+            (Some(PageKind::Freelist), LONG_FREELIST_MARKER) => {
+                u64_at(&self.bytes, PAGE_HEADER_LEN).unwrap_or(0)
             }
             (_, count) => count.into(),
         }
     }
 
     fn page(&self) -> Result<Page<'_>, Error> {
-        let place = Place {
+        let location = Location {
             chunk: 0,
             offset: 0,
         };
-        Page::new(&self.bytes, place, self.header)
+        Page::new(&self.bytes, location, self.header)
     }
 
-    /// An element of a branch or leaf page.
+    /// Returns an element of a branch or leaf page.
     pub fn item(&self, index: usize) -> Result<RawItem<'_>, Error> {
         let page = self.page()?;
         if !page.is_leaf() {
@@ -179,11 +179,12 @@ impl RawPage {
         })
     }
 
-    /// The pages that a freelist names, as far as they are there.
+    /// Returns the page IDs in a freelist page, stopping early if the page is too short for its
+    /// count.
     pub fn free_pages(&self) -> impl Iterator<Item = u64> {
         let start = match self.header.count {
-            LONG_FREELIST => PAGE_HEADER + 8,
-            _ => PAGE_HEADER,
+            LONG_FREELIST_MARKER => PAGE_HEADER_LEN + 8,
+            _ => PAGE_HEADER_LEN,
         };
         let count = usize::try_from(self.count()).unwrap_or(usize::MAX);
         let ids = self.bytes.get(start..).unwrap_or_default();
@@ -192,9 +193,9 @@ impl RawPage {
             .filter_map(|id| u64_at(id, 0))
     }
 
-    /// What a meta page says.
+    /// Returns the fields of a meta page.
     pub fn meta(&self) -> Option<MetaFields> {
-        let body = self.bytes.get(PAGE_HEADER..PAGE_HEADER + META_BODY)?;
+        let body = self.bytes.get(PAGE_HEADER_LEN..PAGE_HEADER_LEN + META_BODY_LEN)?;
         Some(MetaFields {
             version: u32_at(body, 4)?,
             page_size: u32_at(body, 8)?,
@@ -207,15 +208,15 @@ impl RawPage {
         })
     }
 
-    /// Why a meta page is not valid, if it is not.
+    /// Validates a meta page.
     pub fn check_meta(&self) -> Result<(), Error> {
-        let body = self.bytes.get(PAGE_HEADER..).unwrap_or_default();
+        let body = self.bytes.get(PAGE_HEADER_LEN..).unwrap_or_default();
         crate::format::Meta::decode(body).map(drop)
     }
 
-    /// Changes what a meta page says; its checksum is right after that.
+    /// Overwrites the fields of a meta page and recomputes its checksum.
     pub fn set_meta(&mut self, fields: &MetaFields) {
-        let Some(body) = self.bytes.get_mut(PAGE_HEADER..PAGE_HEADER + META_BODY) else {
+        let Some(body) = self.bytes.get_mut(PAGE_HEADER_LEN..PAGE_HEADER_LEN + META_BODY_LEN) else {
             return;
         };
         body[4..8].copy_from_slice(&fields.version.to_le_bytes());
@@ -229,18 +230,18 @@ impl RawPage {
         body[56..64].copy_from_slice(&sum.to_le_bytes());
     }
 
-    /// Takes the elements from `from` up to, but not including, `to` out of a branch or leaf page. Pages it needs no longer
-    /// stay behind it, used by nobody.
+    /// Removes the elements `from..to` from a branch or leaf page. Overflow pages that are no
+    /// longer needed become unreferenced.
     pub fn remove_items(&mut self, from: usize, to: usize) -> Result<(), Error> {
         let page = self.page()?;
         let kept: Vec<usize> = (0..from.min(to)).chain(to..page.count()).collect();
-        let mut table = Vec::with_capacity(kept.len() * ELEMENT);
+        let mut table = Vec::with_capacity(kept.len() * ELEMENT_LEN);
         let mut data = Vec::new();
         for (at, index) in kept.iter().enumerate() {
-            let old = PAGE_HEADER + index * ELEMENT;
-            let mut element = self.bytes[old..old + ELEMENT].to_vec();
-            // From the element to its key.
-            let distance = ((kept.len() - at) * ELEMENT + data.len()) as u32;
+            let old = PAGE_HEADER_LEN + index * ELEMENT_LEN;
+            let mut element = self.bytes[old..old + ELEMENT_LEN].to_vec();
+            // Offset from the element to its key.
+            let distance = ((kept.len() - at) * ELEMENT_LEN + data.len()) as u32;
             let distance_at = if page.is_leaf() { 4 } else { 0 };
             element[distance_at..distance_at + 4].copy_from_slice(&distance.to_le_bytes());
             table.extend(element);
@@ -249,17 +250,17 @@ impl RawPage {
                 data.extend_from_slice(page.element(*index)?.value);
             }
         }
-        let needed = PAGE_HEADER + table.len() + data.len();
+        let needed = PAGE_HEADER_LEN + table.len() + data.len();
         let size = self.page_size as usize;
         let pages = needed.div_ceil(size);
         if pages * size > self.bytes.len() {
-            // Elements that share their bytes.
+            // Only possible if elements share their data.
             return Err(corrupt(self.id(), "elements overlap"));
         }
         self.header.count = kept.len() as u16;
         self.header.overflow = pages as u32 - 1;
         self.bytes.clear();
-        self.bytes.resize(PAGE_HEADER, 0);
+        self.bytes.resize(PAGE_HEADER_LEN, 0);
         self.header.encode(&mut self.bytes);
         self.bytes.extend(table);
         self.bytes.extend(data);
@@ -267,7 +268,7 @@ impl RawPage {
         Ok(())
     }
 
-    /// Writes the page to the place of page `id`, under that number.
+    /// Writes this page at page `id` and updates the ID in its header.
     pub fn write(&mut self, file: &dyn File, id: u64) -> Result<(), Error> {
         self.header.id = id;
         self.header.encode(&mut self.bytes);

@@ -1,4 +1,4 @@
-//! Transactions that read.
+//! Read transactions.
 
 use std::io;
 use std::sync::Arc;
@@ -8,24 +8,24 @@ use disk::Map;
 
 use crate::bucket::{Bucket, BucketNames};
 use crate::check::{self, CheckError};
-use crate::db::Shared;
+use crate::db::DbInner;
 use crate::error::Error;
 use crate::format::Meta;
 use crate::space::{NodeRef, Space};
 
-/// A state of the database that stays readable, whatever is committed later. Clones share it; the pages
-/// are held until the last one is dropped.
+/// A read transaction: a state of the database that later commits do not affect. Clones share the
+/// state, and its pages stay pinned until the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct ReadTx {
     pin: Arc<Pin>,
-    /// For [`ReadTx::careful`].
-    fetched: Option<Arc<AtomicU64>>,
+    /// Set by [`ReadTx::with_checked_reads`]; caches the last prefaulted window.
+    last_window: Option<Arc<AtomicU64>>,
 }
 
-/// Keeps the pages of a state from being used again, and the mapping in place.
+/// Keeps a state's pages from being reused and its mapping alive.
 #[derive(Debug)]
 struct Pin {
-    shared: Arc<Shared>,
+    shared: Arc<DbInner>,
     map: Arc<Map>,
     meta: Meta,
 }
@@ -37,7 +37,7 @@ impl Drop for Pin {
 }
 
 impl ReadTx {
-    pub(crate) fn begin(shared: &Arc<Shared>) -> Result<ReadTx, Error> {
+    pub(crate) fn begin(shared: &Arc<DbInner>) -> Result<ReadTx, Error> {
         let (meta, map) = shared.begin_read()?;
         Ok(ReadTx {
             pin: Arc::new(Pin {
@@ -45,17 +45,17 @@ impl ReadTx {
                 map,
                 meta,
             }),
-            fetched: None,
+            last_window: None,
         })
     }
 
-    /// The same state for those who read what nobody has read for long: a page that the disk cannot give is an error, where
-    /// it otherwise ends the process.
+    /// Returns the same state for reading cold data: a page that cannot be read from disk causes an
+    /// error instead of killing the process with `SIGBUS`.
     #[must_use]
-    pub fn careful(&self) -> ReadTx {
+    pub fn with_checked_reads(&self) -> ReadTx {
         ReadTx {
             pin: Arc::clone(&self.pin),
-            fetched: Some(Arc::default()),
+            last_window: Some(Arc::default()),
         }
     }
 
@@ -65,11 +65,11 @@ impl ReadTx {
 
     pub(crate) fn space(&self) -> Space<'_> {
         let meta = &self.pin.meta;
-        // SAFETY: the high-water mark of a committed state lies inside the file (checked by the opening, and
-        // the file is grown before a commit). The pin is registered as a reader as long as `self` lives,
-        // so none of its state's pages is written.
+        // SAFETY: the high-water mark of a committed state lies inside the file: opening checks
+        // this, and the file is extended before a commit. The pin is registered as a reader for as
+        // long as `self` lives, so no page of its state is written.
         let space = unsafe { Space::new(&self.pin.map, meta.page_size, meta.high_water, None) };
-        space.careful(self.fetched.as_deref())
+        space.with_checked_reads(self.last_window.as_deref())
     }
 
     fn root(&self) -> Bucket<'_> {
@@ -80,35 +80,35 @@ impl ReadTx {
         )
     }
 
-    /// A bucket of the first level.
+    /// Returns a top-level bucket.
     pub fn bucket(&self, name: &[u8]) -> Result<Option<Bucket<'_>>, Error> {
         self.root().bucket(name)
     }
 
-    /// The names of the buckets of the first level, ascending.
+    /// Returns the names of the top-level buckets in ascending order.
     pub fn buckets(&self) -> BucketNames<'_> {
         self.root().buckets()
     }
 
-    /// Number of the transaction that committed this state.
+    /// Returns the ID of the transaction that committed this state.
     pub fn id(&self) -> u64 {
         self.pin.meta.txid
     }
 
-    /// Size of this state in bytes, which is the length of its copy.
+    /// Returns the size of this state in bytes, which is also the length of its copy.
     pub fn size(&self) -> u64 {
         self.pin.meta.high_water * u64::from(self.pin.meta.page_size)
     }
 
-    /// Reads from a copy of this state that is a database of its own: [`ReadTx::size`] bytes with two
-    /// meta pages of this state. Returns how many bytes were read, 0 at the end. Pages that do not belong
-    /// to the state hold whatever is in them.
+    /// Reads a chunk of a copy of this state. The copy is a standalone database of [`ReadTx::size`]
+    /// bytes whose two meta pages both describe this state. Unreachable pages have arbitrary
+    /// content. Returns the number of bytes read, which is 0 at the end.
     pub fn copy_chunk(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
         let meta = &self.pin.meta;
         let page_size = u64::from(meta.page_size);
         if offset < 2 * page_size {
             let id = offset / page_size;
-            // The older number in page 1 makes page 0 the one that counts.
+            // Page 1 gets a lower txid, which makes page 0 the current meta page.
             let txid = meta.txid.saturating_sub(id);
             let page = Meta { txid, ..*meta }.encode_page(id);
             let rest = &page[(offset % page_size) as usize..];
@@ -130,7 +130,7 @@ impl ReadTx {
         }
     }
 
-    /// Writes the whole copy that [`ReadTx::copy_chunk`] reads; returns its length.
+    /// Writes the whole copy that [`ReadTx::copy_chunk`] reads, and returns its length.
     pub fn write_to(&self, out: &mut dyn io::Write) -> io::Result<u64> {
         let mut buf = vec![0; 256 << 10];
         let mut offset = 0;
@@ -144,35 +144,35 @@ impl ReadTx {
         }
     }
 
-    /// Gives the memory that reading has taken back to the system; see [`disk::Map::release`].
+    /// Releases the mapped pages to the OS. See [`disk::Map::release`].
     pub fn release_memory(&self) {
         self.pin.map.release();
     }
 
-    /// Looks for all damage that bbolt's own check finds: pages used twice, out of bounds, of a wrong
-    /// kind or both used and free, and keys out of order.
+    /// Finds the same faults as Go bbolt's check: pages that are referenced twice, out of bounds,
+    /// of the wrong type, or both reachable and free, and keys that are out of order.
     pub fn check(&self) -> Vec<CheckError> {
-        self.check_in_steps(false, &mut |_| true)
+        self.check_with_progress(false, &mut |_| true)
     }
 
-    /// Like [`ReadTx::check`], and also what bbolt relies on when it goes on to write to the file: that
-    /// each branch key is the first key of its child, and that no page but a root is empty.
+    /// Like [`ReadTx::check`], but also checks the invariants that Go bbolt's writer relies on:
+    /// each branch key equals the first key of its child, and only root pages are empty.
     pub fn check_strictly(&self) -> Vec<CheckError> {
-        self.check_in_steps(true, &mut |_| true)
+        self.check_with_progress(true, &mut |_| true)
     }
 
-    /// [`ReadTx::check`] or [`ReadTx::check_strictly`] for large files: every few MiB `step` hears how many bytes have
-    /// been checked, and ends the check by returning false.
-    pub fn check_in_steps(
+    /// Runs [`ReadTx::check`] or [`ReadTx::check_strictly`] with progress reports. Every few MiB,
+    /// `on_progress` receives the number of bytes checked, and can return false to abort.
+    pub fn check_with_progress(
         &self,
         strictly: bool,
-        step: &mut dyn FnMut(u64) -> bool,
+        on_progress: &mut dyn FnMut(u64) -> bool,
     ) -> Vec<CheckError> {
         let rules = if strictly {
             check::Rules::Writers
         } else {
             check::Rules::Readers
         };
-        check::check(self.space(), &self.pin.meta, rules, step)
+        check::check(self.space(), &self.pin.meta, rules, on_progress)
     }
 }

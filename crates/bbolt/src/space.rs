@@ -1,16 +1,16 @@
-//! The one place that turns the mapping into slices.
+//! Page access. This is the only module that creates slices from the memory mapping.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use disk::Map;
 
 use crate::error::{Error, corrupt};
-use crate::format::{Header, PAGE_HEADER, PageId};
+use crate::format::{Header, PAGE_HEADER_LEN, PageId};
 use crate::nodes::{Child, Entries, NodeId, Nodes};
-use crate::page::{Element, Page, Place};
+use crate::page::{Element, Page, Location};
 
-/// Bytes that are fetched together.
-const WINDOW: u64 = 64 << 10;
+/// Number of bytes that checked reads prefault at once.
+const PREFAULT_WINDOW_BYTES: u64 = 64 << 10;
 
 /// Everything a transaction can see: the pages of its state of the file and, in a write transaction,
 /// the nodes it has changed.
@@ -20,18 +20,18 @@ pub(crate) struct Space<'a> {
     page_size: u64,
     high_water: PageId,
     nodes: Option<&'a Nodes>,
-    /// See [`Space::careful`].
-    fetched: Option<&'a AtomicU64>,
+    /// See [`Space::with_checked_reads`].
+    last_window: Option<&'a AtomicU64>,
 }
 
-/// Which node of the tree.
+/// Reference to a node of the tree.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum NodeRef<'a> {
     /// A page of the file.
     Page(PageId),
     /// A changed node.
     Node(NodeId),
-    /// The page image inside of an inline bucket's value.
+    /// The page image inside an inline bucket's value.
     Inline(Page<'a>),
 }
 
@@ -45,17 +45,17 @@ impl From<Child> for NodeRef<'_> {
 }
 
 impl<'a> Space<'a> {
-    /// Views the state of the file whose pages are below `high_water`.
+    /// Creates a view of the state whose pages lie below `high_water`.
     ///
     /// # Safety
     ///
-    /// For all of `'a`
+    /// For the whole lifetime `'a`:
     ///
-    /// * the file is at least `high_water * page_size` bytes long, and
-    /// * no page that can be reached from the roots handed to this space is written. For a transaction
-    ///   this holds while it is registered (read) or open (write): the commit writes only pages that no
-    ///   open transaction's state contains, and the tree was walked when the file was opened for
-    ///   writing, so that no page can be both in the tree and free.
+    /// * the file must be at least `high_water * page_size` bytes long, and
+    /// * no page reachable from the roots used with this space may be written. This holds for a
+    ///   transaction while it is registered (read) or open (write). A commit writes only pages
+    ///   outside the states of all open transactions, and opening the file for writing walks the
+    ///   tree, so no page can be both reachable and free.
     pub(crate) unsafe fn new(
         map: &'a Map,
         page_size: u32,
@@ -67,35 +67,36 @@ impl<'a> Space<'a> {
             page_size: u64::from(page_size),
             high_water,
             nodes,
-            fetched: None,
+            last_window: None,
         }
     }
 
-    /// The same, but the disk has to give each page before it is looked at. `fetched` remembers what was asked for last, one
-    /// more than the number of its window.
-    pub(crate) fn careful(self, fetched: Option<&'a AtomicU64>) -> Self {
-        Self { fetched, ..self }
+    /// Returns a space that prefaults each page before accessing it, so that read errors can be
+    /// reported. `last_window` caches the index of the last prefaulted window, plus one.
+    pub(crate) fn with_checked_reads(self, last_window: Option<&'a AtomicU64>) -> Self {
+        Self { last_window, ..self }
     }
 
-    /// Fails if the disk cannot give these bytes of the file, where somebody asks.
-    fn fetch(&self, offset: u64, len: u64) -> Result<(), Error> {
-        let Some(fetched) = self.fetched else {
+    /// If checked reads are enabled, prefaults this file range and fails if the disk cannot read
+    /// it.
+    fn prefault(&self, offset: u64, len: u64) -> Result<(), Error> {
+        let Some(last_window) = self.last_window else {
             return Ok(());
         };
-        let window = offset / WINDOW;
-        let begin = window * WINDOW;
-        let is_known = fetched.load(Ordering::Relaxed) == window + 1;
-        if is_known && offset + len <= begin + WINDOW {
+        let window = offset / PREFAULT_WINDOW_BYTES;
+        let begin = window * PREFAULT_WINDOW_BYTES;
+        let is_known = last_window.load(Ordering::Relaxed) == window + 1;
+        if is_known && offset + len <= begin + PREFAULT_WINDOW_BYTES {
             return Ok(());
         }
         let end = self.high_water.saturating_mul(self.page_size);
-        let end = end.min(offset.saturating_add(len).max(begin + WINDOW));
-        let result = self.map.fetch(begin, end.saturating_sub(begin));
+        let end = end.min(offset.saturating_add(len).max(begin + PREFAULT_WINDOW_BYTES));
+        let result = self.map.prefault(begin, end.saturating_sub(begin));
         result.map_err(|source| Error::Io {
             context: "read a page",
             source,
         })?;
-        fetched.store(window + 1, Ordering::Relaxed);
+        last_window.store(window + 1, Ordering::Relaxed);
         Ok(())
     }
 
@@ -107,7 +108,7 @@ impl<'a> Space<'a> {
         self.high_water
     }
 
-    /// Bytes of the file. The range is checked against the mapping and the high-water mark.
+    /// Returns a range of the file, or `None` if it exceeds the mapping or the high-water mark.
     fn mapped(&self, offset: u64, len: u64) -> Option<&'a [u8]> {
         let end = offset.checked_add(len)?;
         let limit = self
@@ -125,14 +126,14 @@ impl<'a> Space<'a> {
         })
     }
 
-    /// Header of page `id`, which must name itself.
+    /// Returns the header of page `id`, and checks that it contains that ID.
     pub(crate) fn header(&self, id: PageId) -> Result<Header, Error> {
         if id < 2 || id >= self.high_water {
             return Err(corrupt(id, "out of bounds"));
         }
-        self.fetch(id * self.page_size, PAGE_HEADER as u64)?;
+        self.prefault(id * self.page_size, PAGE_HEADER_LEN as u64)?;
         let header = self
-            .mapped(id * self.page_size, PAGE_HEADER as u64)
+            .mapped(id * self.page_size, PAGE_HEADER_LEN as u64)
             .and_then(Header::decode)
             .ok_or(corrupt(id, "out of bounds"))?;
         if header.id != id {
@@ -144,29 +145,29 @@ impl<'a> Space<'a> {
         Ok(header)
     }
 
-    /// Bytes of the page with this header, overflow included.
-    pub(crate) fn run(&self, header: Header) -> Result<&'a [u8], Error> {
+    /// Returns the bytes of the page with this header, including its overflow.
+    pub(crate) fn page_bytes(&self, header: Header) -> Result<&'a [u8], Error> {
         let pages = u64::from(header.overflow) + 1;
-        self.fetch(header.id * self.page_size, pages * self.page_size)?;
+        self.prefault(header.id * self.page_size, pages * self.page_size)?;
         self.mapped(header.id * self.page_size, pages * self.page_size)
             .ok_or(corrupt(header.id, "out of bounds"))
     }
 
-    /// Branch or leaf page `id`.
+    /// Returns branch or leaf page `id`.
     pub(crate) fn page(&self, id: PageId) -> Result<Page<'a>, Error> {
         let header = self.header(id)?;
-        let place = Place {
+        let location = Location {
             chunk: 0,
             offset: id * self.page_size,
         };
-        Page::new(self.run(header)?, place, header)
+        Page::new(self.page_bytes(header)?, location, header)
     }
 
-    /// Bytes at a place that came out of this space.
-    pub(crate) fn bytes(&self, place: Place, len: usize) -> &'a [u8] {
-        match (place.chunk, self.nodes) {
-            (0, _) => self.mapped(place.offset, len as u64).unwrap_or(&[]),
-            (_, Some(nodes)) => nodes.arena.get(place, len),
+    /// Returns the bytes at a location that was obtained from this space.
+    pub(crate) fn bytes(&self, location: Location, len: usize) -> &'a [u8] {
+        match (location.chunk, self.nodes) {
+            (0, _) => self.mapped(location.offset, len as u64).unwrap_or(&[]),
+            (_, Some(nodes)) => nodes.arena.get(location, len),
             (_, None) => &[],
         }
     }
@@ -181,7 +182,7 @@ impl<'a> Space<'a> {
     }
 }
 
-/// A node of the tree, wherever it is.
+/// A node of the tree, either in the file or in memory.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum View<'a> {
     Page(Page<'a>),
@@ -204,7 +205,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Number of the page, 0 for a changed node.
+    /// Returns the page ID, or 0 for an in-memory node.
     pub(crate) fn page_id(&self) -> PageId {
         match self {
             View::Page(page) => page.id(),
@@ -213,16 +214,16 @@ impl<'a> View<'a> {
     }
 
     pub(crate) fn key(&self, index: usize) -> Result<&'a [u8], Error> {
-        let (space, place, len) = match self {
+        let (space, location, len) = match self {
             View::Page(page) => return Ok(page.key(index)?.0),
             View::Node(space, Entries::Leaf(entries)) => {
-                (space, entries[index].place, entries[index].key_len)
+                (space, entries[index].location, entries[index].key_len)
             }
             View::Node(space, Entries::Branch(entries)) => {
-                (space, entries[index].place, entries[index].key_len)
+                (space, entries[index].location, entries[index].key_len)
             }
         };
-        Ok(space.bytes(place, len as usize))
+        Ok(space.bytes(location, len as usize))
     }
 
     pub(crate) fn child(&self, index: usize) -> Result<NodeRef<'a>, Error> {
@@ -241,16 +242,16 @@ impl<'a> View<'a> {
                 let (key_len, value_len) = (entry.key_len as usize, entry.value_len as usize);
                 Ok(Element {
                     flags: entry.flags,
-                    key: space.bytes(entry.place, key_len),
-                    value: space.bytes(entry.place.plus(key_len), value_len),
-                    place: entry.place,
+                    key: space.bytes(entry.location, key_len),
+                    value: space.bytes(entry.location.plus(key_len), value_len),
+                    location: entry.location,
                 })
             }
             View::Node(_, Entries::Branch(_)) => Err(corrupt(0, "branch in the place of a leaf")),
         }
     }
 
-    /// Index of the first key that is not less than `key`, and whether it is equal.
+    /// Returns the index of the first key that is not less than `key`, and whether it is equal.
     pub(crate) fn search(&self, key: &[u8]) -> Result<(usize, bool), Error> {
         let (mut low, mut high) = (0, self.count());
         while low < high {
@@ -264,7 +265,8 @@ impl<'a> View<'a> {
         Ok((low, false))
     }
 
-    /// Index of the child whose subtree contains `key`: the last one whose key is not greater.
+    /// Returns the index of the child whose subtree covers `key`: the last one whose key is not
+    /// greater.
     pub(crate) fn search_child(&self, key: &[u8]) -> Result<usize, Error> {
         let (index, exact) = self.search(key)?;
         Ok(if exact {

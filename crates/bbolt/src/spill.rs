@@ -1,18 +1,18 @@
-//! From changed nodes to pages: merging what became too small, cutting what became too big, and finding
-//! a place in the file for each piece. Nothing is written here.
+//! Rebalancing and spilling: merges underfull nodes, splits oversized ones and allocates pages for
+//! each part. This module writes nothing.
 
 use crate::changes::{BucketId, Changes, ROOT_BUCKET, Root};
 use crate::encode;
 use crate::error::{Error, corrupt};
 use crate::format::{
-    BUCKET_HEADER, BucketHeader, ELEMENT, ELEMENT_BUCKET, MAX_DEPTH, MAX_ELEMENTS, PAGE_HEADER,
+    BUCKET_HEADER_LEN, BucketHeader, ELEMENT_LEN, ELEMENT_BUCKET, MAX_DEPTH, MAX_ELEMENTS, PAGE_HEADER_LEN,
     PageId,
 };
 use crate::freelist::{Freelist, Span};
 use crate::nodes::{BranchEntry, Child, Entries, Node, NodeId};
-use crate::page::Place;
+use crate::page::Location;
 
-/// A piece of a node that becomes a page.
+/// The part of a node that becomes one page.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
     pub(crate) span: Span,
@@ -21,12 +21,12 @@ pub(crate) struct Plan {
     pub(crate) end: usize,
 }
 
-/// Gives out pages: free ones, then new ones at the end.
+/// Allocates pages from the freelist, or else at the high-water mark.
 #[derive(Debug)]
 pub(crate) struct Allocator<'f> {
     pub(crate) freelist: &'f mut Freelist,
     pub(crate) high_water: PageId,
-    pub(crate) took: Vec<Span>,
+    pub(crate) allocated: Vec<Span>,
 }
 
 impl Allocator<'_> {
@@ -37,21 +37,21 @@ impl Allocator<'_> {
             start
         });
         let span = Span { start, len };
-        self.took.push(span);
+        self.allocated.push(span);
         span
     }
 }
 
-/// Merges small nodes in all changed buckets; the first of the two steps.
+/// Merges underfull nodes in all changed buckets. Runs before [`spill`].
 pub(crate) fn rebalance(changes: &mut Changes, page_size: usize) -> Result<(), Error> {
     for id in changes.live_buckets() {
-        // Nodes are about to be joined; the leaf that was used last may be no more.
-        changes.forget_hint(id);
+        // Merging may remove the leaf that the hint points to.
+        changes.clear_hint(id);
         let Root::Node(mut root) = changes.buckets[id].root else {
             continue;
         };
-        Merger { changes, page_size }.settle(root, 0)?;
-        // A root with one child is not needed.
+        Merger { changes, page_size }.rebalance(root, 0)?;
+        // Collapse a root that has a single child.
         while let Entries::Branch(entries) = &changes.nodes.get(root).entries {
             match entries.as_slice() {
                 [] => changes.nodes.get_mut(root).entries = Entries::Leaf(Vec::new()),
@@ -78,8 +78,8 @@ struct Merger<'t> {
 }
 
 impl Merger<'_> {
-    /// Removes emptied nodes below `node` and joins those that became small with a neighbour.
-    fn settle(&mut self, node: NodeId, depth: usize) -> Result<(), Error> {
+    /// Removes the empty nodes below `node` and merges underfull ones with a sibling.
+    fn rebalance(&mut self, node: NodeId, depth: usize) -> Result<(), Error> {
         if self.changes.nodes.get(node).is_leaf() {
             return Ok(());
         }
@@ -89,29 +89,30 @@ impl Merger<'_> {
         let entries = std::mem::take(self.changes.nodes.branch_mut(node)?);
         let before = entries.len();
         let mut kept: Vec<BranchEntry> = Vec::with_capacity(before);
-        // The last one kept is small: the next one is joined to it, whatever its size.
-        let mut hungry = false;
+        // Whether the last kept child is underfull. The next one is then merged into it regardless
+        // of its size.
+        let mut merge_next = false;
         for entry in entries {
             let Child::Node(child) = entry.child else {
-                if hungry {
-                    self.join(&mut kept, entry)?;
-                    hungry = self.last_is_small(&kept);
+                if merge_next {
+                    self.merge(&mut kept, entry)?;
+                    merge_next = self.last_is_underfull(&kept);
                 } else {
                     kept.push(entry);
                 }
                 continue;
             };
-            self.settle(child, depth + 1)?;
+            self.rebalance(child, depth + 1)?;
             if self.changes.nodes.get(child).len() == 0 {
                 continue;
             }
-            let small = self.is_small(child);
-            if !kept.is_empty() && (small || hungry) {
-                self.join(&mut kept, entry)?;
+            let underfull = self.is_underfull(child);
+            if !kept.is_empty() && (underfull || merge_next) {
+                self.merge(&mut kept, entry)?;
             } else {
                 kept.push(entry);
             }
-            hungry = self.last_is_small(&kept);
+            merge_next = self.last_is_underfull(&kept);
         }
         let shrunk = kept.len() < before;
         let node = self.changes.nodes.get_mut(node);
@@ -120,26 +121,26 @@ impl Merger<'_> {
         Ok(())
     }
 
-    /// Whether something was removed from a node and it should not stay alone.
-    fn is_small(&self, node: NodeId) -> bool {
+    /// Returns whether a node has lost elements and should be merged with a sibling.
+    fn is_underfull(&self, node: NodeId) -> bool {
         let node = self.changes.nodes.get(node);
-        let least = if node.is_leaf() { 1 } else { 2 };
+        let min_elements = if node.is_leaf() { 1 } else { 2 };
         let limit = self.page_size / 4;
-        node.shrunk && (node.len() < least || size_of(&node.entries, limit) <= limit)
+        node.shrunk && (node.len() < min_elements || size_of(&node.entries, limit) <= limit)
     }
 
-    fn last_is_small(&self, kept: &[BranchEntry]) -> bool {
-        matches!(kept.last(), Some(BranchEntry { child: Child::Node(node), .. }) if self.is_small(*node))
+    fn last_is_underfull(&self, kept: &[BranchEntry]) -> bool {
+        matches!(kept.last(), Some(BranchEntry { child: Child::Node(node), .. }) if self.is_underfull(*node))
     }
 
-    /// Appends a child's elements to the last one kept.
-    fn join(&mut self, kept: &mut [BranchEntry], entry: BranchEntry) -> Result<(), Error> {
+    /// Appends a child's elements to the last kept child.
+    fn merge(&mut self, kept: &mut [BranchEntry], entry: BranchEntry) -> Result<(), Error> {
         let Some(last) = kept.last_mut() else {
             return Ok(());
         };
-        let left = self.own(last.child)?;
+        let left = self.materialize(last.child)?;
         last.child = Child::Node(left);
-        let right = self.own(entry.child)?;
+        let right = self.materialize(entry.child)?;
         let moved = std::mem::replace(
             &mut self.changes.nodes.get_mut(right).entries,
             Entries::Leaf(Vec::new()),
@@ -154,21 +155,21 @@ impl Merger<'_> {
         Ok(())
     }
 
-    fn own(&mut self, child: Child) -> Result<NodeId, Error> {
+    fn materialize(&mut self, child: Child) -> Result<NodeId, Error> {
         match child {
             Child::Node(node) => Ok(node),
-            Child::Page(page) => self.changes.own_page(page),
+            Child::Page(page) => self.changes.materialize_page(page),
         }
     }
 }
 
-/// Bytes of a page with these elements; counting stops when `limit` is passed.
+/// Returns the size of a page with these elements. Stops counting once `limit` is exceeded.
 fn size_of(entries: &Entries, limit: usize) -> usize {
-    let mut size = PAGE_HEADER;
+    let mut size = PAGE_HEADER_LEN;
     match entries {
         Entries::Leaf(entries) => {
             for entry in entries {
-                size += ELEMENT + entry.key_len as usize + entry.value_len as usize;
+                size += ELEMENT_LEN + entry.key_len as usize + entry.value_len as usize;
                 if size > limit {
                     break;
                 }
@@ -176,7 +177,7 @@ fn size_of(entries: &Entries, limit: usize) -> usize {
         }
         Entries::Branch(entries) => {
             for entry in entries {
-                size += ELEMENT + entry.key_len as usize;
+                size += ELEMENT_LEN + entry.key_len as usize;
                 if size > limit {
                     break;
                 }
@@ -186,7 +187,8 @@ fn size_of(entries: &Entries, limit: usize) -> usize {
     size
 }
 
-/// Plans the pages of all changed nodes; the second step. Returns false if nothing has changed.
+/// Plans the pages of all changed nodes. Runs after [`rebalance`]. Returns false if nothing has
+/// changed.
 pub(crate) fn spill(
     changes: &mut Changes,
     allocator: &mut Allocator<'_>,
@@ -210,7 +212,7 @@ struct Spiller<'t, 'f> {
 }
 
 impl Spiller<'_, '_> {
-    /// Plans a bucket after the buckets in it, whose values it holds.
+    /// Plans a bucket after its nested buckets, whose values it contains.
     fn bucket(&mut self, id: BucketId) -> Result<bool, Error> {
         let children = std::mem::take(&mut self.changes.buckets[id].children);
         for (name, child) in &children {
@@ -234,7 +236,7 @@ impl Spiller<'_, '_> {
         Ok(true)
     }
 
-    /// Whether a bucket consists of one small leaf without buckets in it.
+    /// Returns whether a bucket consists of one small leaf without nested buckets.
     fn fits_inline(&self, root: NodeId) -> bool {
         let limit = self.page_size / 4;
         let node = self.changes.nodes.get(root);
@@ -248,7 +250,7 @@ impl Spiller<'_, '_> {
         }
     }
 
-    /// The value that stands for a bucket in the bucket around it.
+    /// Returns the value that represents a bucket in its parent.
     fn bucket_value(&self, id: BucketId) -> Result<Vec<u8>, Error> {
         let state = &self.changes.buckets[id];
         let page = if let Root::Page(page) = state.root {
@@ -264,26 +266,27 @@ impl Spiller<'_, '_> {
         .to_vec();
         match state.root {
             Root::Page(_) => {}
-            Root::Inline(place, len) => {
-                value.extend_from_slice(self.changes.space().bytes(place, len));
+            Root::Inline(location, len) => {
+                value.extend_from_slice(self.changes.space().bytes(location, len));
             }
             Root::Node(node) => {
                 let entries = &self.changes.nodes.get(node).entries;
                 let Entries::Leaf(leaf) = entries else {
                     return Err(corrupt(0, "branch in an inline bucket"));
                 };
-                value.resize(BUCKET_HEADER + size_of(entries, usize::MAX), 0);
-                encode::inline(&self.changes.space(), leaf, &mut value[BUCKET_HEADER..])?;
+                value.resize(BUCKET_HEADER_LEN + size_of(entries, usize::MAX), 0);
+                encode::inline(&self.changes.space(), leaf, &mut value[BUCKET_HEADER_LEN..])?;
             }
         }
         Ok(value)
     }
 
-    /// Plans a tree; returns its root page. Cutting the root makes a new one above the pieces.
+    /// Plans a tree and returns its root page. If the root splits, a new root is added above its
+    /// parts.
     fn root(&mut self, mut node: NodeId, fill: f64) -> Result<PageId, Error> {
         loop {
-            let pieces = self.node(node, fill)?;
-            match pieces.as_slice() {
+            let parts = self.node(node, fill)?;
+            match parts.as_slice() {
                 [] => return Err(corrupt(0, "node without pages")),
                 [
                     BranchEntry {
@@ -294,14 +297,15 @@ impl Spiller<'_, '_> {
                 _ => {}
             }
             node = self.changes.nodes.add(Node {
-                entries: Entries::Branch(pieces),
+                entries: Entries::Branch(parts),
                 shrunk: false,
             });
         }
     }
 
-    /// Plans a node after its children; returns what stands for it in its parent. The key of a page in
-    /// its parent must be its first key, byte for byte: bbolt finds the parent's element by it.
+    /// Plans a node after its children, and returns the entries that replace it in its parent. Each
+    /// entry's key must equal the first key of its page byte for byte, because Go's bbolt finds the
+    /// parent element by that key.
     fn node(&mut self, node: NodeId, fill: f64) -> Result<Vec<BranchEntry>, Error> {
         if !self.changes.nodes.get(node).is_leaf() {
             let entries = std::mem::take(self.changes.nodes.branch_mut(node)?);
@@ -315,10 +319,10 @@ impl Spiller<'_, '_> {
             *self.changes.nodes.branch_mut(node)? = planned;
         }
         let entries = &self.changes.nodes.get(node).entries;
-        let mut pieces = Vec::new();
+        let mut parts = Vec::new();
         let mut start = 0;
-        for (end, size) in cut(entries, self.page_size, fill) {
-            let (place, key_len) = first_key(entries, start);
+        for (end, size) in split(entries, self.page_size, fill) {
+            let (location, key_len) = first_key(entries, start);
             let span = self
                 .allocator
                 .allocate(size.div_ceil(self.page_size) as u64);
@@ -328,43 +332,44 @@ impl Spiller<'_, '_> {
                 start,
                 end,
             });
-            pieces.push(BranchEntry {
-                place,
+            parts.push(BranchEntry {
+                location,
                 key_len,
                 child: Child::Page(span.start),
             });
             start = end;
         }
-        Ok(pieces)
+        Ok(parts)
     }
 }
 
-/// The key that stands for the elements from `start` on; an empty root has none, and no parent either.
-fn first_key(entries: &Entries, start: usize) -> (Place, u32) {
+/// Returns the key of element `start`, or a placeholder for an empty root, which has no parent to
+/// store it in.
+fn first_key(entries: &Entries, start: usize) -> (Location, u32) {
     let none = (
-        Place {
+        Location {
             chunk: 0,
             offset: 0,
         },
         0,
     );
     match entries {
-        Entries::Leaf(entries) => entries.get(start).map_or(none, |e| (e.place, e.key_len)),
-        Entries::Branch(entries) => entries.get(start).map_or(none, |e| (e.place, e.key_len)),
+        Entries::Leaf(entries) => entries.get(start).map_or(none, |e| (e.location, e.key_len)),
+        Entries::Branch(entries) => entries.get(start).map_or(none, |e| (e.location, e.key_len)),
     }
 }
 
-/// Where to cut a node: for each piece its end and its size in bytes.
-fn cut(entries: &Entries, page_size: usize, fill: f64) -> Vec<(usize, usize)> {
+/// Splits a node and returns the end index and the size in bytes of each part.
+fn split(entries: &Entries, page_size: usize, fill: f64) -> Vec<(usize, usize)> {
     match entries {
         Entries::Leaf(entries) => {
             let size =
-                |i: usize| ELEMENT + entries[i].key_len as usize + entries[i].value_len as usize;
-            cut_by(entries.len(), size, page_size, fill, 1)
+                |i: usize| ELEMENT_LEN + entries[i].key_len as usize + entries[i].value_len as usize;
+            split_by(entries.len(), size, page_size, fill, 1)
         }
-        Entries::Branch(entries) => cut_by(
+        Entries::Branch(entries) => split_by(
             entries.len(),
-            |i| ELEMENT + entries[i].key_len as usize,
+            |i| ELEMENT_LEN + entries[i].key_len as usize,
             page_size,
             fill,
             2,
@@ -372,28 +377,30 @@ fn cut(entries: &Entries, page_size: usize, fill: f64) -> Vec<(usize, usize)> {
     }
 }
 
-/// A leaf with fewer bytes than this many pages gets a second element even if that needs more pages:
-/// alone, elements of a bit more than a page would waste nearly half of their space.
-const LONE_ELEMENT_PAGES: usize = 4;
+/// A leaf with one element of fewer than this many pages gets a second element, even if that needs
+/// more pages. Stored singly, elements slightly larger than a page would waste nearly half of their
+/// space.
+const SINGLE_ELEMENT_MIN_PAGES: usize = 4;
 
-/// Cuts `count` elements into pieces that fill `fill` of a page, until the rest fits into one page. A
-/// piece has at least `least` elements (1 or 2; 2 makes a tree narrower upwards) if there are as many.
-fn cut_by(
+/// Splits `count` elements into parts that fill the fraction `fill` of a page, until the remainder
+/// fits into one page. Each part has at least `min_elements` elements if there are that many. The
+/// minimum is 1 or 2; 2 makes each level of a tree narrower than the one below.
+fn split_by(
     count: usize,
     size: impl Fn(usize) -> usize,
     page_size: usize,
     fill: f64,
-    least: usize,
+    min_elements: usize,
 ) -> Vec<(usize, usize)> {
     let limit = (page_size as f64 * fill.clamp(0.1, 1.0)) as usize;
-    let mut rest: usize = PAGE_HEADER + (0..count).map(&size).sum::<usize>();
-    let mut pieces = Vec::new();
+    let mut rest: usize = PAGE_HEADER_LEN + (0..count).map(&size).sum::<usize>();
+    let mut parts = Vec::new();
     let mut start = 0;
-    while start + least < count && (rest > page_size || count - start > MAX_ELEMENTS) {
-        let (mut end, mut used) = (start + 1, PAGE_HEADER + size(start));
+    while start + min_elements < count && (rest > page_size || count - start > MAX_ELEMENTS) {
+        let (mut end, mut used) = (start + 1, PAGE_HEADER_LEN + size(start));
         while end < count && end - start < MAX_ELEMENTS {
             let full = if end - start == 1 {
-                least == 1 && used >= LONE_ELEMENT_PAGES * page_size
+                min_elements == 1 && used >= SINGLE_ELEMENT_MIN_PAGES * page_size
             } else {
                 used + size(end) > limit
             };
@@ -403,8 +410,8 @@ fn cut_by(
             used += size(end);
             end += 1;
         }
-        if end < count && count - end < least {
-            if end - start > least {
+        if end < count && count - end < min_elements {
+            if end - start > min_elements {
                 end -= 1;
                 used -= size(end);
             } else {
@@ -414,24 +421,24 @@ fn cut_by(
         if end == count {
             break;
         }
-        pieces.push((end, used));
-        rest -= used - PAGE_HEADER;
+        parts.push((end, used));
+        rest -= used - PAGE_HEADER_LEN;
         start = end;
     }
-    pieces.push((count, rest));
-    pieces
+    parts.push((count, rest));
+    parts
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn lens(sizes: &[usize], fill: f64, least: usize) -> Vec<usize> {
-        let pieces = cut_by(sizes.len(), |i| sizes[i], 4096, fill, least);
+    fn lens(sizes: &[usize], fill: f64, min_elements: usize) -> Vec<usize> {
+        let parts = split_by(sizes.len(), |i| sizes[i], 4096, fill, min_elements);
         let mut start = 0;
         let mut out = Vec::new();
-        for (end, size) in pieces {
-            assert_eq!(size, PAGE_HEADER + sizes[start..end].iter().sum::<usize>());
+        for (end, size) in parts {
+            assert_eq!(size, PAGE_HEADER_LEN + sizes[start..end].iter().sum::<usize>());
             out.push(end - start);
             start = end;
         }
@@ -440,20 +447,20 @@ mod tests {
     }
 
     #[test]
-    fn what_fits_into_a_page_is_not_cut() {
+    fn node_that_fits_a_page_is_not_split() {
         assert_eq!(lens(&[], 0.5, 1), [0]);
         assert_eq!(lens(&[1020; 4], 0.1, 1), [4]);
     }
 
     #[test]
-    fn pieces_are_filled_as_asked_until_the_rest_fits() {
+    fn split_respects_fill_percent_until_remainder_fits() {
         assert_eq!(lens(&[102; 41], 0.5, 1), [19, 22]);
         assert_eq!(lens(&[102; 100], 0.9, 1), [35, 35, 30]);
         assert_eq!(lens(&[102; 100], 1.0, 2), [40, 40, 20]);
     }
 
     #[test]
-    fn big_elements_stand_alone_and_middling_ones_in_pairs() {
+    fn large_elements_are_stored_singly_and_medium_ones_in_pairs() {
         assert_eq!(lens(&[20_000; 3], 0.5, 1), [1, 1, 1]);
         assert_eq!(lens(&[5_000; 5], 0.5, 1), [2, 2, 1]);
         assert_eq!(lens(&[100_000], 0.5, 1), [1]);

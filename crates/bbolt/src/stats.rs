@@ -1,43 +1,43 @@
-//! How well a bucket fills its pages.
+//! Page usage statistics of a bucket.
 
 use crate::bucket::Bucket;
 use crate::error::{Error, corrupt};
-use crate::format::{ELEMENT, ELEMENT_BUCKET, MAX_DEPTH, PAGE_HEADER};
+use crate::format::{ELEMENT_LEN, ELEMENT_BUCKET, MAX_DEPTH, PAGE_HEADER_LEN};
 use crate::space::{NodeRef, View};
 
-/// What a bucket consists of, with all buckets in it.
+/// Page usage of a bucket, including its nested buckets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BucketStats {
     /// Branch pages, not counting their overflow.
     pub branches: u64,
-    /// Pages that branch pages spill over into.
+    /// Overflow pages of branch pages.
     pub branch_overflow: u64,
     /// Leaf pages, not counting their overflow.
     pub leaves: u64,
-    /// Pages that leaf pages spill over into.
+    /// Overflow pages of leaf pages.
     pub leaf_overflow: u64,
-    /// Keys, those of buckets included.
+    /// Keys, including those that name buckets.
     pub keys: u64,
-    /// Levels of the tree, those of the deepest bucket in it added.
+    /// Depth of the tree plus the depth of its deepest nested bucket.
     pub depth: u64,
-    /// Bytes of branch pages.
+    /// Bytes allocated to branch pages.
     pub branch_allocated: u64,
-    /// Bytes of these that are in use.
+    /// Bytes used in branch pages.
     pub branch_used: u64,
-    /// Bytes of leaf pages.
+    /// Bytes allocated to leaf pages.
     pub leaf_allocated: u64,
-    /// Bytes of these that are in use.
+    /// Bytes used in leaf pages.
     pub leaf_used: u64,
-    /// Buckets, this one included.
+    /// Buckets, including this one.
     pub buckets: u64,
-    /// Buckets that are so small that they have no page.
+    /// Inline buckets, which have no page of their own.
     pub inline_buckets: u64,
-    /// Bytes that these use.
+    /// Bytes used by inline buckets.
     pub inline_used: u64,
 }
 
 impl BucketStats {
-    /// Counts another bucket, too. Of the two depths the greater one stays.
+    /// Adds the statistics of another bucket. The depth becomes the greater of the two.
     pub fn add(&mut self, other: &Self) {
         self.branches += other.branches;
         self.branch_overflow += other.branch_overflow;
@@ -56,12 +56,13 @@ impl BucketStats {
 }
 
 impl Bucket<'_> {
-    /// Looks at every page of the bucket. Fails on a damaged one.
+    /// Computes statistics by visiting every page of the bucket. Fails if a page is corrupt.
     pub fn stats(&self) -> Result<BucketStats, Error> {
         self.stats_within(MAX_DEPTH, &mut 0)
     }
 
-    /// `levels` may still come below. `seen` counts pages: more than the file has means that it goes round in circles.
+    /// Computes statistics for at most `levels` levels of nesting. `seen` counts visited pages; a
+    /// count above the file's page count indicates a cycle.
     fn stats_within(&self, levels: usize, seen: &mut u64) -> Result<BucketStats, Error> {
         let mut stats = BucketStats {
             buckets: 1,
@@ -102,7 +103,7 @@ impl Bucket<'_> {
 
 impl BucketStats {
     fn count_page(&mut self, view: &View<'_>, inline: bool, page_size: usize) -> Result<(), Error> {
-        let mut used = (PAGE_HEADER + view.count() * ELEMENT) as u64;
+        let mut used = (PAGE_HEADER_LEN + view.count() * ELEMENT_LEN) as u64;
         for i in 0..view.count() {
             used += view.key(i)?.len() as u64;
             if view.is_leaf() {
@@ -119,7 +120,7 @@ impl BucketStats {
         }
         let allocated = match view {
             View::Page(page) => page.len() as u64,
-            // Changed nodes get their pages with the commit.
+            // In-memory nodes are only assigned pages at commit.
             View::Node(..) => page_size as u64,
         };
         let overflow = allocated / page_size as u64 - 1;

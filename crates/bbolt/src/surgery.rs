@@ -1,4 +1,4 @@
-//! Changes to the meta pages of a file that cannot be opened otherwise. Only for copies of files that are lost.
+//! Meta page surgery for files that cannot be opened. Use it only on a copy, as a last resort.
 
 use disk::File;
 
@@ -6,8 +6,8 @@ use crate::error::Error;
 use crate::format::{Meta, NO_FREELIST};
 use crate::open;
 
-/// Undoes the last transaction: the meta page before it takes the place of the newest one. Pages that were used again
-/// since then are damaged; check the file.
+/// Reverts the last transaction by overwriting the newest meta page with the previous one. Pages
+/// that have been reused since then are corrupt, so check the file afterwards.
 pub fn revert_last_transaction(file: &dyn File) -> Result<(), Error> {
     change(file, &|first, second| {
         let older = if first.txid < second.txid {
@@ -19,7 +19,7 @@ pub fn revert_last_transaction(file: &dyn File) -> Result<(), Error> {
     })
 }
 
-/// Forgets the list of free pages that a file may have. Whoever opens it next looks for them.
+/// Discards the persisted freelist, if any. The next open rebuilds it.
 pub fn abandon_freelist(file: &dyn File) -> Result<(), Error> {
     let without = |meta| Meta {
         freelist: NO_FREELIST,

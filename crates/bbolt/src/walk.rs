@@ -1,14 +1,14 @@
-//! Finding the pages that a state of the file uses, before anything is written to the others.
+//! Reachability scan: finds the pages in use, so that all others can be treated as free.
 
 use crate::error::{Error, corrupt};
 use crate::format::{
-    BUCKET_HEADER, BucketHeader, ELEMENT_BUCKET, FLAG_FREELIST, Meta, NO_FREELIST, PageId,
+    BUCKET_HEADER_LEN, BucketHeader, ELEMENT_BUCKET, FLAG_FREELIST, Meta, NO_FREELIST, PageId,
 };
 use crate::freelist::{Freelist, Span};
 use crate::page::Page;
 use crate::space::Space;
 
-/// A set of page numbers.
+/// A set of page IDs.
 #[derive(Debug)]
 pub(crate) struct PageSet {
     bits: Vec<u64>,
@@ -16,7 +16,7 @@ pub(crate) struct PageSet {
 }
 
 impl PageSet {
-    /// A set for pages below `len`. The caller has checked that the file has that many.
+    /// Creates a set for IDs below `len`. The caller has checked that the file has that many pages.
     pub(crate) fn new(len: PageId) -> Self {
         Self {
             bits: vec![0; (len as usize).div_ceil(64)],
@@ -28,7 +28,7 @@ impl PageSet {
         id < self.len && self.bits[(id / 64) as usize] >> (id % 64) & 1 == 1
     }
 
-    /// Adds a page; false if it is there already or out of bounds.
+    /// Adds a page. Returns false if it is already present or out of bounds.
     pub(crate) fn insert(&mut self, id: PageId) -> bool {
         if id >= self.len || self.contains(id) {
             return false;
@@ -37,12 +37,12 @@ impl PageSet {
         true
     }
 
-    /// The pages from `from` on that are not in the set.
+    /// Returns the pages at or after `from` that are not in the set.
     pub(crate) fn gaps(&self, from: PageId) -> Vec<Span> {
         let mut gaps: Vec<Span> = Vec::new();
         let mut id = from;
         while id < self.len {
-            // Whole words of used pages are passed over at once.
+            // Skip whole words of used pages.
             if id.is_multiple_of(64) && self.bits[(id / 64) as usize] == u64::MAX {
                 id += 64;
                 continue;
@@ -59,18 +59,18 @@ impl PageSet {
     }
 }
 
-/// What an opener for writing learns about the file.
+/// Result of the scan when a file is opened for writing.
 #[derive(Debug, Default)]
 pub(crate) struct Inventory {
     pub(crate) freelist: Freelist,
-    /// The pages of a persisted list of free pages, which the next commit gives up.
+    /// The pages of the persisted freelist, which the next commit frees.
     pub(crate) freelist_page: Option<Span>,
 }
 
-/// Visits every page of the state and works out the free ones. A persisted freelist is not believed:
-/// writing to a page that it wrongly calls free would destroy data.
+/// Visits every reachable page and derives the free ones. A persisted freelist is not trusted:
+/// writing to a page that it wrongly lists would destroy data.
 ///
-/// Fails when a page is reached twice, lies out of bounds or is of the wrong kind.
+/// Fails if a page is referenced twice, is out of bounds or has the wrong type.
 pub(crate) fn inventory(space: Space<'_>, meta: &Meta) -> Result<Inventory, Error> {
     let mut used = PageSet::new(space.high_water());
     let mut freelist_page = None;
@@ -86,7 +86,7 @@ pub(crate) fn inventory(space: Space<'_>, meta: &Meta) -> Result<Inventory, Erro
         mark(&mut used, span)?;
         freelist_page = Some(span);
     }
-    // In a sound file no page is in here twice, so its length is bounded by the number of pages.
+    // In a valid file no page is pushed twice, so the stack length is bounded by the page count.
     let mut todo = vec![meta.root];
     while let Some(id) = todo.pop() {
         let page = space.page(id)?;
@@ -143,7 +143,7 @@ fn nested_roots(page: &Page<'_>, roots: &mut Vec<PageId>) -> Result<(), Error> {
             roots.push(header.root);
             continue;
         }
-        let inline = Page::inline(&element.value[BUCKET_HEADER..], element.place)?;
+        let inline = Page::inline(&element.value[BUCKET_HEADER_LEN..], element.location)?;
         for j in 0..inline.count() {
             if inline.flags(j)? & ELEMENT_BUCKET != 0 {
                 return Err(corrupt(page.id(), "bucket inside of an inline bucket"));

@@ -1,4 +1,4 @@
-//! The transaction that writes.
+//! Write transactions.
 
 use std::sync::Arc;
 
@@ -6,16 +6,16 @@ use crate::bucket::Bucket;
 use crate::changes::{BucketId, Changes, ROOT_BUCKET};
 use crate::commit::{self, CommitStats};
 use crate::cursor::Cursor;
-use crate::db::{Shared, Writer};
+use crate::db::{DbInner, Writer};
 use crate::error::Error;
 use crate::format::Meta;
 
-/// The one open write transaction. It sees its own changes; nobody else does before [`WriteTx::commit`].
-/// Dropping it rolls it back.
+/// The single write transaction. It sees its own changes, which become visible to others at
+/// [`WriteTx::commit`]. Dropping it rolls it back.
 #[derive(Debug)]
 pub struct WriteTx {
-    shared: Arc<Shared>,
-    /// Present until the end, when it goes back to the next writer.
+    shared: Arc<DbInner>,
+    /// Always `Some` until the drop, which passes it to the next writer.
     writer: Option<Box<Writer>>,
     base: Meta,
     changes: Changes,
@@ -30,7 +30,7 @@ impl Drop for WriteTx {
 }
 
 impl WriteTx {
-    pub(crate) fn begin(shared: &Arc<Shared>) -> Result<WriteTx, Error> {
+    pub(crate) fn begin(shared: &Arc<DbInner>) -> Result<WriteTx, Error> {
         let writer = shared.take_writer()?;
         let (base, map) = shared.committed();
         let changes = Changes::new(map, &base, shared.options.fill_percent);
@@ -42,22 +42,22 @@ impl WriteTx {
         })
     }
 
-    /// Number that this transaction's state will have.
+    /// Returns the ID that this transaction will have once committed.
     pub fn id(&self) -> u64 {
         self.base.txid + 1
     }
 
-    /// A bucket of the first level, for changing it.
+    /// Returns a top-level bucket for writing.
     pub fn bucket(&mut self, name: &[u8]) -> Result<Option<BucketMut<'_>>, Error> {
         BucketMut::root(&mut self.changes).into_bucket(name)
     }
 
-    /// A bucket of the first level, for reading it with all changes made so far.
+    /// Returns a read-only view of a top-level bucket, including uncommitted changes.
     pub fn view(&self, name: &[u8]) -> Result<Option<Bucket<'_>>, Error> {
         self.changes.view(ROOT_BUCKET)?.bucket(name)
     }
 
-    /// The names of the buckets of the first level, ascending.
+    /// Returns the names of the top-level buckets in ascending order.
     pub fn buckets(&self) -> Result<Vec<Vec<u8>>, Error> {
         self.changes
             .view(ROOT_BUCKET)?
@@ -66,26 +66,27 @@ impl WriteTx {
             .collect()
     }
 
-    /// Creates a bucket of the first level; an error if it exists.
+    /// Creates a top-level bucket. Fails if it exists.
     pub fn create_bucket(&mut self, name: &[u8]) -> Result<BucketMut<'_>, Error> {
         BucketMut::root(&mut self.changes).into_created(name)
     }
 
-    /// Creates a bucket of the first level unless it exists.
+    /// Returns a top-level bucket, creating it if necessary.
     pub fn create_bucket_if_missing(&mut self, name: &[u8]) -> Result<BucketMut<'_>, Error> {
         BucketMut::root(&mut self.changes).into_created_if_missing(name)
     }
 
-    /// Removes a bucket of the first level with all in it; an error if it is missing.
+    /// Deletes a top-level bucket and all its content. Fails if it is missing.
     pub fn delete_bucket(&mut self, name: &[u8]) -> Result<(), Error> {
         self.changes.delete_bucket(ROOT_BUCKET, name)
     }
 
-    /// Makes the changes durable and visible. A transaction without changes writes nothing and keeps the
-    /// number of the last one.
+    /// Makes the changes durable and visible. A transaction without changes writes nothing and does
+    /// not advance the transaction ID.
     ///
-    /// After an error nothing of the transaction is visible to new readers. If a write or sync failed, it
-    /// is not known what the file has: every later [`crate::Db::write`] fails with [`Error::Poisoned`].
+    /// After an error, none of the changes are visible to new readers. If a write or sync failed,
+    /// the file's content is unknown, and every later [`crate::Db::write`] fails with
+    /// [`Error::Poisoned`].
     pub fn commit(mut self) -> Result<CommitStats, Error> {
         let Some(writer) = self.writer.as_mut() else {
             return Err(Error::Closed);
@@ -93,7 +94,7 @@ impl WriteTx {
         commit::commit(&self.shared, writer, &self.base, &mut self.changes)
     }
 
-    /// Forgets all changes.
+    /// Discards all changes.
     pub fn rollback(self) {
         drop(self);
     }
@@ -147,67 +148,67 @@ impl<'a> BucketMut<'a> {
         }
     }
 
-    /// Sets the value of a key. Keys that come in ascending order are fastest. An error if the key is
-    /// empty, the key or the value is too long, or the key is the name of a nested bucket.
+    /// Sets the value of a key. Inserting in ascending order is fastest. Fails if the key is empty,
+    /// the key or the value is too long, or the key names a nested bucket.
     pub fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         failpoint::pass!(beforeBucketPut);
         self.changes.put(self.id, key, value)
     }
 
-    /// Removes a key; says whether it was there. An error if it is the name of a nested bucket.
+    /// Deletes a key and returns whether it existed. Fails if the key names a nested bucket.
     pub fn delete(&mut self, key: &[u8]) -> Result<bool, Error> {
         self.changes.delete(self.id, key)
     }
 
-    /// The value of a key; none for a missing key or a nested bucket.
+    /// Returns the value of `key`, or `None` if the key is missing or names a nested bucket.
     pub fn get(&self, key: &[u8]) -> Result<Option<&[u8]>, Error> {
         self.changes.view(self.id)?.get(key)
     }
 
-    /// This bucket for reading, with all changes made so far.
+    /// Returns a read-only view of this bucket, including uncommitted changes.
     pub fn view(&self) -> Result<Bucket<'_>, Error> {
         self.changes.view(self.id)
     }
 
-    /// A cursor over this bucket, with all changes made so far.
+    /// Returns a cursor over this bucket, including uncommitted changes.
     pub fn cursor(&self) -> Result<Cursor<'_>, Error> {
         Ok(self.changes.view(self.id)?.cursor())
     }
 
-    /// A nested bucket.
+    /// Returns the nested bucket `name`.
     pub fn bucket(&mut self, name: &[u8]) -> Result<Option<BucketMut<'_>>, Error> {
         self.reborrow().into_bucket(name)
     }
 
-    /// Creates a nested bucket; an error if it exists.
+    /// Creates a nested bucket. Fails if it exists.
     pub fn create_bucket(&mut self, name: &[u8]) -> Result<BucketMut<'_>, Error> {
         self.reborrow().into_created(name)
     }
 
-    /// Creates a nested bucket unless it exists.
+    /// Returns a nested bucket, creating it if necessary.
     pub fn create_bucket_if_missing(&mut self, name: &[u8]) -> Result<BucketMut<'_>, Error> {
         self.reborrow().into_created_if_missing(name)
     }
 
-    /// Removes a nested bucket with all in it; an error if it is missing.
+    /// Deletes a nested bucket and all its content. Fails if it is missing.
     pub fn delete_bucket(&mut self, name: &[u8]) -> Result<(), Error> {
         self.changes.delete_bucket(self.id, name)
     }
 
-    /// The number kept with the bucket.
+    /// Returns the bucket's sequence number.
     pub fn sequence(&self) -> u64 {
         self.changes.buckets[self.id].sequence
     }
 
-    /// Sets the number kept with the bucket.
+    /// Sets the bucket's sequence number.
     pub fn set_sequence(&mut self, sequence: u64) {
         let state = &mut self.changes.buckets[self.id];
         state.sequence = sequence;
         state.dirty = true;
     }
 
-    /// How full (0.1 to 1.0) pages of this bucket are made when one is split in this transaction. Use 0.9
-    /// when keys are appended in order.
+    /// Sets the fill factor (0.1 to 1.0) for pages of this bucket that are split in this
+    /// transaction. Use 0.9 when appending keys in order.
     pub fn set_fill_percent(&mut self, fill_percent: f64) {
         self.changes.buckets[self.id].fill_percent = fill_percent;
     }

@@ -1,4 +1,4 @@
-//! A crash at every operation, and failures of every operation.
+//! Crash and fault injection at every file operation.
 
 mod support;
 
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bbolt::{Db, Error, Options};
 use disk::RealFs;
 use disk::testing::{Fault, OpKind, RecordingFs};
-use support::{Item, Model, Random, assert_sound, content, open_on};
+use support::{Item, Model, Random, assert_valid, content, open_on};
 
 fn options() -> Options {
     Options {
@@ -19,7 +19,7 @@ fn options() -> Options {
     }
 }
 
-/// Changes two buckets in one transaction; returns what the database then has.
+/// Changes two buckets in one transaction and returns the expected content.
 fn step(db: &Db, model: &Model, random: &mut Random) -> Result<Model, Error> {
     let mut model = model.clone();
     let mut tx = db.write()?;
@@ -52,15 +52,15 @@ fn step(db: &Db, model: &Model, random: &mut Random) -> Result<Model, Error> {
 fn read_image(path: &Path) -> Result<Model, Error> {
     let db = open_on(Arc::new(RealFs), path, options())?;
     let tx = db.read()?;
-    assert_sound(&tx);
+    assert_valid(&tx);
     content(&tx)
 }
 
-fn crash_everywhere(options: Options, steps: usize, seed: u64) {
+fn check_crash_images(options: Options, steps: usize, seed: u64) {
     let dir = tempfile::tempdir().unwrap();
     let fs = RecordingFs::new(dir.path()).unwrap();
     let mut random = Random(seed);
-    // After how many operations which state was acknowledged.
+    // Acknowledged states, keyed by the operation count at that time.
     let mut acknowledged = BTreeMap::new();
     let mut model = Model::default();
     {
@@ -94,25 +94,25 @@ fn crash_everywhere(options: Options, steps: usize, seed: u64) {
 }
 
 #[test]
-fn a_crash_anywhere_leaves_the_last_state_or_the_next() {
-    crash_everywhere(options(), 25, 1);
+fn crash_leaves_old_or_new_state() {
+    check_crash_images(options(), 25, 1);
 }
 
 #[test]
-fn a_crash_anywhere_leaves_a_state_when_commits_are_written_in_pieces() {
+fn crash_leaves_valid_state_with_chunked_writeback() {
     for no_freelist_sync in [true, false] {
         let options = Options {
             no_freelist_sync,
-            piece: NonZeroUsize::new(3000),
+            writeback_chunk_bytes: NonZeroUsize::new(3000),
             ..options()
         };
-        crash_everywhere(options, 12, 3);
+        check_crash_images(options, 12, 3);
     }
 }
 
 #[test]
-fn a_crash_anywhere_leaves_a_state_with_a_persisted_freelist_too() {
-    crash_everywhere(
+fn crash_leaves_valid_state_with_persisted_freelist() {
+    check_crash_images(
         Options {
             no_freelist_sync: false,
             ..options()
@@ -122,9 +122,10 @@ fn a_crash_anywhere_leaves_a_state_with_a_persisted_freelist_too() {
     );
 }
 
-/// A crash, then more commits, then a crash again: pages of the fallback state are not used too early.
+/// Crashes, commits more and crashes again. Pages of the fallback state must not be reused too
+/// early.
 #[test]
-fn recovery_after_a_crash_can_crash_as_well() {
+fn survives_repeated_crashes() {
     let mut random = Random(7);
     let mut dir = tempfile::tempdir().unwrap();
     let mut model = Model::default();
@@ -147,10 +148,10 @@ fn recovery_after_a_crash_can_crash_as_well() {
     }
 }
 
-/// Runs one life of a process on `fs`: opens the database and changes it until something fails, at most `steps` times.
-/// Notes after how many operations which state was acknowledged; returns the last one, and the one that was being
-/// committed.
-fn live(
+/// Simulates one process run on `fs`: opens the database and commits up to `steps` times, until
+/// something fails. Records each acknowledged state by operation count. Returns the last
+/// acknowledged state and the one that was being committed.
+fn run_process(
     fs: &RecordingFs,
     steps: usize,
     random: &mut Random,
@@ -170,30 +171,32 @@ fn live(
     Some((model.clone(), model))
 }
 
-/// Ends a first life somewhere, by `end`, and cuts the power everywhere in the life after it.
-fn power_cut_in_the_next_life(end: impl Fn(&RecordingFs, usize)) {
-    let mut ends = 0;
+/// Interrupts one run at every possible point with `interrupt`, then simulates a power loss at
+/// every point of the next run.
+fn check_power_loss_after_restart(interrupt: impl Fn(&RecordingFs, usize)) {
+    let mut interruptions = 0;
     for skip in 0.. {
         let dir = tempfile::tempdir().unwrap();
         let fs = RecordingFs::new(dir.path()).unwrap();
         let mut random = Random(5);
         let mut acknowledged = BTreeMap::new();
-        live(&fs, 3, &mut random, &mut acknowledged).unwrap();
-        end(&fs, skip);
-        let ended = live(&fs, 2, &mut random, &mut acknowledged);
+        run_process(&fs, 3, &mut random, &mut acknowledged).unwrap();
+        interrupt(&fs, skip);
+        let interrupted = run_process(&fs, 2, &mut random, &mut acknowledged);
         fs.clear_faults();
         fs.restart();
-        if ended.as_ref().is_some_and(|(last, next)| last == next) {
-            break; // nothing happened to it
+        if interrupted.as_ref().is_some_and(|(last, next)| last == next) {
+            break; // The run completed before the fault was injected.
         }
-        ends += 1;
+        interruptions += 1;
         let reopened = fs.op_count();
-        // What the next life finds counts from its opening on, though nobody was told that it was committed.
-        let (found, _) = live(&fs, 0, &mut random, &mut acknowledged).unwrap();
-        if let Some((last, next)) = &ended {
+        // The state that the next run finds must be durable once it has opened the file, even if
+        // that commit was never acknowledged.
+        let (found, _) = run_process(&fs, 0, &mut random, &mut acknowledged).unwrap();
+        if let Some((last, next)) = &interrupted {
             assert!(found == *last || found == *next);
         }
-        live(&fs, 1, &mut random, &mut acknowledged).unwrap();
+        run_process(&fs, 1, &mut random, &mut acknowledged).unwrap();
         for n in reopened..=fs.op_count() {
             let mut possible: Vec<&Model> = Vec::new();
             possible.extend(acknowledged.range(..=n).next_back().map(|(_, model)| model));
@@ -205,28 +208,28 @@ fn power_cut_in_the_next_life(end: impl Fn(&RecordingFs, usize)) {
                 let image = tempfile::tempdir().unwrap();
                 fs.crash_image(n, seed, image.path()).unwrap();
                 let left = read_image(&image.path().join("db"))
-                    .unwrap_or_else(|e| panic!("end {skip}, operation {n}, seed {seed}: {e}"));
+                    .unwrap_or_else(|e| panic!("interruption {skip}, operation {n}, seed {seed}: {e}"));
                 assert!(
                     possible.contains(&&left),
-                    "end {skip}, operation {n}, seed {seed}: a state nobody left"
+                    "interruption {skip}, operation {n}, seed {seed}: unexpected state"
                 );
             }
         }
     }
-    assert!(ends > 3, "{ends}");
+    assert!(interruptions > 3, "{interruptions}");
 }
 
-/// A killed process leaves a meta page in the memory of the system. The next one must not build on it before it is on
-/// the disk: the older meta page there would lead to pages that were used again.
+/// A killed process leaves a meta page in the page cache. The next process must sync it before
+/// building on it, or the older meta page on disk would point to reused pages.
 #[test]
-fn a_power_cut_in_the_life_after_a_kill_finds_no_old_meta_page_over_new_pages() {
-    power_cut_in_the_next_life(|fs, skip| fs.kill_at(fs.op_count() + skip));
+fn survives_power_loss_after_kill_and_restart() {
+    check_power_loss_after_restart(|fs, skip| fs.kill_at(fs.op_count() + skip));
 }
 
-/// The system takes a page for written that a failed sync has not brought to the disk.
+/// After a failed sync, the kernel considers a page clean although it never reached the disk.
 #[test]
-fn a_power_cut_in_the_life_after_a_failed_sync_finds_no_old_meta_page_over_new_pages() {
-    power_cut_in_the_next_life(|fs, skip| {
+fn survives_power_loss_after_failed_sync_and_restart() {
+    check_power_loss_after_restart(|fs, skip| {
         fs.fail(Fault {
             kind: OpKind::Sync,
             skip: skip as u64,
@@ -236,15 +239,16 @@ fn a_power_cut_in_the_life_after_a_failed_sync_finds_no_old_meta_page_over_new_p
     });
 }
 
-/// What a step makes of a model; it does not depend on the database.
+/// Returns the model after one step, which does not depend on the database.
 fn state_after(model: &Model, random: &mut Random) -> Model {
     let dir = tempfile::tempdir().unwrap();
     let db = open_on(Arc::new(RealFs), &dir.path().join("db"), options()).unwrap();
     step(&db, model, random).unwrap()
 }
 
-/// Fails the n-th operation of a kind, for every n: the commit reports it, the database goes on reading
-/// the last state, writes go on only if nothing is unknown, and the file opens to one of the two states.
+/// Fails the n-th operation of each kind, for every n. The commit must report the error, reads must
+/// return the last state, writes may continue only if the disk state is known, and the file must
+/// reopen in the old or the new state.
 #[test]
 fn every_failed_operation_is_reported_and_loses_nothing() {
     for kind in [OpKind::Write, OpKind::Sync, OpKind::SetLen, OpKind::Map] {
@@ -288,7 +292,7 @@ fn every_failed_operation_is_reported_and_loses_nothing() {
             assert_eq!(content(&db.read().unwrap()).unwrap(), model);
             db.close().unwrap();
             let found = read_image(&path).unwrap();
-            // A meta page that failed half-way, or in its sync, may be there all the same.
+            // The meta page may have been written even if its write or sync reported an error.
             let unknown = matches!(kind, OpKind::Sync | OpKind::Write);
             let next = state_after(&model, &mut attempted);
             assert!(found == model || (unknown && found == next));
@@ -298,7 +302,7 @@ fn every_failed_operation_is_reported_and_loses_nothing() {
 }
 
 #[test]
-fn a_failed_creation_can_be_repeated() {
+fn failed_creation_can_be_retried() {
     for kind in [
         OpKind::Write,
         OpKind::Sync,

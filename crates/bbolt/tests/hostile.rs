@@ -1,5 +1,5 @@
-//! Files that somebody has damaged, by chance or on purpose: errors are fine, panics, endless loops and reads
-//! outside of the file are not.
+//! Tests with corrupt and malicious files. Errors are acceptable; panics, infinite loops and
+//! out-of-bounds reads are not.
 
 mod exercise;
 mod support;
@@ -12,9 +12,10 @@ use exercise::use_file;
 use proptest::prelude::*;
 use support::{Random, open, small_pages};
 
-const PAGE: usize = 1024;
+const PAGE_SIZE: usize = 1024;
 
-/// A valid file with every kind of page: branches, leaves, overflow, nested and inline buckets, freelist.
+/// Returns a valid file with every kind of page: branches, leaves, overflow, nested and inline
+/// buckets, and a freelist.
 fn valid(no_freelist_sync: bool) -> Vec<u8> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
@@ -56,10 +57,10 @@ fn samples() -> &'static [Vec<u8>; 2] {
 }
 
 #[derive(Clone, Debug)]
-enum Damage {
+enum Corruption {
     Bit(usize, u8),
     Byte(usize, u8),
-    /// A header or element field is set to a number that means something.
+    /// Sets a header or element field to a plausible or boundary value.
     Field(usize, usize, u64),
     CopyPage(usize, usize),
     ZeroPage(usize),
@@ -67,32 +68,32 @@ enum Damage {
     Noise(usize, Vec<u8>),
 }
 
-fn damage() -> impl Strategy<Value = Damage> {
+fn corruption() -> impl Strategy<Value = Corruption> {
     let at = any::<prop::sample::Index>().prop_map(|i| i.index(1 << 20));
     prop_oneof![
-        3 => (at.clone(), 0u8..8).prop_map(|(a, b)| Damage::Bit(a, b)),
-        2 => (at.clone(), any::<u8>()).prop_map(|(a, b)| Damage::Byte(a, b)),
-        6 => (0usize..64, 0usize..12, 0u64..70).prop_map(|(p, f, v)| Damage::Field(p, f, v)),
-        2 => (0usize..64, 0usize..64).prop_map(|(a, b)| Damage::CopyPage(a, b)),
-        1 => (0usize..64).prop_map(Damage::ZeroPage),
-        1 => at.clone().prop_map(Damage::Truncate),
-        1 => (at, prop::collection::vec(any::<u8>(), 1..64)).prop_map(|(a, n)| Damage::Noise(a, n)),
+        3 => (at.clone(), 0u8..8).prop_map(|(a, b)| Corruption::Bit(a, b)),
+        2 => (at.clone(), any::<u8>()).prop_map(|(a, b)| Corruption::Byte(a, b)),
+        6 => (0usize..64, 0usize..12, 0u64..70).prop_map(|(p, f, v)| Corruption::Field(p, f, v)),
+        2 => (0usize..64, 0usize..64).prop_map(|(a, b)| Corruption::CopyPage(a, b)),
+        1 => (0usize..64).prop_map(Corruption::ZeroPage),
+        1 => at.clone().prop_map(Corruption::Truncate),
+        1 => (at, prop::collection::vec(any::<u8>(), 1..64)).prop_map(|(a, n)| Corruption::Noise(a, n)),
     ]
 }
 
-fn apply(bytes: &mut Vec<u8>, damage: &Damage) {
-    let pages = bytes.len() / PAGE;
+fn apply(bytes: &mut Vec<u8>, corruption: &Corruption) {
+    let pages = bytes.len() / PAGE_SIZE;
     if pages < 2 {
         return;
     }
     let len = bytes.len();
-    match damage {
-        Damage::Bit(at, bit) => bytes[at % len] ^= 1 << bit,
-        Damage::Byte(at, byte) => bytes[at % len] = *byte,
-        Damage::Field(page, field, value) => {
-            // Pages 0 and 1 are protected by their checksum and left alone here.
+    match corruption {
+        Corruption::Bit(at, bit) => bytes[at % len] ^= 1 << bit,
+        Corruption::Byte(at, byte) => bytes[at % len] = *byte,
+        Corruption::Field(page, field, value) => {
+            // Skip pages 0 and 1, which are protected by their checksum.
             let page = 2 + page % (pages - 2).max(1);
-            let at = page * PAGE;
+            let at = page * PAGE_SIZE;
             let (offset, size) = match field {
                 0 => (0, 8),
                 1 => (8, 2),
@@ -113,20 +114,20 @@ fn apply(bytes: &mut Vec<u8>, damage: &Damage) {
                     .copy_from_slice(&value.to_le_bytes()[..size]);
             }
         }
-        Damage::CopyPage(from, to) => {
+        Corruption::CopyPage(from, to) => {
             let (from, to) = (from % pages, to % pages);
-            let copy = bytes[from * PAGE..(from + 1) * PAGE].to_vec();
-            bytes[to * PAGE..(to + 1) * PAGE].copy_from_slice(&copy);
+            let copy = bytes[from * PAGE_SIZE..(from + 1) * PAGE_SIZE].to_vec();
+            bytes[to * PAGE_SIZE..(to + 1) * PAGE_SIZE].copy_from_slice(&copy);
             if to >= 2 && from % 2 == 0 {
-                bytes[to * PAGE..to * PAGE + 8].copy_from_slice(&(to as u64).to_le_bytes());
+                bytes[to * PAGE_SIZE..to * PAGE_SIZE + 8].copy_from_slice(&(to as u64).to_le_bytes());
             }
         }
-        Damage::ZeroPage(page) => {
+        Corruption::ZeroPage(page) => {
             let page = page % pages;
-            bytes[page * PAGE..(page + 1) * PAGE].fill(0);
+            bytes[page * PAGE_SIZE..(page + 1) * PAGE_SIZE].fill(0);
         }
-        Damage::Truncate(at) => bytes.truncate(at % len),
-        Damage::Noise(at, noise) => {
+        Corruption::Truncate(at) => bytes.truncate(at % len),
+        Corruption::Noise(at, noise) => {
             let at = at % len;
             let end = (at + noise.len()).min(len);
             bytes[at..end].copy_from_slice(&noise[..end - at]);
@@ -138,40 +139,40 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 700, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn damaged_files_give_errors_only(
+    fn corrupt_files_never_panic(
         sample in 0usize..2,
-        damages in prop::collection::vec(damage(), 1..6),
+        corruptions in prop::collection::vec(corruption(), 1..6),
     ) {
         let mut bytes = samples()[sample].clone();
-        // Without the preallocated end, damage hits something.
-        let used = bytes.chunks(PAGE).rposition(|page| page.iter().any(|b| *b != 0)).unwrap_or(0);
-        bytes.truncate((used + 1) * PAGE);
-        for damage in &damages {
-            apply(&mut bytes, damage);
+        // Drop the preallocated tail, so that the corruption hits used pages.
+        let used = bytes.chunks(PAGE_SIZE).rposition(|page| page.iter().any(|b| *b != 0)).unwrap_or(0);
+        bytes.truncate((used + 1) * PAGE_SIZE);
+        for corruption in &corruptions {
+            apply(&mut bytes, corruption);
         }
         use_file(&bytes);
     }
 
     #[test]
-    fn noise_gives_errors_only(bytes in prop::collection::vec(any::<u8>(), 0..5000)) {
+    fn random_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..5000)) {
         use_file(&bytes);
     }
 }
 
-/// A branch page whose children are all the same page, on every level: a reader that followed all of them
-/// would not come back.
+/// On every level, all children of a branch are the same page. Following all of them would take
+/// exponential time.
 #[test]
-fn a_pyramid_of_shared_pages_ends_reading() {
-    let mut bytes = vec![0; PAGE * 45];
+fn reading_terminates_on_shared_pages() {
+    let mut bytes = vec![0; PAGE_SIZE * 45];
     let header = |bytes: &mut Vec<u8>, id: usize, flags: u16, count: u16| {
-        bytes[id * PAGE..id * PAGE + 8].copy_from_slice(&(id as u64).to_le_bytes());
-        bytes[id * PAGE + 8..id * PAGE + 10].copy_from_slice(&flags.to_le_bytes());
-        bytes[id * PAGE + 10..id * PAGE + 12].copy_from_slice(&count.to_le_bytes());
+        bytes[id * PAGE_SIZE..id * PAGE_SIZE + 8].copy_from_slice(&(id as u64).to_le_bytes());
+        bytes[id * PAGE_SIZE + 8..id * PAGE_SIZE + 10].copy_from_slice(&flags.to_le_bytes());
+        bytes[id * PAGE_SIZE + 10..id * PAGE_SIZE + 12].copy_from_slice(&count.to_le_bytes());
     };
     let template = &samples()[0];
-    bytes[..2 * PAGE].copy_from_slice(&template[..2 * PAGE]);
+    bytes[..2 * PAGE_SIZE].copy_from_slice(&template[..2 * PAGE_SIZE]);
     for meta in 0..2 {
-        let body = &mut bytes[meta * PAGE + 16..meta * PAGE + 80];
+        let body = &mut bytes[meta * PAGE_SIZE + 16..meta * PAGE_SIZE + 80];
         body[16..24].copy_from_slice(&3u64.to_le_bytes());
         body[32..40].copy_from_slice(&u64::MAX.to_le_bytes());
         body[40..48].copy_from_slice(&45u64.to_le_bytes());
@@ -185,17 +186,17 @@ fn a_pyramid_of_shared_pages_ends_reading() {
     for id in 3..43 {
         header(&mut bytes, id, 1, 2);
         for element in 0..2usize {
-            let at = id * PAGE + 16 + element * 16;
+            let at = id * PAGE_SIZE + 16 + element * 16;
             let pos = 32 - element * 16 + element;
             bytes[at..at + 4].copy_from_slice(&(pos as u32).to_le_bytes());
             bytes[at + 4..at + 8].copy_from_slice(&1u32.to_le_bytes());
             bytes[at + 8..at + 16].copy_from_slice(&(id as u64 + 1).to_le_bytes());
-            bytes[id * PAGE + 48 + element] = b'a' + element as u8;
+            bytes[id * PAGE_SIZE + 48 + element] = b'a' + element as u8;
         }
     }
     header(&mut bytes, 43, 2, 1);
     header(&mut bytes, 44, 2, 0);
-    let at = 43 * PAGE + 16;
+    let at = 43 * PAGE_SIZE + 16;
     bytes[at..at + 4].copy_from_slice(&1u32.to_le_bytes());
     bytes[at + 4..at + 8].copy_from_slice(&16u32.to_le_bytes());
     bytes[at + 8..at + 12].copy_from_slice(&1u32.to_le_bytes());
@@ -231,24 +232,24 @@ fn a_pyramid_of_shared_pages_ends_reading() {
 }
 
 #[test]
-fn every_truncation_is_refused_or_sound() {
+fn truncated_file_is_rejected_or_valid() {
     let bytes = &samples()[0];
     for len in (0..bytes.len()).step_by(997) {
         use_file(&bytes[..len]);
     }
 }
 
-/// Found by the fuzzer: such a file was sound to every reader, but no commit to it succeeded.
+/// Regression test from fuzzing: such a file passed every check, but no commit to it succeeded.
 #[test]
-fn flags_without_a_meaning_do_not_keep_a_bucket_from_being_changed() {
+fn unknown_element_flags_do_not_block_writes() {
     let mut bytes = samples()[0].clone();
     let number = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().unwrap());
-    let newest = if number(64) > number(PAGE + 64) {
+    let newest = if number(64) > number(PAGE_SIZE + 64) {
         0
     } else {
-        PAGE
+        PAGE_SIZE
     };
-    let root = number(newest + 32) as usize * PAGE;
+    let root = number(newest + 32) as usize * PAGE_SIZE;
     for element in 0..usize::from(bytes[root + 10]) {
         bytes[root + 16 + element * 16 + 1] = 0x1a;
     }

@@ -1,7 +1,7 @@
-//! Turns with Go's bbolt on the same file: each side reads, checks and goes on with what the other wrote.
+//! Interoperability with Go's bbolt: both sides alternately read, check and modify the same file.
 //!
-//! Needs a Go toolchain and, the first time, the Go module proxy; without them the tests are skipped, unless
-//! `CI=true`.
+//! Requires a Go toolchain and, on the first run, the Go module proxy. Without them the tests are
+//! skipped, unless `CI=true`.
 
 mod support;
 
@@ -11,7 +11,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use bbolt::{Bucket, BucketMut, Error, Options};
-use support::{Random, assert_sound, open};
+use support::{Random, assert_valid, open};
 
 /// Builds `interop/boltcheck` once per test run.
 fn tool() -> Option<&'static Path> {
@@ -29,7 +29,7 @@ fn tool() -> Option<&'static Path> {
     }
 }
 
-#[allow(clippy::disallowed_methods)] // a build result, not data
+#[allow(clippy::disallowed_methods)] // Writes a build artifact, not database files.
 fn build() -> Result<PathBuf, String> {
     let interop = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../interop");
     let bin = interop.join("bin");
@@ -49,7 +49,7 @@ fn build() -> Result<PathBuf, String> {
             String::from_utf8_lossy(&output.stderr)
         ));
     }
-    // Renamed into place, so that parallel test programs do not see half a file.
+    // Rename into place, so that concurrent test binaries never see a partial file.
     let path = bin.join("boltcheck");
     std::fs::rename(&fresh, &path).map_err(|e| e.to_string())?;
     Ok(path)
@@ -72,12 +72,13 @@ fn go(flags: &[&str], command: &str, file: &Path, args: &[u64]) -> String {
     text
 }
 
-/// Checks what Go wrote, with its check and ours. With a persisted freelist Go's bbolt 1.5 now and then loses a
-/// page that is then in no tree and not in the list; that does no harm and is repaired by our next commit.
+/// Checks a file written by Go with both implementations. With a persisted freelist, Go's bbolt 1.5
+/// sometimes leaks a page that is neither reachable nor listed. That is harmless, and our next
+/// commit reclaims it.
 fn check_after_go(flags: &[&str], file: &Path) {
     let leak =
         |text: &str| flags.contains(&"-freelist-sync") && text.ends_with("unreachable unfreed");
-    // Looked at first: opened by Go, a file can get another freelist.
+    // Run our check first, because opening the file in Go can rewrite its freelist.
     let ours: Vec<String> = {
         let db = open(
             file,
@@ -109,7 +110,7 @@ fn check_after_go(flags: &[&str], file: &Path) {
     );
 }
 
-/// The same text as `boltcheck dump`.
+/// Returns the same output as `boltcheck dump`.
 fn dump(file: &Path, options: &Options) -> String {
     let db = open(
         file,
@@ -237,7 +238,7 @@ fn write(file: &Path, options: &Options, random: &mut Random, count: u64) {
     db.close().unwrap();
 }
 
-fn take_turns(flags: &[&str], options: &Options, seed: u64) {
+fn alternate_with_go(flags: &[&str], options: &Options, seed: u64) {
     if tool().is_none() {
         return;
     }
@@ -257,7 +258,7 @@ fn take_turns(flags: &[&str], options: &Options, seed: u64) {
         );
         write(&file, options, &mut random, 300);
         go(flags, "check", &file, &[]);
-        assert_sound(&open(&file, options.clone()).read().unwrap());
+        assert_valid(&open(&file, options.clone()).read().unwrap());
         assert_eq!(
             dump(&file, options),
             go(flags, "dump", &file, &[]),
@@ -266,7 +267,7 @@ fn take_turns(flags: &[&str], options: &Options, seed: u64) {
     }
 }
 
-fn quick() -> Options {
+fn no_sync_options() -> Options {
     Options {
         no_sync: true,
         ..Options::default()
@@ -274,19 +275,19 @@ fn quick() -> Options {
 }
 
 #[test]
-fn turns_with_go_as_etcd_opens_it() {
-    take_turns(&["-no-sync"], &quick(), 1);
-    take_turns(&["-no-sync"], &quick(), 2);
+fn alternates_with_go_using_etcd_options() {
+    alternate_with_go(&["-no-sync"], &no_sync_options(), 1);
+    alternate_with_go(&["-no-sync"], &no_sync_options(), 2);
 }
 
 #[test]
-fn turns_with_small_pages() {
+fn alternates_with_go_using_small_pages() {
     let options = Options {
         page_size: 1024,
-        ..quick()
+        ..no_sync_options()
     };
-    take_turns(&["-no-sync", "-page-size=1024"], &options, 3);
-    take_turns(
+    alternate_with_go(&["-no-sync", "-page-size=1024"], &options, 3);
+    alternate_with_go(
         &["-no-sync", "-page-size=1024", "-freelist-type=array"],
         &options,
         4,
@@ -294,36 +295,36 @@ fn turns_with_small_pages() {
 }
 
 #[test]
-fn turns_with_a_persisted_freelist() {
+fn alternates_with_go_using_persisted_freelist() {
     let options = Options {
         no_freelist_sync: false,
-        ..quick()
+        ..no_sync_options()
     };
-    take_turns(&["-no-sync", "-freelist-sync"], &options, 5);
-    take_turns(
+    alternate_with_go(&["-no-sync", "-freelist-sync"], &options, 5);
+    alternate_with_go(
         &["-no-sync", "-freelist-sync", "-freelist-type=array"],
         &options,
         6,
     );
 }
 
-/// One side persists the freelist, the other one does not.
+/// Only one side persists the freelist.
 #[test]
-fn turns_with_a_freelist_that_comes_and_goes() {
-    take_turns(&["-no-sync", "-freelist-sync"], &quick(), 7);
-    take_turns(
+fn alternates_with_go_when_one_side_persists_freelist() {
+    alternate_with_go(&["-no-sync", "-freelist-sync"], &no_sync_options(), 7);
+    alternate_with_go(
         &["-no-sync"],
         &Options {
             no_freelist_sync: false,
-            ..quick()
+            ..no_sync_options()
         },
         8,
     );
 }
 
-/// Revisions are appended, old ones deleted, by both.
+/// Both sides append revisions and delete old ones.
 #[test]
-fn a_file_like_etcds_is_appended_to_and_compacted_by_both() {
+fn both_sides_append_and_compact_etcd_workload() {
     if tool().is_none() {
         return;
     }
@@ -331,12 +332,12 @@ fn a_file_like_etcds_is_appended_to_and_compacted_by_both() {
     let file = dir.path().join("db");
     for turn in 0..4 {
         go(&["-no-sync"], "etcd", &file, &[turn, 3000]);
-        assert_eq!(dump(&file, &quick()), go(&[], "dump", &file, &[]));
-        let db = open(&file, quick());
+        assert_eq!(dump(&file, &no_sync_options()), go(&[], "dump", &file, &[]));
+        let db = open(&file, no_sync_options());
         append_and_compact(&db, &mut Random(turn));
         db.close().unwrap();
         go(&["-no-sync"], "check", &file, &[]);
-        assert_eq!(dump(&file, &quick()), go(&[], "dump", &file, &[]));
+        assert_eq!(dump(&file, &no_sync_options()), go(&[], "dump", &file, &[]));
         go(&["-no-sync"], "append", &file, &[turn, 700]);
         go(&["-no-sync"], "check", &file, &[]);
     }
@@ -385,7 +386,7 @@ fn append_and_compact(db: &bbolt::Db, random: &mut Random) {
     }
 }
 
-/// The copy made while the writer goes on is a database of its own, for Go too.
+/// An online copy is a standalone database that Go can open too.
 #[test]
 fn go_opens_a_copy_made_while_writing() {
     if tool().is_none() {
@@ -394,9 +395,9 @@ fn go_opens_a_copy_made_while_writing() {
     let dir = tempfile::tempdir().unwrap();
     let (file, copy) = (dir.path().join("db"), dir.path().join("copy"));
     let mut random = Random(11);
-    write(&file, &quick(), &mut random, 400);
-    let expected = dump(&file, &quick());
-    let db = open(&file, quick());
+    write(&file, &no_sync_options(), &mut random, 400);
+    let expected = dump(&file, &no_sync_options());
+    let db = open(&file, no_sync_options());
     let tx = db.read().unwrap();
     let mut bytes = Vec::new();
     let mut buf = [0; 5000];
@@ -416,12 +417,12 @@ fn go_opens_a_copy_made_while_writing() {
     std::fs::write(&copy, bytes).unwrap();
     assert_eq!(go(&[], "dump", &copy, &[]), expected);
     go(&["-no-sync"], "check", &copy, &[]);
-    assert_eq!(dump(&copy, &quick()), expected);
+    assert_eq!(dump(&copy, &no_sync_options()), expected);
 }
 
 /// More free pages than a page header can count.
 #[test]
-fn a_long_persisted_freelist_is_read_by_go() {
+fn go_reads_long_persisted_freelist() {
     if tool().is_none() {
         return;
     }
@@ -430,7 +431,7 @@ fn a_long_persisted_freelist_is_read_by_go() {
     let options = Options {
         page_size: 1024,
         no_freelist_sync: false,
-        ..quick()
+        ..no_sync_options()
     };
     let db = open(&file, options.clone());
     for value in [Some([1; 900]), None] {
@@ -451,16 +452,16 @@ fn a_long_persisted_freelist_is_read_by_go() {
     check_after_go(&flags, &file);
 }
 
-/// Numbers that need more than 32 bits: pages beyond 4 GiB, a value of 2 GiB. Takes 6 GB of disk, so only
-/// with `STELE_LONG=1`.
+/// Covers offsets that need more than 32 bits: pages beyond 4 GiB and a 2 GiB value. Needs 6 GB of
+/// disk, so it only runs with `STELE_LONG=1`.
 #[test]
-fn a_file_beyond_four_gib_goes_to_go_and_back() {
+fn file_beyond_four_gib_round_trips_through_go() {
     if std::env::var_os("STELE_LONG").is_none() || tool().is_none() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("db");
-    let db = open(&file, quick());
+    let db = open(&file, no_sync_options());
     let reader = db.read().unwrap();
     let put = |key: u32, len: usize| {
         let mut tx = db.write().unwrap();
@@ -470,7 +471,7 @@ fn a_file_beyond_four_gib_goes_to_go_and_back() {
             .unwrap();
         tx.commit().unwrap();
     };
-    // Go would take a value of `MAX_VALUE_LEN`, too, but panics when it reads that back.
+    // Go also accepts a value of `MAX_VALUE_LEN`, but panics when reading it back.
     put(0, bbolt::MAX_VALUE_LEN - (64 << 10));
     for key in 1..25 {
         put(key, 100 << 20);
@@ -480,9 +481,9 @@ fn a_file_beyond_four_gib_goes_to_go_and_back() {
     drop(reader);
     db.close().unwrap();
     go(&["-no-sync"], "check", &file, &[]);
-    assert_eq!(dump(&file, &quick()), go(&[], "dump", &file, &[]));
+    assert_eq!(dump(&file, &no_sync_options()), go(&[], "dump", &file, &[]));
     go(&["-no-sync"], "write", &file, &[1, 100]);
     check_after_go(&["-no-sync"], &file);
-    write(&file, &quick(), &mut Random(1), 100);
+    write(&file, &no_sync_options(), &mut Random(1), 100);
     go(&["-no-sync"], "check", &file, &[]);
 }

@@ -1,10 +1,11 @@
-//! Random operations, compared with maps of maps after every step that can be seen from outside.
+//! Model-based test: random operations, compared with nested maps after every externally visible
+//! step.
 
 mod support;
 
 use bbolt::{Db, Error, Options, ReadTx};
 use proptest::prelude::*;
-use support::{Item, Model, assert_sound, at_path, compare_lookups, content, open, small_pages};
+use support::{Item, Model, assert_valid, at_path, compare_lookups, content, open, small_pages};
 
 #[derive(Clone, Debug)]
 enum Op {
@@ -12,7 +13,7 @@ enum Op {
     /// Many ascending keys with one prefix.
     Append(usize, u8, u16, u16),
     Delete(usize, Vec<u8>),
-    /// All keys from one to another.
+    /// Deletes all keys in a range.
     DeleteRange(usize, Vec<u8>, Vec<u8>),
     CreateBucket(usize, Vec<u8>),
     DeleteBucket(usize, Vec<u8>),
@@ -60,7 +61,7 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// Buckets that the operations work in.
+/// Returns the path of one of the buckets that the operations use.
 fn path(number: usize) -> Vec<Vec<u8>> {
     let names: &[&[u8]] = match number {
         0 => &[b"a"],
@@ -125,7 +126,7 @@ impl World {
     fn compare(&self) {
         let tx = self.db().read().unwrap();
         assert_eq!(content(&tx).unwrap(), self.committed);
-        assert_sound(&tx);
+        assert_valid(&tx);
         for (name, item) in &self.committed.items {
             let Item::Bucket(model) = item else {
                 unreachable!()
@@ -139,7 +140,7 @@ impl World {
         }
         for (reader, model) in &self.readers {
             assert_eq!(&content(reader).unwrap(), model);
-            assert_sound(reader);
+            assert_valid(reader);
         }
         let stats = self.db().stats();
         assert!(self.db().size_in_use() <= self.db().size());
@@ -154,11 +155,11 @@ impl World {
         assert_eq!(self.db().stats().pending_pages, 0);
         self.db.take().unwrap().close().unwrap();
         self.db = Some(open(&self.dir.path().join("db"), self.options.clone()));
-        assert_eq!(self.db().stats().free_pages, free, "no page is lost");
+        assert_eq!(self.db().stats().free_pages, free, "no page is leaked");
     }
 }
 
-/// Applies one change to the transaction and to the model; both must agree on errors.
+/// Applies one change to the transaction and to the model, and checks that they agree on errors.
 fn apply(tx: &mut bbolt::WriteTx, model: &mut Model, op: &Op) {
     let number = match op {
         Op::Put(p, ..)
@@ -180,7 +181,7 @@ fn apply(tx: &mut bbolt::WriteTx, model: &mut Model, op: &Op) {
         let seen = support::bucket_content(&bucket.view().unwrap()).unwrap();
         assert_eq!(&seen, model);
     });
-    let _ = found; // the bucket may have been deleted
+    let _ = found; // The bucket may have been deleted.
 }
 
 fn change(bucket: &mut bbolt::BucketMut<'_>, model: &mut Model, op: &Op) {
@@ -312,12 +313,12 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, max_shrink_iters: 2000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn behaves_like_maps_of_maps(ops in prop::collection::vec(op(), 1..120)) {
+    fn matches_nested_map_model(ops in prop::collection::vec(op(), 1..120)) {
         run(small_pages(), &ops);
     }
 
     #[test]
-    fn behaves_like_maps_of_maps_with_a_persisted_freelist(ops in prop::collection::vec(op(), 1..80)) {
+    fn matches_nested_map_model_with_persisted_freelist(ops in prop::collection::vec(op(), 1..80)) {
         run(Options { no_freelist_sync: false, ..small_pages() }, &ops);
     }
 }

@@ -1,6 +1,6 @@
-//! Readers and the writer beside each other: old states stay readable, pages are used again when nobody needs
-//! them, mappings change under open readers, locks and closing.
-#![allow(clippy::disallowed_methods)] // threads
+//! Concurrent readers and writer: snapshot isolation, page reuse, remapping with open readers,
+//! locking and closing.
+#![allow(clippy::disallowed_methods)] // These tests spawn threads.
 
 mod support;
 
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bbolt::{Db, Error, Options};
 use disk::{Fs, RealFs};
-use support::{assert_sound, bucket_content, content, open, small_pages};
+use support::{assert_valid, bucket_content, content, open, small_pages};
 
 fn put(db: &Db, key: &[u8], value: &[u8]) {
     let mut tx = db.write().unwrap();
@@ -27,9 +27,9 @@ fn db(options: Options) -> (tempfile::TempDir, Db) {
     (dir, db)
 }
 
-/// The mapping is exchanged many times while readers hold states in the old ones.
+/// The file is remapped many times while readers hold states in the old mappings.
 #[test]
-fn growth_beyond_the_mapping_leaves_open_readers_their_state() {
+fn remapping_preserves_open_readers() {
     let (_dir, db) = db(small_pages());
     let mut readers = Vec::new();
     for n in 0..60u32 {
@@ -46,13 +46,13 @@ fn growth_beyond_the_mapping_leaves_open_readers_their_state() {
                 vec![k as u8; 20_000]
             );
         }
-        assert_sound(tx);
+        assert_valid(tx);
     }
 }
 
-/// A cursor that has begun goes on in its own state, whatever is committed meanwhile.
+/// An open cursor keeps iterating over its own state, regardless of later commits.
 #[test]
-fn a_cursor_walks_its_own_state_while_others_commit() {
+fn cursor_is_isolated_from_later_commits() {
     let (_dir, db) = db(small_pages());
     for n in 0..200u32 {
         put(&db, &n.to_be_bytes(), &[1; 100]);
@@ -84,7 +84,7 @@ fn a_cursor_walks_its_own_state_while_others_commit() {
 #[test]
 fn threads_read_consistent_states_while_one_writes() {
     let (_dir, db) = db(small_pages());
-    // Every state has all values equal.
+    // In every committed state, all values are equal.
     let write = |round: u32| {
         let mut tx = db.write().unwrap();
         let mut bucket = tx.create_bucket_if_missing(b"b").unwrap();
@@ -118,11 +118,11 @@ fn threads_read_consistent_states_while_one_writes() {
         (1..300).for_each(write);
         stop.store(true, Ordering::Relaxed);
     });
-    assert_sound(&db.read().unwrap());
+    assert_valid(&db.read().unwrap());
 }
 
 #[test]
-fn the_file_stops_growing_when_there_are_no_readers() {
+fn file_stops_growing_without_readers() {
     let (_dir, db) = db(small_pages());
     for n in 0..50u32 {
         put(&db, b"same", &n.to_be_bytes());
@@ -134,9 +134,9 @@ fn the_file_stops_growing_when_there_are_no_readers() {
     assert_eq!(db.size(), size);
 }
 
-/// Only what the old reader sees is kept from being used again, not all that was freed since.
+/// Only the pages that the old reader can see stay pinned, not all pages freed since it began.
 #[test]
-fn an_old_reader_does_not_make_the_file_grow_without_end() {
+fn old_reader_does_not_cause_unbounded_growth() {
     let (_dir, db) = db(small_pages());
     put(&db, b"same", b"old");
     let old = db.read().unwrap();
@@ -157,7 +157,7 @@ fn an_old_reader_does_not_make_the_file_grow_without_end() {
 }
 
 #[test]
-fn a_cloned_reader_keeps_its_state_until_the_last_clone_goes() {
+fn state_is_pinned_until_last_clone_is_dropped() {
     let (_dir, db) = db(small_pages());
     put(&db, b"k", b"1");
     let first = db.read().unwrap();
@@ -177,7 +177,7 @@ fn a_cloned_reader_keeps_its_state_until_the_last_clone_goes() {
 }
 
 #[test]
-fn the_copy_is_the_state_of_the_reader_with_its_number_in_the_first_meta() {
+fn copy_has_reader_state_and_txid_in_first_meta() {
     let (dir, db) = db(small_pages());
     for n in 0..100u32 {
         put(&db, &n.to_be_bytes(), &[n as u8; 200]);
@@ -192,28 +192,28 @@ fn the_copy_is_the_state_of_the_reader_with_its_number_in_the_first_meta() {
         u64::from_le_bytes(bytes[at..at + 8].try_into().unwrap())
     };
     assert_eq!((txid(0), txid(1)), (tx.id(), tx.id() - 1));
-    let mut piecewise = Vec::new();
+    let mut chunked = Vec::new();
     let mut buf = [0; 333];
     loop {
-        let n = tx.copy_chunk(piecewise.len() as u64, &mut buf).unwrap();
+        let n = tx.copy_chunk(chunked.len() as u64, &mut buf).unwrap();
         if n == 0 {
             break;
         }
-        piecewise.extend_from_slice(&buf[..n]);
+        chunked.extend_from_slice(&buf[..n]);
     }
-    // Nothing was committed between the two, so that even unused pages are equal.
-    assert_eq!(piecewise, bytes);
+    // Nothing was committed between the two copies, so even unused pages are equal.
+    assert_eq!(chunked, bytes);
     let copy = dir.path().join("copy");
     std::fs::write(&copy, &bytes).unwrap();
     let copy = open(&copy, small_pages());
     assert_eq!(content(&copy.read().unwrap()).unwrap(), expected);
     put(&copy, b"more", b"x");
-    assert_sound(&copy.read().unwrap());
+    assert_valid(&copy.read().unwrap());
     drop(db);
 }
 
 #[test]
-fn a_write_transaction_waits_for_the_one_before() {
+fn write_transaction_waits_for_previous_one() {
     let (_dir, db) = db(small_pages());
     let first = db.write().unwrap();
     let waiting = std::thread::scope(|scope| {
@@ -228,7 +228,7 @@ fn a_write_transaction_waits_for_the_one_before() {
 }
 
 #[test]
-fn nothing_to_commit_writes_nothing() {
+fn empty_commit_writes_nothing() {
     let (_dir, db) = db(small_pages());
     put(&db, b"k", b"v");
     let before = db.stats();
@@ -246,7 +246,7 @@ fn nothing_to_commit_writes_nothing() {
 }
 
 #[test]
-fn closing_refuses_what_comes_later_and_leaves_readers_alone() {
+fn close_rejects_new_transactions_and_keeps_open_readers() {
     let (dir, db) = db(small_pages());
     put(&db, b"k", b"v");
     let tx = db.read().unwrap();
@@ -258,29 +258,29 @@ fn closing_refuses_what_comes_later_and_leaves_readers_alone() {
         tx.bucket(b"b").unwrap().unwrap().get(b"k").unwrap(),
         Some(&b"v"[..])
     );
-    // Another writer would change the pages under the reader.
+    // Another writer could overwrite the reader's pages, so the lock must still be held.
     let path = dir.path().join("db");
-    let at_once = Options {
+    let no_wait = Options {
         lock_timeout: Some(Duration::ZERO),
         ..small_pages()
     };
-    let again = || Db::open(Arc::new(RealFs), &path, at_once.clone());
+    let again = || Db::open(Arc::new(RealFs), &path, no_wait.clone());
     assert!(matches!(again(), Err(Error::Timeout)));
     let expected = content(&tx).unwrap();
     drop(tx);
-    // `other` is still there: the lock goes with the last reader, not with the last handle.
+    // `other` is still alive: the lock is released with the last reader, not with the last handle.
     let found = again().unwrap().read().unwrap();
     assert_eq!(content(&found).unwrap(), expected);
     drop(other);
 }
 
 #[test]
-fn the_lock_excludes_a_second_writer_and_lets_readers_share() {
+fn lock_is_exclusive_for_writers_and_shared_for_readers() {
     let (dir, db) = db(small_pages());
     let path = dir.path().join("db");
-    let soon = Some(Duration::from_millis(60));
+    let short_timeout = Some(Duration::from_millis(60));
     let options = Options {
-        lock_timeout: soon,
+        lock_timeout: short_timeout,
         ..small_pages()
     };
     let reading = Options {
@@ -297,10 +297,10 @@ fn the_lock_excludes_a_second_writer_and_lets_readers_share() {
     assert!(matches!(one.write(), Err(Error::ReadOnly)));
 }
 
-/// Who waits for the lock while the owner puts a rewritten file in its place must not get the old one, which nobody
-/// will ever see again.
+/// A process that waits for the lock while the holder replaces the file must not end up with the
+/// old, unlinked file.
 #[test]
-fn the_lock_that_was_waited_for_is_that_of_the_file_with_the_name() {
+fn open_retries_if_file_is_replaced_while_waiting_for_lock() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
     let old = open(&path, small_pages());
@@ -309,7 +309,8 @@ fn the_lock_that_was_waited_for_is_that_of_the_file_with_the_name() {
         let path = path.clone();
         std::thread::spawn(move || open(&path, small_pages()))
     };
-    // Long enough for it to have the old file open; if it has not, the test is only easier.
+    // Give the thread time to open the old file. If it has not, the test is weaker but still
+    // passes.
     std::thread::sleep(Duration::from_millis(100));
     let rewritten = dir.path().join("db.tmp.1");
     let new = open(&rewritten, small_pages());
@@ -324,7 +325,7 @@ fn the_lock_that_was_waited_for_is_that_of_the_file_with_the_name() {
     assert_eq!(bucket.get(b"k").unwrap().unwrap(), b"new");
 }
 
-/// Bytes that this process keeps in memory.
+/// Returns the number of bytes that this process has locked in memory.
 fn locked_bytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find_map(|l| l.strip_prefix("VmLck:"));
@@ -333,7 +334,7 @@ fn locked_bytes() -> u64 {
 }
 
 #[test]
-fn a_file_that_is_kept_in_memory_is_kept_there_when_it_grows() {
+fn mlock_covers_file_growth() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
     let options = Options {
@@ -342,7 +343,7 @@ fn a_file_that_is_kept_in_memory_is_kept_there_when_it_grows() {
         ..small_pages()
     };
     let db = match Db::open(Arc::new(RealFs), &path, options) {
-        // An unprivileged user may lock little.
+        // An unprivileged user may have a low `RLIMIT_MEMLOCK`.
         Err(Error::Io { context, .. }) if context.contains("lock") => return,
         db => db.unwrap(),
     };
@@ -376,7 +377,7 @@ fn opening_a_missing_file_for_reading_fails_and_creates_nothing() {
 }
 
 #[test]
-fn a_damaged_newer_meta_page_falls_back_to_the_older_state() {
+fn corrupt_newer_meta_page_falls_back_to_older_state() {
     let (dir, db) = db(small_pages());
     put(&db, b"k", b"1");
     let expected = content(&db.read().unwrap()).unwrap();
@@ -398,9 +399,9 @@ fn a_damaged_newer_meta_page_falls_back_to_the_older_state() {
     assert!(Db::open(Arc::new(RealFs), &path, small_pages()).is_err());
 }
 
-/// The page size is found by the second meta page when the first one is gone.
+/// If the first meta page is corrupt, the page size comes from the second.
 #[test]
-fn the_page_size_comes_from_the_file() {
+fn page_size_is_read_from_file() {
     for page_size in [1024, 4096, 16384, 65536] {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("db");
@@ -430,9 +431,9 @@ fn the_page_size_comes_from_the_file() {
     }
 }
 
-/// What etcd's own options give: a fresh file has the size that etcd's has.
+/// With etcd's options, a new file has the same length as one that etcd creates.
 #[test]
-fn a_fresh_file_has_the_length_that_gos_has() {
+fn new_file_length_matches_go() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
     let options = Options {
@@ -448,7 +449,7 @@ fn a_fresh_file_has_the_length_that_gos_has() {
     assert_eq!(std::fs::metadata(&path).unwrap().len(), expected);
 }
 
-/// The bytes of small buckets are those that etcd writes: inline pages in the root leaf.
+/// Small buckets are encoded exactly as etcd encodes them: as inline pages in the root leaf.
 #[test]
 fn small_buckets_are_inline_byte_for_byte() {
     let (dir, db) = db(small_pages());
@@ -496,14 +497,14 @@ fn keys_and_values_have_limits() {
     bucket.put(b"big", &vec![3; 3 << 20]).unwrap();
     tx.commit().unwrap();
     let tx = db.read().unwrap();
-    assert_sound(&tx);
+    assert_valid(&tx);
     let bucket = tx.bucket(b"b").unwrap().unwrap();
     assert_eq!(bucket.get(&long[1..]).unwrap(), Some(&b""[..]));
     assert_eq!(bucket.get(b"big").unwrap().unwrap().len(), 3 << 20);
 }
 
 #[test]
-fn split_keys_cut_a_bucket_into_similar_parts() {
+fn split_keys_returns_similar_sized_ranges() {
     let (_dir, db) = db(small_pages());
     let mut tx = db.write().unwrap();
     let mut bucket = tx.create_bucket(b"b").unwrap();
@@ -524,16 +525,17 @@ fn split_keys_cut_a_bucket_into_similar_parts() {
     assert!(bucket.split_keys(1).unwrap().is_empty());
 }
 
-/// A page that the disk cannot give ends the process of whoever just looks at it. Here the file is cut short.
+/// An unchecked access to an unreadable page kills the process. This test makes pages unreadable by
+/// truncating the file.
 #[test]
-fn careful_readers_are_told_of_pages_that_cannot_be_read() {
+fn checked_reads_report_unreadable_pages() {
     let (dir, db) = db(small_pages());
     for n in 0..200u32 {
         put(&db, &n.to_be_bytes(), &vec![n as u8; 5000]);
     }
-    let tx = db.read().unwrap().careful();
+    let tx = db.read().unwrap().with_checked_reads();
     let pairs = || -> Result<usize, Error> {
-        let bucket = tx.bucket(b"b")?.expect("it was made");
+        let bucket = tx.bucket(b"b")?.expect("the bucket exists");
         let mut cursor = bucket.cursor();
         let mut found = 0;
         let mut item = cursor.first()?;
@@ -546,8 +548,8 @@ fn careful_readers_are_told_of_pages_that_cannot_be_read() {
     assert_eq!(pairs().unwrap(), 200);
     let path = dir.path().join("db");
     let file = std::fs::File::options().write(true).open(path).unwrap();
-    let whole = file.metadata().unwrap().len();
+    let original_len = file.metadata().unwrap().len();
     file.set_len(64 << 10).unwrap();
     assert!(matches!(pairs(), Err(Error::Io { .. })));
-    file.set_len(whole).unwrap();
+    file.set_len(original_len).unwrap();
 }

@@ -108,7 +108,7 @@ impl DataDir {
             &self.root,
             &disk::parent(&self.root),
         ] {
-            disk::settle_dir(fs, dir).map_err(|e| {
+            disk::sync_dir_if_supported(fs, dir).map_err(|e| {
                 StartError::Failed(format!(
                     "cannot sync directory: {}",
                     path_error("fsync", dir, &e)

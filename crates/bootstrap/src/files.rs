@@ -131,7 +131,7 @@ impl<'a> Files<'a> {
         } else {
             INITIAL_MMAP_BYTES
         };
-        config.bbolt.piece = NonZeroUsize::new(1 << 20);
+        config.bbolt.writeback_chunk_bytes = NonZeroUsize::new(1 << 20);
         config.bbolt.no_sync = options.unsafe_no_fsync;
         config.bbolt.mlock = options.memory_mlock;
         config.observer = Some(Arc::clone(&self.bootstrap.observers.backend));

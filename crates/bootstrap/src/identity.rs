@@ -185,7 +185,7 @@ impl Files<'_> {
             |options| wal::Wal::open(Arc::clone(fs), &self.dirs.wal, &self.snapshot, options);
         let options = self.wal_options(backend);
         let opened = match open(options.clone()) {
-            Err(error @ wal::Error::EndsEarly { .. }) => {
+            Err(error @ wal::Error::MissingAppliedEntries { .. }) => {
                 self.accept_short_log(backend, &error)?;
                 open(wal::Options {
                     applied: 0,

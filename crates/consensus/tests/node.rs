@@ -22,7 +22,7 @@ use consensus::{
 use disk::{Fs, RealFs};
 use prost::Message as _;
 use wal::snap::Snapshotter;
-use wal::{NoObserver, Preparation, Wal};
+use wal::{NoObserver, Preallocation, Wal};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -447,7 +447,7 @@ fn the_last_handle_takes_the_threads_with_it() {
 
 fn wal_options() -> wal::Options {
     wal::Options {
-        preparation: Preparation::OnDemand,
+        preallocation: Preallocation::OnDemand,
         segment_size: 100_000,
         ..wal::Options::default()
     }

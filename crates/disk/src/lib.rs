@@ -1,14 +1,14 @@
-//! The seam to the file system.
+//! File system abstraction.
 //!
-//! Everything that must survive a crash goes through [`Fs`] and [`File`], so that tests can record every
-//! write and sync, build the image a crash would leave at any point, and make any step fail. The
-//! product uses [`RealFs`].
+//! All data that must survive a crash goes through [`Fs`] and [`File`]. Tests can therefore record
+//! every write and sync, build the image that a crash would leave at any point, and make any
+//! operation fail. Production code uses [`RealFs`].
 //!
 //! Architecture invariant: this crate knows no file format.
 
-mod behind;
-mod nameless;
-mod owned;
+mod write_behind;
+mod unlinked;
+mod ownership;
 mod real;
 pub mod testing;
 
@@ -16,32 +16,33 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-pub use behind::WriteBehind;
-pub use owned::{for_file, for_member};
+pub use write_behind::WriteBehind;
+pub use ownership::{for_file, for_member};
 pub use real::RealFs;
 
-/// How a file is opened.
+/// Options for opening a file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OpenOptions {
     /// Allow writing. Reading is always allowed.
     pub write: bool,
     /// Create the file if it is missing.
     pub create: bool,
-    /// Fail with [`io::ErrorKind::AlreadyExists`] if it is there; implies `create`.
+    /// Create the file, and fail with [`io::ErrorKind::AlreadyExists`] if it exists. Implies
+    /// `create`.
     pub create_new: bool,
-    /// Cut the file to length 0.
+    /// Truncate the file to length 0.
     pub truncate: bool,
-    /// Unix permission bits for a new file, before the umask; 0 means 0o600.
+    /// Unix permission bits for a new file, before the umask. 0 means 0o600.
     pub mode: u32,
 }
 
 impl OpenOptions {
-    /// Read an existing file.
+    /// Returns options for reading an existing file.
     pub fn read() -> Self {
         Self::default()
     }
 
-    /// Read and write an existing file.
+    /// Returns options for reading and writing an existing file.
     pub fn write() -> Self {
         Self {
             write: true,
@@ -49,7 +50,7 @@ impl OpenOptions {
         }
     }
 
-    /// Read and write, creating the file if missing.
+    /// Returns options for reading and writing a file that is created if it is missing.
     pub fn create() -> Self {
         Self {
             write: true,
@@ -59,8 +60,9 @@ impl OpenOptions {
     }
 }
 
-/// Which advisory lock to take. The kinds do not exclude each other: a Go process is only kept out by
-/// the kind it uses itself (flock for the database, open-file-description locks for WAL segments).
+/// Kind of advisory lock. `flock` and open file description locks do not exclude each other, so a
+/// Go process is only excluded by the kind that it uses itself: `flock` for the database, and open
+/// file description locks for WAL segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockKind {
     /// `flock(2)` exclusive.
@@ -71,50 +73,54 @@ pub enum LockKind {
     OpenFileWrite,
 }
 
-/// Tells files apart, whatever their names are.
+/// Identity of a file, independent of its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileId {
-    /// Number of the device it lies on.
+    /// Device number.
     pub device: u64,
-    /// Its number there.
+    /// Inode number on that device.
     pub inode: u64,
 }
 
-/// An open file. All methods take `&self`; offsets are explicit, so a file can be shared by threads.
+/// An open file. All methods take `&self` and explicit offsets, so threads can share a file.
 pub trait File: Send + Sync + std::fmt::Debug {
-    /// Reads up to `buf.len()` bytes at `offset`; 0 means end of file. Signals do not interrupt it.
+    /// Reads up to `buf.len()` bytes at `offset`, and returns 0 at the end of the file. Signals do
+    /// not interrupt it.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
     /// Writes the whole buffer at `offset`.
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()>;
-    /// Makes content (and the size needed to read it back) durable: `fdatasync`.
+    /// Makes the content durable, along with the size needed to read it back (`fdatasync`).
     fn sync_data(&self) -> io::Result<()>;
-    /// Makes content and all metadata durable: `fsync`.
+    /// Makes the content and all metadata durable (`fsync`).
     fn sync_all(&self) -> io::Result<()>;
-    /// Sends written bytes of a range to the disk and returns when it has them, so that no later sync, of any file on
-    /// it, waits behind a long queue. Makes nothing durable: that takes a sync. What cannot do it returns at once.
-    /// After an error nothing is known of what was written, as after that of a sync.
+    /// Writes the dirty pages of a range to the disk and waits for them, so that a later sync of
+    /// any file on that disk does not queue behind them. This does not make the data durable; only
+    /// a sync does. Returns immediately where it is unsupported. After an error the state of the
+    /// written data is unknown, as after a failed sync.
     fn write_back(&self, _offset: u64, _len: u64) -> io::Result<()> {
         Ok(())
     }
-    /// Length in bytes.
+    /// Returns the length in bytes.
     fn len(&self) -> io::Result<u64>;
-    /// Whether the file has no bytes.
+    /// Returns whether the file is empty.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
-    /// Which file this is. Its name may belong to another one by now.
+    /// Returns the identity of this file. Its path may refer to another file by now.
     fn id(&self) -> io::Result<FileId>;
-    /// Cuts or extends (with zeros) to `len` bytes.
+    /// Truncates the file, or extends it with zeros, to `len` bytes.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Reserves space so that `[0, len)` exists and reads as zeros where nothing was written
-    /// (`fallocate` mode 0, `ftruncate` where the file system has none).
+    /// Preallocates the range `[0, len)`. Unwritten parts read as zeros. Uses `fallocate` mode 0,
+    /// or `ftruncate` if the file system does not support that.
     fn allocate(&self, len: u64) -> io::Result<()>;
-    /// Takes the lock without waiting; [`io::ErrorKind::WouldBlock`] when somebody else has it.
+    /// Acquires the lock without blocking. Fails with [`io::ErrorKind::WouldBlock`] if it is
+    /// already held.
     fn try_lock(&self, kind: LockKind) -> io::Result<()>;
-    /// Gives the lock back. Closing the last handle does the same.
+    /// Releases the lock. Closing the last handle also releases it.
     fn unlock(&self, kind: LockKind) -> io::Result<()>;
-    /// Maps `len` bytes from offset 0, shared and read-only. The mapping may reach beyond the end of
-    /// the file; the caller must not touch pages there. Later writes through the file are visible.
+    /// Maps the first `len` bytes, shared and read-only. The mapping may extend beyond the end of
+    /// the file, but the caller must not access pages there. Later writes to the file are visible
+    /// in the mapping.
     fn map(&self, len: u64, populate: bool) -> io::Result<Map>;
 
     /// Fills the whole buffer or fails with [`io::ErrorKind::UnexpectedEof`].
@@ -138,63 +144,67 @@ pub trait File: Send + Sync + std::fmt::Debug {
 #[derive(Debug)]
 pub struct Map {
     inner: memmap2::MmapRaw,
-    /// Outlives the mapping: a file that has no name any more is made shorter when nobody uses it.
-    _file: Arc<real::Opened>,
+    /// Keeps the file in use while it is mapped, because an unlinked file is truncated once it is
+    /// unused.
+    _file: Arc<real::SharedFile>,
 }
 
-/// Bytes of a mapping whose memory goes back at a time. Other threads that need new memory wait until the system is
-/// through with them.
-const RELEASED: usize = 32 << 20;
+/// Number of mapped bytes released per system call. Other threads that allocate memory block during
+/// each call.
+const RELEASE_CHUNK_BYTES: usize = 32 << 20;
 
 impl Drop for Map {
     fn drop(&mut self) {
-        // Otherwise all would go at once.
-        if self.len() > RELEASED {
+        // Unmapping would otherwise release all pages in one long call.
+        if self.len() > RELEASE_CHUNK_BYTES {
             self.release();
         }
     }
 }
 
 impl Map {
-    /// First byte of the mapping. Reading a page beyond the end of the file kills the process, and
-    /// bytes that are written through the file change under the reader: whoever makes a slice of this
-    /// proves that its range lies inside the file and is not written while the slice lives.
+    /// Returns a pointer to the start of the mapping.
+    ///
+    /// Reading a page beyond the end of the file kills the process, and writes to the file change
+    /// the mapped bytes. Code that creates a slice from this pointer must prove that the range lies
+    /// inside the file and is not written while the slice lives.
     pub fn as_ptr(&self) -> *const u8 {
         self.inner.as_ptr()
     }
 
-    /// Length of the mapping in bytes.
+    /// Returns the length of the mapping in bytes.
     pub fn len(&self) -> usize {
         self.inner.len()
     }
 
-    /// Whether the mapping has no bytes.
+    /// Returns whether the mapping is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Gives the memory of pages that were read back to the system. They stay readable: they come from the file
-    /// again. For who reads a file that is longer than the memory it may take.
+    /// Releases the resident pages to the OS. They remain readable, and are faulted in again on
+    /// access. Use this when reading a file that is larger than the available memory.
     pub fn release(&self) {
-        for start in (0..self.len()).step_by(RELEASED) {
-            let len = RELEASED.min(self.len() - start);
-            // SAFETY: the range lies inside the mapping, which lives as long as `self`. It is shared and read-only, so that the
-            // file has all its bytes, and whoever reads them later gets the same.
+        for start in (0..self.len()).step_by(RELEASE_CHUNK_BYTES) {
+            let len = RELEASE_CHUNK_BYTES.min(self.len() - start);
+            // SAFETY: the range lies inside the mapping, which lives as long as `self`. The mapping
+            // is shared and read-only, so the file holds all of its bytes and later reads return
+            // the same data.
             unsafe {
-                // What cannot be given back stays; nothing depends on it.
+                // Errors are ignored: the pages just stay resident.
                 let start = self.as_ptr().add(start);
                 libc::madvise(start.cast_mut().cast(), len, libc::MADV_DONTNEED);
             }
         }
     }
 
-    /// Has the system read a range now. An error says that the disk cannot give it; whoever just looks at such bytes ends
-    /// the process. Systems that cannot tell say nothing.
-    pub fn fetch(&self, offset: u64, len: u64) -> io::Result<()> {
-        let place = |value| usize::try_from(value).map_err(|_| io::ErrorKind::InvalidInput);
+    /// Prefaults a range. An error means that the disk cannot read it, in which case a plain access
+    /// would kill the process. Always succeeds on kernels that cannot report this.
+    pub fn prefault(&self, offset: u64, len: u64) -> io::Result<()> {
+        let to_usize = |value| usize::try_from(value).map_err(|_| io::ErrorKind::InvalidInput);
         let advice = memmap2::Advice::PopulateRead;
-        let fetched = self.inner.advise_range(advice, place(offset)?, place(len)?);
-        match fetched.as_ref().map_err(io::Error::raw_os_error) {
+        let result = self.inner.advise_range(advice, to_usize(offset)?, to_usize(len)?);
+        match result.as_ref().map_err(io::Error::raw_os_error) {
             Err(Some(libc::EFAULT | libc::EHWPOISON)) => {
                 Err(io::Error::from_raw_os_error(libc::EIO))
             }
@@ -202,8 +212,8 @@ impl Map {
         }
     }
 
-    /// Keeps the first `len` bytes of the mapping in memory (`mlock`). Bytes beyond the end of the file
-    /// cannot be locked.
+    /// Locks the first `len` bytes of the mapping in memory (`mlock`). Bytes beyond the end of the
+    /// file cannot be locked.
     pub fn lock(&self, len: u64) -> io::Result<()> {
         let len = usize::try_from(len).unwrap_or(usize::MAX).min(self.len());
         // SAFETY: the range lies inside the mapping, which lives as long as `self`; locking changes
@@ -226,53 +236,55 @@ pub struct DirEntry {
     pub is_dir: bool,
 }
 
-/// The file system.
+/// File system operations.
 pub trait Fs: Send + Sync + std::fmt::Debug {
     /// Opens a file.
     fn open(&self, path: &Path, options: OpenOptions) -> io::Result<Arc<dyn File>>;
-    /// Creates a directory and its parents, each with `mode`. Existing ones are left alone.
+    /// Creates a directory and its parents, each with `mode`. Existing directories are not changed.
     fn create_dir_all(&self, path: &Path, mode: u32) -> io::Result<()>;
-    /// Names in a directory, sorted bytewise. Names that are not UTF-8 are left out.
+    /// Returns the entries of a directory, sorted bytewise. Names that are not UTF-8 are skipped.
     fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
-    /// Renames atomically; durable only after [`Fs::sync_dir`] of the parent.
+    /// Renames atomically. The rename is durable only after [`Fs::sync_dir`] on the parent.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Gives two names what the other one had, in one step; durable only after [`Fs::sync_dir`] of the parents. Not every
-    /// file system can: then it fails and has changed nothing.
+    /// Atomically swaps two paths. The swap is durable only after [`Fs::sync_dir`] on both parents.
+    /// Fails without any change if the file system does not support it.
     fn exchange(&self, _one: &Path, _other: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
     /// Removes a file.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
-    /// Removes a directory with all in it; no error if it is missing.
+    /// Removes a directory recursively. A missing directory is not an error.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Makes creations, renames and removals in a directory durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// Whether something is at the path.
+    /// Returns whether the path exists.
     fn exists(&self, path: &Path) -> bool;
-    /// Which file has this name.
+    /// Returns the identity of the file at `path`.
     fn id(&self, path: &Path) -> io::Result<FileId>;
-    /// Bytes that this process can still write to the file system a path lies on; the largest number if it has no
-    /// size, as some in user space.
+    /// Returns the number of bytes that this process can still write to the file system containing
+    /// `path`. Returns `u64::MAX` if the file system reports no size, as some FUSE file systems do.
     fn free_space(&self, path: &Path) -> io::Result<u64>;
 }
 
-/// Creates a directory and the parents that are missing, and makes their names durable. What is put into a
-/// directory can be lost with it as long as the directory above is not synced.
+/// Creates a directory and its missing parents, and makes their directory entries durable. Until
+/// its parent is synced, a crash can lose a new directory along with its content.
 pub fn create_dir_durably(fs: &dyn Fs, path: &Path, mode: u32) -> io::Result<()> {
-    let mut above = Vec::new();
+    let mut parents = Vec::new();
     let mut missing = path.to_path_buf();
     while !fs.exists(&missing) {
         missing = parent(&missing);
-        above.push(missing.clone());
+        parents.push(missing.clone());
     }
     fs.create_dir_all(path, mode)?;
-    above.iter().rev().try_for_each(|dir| settle_dir(fs, dir))
+    parents.iter().rev().try_for_each(|dir| sync_dir_if_supported(fs, dir))
 }
 
-/// Makes the names in a directory durable that an earlier process may have changed without syncing them: one that is
-/// killed leaves them in memory, where the next one finds them. Who may use the names in a directory need not be
-/// allowed to open it, and not every file system syncs directories; neither is an error.
-pub fn settle_dir(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
+/// Syncs a directory if possible. A killed process may have left unsynced changes to it that exist
+/// only in the page cache.
+///
+/// It is not an error if the process may use the directory but not open it, or if the file system
+/// cannot sync directories.
+pub fn sync_dir_if_supported(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
     match fs.sync_dir(dir) {
         Err(e)
             if matches!(
@@ -288,12 +300,12 @@ pub fn settle_dir(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
     }
 }
 
-/// What the operating system answers on a full disk, for those who find out before they write.
+/// Returns the OS error for a full disk, for callers that detect the condition before writing.
 pub fn no_space() -> io::Error {
     io::Error::from_raw_os_error(libc::ENOSPC)
 }
 
-/// The directory a path lies in, `.` for a bare name.
+/// Returns the directory that contains `path`, or `.` for a bare file name.
 pub fn parent(path: &Path) -> PathBuf {
     match path.parent() {
         Some(p) if !p.as_os_str().is_empty() => p.to_path_buf(),

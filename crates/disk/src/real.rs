@@ -10,20 +10,20 @@ use std::sync::Arc;
 
 use rustix::fs::{CWD, FallocateFlags, FlockOperation, RenameFlags, renameat_with};
 
-use crate::{DirEntry, File, FileId, Fs, LockKind, Map, OpenOptions, nameless};
+use crate::{DirEntry, File, FileId, Fs, LockKind, Map, OpenOptions, unlinked};
 
 /// The operating system's file system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealFs;
 
 #[derive(Debug)]
-struct RealFile(Arc<Opened>);
+struct RealFile(Arc<SharedFile>);
 
-/// A file as long as this process has it open or mapped.
+/// An open file that stays alive for as long as this process has a handle or a mapping of it.
 #[derive(Debug)]
-pub(crate) struct Opened(fs::File);
+pub(crate) struct SharedFile(fs::File);
 
-impl Deref for Opened {
+impl Deref for SharedFile {
     type Target = fs::File;
 
     fn deref(&self) -> &fs::File {
@@ -31,17 +31,18 @@ impl Deref for Opened {
     }
 }
 
-impl Drop for Opened {
+impl Drop for SharedFile {
     fn drop(&mut self) {
-        nameless::closing(&self.0);
+        unlinked::on_close(&self.0);
     }
 }
 
-/// How often a reservation that a signal interrupts is tried again. Some file systems give up on any signal, and
-/// a profiler sends a hundred a second.
+/// Maximum number of attempts of a preallocation that signals interrupt. Some file systems abort it
+/// on any signal, and a profiler sends a hundred per second.
 const MAX_INTERRUPTIONS: usize = 10;
 
-/// Reserves space with `reserve`; false if the file system cannot, or never gets to the end of it.
+/// Preallocates space by calling `reserve`. Returns false if the file system does not support it,
+/// or if every attempt is interrupted.
 fn reserve(mut reserve: impl FnMut() -> rustix::io::Result<()>) -> io::Result<bool> {
     for _ in 0..MAX_INTERRUPTIONS {
         match reserve() {
@@ -54,12 +55,13 @@ fn reserve(mut reserve: impl FnMut() -> rustix::io::Result<()>) -> io::Result<bo
     Ok(false)
 }
 
-/// A file system of no blocks is not full: it does not say how large it is.
-pub(crate) fn free_bytes(found: &rustix::fs::StatVfs) -> u64 {
-    if found.f_blocks == 0 {
+/// Returns the available bytes. A file system that reports zero blocks has an unknown size and is
+/// not full.
+pub(crate) fn free_bytes(stats: &rustix::fs::StatVfs) -> u64 {
+    if stats.f_blocks == 0 {
         u64::MAX
     } else {
-        found.f_bavail.saturating_mul(found.f_frsize)
+        stats.f_bavail.saturating_mul(stats.f_frsize)
     }
 }
 
@@ -105,8 +107,8 @@ impl File for RealFile {
         }
         let error = io::Error::last_os_error();
         match error.raw_os_error() {
-            // Kernels that play Linux do not all have it. Every other error may be that of a write, which no later sync tells
-            // of again.
+            // Some Linux emulations lack this call. Any other error may be a write error, which a
+            // later sync would not report again.
             Some(libc::ENOSYS | libc::ESPIPE) => Ok(()),
             _ => Err(error),
         }
@@ -168,7 +170,7 @@ impl File for RealFile {
     }
 }
 
-/// Sets an open-file-description lock over the whole file; rustix offers only the per-process kind.
+/// Sets an open file description lock on the whole file. rustix offers only per-process locks.
 fn ofd_lock(file: &fs::File, kind: libc::c_int) -> io::Result<()> {
     // SAFETY: `flock` is a plain C structure for which all zeros is a valid value.
     let mut request: libc::flock = unsafe { std::mem::zeroed() };
@@ -204,7 +206,7 @@ pub(crate) fn open(path: &Path, options: OpenOptions) -> io::Result<fs::File> {
 }
 
 pub(crate) fn wrap(file: fs::File) -> Arc<dyn File> {
-    Arc::new(RealFile(Arc::new(Opened(file))))
+    Arc::new(RealFile(Arc::new(SharedFile(file))))
 }
 
 impl Fs for RealFs {
@@ -234,7 +236,7 @@ impl Fs for RealFs {
         Ok(entries)
     }
 
-    #[allow(clippy::disallowed_methods)] // this is the seam the ban points to
+    #[allow(clippy::disallowed_methods)] // This is the wrapper that all other code must use instead.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         fs::rename(from, to)
     }
@@ -244,10 +246,11 @@ impl Fs for RealFs {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        // Open, it can be given back in steps. Who may remove a file need not be allowed to write it.
-        let found = fs::symlink_metadata(path);
-        let is_long = found.is_ok_and(|found| found.is_file() && found.len() > nameless::STEP);
-        let file = is_long.then(|| self.open(path, OpenOptions::write()));
+        // Keep a large file open, so that it can be truncated gradually. The open may fail, because
+        // deleting a file does not require write permission on it.
+        let metadata = fs::symlink_metadata(path);
+        let is_large = metadata.is_ok_and(|metadata| metadata.is_file() && metadata.len() > unlinked::TRUNCATE_STEP_BYTES);
+        let file = is_large.then(|| self.open(path, OpenOptions::write()));
         fs::remove_file(path)?;
         drop(file);
         Ok(())
@@ -283,20 +286,20 @@ mod tests {
     use rustix::io::Errno;
 
     #[test]
-    fn a_file_system_without_a_size_is_not_full() {
-        let mut found = rustix::fs::statvfs("/").unwrap();
-        (found.f_blocks, found.f_bavail, found.f_frsize) = (0, 0, 4096);
-        assert_eq!(free_bytes(&found), u64::MAX);
-        (found.f_blocks, found.f_bavail) = (10, 0);
-        assert_eq!(free_bytes(&found), 0);
-        found.f_bavail = 3;
-        assert_eq!(free_bytes(&found), 3 * 4096);
+    fn file_system_without_size_is_not_full() {
+        let mut stats = rustix::fs::statvfs("/").unwrap();
+        (stats.f_blocks, stats.f_bavail, stats.f_frsize) = (0, 0, 4096);
+        assert_eq!(free_bytes(&stats), u64::MAX);
+        (stats.f_blocks, stats.f_bavail) = (10, 0);
+        assert_eq!(free_bytes(&stats), 0);
+        stats.f_bavail = 3;
+        assert_eq!(free_bytes(&stats), 3 * 4096);
     }
 
     #[test]
-    fn an_interrupted_reservation_is_tried_again() {
-        let mut answers = [Err(Errno::INTR), Err(Errno::INTR), Ok(())].into_iter();
-        assert!(reserve(|| answers.next().unwrap()).unwrap());
+    fn interrupted_preallocation_is_retried() {
+        let mut results = [Err(Errno::INTR), Err(Errno::INTR), Ok(())].into_iter();
+        assert!(reserve(|| results.next().unwrap()).unwrap());
         assert!(!reserve(|| Err(Errno::INTR)).unwrap());
         assert!(!reserve(|| Err(Errno::OPNOTSUPP)).unwrap());
         let full = reserve(|| Err(Errno::NOSPC)).unwrap_err();

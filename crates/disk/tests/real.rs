@@ -1,5 +1,5 @@
-//! What the operating system's file system does behind the seam.
-#![allow(clippy::disallowed_methods)] // tests look at files directly
+//! Tests of `RealFs`.
+#![allow(clippy::disallowed_methods)] // These tests inspect files directly.
 
 use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;
@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use disk::{Fs, LockKind, OpenOptions, RealFs};
 
 #[test]
-fn locks_of_one_kind_exclude_other_handles_until_they_are_given_back() {
+fn exclusive_lock_blocks_other_handles_until_released() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("f");
     for kind in [LockKind::FlockExclusive, LockKind::OpenFileWrite] {
@@ -20,14 +20,14 @@ fn locks_of_one_kind_exclude_other_handles_until_they_are_given_back() {
         );
         one.unlock(kind).unwrap();
         two.try_lock(kind).unwrap();
-        // Closing gives the lock back, too.
+        // Closing the file also releases the lock.
         drop(two);
         one.try_lock(kind).unwrap();
     }
 }
 
 #[test]
-fn shared_locks_share_and_exclude_the_exclusive_one() {
+fn shared_locks_coexist_and_block_exclusive_lock() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("f");
     let [one, two, three] =
@@ -39,7 +39,7 @@ fn shared_locks_share_and_exclude_the_exclusive_one() {
 }
 
 #[test]
-fn reserved_space_reads_as_zeros_and_keeps_what_is_there() {
+fn allocate_zero_fills_and_keeps_existing_data() {
     let dir = tempfile::tempdir().unwrap();
     let file = RealFs
         .open(&dir.path().join("f"), OpenOptions::create())
@@ -66,14 +66,14 @@ fn a_mapping_may_be_longer_than_the_file_and_shows_later_writes() {
     let map = file.map(1 << 20, true).unwrap();
     assert_eq!((map.len(), map.is_empty()), (1 << 20, false));
     file.write_all_at(b"later", 100).unwrap();
-    // SAFETY: the range lies in the file's first page, and nothing writes to it any more.
+    // SAFETY: the range lies in the file's first page, and nothing writes to it anymore.
     let seen = unsafe { std::slice::from_raw_parts(map.as_ptr().add(100), 5) };
     assert_eq!(seen, b"later");
     map.lock(4096).unwrap();
 }
 
 #[test]
-fn directories_are_listed_in_order_made_and_removed_as_a_whole() {
+fn directories_are_created_listed_and_removed_recursively() {
     let dir = tempfile::tempdir().unwrap();
     let deep = dir.path().join("a/b");
     RealFs.create_dir_all(&deep, 0o700).unwrap();
@@ -102,7 +102,7 @@ fn directories_are_listed_in_order_made_and_removed_as_a_whole() {
 }
 
 #[test]
-fn a_new_file_is_private_unless_asked_otherwise_and_create_new_refuses_an_old_one() {
+fn new_file_has_mode_0600_and_create_new_rejects_existing_file() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("f");
     let new = OpenOptions {

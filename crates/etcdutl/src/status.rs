@@ -55,7 +55,7 @@ pub(crate) fn damage(
     interrupt: &Interrupt,
 ) -> Result<Vec<String>, Error> {
     let progress = Progress::new(interrupt, "checking", database.tx.size());
-    let found = database.tx.check_in_steps(strictly, &mut |done| {
+    let found = database.tx.check_with_progress(strictly, &mut |done| {
         database.tx.release_memory();
         progress.reached(done).is_ok()
     });

@@ -90,7 +90,7 @@ impl Maintenance for Member {
             let result = if stop_serving {
                 backend.defrag()
             } else {
-                backend.defrag_paced(throttle_budget)
+                backend.defrag_throttled(throttle_budget)
             };
             metrics.disk.defrag_inflight.set(0);
             match &result {
@@ -141,7 +141,7 @@ impl Maintenance for Member {
         let throttle_budget = self.throttle_budget(deadline);
         let snapshot = self.runtime.blocking("snapshot", move || {
             let image = store.image()?;
-            let throttle = Mutex::new(store.backend().pace(image.bytes.len(), throttle_budget));
+            let throttle = Mutex::new(store.backend().throttle(image.bytes.len(), throttle_budget));
             Ok::<_, mvcc::Error>(ClientSnapshot {
                 image,
                 store,
@@ -191,11 +191,11 @@ impl Maintenance for Member {
 
 impl Member {
     /// Returns the time and space that a database copy starting now may spend on throttling.
-    fn throttle_budget(&self, deadline: Option<Instant>) -> backend::Leeway {
+    fn throttle_budget(&self, deadline: Option<Instant>) -> backend::ThrottleBudget {
         // A negative quota means no limit.
         let quota = u64::try_from(self.quota.bytes()).unwrap_or(u64::MAX);
         let room = quota.saturating_sub(self.backend.size_in_use());
-        backend::Leeway { deadline, room }
+        backend::ThrottleBudget { deadline, max_growth_bytes: room }
     }
 }
 
@@ -205,8 +205,8 @@ struct ClientSnapshot {
     image: mvcc::Image,
     store: Arc<mvcc::Store>,
     /// Throttles the transfer, because backups are often written to the member's own disk.
-    throttle: Mutex<backend::Pace>,
-    throttle_budget: backend::Leeway,
+    throttle: Mutex<backend::Throttle>,
+    throttle_budget: backend::ThrottleBudget,
 }
 
 impl service::Image for ClientSnapshot {
@@ -214,7 +214,7 @@ impl service::Image for ClientSnapshot {
         self.throttle
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .reached(offset);
+            .on_progress(offset);
         self.image.bytes.read_at(offset, buf)
     }
 
@@ -224,12 +224,12 @@ impl service::Image for ClientSnapshot {
         let throttle = self
             .store
             .backend()
-            .pace(self.image.bytes.len(), self.throttle_budget);
+            .throttle(self.image.bytes.len(), self.throttle_budget);
         let progress = RefCell::new((throttle, 0));
         let step = |bytes| {
             let (throttle, read) = &mut *progress.borrow_mut();
             *read += bytes as u64;
-            throttle.reached(*read);
+            throttle.on_progress(*read);
             is_wanted()
         };
         match self.store.check_image(&self.image, &step) {

@@ -93,7 +93,7 @@ impl peer::SnapshotFile for Transfer {
 
 /// Reads every page of a database and decodes what the state machine will load. Returns its consistent index.
 fn validate(fs: &Arc<dyn Fs>, path: &Path, settings: cluster::Settings) -> Result<u64, BoxError> {
-    let view = SnapshotImage::open(Arc::clone(fs), path)?.view()?.careful();
+    let view = SnapshotImage::open(Arc::clone(fs), path)?.view()?.with_checked_reads();
     let mut leases = Vec::new();
     for bucket in Bucket::ALL {
         walk(&view, bucket, &mut |key, value| {

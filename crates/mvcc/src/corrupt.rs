@@ -236,7 +236,7 @@ impl Store {
         }
         records.extend(self.identify(epoch, &suspects)?);
         records.sort_by(|a, b| a.position.cmp(&b.position));
-        let view = self.backend().view().careful();
+        let view = self.backend().view().with_checked_reads();
         // An unreadable page makes a record as unusable as a changed one.
         let read = |record: &CorruptRecord| view.get(Bucket::Key, &record.position).ok().flatten();
         let stored: Vec<Option<Bytes>> = records.iter().map(read).collect();
@@ -310,7 +310,7 @@ impl Store {
 
     /// The record at `position`, if it has this checksum. Serves another member's repair.
     pub fn intact_record(&self, position: &[u8], checksum: u32) -> Option<Bytes> {
-        let view = self.backend().view().careful();
+        let view = self.backend().view().with_checked_reads();
         let stored = view.get(Bucket::Key, position).ok()??;
         (crc32c::crc32c(&stored) == checksum).then_some(stored)
     }

@@ -99,7 +99,7 @@ impl Store {
     /// Fails with [`Error::Altered`] if disk or memory has changed one, and with [`Error::Closed`] if that cannot be told any
     /// more: the store has other content by now, or the answer is not `wanted`, which hears the length of each record.
     pub fn check_image(&self, image: &Image, wanted: Wanted<'_>) -> Result<(), Error> {
-        let content = image.bytes.view()?.careful();
+        let content = image.bytes.view()?.with_checked_reads();
         if self.is_all(&content, image.epoch, wanted)? {
             return Ok(());
         }

@@ -86,7 +86,7 @@ impl Store {
         scrubber.begin(state.epoch, state.compacted, state.current);
         let backend = state.backend.clone();
         drop(state);
-        let view = backend.view().careful();
+        let view = backend.view().with_checked_reads();
         let step = self.scrub_some(&view, scrubber, finished, wanted);
         if scrubber.read >= MAPPED {
             scrubber.read = 0;

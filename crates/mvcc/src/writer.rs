@@ -193,7 +193,7 @@ impl Writer {
         if let Some(worker) = self.worker.take() {
             // What is compacted waits for a rewrite of the file, which may take minutes.
             let backend = self.store.backend();
-            let _unwanted = backend.end_rewrites();
+            let _unwanted = backend.cancel_defrag();
             let _ = worker.join();
         }
     }

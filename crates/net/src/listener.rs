@@ -157,10 +157,10 @@ pub(super) enum Raw {
 
 impl Raw {
     /// Returns the connection's addresses, for certificate checks and log lines.
-    pub fn ends(&self) -> tls::Ends {
+    pub fn ends(&self) -> tls::ConnAddrs {
         match self {
-            Self::Tcp(stream) => tls::Ends::of(stream),
-            Self::Unix(_) => tls::Ends::default(),
+            Self::Tcp(stream) => tls::ConnAddrs::of(stream),
+            Self::Unix(_) => tls::ConnAddrs::default(),
         }
     }
 

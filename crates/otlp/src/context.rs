@@ -1,28 +1,28 @@
-//! Who asked for the work, as the header `traceparent` of W3C's Trace Context tells.
+//! Parser for the W3C Trace Context header `traceparent`.
 
-/// The span of a caller.
+/// The caller's span context.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Parent {
-    /// Of the whole trace.
+    /// The trace ID.
     pub trace_id: [u8; 16],
-    /// Of the caller's span.
+    /// The ID of the caller's span.
     pub span_id: [u8; 8],
-    /// Whether the caller records the trace.
+    /// Whether the caller samples this trace.
     pub sampled: bool,
 }
 
 impl Parent {
-    /// Reads a `traceparent`: version, trace, span and flags in lower-case hexadecimal digits. `None` if it is
-    /// malformed, which means that there is no parent.
+    /// Parses a `traceparent` header: version, trace ID, span ID and flags, in lowercase
+    /// hexadecimal. Returns `None` if it is malformed, which means that there is no parent.
     pub fn parse(header: &[u8]) -> Option<Self> {
         let mut parts = header.split(|byte| *byte == b'-');
         let [version] = hex(parts.next()?)?;
         let trace_id = hex(parts.next()?)?;
         let span_id = hex(parts.next()?)?;
         let [flags] = hex(parts.next()?)?;
-        // Later versions may say more behind the flags.
-        let ends = parts.next().is_none();
-        let valid = version != 0xff && (version != 0 || ends);
+        // Later versions may have more fields after the flags.
+        let at_end = parts.next().is_none();
+        let valid = version != 0xff && (version != 0 || at_end);
         (valid && trace_id != [0; 16] && span_id != [0; 8]).then_some(Self {
             trace_id,
             span_id,
@@ -53,27 +53,27 @@ mod tests {
 
     use super::*;
 
-    const GOOD: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+    const VALID_HEADER: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
     #[test]
-    fn headers_are_read_or_ignored() {
-        let parent = Parent::parse(GOOD.as_bytes()).unwrap();
+    fn parses_valid_and_ignores_malformed_headers() {
+        let parent = Parent::parse(VALID_HEADER.as_bytes()).unwrap();
         assert_eq!(parent.trace_id[..2], [0x4b, 0xf9]);
         assert_eq!(parent.span_id[6..], [0x02, 0xb7]);
         assert!(parent.sampled);
-        let unsampled = GOOD.replace("-01", "-00");
+        let unsampled = VALID_HEADER.replace("-01", "-00");
         assert!(!Parent::parse(unsampled.as_bytes()).unwrap().sampled);
-        let later = GOOD.replace("00-4", "cc-4") + "-more";
+        let later = VALID_HEADER.replace("00-4", "cc-4") + "-more";
         assert!(Parent::parse(later.as_bytes()).is_some());
         for bad in [
             String::new(),
-            GOOD.to_uppercase(),
-            GOOD.replace("00-4", "ff-4"),
-            format!("{GOOD}-more"),
-            GOOD.replace("4bf92f3577b34da6a3ce929d0e0e4736", &"0".repeat(32)),
-            GOOD.replace("00f067aa0ba902b7", &"0".repeat(16)),
-            GOOD.replace("-01", ""),
-            GOOD[1..].to_owned(),
+            VALID_HEADER.to_uppercase(),
+            VALID_HEADER.replace("00-4", "ff-4"),
+            format!("{VALID_HEADER}-more"),
+            VALID_HEADER.replace("4bf92f3577b34da6a3ce929d0e0e4736", &"0".repeat(32)),
+            VALID_HEADER.replace("00f067aa0ba902b7", &"0".repeat(16)),
+            VALID_HEADER.replace("-01", ""),
+            VALID_HEADER[1..].to_owned(),
         ] {
             assert_eq!(Parent::parse(bad.as_bytes()), None, "{bad}");
         }
@@ -81,7 +81,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_survived(bytes: Vec<u8>) {
+        fn parser_never_panics(bytes: Vec<u8>) {
             let _ = Parent::parse(&bytes);
         }
     }

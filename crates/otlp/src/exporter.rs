@@ -1,4 +1,4 @@
-//! The thread that sends spans.
+//! Exporter thread: sends batches of spans to the collector.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,27 +14,27 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::message::{Attribute, ExportRequest, Resource, ResourceSpans, Scope, ScopeSpans, Span};
 use crate::{Config, Observer};
 
-/// Spans of one message.
-const BATCH: usize = 512;
-/// How long spans wait for company.
-const PAUSE: Duration = Duration::from_secs(5);
-/// How long the collector may take for one message.
-const LIMIT: Duration = Duration::from_secs(10);
-/// How often a message is tried, if the collector refuses it, and the pause after the first failure; it doubles.
-const TRIES: u32 = 3;
-const RETRY: Duration = Duration::from_millis(500);
-/// Pause between two lines about a collector that cannot be reached.
-const COMPLAIN: Duration = Duration::from_mins(1);
+/// Maximum number of spans per export request.
+const MAX_BATCH_SPANS: usize = 512;
+/// Maximum time that a span waits for its batch to fill.
+const BATCH_DELAY: Duration = Duration::from_secs(5);
+/// Timeout of one export request.
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum attempts per export request, and the initial backoff, which doubles after each failure.
+const MAX_ATTEMPTS: u32 = 3;
+const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
+/// Minimum interval between two log lines about failed exports.
+const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 
-const METHOD: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
-/// What etcd calls the part of it that makes spans.
-const SCOPE: &str = "go.etcd.io/etcd";
+const EXPORT_METHOD: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
+/// The instrumentation scope name that etcd uses.
+const SCOPE_NAME: &str = "go.etcd.io/etcd";
 
-/// Why there is no connection.
+/// The last connection error, if the collector is unreachable.
 #[derive(Debug, Default)]
-struct Cause(Mutex<Option<String>>);
+struct LastConnectError(Mutex<Option<String>>);
 
-impl client::Observer for Cause {
+impl client::Observer for LastConnectError {
     fn observe(&self, event: &Event<'_>) {
         let cause = match event {
             Event::ConnectFailed { error, .. } => Some((*error).to_owned()),
@@ -46,14 +46,14 @@ impl client::Observer for Cause {
 }
 
 pub(crate) struct Exporter {
-    cause: Arc<Cause>,
+    cause: Arc<LastConnectError>,
     config: client::Config,
     client: OnceCell<Client>,
     resource: Resource,
     observer: Arc<dyn Observer>,
-    /// A message on its way, and its number of spans.
+    /// The request in flight, and its number of spans.
     message: Option<(Bytes, usize)>,
-    complained: Option<Instant>,
+    last_warning: Option<Instant>,
 }
 
 impl Exporter {
@@ -67,7 +67,7 @@ impl Exporter {
         let mut collector = client::Config::new([format!("http://{}", config.address)]);
         collector.max_attempts = 1;
         collector.max_send_bytes = usize::MAX;
-        let cause = Arc::<Cause>::default();
+        let cause = Arc::<LastConnectError>::default();
         collector.observer = Arc::clone(&cause) as _;
         Ok(Self {
             cause,
@@ -76,18 +76,19 @@ impl Exporter {
             resource: Resource { attributes },
             observer,
             message: None,
-            complained: None,
+            last_warning: None,
         })
     }
 
-    /// Sends until everybody who makes spans is gone, or `stop` comes; then sends what waits within `last`.
+    /// Exports spans until all senders are dropped or `stop` fires. Then flushes the remaining
+    /// spans within `flush_timeout`.
     pub async fn run(
         mut self,
         mut spans: mpsc::Receiver<Box<Span>>,
         mut stop: oneshot::Receiver<()>,
-        last: Duration,
+        flush_timeout: Duration,
     ) {
-        let mut batch = Vec::with_capacity(BATCH);
+        let mut batch = Vec::with_capacity(MAX_BATCH_SPANS);
         let work = async {
             while !collect(&mut spans, &mut batch).await {
                 self.send(&mut batch).await;
@@ -96,25 +97,25 @@ impl Exporter {
         };
         tokio::select! {
             () = work => return,
-            // The end of whoever could stop it is a stop.
+            // Dropping the sender also counts as a stop.
             _ = &mut stop => {}
         }
         spans.close();
-        let rest = async {
+        let flush = async {
             self.finish().await;
             while let Ok(span) = spans.try_recv() {
                 batch.push(*span);
-                if batch.len() == BATCH {
+                if batch.len() == MAX_BATCH_SPANS {
                     self.send(&mut batch).await;
                 }
             }
             self.send(&mut batch).await;
         };
-        // The server does not wait for a collector that does not answer.
-        let _ = timeout(last, rest).await;
+        // An unresponsive collector must not delay shutdown.
+        let _ = timeout(flush_timeout, flush).await;
     }
 
-    /// Sends the spans of a batch. Given up halfway, [`Exporter::finish`] goes on with it.
+    /// Exports a batch. If this future is cancelled, [`Exporter::finish`] resumes the request.
     async fn send(&mut self, batch: &mut Vec<Span>) {
         if batch.is_empty() {
             return;
@@ -125,7 +126,7 @@ impl Exporter {
                 resource: Some(self.resource.clone()),
                 scopes: vec![ScopeSpans {
                     scope: Some(Scope {
-                        name: SCOPE.to_owned(),
+                        name: SCOPE_NAME.to_owned(),
                     }),
                     spans: std::mem::take(batch),
                 }],
@@ -139,28 +140,28 @@ impl Exporter {
         let Some((message, count)) = self.message.clone() else {
             return;
         };
-        let mut pause = RETRY;
-        for attempt in 1..=TRIES {
+        let mut backoff = INITIAL_BACKOFF;
+        for attempt in 1..=MAX_ATTEMPTS {
             match self.export(message.clone()).await {
                 Ok(()) => {
                     self.message = None;
                     self.observer.sent(count);
                     return;
                 }
-                // A collector that is not there was waited for.
-                Err(error) if attempt == TRIES || error == client::Error::DeadlineExceeded => {
+                // Do not retry after a timeout: the request has already waited for the collector.
+                Err(error) if attempt == MAX_ATTEMPTS || error == client::Error::DeadlineExceeded => {
                     let cause = self
                         .cause
                         .0
                         .lock()
                         .unwrap_or_else(PoisonError::into_inner)
                         .take();
-                    self.complain(&cause.unwrap_or_else(|| error.to_string()), count);
+                    self.log_failure(&cause.unwrap_or_else(|| error.to_string()), count);
                     break;
                 }
-                Err(_) => sleep(pause).await,
+                Err(_) => sleep(backoff).await,
             }
-            pause *= 2;
+            backoff *= 2;
         }
         self.message = None;
         self.observer.dropped(count);
@@ -169,21 +170,22 @@ impl Exporter {
     async fn export(&self, message: Bytes) -> Result<(), client::Error> {
         let connect = || Client::new(self.config.clone());
         let client = self.client.get_or_try_init(connect).await?;
-        // The answer says how many spans were refused, which is the collector's affair.
-        client.with_timeout(LIMIT).relay(METHOD, message).await?;
+        // Ignore the response, which only reports how many spans the collector rejected.
+        client.with_timeout(EXPORT_TIMEOUT).relay(EXPORT_METHOD, message).await?;
         Ok(())
     }
 
-    fn complain(&mut self, error: &str, spans: usize) {
-        let due = |last: Instant| last.elapsed() >= COMPLAIN;
-        if self.complained.is_none_or(due) {
-            self.complained = Some(Instant::now());
+    fn log_failure(&mut self, error: &str, spans: usize) {
+        let due = |last: Instant| last.elapsed() >= WARNING_INTERVAL;
+        if self.last_warning.is_none_or(due) {
+            self.last_warning = Some(Instant::now());
             tracing::warn!(error, spans, "failed to export spans");
         }
     }
 }
 
-/// Takes spans until a batch is full or its first span has waited long enough; whether no more will come.
+/// Collects spans until the batch is full or its first span has waited long enough. Returns true if
+/// the queue is closed.
 async fn collect(spans: &mut mpsc::Receiver<Box<Span>>, batch: &mut Vec<Span>) -> bool {
     if batch.is_empty() {
         match spans.recv().await {
@@ -191,8 +193,8 @@ async fn collect(spans: &mut mpsc::Receiver<Box<Span>>, batch: &mut Vec<Span>) -
             None => return true,
         }
     }
-    let until = Instant::now() + PAUSE;
-    while batch.len() < BATCH {
+    let until = Instant::now() + BATCH_DELAY;
+    while batch.len() < MAX_BATCH_SPANS {
         tokio::select! {
             next = spans.recv() => match next {
                 Some(span) => batch.push(*span),

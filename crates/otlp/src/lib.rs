@@ -1,13 +1,15 @@
-//! Spans on their way to an OpenTelemetry collector over gRPC (`docs/operating/monitoring.md`).
+//! OTLP exporter: sends spans to an OpenTelemetry collector over gRPC
+//! (`docs/operating/monitoring.md`).
 //!
-//! A [`Tracer`] decides whether a request is traced and takes finished [`Span`]s into a bounded queue; a thread of its
-//! own sends them in batches. What does not fit is dropped and counted: tracing never makes a request wait.
+//! A [`Tracer`] decides whether a request is sampled and puts finished [`Span`]s into a bounded
+//! queue. A dedicated thread exports them in batches. Spans that do not fit are dropped and
+//! counted, so tracing never blocks a request.
 //!
-//! Architecture invariant: this crate knows nothing of requests. It is a small exporter rather than the crates of
-//! OpenTelemetry because those change their interfaces every month and bring far more than the one message that is
-//! sent here.
+//! Architecture invariant: this crate knows nothing about requests. It is a small custom exporter
+//! because the OpenTelemetry crates change their APIs every month and include far more than the one
+//! message needed here.
 
-#![allow(clippy::disallowed_methods)] // The edge: spans have times and random ids.
+#![allow(clippy::disallowed_methods)] // Spans need the real clock and random IDs.
 
 mod context;
 mod exporter;
@@ -18,4 +20,4 @@ mod tracer;
 pub use context::Parent;
 pub use message::Value;
 pub use span::Span;
-pub use tracer::{Config, Observer, Running, Tracer};
+pub use tracer::{Config, Observer, ExporterHandle, Tracer};

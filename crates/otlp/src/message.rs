@@ -1,21 +1,22 @@
-//! The parts of OTLP's messages that are sent, with the field numbers of its specification.
+//! The subset of OTLP's protobuf messages that the exporter sends, with the field numbers of the
+//! specification.
 
-#![allow(missing_docs)] // the fields are the specification's
+#![allow(missing_docs)] // The OTLP specification documents the fields.
 
 use prost::{Message, Oneof};
 
-/// What is sent.
+/// An export request.
 #[derive(Clone, PartialEq, Message)]
 pub struct ExportRequest {
     #[prost(message, repeated, tag = "1")]
     pub resources: Vec<ResourceSpans>,
 }
 
-/// Says how many spans were refused, which is the collector's affair.
+/// An export response. Its count of rejected spans is not decoded.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub struct ExportResponse {}
 
-/// Spans of one sender.
+/// The spans of one resource.
 #[derive(Clone, PartialEq, Message)]
 pub struct ResourceSpans {
     #[prost(message, optional, tag = "1")]
@@ -24,14 +25,14 @@ pub struct ResourceSpans {
     pub scopes: Vec<ScopeSpans>,
 }
 
-/// Who sends.
+/// The entity that produces the spans.
 #[derive(Clone, PartialEq, Message)]
 pub struct Resource {
     #[prost(message, repeated, tag = "1")]
     pub attributes: Vec<Attribute>,
 }
 
-/// Spans of one part of the sender.
+/// The spans of one instrumentation scope.
 #[derive(Clone, PartialEq, Message)]
 pub struct ScopeSpans {
     #[prost(message, optional, tag = "1")]
@@ -40,14 +41,14 @@ pub struct ScopeSpans {
     pub spans: Vec<Span>,
 }
 
-/// The part.
+/// An instrumentation scope.
 #[derive(Clone, PartialEq, Message)]
 pub struct Scope {
     #[prost(string, tag = "1")]
     pub name: String,
 }
 
-/// A piece of work.
+/// A single operation within a trace.
 #[derive(Clone, PartialEq, Message)]
 pub struct Span {
     #[prost(bytes = "vec", tag = "1")]
@@ -58,7 +59,7 @@ pub struct Span {
     pub parent_span_id: Vec<u8>,
     #[prost(string, tag = "5")]
     pub name: String,
-    /// 1 is internal, 2 a server's.
+    /// The span kind: 1 is internal, 2 is server.
     #[prost(int32, tag = "6")]
     pub kind: i32,
     #[prost(fixed64, tag = "7")]
@@ -75,7 +76,7 @@ pub struct Span {
     pub flags: u32,
 }
 
-/// Something that happened meanwhile.
+/// A timestamped event within a span.
 #[derive(Clone, PartialEq, Message)]
 pub struct Event {
     #[prost(fixed64, tag = "1")]
@@ -84,18 +85,18 @@ pub struct Event {
     pub name: String,
 }
 
-/// Neither good nor bad unless somebody says so.
+/// The status of a span, which is unset by default.
 #[derive(Clone, PartialEq, Message)]
 pub struct Status {
-    /// What went wrong.
+    /// The error message.
     #[prost(string, tag = "2")]
     pub message: String,
-    /// 0 is unset, 2 an error.
+    /// The status code: 0 is unset, 2 is error.
     #[prost(int32, tag = "3")]
     pub code: i32,
 }
 
-/// Something that is said, and its name.
+/// A key-value attribute.
 #[derive(Clone, PartialEq, Message)]
 pub struct Attribute {
     #[prost(string, tag = "1")]
@@ -104,29 +105,29 @@ pub struct Attribute {
     pub value: Option<AnyValue>,
 }
 
-/// A value of any kind.
+/// A value of any type.
 #[derive(Clone, PartialEq, Message)]
 pub struct AnyValue {
     #[prost(oneof = "Value", tags = "1, 2, 3")]
     pub value: Option<Value>,
 }
 
-/// What an attribute says.
+/// The value of an attribute.
 #[derive(Clone, PartialEq, Oneof)]
 pub enum Value {
-    /// A text.
+    /// A string.
     #[prost(string, tag = "1")]
     Text(String),
-    /// Yes or no.
+    /// A boolean.
     #[prost(bool, tag = "2")]
     Bool(bool),
-    /// A number.
+    /// An integer.
     #[prost(int64, tag = "3")]
     Number(i64),
 }
 
 impl Attribute {
-    /// Says `value` under `key`.
+    /// Creates an attribute.
     pub fn new(key: &str, value: impl Into<Value>) -> Self {
         Self {
             key: key.to_owned(),
@@ -144,7 +145,7 @@ impl From<&str> for Value {
 }
 
 impl From<&[u8]> for Value {
-    /// Keys are bytes; what is no text is shown with replacements.
+    /// Converts bytes, such as an etcd key, replacing invalid UTF-8.
     fn from(bytes: &[u8]) -> Self {
         Self::Text(String::from_utf8_lossy(bytes).into_owned())
     }

@@ -1,4 +1,4 @@
-//! A span from its start to its end.
+//! Spans in progress.
 
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -6,22 +6,22 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use crate::message::{self, Attribute, Event, Status};
 use crate::{Parent, Tracer, Value};
 
-/// OTLP's numbers of the kinds of spans.
-const INTERNAL: i32 = 1;
-const SERVER: i32 = 2;
-/// OTLP's number of a bad end.
-const ERROR: i32 = 2;
-/// Recorded; and whether the parent is in another process is known.
-const FLAGS: u32 = 0x101;
-/// The parent is in another process.
-const REMOTE: u32 = 0x200;
+/// OTLP span kinds.
+const KIND_INTERNAL: i32 = 1;
+const KIND_SERVER: i32 = 2;
+/// OTLP status code for an error.
+const STATUS_ERROR: i32 = 2;
+/// Span flags: sampled, and whether the parent is remote is known.
+const DEFAULT_FLAGS: u32 = 0x101;
+/// Span flag: the parent is in another process.
+const FLAG_REMOTE_PARENT: u32 = 0x200;
 
-/// Work that is under way and will be told about. It ends when it is dropped.
+/// A span in progress. Dropping it ends the span and queues it for export.
 #[derive(Debug)]
 pub struct Span {
     tracer: Arc<Tracer>,
-    began: Instant,
-    /// `None` once it was handed over.
+    started: Instant,
+    /// `None` once the span has been queued.
     message: Option<Box<message::Span>>,
 }
 
@@ -29,7 +29,7 @@ impl Span {
     pub(crate) fn server(tracer: Arc<Tracer>, name: String, parent: Option<Parent>) -> Self {
         let trace_id = parent.map_or_else(rand::random, |parent| parent.trace_id);
         let parent_id = parent.map(|parent| parent.span_id.to_vec());
-        let kind = (SERVER, FLAGS | REMOTE);
+        let kind = (KIND_SERVER, DEFAULT_FLAGS | FLAG_REMOTE_PARENT);
         Self::new(tracer, name, kind, &trace_id, parent_id.unwrap_or_default())
     }
 
@@ -43,7 +43,7 @@ impl Span {
         let span_id: [u8; 8] = rand::random();
         Self {
             tracer,
-            began: Instant::now(),
+            started: Instant::now(),
             message: Some(Box::new(message::Span {
                 trace_id: trace_id.to_vec(),
                 span_id: span_id.to_vec(),
@@ -60,7 +60,7 @@ impl Span {
         }
     }
 
-    /// A part of this work.
+    /// Starts a child span.
     pub fn child(&self, name: &str) -> Self {
         let (trace_id, span_id) = self.message.as_ref().map_or_else(Default::default, |own| {
             (own.trace_id.clone(), own.span_id.clone())
@@ -69,41 +69,41 @@ impl Span {
         Self::new(
             tracer,
             name.to_owned(),
-            (INTERNAL, FLAGS),
+            (KIND_INTERNAL, DEFAULT_FLAGS),
             &trace_id,
             span_id,
         )
     }
 
-    /// Says something about it.
+    /// Adds an attribute.
     pub fn set(&mut self, key: &str, value: impl Into<Value>) {
         if let Some(message) = &mut self.message {
             message.attributes.push(Attribute::new(key, value));
         }
     }
 
-    /// Says that it failed, and why.
+    /// Marks the span as failed, with an error message.
     pub fn fail(&mut self, text: &str) {
         if let Some(message) = &mut self.message {
             message.status = Some(Status {
                 message: text.to_owned(),
-                code: ERROR,
+                code: STATUS_ERROR,
             });
         }
     }
 
-    /// Whether something happened meanwhile.
+    /// Returns whether the span has any events.
     pub fn has_events(&self) -> bool {
         let events = self.message.as_ref().map(|message| &message.events);
         events.is_some_and(|events| !events.is_empty())
     }
 
-    /// Notes that something happened now.
+    /// Records an event at the current time.
     pub fn event(&mut self, name: &str) {
-        let passed = self.began.elapsed().as_nanos() as u64;
+        let elapsed = self.started.elapsed().as_nanos() as u64;
         if let Some(message) = &mut self.message {
             message.events.push(Event {
-                time: message.start + passed,
+                time: message.start + elapsed,
                 name: name.to_owned(),
             });
         }
@@ -113,8 +113,8 @@ impl Span {
 impl Drop for Span {
     fn drop(&mut self) {
         if let Some(mut message) = self.message.take() {
-            message.end = message.start + self.began.elapsed().as_nanos() as u64;
-            self.tracer.take(message);
+            message.end = message.start + self.started.elapsed().as_nanos() as u64;
+            self.tracer.enqueue(message);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What is traced, and the queue to the thread that sends it.
+//! Sampling, and the queue to the exporter thread.
 
 use std::io;
 use std::sync::Arc;
@@ -12,54 +12,54 @@ use crate::exporter::Exporter;
 use crate::message;
 use crate::{Parent, Span};
 
-/// Spans that wait to be sent; more are dropped.
-const QUEUE: usize = 2048;
-/// How long what is left may take to be sent when the server stops.
-const LAST: Duration = Duration::from_secs(2);
+/// Capacity of the export queue. Further spans are dropped.
+const QUEUE_CAPACITY: usize = 2048;
+/// Timeout for exporting the remaining spans at shutdown.
+const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 const MILLION: u32 = 1_000_000;
 
-/// Where spans go and which.
+/// Exporter and sampling configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// `host:port` of the collector.
     pub address: String,
     /// `service.name` of all spans.
     pub service_name: String,
-    /// `service.instance.id`; empty if there is none.
+    /// `service.instance.id`, or empty to omit it.
     pub instance_id: String,
-    /// Of a million requests that nobody else traces, so many are.
+    /// Sampling rate for requests without a parent span, per million.
     pub per_million: u32,
 }
 
-/// Hears what becomes of spans.
+/// Receives export statistics.
 pub trait Observer: Send + Sync + std::fmt::Debug + 'static {
-    /// The collector took so many.
+    /// Called with the number of spans that the collector accepted.
     fn sent(&self, spans: usize);
-    /// So many were given up.
+    /// Called with the number of spans that were dropped.
     fn dropped(&self, spans: usize);
 }
 
-/// Decides what is traced and takes what was.
+/// Samples requests and queues their finished spans.
 #[derive(Debug)]
 pub struct Tracer {
     queue: mpsc::Sender<Box<message::Span>>,
     per_million: u32,
-    /// Which request this is; the ones that are traced are spread evenly.
-    turn: AtomicU32,
+    /// Counter that spreads the sampled requests evenly.
+    counter: AtomicU32,
     observer: Arc<dyn Observer>,
 }
 
-/// The thread that sends.
+/// Handle to the exporter thread.
 #[derive(Debug)]
-pub struct Running {
+pub struct ExporterHandle {
     stop: oneshot::Sender<()>,
     thread: JoinHandle<()>,
 }
 
 impl Tracer {
-    /// Starts to send spans. The collector need not be there yet.
-    pub fn start(config: &Config, observer: Arc<dyn Observer>) -> io::Result<(Arc<Self>, Running)> {
-        let (queue, spans) = mpsc::channel(QUEUE);
+    /// Starts the exporter thread. The collector does not have to be reachable yet.
+    pub fn start(config: &Config, observer: Arc<dyn Observer>) -> io::Result<(Arc<Self>, ExporterHandle)> {
+        let (queue, spans) = mpsc::channel(QUEUE_CAPACITY);
         let (stop, stopped) = oneshot::channel();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -67,50 +67,51 @@ impl Tracer {
         let exporter = Exporter::new(config, Arc::clone(&observer))?;
         let thread = std::thread::Builder::new()
             .name("tracing".into())
-            .spawn(move || runtime.block_on(exporter.run(spans, stopped, LAST)))?;
+            .spawn(move || runtime.block_on(exporter.run(spans, stopped, SHUTDOWN_FLUSH_TIMEOUT)))?;
         let tracer = Arc::new(Self {
             queue,
             per_million: config.per_million.min(MILLION),
-            turn: AtomicU32::new(rand::random()),
+            counter: AtomicU32::new(rand::random()),
             observer,
         });
-        Ok((tracer, Running { stop, thread }))
+        Ok((tracer, ExporterHandle { stop, thread }))
     }
 
-    /// The span of a request, if it is traced: as its caller does, or by chance if there is none that traces.
+    /// Starts the span of a request if it is sampled. Follows the parent's decision, or the
+    /// sampling rate if there is no parent.
     pub fn server_span(
         self: &Arc<Self>,
         parent: Option<Parent>,
         name: impl FnOnce() -> String,
     ) -> Option<Span> {
-        let sampled = parent.map_or_else(|| self.chosen(), |parent| parent.sampled);
+        let sampled = parent.map_or_else(|| self.should_sample(), |parent| parent.sampled);
         sampled.then(|| Span::server(Arc::clone(self), name(), parent))
     }
 
-    fn chosen(&self) -> bool {
+    fn should_sample(&self) -> bool {
         if self.per_million == 0 {
             return false;
         }
         if self.per_million == MILLION {
             return true;
         }
-        // A step that has no common divisor with the power of two goes through all remainders in an order that looks
-        // random, without a generator to share.
-        let turn = self.turn.fetch_add(0x9e37_79b1, Ordering::Relaxed);
-        (u64::from(turn) * u64::from(MILLION)) >> 32 < u64::from(self.per_million)
+        // An odd step visits all 32-bit values in a pseudo-random order, without a shared random
+        // number generator.
+        let counter = self.counter.fetch_add(0x9e37_79b1, Ordering::Relaxed);
+        (u64::from(counter) * u64::from(MILLION)) >> 32 < u64::from(self.per_million)
     }
 
-    pub(crate) fn take(&self, span: Box<message::Span>) {
+    pub(crate) fn enqueue(&self, span: Box<message::Span>) {
         if self.queue.try_send(span).is_err() {
             self.observer.dropped(1);
         }
     }
 }
 
-impl Running {
-    /// Sends what waits, within bounds, and ends. Blocks.
+impl ExporterHandle {
+    /// Flushes the queued spans within a timeout and stops the thread. Blocks until it has exited.
     pub fn stop(self) {
-        // If the thread is gone there is nothing to stop.
+        // The send fails if the thread has already exited.
         let _ = self.stop.send(());
         let _ = self.thread.join();
     }
@@ -121,9 +122,9 @@ mod tests {
     use super::*;
 
     #[derive(Debug)]
-    struct Deaf;
+    struct NoObserver;
 
-    impl Observer for Deaf {
+    impl Observer for NoObserver {
         fn sent(&self, _: usize) {}
         fn dropped(&self, _: usize) {}
     }
@@ -133,22 +134,22 @@ mod tests {
         Arc::new(Tracer {
             queue,
             per_million,
-            turn: AtomicU32::new(0),
-            observer: Arc::new(Deaf),
+            counter: AtomicU32::new(0),
+            observer: Arc::new(NoObserver),
         })
     }
 
     #[test]
-    fn so_many_of_a_million_are_traced() {
+    fn samples_at_configured_rate() {
         for (rate, expected) in [(0, 0), (1_000_000, 100_000), (250_000, 25_000)] {
             let tracer = tracer(rate);
-            let traced = (0..100_000).filter(|_| tracer.chosen()).count();
+            let traced = (0..100_000).filter(|_| tracer.should_sample()).count();
             assert!(traced.abs_diff(expected) < 10, "{traced} of {rate}");
         }
     }
 
     #[test]
-    fn a_caller_decides_for_those_it_calls() {
+    fn parent_sampling_decision_overrides_rate() {
         let mut parent = Parent {
             trace_id: [1; 16],
             span_id: [2; 8],

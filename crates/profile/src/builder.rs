@@ -1,4 +1,4 @@
-//! Putting a profile together: every text, function and location is written once.
+//! Profile builder. Interns every string, function and location.
 
 use std::collections::HashMap;
 use std::io::Write;
@@ -10,7 +10,7 @@ use prost::Message;
 
 use crate::format::{Function, Label, Line, Location, Profile, Sample, ValueType};
 
-/// A line of a function, one element of a location.
+/// A source line in a function. A location has several of these if calls were inlined.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Place {
     pub function: String,
@@ -27,10 +27,10 @@ pub(crate) struct Builder {
 }
 
 impl Builder {
-    /// A profile of these kinds of numbers, each with its unit.
+    /// Creates a profile with these sample types, each given as a name and a unit.
     pub fn new(kinds: &[(&str, &str)]) -> Self {
         let mut builder = Self::default();
-        // The first text is the empty one, by definition.
+        // The format requires the first string to be empty.
         builder.string("");
         for (kind, unit) in kinds {
             let kind = builder.kind(kind, unit);
@@ -46,20 +46,21 @@ impl Builder {
         }
     }
 
-    /// How often was looked, in the unit of a kind.
+    /// Sets the sampling period, with its type and unit.
     pub fn period(&mut self, kind: &str, unit: &str, period: i64) {
         self.profile.period_type = Some(self.kind(kind, unit));
         self.profile.period = period;
     }
 
-    /// When it began and how long it took.
+    /// Sets the start time and the duration.
     pub fn time(&mut self, start: SystemTime, duration: Duration) {
         let since = start.duration_since(UNIX_EPOCH).unwrap_or_default();
         self.profile.time = since.as_nanos() as i64;
         self.profile.duration = duration.as_nanos() as i64;
     }
 
-    /// A stack, the innermost location first, with one number per kind and what else is known.
+    /// Adds a sample: a stack with the innermost location first, one value per sample type, and
+    /// labels.
     pub fn sample(&mut self, stack: Vec<Vec<Place>>, values: Vec<i64>, labels: &[(&str, &str)]) {
         let locations = stack.into_iter().map(|places| self.location(places));
         let locations = locations.collect();
@@ -119,11 +120,11 @@ impl Builder {
         id
     }
 
-    /// The profile as it is sent: compressed with gzip.
+    /// Returns the encoded profile, compressed with gzip.
     pub fn finish(self) -> Vec<u8> {
         let encoded = self.profile.encode_to_vec();
         let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
-        // Writing to memory does not fail.
+        // Writing to memory cannot fail.
         let _ = gzip.write_all(&encoded);
         gzip.finish().unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! Where threads spend their time.
+//! CPU profiles.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -8,13 +8,13 @@ use crate::stacks::Recorder;
 #[cfg(not(feature = "stacks"))]
 use crate::stat::Recorder;
 
-/// The profiler's signal can serve one profile at a time.
+/// Whether a profile is being recorded. The profiling signal supports only one at a time.
 static RUNNING: AtomicBool = AtomicBool::new(false);
 
-/// Why there is no profile.
+/// A CPU profiling error.
 #[derive(Debug, thiserror::Error)]
 pub enum CpuError {
-    /// One is being made.
+    /// Another profile is being recorded.
     #[error("cpu profiling already in use")]
     InUse,
     /// The profiler failed.
@@ -22,46 +22,48 @@ pub enum CpuError {
     Failed(String),
 }
 
-/// A CPU profile in the making. Dropped, there is none.
+/// A CPU profile that is being recorded. Dropping it discards the profile.
 ///
-/// With the feature `stacks` it has the stacks of all threads; without, the time of each thread.
+/// With the `stacks` feature it contains the stacks of all threads, and otherwise the CPU time per
+/// thread.
 pub struct Recording {
     recorder: Recorder,
-    /// Ends after the recorder.
-    _turn: Turn,
+    /// Declared last, so that it is dropped after the recorder.
+    _guard: RecordingGuard,
 }
 
-/// Nobody else makes a profile while this lives.
-struct Turn;
+/// Prevents other recordings until it is dropped.
+struct RecordingGuard;
 
-impl Drop for Turn {
+impl Drop for RecordingGuard {
     fn drop(&mut self) {
         RUNNING.store(false, Ordering::Release);
     }
 }
 
 impl Recording {
-    /// Begins to watch the threads of this process.
+    /// Starts profiling the threads of this process.
     pub fn start() -> Result<Self, CpuError> {
         if RUNNING.swap(true, Ordering::AcqRel) {
             return Err(CpuError::InUse);
         }
-        let turn = Turn;
+        let guard = RecordingGuard;
         let recorder = Recorder::start().map_err(|error| CpuError::Failed(error.to_string()))?;
         Ok(Self {
             recorder,
-            _turn: turn,
+            _guard: guard,
         })
     }
 
-    /// The profile of the time since the start.
+    /// Stops recording and returns the profile.
     pub fn finish(self) -> Result<Vec<u8>, CpuError> {
         let profile = self.recorder.finish();
         profile.map_err(|error| CpuError::Failed(error.to_string()))
     }
 }
 
-/// Watches the process for `time` and gives the profile. Blocks for that long. Nothing is done before or after.
+/// Profiles the process for `time`, blocking meanwhile, and returns the profile. There is no
+/// overhead before or after.
 pub fn cpu(time: Duration) -> Result<Vec<u8>, CpuError> {
     let recording = Recording::start()?;
     std::thread::sleep(time);
@@ -78,8 +80,8 @@ mod tests {
     use super::*;
     use crate::format::Profile;
 
-    /// What a profile calls a thread that is busy in the function below.
-    const WANTED: &str = if cfg!(feature = "stacks") {
+    /// The name under which the busy thread appears in the profile.
+    const EXPECTED_NAME: &str = if cfg!(feature = "stacks") {
         "a_busy_function"
     } else {
         "busy-thread"
@@ -114,7 +116,7 @@ mod tests {
             .unwrap();
         let profile = Profile::decode(&bytes[..]).unwrap();
         assert_eq!(profile.strings[0], "");
-        let found = |name: &String| name.contains(WANTED);
+        let found = |name: &String| name.contains(EXPECTED_NAME);
         assert!(profile.strings.iter().any(found), "{:?}", profile.strings);
         assert!(!profile.samples.is_empty());
     }

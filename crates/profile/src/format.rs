@@ -1,8 +1,8 @@
-//! The messages of a profile, as the documentation of `pprof` numbers them; the parts that are written here.
+//! The subset of pprof's protobuf messages that this crate writes, with pprof's field numbers.
 
 use prost::Message;
 
-/// A whole profile. Numbers that stand for texts are places in `strings`.
+/// A complete profile. String fields are indexes into `strings`.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Profile {
     #[prost(message, repeated, tag = "1")]
@@ -15,10 +15,10 @@ pub(crate) struct Profile {
     pub functions: Vec<Function>,
     #[prost(string, repeated, tag = "6")]
     pub strings: Vec<String>,
-    /// Nanoseconds since 1970.
+    /// Start time, in nanoseconds since the Unix epoch.
     #[prost(int64, tag = "9")]
     pub time: i64,
-    /// Nanoseconds.
+    /// Duration in nanoseconds.
     #[prost(int64, tag = "10")]
     pub duration: i64,
     #[prost(message, optional, tag = "11")]
@@ -27,7 +27,7 @@ pub(crate) struct Profile {
     pub period: i64,
 }
 
-/// What is counted, and in which unit.
+/// The type and unit of a sample value.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct ValueType {
     #[prost(int64, tag = "1")]
@@ -36,7 +36,7 @@ pub(crate) struct ValueType {
     pub unit: i64,
 }
 
-/// A stack, the innermost location first, and what was counted there.
+/// A stack, with the innermost location first, and its values.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Sample {
     #[prost(uint64, repeated, tag = "1")]
@@ -47,7 +47,7 @@ pub(crate) struct Sample {
     pub labels: Vec<Label>,
 }
 
-/// Something that is known about a sample.
+/// A key-value label of a sample.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Label {
     #[prost(int64, tag = "1")]
@@ -56,7 +56,7 @@ pub(crate) struct Label {
     pub text: i64,
 }
 
-/// A place in the program; what was inlined there comes first.
+/// A code location. Inlined functions come first.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Location {
     #[prost(uint64, tag = "1")]
@@ -65,7 +65,7 @@ pub(crate) struct Location {
     pub lines: Vec<Line>,
 }
 
-/// A line of a function.
+/// A source line in a function.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Line {
     #[prost(uint64, tag = "1")]

@@ -1,12 +1,13 @@
-//! Profiles of the running process in the format of `go tool pprof` (`docs/operating/monitoring.md`).
+//! Profiles of the running process, in the format of `go tool pprof`
+//! (`docs/operating/monitoring.md`).
 //!
-//! [`cpu`] samples where threads spend their time; [`Table`] writes any numbers with a path each as a profile, which
-//! is how memory and threads are shown.
+//! [`cpu`] measures where threads spend their time. [`Table`] encodes arbitrary values with
+//! hierarchical paths as a profile, which is how memory and threads are reported.
 //!
-//! Architecture invariant: this crate knows nothing of the server. Nothing runs, and no signal is set up, until
-//! somebody asks for a profile.
+//! Architecture invariant: this crate knows nothing about the server. Nothing runs, and no signal
+//! handler is installed, until a profile is requested.
 
-#![allow(clippy::disallowed_methods)] // It measures time and sleeps while it does.
+#![allow(clippy::disallowed_methods)] // Profiling reads the clock and sleeps.
 
 mod builder;
 mod cpu;

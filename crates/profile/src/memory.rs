@@ -1,20 +1,20 @@
-//! What the kernel knows about the memory and the threads of the process.
+//! Memory and thread statistics from `/proc`.
 
 use std::collections::BTreeMap;
 use std::fs;
 
 use crate::Table;
 
-/// A kind of memory the process has in its address space.
+/// The memory mappings of the process that share one name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Mapping {
-    /// The file that is mapped, or what the kernel calls it (`[stack]`); empty for memory of no file.
+    /// The mapped file, a kernel label such as `[stack]`, or empty for anonymous memory.
     name: String,
-    /// Bytes in physical memory.
+    /// Resident size in bytes.
     resident: u64,
 }
 
-/// What is in physical memory, by name. Empty if the kernel does not tell.
+/// Returns the resident memory by mapping name, or nothing if `/proc/self/smaps` is unavailable.
 fn mappings() -> Vec<Mapping> {
     fs::read_to_string("/proc/self/smaps").map_or_else(|_| Vec::new(), |text| parse(&text))
 }
@@ -33,7 +33,7 @@ fn parse(smaps: &str) -> Vec<Mapping> {
                 *sums.entry(current.clone()).or_default() += kib << 10;
             }
         } else {
-            // Range, rights, offset, device and inode come before the name.
+            // The name follows the range, permissions, offset, device and inode.
             current = words.skip(4).collect::<Vec<_>>().join(" ");
         }
     }
@@ -42,8 +42,9 @@ fn parse(smaps: &str) -> Vec<Mapping> {
         .collect()
 }
 
-/// The profile of what is in physical memory: by file, and of memory without one what the caller knows of (names and
-/// bytes).
+/// Returns a profile of resident memory. File mappings are listed by file. Anonymous memory is
+/// attributed to the entries of `known`, each a name and a size in bytes, and the remainder to
+/// `other`.
 pub fn memory(known: &[(&str, u64)]) -> Vec<u8> {
     let mut table = Table::new("inuse_space", "bytes");
     let mut known = known.to_vec();
@@ -66,12 +67,12 @@ pub fn memory(known: &[(&str, u64)]) -> Vec<u8> {
     table.finish()
 }
 
-/// How many threads there are of each name; numbers at the end of names are left out.
+/// Returns the number of threads per name, ignoring numeric suffixes.
 pub fn threads() -> Vec<(String, u64)> {
     let mut counts: BTreeMap<String, u64> = BTreeMap::new();
     let tasks = fs::read_dir("/proc/self/task").into_iter().flatten();
     for task in tasks.flatten() {
-        // A thread that ended meanwhile has no name.
+        // The read fails if the thread has exited meanwhile.
         if let Ok(name) = fs::read_to_string(task.path().join("comm")) {
             let digits = |c: char| c.is_ascii_digit() || c == '-';
             let name = name.trim().trim_end_matches(digits);
@@ -86,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernels_table_is_summed_by_name() {
+    fn smaps_is_summed_by_name() {
         let text = "\
 7f00-7f10 r--p 00000000 08:01 123 /data/member/snap/db\nSize: 8 kB\nRss:  4 kB\nVmFlags: rd mr\n\
 7f10-7f20 rw-p 00000000 00:00 0 \nRss: 10 kB\n\

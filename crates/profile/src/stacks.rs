@@ -1,15 +1,16 @@
-//! Stacks, taken by a signal that comes after every so much CPU time.
+//! Stack sampling, driven by a signal at fixed intervals of CPU time.
 
 use std::time::{Instant, SystemTime};
 
 use crate::builder::{Builder, Place};
 
-/// Samples per second of CPU time, as Go's profiler takes them.
+/// Samples per second of CPU time, as in Go's profiler.
 const FREQUENCY: i32 = 100;
-/// A signal inside these could wait for a lock that the interrupted code holds.
+/// Libraries in which samples are discarded: the signal handler could wait for a lock that the
+/// interrupted code holds.
 const NOT_INSIDE: [&str; 4] = ["libc", "libgcc", "pthread", "vdso"];
 
-/// The profiler at work.
+/// A running stack profiler.
 pub(crate) struct Recorder {
     start: SystemTime,
     begun: Instant,

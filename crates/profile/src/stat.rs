@@ -1,4 +1,4 @@
-//! The time of each thread, as the kernel counts it.
+//! CPU time per thread, from the kernel's counters.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,12 +8,12 @@ use std::time::{Instant, SystemTime};
 
 use crate::builder::{Builder, Place};
 
-/// Ticks of the kernel's counters per second: fixed by Linux' interface to programs.
-const TICKS: u64 = 100;
+/// Resolution of the kernel's counters (`USER_HZ`), which the Linux ABI fixes.
+const TICKS_PER_SECOND: u64 = 100;
 
-/// What a thread used, in ticks.
+/// CPU time used by a thread, in ticks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Used {
+struct CpuTicks {
     user: u64,
     system: u64,
 }
@@ -21,27 +21,27 @@ struct Used {
 /// The counters at the start of a profile.
 pub(crate) struct Recorder {
     start: SystemTime,
-    begun: Instant,
-    before: BTreeMap<String, (String, Used)>,
+    started: Instant,
+    before: BTreeMap<String, (String, CpuTicks)>,
 }
 
 impl Recorder {
     pub fn start() -> io::Result<Self> {
         Ok(Self {
             start: SystemTime::now(),
-            begun: Instant::now(),
+            started: Instant::now(),
             before: threads()?,
         })
     }
 
-    /// A profile whose stacks are `process`, the thread's name, and whether the time was spent in the program or in the
-    /// kernel. A thread that has ended meanwhile is missing.
+    /// Returns a profile whose stacks consist of `process`, the thread name, and `user` or
+    /// `system`. Threads that have exited meanwhile are missing.
     pub fn finish(self) -> io::Result<Vec<u8>> {
         let after = threads()?;
-        let nanoseconds = (1_000_000_000 / TICKS) as i64;
+        let nanoseconds = (1_000_000_000 / TICKS_PER_SECOND) as i64;
         let mut builder = Builder::new(&[("samples", "count"), ("cpu", "nanoseconds")]);
         builder.period("cpu", "nanoseconds", nanoseconds);
-        builder.time(self.start, self.begun.elapsed());
+        builder.time(self.start, self.started.elapsed());
         for (id, (name, now)) in after {
             let then = self.before.get(&id).map(|(_, used)| *used);
             let then = then.unwrap_or_default();
@@ -72,11 +72,11 @@ fn place(name: &str) -> Vec<Place> {
     }]
 }
 
-/// Name and time of every thread, by its id.
-fn threads() -> io::Result<BTreeMap<String, (String, Used)>> {
+/// Returns the name and CPU time of every thread, by thread ID.
+fn threads() -> io::Result<BTreeMap<String, (String, CpuTicks)>> {
     let mut found = BTreeMap::new();
     for task in fs::read_dir("/proc/self/task")?.flatten() {
-        // A thread that ended meanwhile has nothing to read.
+        // The read fails if the thread has exited meanwhile.
         if let Some(thread) = thread(&task.path()) {
             found.insert(task.file_name().to_string_lossy().into_owned(), thread);
         }
@@ -84,14 +84,14 @@ fn threads() -> io::Result<BTreeMap<String, (String, Used)>> {
     Ok(found)
 }
 
-fn thread(dir: &Path) -> Option<(String, Used)> {
+fn thread(dir: &Path) -> Option<(String, CpuTicks)> {
     let stat = fs::read_to_string(dir.join("stat")).ok()?;
-    // The name may contain anything; fields are counted behind its closing parenthesis.
+    // The name can contain any character, so count fields from its closing parenthesis.
     let (head, rest) = stat.rsplit_once(')')?;
     let name = head.split_once('(')?.1.to_owned();
     let fields: Vec<&str> = rest.split_whitespace().collect();
     let field = |number: usize| fields.get(number - 3)?.parse().ok();
-    let used = Used {
+    let used = CpuTicks {
         user: field(14)?,
         system: field(15)?,
     };

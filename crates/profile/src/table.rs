@@ -1,17 +1,18 @@
-//! Numbers that are no samples, written as a profile.
+//! Profiles of plain values rather than samples.
 
 use std::time::{Duration, SystemTime};
 
 use crate::builder::{Builder, Place};
 
-/// Numbers of one kind, each at the end of a path such as `memory / heap`.
+/// Values of one type, each under a path such as `memory / heap`.
 #[derive(Debug)]
 pub struct Table {
     builder: Builder,
 }
 
 impl Table {
-    /// An empty table of a kind of numbers (`inuse_space`) in a unit (`bytes`).
+    /// Creates an empty table for a sample type, such as `inuse_space`, with a unit, such as
+    /// `bytes`.
     pub fn new(kind: &str, unit: &str) -> Self {
         let mut builder = Builder::new(&[(kind, unit)]);
         builder.period(kind, unit, 1);
@@ -19,7 +20,7 @@ impl Table {
         Self { builder }
     }
 
-    /// Adds a number; the path's first name is the most general one.
+    /// Adds a value. `path` starts with its most general component.
     pub fn add(&mut self, path: &[&str], value: u64) {
         let place = |name: &&str| {
             vec![Place {
@@ -33,7 +34,7 @@ impl Table {
         self.builder.sample(stack, vec![value], &[]);
     }
 
-    /// The profile, compressed.
+    /// Returns the compressed profile.
     pub fn finish(self) -> Vec<u8> {
         self.builder.finish()
     }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use peer::{Accepted, Acceptor, BoxFuture, BoxIo, Dialer, PeerUrl, PlainDialer};
-use tls::{ClientOptions, ClientTls, Ends, Protocol, ServerTls, TlsFiles};
+use tls::{ClientOptions, ClientTls, ConnAddrs, Protocol, ServerTls, TlsFiles};
 
 /// Creates a dialer that uses TLS for peers with TLS URLs. Configured files are checked now.
 /// Without any, peers are verified against the system's CAs, which are loaded when the first TLS
@@ -72,7 +72,7 @@ impl Acceptor for TlsAcceptor {
             // A failed handshake has already been logged.
             match io {
                 Accepted::Tcp(stream, remote) => {
-                    let ends = Ends {
+                    let ends = ConnAddrs {
                         remote: Some(remote),
                         local: stream.local_addr().ok(),
                     };
@@ -80,7 +80,7 @@ impl Acceptor for TlsAcceptor {
                     Some(Box::new(accepted.stream) as BoxIo)
                 }
                 Accepted::Unix(stream) => {
-                    let accepted = self.0.accept(stream, &Ends::default()).await.ok()?;
+                    let accepted = self.0.accept(stream, &ConnAddrs::default()).await.ok()?;
                     Some(Box::new(accepted.stream) as BoxIo)
                 }
             }

@@ -8,7 +8,7 @@ use metrics::Metrics;
 use process::{StartError, server_version};
 
 /// The tracer, and the thread that exports its spans.
-pub(super) type Tracing = (Arc<otlp::Tracer>, otlp::Running);
+pub(super) type Tracing = (Arc<otlp::Tracer>, otlp::ExporterHandle);
 
 /// Returns what is served under `/debug`, which depends on `--enable-pprof` and the log level.
 pub(super) fn debug_options(config: &Config) -> DebugOptions {

@@ -1,4 +1,4 @@
-//! Certificates made at the start: `--auto-tls`, `--peer-auto-tls`.
+//! Self-signed certificates generated at startup for `--auto-tls` and `--peer-auto-tls`.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -13,41 +13,43 @@ use time::OffsetDateTime;
 
 use crate::{Error, TlsFiles, go};
 
-/// What to make a certificate for.
+/// Parameters of a self-signed certificate.
 #[derive(Clone, Debug)]
 pub struct AutoTls<'a> {
-    /// Where certificate and key are kept: `<data-dir>/fixtures/client` or `…/peer`.
+    /// Directory for the certificate and key: `<data-dir>/fixtures/client` or `…/peer`.
     pub dir: &'a Path,
-    /// Hosts of the port's URLs, with or without port.
+    /// Hosts of the listener's URLs, with or without a port.
     pub hosts: &'a [String],
     /// `--self-signed-cert-validity`, in years of 365 days.
     pub years: u64,
 }
 
-/// The certificate and key in a directory, made if one of them is missing. Both are used as a client, too, and then
-/// every server is trusted: the members of such a cluster do not know each other's certificates.
-pub fn self_signed(fs: &dyn Fs, what: &AutoTls<'_>) -> Result<TlsFiles, Error> {
-    let refuse = |error: Error| {
+/// Returns the certificate and key in a directory, and generates both if either is missing.
+///
+/// The pair is also used as the client certificate, with server verification disabled, because the
+/// members of such a cluster do not know each other's certificates.
+pub fn self_signed(fs: &dyn Fs, options: &AutoTls<'_>) -> Result<TlsFiles, Error> {
+    let log_error = |error: Error| {
         tracing::warn!(error = %error, "cannot generate cert");
         error
     };
-    if what.years == 0 {
-        return Err(refuse(Error::Validity(
+    if options.years == 0 {
+        return Err(log_error(Error::Validity(
             "selfSignedCertValidity is invalid,it should be greater than 0",
         )));
     }
-    let dir = std::path::absolute(what.dir).unwrap_or_else(|_| what.dir.to_owned());
+    let dir = std::path::absolute(options.dir).unwrap_or_else(|_| options.dir.to_owned());
     create_dir(fs, &dir)?;
     let (cert, key) = (dir.join("cert.pem"), dir.join("key.pem"));
     if !(fs.exists(&cert) && fs.exists(&key)) {
-        let (cert_pem, key_pem) = make(what.hosts, what.years).map_err(refuse)?;
-        put(fs, &cert, &cert_pem, 0o644)?;
+        let (cert_pem, key_pem) = generate(options.hosts, options.years).map_err(log_error)?;
+        write_atomically(fs, &cert, &cert_pem, 0o644)?;
         tracing::info!(path = %cert.display(), "created cert file");
-        put(fs, &key, &key_pem, 0o600)?;
+        write_atomically(fs, &key, &key_pem, 0o600)?;
         tracing::info!(path = %key.display(), "created key file");
         let _ = fs.sync_dir(&dir);
     }
-    let (cert, key) = (path_text(&cert), path_text(&key));
+    let (cert, key) = (path_string(&cert), path_string(&key));
     Ok(TlsFiles {
         client_cert: cert.clone(),
         client_key: key.clone(),
@@ -58,17 +60,17 @@ pub fn self_signed(fs: &dyn Fs, what: &AutoTls<'_>) -> Result<TlsFiles, Error> {
     })
 }
 
-fn path_text(path: &Path) -> String {
+fn path_string(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
 fn create_dir(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
     fs.create_dir_all(dir, 0o700)
-        .map_err(|error| Error::file("mkdir", &path_text(dir), &error))
+        .map_err(|error| Error::file("mkdir", &path_string(dir), &error))
 }
 
-/// Writes a file under another name first: half a key is never taken for one.
-fn put(fs: &dyn Fs, path: &Path, text: &str, mode: u32) -> Result<(), Error> {
+/// Writes a file atomically through a temporary name, so that a partial key is never loaded.
+fn write_atomically(fs: &dyn Fs, path: &Path, text: &str, mode: u32) -> Result<(), Error> {
     let temporary: PathBuf = path.with_extension("tmp");
     let options = OpenOptions {
         truncate: true,
@@ -81,11 +83,11 @@ fn put(fs: &dyn Fs, path: &Path, text: &str, mode: u32) -> Result<(), Error> {
     });
     written
         .and_then(|()| fs.rename(&temporary, path))
-        .map_err(|error| Error::file("open", &path_text(path), &error))
+        .map_err(|error| Error::file("open", &path_string(path), &error))
 }
 
-/// A new self-signed certificate and its key, as PEM.
-fn make(hosts: &[String], years: u64) -> Result<(String, String), Error> {
+/// Generates a self-signed certificate and its key, in PEM format.
+fn generate(hosts: &[String], years: u64) -> Result<(String, String), Error> {
     let from = OffsetDateTime::from(SystemTime::now());
     let until = i64::try_from(years)
         .ok()
@@ -96,7 +98,7 @@ fn make(hosts: &[String], years: u64) -> Result<(String, String), Error> {
             "selfSignedCertValidity is invalid,it should end before the year 10000",
         ))?;
     tracing::warn!(
-        "certificate-validity-bound-not-after" = %go::moment(until.unix_timestamp()),
+        "certificate-validity-bound-not-after" = %go::rfc3339(until.unix_timestamp()),
         "automatically generate certificates"
     );
     let failed = |error: rcgen::Error| Error::Malformed(format!("cannot generate cert: {error}"));
@@ -116,7 +118,7 @@ fn make(hosts: &[String], years: u64) -> Result<(String, String), Error> {
     ];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     for host in hosts {
-        let san = subject(host).map_err(failed)?;
+        let san = subject_alt_name(host).map_err(failed)?;
         if !params.subject_alt_names.contains(&san) {
             params.subject_alt_names.push(san);
         }
@@ -126,8 +128,8 @@ fn make(hosts: &[String], years: u64) -> Result<(String, String), Error> {
     Ok((certificate.pem(), key.serialize_pem()))
 }
 
-/// The host of `host`, `host:port` or `[address]:port`.
-fn subject(host: &str) -> Result<SanType, rcgen::Error> {
+/// Returns the SAN for `host`, `host:port` or `[address]:port`.
+fn subject_alt_name(host: &str) -> Result<SanType, rcgen::Error> {
     let bare = gotext::split_host_port(host).map_or(host, |(host, _)| host);
     let bare = bare.trim_start_matches('[').trim_end_matches(']');
     match bare.parse::<IpAddr>() {
@@ -136,7 +138,7 @@ fn subject(host: &str) -> Result<SanType, rcgen::Error> {
     }
 }
 
-/// 127 random bits: a positive number.
+/// Returns a positive serial number of 127 random bits.
 fn serial() -> Result<[u8; 16], Error> {
     let mut serial = [0; 16];
     rustls::crypto::aws_lc_rs::default_provider()

@@ -1,4 +1,4 @@
-//! What a certificate says, as far as TLS asks.
+//! X.509 certificate parsing and the checks that TLS needs.
 
 use std::net::IpAddr;
 
@@ -9,9 +9,9 @@ use x509_parser::prelude::{
 };
 
 use crate::Error;
-use crate::refusal::Refusal;
+use crate::verify_error::VerifyError;
 
-/// The common name of the certificate in a file; empty if it has none.
+/// Returns the common name of the certificate in `file`, or an empty string if it has none.
 pub fn common_name(file: &str) -> Result<String, Error> {
     let text = std::fs::read(file).map_err(|error| Error::File {
         operation: "open",
@@ -24,12 +24,12 @@ pub fn common_name(file: &str) -> Result<String, Error> {
     Ok(certificate.common_name())
 }
 
-/// What a certificate is presented for.
+/// The role in which a certificate is presented.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Usage {
-    /// By a server.
+    /// Server authentication.
     Server,
-    /// By a client.
+    /// Client authentication.
     Client,
 }
 
@@ -40,17 +40,17 @@ pub(crate) struct Certificate<'a> {
 }
 
 impl<'a> Certificate<'a> {
-    /// Parses a certificate that fills the bytes.
-    pub(crate) fn parse(der: &'a [u8]) -> Result<Self, Refusal> {
+    /// Parses a certificate. Trailing bytes are an error.
+    pub(crate) fn parse(der: &'a [u8]) -> Result<Self, VerifyError> {
         match X509Certificate::from_der(der) {
             Ok(([], x509)) => Ok(Self { der, x509 }),
-            _ => Err(Refusal::malformed()),
+            _ => Err(VerifyError::malformed()),
         }
     }
 
-    /// Refuses keys on curves that Go does not know, in its words.
+    /// Rejects keys on curves that Go does not support, with Go's error message.
     pub(crate) fn check_curve(&self) -> Result<(), &'static str> {
-        const KNOWN: [&str; 4] = [
+        const SUPPORTED_CURVE_OIDS: [&str; 4] = [
             "1.3.132.0.33",
             "1.2.840.10045.3.1.7",
             "1.3.132.0.34",
@@ -64,7 +64,7 @@ impl<'a> Certificate<'a> {
         match curve {
             Some(curve)
                 if algorithm.algorithm == OID_KEY_TYPE_EC_PUBLIC_KEY
-                    && !KNOWN.contains(&&*curve.to_id_string()) =>
+                    && !SUPPORTED_CURVE_OIDS.contains(&&*curve.to_id_string()) =>
             {
                 Err("x509: unsupported elliptic curve")
             }
@@ -72,8 +72,8 @@ impl<'a> Certificate<'a> {
         }
     }
 
-    /// Compares the certificate's key with that of a private key (a DER `SubjectPublicKeyInfo`). A difference is told in
-    /// Go's words.
+    /// Checks that the certificate's public key equals `public`, the DER `SubjectPublicKeyInfo` of
+    /// a private key. Returns Go's error message otherwise.
     pub(crate) fn check_key(&self, public: &[u8]) -> Result<(), &'static str> {
         let own = self.x509.public_key();
         if own.raw == public {
@@ -91,15 +91,16 @@ impl<'a> Certificate<'a> {
         self.x509.version() == X509Version::V3
     }
 
-    /// The extension `basicConstraints`: is an authority, and how many intermediates may stand below.
-    pub(crate) fn authority(&self) -> Option<(bool, Option<u32>)> {
+    /// Returns the `basicConstraints` extension: whether this is a CA, and its path length limit.
+    pub(crate) fn basic_constraints(&self) -> Option<(bool, Option<u32>)> {
         let constraints = self.x509.basic_constraints().ok()??.value;
         Some((constraints.ca, constraints.path_len_constraint))
     }
 
-    /// May have signed other certificates. Those of version 1 cannot say so and are believed, as in Go.
+    /// Returns whether this certificate may sign others. Version 1 certificates cannot state this
+    /// and are allowed to, as in Go.
     pub(crate) fn may_sign(&self) -> bool {
-        if self.is_v3() && !matches!(self.authority(), Some((true, _))) {
+        if self.is_v3() && !matches!(self.basic_constraints(), Some((true, _))) {
             return false;
         }
         match self.x509.key_usage() {
@@ -109,14 +110,14 @@ impl<'a> Certificate<'a> {
         }
     }
 
-    /// Checks the time.
-    pub(crate) fn check_time(&self, now: i64) -> Result<(), Refusal> {
+    /// Checks the validity period.
+    pub(crate) fn check_time(&self, now: i64) -> Result<(), VerifyError> {
         let (not_before, not_after) = (self.not_before(), self.not_after());
         if now < not_before {
-            return Err(Refusal::NotYet { now, not_before });
+            return Err(VerifyError::NotYetValid { now, not_before });
         }
         if now > not_after {
-            return Err(Refusal::Expired { now, not_after });
+            return Err(VerifyError::Expired { now, not_after });
         }
         Ok(())
     }
@@ -129,8 +130,9 @@ impl<'a> Certificate<'a> {
         self.x509.validity().not_after.timestamp()
     }
 
-    /// Checks what it is for: no word about it allows everything.
-    pub(crate) fn check_usage(&self, usage: Usage) -> Result<(), Refusal> {
+    /// Checks the extended key usage. A certificate without that extension may be used for
+    /// anything.
+    pub(crate) fn check_usage(&self, usage: Usage) -> Result<(), VerifyError> {
         let allowed = match self.x509.extended_key_usage() {
             Ok(None) => true,
             Ok(Some(extension)) => {
@@ -141,13 +143,13 @@ impl<'a> Certificate<'a> {
                         Usage::Client => usages.client_auth,
                     }
             }
-            Err(_) => return Err(Refusal::malformed()),
+            Err(_) => return Err(VerifyError::malformed()),
         };
-        if allowed { Ok(()) } else { Err(Refusal::Usage) }
+        if allowed { Ok(()) } else { Err(VerifyError::IncompatibleUsage) }
     }
 
-    /// Refuses critical extensions nobody here looks at.
-    pub(crate) fn check_critical(&self) -> Result<(), Refusal> {
+    /// Rejects critical extensions that this crate does not handle.
+    pub(crate) fn check_critical(&self) -> Result<(), VerifyError> {
         let unknown = self.x509.iter_extensions().any(|extension| {
             extension.critical
                 && !matches!(
@@ -160,12 +162,12 @@ impl<'a> Certificate<'a> {
                 )
         });
         if unknown {
-            return Err(Refusal::critical_extension());
+            return Err(VerifyError::critical_extension());
         }
         Ok(())
     }
 
-    /// The last common name of the subject, which is the one Go takes; empty if there is none.
+    /// Returns the subject's last common name, as Go does, or an empty string if there is none.
     pub(crate) fn common_name(&self) -> String {
         let Some(attribute) = self.x509.subject().iter_common_name().last() else {
             return String::new();
@@ -173,7 +175,7 @@ impl<'a> Certificate<'a> {
         if let Ok(text) = attribute.as_str() {
             return text.to_owned();
         }
-        // BMPString: UTF-16.
+        // A BMPString is encoded as UTF-16.
         let data = attribute.attr_value().data;
         let units: Vec<u16> = data
             .chunks_exact(2)
@@ -182,9 +184,9 @@ impl<'a> Certificate<'a> {
         String::from_utf16_lossy(&units)
     }
 
-    /// The host names and addresses it is valid for.
-    pub(crate) fn names(&self) -> Names {
-        let mut names = Names::default();
+    /// Returns the DNS and IP subject alternative names.
+    pub(crate) fn names(&self) -> SubjectAltNames {
+        let mut names = SubjectAltNames::default();
         let Ok(Some(extension)) = self.x509.subject_alternative_name() else {
             return names;
         };
@@ -206,19 +208,20 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
         .ok()
 }
 
-/// The host names and addresses of a certificate.
+/// The DNS and IP subject alternative names (SANs) of a certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Names {
+pub(crate) struct SubjectAltNames {
     pub(crate) dns: Vec<String>,
     pub(crate) addresses: Vec<IpAddr>,
 }
 
-impl Names {
+impl SubjectAltNames {
     pub(crate) fn is_empty(&self) -> bool {
         self.dns.is_empty() && self.addresses.is_empty()
     }
 
-    /// Checks that the certificate is valid for a host name or an address (also in brackets), in Go's words.
+    /// Checks that the certificate is valid for a host name or an IP address, optionally in
+    /// brackets. Returns Go's error message otherwise.
     pub(crate) fn check_host(&self, host: &str) -> Result<(), String> {
         let bare = host
             .strip_prefix('[')
@@ -241,7 +244,7 @@ impl Names {
         ))
     }
 
-    /// Checks that the certificate is valid for an address.
+    /// Checks that the certificate is valid for an IP address.
     pub(crate) fn check_address(&self, address: IpAddr) -> Result<(), String> {
         let address = address.to_canonical();
         if self
@@ -264,7 +267,7 @@ impl Names {
     }
 }
 
-/// Compares a host with a name of a certificate. A star stands for the whole first label and nothing else.
+/// Matches a host against a DNS SAN. A wildcard matches exactly the whole first label.
 fn matches(pattern: &str, host: &str) -> bool {
     let host = host.strip_suffix('.').unwrap_or(host);
     if !is_host_name(pattern, true) || !is_host_name(host, false) {
@@ -276,12 +279,12 @@ fn matches(pattern: &str, host: &str) -> bool {
         && pattern_rest.eq_ignore_ascii_case(host_rest)
 }
 
-fn is_host_name(name: &str, star: bool) -> bool {
+fn is_host_name(name: &str, allow_wildcard: bool) -> bool {
     if name.is_empty() || name == "*" {
         return false;
     }
-    name.split('.').enumerate().all(|(place, label)| {
-        (star && place == 0 && label == "*")
+    name.split('.').enumerate().all(|(index, label)| {
+        (allow_wildcard && index == 0 && label == "*")
             || (!label.is_empty()
                 && !label.starts_with('-')
                 && label
@@ -290,8 +293,8 @@ fn is_host_name(name: &str, star: bool) -> bool {
     })
 }
 
-/// When the first of a chain to end ends.
-pub(crate) fn first_end(chain: &[CertificateDer<'_>]) -> Option<i64> {
+/// Returns the earliest expiry time in a chain.
+pub(crate) fn earliest_expiry(chain: &[CertificateDer<'_>]) -> Option<i64> {
     chain
         .iter()
         .filter_map(|der| Some(Certificate::parse(der).ok()?.not_after()))
@@ -302,15 +305,15 @@ pub(crate) fn first_end(chain: &[CertificateDer<'_>]) -> Option<i64> {
 mod tests {
     use super::*;
 
-    fn names(dns: &[&str], addresses: &[&str]) -> Names {
-        Names {
+    fn names(dns: &[&str], addresses: &[&str]) -> SubjectAltNames {
+        SubjectAltNames {
             dns: dns.iter().map(|&name| name.to_owned()).collect(),
             addresses: addresses.iter().map(|text| text.parse().unwrap()).collect(),
         }
     }
 
     #[test]
-    fn a_star_stands_for_one_label() {
+    fn wildcard_matches_one_label() {
         for (pattern, host, expected) in [
             ("a.example", "A.Example", true),
             ("a.example", "a.example.", true),
@@ -329,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_are_refused_in_gos_words() {
+    fn host_mismatch_errors_match_go() {
         let both = names(&["a.example", "b.example"], &["10.9.9.9", "::1"]);
         assert!(both.check_host("b.example").is_ok());
         assert!(both.check_host("10.9.9.9").is_ok());

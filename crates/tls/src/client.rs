@@ -1,4 +1,4 @@
-//! Making connections.
+//! Client side of TLS connections.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -12,27 +12,29 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use crate::allowed::Allowed;
+use crate::allowlist::Allowlist;
 use crate::go::Offer;
 use crate::observer::{Material, NoObserver, Observer};
 use crate::pair::{self, WatchedPair};
 use crate::server::{now, watch_trust};
 use crate::server_verifier::ConnectionVerifier;
-use crate::trust::Trust;
+use crate::trust::TrustStore;
 use crate::watched::Watched;
-use crate::{ClientStream, Error, HANDSHAKE_LIMIT, Protocol, TlsFiles, go, pem};
+use crate::{ClientStream, Error, HANDSHAKE_TIMEOUT, Protocol, TlsFiles, go, pem};
 
-/// How a client differs from others.
+/// Options of a TLS client.
 #[derive(Clone)]
 pub struct ClientOptions {
-    /// Demand this name of the server's certificate, and ask for it, whatever the address is.
+    /// Server name to send as SNI and to verify the certificate against, instead of the dialed
+    /// host.
     pub server_name: Option<String>,
-    /// Offer HTTP/2. Never to peer ports: etcd's agrees to it and does not speak it.
+    /// Offers HTTP/2 through ALPN. Never set this for peer connections: etcd's peer listener
+    /// negotiates HTTP/2 but does not serve it.
     pub http2: bool,
-    /// Demand that there is nothing but certificates in the file of authorities, and a good one even if every certificate
-    /// is accepted. etcd's clients are that strict; members pass over what else is in it.
+    /// Requires the CA file to contain only certificates, and to be valid even if verification is
+    /// disabled. etcd's clients are this strict, whereas members skip other content.
     pub strict: bool,
-    /// Told about files.
+    /// Notified when files are loaded or fail to load.
     pub observer: Arc<dyn Observer>,
 }
 
@@ -47,7 +49,7 @@ impl Default for ClientOptions {
     }
 }
 
-/// Why a handshake failed, in Go's words.
+/// A handshake failure, with Go's error message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct HandshakeError(String);
@@ -58,33 +60,33 @@ impl From<HandshakeError> for io::Error {
     }
 }
 
-/// An address: names of this kind are not sent.
-const UNTOLD: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+/// Placeholder server name that suppresses SNI, which is never sent for IP addresses.
+const NO_SNI_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 struct Inner {
     options: ClientOptions,
     protocol: Protocol,
     pair: Option<WatchedPair>,
     trust: TrustSource,
-    allowed: Arc<Allowed>,
+    allowlist: Arc<Allowlist>,
 }
 
 enum TrustSource {
-    /// Every certificate is accepted.
-    Everybody,
-    File(Box<Watched<Trust>>),
-    System(Arc<Trust>),
+    /// Any certificate is accepted.
+    SkipVerify,
+    File(Box<Watched<TrustStore>>),
+    System(Arc<TrustStore>),
 }
 
 fn trust(files: &TlsFiles, options: &ClientOptions) -> Result<TrustSource, Error> {
-    let anybody = files.insecure_skip_verify;
-    let file = if files.trusted_ca.is_empty() || (anybody && !options.strict) {
+    let skip_verify = files.insecure_skip_verify;
+    let file = if files.trusted_ca.is_empty() || (skip_verify && !options.strict) {
         None
     } else {
         let is_strict = options.strict;
         let read = move |text: &[u8]| {
             if is_strict {
-                pem::authorities(text)
+                pem::strict_ca_bundle(text)
             } else {
                 Ok(pem::certificates(text))
             }
@@ -92,20 +94,22 @@ fn trust(files: &TlsFiles, options: &ClientOptions) -> Result<TrustSource, Error
         Some(watch_trust(&files.trusted_ca, read, &options.observer)?)
     };
     Ok(match file {
-        _ if anybody => TrustSource::Everybody,
+        _ if skip_verify => TrustSource::SkipVerify,
         Some(file) => TrustSource::File(Box::new(file)),
-        None => TrustSource::System(Arc::new(Trust::system(now()))),
+        None => TrustSource::System(Arc::new(TrustStore::system(now()))),
     })
 }
 
-/// Connects to servers that speak TLS. Cheap to clone; used by any number of threads.
+/// A TLS connector. It is cheap to clone and can be shared between threads.
 #[derive(Clone)]
 pub struct ClientTls(Arc<Inner>);
 
 impl ClientTls {
-    /// Checks and loads the files. The client pair is presented if there is one, else certificate and key, else
-    /// nothing. Without `trusted_ca`, the system's authorities are trusted. Names that are allowed to clients are
-    /// demanded of servers as well, since members are both.
+    /// Validates and loads the files.
+    ///
+    /// The client presents the client certificate if one is configured, otherwise the main
+    /// certificate, otherwise none. Without `trusted_ca`, it trusts the system's CAs. The allowed
+    /// names for clients also apply to servers, because members act as both.
     pub fn new(
         files: &TlsFiles,
         protocol: &Protocol,
@@ -125,12 +129,12 @@ impl ClientTls {
             protocol: protocol.clone(),
             pair,
             trust,
-            allowed: Arc::new(Allowed::new(files)),
+            allowlist: Arc::new(Allowlist::new(files)),
         })))
     }
 
-    /// Does the handshake, within [`HANDSHAKE_LIMIT`]. `host` is the host of the address dialled, a name or an address
-    /// (brackets are fine), without port.
+    /// Performs the handshake within [`HANDSHAKE_TIMEOUT`]. `host` is the dialed host without a
+    /// port: a name or an IP address, optionally in brackets.
     pub async fn connect<IO>(&self, io: IO, host: &str) -> Result<ClientStream<IO>, HandshakeError>
     where
         IO: AsyncRead + AsyncWrite + Unpin,
@@ -145,27 +149,27 @@ impl ClientTls {
             let text = format!("tls: invalid server name {}", gotext::quote(host));
             return Err(HandshakeError(text));
         }
-        // A name that rustls does not take for one, such as `etcd.1`, is not told to the server, as an address is not.
-        let name = ServerName::try_from(bare).map_or(UNTOLD.into(), |name| name.to_owned());
+        // If rustls rejects the name, as it does `etcd.1`, send no SNI, as for an IP address.
+        let name = ServerName::try_from(bare).map_or(NO_SNI_ADDRESS.into(), |name| name.to_owned());
         let (config, verifier) = self
             .connection_config(bare)
             .map_err(|error| HandshakeError(error.to_string()))?;
         let handshake = TlsConnector::from(config).connect(name, io);
-        match timeout(HANDSHAKE_LIMIT, handshake).await {
+        match timeout(HANDSHAKE_TIMEOUT, handshake).await {
             Ok(Ok(stream)) => Ok(stream),
-            Ok(Err(error)) => Err(failed(&error, verifier.take_refusal())),
+            Ok(Err(error)) => Err(to_handshake_error(&error, verifier.take_error())),
             Err(_) => Err(HandshakeError("net/http: TLS handshake timeout".to_owned())),
         }
     }
 
-    /// The configuration of one connection, made of the newest files.
+    /// Builds the configuration of one connection from the latest files.
     fn connection_config(
         &self,
         host: &str,
     ) -> Result<(Arc<ClientConfig>, Arc<ConnectionVerifier>), Error> {
         let inner = &self.0;
         let trust = match &inner.trust {
-            TrustSource::Everybody => None,
+            TrustSource::SkipVerify => None,
             TrustSource::File(watched) => Some(watched.get()?),
             TrustSource::System(trust) => Some(Arc::clone(trust)),
         };
@@ -175,7 +179,7 @@ impl ClientTls {
         let verifier = Arc::new(ConnectionVerifier::new(
             host.to_owned(),
             trust,
-            Arc::clone(&inner.allowed),
+            Arc::clone(&inner.allowlist),
             algorithms,
         ));
         let builder = ClientConfig::builder_with_provider(Arc::clone(provider))
@@ -184,7 +188,7 @@ impl ClientTls {
             .dangerous()
             .with_custom_certificate_verifier(Arc::clone(&verifier) as _);
         let mut config = match pair {
-            Some(pair) => builder.with_client_cert_resolver(Arc::new(Always(Arc::clone(&*pair)))),
+            Some(pair) => builder.with_client_cert_resolver(Arc::new(FixedCertResolver(Arc::clone(&*pair)))),
             None => builder.with_no_client_auth(),
         };
         config.resumption = Resumption::disabled();
@@ -195,11 +199,12 @@ impl ClientTls {
     }
 }
 
-/// Presents one certificate, whatever authorities the server names, as etcd's clients do.
+/// Always presents the same certificate, regardless of the CAs that the server lists, as etcd's
+/// clients do.
 #[derive(Debug)]
-struct Always(Arc<CertifiedKey>);
+struct FixedCertResolver(Arc<CertifiedKey>);
 
-impl ResolvesClientCert for Always {
+impl ResolvesClientCert for FixedCertResolver {
     fn resolve(
         &self,
         _root_hint_subjects: &[&[u8]],
@@ -213,11 +218,11 @@ impl ResolvesClientCert for Always {
     }
 }
 
-fn failed(error: &io::Error, refusal: Option<String>) -> HandshakeError {
+fn to_handshake_error(error: &io::Error, verify_error: Option<String>) -> HandshakeError {
     let tls = error
         .get_ref()
         .and_then(|inner| inner.downcast_ref::<rustls::Error>());
-    HandshakeError(match (refusal, tls) {
+    HandshakeError(match (verify_error, tls) {
         (Some(text), _) => text,
         (None, Some(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType))) => {
             "tls: first record does not look like a TLS handshake".to_owned()

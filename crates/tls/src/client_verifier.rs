@@ -1,4 +1,4 @@
-//! Checks the certificate of a client, for one connection.
+//! Per-connection verifier for client certificates.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,86 +9,87 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-use crate::allowed::Allowed;
-use crate::certificate::{Certificate, Names, Usage};
+use crate::allowlist::Allowlist;
+use crate::certificate::{Certificate, SubjectAltNames, Usage};
 use crate::identity::Identity;
-use crate::refusal::Refusal;
+use crate::verify_error::VerifyError;
 use crate::server_name;
-use crate::server_verifier::{tls12_signature, tls13_signature};
-use crate::trust::Trust;
+use crate::server_verifier::{check_tls12_signature, check_tls13_signature};
+use crate::trust::TrustStore;
 
-/// What the check of a certificate found out: who it is, or why it was refused. rustls has no place for either.
+/// Result of verifying a client certificate: its identity, or why it was rejected. rustls cannot
+/// return either.
 #[derive(Debug, Default)]
-pub(crate) struct Finding {
+pub(crate) struct Verification {
     pub(crate) identity: Identity,
-    /// Known once a path to an authority was found.
-    pub(crate) names: Option<Names>,
-    pub(crate) refusal: Option<String>,
+    /// The certificate's SANs. Set once a path to a trusted CA has been found.
+    pub(crate) names: Option<SubjectAltNames>,
+    pub(crate) error: Option<String>,
 }
 
-/// The check of one connection.
+/// Verifies the client certificate of one connection.
 pub(crate) struct ConnectionVerifier {
-    trust: Arc<Trust>,
-    allowed: Arc<Allowed>,
+    trust: Arc<TrustStore>,
+    allowlist: Arc<Allowlist>,
     algorithms: WebPkiSupportedAlgorithms,
-    finding: Mutex<Finding>,
+    verification: Mutex<Verification>,
 }
 
 impl ConnectionVerifier {
     pub(crate) fn new(
-        trust: Arc<Trust>,
-        allowed: Arc<Allowed>,
+        trust: Arc<TrustStore>,
+        allowlist: Arc<Allowlist>,
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Self {
         Self {
             trust,
-            allowed,
+            allowlist,
             algorithms,
-            finding: Mutex::default(),
+            verification: Mutex::default(),
         }
     }
 
-    /// What was found out; to be asked once, after the handshake.
-    pub(crate) fn take_finding(&self) -> Finding {
-        std::mem::take(&mut *self.finding.lock().unwrap_or_else(PoisonError::into_inner))
+    /// Takes the verification result. Call this once, after the handshake.
+    pub(crate) fn take_verification(&self) -> Verification {
+        std::mem::take(&mut *self.verification.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn check(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> (Finding, Result<(), Refusal>) {
-        let mut finding = Finding::default();
-        let result = self.find(chain, now, &mut finding);
-        if let Err(refusal) = &result {
-            // Who may not come in although the certificate is good is told so without Go's prefix.
-            finding.refusal = Some(match finding.names {
-                None => format!("tls: failed to verify certificate: {refusal}"),
-                Some(_) => refusal.to_string(),
+    fn check(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> (Verification, Result<(), VerifyError>) {
+        let mut verification = Verification::default();
+        let result = self.verify_chain(chain, now, &mut verification);
+        if let Err(error) = &result {
+            // A valid certificate that is not on the allowlist is reported without Go's prefix.
+            verification.error = Some(match verification.names {
+                None => format!("tls: failed to verify certificate: {error}"),
+                Some(_) => error.to_string(),
             });
         }
-        (finding, result)
+        (verification, result)
     }
 
-    fn find(
+    fn verify_chain(
         &self,
         chain: &[CertificateDer<'_>],
         now: UnixTime,
-        finding: &mut Finding,
-    ) -> Result<(), Refusal> {
+        verification: &mut Verification,
+    ) -> Result<(), VerifyError> {
         self.trust
             .verify(chain, now, Usage::Client, &self.algorithms)?;
         let leaf = Certificate::parse(&chain[0])?;
         let names = leaf.names();
         let common_name = leaf.common_name();
-        let permitted = self.allowed.permits(&common_name, &names);
-        finding.identity = Identity {
+        let permitted = self.allowlist.permits(&common_name, &names);
+        verification.identity = Identity {
             chain: chain.iter().map(|der| der.clone().into_owned()).collect(),
             common_name,
             dns_names: names.dns.clone(),
             ip_addresses: names.addresses.clone(),
         };
-        finding.names = Some(names);
+        verification.names = Some(names);
         if permitted {
             return Ok(());
         }
-        Err(Refusal::Other(
+        Err(VerifyError::Other(
             "client certificate authentication failed".to_owned(),
         ))
     }
@@ -114,11 +115,11 @@ impl ClientCertVerifier for ConnectionVerifier {
         let mut chain = Vec::with_capacity(1 + intermediates.len());
         chain.push(end_entity.clone());
         chain.extend_from_slice(intermediates);
-        let (finding, result) = self.check(&chain, now);
-        *self.finding.lock().unwrap_or_else(PoisonError::into_inner) = finding;
+        let (verification, result) = self.check(&chain, now);
+        *self.verification.lock().unwrap_or_else(PoisonError::into_inner) = verification;
         result
             .map(|()| ClientCertVerified::assertion())
-            .map_err(|refusal| refusal.alert())
+            .map_err(|error| error.alert())
     }
 
     fn verify_tls12_signature(
@@ -129,7 +130,7 @@ impl ClientCertVerifier for ConnectionVerifier {
     ) -> Result<HandshakeSignatureValid, Error> {
         // The client signed all messages as they were sent.
         let message = server_name::restored(message);
-        tls12_signature(&message, cert, dss, &self.algorithms)
+        check_tls12_signature(&message, cert, dss, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -138,7 +139,7 @@ impl ClientCertVerifier for ConnectionVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        tls13_signature(message, cert, dss, &self.algorithms)
+        check_tls13_signature(message, cert, dss, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

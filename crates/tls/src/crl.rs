@@ -1,4 +1,4 @@
-//! Revoked certificates.
+//! Certificate revocation lists.
 
 use std::collections::HashSet;
 
@@ -9,16 +9,16 @@ use crate::certificate::Certificate;
 use crate::watched::Parsed;
 use crate::{Error, der, pem};
 
-/// The serial numbers of a revocation file. As in etcd, neither the list's issuer nor its age count.
+/// The serial numbers in a CRL file. As in etcd, the list's issuer and expiry are ignored.
 #[derive(Debug, Default)]
 pub(crate) struct Revoked(HashSet<Box<[u8]>>);
 
 impl Revoked {
-    /// Reads a file: DER, or PEM with any number of lists.
+    /// Parses a file in DER format, or in PEM format with any number of lists.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Parsed<Self>, Error> {
         let malformed = || Error::Malformed("x509: malformed crl".to_owned());
         let mut serials = HashSet::new();
-        let mut due = None;
+        let mut next_update = None;
         let lists = pem::revocation_lists(bytes);
         if lists.is_empty() {
             return Err(malformed());
@@ -32,13 +32,13 @@ impl Revoked {
             }
             if let Some(next) = list.next_update() {
                 let next = next.timestamp();
-                due = Some(due.map_or(next, |due: i64| due.min(next)));
+                next_update = Some(next_update.map_or(next, |next_update: i64| next_update.min(next)));
             }
         }
-        Ok((Self(serials), due))
+        Ok((Self(serials), next_update))
     }
 
-    /// Checks that no certificate of the chain is listed, in etcd's words.
+    /// Checks that no certificate of the chain is revoked. Returns etcd's error message otherwise.
     pub(crate) fn check(&self, chain: &[CertificateDer<'_>]) -> Result<(), String> {
         for der in chain {
             let Ok(certificate) = Certificate::parse(der) else {

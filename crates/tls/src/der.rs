@@ -1,12 +1,13 @@
-//! The two things the X.509 parser does not hand out.
+//! DER helpers for fields that the X.509 parser does not expose.
 
-/// The first element of `input`: its content, the element with its header, and what follows.
+/// Splits off the first element of `input`. Returns its content, the element including its header,
+/// and the remaining input.
 pub(crate) fn element(input: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let (&first, rest) = input.get(1..)?.split_first()?;
     let (len, header) = if first < 0x80 {
         (usize::from(first), 2)
     } else {
-        // Certificates in a handshake are shorter than 2^24 bytes; longer lengths are nonsense here.
+        // Certificates in a handshake are shorter than 2^24 bytes, so longer lengths are invalid.
         let count = usize::from(first & 0x7f);
         if count == 0 || count > 3 {
             return None;
@@ -25,7 +26,8 @@ pub(crate) fn element(input: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     ))
 }
 
-/// A certificate's `signatureAlgorithm` without its header, the form in which webpki names algorithms.
+/// Returns a certificate's `signatureAlgorithm` without its header, which is how webpki identifies
+/// algorithms.
 pub(crate) fn signature_algorithm(certificate: &[u8]) -> Option<&[u8]> {
     let (content, _, _) = element(certificate)?;
     let (_, _, after_tbs) = element(content)?;
@@ -33,13 +35,13 @@ pub(crate) fn signature_algorithm(certificate: &[u8]) -> Option<&[u8]> {
     Some(algorithm)
 }
 
-/// A serial number without leading zeros, so that equal numbers are equal bytes.
+/// Strips leading zeros from a serial number, so that equal numbers have equal bytes.
 pub(crate) fn serial(raw: &[u8]) -> &[u8] {
     let zeros = raw.iter().take_while(|byte| **byte == 0).count();
     &raw[zeros..]
 }
 
-/// A serial number as etcd prints it: whole bytes.
+/// Formats a serial number as etcd does: two hexadecimal digits per byte.
 pub(crate) fn serial_hex(serial: &[u8]) -> String {
     use std::fmt::Write as _;
     let mut text = String::with_capacity(2 * serial.len());
@@ -54,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn elements_are_cut_and_never_read_beyond_the_end() {
+    fn element_parsing_stays_in_bounds() {
         assert_eq!(
             element(&[0x30, 2, 7, 8, 9]),
             Some((&[7, 8][..], &[0x30, 2, 7, 8][..], &[9][..]))
@@ -75,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn serials_are_numbers() {
+    fn serials_are_normalized() {
         assert_eq!(serial(&[0, 0, 1, 0]), [1, 0]);
         assert_eq!(serial_hex(&[0x0a, 0x12]), "0a12");
         assert_eq!(serial_hex(serial(&[0])), "");

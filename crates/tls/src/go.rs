@@ -1,10 +1,10 @@
-//! Texts and alerts in Go's words.
+//! Go-compatible error messages and alert descriptions.
 
 use rustls::{AlertDescription, CipherSuite, Error, PeerIncompatible};
 
-use crate::offered::Raw;
+use crate::raw_hello::RawHello;
 
-/// A list of texts as `%q` prints it.
+/// Formats a list of strings like Go's `%q`.
 pub(crate) fn quoted_list<T: AsRef<str>>(items: &[T]) -> String {
     let items: Vec<String> = items
         .iter()
@@ -13,8 +13,8 @@ pub(crate) fn quoted_list<T: AsRef<str>>(items: &[T]) -> String {
     format!("[{}]", items.join(" "))
 }
 
-/// A moment (seconds since 1970) as RFC 3339 writes it, in UTC.
-pub(crate) fn moment(unix: i64) -> String {
+/// Formats a Unix timestamp in RFC 3339, in UTC.
+pub(crate) fn rfc3339(unix: i64) -> String {
     let Ok(at) = time::OffsetDateTime::from_unix_timestamp(unix) else {
         return format!("@{unix}");
     };
@@ -29,18 +29,18 @@ pub(crate) fn moment(unix: i64) -> String {
     )
 }
 
-/// What a client offered, as far as refusals repeat it.
+/// The parts of a ClientHello that error messages quote.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Offer {
     pub(crate) server_name: String,
     pub(crate) protocols: Vec<Vec<u8>>,
     pub(crate) suites: Vec<CipherSuite>,
-    /// Whether the name is one that rustls was not shown ([`crate::server_name`]).
+    /// Whether the server name was hidden from rustls (see [`crate::server_name`]).
     pub(crate) name_hidden: bool,
-    pub(crate) raw: Raw,
+    pub(crate) raw: RawHello,
 }
 
-/// A failed handshake. `offer` is what the client said, on the server's side.
+/// Returns Go's message for a failed handshake. On a server, `offer` describes the ClientHello.
 pub(crate) fn handshake_error(error: &Error, offer: &Offer) -> String {
     match error {
         Error::NoCertificatesPresented => "tls: client didn't provide a certificate".to_owned(),
@@ -54,7 +54,7 @@ pub(crate) fn handshake_error(error: &Error, offer: &Offer) -> String {
             let names = quoted_list(&names);
             format!("tls: client requested unsupported application protocols ({names})")
         }
-        Error::PeerIncompatible(why) => incompatible(why, offer),
+        Error::PeerIncompatible(reason) => incompatible(reason, offer),
         Error::InvalidMessage(_) => "local error: tls: error decoding message".to_owned(),
         Error::DecryptError => "local error: tls: bad record MAC".to_owned(),
         Error::PeerSentOversizedRecord => "local error: tls: record overflow".to_owned(),
@@ -65,8 +65,8 @@ pub(crate) fn handshake_error(error: &Error, offer: &Offer) -> String {
     }
 }
 
-fn incompatible(why: &PeerIncompatible, offer: &Offer) -> String {
-    match why {
+fn incompatible(reason: &PeerIncompatible, offer: &Offer) -> String {
+    match reason {
         PeerIncompatible::NoCipherSuitesInCommon => {
             let offered: Vec<String> = offer
                 .suites
@@ -96,7 +96,7 @@ fn incompatible(why: &PeerIncompatible, offer: &Offer) -> String {
     }
 }
 
-/// The text Go's TLS has for an alert of the other side.
+/// Returns Go's description of an alert received from the other side.
 fn alert_text(alert: AlertDescription) -> String {
     let text = match alert {
         AlertDescription::CloseNotify => "close notify",
@@ -139,20 +139,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_are_written_as_go_writes_them() {
-        assert_eq!(moment(0), "1970-01-01T00:00:00Z");
-        assert_eq!(moment(1_795_187_259), "2026-11-20T15:07:39Z");
-        assert_eq!(moment(i64::MAX), "@9223372036854775807");
+    fn timestamps_match_go_format() {
+        assert_eq!(rfc3339(0), "1970-01-01T00:00:00Z");
+        assert_eq!(rfc3339(1_795_187_259), "2026-11-20T15:07:39Z");
+        assert_eq!(rfc3339(i64::MAX), "@9223372036854775807");
     }
 
     #[test]
-    fn refusals_repeat_what_was_offered() {
+    fn errors_quote_the_client_offer() {
         let offer = Offer {
             server_name: String::new(),
             protocols: vec![b"foo".to_vec()],
             suites: vec![CipherSuite::from(0xc024), CipherSuite::from(0x00ff)],
             name_hidden: false,
-            raw: Raw::default(),
+            raw: RawHello::default(),
         };
         assert_eq!(
             handshake_error(&Error::NoApplicationProtocol, &offer),

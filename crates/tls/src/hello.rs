@@ -1,4 +1,4 @@
-//! The first message of a client.
+//! ClientHello reader.
 
 use std::io;
 
@@ -7,49 +7,49 @@ use rustls::server::{Accepted, Acceptor};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use crate::go::Offer;
-use crate::offered::Raw;
+use crate::raw_hello::RawHello;
 use crate::server_name;
 use crate::sniff::looks_like_tls;
 
-/// Why there is no first message.
+/// Why no ClientHello could be read.
 #[derive(Debug)]
-pub(crate) enum NoHello {
-    /// The client left before it said anything.
-    Silent,
-    /// It left in the middle.
-    Cut,
-    /// It does not speak TLS.
-    Plain,
-    /// The message is wrong; the client was told so.
-    Bad(rustls::Error),
+pub(crate) enum HelloError {
+    /// The client closed the connection without sending anything.
+    Closed,
+    /// The client closed the connection in the middle of the message.
+    Truncated,
+    /// The client is not using TLS.
+    Plaintext,
+    /// The message is invalid. An alert has been sent to the client.
+    Invalid(rustls::Error),
     /// The connection failed.
     Io(io::Error),
 }
 
-/// Reads the first message of a client. Plain text is noticed at its first byte and never answered, as in etcd.
-pub(crate) async fn read<IO>(io: &mut IO) -> Result<(Accepted, Offer), NoHello>
+/// Reads the ClientHello. Plaintext is detected by its first byte and gets no response, as in etcd.
+pub(crate) async fn read<IO>(io: &mut IO) -> Result<(Accepted, Offer), HelloError>
 where
     IO: AsyncRead + AsyncWrite + Unpin,
 {
     let mut acceptor = Acceptor::default();
     let mut buffer = [0; 4096];
-    let mut begun = false;
-    let mut raw = Raw::default();
+    let mut started = false;
+    let mut raw = RawHello::default();
     loop {
-        let count = io.read(&mut buffer).await.map_err(NoHello::Io)?;
+        let count = io.read(&mut buffer).await.map_err(HelloError::Io)?;
         if count == 0 {
-            return Err(if begun { NoHello::Cut } else { NoHello::Silent });
+            return Err(if started { HelloError::Truncated } else { HelloError::Closed });
         }
-        if !begun && !looks_like_tls(buffer[0]) {
-            return Err(NoHello::Plain);
+        if !started && !looks_like_tls(buffer[0]) {
+            return Err(HelloError::Plaintext);
         }
-        begun = true;
+        started = true;
         raw.add(&buffer[..count]);
-        // What follows the message in the same piece stays in the acceptor's buffer. That is limited, and so is the
-        // length of the message.
+        // Any data after the message in the same read stays in the acceptor's buffer. Both that
+        // buffer and the message length are bounded.
         let mut rest = &buffer[..count];
         while !rest.is_empty() {
-            acceptor.read_tls(&mut rest).map_err(NoHello::Io)?;
+            acceptor.read_tls(&mut rest).map_err(HelloError::Io)?;
         }
         match acceptor.accept() {
             Ok(Some(accepted)) => {
@@ -59,22 +59,22 @@ where
             Ok(None) => {}
             Err((error, mut alert)) => {
                 if error == PeerMisbehaved::ServerNameMustContainOneHostName.into()
-                    && let Some(understood) = without_name(&raw)
+                    && let Some(parsed) = without_name(&raw)
                 {
-                    return Ok(understood);
+                    return Ok(parsed);
                 }
                 let mut bytes = Vec::new();
                 let _ = alert.write_all(&mut bytes);
                 let _ = io.write_all(&bytes).await;
-                return Err(NoHello::Bad(error));
+                return Err(HelloError::Invalid(error));
             }
         }
     }
 }
 
-/// Reads the message once more, without the name it has for the server.
-fn without_name(raw: &Raw) -> Option<(Accepted, Offer)> {
-    let mut sent = raw.whole()?.to_vec();
+/// Parses the ClientHello again with its server name hidden.
+fn without_name(raw: &RawHello) -> Option<(Accepted, Offer)> {
+    let mut sent = raw.complete()?.to_vec();
     let name = server_name::hide(&mut sent)?;
     let mut acceptor = Acceptor::default();
     let mut rest = &sent[..];
@@ -90,7 +90,7 @@ fn without_name(raw: &Raw) -> Option<(Accepted, Offer)> {
     Some((accepted, offer))
 }
 
-fn offer(accepted: &Accepted, raw: Raw) -> Offer {
+fn offer(accepted: &Accepted, raw: RawHello) -> Offer {
     let hello = accepted.client_hello();
     Offer {
         server_name: hello.server_name().unwrap_or_default().to_owned(),

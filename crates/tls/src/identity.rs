@@ -1,24 +1,26 @@
-//! Who is at the other end.
+//! Identity of a TLS client.
 
 use std::net::IpAddr;
 
 use rustls::pki_types::CertificateDer;
 
-/// Who a client is, by a certificate that was verified. Where none is demanded, everything here is empty.
+/// A client's identity, from its verified certificate. All fields are empty if no certificate is
+/// required.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Identity {
-    /// The certificates presented, the client's own first.
+    /// The presented certificate chain, leaf first.
     pub chain: Vec<CertificateDer<'static>>,
-    /// The subject's common name: the user's name when authentication uses certificates. May be empty.
+    /// The subject's common name, which may be empty. It is the user name in certificate-based
+    /// authentication.
     pub common_name: String,
-    /// Host names of the certificate.
+    /// The certificate's DNS SANs.
     pub dns_names: Vec<String>,
-    /// Addresses of the certificate.
+    /// The certificate's IP SANs.
     pub ip_addresses: Vec<IpAddr>,
 }
 
 impl Identity {
-    /// A certificate was presented, and verified.
+    /// Returns whether the client presented a verified certificate.
     pub fn is_verified(&self) -> bool {
         !self.chain.is_empty()
     }

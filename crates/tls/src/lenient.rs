@@ -1,7 +1,7 @@
-//! Paths from certificates webpki does not take as a client's or server's own, though Go does: those of version 1
-//! (`openssl x509 -req` without an extensions file makes them) and those that are marked as an authority.
+//! Path validation for leaf certificates that Go accepts but webpki rejects: version 1 certificates
+//! (which `openssl x509 -req` creates without an extensions file) and CA certificates.
 //!
-//! Rules are those of RFC 5280 with one exception: where an authority limits the names below it, the path is refused
+//! It follows RFC 5280 with one exception: a path through a CA with name constraints is rejected
 //! instead of checked.
 
 use std::cell::Cell;
@@ -11,11 +11,12 @@ use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer};
 
 use crate::certificate::{Certificate, Usage};
 use crate::der;
-use crate::refusal::Refusal;
+use crate::verify_error::VerifyError;
 
-/// Intermediates in a path, and signatures checked, at most: hostile chains must not cost much.
+/// Limits on the intermediates in a path and on signature checks, which bound the cost of a
+/// malicious chain.
 const MAX_DEPTH: usize = 6;
-const MAX_SIGNATURES: usize = 32;
+const MAX_SIGNATURE_CHECKS: usize = 32;
 
 struct Search<'a> {
     roots: Vec<Certificate<'a>>,
@@ -26,15 +27,16 @@ struct Search<'a> {
     signatures: Cell<usize>,
 }
 
-/// Checks that a path leads from the first certificate over others of the chain to one of the roots.
+/// Checks that there is a path from the first certificate of `chain`, through its other
+/// certificates, to one of `roots`.
 pub(crate) fn verify<'a>(
     chain: &'a [CertificateDer<'_>],
     roots: &'a [CertificateDer<'static>],
     now: i64,
     usage: Usage,
     algorithms: &'a WebPkiSupportedAlgorithms,
-) -> Result<(), Refusal> {
-    let (leaf, others) = chain.split_first().ok_or_else(Refusal::malformed)?;
+) -> Result<(), VerifyError> {
+    let (leaf, others) = chain.split_first().ok_or_else(VerifyError::malformed)?;
     let leaf = Certificate::parse(leaf)?;
     leaf.check_time(now)?;
     leaf.check_usage(usage)?;
@@ -48,104 +50,107 @@ pub(crate) fn verify<'a>(
         algorithms,
         signatures: Cell::new(0),
     };
-    search.climb(&leaf, &mut Vec::new())
+    search.find_path(&leaf, &mut Vec::new())
 }
 
 impl Search<'_> {
-    /// Looks for who signed `below`. `path` holds the intermediates used so far, so that no path is a circle.
-    fn climb(&self, below: &Certificate<'_>, path: &mut Vec<usize>) -> Result<(), Refusal> {
-        let mut reason = Refusal::Unknown;
+    /// Searches for a path from `subject` to a root. `path` holds the intermediates used so far,
+    /// which prevents cycles.
+    fn find_path(&self, subject: &Certificate<'_>, path: &mut Vec<usize>) -> Result<(), VerifyError> {
+        let mut reason = VerifyError::UnknownAuthority;
         for root in &self.roots {
-            match self.issued(root, below, path.len(), true) {
+            match self.check_issuer(root, subject, path.len(), true) {
                 Ok(()) => return Ok(()),
-                Err(why) => keep_telling(&mut reason, why),
+                Err(error) => keep_most_specific(&mut reason, error),
             }
         }
         if path.len() == MAX_DEPTH {
             return Err(reason);
         }
-        for (place, issuer) in self.intermediates.iter().enumerate() {
-            if path.contains(&place) {
+        for (index, issuer) in self.intermediates.iter().enumerate() {
+            if path.contains(&index) {
                 continue;
             }
             let step = self
-                .issued(issuer, below, path.len(), false)
+                .check_issuer(issuer, subject, path.len(), false)
                 .and_then(|()| {
-                    path.push(place);
-                    let further = self.climb(issuer, path);
+                    path.push(index);
+                    let further = self.find_path(issuer, path);
                     path.pop();
                     further
                 });
             match step {
                 Ok(()) => return Ok(()),
-                Err(why) => keep_telling(&mut reason, why),
+                Err(error) => keep_most_specific(&mut reason, error),
             }
         }
         Err(reason)
     }
 
-    /// Checks one step of a path that has `depth` intermediates below the issuer.
-    fn issued(
+    /// Checks that `issuer` issued `subject`, in a path with `depth` intermediates below the
+    /// issuer.
+    fn check_issuer(
         &self,
         issuer: &Certificate<'_>,
-        below: &Certificate<'_>,
+        subject: &Certificate<'_>,
         depth: usize,
         root: bool,
-    ) -> Result<(), Refusal> {
-        if issuer.x509.subject().as_raw() != below.x509.issuer().as_raw()
+    ) -> Result<(), VerifyError> {
+        if issuer.x509.subject().as_raw() != subject.x509.issuer().as_raw()
             || !issuer.may_sign()
             || (!root && !issuer.is_v3())
         {
-            return Err(Refusal::Unknown);
+            return Err(VerifyError::UnknownAuthority);
         }
-        if let Some((_, Some(limit))) = issuer.authority()
+        if let Some((_, Some(limit))) = issuer.basic_constraints()
             && depth > limit as usize
         {
-            return Err(Refusal::path_length());
+            return Err(VerifyError::path_length());
         }
         issuer.check_time(self.now)?;
         issuer.check_usage(self.usage)?;
         issuer.check_critical()?;
         if !matches!(issuer.x509.name_constraints(), Ok(None)) {
-            return Err(Refusal::Other(
+            return Err(VerifyError::Other(
                 "x509: name constraints cannot be applied to a certificate of version 1 or of an authority".to_owned(),
             ));
         }
         self.signatures.set(self.signatures.get() + 1);
-        if self.signatures.get() > MAX_SIGNATURES {
-            return Err(Refusal::Unknown);
+        if self.signatures.get() > MAX_SIGNATURE_CHECKS {
+            return Err(VerifyError::UnknownAuthority);
         }
-        signed_by(below, issuer, self.algorithms)
+        signed_by(subject, issuer, self.algorithms)
     }
 }
 
-/// Of several reasons, the first that says more than that there is no issuer.
-fn keep_telling(reason: &mut Refusal, why: Refusal) {
-    if *reason == Refusal::Unknown {
-        *reason = why;
+/// Keeps the first error that is more specific than an unknown issuer.
+fn keep_most_specific(reason: &mut VerifyError, error: VerifyError) {
+    if *reason == VerifyError::UnknownAuthority {
+        *reason = error;
     }
 }
 
-/// Checks that the issuer's key made the signature, with the algorithm the certificate names.
+/// Verifies the signature of `subject` with the issuer's key, using the algorithm that the
+/// certificate names.
 fn signed_by(
-    below: &Certificate<'_>,
+    subject: &Certificate<'_>,
     issuer: &Certificate<'_>,
     algorithms: &WebPkiSupportedAlgorithms,
-) -> Result<(), Refusal> {
-    if below.x509.signature_algorithm != below.x509.tbs_certificate.signature
-        || below.x509.signature_value.unused_bits != 0
+) -> Result<(), VerifyError> {
+    if subject.x509.signature_algorithm != subject.x509.tbs_certificate.signature
+        || subject.x509.signature_value.unused_bits != 0
     {
-        return Err(Refusal::malformed());
+        return Err(VerifyError::malformed());
     }
-    let named = der::signature_algorithm(below.der).ok_or_else(Refusal::malformed)?;
+    let named = der::signature_algorithm(subject.der).ok_or_else(VerifyError::malformed)?;
     let key = SubjectPublicKeyInfoDer::from(issuer.x509.public_key().raw);
-    let key = webpki::RawPublicKeyEntity::try_from(&key).map_err(|_| Refusal::malformed())?;
-    let message = below.x509.tbs_certificate.as_ref();
-    let signature = below.x509.signature_value.as_ref();
-    let good = algorithms
+    let key = webpki::RawPublicKeyEntity::try_from(&key).map_err(|_| VerifyError::malformed())?;
+    let message = subject.x509.tbs_certificate.as_ref();
+    let signature = subject.x509.signature_value.as_ref();
+    let valid = algorithms
         .all
         .iter()
         .filter(|algorithm| algorithm.signature_alg_id().as_ref() == named)
         .any(|algorithm| key.verify_signature(*algorithm, message, signature).is_ok());
-    if good { Ok(()) } else { Err(Refusal::Unknown) }
+    if valid { Ok(()) } else { Err(VerifyError::UnknownAuthority) }
 }

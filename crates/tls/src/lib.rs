@@ -1,16 +1,17 @@
-//! TLS as etcd does it: for the ports of a member, for its connections to other members and for clients.
+//! etcd-compatible TLS for a member's listeners, its peer connections and clients.
 //!
-//! [`ServerTls`] accepts connections, [`ClientTls`] makes them. Both are built from [`TlsFiles`] (paths and rules, as
-//! flags give them) and a [`Protocol`] (versions and cipher suites). Files are looked at again at every handshake;
-//! a bad new version is reported and the good old one stays in use. What is checked, in which words it is refused,
-//! and where this differs from etcd is in `docs/reference/tls.md`.
+//! [`ServerTls`] accepts connections and [`ClientTls`] opens them. Both are built from [`TlsFiles`]
+//! (paths and verification rules from the flags) and a [`Protocol`] (versions and cipher suites).
+//! The files are checked for changes at every handshake. If a changed file is invalid, that is
+//! logged and the previous version stays in use. `docs/reference/tls.md` lists the checks, their
+//! error messages and the differences from etcd.
 //!
-//! Errors are texts in Go's words, because operators and their scripts look for those.
+//! Error messages match Go's, because operators and their scripts search for them.
 
-// TLS lives at the edge: certificates are valid in real time, and handshakes end after a while.
+// Certificate validity and handshake timeouts depend on the real clock.
 #![allow(clippy::disallowed_methods)]
 
-mod allowed;
+mod allowlist;
 mod auto;
 mod blocks;
 mod certificate;
@@ -26,11 +27,11 @@ mod identity;
 mod lenient;
 mod malformed;
 mod observer;
-mod offered;
+mod raw_hello;
 mod pair;
 mod pem;
 mod protocol;
-mod refusal;
+mod verify_error;
 mod rejection;
 mod remote;
 mod resolver;
@@ -52,13 +53,13 @@ pub use observer::{Material, NoObserver, Observer};
 pub use protocol::Protocol;
 pub use rejection::Rejection;
 pub use resolver::{LookupFuture, Resolver, SystemResolver};
-pub use server::{Accepted, Endpoint, Ends, ServerOptions, ServerTls};
+pub use server::{Accepted, Endpoint, ConnAddrs, ServerOptions, ServerTls};
 pub use sniff::looks_like_tls;
 
-/// A TLS connection that was accepted.
+/// The server side of a TLS connection.
 pub type ServerStream<IO> = tokio_rustls::server::TlsStream<IO>;
-/// A TLS connection that was made.
+/// The client side of a TLS connection.
 pub type ClientStream<IO> = tokio_rustls::client::TlsStream<IO>;
 
-/// How long a handshake may take, on both sides. etcd's limit.
-pub const HANDSHAKE_LIMIT: std::time::Duration = std::time::Duration::from_secs(10);
+/// Handshake timeout for both servers and clients, as in etcd.
+pub const HANDSHAKE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);

@@ -1,15 +1,15 @@
-//! What is wrong with something that should be a certificate, in Go's words.
+//! Go's error messages for malformed certificates.
 
 use crate::der::element;
 
 const INTEGER: u8 = 0x02;
 const SEQUENCE: u8 = 0x30;
-/// The version stands in an element of its own, if at all.
+/// Tag of the optional version element.
 const VERSION: u8 = 0xa0;
 
-/// What Go's parser misses first in bytes that are no certificate. Keys, requests and lists of revoked certificates are
-/// told from each other by that.
-pub(crate) fn complaint(bytes: &[u8]) -> &'static str {
+/// Returns the first error that Go's parser would report for an invalid certificate. The message
+/// differs for keys, certificate requests and CRLs.
+pub(crate) fn go_parse_error(bytes: &[u8]) -> &'static str {
     const OTHER: &str = "x509: malformed certificate";
     let Some((certificate, _)) = take(bytes, SEQUENCE) else {
         return OTHER;
@@ -33,10 +33,11 @@ pub(crate) fn complaint(bytes: &[u8]) -> &'static str {
     }
 }
 
-/// The content of the first element if it is of this kind, and what follows it.
-fn take(input: &[u8], kind: u8) -> Option<(&[u8], &[u8])> {
+/// Returns the content of the first element and the remaining input, if that element has the given
+/// tag.
+fn take(input: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
     let (content, _, rest) = element(input)?;
-    (input[0] == kind).then_some((content, rest))
+    (input[0] == tag).then_some((content, rest))
 }
 
 #[cfg(test)]
@@ -44,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_missing_element_is_named() {
+    fn reports_first_missing_element() {
         let sequence = |parts: &[&[u8]]| {
             let content = parts.concat();
             [&[SEQUENCE, content.len() as u8], &content[..]].concat()
@@ -67,7 +68,7 @@ mod tests {
             ),
             (sequence(&[&signed, &algorithm]), "malformed certificate"),
         ] {
-            assert_eq!(complaint(&bytes), format!("x509: {expected}"));
+            assert_eq!(go_parse_error(&bytes), format!("x509: {expected}"));
         }
     }
 }

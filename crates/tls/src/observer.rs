@@ -1,20 +1,20 @@
-//! What happens to certificates, for metrics.
+//! Hooks for certificate metrics.
 
-/// A kind of file.
+/// The kind of a TLS file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Material {
-    /// Certificate and key presented to whom connects.
+    /// The certificate and key presented to clients.
     Certificate,
-    /// Certificate and key presented to whom is connected to.
+    /// The certificate and key presented to servers.
     ClientCertificate,
-    /// The bundle of authorities.
+    /// The CA bundle.
     TrustedCa,
-    /// The revocation list.
+    /// The certificate revocation list.
     Crl,
 }
 
 impl Material {
-    /// A short name, for labels and log lines.
+    /// Returns a short name for metric labels and log lines.
     pub fn name(self) -> &'static str {
         match self {
             Self::Certificate => "certificate",
@@ -25,24 +25,24 @@ impl Material {
     }
 }
 
-/// Told about files and refusals. Calls come from connection tasks and must return at once.
+/// Receives file and rejection events. The methods run on connection tasks and must not block.
 pub trait Observer: Send + Sync + 'static {
-    /// Files were loaded, at the start or because they changed. `ends` is when the first certificate in them ends, or
-    /// when the next revocation list is due, in seconds since 1970.
-    fn loaded(&self, material: Material, ends: Option<i64>) {
-        let _ = (material, ends);
+    /// Called when files are loaded, at startup or after a change. `expiry` is the Unix time at
+    /// which the first certificate expires, or at which the next CRL is due.
+    fn loaded(&self, material: Material, expiry: Option<i64>) {
+        let _ = (material, expiry);
     }
 
-    /// Changed files cannot be used; the previous ones stay in use.
+    /// Called when changed files are invalid. The previous ones stay in use.
     fn failed(&self, material: Material) {
         let _ = material;
     }
 
-    /// A connection was refused.
+    /// Called when a connection is rejected.
     fn rejected(&self) {}
 }
 
-/// Hears nothing.
+/// An observer that ignores all events.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoObserver;
 

@@ -1,4 +1,4 @@
-//! A certificate with its key.
+//! Certificate and key pairs.
 
 use std::sync::Arc;
 
@@ -10,10 +10,11 @@ use crate::observer::{Material, Observer};
 use crate::watched::{Parsed, Watched};
 use crate::{Error, malformed, pem};
 
-/// A pair of files, looked at again at every handshake.
+/// A certificate and key whose files are checked for changes at every handshake.
 pub(crate) type WatchedPair = Watched<Arc<CertifiedKey>>;
 
-/// The pair in these files, loaded once to find errors early.
+/// Watches a certificate file and a key file. Loads them immediately, so that errors are reported
+/// early.
 pub(crate) fn watch(
     material: Material,
     cert: &str,
@@ -23,8 +24,8 @@ pub(crate) fn watch(
 ) -> Result<WatchedPair, Error> {
     let provider = Arc::clone(provider);
     let watched = Watched::new(material, &[cert, key], observer, move |bytes| {
-        let (pair, ends) = parse(&bytes[0], &bytes[1], &provider)?;
-        Ok((Arc::new(pair), ends))
+        let (pair, expiry) = parse(&bytes[0], &bytes[1], &provider)?;
+        Ok((Arc::new(pair), expiry))
     });
     watched.get()?;
     Ok(watched)
@@ -35,18 +36,18 @@ fn parse(
     key: &[u8],
     provider: &CryptoProvider,
 ) -> Result<Parsed<CertifiedKey>, Error> {
-    let wrong = |text: &str| Error::Malformed(text.to_owned());
+    let malformed_error = |text: &str| Error::Malformed(text.to_owned());
     let chain = pem::chain(cert)?;
     let key = pem::key(key)?;
-    let leaf = Certificate::parse(&chain[0]).map_err(|_| wrong(malformed::complaint(&chain[0])))?;
-    leaf.check_curve().map_err(wrong)?;
+    let leaf = Certificate::parse(&chain[0]).map_err(|_| malformed_error(malformed::go_parse_error(&chain[0])))?;
+    leaf.check_curve().map_err(malformed_error)?;
     let key = provider
         .key_provider
         .load_private_key(key)
-        .map_err(|_| wrong("tls: failed to parse private key"))?;
+        .map_err(|_| malformed_error("tls: failed to parse private key"))?;
     if let Some(public) = key.public_key() {
-        leaf.check_key(&public).map_err(wrong)?;
+        leaf.check_key(&public).map_err(malformed_error)?;
     }
-    let ends = certificate::first_end(&chain);
-    Ok((CertifiedKey::new(chain, key), ends))
+    let expiry = certificate::earliest_expiry(&chain);
+    Ok((CertifiedKey::new(chain, key), expiry))
 }

@@ -1,4 +1,4 @@
-//! PEM files in the way Go reads them.
+//! Go-compatible PEM file parsing.
 
 use rustls::pki_types::pem::{PemObject as _, SectionKind};
 use rustls::pki_types::{
@@ -11,7 +11,8 @@ use crate::{Error, malformed};
 
 type Section = (SectionKind, Vec<u8>);
 
-/// The sections of a file that have a known type. Damaged ones end the list, as in Go.
+/// Returns the sections of a file that have a known type. Stops at the first malformed section, as
+/// Go does.
 fn sections(file: &[u8]) -> impl Iterator<Item = Section> + use<> {
     let text = without_marks(file);
     let sections = Section::pem_slice_iter(&text).map_while(Result::ok);
@@ -24,7 +25,7 @@ fn has_marker(file: &[u8], marker: &str) -> bool {
         .any(|window| window == marker.as_bytes())
 }
 
-/// The certificates of a file, in its order.
+/// Returns the certificates of a file, in order.
 pub(crate) fn certificates(text: &[u8]) -> Vec<CertificateDer<'static>> {
     sections(text)
         .filter(|(kind, _)| *kind == SectionKind::Certificate)
@@ -32,7 +33,7 @@ pub(crate) fn certificates(text: &[u8]) -> Vec<CertificateDer<'static>> {
         .collect()
 }
 
-/// The certificates of a certificate file, which must hold one.
+/// Returns the chain in a certificate file. Fails if it contains no certificate.
 pub(crate) fn chain(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
     let chain = certificates(text);
     if !chain.is_empty() {
@@ -53,17 +54,18 @@ pub(crate) fn chain(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> 
     }))
 }
 
-/// What the blocks of a file are called.
+/// Returns the types of the PEM blocks in a file.
 fn names(text: &[u8]) -> Vec<String> {
     blocks(text).into_iter().map(|block| block.name).collect()
 }
 
-/// The authorities of a file in which nothing else may stand, whatever its blocks are called: so the tools of etcd read it.
-pub(crate) fn authorities(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
+/// Parses a CA file strictly, as etcd's tools do: every block must be a certificate, regardless of
+/// its type.
+pub(crate) fn strict_ca_bundle(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
     let check = |der: Vec<u8>| {
-        let wrong = |text: &str| Error::Malformed(text.to_owned());
-        let parsed = Certificate::parse(&der).map_err(|_| wrong(malformed::complaint(&der)))?;
-        parsed.check_curve().map_err(wrong)?;
+        let malformed_error = |text: &str| Error::Malformed(text.to_owned());
+        let parsed = Certificate::parse(&der).map_err(|_| malformed_error(malformed::go_parse_error(&der)))?;
+        parsed.check_curve().map_err(malformed_error)?;
         Ok(CertificateDer::from(der))
     };
     blocks(text)
@@ -72,7 +74,7 @@ pub(crate) fn authorities(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, E
         .collect()
 }
 
-/// The first private key of a key file.
+/// Returns the first private key in a key file.
 pub(crate) fn key(text: &[u8]) -> Result<PrivateKeyDer<'static>, Error> {
     for (kind, der) in sections(text) {
         return Ok(match kind {
@@ -99,7 +101,7 @@ pub(crate) fn key(text: &[u8]) -> Result<PrivateKeyDer<'static>, Error> {
     Err(Error::Malformed(text))
 }
 
-/// The revocation lists of a file: PEM sections, or the whole file as DER.
+/// Returns the revocation lists of a file: its PEM sections, or else the whole file as DER.
 pub(crate) fn revocation_lists(bytes: &[u8]) -> Vec<Vec<u8>> {
     if !has_marker(bytes, "-----BEGIN X509 CRL-----") {
         return vec![bytes.to_vec()];
@@ -114,7 +116,7 @@ pub(crate) fn revocation_lists(bytes: &[u8]) -> Vec<Vec<u8>> {
 mod tests {
     use super::*;
 
-    /// As editors on Windows save them.
+    /// Windows editors save files with a byte order mark.
     #[test]
     fn files_with_a_byte_order_mark_are_read() {
         let marked = |text: &str| {
@@ -136,7 +138,7 @@ mod tests {
         }
     }
 
-    fn words<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
+    fn error_message<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
         result.unwrap_err().to_string()
     }
 
@@ -144,32 +146,32 @@ mod tests {
     const KEY: &str = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
 
     #[test]
-    fn missing_sections_are_named_in_gos_words() {
+    fn missing_section_errors_match_go() {
         assert_eq!(
-            words(chain(b"junk")),
+            error_message(chain(b"junk")),
             "tls: failed to find any PEM data in certificate input"
         );
-        assert!(words(chain(KEY.as_bytes())).contains("may have been switched"));
+        assert!(error_message(chain(KEY.as_bytes())).contains("may have been switched"));
         assert_eq!(
-            words(key(b"junk")),
+            error_message(key(b"junk")),
             "tls: failed to find any PEM data in key input"
         );
-        assert!(words(key(CERTIFICATE.as_bytes())).contains("certificate rather than a key"));
+        assert!(error_message(key(CERTIFICATE.as_bytes())).contains("certificate rather than a key"));
         let others = CERTIFICATE.replace("CERTIFICATE", "A B") + CERTIFICATE;
         assert!(
-            words(key(others.as_bytes())).ends_with("of the following types: [A B CERTIFICATE]")
+            error_message(key(others.as_bytes())).ends_with("of the following types: [A B CERTIFICATE]")
         );
         let other = CERTIFICATE.replace("CERTIFICATE", "A B");
-        assert!(words(chain(other.as_bytes())).ends_with("of the following types: [A B]"));
+        assert!(error_message(chain(other.as_bytes())).ends_with("of the following types: [A B]"));
         let locked = KEY.replace("PRIVATE", "ENCRYPTED PRIVATE");
         assert_eq!(
-            words(key(locked.as_bytes())),
+            error_message(key(locked.as_bytes())),
             "tls: failed to parse private key"
         );
     }
 
     #[test]
-    fn other_sections_are_passed_over() {
+    fn skips_unrelated_sections() {
         let both = format!("{KEY}{CERTIFICATE}{CERTIFICATE}");
         assert_eq!(chain(both.as_bytes()).unwrap().len(), 2);
         assert!(key(format!("{CERTIFICATE}{KEY}").as_bytes()).is_ok());

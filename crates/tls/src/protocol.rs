@@ -1,4 +1,4 @@
-//! Versions and cipher suites.
+//! TLS versions and cipher suites.
 
 use std::sync::Arc;
 
@@ -7,7 +7,8 @@ use rustls::{ProtocolVersion, SupportedCipherSuite, SupportedProtocolVersion, ve
 
 use crate::{Error, suites};
 
-/// Which versions of TLS and which cipher suites are used: `--tls-min-version`, `--tls-max-version`, `--cipher-suites`.
+/// The enabled TLS versions and cipher suites, from `--tls-min-version`, `--tls-max-version` and
+/// `--cipher-suites`.
 #[derive(Clone, Debug)]
 pub struct Protocol {
     provider: Arc<CryptoProvider>,
@@ -17,7 +18,7 @@ pub struct Protocol {
 
 impl Default for Protocol {
     fn default() -> Self {
-        Self::with(0, VERSIONS.len() - 1, &[]).expect("no names are given that could be wrong")
+        Self::with(0, VERSIONS.len() - 1, &[]).expect("an empty cipher suite list is always valid")
     }
 }
 
@@ -25,11 +26,14 @@ const VERSIONS: [(&str, &SupportedProtocolVersion); 2] =
     [("TLS1.2", &version::TLS12), ("TLS1.3", &version::TLS13)];
 
 impl Protocol {
-    /// Versions are `TLS1.2`, `TLS1.3` or empty (from TLS 1.2, up to the newest). Suites have their IANA names or Go's;
-    /// none given means all. A list restricts TLS 1.2 only: the suites of TLS 1.3 are not configurable.
+    /// Validates the versions and cipher suites.
+    ///
+    /// Each version is `TLS1.2`, `TLS1.3` or empty. The default range is from TLS 1.2 to the newest
+    /// version. Suites are given by their IANA or Go names, and an empty list enables all. The list
+    /// restricts only TLS 1.2, because the suites of TLS 1.3 are not configurable.
     pub fn new<S: AsRef<str>>(min: &str, max: &str, suites: &[S]) -> Result<Self, Error> {
-        let min = place(min)?.unwrap_or(0);
-        let max = place(max)?.unwrap_or(VERSIONS.len() - 1);
+        let min = version_index(min)?.unwrap_or(0);
+        let max = version_index(max)?.unwrap_or(VERSIONS.len() - 1);
         if min > max {
             return Err(Error::VersionOrder {
                 min: VERSIONS[min].0,
@@ -46,7 +50,7 @@ impl Protocol {
     fn with(min: usize, max: usize, names: &[&str]) -> Result<Self, Error> {
         let mut provider = aws_lc_rs::default_provider();
         if !names.is_empty() {
-            let chosen = chosen(names)?;
+            let chosen = resolve_suites(names)?;
             provider.cipher_suites.retain(|suite| {
                 suite.version().version == ProtocolVersion::TLSv1_3 || chosen.contains(suite)
             });
@@ -57,7 +61,7 @@ impl Protocol {
                 .iter()
                 .any(|(_, version)| version.version == suite.version().version)
         });
-        // rustls refuses versions for which it has no suites left.
+        // rustls rejects a version that has no suites left.
         let versions = wanted
             .iter()
             .map(|(_, version)| *version)
@@ -75,19 +79,20 @@ impl Protocol {
         })
     }
 
-    /// The names given, for start-up lines.
+    /// Returns the configured suite names, for the startup log.
     pub fn suite_names(&self) -> &[String] {
         &self.suite_names
     }
 
-    /// HTTP/2 demands a suite that a list may lack; etcd then does not start.
+    /// Checks that the suite list includes one that HTTP/2 requires. etcd does not start without
+    /// one.
     pub(crate) fn check_http2(&self) -> Result<(), Error> {
-        const DEMANDED: [&str; 2] = [
+        const HTTP2_REQUIRED_SUITES: [&str; 2] = [
             "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
             "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
         ];
         let names = &self.suite_names;
-        if !names.is_empty() && !names.iter().any(|name| DEMANDED.contains(&name.as_str())) {
+        if !names.is_empty() && !names.iter().any(|name| HTTP2_REQUIRED_SUITES.contains(&name.as_str())) {
             return Err(Error::SuiteOfHttp2);
         }
         Ok(())
@@ -102,9 +107,10 @@ impl Protocol {
     }
 }
 
-/// The suites of these names. Weak ones do not exist here: a list that also names others is used without them, as
-/// clients that know nothing better are rare and lists are long-lived.
-fn chosen(names: &[&str]) -> Result<Vec<SupportedCipherSuite>, Error> {
+/// Returns the suites with these names. Weak suites are not supported. They are dropped if the list
+/// also names supported ones, because such lists are long-lived and few clients depend on the weak
+/// suites.
+fn resolve_suites(names: &[&str]) -> Result<Vec<SupportedCipherSuite>, Error> {
     let (mut chosen, mut missing) = (Vec::new(), Vec::new());
     for name in names {
         match suites::by_name(name)? {
@@ -124,7 +130,7 @@ fn chosen(names: &[&str]) -> Result<Vec<SupportedCipherSuite>, Error> {
     Ok(chosen)
 }
 
-fn place(name: &str) -> Result<Option<usize>, Error> {
+fn version_index(name: &str) -> Result<Option<usize>, Error> {
     if name.is_empty() {
         return Ok(None);
     }
@@ -144,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_are_checked_in_etcds_words() {
+    fn version_errors_match_etcd() {
         assert_eq!(
             error("TLS1.1", "", &[]),
             "unexpected TLS version \"TLS1.1\" (must be one of: TLS1.2, TLS1.3)"
@@ -183,7 +189,7 @@ mod tests {
         let start = format!("TLS cipher suite \"{weak}\" is not supported");
         assert!(text.starts_with(&start), "{text}");
 
-        // Names of TLS 1.3 alone leave nothing for TLS 1.2.
+        // A list of only TLS 1.3 suites disables TLS 1.2.
         let only13 = Protocol::new("", "", &["TLS_AES_128_GCM_SHA256"]).unwrap();
         assert_eq!(only13.versions(), [&version::TLS13]);
         assert_eq!(only13.check_http2(), Err(Error::SuiteOfHttp2));

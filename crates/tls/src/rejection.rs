@@ -1,56 +1,56 @@
-//! Connections that are refused.
+//! Rejected connections.
 
 use std::fmt;
 
-use crate::certificate::Names;
+use crate::certificate::SubjectAltNames;
 use crate::server::Endpoint;
 
-/// Why a connection was refused. It was logged already.
+/// Why a connection was rejected. The rejection has already been logged.
 #[derive(Debug)]
 pub struct Rejection {
-    pub(crate) text: String,
+    pub(crate) message: String,
     pub(crate) server_name: String,
-    /// What the client's certificate says, once it was verified.
-    pub(crate) names: Option<Names>,
-    /// The client just left.
+    /// The SANs of the client certificate, if it was verified.
+    pub(crate) names: Option<SubjectAltNames>,
+    /// Whether the client simply disconnected, which is logged at debug level.
     pub(crate) quiet: bool,
 }
 
 impl Rejection {
-    pub(crate) fn new(text: impl Into<String>) -> Self {
+    pub(crate) fn new(message: impl Into<String>) -> Self {
         Self {
-            text: text.into(),
+            message: message.into(),
             server_name: String::new(),
             names: None,
             quiet: false,
         }
     }
 
-    pub(crate) fn left() -> Self {
+    pub(crate) fn disconnected() -> Self {
         Self {
             quiet: true,
             ..Self::new("EOF")
         }
     }
 
-    pub(crate) fn of(mut self, server_name: &str) -> Self {
+    pub(crate) fn with_server_name(mut self, server_name: &str) -> Self {
         server_name.clone_into(&mut self.server_name);
         self
     }
 
-    pub(crate) fn with(mut self, names: Option<Names>) -> Self {
+    pub(crate) fn with_names(mut self, names: Option<SubjectAltNames>) -> Self {
         self.names = names;
         self
     }
 
-    /// Writes etcd's line.
+    /// Logs the rejection with etcd's message and fields.
     pub(crate) fn log(&self, endpoint: Endpoint, remote: &str) {
         let endpoint = endpoint.name();
         if self.quiet {
             tracing::debug!(
                 "remote-addr" = %remote,
                 "server-name" = %self.server_name,
-                error = %self.text,
+                error = %self.message,
                 "rejected connection on {endpoint} endpoint"
             );
             return;
@@ -59,7 +59,7 @@ impl Rejection {
             tracing::warn!(
                 "remote-addr" = %remote,
                 "server-name" = %self.server_name,
-                error = %self.text,
+                error = %self.message,
                 "rejected connection on {endpoint} endpoint"
             );
             return;
@@ -70,7 +70,7 @@ impl Rejection {
             "server-name" = %self.server_name,
             "ip-addresses" = %logging::Json(&addresses),
             "dns-names" = %logging::Json(&names.dns),
-            error = %self.text,
+            error = %self.message,
             "rejected connection on {endpoint} endpoint"
         );
     }
@@ -78,7 +78,7 @@ impl Rejection {
 
 impl fmt::Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
+        f.write_str(&self.message)
     }
 }
 

@@ -1,19 +1,19 @@
-//! Whether a certificate fits the address a connection comes from.
+//! Verification of a client certificate's SANs against the remote address.
 
 use std::net::IpAddr;
 
-use crate::certificate::Names;
+use crate::certificate::SubjectAltNames;
 use crate::go;
 use crate::resolver::Resolver;
 
-/// Names looked up for one certificate, at most.
+/// Maximum number of DNS names that are resolved for one certificate.
 const MAX_LOOKUPS: usize = 64;
 
-/// Checks that a certificate names the remote address: as an address, through the names that address has, or through
-/// the addresses its own names have. A certificate without names fits everywhere. Rules and words are etcd's
-/// (`docs/reference/tls.md`).
+/// Checks that a certificate matches the remote address: by an IP SAN, by a reverse lookup of the
+/// address, or by a forward lookup of its DNS SANs. A certificate without SANs matches any address.
+/// The rules and messages are etcd's (`docs/reference/tls.md`).
 pub(crate) async fn check(
-    names: &Names,
+    names: &SubjectAltNames,
     remote: Option<IpAddr>,
     resolver: &dyn Resolver,
 ) -> Result<(), String> {
@@ -31,7 +31,7 @@ pub(crate) async fn check(
         }
     }
     if let Ok(found) = resolver.names(remote).await
-        && found.iter().any(|host| names_host(&names.dns, host))
+        && found.iter().any(|host| matches_host(&names.dns, host))
     {
         return Ok(());
     }
@@ -40,15 +40,15 @@ pub(crate) async fn check(
         Err(error) => error,
     };
     let list = go::quoted_list(&names.dns);
-    let why = error.map_or_else(String::new, |error| format!(" ({error})"));
+    let detail = error.map_or_else(String::new, |error| format!(" ({error})"));
     Err(format!(
-        "tls: {} does not match any of DNSNames {list}{why}",
+        "tls: {} does not match any of DNSNames {list}{detail}",
         gotext::quote(&remote.to_string())
     ))
 }
 
-/// A host is named exactly, or by `*.` and what follows its first dot.
-fn names_host(names: &[String], host: &str) -> bool {
+/// Returns whether one of `names` matches `host`, exactly or with a wildcard for the first label.
+fn matches_host(names: &[String], host: &str) -> bool {
     let host = host.trim_end_matches('.');
     names.iter().any(|name| {
         name.eq_ignore_ascii_case(host)
@@ -59,7 +59,8 @@ fn names_host(names: &[String], host: &str) -> bool {
     })
 }
 
-/// Looks for a name with this address; else returns the last error, if there was one.
+/// Succeeds if one of `names` resolves to `remote`. Otherwise returns the last lookup error, if
+/// any.
 async fn resolves_to(
     names: &[String],
     remote: IpAddr,
@@ -71,7 +72,7 @@ async fn resolves_to(
         match resolver.addresses(name.clone()).await {
             Ok(found) if found.iter().any(|ip| ip.to_canonical() == remote) => return Ok(()),
             Ok(_) => {}
-            Err(why) => error = Some(why),
+            Err(reason) => error = Some(reason),
         }
     }
     Err(error)
@@ -82,65 +83,66 @@ mod tests {
     use super::*;
     use crate::resolver::LookupFuture;
 
-    /// 10.0.0.1 is a.example and back; b.example is 10.0.0.2, whose name is another.
-    struct Table;
+    /// 10.0.0.1 reverse-resolves to a.example. b.example resolves to 10.0.0.2, which
+    /// reverse-resolves to another name.
+    struct FakeResolver;
 
-    impl Resolver for Table {
+    impl Resolver for FakeResolver {
         fn names(&self, address: IpAddr) -> LookupFuture<Vec<String>> {
-            let answer = match address.to_string().as_str() {
+            let result = match address.to_string().as_str() {
                 "10.0.0.1" => Ok(vec!["a.example.".to_owned()]),
                 "10.0.0.2" => Ok(vec!["host-2.internal.".to_owned()]),
                 other => Err(format!("lookup {other}: no such host")),
             };
-            Box::pin(std::future::ready(answer))
+            Box::pin(std::future::ready(result))
         }
 
         fn addresses(&self, name: String) -> LookupFuture<Vec<IpAddr>> {
-            let answer = match name.as_str() {
+            let result = match name.as_str() {
                 "b.example" => Ok(vec!["10.0.0.2".parse().unwrap()]),
                 other => Err(format!("lookup {other}: no such host")),
             };
-            Box::pin(std::future::ready(answer))
+            Box::pin(std::future::ready(result))
         }
     }
 
-    async fn ask(dns: &[&str], addresses: &[&str], remote: &str) -> Result<(), String> {
-        let names = Names {
+    async fn check_remote(dns: &[&str], addresses: &[&str], remote: &str) -> Result<(), String> {
+        let names = SubjectAltNames {
             dns: dns.iter().map(|&name| name.to_owned()).collect(),
             addresses: addresses.iter().map(|a| a.parse().unwrap()).collect(),
         };
-        check(&names, remote.parse().ok(), &Table).await
+        check(&names, remote.parse().ok(), &FakeResolver).await
     }
 
     #[tokio::test]
-    async fn a_certificate_fits_by_address_by_name_or_by_lookup() {
-        assert_eq!(ask(&[], &[], "10.9.9.9").await, Ok(()));
-        assert_eq!(ask(&[], &["10.0.0.1"], "10.0.0.1").await, Ok(()));
-        assert_eq!(ask(&[], &["10.0.0.1"], "::ffff:10.0.0.1").await, Ok(()));
-        assert_eq!(ask(&["a.example"], &[], "10.0.0.1").await, Ok(()));
-        assert_eq!(ask(&["*.example"], &["10.5.5.5"], "10.0.0.1").await, Ok(()));
-        assert_eq!(ask(&["b.example"], &[], "10.0.0.2").await, Ok(()));
+    async fn matches_by_ip_reverse_lookup_or_forward_lookup() {
+        assert_eq!(check_remote(&[], &[], "10.9.9.9").await, Ok(()));
+        assert_eq!(check_remote(&[], &["10.0.0.1"], "10.0.0.1").await, Ok(()));
+        assert_eq!(check_remote(&[], &["10.0.0.1"], "::ffff:10.0.0.1").await, Ok(()));
+        assert_eq!(check_remote(&["a.example"], &[], "10.0.0.1").await, Ok(()));
+        assert_eq!(check_remote(&["*.example"], &["10.5.5.5"], "10.0.0.1").await, Ok(()));
+        assert_eq!(check_remote(&["b.example"], &[], "10.0.0.2").await, Ok(()));
     }
 
     #[tokio::test]
-    async fn others_are_refused_in_etcds_words() {
+    async fn mismatch_errors_match_etcd() {
         assert_eq!(
-            ask(&[], &["10.9.9.9"], "127.0.0.1").await.unwrap_err(),
+            check_remote(&[], &["10.9.9.9"], "127.0.0.1").await.unwrap_err(),
             "x509: certificate is valid for 10.9.9.9, not 127.0.0.1"
         );
         assert_eq!(
-            ask(&["c.example", "d.example"], &[], "10.0.0.1")
+            check_remote(&["c.example", "d.example"], &[], "10.0.0.1")
                 .await
                 .unwrap_err(),
             "tls: \"10.0.0.1\" does not match any of DNSNames [\"c.example\" \"d.example\"] (lookup d.example: no such host)"
         );
         assert_eq!(
-            ask(&["b.example"], &[], "10.0.0.1").await.unwrap_err(),
+            check_remote(&["b.example"], &[], "10.0.0.1").await.unwrap_err(),
             "tls: \"10.0.0.1\" does not match any of DNSNames [\"b.example\"]"
         );
-        // A star stands for one label.
-        assert!(ask(&["*.le"], &[], "10.0.0.1").await.is_err());
-        // No address, as on a socket in the file system.
-        assert!(ask(&["b.example"], &[], "").await.is_err());
+        // A wildcard matches one whole label.
+        assert!(check_remote(&["*.le"], &[], "10.0.0.1").await.is_err());
+        // A Unix socket has no remote address.
+        assert!(check_remote(&["b.example"], &[], "").await.is_err());
     }
 }

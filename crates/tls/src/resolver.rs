@@ -1,21 +1,22 @@
-//! Names of addresses and addresses of names.
+//! Forward and reverse DNS lookups.
 
 use std::future::Future;
 use std::net::IpAddr;
 use std::pin::Pin;
 
-/// An answer that takes time.
+/// The future result of a lookup.
 pub type LookupFuture<T> = Pin<Box<dyn Future<Output = Result<T, String>> + Send>>;
 
-/// Looks up names, for comparing a certificate with where a connection comes from. Errors are texts for the log.
+/// Resolves names, for checking a certificate against the remote address. Errors are messages for
+/// the log.
 pub trait Resolver: Send + Sync + 'static {
-    /// The names an address has.
+    /// Returns the names of an address (reverse lookup).
     fn names(&self, address: IpAddr) -> LookupFuture<Vec<String>>;
-    /// The addresses a name has.
+    /// Returns the addresses of a name (forward lookup).
     fn addresses(&self, name: String) -> LookupFuture<Vec<IpAddr>>;
 }
 
-/// Asks the system, as `getnameinfo` and `getaddrinfo` do.
+/// The system resolver, using `getnameinfo` and `getaddrinfo`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemResolver;
 
@@ -27,7 +28,7 @@ impl Resolver for SystemResolver {
                 .await
                 .map_err(|error| error.to_string())?
                 .map_err(|_| format!("lookup {address}: no such host"))?;
-            // Without a name, the system answers with the address.
+            // If the address has no name, `getnameinfo` returns the address itself.
             if name.parse::<IpAddr>().is_ok() {
                 return Err(format!("lookup {address}: no such host"));
             }

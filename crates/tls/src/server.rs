@@ -1,4 +1,4 @@
-//! Accepting connections.
+//! Server side of TLS connections.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -14,30 +14,30 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::StartHandshake;
 
-use crate::allowed::Allowed;
-use crate::client_verifier::{ConnectionVerifier, Finding};
+use crate::allowlist::Allowlist;
+use crate::client_verifier::{ConnectionVerifier, Verification};
 use crate::crl::Revoked;
 use crate::go::Offer;
-use crate::hello::NoHello;
+use crate::hello::HelloError;
 use crate::observer::{Material, NoObserver, Observer};
 use crate::pair::WatchedPair;
 use crate::resolver::{Resolver, SystemResolver};
-use crate::trust::Trust;
+use crate::trust::TrustStore;
 use crate::watched::Watched;
 use crate::{
-    Error, HANDSHAKE_LIMIT, Identity, Protocol, Rejection, ServerStream, TlsFiles, go, hello, pair,
+    Error, HANDSHAKE_TIMEOUT, Identity, Protocol, Rejection, ServerStream, TlsFiles, go, hello, pair,
     pem, remote, server_name,
 };
 
-/// Time to say goodbye to a client whose certificate is not let in.
-const GOODBYE_LIMIT: Duration = Duration::from_secs(1);
+/// Timeout for sending `close_notify` to a client whose certificate was rejected.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Which of etcd's lines a refusal is logged with.
+/// The kind of listener, which selects etcd's log message for a rejected connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Endpoint {
-    /// Client and metrics ports.
+    /// Client and metrics listeners.
     Client,
-    /// The peer port.
+    /// The peer listener.
     Peer,
 }
 
@@ -50,22 +50,23 @@ impl Endpoint {
     }
 }
 
-/// How a port differs from others.
+/// Options of a TLS listener.
 #[derive(Clone)]
 pub struct ServerOptions {
-    /// Names the port in log lines.
+    /// Identifies the listener in log lines.
     pub endpoint: Endpoint,
-    /// Offer HTTP/2. Clients that know only HTTP/1.1, or name no protocol, are served without an agreement either way.
+    /// Offers HTTP/2 through ALPN. In either case, clients that offer only HTTP/1.1 or no protocol
+    /// are served without ALPN.
     pub http2: bool,
-    /// Compare client certificates with the address connections come from, unless
+    /// Checks client certificates against the remote address, unless
     /// [`TlsFiles::skip_client_san_verification`] is set.
     pub check_remote: bool,
-    /// Looks up names for that comparison.
+    /// Resolves names for the remote address check.
     pub resolver: Arc<dyn Resolver>,
-    /// Told about files and refusals.
+    /// Notified about file reloads and rejected connections.
     pub observer: Arc<dyn Observer>,
-    /// How long a handshake may take; [`HANDSHAKE_LIMIT`].
-    pub handshake_limit: Duration,
+    /// Handshake timeout. Defaults to [`HANDSHAKE_TIMEOUT`].
+    pub handshake_timeout: Duration,
 }
 
 impl ServerOptions {
@@ -76,49 +77,50 @@ impl ServerOptions {
             check_remote,
             resolver: Arc::new(SystemResolver),
             observer: Arc::new(NoObserver),
-            handshake_limit: HANDSHAKE_LIMIT,
+            handshake_timeout: HANDSHAKE_TIMEOUT,
         }
     }
 
-    /// A client port.
+    /// Returns the options for a client listener.
     pub fn client() -> Self {
         Self::of(Endpoint::Client, true, false)
     }
 
-    /// A peer port. It must not agree to HTTP/2, which it does not speak.
+    /// Returns the options for a peer listener, which does not serve HTTP/2 and so must not
+    /// negotiate it.
     pub fn peer() -> Self {
         Self::of(Endpoint::Peer, false, true)
     }
 
-    /// A metrics port.
+    /// Returns the options for a metrics listener.
     pub fn metrics() -> Self {
         Self::of(Endpoint::Client, true, true)
     }
 
-    /// The same with another observer.
+    /// Sets the observer.
     pub fn with_observer(mut self, observer: Arc<dyn Observer>) -> Self {
         self.observer = observer;
         self
     }
 
-    /// The same with another resolver.
+    /// Sets the resolver.
     pub fn with_resolver(mut self, resolver: Arc<dyn Resolver>) -> Self {
         self.resolver = resolver;
         self
     }
 }
 
-/// The two ends of a connection, for checks and log lines.
+/// The addresses of a connection, for checks and log lines.
 #[derive(Clone, Debug, Default)]
-pub struct Ends {
-    /// Where it comes from; `None` for a socket in the file system.
+pub struct ConnAddrs {
+    /// The remote address, or `None` for a Unix socket.
     pub remote: Option<SocketAddr>,
-    /// Where it arrived.
+    /// The local address.
     pub local: Option<SocketAddr>,
 }
 
-impl Ends {
-    /// The ends of a TCP connection.
+impl ConnAddrs {
+    /// Returns the addresses of a TCP connection.
     pub fn of(stream: &TcpStream) -> Self {
         Self {
             remote: stream.peer_addr().ok(),
@@ -126,7 +128,7 @@ impl Ends {
         }
     }
 
-    /// A TCP connection known to come from there.
+    /// Returns the addresses of a TCP connection of which only the remote one is known.
     pub fn from_remote(remote: SocketAddr) -> Self {
         Self {
             remote: Some(remote),
@@ -138,36 +140,36 @@ impl Ends {
         self.remote.map(|address| address.ip())
     }
 
-    fn remote_text(&self) -> String {
-        text(self.remote)
+    fn remote_string(&self) -> String {
+        format_addr(self.remote)
     }
 
-    /// A failed read as Go describes it.
-    fn read_error(&self, why: &str) -> String {
+    /// Formats a read error as Go does.
+    fn read_error(&self, reason: &str) -> String {
         format!(
-            "read tcp {}->{}: {why}",
-            text(self.local),
-            text(self.remote)
+            "read tcp {}->{}: {reason}",
+            format_addr(self.local),
+            format_addr(self.remote)
         )
     }
 }
 
-/// An address as Go prints it; a nameless socket in the file system is `@`.
-fn text(address: Option<SocketAddr>) -> String {
+/// Formats an address as Go does. An unnamed Unix socket is `@`.
+fn format_addr(address: Option<SocketAddr>) -> String {
     address.map_or_else(
         || "@".to_owned(),
         |address| SocketAddr::new(address.ip().to_canonical(), address.port()).to_string(),
     )
 }
 
-/// A connection whose handshake is done.
+/// A connection that has completed its handshake.
 #[derive(Debug)]
 pub struct Accepted<IO> {
     /// The connection.
     pub stream: ServerStream<IO>,
-    /// Who is at the other end.
+    /// The client's identity.
     pub identity: Identity,
-    /// HTTP/2 was agreed upon; otherwise it is HTTP/1.1.
+    /// Whether HTTP/2 was negotiated. If not, the protocol is HTTP/1.1.
     pub http2: bool,
 }
 
@@ -175,26 +177,28 @@ struct Inner {
     options: ServerOptions,
     protocol: Protocol,
     pair: WatchedPair,
-    /// Only loaded, to find errors early; used by [`crate::ClientTls`].
+    /// Loaded here only to report errors early. [`crate::ClientTls`] uses these files.
     client_pair: Option<WatchedPair>,
     trust: Option<TrustSource>,
-    allowed: Arc<Allowed>,
+    allowlist: Arc<Allowlist>,
     revoked: Option<Watched<Revoked>>,
     check_remote: bool,
 }
 
 enum TrustSource {
-    File(Box<Watched<Trust>>),
-    System(Arc<Trust>),
+    File(Box<Watched<TrustStore>>),
+    System(Arc<TrustStore>),
 }
 
-/// A port that speaks TLS. Cheap to clone; used by any number of threads.
+/// A TLS acceptor for one listener. It is cheap to clone and can be shared between threads.
 #[derive(Clone)]
 pub struct ServerTls(Arc<Inner>);
 
 impl ServerTls {
-    /// Checks and loads the files. Errors are etcd's (`docs/reference/tls.md`); a bad revocation list is none: as in etcd,
-    /// connections with client certificates are refused until it is good.
+    /// Validates and loads the files, with etcd's error messages (`docs/reference/tls.md`).
+    ///
+    /// An invalid revocation list is not an error. As in etcd, connections with client certificates
+    /// are rejected until it is valid.
     pub fn new(
         files: &TlsFiles,
         protocol: &Protocol,
@@ -215,8 +219,8 @@ impl ServerTls {
             })
             .transpose()?;
         let trust = trust_source(files, &options.observer)?;
-        let allowed = Allowed::new(files);
-        if allowed.is_limited() && trust.is_none() {
+        let allowlist = Allowlist::new(files);
+        if allowlist.is_restricted() && trust.is_none() {
             tracing::warn!(
                 "allowed common names or host names have no effect: neither a trusted CA nor client-cert-auth is set"
             );
@@ -233,7 +237,7 @@ impl ServerTls {
             pair,
             client_pair,
             trust,
-            allowed: Arc::new(allowed),
+            allowlist: Arc::new(allowlist),
             revoked,
         }));
         if let Some(Err(error)) = tls.0.revoked.as_ref().map(Watched::get) {
@@ -245,8 +249,9 @@ impl ServerTls {
         Ok(tls)
     }
 
-    /// Looks at all files now instead of at the next handshake, so that bad ones are reported and metrics are right on
-    /// a port nobody connects to. Costs one `stat` per file when nothing changed.
+    /// Checks all files for changes now instead of at the next handshake, so that an idle listener
+    /// also reports invalid files and keeps its metrics current. Costs one `stat` per file if
+    /// nothing has changed.
     pub fn refresh(&self) {
         let inner = &self.0;
         let _ = inner.pair.get();
@@ -257,46 +262,47 @@ impl ServerTls {
         let _ = inner.revoked.as_ref().map(Watched::get);
     }
 
-    /// Client certificates are demanded and verified.
+    /// Returns whether client certificates are required and verified.
     pub fn verifies_clients(&self) -> bool {
         self.0.trust.is_some()
     }
 
-    /// Does the handshake and all checks, within the limit (lookups of names may take as long again). A
-    /// refusal is logged here, with etcd's line and fields; the caller has nothing left to do.
-    pub async fn accept<IO>(&self, io: IO, ends: &Ends) -> Result<Accepted<IO>, Rejection>
+    /// Performs the handshake and all checks. The handshake and the DNS lookups each get the
+    /// handshake timeout. A rejection is logged here with etcd's message and fields, so the caller
+    /// need not handle it.
+    pub async fn accept<IO>(&self, io: IO, addrs: &ConnAddrs) -> Result<Accepted<IO>, Rejection>
     where
         IO: AsyncRead + AsyncWrite + Unpin,
     {
-        let result = self.try_accept(io, ends).await;
+        let result = self.try_accept(io, addrs).await;
         if let Err(rejection) = &result {
             self.0.options.observer.rejected();
-            rejection.log(self.0.options.endpoint, &ends.remote_text());
+            rejection.log(self.0.options.endpoint, &addrs.remote_string());
         }
         result
     }
 
-    async fn try_accept<IO>(&self, io: IO, ends: &Ends) -> Result<Accepted<IO>, Rejection>
+    async fn try_accept<IO>(&self, io: IO, addrs: &ConnAddrs) -> Result<Accepted<IO>, Rejection>
     where
         IO: AsyncRead + AsyncWrite + Unpin,
     {
-        let too_late = || Rejection::new(ends.read_error("i/o timeout"));
-        let handshake = self.handshake(io, ends);
-        let (mut stream, finding, server_name) = timeout(self.0.options.handshake_limit, handshake)
+        let timed_out = || Rejection::new(addrs.read_error("i/o timeout"));
+        let handshake = self.handshake(io, addrs);
+        let (mut stream, verification, server_name) = timeout(self.0.options.handshake_timeout, handshake)
             .await
-            .map_err(|_| too_late())??;
-        let checks = self.check_certificate(&finding, ends);
-        let verdict = timeout(self.0.options.handshake_limit, checks)
+            .map_err(|_| timed_out())??;
+        let checks = self.check_certificate(&verification, addrs);
+        let verdict = timeout(self.0.options.handshake_timeout, checks)
             .await
-            .unwrap_or_else(|_| Err(ends.read_error("i/o timeout")));
+            .unwrap_or_else(|_| Err(addrs.read_error("i/o timeout")));
         if let Err(text) = verdict {
-            let _ = timeout(GOODBYE_LIMIT, stream.shutdown()).await;
-            return Err(Rejection::new(text).of(&server_name).with(finding.names));
+            let _ = timeout(SHUTDOWN_TIMEOUT, stream.shutdown()).await;
+            return Err(Rejection::new(text).with_server_name(&server_name).with_names(verification.names));
         }
         let http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
         Ok(Accepted {
             stream,
-            identity: finding.identity,
+            identity: verification.identity,
             http2,
         })
     }
@@ -304,35 +310,35 @@ impl ServerTls {
     async fn handshake<IO>(
         &self,
         mut io: IO,
-        ends: &Ends,
-    ) -> Result<(ServerStream<IO>, Finding, String), Rejection>
+        addrs: &ConnAddrs,
+    ) -> Result<(ServerStream<IO>, Verification, String), Rejection>
     where
         IO: AsyncRead + AsyncWrite + Unpin,
     {
         let (accepted, offer) = hello::read(&mut io)
             .await
-            .map_err(|why| no_hello(why, ends))?;
+            .map_err(|reason| hello_rejection(reason, addrs))?;
         let name = offer.server_name.clone();
         let (config, verifier) = self
             .connection_config(&offer)
-            .map_err(|text| Rejection::new(text).of(&name))?;
-        let finding = || {
+            .map_err(|text| Rejection::new(text).with_server_name(&name))?;
+        let verification = || {
             verifier
                 .as_ref()
-                .map(|v| v.take_finding())
+                .map(|v| v.take_verification())
                 .unwrap_or_default()
         };
         match StartHandshake::from_parts(accepted, io)
             .into_stream(config)
             .await
         {
-            Ok(stream) => Ok((stream, finding(), name)),
-            Err(error) => Err(failed(&error, finding(), &offer, ends)),
+            Ok(stream) => Ok((stream, verification(), name)),
+            Err(error) => Err(handshake_rejection(&error, verification(), &offer, addrs)),
         }
     }
 
-    /// The configuration of one connection, made of the newest files. Sessions are never resumed: every connection
-    /// proves its certificate anew.
+    /// Builds the configuration of one connection from the latest files. Session resumption is
+    /// disabled, so that every connection has its certificate verified.
     fn connection_config(
         &self,
         offer: &Offer,
@@ -355,7 +361,8 @@ impl ServerTls {
         let mut config = builder.with_cert_resolver(Arc::new(resolver));
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-        // HTTP/1.1 alone is served without an agreement. Who offers other protocols gets an alert.
+        // A client that offers HTTP/1.1 without h2 is served without ALPN. One that offers only
+        // other protocols gets an alert.
         let only_http1 = offer.protocols.iter().any(|name| name == b"http/1.1")
             && !offer.protocols.iter().any(|name| name == b"h2");
         if inner.options.http2 && !only_http1 {
@@ -371,25 +378,25 @@ impl ServerTls {
             Some(TrustSource::System(trust)) => Arc::clone(trust),
         };
         let algorithms = self.0.protocol.provider().signature_verification_algorithms;
-        let allowed = Arc::clone(&self.0.allowed);
+        let allowlist = Arc::clone(&self.0.allowlist);
         Ok(Some(Arc::new(ConnectionVerifier::new(
-            trust, allowed, algorithms,
+            trust, allowlist, algorithms,
         ))))
     }
 
-    /// What is checked of a certificate after the handshake.
-    async fn check_certificate(&self, finding: &Finding, ends: &Ends) -> Result<(), String> {
-        if !finding.identity.is_verified() {
+    /// Runs the checks that follow the handshake: revocation and the remote address.
+    async fn check_certificate(&self, verification: &Verification, addrs: &ConnAddrs) -> Result<(), String> {
+        if !verification.identity.is_verified() {
             return Ok(());
         }
         if let Some(revoked) = &self.0.revoked {
             let revoked = revoked.get().map_err(|error| error.to_string())?;
-            revoked.check(&finding.identity.chain)?;
+            revoked.check(&verification.identity.chain)?;
         }
-        if let Some(names) = &finding.names
+        if let Some(names) = &verification.names
             && self.0.check_remote
         {
-            remote::check(names, ends.remote_ip(), &*self.0.options.resolver).await?;
+            remote::check(names, addrs.remote_ip(), &*self.0.options.resolver).await?;
         }
         Ok(())
     }
@@ -402,26 +409,28 @@ fn trust_source(
     if files.trusted_ca.is_empty() {
         return Ok(files
             .client_cert_auth
-            .then(|| TrustSource::System(Arc::new(Trust::system(now())))));
+            .then(|| TrustSource::System(Arc::new(TrustStore::system(now())))));
     }
     let read = |text: &[u8]| Ok(pem::certificates(text));
     let watched = watch_trust(&files.trusted_ca, read, observer)?;
     Ok(Some(TrustSource::File(Box::new(watched))))
 }
 
-/// A bundle of authorities, loaded once to find errors early. One that lists nobody is valid, but worth a warning; a
-/// changed file that lists nobody is not taken over: no operator wants everybody locked out. `read` takes the
-/// certificates out of the file.
+/// Watches a CA bundle, and loads it immediately so that errors are reported early. `read` extracts
+/// the certificates from the file.
+///
+/// A bundle without a usable CA is accepted at startup with a warning. On reload it is rejected,
+/// because it would lock out every client.
 pub(crate) fn watch_trust(
     path: &str,
     read: impl Fn(&[u8]) -> Result<Vec<CertificateDer<'static>>, Error> + Send + Sync + 'static,
     observer: &Arc<dyn Observer>,
-) -> Result<Watched<Trust>, Error> {
+) -> Result<Watched<TrustStore>, Error> {
     let first = std::sync::atomic::AtomicBool::new(true);
     let file = path.to_owned();
     let watched = Watched::new(Material::TrustedCa, &[path], observer, move |bytes| {
-        let trust = Trust::new(read(&bytes[0])?, now())?;
-        if trust.is_useless() {
+        let trust = TrustStore::new(read(&bytes[0])?, now())?;
+        if trust.has_no_anchors() {
             let text = "no authority in it can sign certificates, or all have expired";
             if !first.load(std::sync::atomic::Ordering::Relaxed) {
                 return Err(Error::Malformed(text.to_owned()));
@@ -429,44 +438,44 @@ pub(crate) fn watch_trust(
             tracing::warn!(path = %file, reason = text, "the trusted CA file vouches for nobody");
         }
         first.store(false, std::sync::atomic::Ordering::Relaxed);
-        let ends = crate::certificate::first_end(trust.certificates());
-        Ok((trust, ends))
+        let expiry = crate::certificate::earliest_expiry(trust.certificates());
+        Ok((trust, expiry))
     });
     watched.get()?;
     Ok(watched)
 }
 
-/// Seconds since 1970.
+/// Returns the current Unix time in seconds.
 pub(crate) fn now() -> i64 {
     SystemTime::now()
         .duration_since(SystemTime::UNIX_EPOCH)
         .map_or(0, |since| since.as_secs() as i64)
 }
 
-fn no_hello(why: NoHello, ends: &Ends) -> Rejection {
-    match why {
-        NoHello::Silent => Rejection::left(),
-        NoHello::Cut => Rejection::new("unexpected EOF"),
-        NoHello::Plain => Rejection::new("tls: first record does not look like a TLS handshake"),
-        NoHello::Bad(error) => Rejection::new(go::handshake_error(&error, &Offer::default())),
-        NoHello::Io(error) => Rejection::new(io_text(&error, ends)),
+fn hello_rejection(reason: HelloError, addrs: &ConnAddrs) -> Rejection {
+    match reason {
+        HelloError::Closed => Rejection::disconnected(),
+        HelloError::Truncated => Rejection::new("unexpected EOF"),
+        HelloError::Plaintext => Rejection::new("tls: first record does not look like a TLS handshake"),
+        HelloError::Invalid(error) => Rejection::new(go::handshake_error(&error, &Offer::default())),
+        HelloError::Io(error) => Rejection::new(io_error_message(&error, addrs)),
     }
 }
 
-/// A handshake that began and failed. What our own checks said comes first.
-fn failed(error: &io::Error, finding: Finding, offer: &Offer, ends: &Ends) -> Rejection {
+/// Converts a failed handshake into a rejection. An error from our own verifier takes precedence.
+fn handshake_rejection(error: &io::Error, verification: Verification, offer: &Offer, addrs: &ConnAddrs) -> Rejection {
     let tls = error
         .get_ref()
         .and_then(|inner| inner.downcast_ref::<rustls::Error>());
-    let rejection = match (finding.refusal, tls) {
+    let rejection = match (verification.error, tls) {
         (Some(text), _) => Rejection::new(text),
         (None, Some(error)) => Rejection::new(go::handshake_error(error, offer)),
-        (None, None) if error.kind() == io::ErrorKind::UnexpectedEof => Rejection::left(),
-        (None, None) => Rejection::new(io_text(error, ends)),
+        (None, None) if error.kind() == io::ErrorKind::UnexpectedEof => Rejection::disconnected(),
+        (None, None) => Rejection::new(io_error_message(error, addrs)),
     };
-    rejection.of(&offer.server_name).with(finding.names)
+    rejection.with_server_name(&offer.server_name).with_names(verification.names)
 }
 
-fn io_text(error: &io::Error, ends: &Ends) -> String {
-    ends.read_error(&format!("read: {}", gotext::os_error(error)))
+fn io_error_message(error: &io::Error, addrs: &ConnAddrs) -> String {
+    addrs.read_error(&format!("read: {}", gotext::os_error(error)))
 }

@@ -1,8 +1,8 @@
-//! Clients that ask for a server by a name that rustls does not take for one: `etcd.1`, `a-`, a name with its port.
+//! Workaround for SNI values that rustls rejects, such as `etcd.1`, `a-` or a name with a port.
 //!
-//! Nobody needs the name here, so rustls does not get to see it: the number of its extension is changed to one that means
-//! nothing. Both sides prove that they saw the same messages, so whatever is computed from the first message is
-//! computed from it as the client sent it.
+//! The server does not need the name, so it hides it from rustls by changing the extension type to
+//! an unassigned one. Both sides must compute the same handshake transcript, so every hash and
+//! signature check restores the ClientHello to the bytes that the client sent.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -12,35 +12,36 @@ use rustls::crypto::hash::{Context, Hash, HashAlgorithm, Output};
 use rustls::crypto::{CipherSuiteCommon, CryptoProvider, aws_lc_rs};
 use rustls::{SupportedCipherSuite, Tls12CipherSuite, Tls13CipherSuite};
 
-use crate::offered::Reader;
+use crate::raw_hello::Reader;
 
-/// Numbers of extensions: that of the server's name, and one that nobody uses.
+/// Extension types: `server_name`, and the unassigned type that replaces it.
 const SERVER_NAME: [u8; 2] = [0, 0];
-const HIDDEN: [u8; 2] = [0xff, 0x5a];
-/// In front of a record, and the kind of record that carries handshakes.
-const RECORD: usize = 5;
+const HIDDEN_SERVER_NAME: [u8; 2] = [0xff, 0x5a];
+/// Length of a record header, and the content type of handshake records.
+const RECORD_HEADER_LEN: usize = 5;
 const HANDSHAKE: u8 = 22;
-/// The kind of a client's first message.
+/// Handshake message type of a ClientHello.
 const CLIENT_HELLO: u8 = 1;
 
-/// Hides the name in what a client sent first, and tells it. `None`: it has none, or is not in one record.
+/// Hides the server name in a ClientHello record and returns it. Returns `None` if there is no name
+/// or the message spans several records.
 pub(crate) fn hide(sent: &mut [u8]) -> Option<String> {
     if *sent.first()? != HANDSHAKE {
         return None;
     }
     let length = usize::from(u16::from_be_bytes([*sent.get(3)?, *sent.get(4)?]));
-    let message = sent.get_mut(RECORD..RECORD + length)?;
+    let message = sent.get_mut(RECORD_HEADER_LEN..RECORD_HEADER_LEN + length)?;
     let (number, content) = extension(message, SERVER_NAME)?;
-    // Length of the list, kind and length of the name.
+    // Skip the list length, the name type and the name length.
     let name = message[content].get(5..).unwrap_or_default();
     let name = String::from_utf8_lossy(name).into_owned();
-    message[number].copy_from_slice(&HIDDEN);
+    message[number].copy_from_slice(&HIDDEN_SERVER_NAME);
     Some(name)
 }
 
-/// Messages as the client sent them, if a name in the first of them was hidden.
+/// Returns `messages` as the client sent them, undoing [`hide`] on the first one if necessary.
 pub(crate) fn restored(messages: &[u8]) -> Cow<'_, [u8]> {
-    match extension(messages, HIDDEN) {
+    match extension(messages, HIDDEN_SERVER_NAME) {
         None => messages.into(),
         Some((number, _)) => {
             let mut messages = messages.to_vec();
@@ -50,23 +51,24 @@ pub(crate) fn restored(messages: &[u8]) -> Cow<'_, [u8]> {
     }
 }
 
-/// Where number and content of an extension are in a client's first message.
+/// Returns the byte ranges of an extension's type and content in a ClientHello.
 fn extension(message: &[u8], wanted: [u8; 2]) -> Option<(Range<usize>, Range<usize>)> {
     if message.first() != Some(&CLIENT_HELLO) {
         return None;
     }
     let mut rest = Reader(message);
-    // Kind, length, version, random bytes; session, suites, compressions.
+    // Skip the type, length, version and random, then the session ID, cipher suites and compression
+    // methods.
     rest.take(4 + 2 + 32)?;
     for width in [1, 2, 1] {
-        rest.block(width)?;
+        rest.length_prefixed(width)?;
     }
     let end = rest.0.len();
-    let mut extensions = Reader(rest.block(2)?);
+    let mut extensions = Reader(rest.length_prefixed(2)?);
     let mut at = message.len() - end + 2;
     while !extensions.0.is_empty() {
         let number = extensions.take(2)?;
-        let content = extensions.block(2)?;
+        let content = extensions.length_prefixed(2)?;
         if number == wanted {
             return Some((at..at + 2, at + 4..at + 4 + content.len()));
         }
@@ -75,18 +77,18 @@ fn extension(message: &[u8], wanted: [u8; 2]) -> Option<(Range<usize>, Range<usi
     None
 }
 
-/// The same suites for a connection whose client's name for the server is hidden.
-pub(crate) fn provider(of: &CryptoProvider) -> CryptoProvider {
-    let mut provider = of.clone();
+/// Returns a provider with the same suites, for a connection whose server name is hidden.
+pub(crate) fn provider(base: &CryptoProvider) -> CryptoProvider {
+    let mut provider = base.clone();
     for suite in &mut provider.cipher_suites {
-        let restoring = SUITES.iter().find(|other| other.suite() == suite.suite());
+        let restoring = RESTORING_SUITES.iter().find(|other| other.suite() == suite.suite());
         *suite = *restoring.unwrap_or(suite);
     }
     provider
 }
 
-/// All suites there are, with hashes that [restore](restored) what they are given.
-static SUITES: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(|| {
+/// All cipher suites, with hash functions that [restore](restored) their input.
+static RESTORING_SUITES: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(|| {
     let all = aws_lc_rs::ALL_CIPHER_SUITES.iter();
     all.map(|suite| match suite {
         SupportedCipherSuite::Tls12(suite) => {
@@ -107,16 +109,16 @@ static SUITES: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(|| {
 
 fn restoring(common: &CipherSuiteCommon) -> CipherSuiteCommon {
     CipherSuiteCommon {
-        hash_provider: Box::leak(Box::new(Restoring(common.hash_provider))),
+        hash_provider: Box::leak(Box::new(RestoringHash(common.hash_provider))),
         ..*common
     }
 }
 
-struct Restoring(&'static dyn Hash);
+struct RestoringHash(&'static dyn Hash);
 
-impl Hash for Restoring {
+impl Hash for RestoringHash {
     fn start(&self) -> Box<dyn Context> {
-        Box::new(Running(self.0.start()))
+        Box::new(RestoringContext(self.0.start()))
     }
 
     fn hash(&self, data: &[u8]) -> Output {
@@ -132,9 +134,9 @@ impl Hash for Restoring {
     }
 }
 
-struct Running(Box<dyn Context>);
+struct RestoringContext(Box<dyn Context>);
 
-impl Context for Running {
+impl Context for RestoringContext {
     fn fork_finish(&self) -> Output {
         self.0.fork_finish()
     }
@@ -156,7 +158,7 @@ impl Context for Running {
 mod tests {
     use super::*;
 
-    /// A first message with two extensions, in its record.
+    /// Builds a record that contains a ClientHello with two extensions.
     fn hello() -> Vec<u8> {
         let mut body = vec![3, 3];
         body.extend([7; 32]);
@@ -182,18 +184,18 @@ mod tests {
     }
 
     #[test]
-    fn a_hidden_name_comes_back() {
+    fn hidden_name_is_restored() {
         let sent = hello();
         let mut hidden = sent.clone();
         assert_eq!(hide(&mut hidden).unwrap(), "etcd.1");
         assert_ne!(hidden, sent);
-        assert_eq!(*restored(&hidden[RECORD..]), sent[RECORD..]);
+        assert_eq!(*restored(&hidden[RECORD_HEADER_LEN..]), sent[RECORD_HEADER_LEN..]);
         assert_eq!(hide(&mut hidden), None);
-        assert!(matches!(restored(&sent[RECORD..]), Cow::Borrowed(_)));
+        assert!(matches!(restored(&sent[RECORD_HEADER_LEN..]), Cow::Borrowed(_)));
     }
 
     #[test]
-    fn any_bytes_may_be_looked_at() {
+    fn truncated_input_never_panics() {
         let sent = hello();
         for end in 0..sent.len() {
             assert_eq!(hide(&mut sent[..end].to_vec()), None);

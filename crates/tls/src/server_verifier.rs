@@ -1,4 +1,4 @@
-//! Checks the certificate of a server, for one connection; and signatures, for both sides.
+//! Per-connection verifier for server certificates, and handshake signature checks for both sides.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,51 +8,51 @@ use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_
 use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::{DigitallySignedStruct, Error, PeerMisbehaved, SignatureScheme};
 
-use crate::allowed::Allowed;
+use crate::allowlist::Allowlist;
 use crate::certificate::{Certificate, Usage};
-use crate::refusal::Refusal;
-use crate::trust::Trust;
+use crate::verify_error::VerifyError;
+use crate::trust::TrustStore;
 
-/// The check of one connection.
+/// Verifies the server certificate of one connection.
 pub(crate) struct ConnectionVerifier {
-    /// Whom the certificate has to be for.
+    /// The host that the certificate must be valid for.
     host: String,
-    /// `None`: every certificate is accepted.
-    trust: Option<Arc<Trust>>,
-    allowed: Arc<Allowed>,
+    /// `None` accepts any certificate.
+    trust: Option<Arc<TrustStore>>,
+    allowlist: Arc<Allowlist>,
     algorithms: WebPkiSupportedAlgorithms,
-    refusal: Mutex<Option<String>>,
+    error: Mutex<Option<String>>,
 }
 
-/// What is wrong with a certificate that is good, but not that of anybody who is allowed.
+/// Error message for a valid certificate that is not on the allowlist.
 const NOT_ALLOWED: &str = "client certificate authentication failed";
 
 impl ConnectionVerifier {
     pub(crate) fn new(
         host: String,
-        trust: Option<Arc<Trust>>,
-        allowed: Arc<Allowed>,
+        trust: Option<Arc<TrustStore>>,
+        allowlist: Arc<Allowlist>,
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Self {
         Self {
             host,
             trust,
-            allowed,
+            allowlist,
             algorithms,
-            refusal: Mutex::default(),
+            error: Mutex::default(),
         }
     }
 
-    /// Why the certificate was refused, if it was.
-    pub(crate) fn take_refusal(&self) -> Option<String> {
-        self.refusal
+    /// Takes the reason why the certificate was rejected, if it was.
+    pub(crate) fn take_error(&self) -> Option<String> {
+        self.error
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take()
     }
 
-    /// Tells whether the server is one of those that are allowed.
-    fn check(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<bool, Refusal> {
+    /// Verifies the chain and the host name, and returns whether the server is on the allowlist.
+    fn check(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<bool, VerifyError> {
         let Some(trust) = &self.trust else {
             return Ok(true);
         };
@@ -60,12 +60,12 @@ impl ConnectionVerifier {
         let leaf = Certificate::parse(&chain[0])?;
         let names = leaf.names();
         if names.is_empty() && leaf.common_name().eq_ignore_ascii_case(&self.host) {
-            return Err(Refusal::Other(
+            return Err(VerifyError::Other(
                 "x509: certificate relies on legacy Common Name field, use SANs instead".to_owned(),
             ));
         }
-        names.check_host(&self.host).map_err(Refusal::Other)?;
-        Ok(self.allowed.permits(&leaf.common_name(), &names))
+        names.check_host(&self.host).map_err(VerifyError::Other)?;
+        Ok(self.allowlist.permits(&leaf.common_name(), &names))
     }
 }
 
@@ -87,13 +87,13 @@ impl ServerCertVerifier for ConnectionVerifier {
         let mut chain = Vec::with_capacity(1 + intermediates.len());
         chain.push(end_entity.clone());
         chain.extend_from_slice(intermediates);
-        let refusal = match self.check(&chain, now) {
+        let error = match self.check(&chain, now) {
             Ok(true) => return Ok(ServerCertVerified::assertion()),
             Ok(false) => NOT_ALLOWED.to_owned(),
-            Err(refusal) => format!("tls: failed to verify certificate: {refusal}"),
+            Err(error) => format!("tls: failed to verify certificate: {error}"),
         };
-        *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = Some(refusal);
-        // Whatever the reason, Go's clients send the alert `bad_certificate`.
+        *self.error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+        // Go clients send the alert `bad_certificate` for any verification error.
         Err(rustls::CertificateError::BadEncoding.into())
     }
 
@@ -103,7 +103,7 @@ impl ServerCertVerifier for ConnectionVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        tls12_signature(message, cert, dss, &self.algorithms)
+        check_tls12_signature(message, cert, dss, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -112,7 +112,7 @@ impl ServerCertVerifier for ConnectionVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        tls13_signature(message, cert, dss, &self.algorithms)
+        check_tls13_signature(message, cert, dss, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -120,39 +120,40 @@ impl ServerCertVerifier for ConnectionVerifier {
     }
 }
 
-/// The other side's signature over the handshake of TLS 1.3. rustls' own check wants a certificate of version 3.
-pub(crate) fn tls13_signature(
+/// Verifies a TLS 1.3 handshake signature. rustls's own check requires a version 3 certificate.
+pub(crate) fn check_tls13_signature(
     message: &[u8],
     cert: &CertificateDer<'_>,
     dss: &DigitallySignedStruct,
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> Result<HandshakeSignatureValid, Error> {
-    let leaf = Certificate::parse(cert).map_err(|refusal| refusal.alert())?;
+    let leaf = Certificate::parse(cert).map_err(|error| error.alert())?;
     let key = SubjectPublicKeyInfoDer::from(leaf.x509.public_key().raw);
     verify_tls13_signature_with_raw_key(message, &key, dss, algorithms)
 }
 
-/// The same for TLS 1.2, where a scheme does not determine the curve: all algorithms of its name are tried.
-pub(crate) fn tls12_signature(
+/// Verifies a TLS 1.2 handshake signature. A TLS 1.2 scheme does not determine the curve, so all of
+/// its algorithms are tried.
+pub(crate) fn check_tls12_signature(
     message: &[u8],
     cert: &CertificateDer<'_>,
     dss: &DigitallySignedStruct,
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> Result<HandshakeSignatureValid, Error> {
-    let unwanted = || Error::from(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme);
+    let unadvertised = || Error::from(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme);
     let (_, candidates) = algorithms
         .mapping
         .iter()
         .find(|(scheme, _)| *scheme == dss.scheme)
-        .ok_or_else(unwanted)?;
-    let leaf = Certificate::parse(cert).map_err(|refusal| refusal.alert())?;
+        .ok_or_else(unadvertised)?;
+    let leaf = Certificate::parse(cert).map_err(|error| error.alert())?;
     let key = SubjectPublicKeyInfoDer::from(leaf.x509.public_key().raw);
     let key = webpki::RawPublicKeyEntity::try_from(&key).map_err(|_| Error::DecryptError)?;
-    let good = candidates.iter().any(|algorithm| {
+    let valid = candidates.iter().any(|algorithm| {
         key.verify_signature(*algorithm, message, dss.signature())
             .is_ok()
     });
-    if !good {
+    if !valid {
         return Err(rustls::CertificateError::BadSignature.into());
     }
     Ok(HandshakeSignatureValid::assertion())

@@ -1,7 +1,7 @@
-//! Telling TLS from plain text by the first byte.
+//! Detection of TLS by the first byte of a connection.
 
-/// A connection that begins with this byte speaks TLS (a record of a handshake). Neither a request of HTTP/1 nor the
-/// preface of HTTP/2 does.
+/// Returns whether `first` starts a TLS handshake record. Neither an HTTP/1 request nor the HTTP/2
+/// preface starts with that byte.
 pub const fn looks_like_tls(first: u8) -> bool {
     first == 0x16
 }

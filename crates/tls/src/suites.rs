@@ -5,89 +5,91 @@ use rustls::crypto::aws_lc_rs::cipher_suite as here;
 
 use crate::Error;
 
-/// A suite etcd knows: its names (the first is the IANA one) and what it is here, if anything.
-struct Known {
+/// A suite that etcd knows: its names, with the IANA name first, and its rustls implementation, if
+/// any.
+struct SuiteEntry {
     names: &'static [&'static str],
     suite: Option<SupportedCipherSuite>,
 }
 
-const fn known(names: &'static [&'static str], suite: SupportedCipherSuite) -> Known {
-    Known {
+const fn supported(names: &'static [&'static str], suite: SupportedCipherSuite) -> SuiteEntry {
+    SuiteEntry {
         names,
         suite: Some(suite),
     }
 }
 
-const fn absent(names: &'static [&'static str]) -> Known {
-    Known { names, suite: None }
+const fn unsupported(names: &'static [&'static str]) -> SuiteEntry {
+    SuiteEntry { names, suite: None }
 }
 
-/// All names `--cipher-suites` of etcd takes. rustls has none without forward secrecy, with CBC, RC4 or 3DES.
-static KNOWN: &[Known] = &[
-    known(&["TLS_AES_128_GCM_SHA256"], here::TLS13_AES_128_GCM_SHA256),
-    known(&["TLS_AES_256_GCM_SHA384"], here::TLS13_AES_256_GCM_SHA384),
-    known(
+/// All names that etcd's `--cipher-suites` accepts. rustls has no suites that lack forward secrecy
+/// or use CBC, RC4 or 3DES.
+static KNOWN_SUITES: &[SuiteEntry] = &[
+    supported(&["TLS_AES_128_GCM_SHA256"], here::TLS13_AES_128_GCM_SHA256),
+    supported(&["TLS_AES_256_GCM_SHA384"], here::TLS13_AES_256_GCM_SHA384),
+    supported(
         &["TLS_CHACHA20_POLY1305_SHA256"],
         here::TLS13_CHACHA20_POLY1305_SHA256,
     ),
-    known(
+    supported(
         &["TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"],
         here::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
     ),
-    known(
+    supported(
         &["TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"],
         here::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
     ),
-    known(
+    supported(
         &[
             "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256",
             "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305",
         ],
         here::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
     ),
-    known(
+    supported(
         &["TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"],
         here::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
     ),
-    known(
+    supported(
         &["TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384"],
         here::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
     ),
-    known(
+    supported(
         &[
             "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
             "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305",
         ],
         here::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
     ),
-    absent(&["TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA"]),
-    absent(&["TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA"]),
-    absent(&["TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA"]),
-    absent(&["TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA"]),
-    absent(&["TLS_RSA_WITH_RC4_128_SHA"]),
-    absent(&["TLS_RSA_WITH_3DES_EDE_CBC_SHA"]),
-    absent(&["TLS_RSA_WITH_AES_128_CBC_SHA"]),
-    absent(&["TLS_RSA_WITH_AES_256_CBC_SHA"]),
-    absent(&["TLS_RSA_WITH_AES_128_CBC_SHA256"]),
-    absent(&["TLS_RSA_WITH_AES_128_GCM_SHA256"]),
-    absent(&["TLS_RSA_WITH_AES_256_GCM_SHA384"]),
-    absent(&["TLS_ECDHE_ECDSA_WITH_RC4_128_SHA"]),
-    absent(&["TLS_ECDHE_RSA_WITH_RC4_128_SHA"]),
-    absent(&["TLS_ECDHE_RSA_WITH_3DES_EDE_CBC_SHA"]),
-    absent(&["TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256"]),
-    absent(&["TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256"]),
+    unsupported(&["TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA"]),
+    unsupported(&["TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA"]),
+    unsupported(&["TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA"]),
+    unsupported(&["TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA"]),
+    unsupported(&["TLS_RSA_WITH_RC4_128_SHA"]),
+    unsupported(&["TLS_RSA_WITH_3DES_EDE_CBC_SHA"]),
+    unsupported(&["TLS_RSA_WITH_AES_128_CBC_SHA"]),
+    unsupported(&["TLS_RSA_WITH_AES_256_CBC_SHA"]),
+    unsupported(&["TLS_RSA_WITH_AES_128_CBC_SHA256"]),
+    unsupported(&["TLS_RSA_WITH_AES_128_GCM_SHA256"]),
+    unsupported(&["TLS_RSA_WITH_AES_256_GCM_SHA384"]),
+    unsupported(&["TLS_ECDHE_ECDSA_WITH_RC4_128_SHA"]),
+    unsupported(&["TLS_ECDHE_RSA_WITH_RC4_128_SHA"]),
+    unsupported(&["TLS_ECDHE_RSA_WITH_3DES_EDE_CBC_SHA"]),
+    unsupported(&["TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256"]),
+    unsupported(&["TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256"]),
 ];
 
-/// The suite of a name, as `--cipher-suites` takes it; `None` if it is not to be had here.
+/// Returns the suite for a `--cipher-suites` name, or `None` if it is known but not supported.
 pub(crate) fn by_name(name: &str) -> Result<Option<SupportedCipherSuite>, Error> {
-    let known = KNOWN.iter().find(|known| known.names.contains(&name));
+    let known = KNOWN_SUITES.iter().find(|known| known.names.contains(&name));
     let known = known.ok_or_else(|| Error::UnknownSuite(gotext::quote(name)))?;
     Ok(known.suite)
 }
 
 #[cfg(test)]
 pub(crate) fn names() -> impl Iterator<Item = (&'static str, bool)> {
-    KNOWN.iter().flat_map(|known| {
+    KNOWN_SUITES.iter().flat_map(|known| {
         known
             .names
             .iter()
@@ -109,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_and_missing_suites_are_told_apart() {
+    fn distinguishes_unknown_and_unsupported_suites() {
         assert_eq!(
             by_name("FOO").unwrap_err().to_string(),
             "unexpected TLS cipher suite \"FOO\""

@@ -1,4 +1,4 @@
-//! Authorities, and whom they vouch for.
+//! Trust store and certificate chain verification.
 
 use rustls::DistinguishedName;
 use rustls::crypto::WebPkiSupportedAlgorithms;
@@ -6,18 +6,18 @@ use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
 use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeIdIter, VerifiedPath};
 
 use crate::certificate::{Certificate, Usage};
-use crate::refusal::Refusal;
+use crate::verify_error::VerifyError;
 use crate::{Error, lenient};
 
-/// Bytes of authorities' names sent to clients, at most.
-const MAX_HINTS: usize = 32 << 10;
+/// Maximum total size of the CA names sent to clients as hints.
+const MAX_HINT_BYTES: usize = 32 << 10;
 
-/// The certificates of a trusted-CA file, or of the system.
+/// The certificates of a trusted CA file, or of the system.
 #[derive(Debug, Default)]
-pub(crate) struct Trust {
-    /// All of them: Go accepts a certificate that is itself in the list.
+pub(crate) struct TrustStore {
+    /// All certificates, including non-CAs: Go accepts a leaf that is itself in the list.
     all: Vec<CertificateDer<'static>>,
-    /// Those that may have signed others; `anchors` has the same ones in the same order.
+    /// The certificates that may sign others, in the same order as `anchors`.
     issuers: Vec<Issuer>,
     anchors: Vec<TrustAnchor<'static>>,
     hints: Vec<DistinguishedName>,
@@ -30,18 +30,19 @@ struct Issuer {
     path_length: Option<u32>,
 }
 
-impl Trust {
-    /// The certificates of a file. As in etcd, none are valid and trust nobody.
+impl TrustStore {
+    /// Creates a trust store from the certificates of a file. As in etcd, an empty list is valid
+    /// and trusts nothing.
     pub(crate) fn new(certificates: Vec<CertificateDer<'static>>, now: i64) -> Result<Self, Error> {
         let mut trust = Self::default();
         for der in certificates {
             trust
                 .add(der, now)
-                .map_err(|why| Error::Malformed(why.to_string()))?;
+                .map_err(|error| Error::Malformed(error.to_string()))?;
         }
-        // The list must fit into one message of the handshake; no list means any.
+        // The hints must fit into one handshake message. An empty list means any CA.
         let length: usize = trust.anchors.iter().map(|a| a.subject.len() + 8).sum();
-        if length <= MAX_HINTS {
+        if length <= MAX_HINT_BYTES {
             trust.hints = trust
                 .anchors
                 .iter()
@@ -51,7 +52,7 @@ impl Trust {
         Ok(trust)
     }
 
-    /// The system's certificates; those that cannot be used are left out.
+    /// Loads the system's certificates, skipping unusable ones.
     pub(crate) fn system(now: i64) -> Self {
         let found = rustls_native_certs::load_native_certs();
         for error in &found.errors {
@@ -64,10 +65,10 @@ impl Trust {
         trust
     }
 
-    fn add(&mut self, der: CertificateDer<'static>, now: i64) -> Result<(), Refusal> {
+    fn add(&mut self, der: CertificateDer<'static>, now: i64) -> Result<(), VerifyError> {
         let certificate = Certificate::parse(&der)?;
         let not_after = certificate.not_after();
-        // A certificate that is over stays over: paths need not consider it.
+        // An expired CA never becomes valid again, so path building can ignore it.
         if certificate.may_sign()
             && now <= not_after
             && let Ok(anchor) = webpki::anchor_from_trusted_cert(&der)
@@ -76,37 +77,37 @@ impl Trust {
             self.issuers.push(Issuer {
                 not_before: certificate.not_before(),
                 not_after,
-                path_length: certificate.authority().and_then(|(_, length)| length),
+                path_length: certificate.basic_constraints().and_then(|(_, length)| length),
             });
         }
         self.all.push(der);
         Ok(())
     }
 
-    /// All certificates.
+    /// Returns all certificates.
     pub(crate) fn certificates(&self) -> &[CertificateDer<'static>] {
         &self.all
     }
 
-    /// Nobody can be vouched for.
-    pub(crate) fn is_useless(&self) -> bool {
+    /// Returns whether there is no usable CA.
+    pub(crate) fn has_no_anchors(&self) -> bool {
         self.anchors.is_empty()
     }
 
-    /// The authorities' names, for clients that choose their certificate by them.
+    /// Returns the CA names, which clients use to select a certificate.
     pub(crate) fn hints(&self) -> &[DistinguishedName] {
         &self.hints
     }
 
-    /// Checks that somebody in this list vouches for the first certificate of the chain.
+    /// Verifies the first certificate of `chain` against this trust store.
     pub(crate) fn verify(
         &self,
         chain: &[CertificateDer<'_>],
         now: UnixTime,
         usage: Usage,
         algorithms: &WebPkiSupportedAlgorithms,
-    ) -> Result<(), Refusal> {
-        let (leaf, intermediates) = chain.split_first().ok_or_else(Refusal::malformed)?;
+    ) -> Result<(), VerifyError> {
+        let (leaf, intermediates) = chain.split_first().ok_or_else(VerifyError::malformed)?;
         let parsed = Certificate::parse(leaf)?;
         let seconds = now.as_secs() as i64;
         if self
@@ -118,10 +119,10 @@ impl Trust {
             parsed.check_usage(usage)?;
             return parsed.check_critical();
         }
-        if !parsed.is_v3() || matches!(parsed.authority(), Some((true, _))) {
+        if !parsed.is_v3() || matches!(parsed.basic_constraints(), Some((true, _))) {
             return lenient::verify(chain, &self.all, seconds, usage, algorithms);
         }
-        let entity = EndEntityCert::try_from(leaf).map_err(|e| Refusal::from_webpki(&e))?;
+        let entity = EndEntityCert::try_from(leaf).map_err(|e| VerifyError::from_webpki(&e))?;
         let check_root = |path: &VerifiedPath<'_>| self.check_root(path, seconds);
         entity
             .verify_for_usage(
@@ -129,15 +130,15 @@ impl Trust {
                 &self.anchors,
                 intermediates,
                 now,
-                Purpose(usage),
+                EkuValidator(usage),
                 None,
                 Some(&check_root),
             )
             .map(|_| ())
-            .map_err(|e| Refusal::from_webpki(&e))
+            .map_err(|e| VerifyError::from_webpki(&e))
     }
 
-    /// What Go checks of a root and webpki does not: its end, and how many intermediates it allows.
+    /// Checks the root's validity period and path length limit, which Go does and webpki does not.
     fn check_root(&self, path: &VerifiedPath<'_>, now: i64) -> Result<(), webpki::Error> {
         let depth = path.intermediate_certificates().count();
         let allowed = self
@@ -162,12 +163,12 @@ impl Trust {
     }
 }
 
-/// Accepts certificates without a word about their use, for any use, or for this one.
-struct Purpose(Usage);
+/// Accepts a certificate whose extended key usage is absent, is "any", or includes this usage.
+struct EkuValidator(Usage);
 
-impl ExtendedKeyUsageValidator for Purpose {
+impl ExtendedKeyUsageValidator for EkuValidator {
     fn validate(&self, ids: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
-        const ANY: &[usize] = &[2, 5, 29, 37, 0];
+        const ANY_EXTENDED_KEY_USAGE: &[usize] = &[2, 5, 29, 37, 0];
         let wanted = match self.0 {
             Usage::Server => webpki::KeyUsage::SERVER_AUTH_REPR,
             Usage::Client => webpki::KeyUsage::CLIENT_AUTH_REPR,
@@ -175,7 +176,7 @@ impl ExtendedKeyUsageValidator for Purpose {
         let mut present = Vec::new();
         for id in ids {
             let id = id?.to_decoded_oid();
-            if id == wanted || id == ANY {
+            if id == wanted || id == ANY_EXTENDED_KEY_USAGE {
                 return Ok(());
             }
             present.push(id);
@@ -202,19 +203,19 @@ mod tests {
     use super::*;
     use crate::crl::Revoked;
 
-    /// Certificates come from anybody who can reach the port.
+    /// Any client that can reach the listener can send an arbitrary certificate.
     #[test]
-    fn damaged_certificates_are_refused_and_hurt_nobody() {
+    fn corrupt_certificates_are_rejected_without_panic() {
         let mut params = CertificateParams::new(vec!["ca".to_owned()]).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().unwrap();
         let ca = CertifiedIssuer::self_signed(params.clone(), key).unwrap();
-        let trust = Trust::new(vec![ca.der().clone()], 1_700_000_000).unwrap();
+        let trust = TrustStore::new(vec![ca.der().clone()], 1_700_000_000).unwrap();
         let provider = rustls::crypto::aws_lc_rs::default_provider();
         let algorithms = provider.signature_verification_algorithms;
         let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(1_700_000_000));
         let leaf_key = KeyPair::generate().unwrap();
-        // An authority as leaf takes the path webpki does not know.
+        // A CA certificate as the leaf exercises the `lenient` path.
         let mut leaf =
             CertificateParams::new(vec!["a.example".to_owned(), "10.0.0.1".to_owned()]).unwrap();
         let mut chains = Vec::new();
@@ -235,8 +236,8 @@ mod tests {
             for _ in 0..1500 {
                 let mut bytes = chain[0].to_vec();
                 for _ in 0..=random(3) {
-                    let place = random(bytes.len());
-                    bytes[place] = random(256) as u8;
+                    let index = random(bytes.len());
+                    bytes[index] = random(256) as u8;
                 }
                 if random(8) == 0 {
                     bytes.truncate(random(bytes.len()));
@@ -244,14 +245,14 @@ mod tests {
                 if bytes == *chain[0] {
                     continue;
                 }
-                let damaged = [CertificateDer::from(bytes), chain[1].clone()];
-                let result = trust.verify(&damaged, now, Usage::Client, &algorithms);
+                let corrupt = [CertificateDer::from(bytes), chain[1].clone()];
+                let result = trust.verify(&corrupt, now, Usage::Client, &algorithms);
                 assert!(result.is_err());
-                if let Ok(certificate) = Certificate::parse(&damaged[0]) {
+                if let Ok(certificate) = Certificate::parse(&corrupt[0]) {
                     let _ = (certificate.names(), certificate.common_name());
                 }
-                let _ = Revoked::parse(&damaged[0]);
-                let _ = Revoked::default().check(&damaged);
+                let _ = Revoked::parse(&corrupt[0]);
+                let _ = Revoked::default().check(&corrupt);
             }
         }
     }

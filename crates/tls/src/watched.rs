@@ -1,4 +1,4 @@
-//! Files that are looked at again whenever they are needed.
+//! Reloading of TLS files, which are checked for changes on every use.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -9,21 +9,22 @@ use std::time::{Duration, SystemTime};
 use crate::Error;
 use crate::observer::{Material, Observer};
 
-/// Larger files are not read: nobody has such certificates.
-const MAX_FILE: u64 = 64 << 20;
+/// Maximum file size, far above that of any real certificate file.
+const MAX_FILE_BYTES: u64 = 64 << 20;
 
-/// A change within this time of the last look may have left all stamps as they were (clocks of file systems tick in
-/// milliseconds or worse), so that the content has to be compared.
-const SETTLED: Duration = Duration::from_secs(2);
+/// For this long after a file's modification time, a further change may leave its metadata
+/// identical, because file system timestamps have millisecond granularity or worse. The content is
+/// compared instead.
+const MTIME_SETTLE_TIME: Duration = Duration::from_secs(2);
 
-/// How often files that change while they are read are read again.
-const ATTEMPTS: usize = 3;
+/// Maximum number of attempts to read files that change while they are being read.
+const MAX_READ_ATTEMPTS: usize = 3;
 
-/// What was read from files, and when it ends (seconds since 1970).
+/// The parsed content of some files, and its expiry as a Unix timestamp.
 pub(crate) type Parsed<T> = (T, Option<i64>);
 type Parse<T> = Box<dyn Fn(&[Vec<u8>]) -> Result<Parsed<T>, Error> + Send + Sync>;
 
-/// What tells one version of a file from another.
+/// The metadata that identifies a version of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Stamp {
     device: u64,
@@ -46,12 +47,12 @@ impl Stamp {
     fn is_settled(self, now: SystemTime) -> bool {
         let modified = Duration::from_secs(self.modified.0.max(0) as u64);
         now.duration_since(SystemTime::UNIX_EPOCH)
-            .is_ok_and(|now| now > modified + SETTLED)
+            .is_ok_and(|now| now > modified + MTIME_SETTLE_TIME)
     }
 }
 
-/// Files and what was made of them. When they change, the new content takes the old one's place if it is good; if not,
-/// that is logged once and the old one stays.
+/// A set of files and their parsed content. Valid changes replace the content. Invalid ones are
+/// logged once, and the previous content stays in use.
 pub(crate) struct Watched<T> {
     material: Material,
     paths: Vec<String>,
@@ -66,12 +67,12 @@ struct State<T> {
     bytes: Vec<Vec<u8>>,
     value: Option<Arc<T>>,
     error: Option<Error>,
-    /// The error that was logged last; not logged again until the files were good.
+    /// The error that was logged last. It is not logged again until the files have been valid.
     reported: Option<Error>,
 }
 
 impl<T> Watched<T> {
-    /// Reads nothing yet.
+    /// Creates the watcher. The files are first read by `get`.
     pub(crate) fn new(
         material: Material,
         paths: &[&str],
@@ -94,7 +95,8 @@ impl<T> Watched<T> {
         }
     }
 
-    /// The newest good content. An error means that there never was any; it is as new as the files are.
+    /// Returns the latest valid content. Fails with the current error only if the files have never
+    /// been valid.
     pub(crate) fn get(&self) -> Result<Arc<T>, Error> {
         let stamps = self.stamps();
         let mut state = self.lock();
@@ -116,9 +118,10 @@ impl<T> Watched<T> {
         self.paths.iter().map(|path| Stamp::of(path)).collect()
     }
 
-    /// Reads the files, again when they changed meanwhile: a pair may have been half replaced.
+    /// Reads the files, and retries if they changed meanwhile, because a key pair may have been
+    /// half replaced.
     fn refresh(&self, state: &mut State<T>) {
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_READ_ATTEMPTS {
             self.read(state);
             if state.error.is_none() || self.stamps() == state.stamps {
                 break;
@@ -134,7 +137,8 @@ impl<T> Watched<T> {
         }
     }
 
-    /// Reads the files once. Stamps are taken before that: a change in between shows at the next look.
+    /// Reads the files once. The metadata is captured first, so that a concurrent change is
+    /// detected at the next check.
     fn read(&self, state: &mut State<T>) {
         let now = SystemTime::now();
         state.stamps = self.stamps();
@@ -152,7 +156,7 @@ impl<T> Watched<T> {
             return;
         }
         match bytes.and_then(|bytes| Ok(((self.parse)(&bytes)?, bytes))) {
-            Ok(((value, ends), bytes)) => {
+            Ok(((value, expiry), bytes)) => {
                 if state.value.is_some() {
                     tracing::info!(
                         kind = self.material.name(),
@@ -160,7 +164,7 @@ impl<T> Watched<T> {
                         "TLS files have changed; the new ones are in use"
                     );
                 }
-                self.observer.loaded(self.material, ends);
+                self.observer.loaded(self.material, expiry);
                 state.value = Some(Arc::new(value));
                 state.bytes = bytes;
             }
@@ -182,10 +186,10 @@ impl<T> Watched<T> {
 fn read(path: &str) -> Result<Vec<u8>, Error> {
     let file = File::open(path).map_err(|error| Error::file("open", path, &error))?;
     let mut bytes = Vec::new();
-    file.take(MAX_FILE + 1)
+    file.take(MAX_FILE_BYTES + 1)
         .read_to_end(&mut bytes)
         .map_err(|error| Error::file("read", path, &error))?;
-    if bytes.len() as u64 > MAX_FILE {
+    if bytes.len() as u64 > MAX_FILE_BYTES {
         let error = io::Error::from(io::ErrorKind::FileTooLarge);
         return Err(Error::file("read", path, &error));
     }
@@ -243,14 +247,14 @@ mod tests {
     }
 
     #[test]
-    fn content_follows_the_file_even_when_stamps_stay_equal() {
+    fn detects_change_with_identical_metadata() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
         let (counts, watched) = setup(path.to_str().unwrap());
         put(&path, "one");
         assert_eq!(*watched.get().unwrap(), "one");
         let stamp = std::fs::metadata(&path).unwrap().modified().unwrap();
-        // The same length and, as on file systems with coarse clocks, the same time.
+        // Same length and, as on a file system with coarse timestamps, the same modification time.
         put(&path, "two");
         File::options()
             .write(true)
@@ -276,7 +280,7 @@ mod tests {
         };
         settle();
         assert_eq!(*watched.get().unwrap(), "one");
-        // Nothing a stat shows has changed: the proof that the content is not looked at.
+        // Change the content without changing the metadata, to prove that the file is not read.
         put(&path, "two");
         settle();
         assert_eq!(*watched.get().unwrap(), "one");

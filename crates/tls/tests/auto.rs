@@ -1,16 +1,16 @@
-//! Certificates made at the start.
+//! Tests of self-signed certificates for `--auto-tls`.
 
 mod common;
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
-use common::{Dir, client, meet_as, server};
+use common::{Dir, client, handshake_with_host, server};
 use disk::RealFs;
 use tls::{AutoTls, TlsFiles, self_signed};
 use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 
-fn make(dir: &Dir, hosts: &[&str], years: u64) -> Result<TlsFiles, tls::Error> {
+fn generate(dir: &Dir, hosts: &[&str], years: u64) -> Result<TlsFiles, tls::Error> {
     let hosts: Vec<String> = hosts.iter().map(|&host| host.to_owned()).collect();
     let dir = dir.at("data/fixtures/client");
     self_signed(
@@ -28,9 +28,9 @@ fn mode(path: &std::path::Path) -> u32 {
 }
 
 #[test]
-fn the_certificate_is_etcds_to_the_letter() {
+fn certificate_fields_match_etcd() {
     let dir = Dir::new();
-    let files = make(
+    let files = generate(
         &dir,
         &[
             "localhost:2379",
@@ -70,8 +70,8 @@ fn the_certificate_is_etcds_to_the_letter() {
     assert!(!usage.value.key_cert_sign());
     let purposes = cert.extended_key_usage().unwrap().unwrap().value;
     assert!(purposes.server_auth && !purposes.client_auth);
-    let authority = cert.basic_constraints().unwrap().unwrap();
-    assert!(authority.critical && authority.value.ca);
+    let constraints = cert.basic_constraints().unwrap().unwrap();
+    assert!(constraints.critical && constraints.value.ca);
     let validity = cert.validity();
     assert_eq!(
         validity.not_after.timestamp() - validity.not_before.timestamp(),
@@ -89,40 +89,40 @@ fn the_certificate_is_etcds_to_the_letter() {
 }
 
 #[test]
-fn a_pair_is_used_again_and_half_a_pair_is_replaced() {
+fn complete_pair_is_reused_and_incomplete_pair_is_replaced() {
     let dir = Dir::new();
-    let files = make(&dir, &["localhost"], 1).unwrap();
+    let files = generate(&dir, &["localhost"], 1).unwrap();
     let read = || std::fs::read(&files.cert).unwrap();
     let first = read();
-    assert_eq!(make(&dir, &["other"], 1).unwrap(), files);
+    assert_eq!(generate(&dir, &["other"], 1).unwrap(), files);
     assert_eq!(read(), first);
     std::fs::remove_file(&files.key).unwrap();
-    make(&dir, &["localhost"], 1).unwrap();
+    generate(&dir, &["localhost"], 1).unwrap();
     assert_ne!(read(), first);
     server(&files);
 }
 
 #[test]
-fn no_time_and_too_much_time_are_refused() {
+fn rejects_zero_and_excessive_validity() {
     let dir = Dir::new();
     assert_eq!(
-        make(&dir, &["localhost"], 0).unwrap_err().to_string(),
+        generate(&dir, &["localhost"], 0).unwrap_err().to_string(),
         "selfSignedCertValidity is invalid,it should be greater than 0"
     );
-    assert!(make(&dir, &["localhost"], u64::MAX).is_err());
-    assert!(make(&dir, &["localhost"], 9000).is_err());
+    assert!(generate(&dir, &["localhost"], u64::MAX).is_err());
+    assert!(generate(&dir, &["localhost"], 9000).is_err());
     assert!(!dir.at("data/fixtures/client/cert.pem").exists());
 }
 
-/// Members skip verification; clients are given the certificate itself as the one to trust.
+/// Members skip verification. Clients trust the certificate itself as their CA.
 #[tokio::test]
-async fn members_and_clients_connect_with_it() {
+async fn members_and_clients_can_connect() {
     let dir = Dir::new();
-    let files = make(&dir, &["localhost:2379", "127.0.0.1:2379"], 1).unwrap();
+    let files = generate(&dir, &["localhost:2379", "127.0.0.1:2379"], 1).unwrap();
     let server = server(&files);
     assert!(!server.verifies_clients());
     assert!(
-        meet_as(&server, &client(&files), "elsewhere")
+        handshake_with_host(&server, &client(&files), "elsewhere")
             .await
             .client
             .is_ok()
@@ -132,19 +132,19 @@ async fn members_and_clients_connect_with_it() {
         ..TlsFiles::default()
     });
     assert!(
-        meet_as(&server, &trusting, "localhost")
+        handshake_with_host(&server, &trusting, "localhost")
             .await
             .client
             .is_ok()
     );
     assert!(
-        meet_as(&server, &trusting, "127.0.0.1")
+        handshake_with_host(&server, &trusting, "127.0.0.1")
             .await
             .client
             .is_ok()
     );
     assert_eq!(
-        meet_as(&server, &trusting, "elsewhere")
+        handshake_with_host(&server, &trusting, "elsewhere")
             .await
             .client
             .unwrap_err(),
@@ -153,9 +153,9 @@ async fn members_and_clients_connect_with_it() {
 }
 
 #[test]
-fn openssl_agrees() {
+fn openssl_accepts_certificate_and_key() {
     let dir = Dir::new();
-    let files = make(&dir, &["localhost"], 1).unwrap();
+    let files = generate(&dir, &["localhost"], 1).unwrap();
     let output = Command::new("openssl")
         .args([
             "verify",

@@ -1,22 +1,22 @@
-//! Start-up errors, and files that change while a port is open.
+//! Startup errors, and reloading of files while a listener is running.
 
 mod common;
 
 use std::sync::{Arc, Mutex};
 
-use common::{Authority, Dir, client, meet, nobody, server};
+use common::{Ca, Dir, client, handshake, anonymous_client, server};
 use tls::{Error, Material, Observer, Protocol, ServerOptions, ServerTls, TlsFiles};
 
-fn refused(files: &TlsFiles) -> String {
+fn startup_error(files: &TlsFiles) -> String {
     let result = ServerTls::new(files, &Protocol::default(), ServerOptions::client());
     result.err().unwrap().to_string()
 }
 
-/// Every text here was seen in the log of etcd 3.7.3.
+/// Every expected message was observed in the log of etcd 3.7.3.
 #[test]
-fn what_is_wrong_at_the_start_is_said_in_etcds_words() {
+fn startup_errors_match_etcd() {
     let dir = Dir::new();
-    let ca = Authority::new("ca");
+    let ca = Ca::new("ca");
     let good = dir.trusting("server", &ca.server(), &ca);
     let other = dir.pair("other", &ca.server());
     let junk = dir.put("junk", "junk");
@@ -24,7 +24,7 @@ fn what_is_wrong_at_the_start_is_said_in_etcds_words() {
     let with = |change: &dyn Fn(&mut TlsFiles)| {
         let mut files = good.clone();
         change(&mut files);
-        refused(&files)
+        startup_error(&files)
     };
     let not_found = format!("open {missing}: no such file or directory");
     assert_eq!(with(&|f| f.cert.clone_from(&missing)), not_found);
@@ -53,9 +53,9 @@ fn what_is_wrong_at_the_start_is_said_in_etcds_words() {
 }
 
 #[test]
-fn a_suite_http2_needs_must_be_among_those_of_a_client_port() {
+fn client_listener_requires_http2_suite() {
     let dir = Dir::new();
-    let files = dir.pair("server", &Authority::new("ca").server());
+    let files = dir.pair("server", &Ca::new("ca").server());
     let protocol = Protocol::new("", "", &["TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384"]).unwrap();
     let result = ServerTls::new(&files, &protocol, ServerOptions::client());
     assert_eq!(result.err(), Some(Error::SuiteOfHttp2));
@@ -65,55 +65,55 @@ fn a_suite_http2_needs_must_be_among_those_of_a_client_port() {
 #[tokio::test]
 async fn a_new_certificate_is_used_at_the_next_handshake() {
     let dir = Dir::new();
-    let (old, new) = (Authority::new("old"), Authority::new("new"));
+    let (old, new) = (Ca::new("old"), Ca::new("new"));
     let server = server(&dir.pair("server", &old.server()));
-    let (knows_old, knows_new) = (
-        nobody(&dir, &old),
+    let (trusts_old, trusts_new) = (
+        anonymous_client(&dir, &old),
         client(&TlsFiles {
             trusted_ca: dir.put("new-ca.crt", new.pem()),
             ..TlsFiles::default()
         }),
     );
-    assert!(meet(&server, &knows_old).await.client.is_ok());
-    assert!(meet(&server, &knows_new).await.client.is_err());
+    assert!(handshake(&server, &trusts_old).await.client.is_ok());
+    assert!(handshake(&server, &trusts_new).await.client.is_err());
 
-    // Half of a rotation: the pair does not match, and the old one stays in use.
+    // Halfway through a rotation the pair does not match, so the old one stays in use.
     let next = new.server();
     dir.put("server.crt", &next.cert);
-    assert!(meet(&server, &knows_old).await.client.is_ok());
+    assert!(handshake(&server, &trusts_old).await.client.is_ok());
     dir.put("server.key", &next.key);
-    assert!(meet(&server, &knows_old).await.client.is_err());
-    assert!(meet(&server, &knows_new).await.client.is_ok());
+    assert!(handshake(&server, &trusts_old).await.client.is_err());
+    assert!(handshake(&server, &trusts_new).await.client.is_ok());
 
-    // Files that are gone change nothing either.
+    // Deleted files do not change anything either.
     std::fs::remove_file(dir.at("server.crt")).unwrap();
-    assert!(meet(&server, &knows_new).await.client.is_ok());
+    assert!(handshake(&server, &trusts_new).await.client.is_ok());
 }
 
 #[tokio::test]
-async fn a_clients_own_certificate_is_looked_at_again_too() {
+async fn client_certificate_is_reloaded() {
     let dir = Dir::new();
-    let (ca, other) = (Authority::new("ca"), Authority::new("other"));
+    let (ca, other) = (Ca::new("ca"), Ca::new("other"));
     let server = server(&dir.trusting("server", &ca.server(), &ca));
     let client = client(&dir.trusting("client", &other.issue("alice", |_| {}), &ca));
-    assert!(meet(&server, &client).await.server.is_err());
+    assert!(handshake(&server, &client).await.server.is_err());
     dir.pair("client", &ca.issue("alice", |_| {}));
-    assert!(meet(&server, &client).await.server.is_ok());
+    assert!(handshake(&server, &client).await.server.is_ok());
 }
 
-/// Beyond etcd, which reads authorities only at its start.
+/// Unlike etcd, which reads the CA file only at startup.
 #[tokio::test]
-async fn authorities_are_replaced_when_the_new_ones_are_good() {
+async fn ca_bundle_is_reloaded_only_if_valid() {
     let dir = Dir::new();
-    let (old, new) = (Authority::new("old"), Authority::new("new"));
+    let (old, new) = (Ca::new("old"), Ca::new("new"));
     let files = dir.trusting("server", &old.server(), &old);
     let server = server(&files);
-    let of = |authority: &Authority, name: &str| {
-        client(&dir.trusting(name, &authority.issue(name, |_| {}), &old))
+    let of = |ca: &Ca, name: &str| {
+        client(&dir.trusting(name, &ca.issue(name, |_| {}), &old))
     };
     let (first, second) = (of(&old, "first"), of(&new, "second"));
     let verdicts = async || {
-        let (first, second) = (meet(&server, &first).await, meet(&server, &second).await);
+        let (first, second) = (handshake(&server, &first).await, handshake(&server, &second).await);
         (first.server.is_ok(), second.server.is_ok())
     };
     assert_eq!(verdicts().await, (true, false));
@@ -124,7 +124,7 @@ async fn authorities_are_replaced_when_the_new_ones_are_good() {
         "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".to_owned(),
         "junk".to_owned(),
         String::new(),
-        Authority::expired("late").pem(),
+        Ca::expired("late").pem(),
     ] {
         dir.put("server-ca.crt", bad);
         assert_eq!(verdicts().await, (true, true));
@@ -134,58 +134,58 @@ async fn authorities_are_replaced_when_the_new_ones_are_good() {
 }
 
 #[tokio::test]
-async fn revoked_certificates_are_refused_from_the_next_connection_on() {
+async fn revocation_applies_from_next_connection() {
     let dir = Dir::new();
-    let ca = Authority::new("ca");
+    let ca = Ca::new("ca");
     let (alice, bob) = (ca.issue("alice", |_| {}), ca.issue("bob", |_| {}));
     let mut files = dir.trusting("server", &ca.server(), &ca);
     files.crl = dir.at("crl").to_str().unwrap().to_owned();
     let server = server(&files);
-    let (alice_there, bob_there) = (
+    let (alice_client, bob_client) = (
         client(&dir.trusting("alice", &alice, &ca)),
         client(&dir.trusting("bob", &bob, &ca)),
     );
-    let refusal = async |client| meet(&server, client).await.server.err();
+    let rejection = async |client| handshake(&server, client).await.server.err();
 
-    // A list that never was good keeps everybody with a certificate out, as in etcd.
+    // As in etcd, a CRL that has never been valid rejects every client certificate.
     assert_eq!(
-        refusal(&alice_there).await.unwrap(),
+        rejection(&alice_client).await.unwrap(),
         format!("open {}: no such file or directory", files.crl)
     );
     dir.put("crl", "junk");
-    assert_eq!(refusal(&alice_there).await.unwrap(), "x509: malformed crl");
+    assert_eq!(rejection(&alice_client).await.unwrap(), "x509: malformed crl");
 
     let (der, pem) = ca.revoke(&[&alice]);
     dir.put("crl", &der);
     let revoked = "transport: certificate serial 0a616c696365 revoked";
-    assert_eq!(refusal(&alice_there).await.as_deref(), Some(revoked));
-    assert_eq!(refusal(&bob_there).await, None);
+    assert_eq!(rejection(&alice_client).await.as_deref(), Some(revoked));
+    assert_eq!(rejection(&bob_client).await, None);
 
     dir.put("crl", ca.revoke(&[]).0);
-    assert_eq!(refusal(&alice_there).await, None);
+    assert_eq!(rejection(&alice_client).await, None);
     dir.put("crl", pem);
-    assert_eq!(refusal(&alice_there).await.as_deref(), Some(revoked));
+    assert_eq!(rejection(&alice_client).await.as_deref(), Some(revoked));
 
-    // Beyond etcd: the last good list stays in use.
+    // Unlike in etcd, the last valid CRL stays in use.
     dir.put("crl", &der[..der.len() - 1]);
-    assert_eq!(refusal(&alice_there).await.as_deref(), Some(revoked));
-    assert_eq!(refusal(&bob_there).await, None);
+    assert_eq!(rejection(&alice_client).await.as_deref(), Some(revoked));
+    assert_eq!(rejection(&bob_client).await, None);
     let several = format!("{}{}", ca.revoke(&[&alice]).1, ca.revoke(&[&bob]).1);
     dir.put("crl", several);
-    assert!(refusal(&alice_there).await.is_some() && refusal(&bob_there).await.is_some());
+    assert!(rejection(&alice_client).await.is_some() && rejection(&bob_client).await.is_some());
 }
 
-/// An intermediate's serial counts like the client's own.
+/// An intermediate's serial number is checked like the leaf's.
 #[tokio::test]
 async fn every_certificate_of_a_chain_may_be_revoked() {
     let dir = Dir::new();
-    let ca = Authority::new("ca");
+    let ca = Ca::new("ca");
     let serial = vec![0x77];
-    let below = ca.below_as("below", |params| {
+    let intermediate = ca.intermediate_with("below", |params| {
         params.serial_number = Some(rcgen::SerialNumber::from(vec![0x77]));
     });
-    let mut alice = below.issue("alice", |_| {});
-    alice.cert.push_str(&below.pem());
+    let mut alice = intermediate.issue("alice", |_| {});
+    alice.cert.push_str(&intermediate.pem());
     let mut files = dir.trusting("server", &ca.server(), &ca);
     let listed = common::Leaf {
         cert: String::new(),
@@ -193,23 +193,23 @@ async fn every_certificate_of_a_chain_may_be_revoked() {
         serial,
     };
     files.crl = dir.put("crl", ca.revoke(&[&listed]).0);
-    let meeting = meet(
+    let outcome = handshake(
         &server(&files),
         &client(&dir.trusting("client", &alice, &ca)),
     )
     .await;
     assert_eq!(
-        meeting.refusal(),
+        outcome.rejection(),
         "transport: certificate serial 77 revoked"
     );
 }
 
 #[derive(Default)]
-struct Heard(Mutex<Vec<String>>);
+struct RecordingObserver(Mutex<Vec<String>>);
 
-impl Observer for Heard {
-    fn loaded(&self, material: Material, ends: Option<i64>) {
-        let text = format!("{} until {ends:?}", material.name());
+impl Observer for RecordingObserver {
+    fn loaded(&self, material: Material, expiry: Option<i64>) {
+        let text = format!("{} until {expiry:?}", material.name());
         self.0.lock().unwrap().push(text);
     }
 
@@ -226,23 +226,23 @@ impl Observer for Heard {
 }
 
 #[tokio::test]
-async fn an_observer_hears_of_files_and_refusals() {
+async fn observer_receives_reloads_and_rejections() {
     let dir = Dir::new();
-    let ca = Authority::new("ca");
+    let ca = Ca::new("ca");
     let leaf = ca.issue("server", |params| {
         params.not_after = rcgen::date_time_ymd(2100, 1, 1);
     });
     let mut files = dir.trusting("server", &leaf, &ca);
     files.crl = dir.put("crl", ca.revoke(&[]).0);
-    let heard = Arc::new(Heard::default());
-    let options = ServerOptions::client().with_observer(Arc::clone(&heard) as _);
+    let observer = Arc::new(RecordingObserver::default());
+    let options = ServerOptions::client().with_observer(Arc::clone(&observer) as _);
     let server = ServerTls::new(&files, &Protocol::default(), options).unwrap();
     dir.put("server.crt", "junk");
     server.refresh();
     server.refresh();
-    let _ = meet(&server, &nobody(&dir, &ca)).await;
+    let _ = handshake(&server, &anonymous_client(&dir, &ca)).await;
     assert_eq!(
-        *heard.0.lock().unwrap(),
+        *observer.0.lock().unwrap(),
         [
             "certificate until Some(4102444800)",
             "trusted-ca until Some(67090118400)",

@@ -1,4 +1,5 @@
-//! The real programs: etcdctl connects to our acceptor, our client to etcd, and certificates change hands.
+//! Interoperability with Go binaries: etcdctl connects to our listener, our client connects to
+//! etcd, and both reuse each other's auto-TLS certificates.
 
 mod common;
 
@@ -6,18 +7,19 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use common::{Authority, Dir, client, ip};
+use common::{Ca, Dir, client, ip};
 use disk::RealFs;
 use testkit::ports::Port;
 use testkit::{Etcdctl, Version, interop, need};
 use tls::{
-    AutoTls, ClientTls, Ends, Identity, Protocol, ServerOptions, ServerTls, TlsFiles, self_signed,
+    AutoTls, ClientTls, ConnAddrs, Identity, Protocol, ServerOptions, ServerTls, TlsFiles, self_signed,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-/// Lets etcdctl connect once; returns who came, whether it was HTTP/2, and the preface it sent.
-async fn visit(
+/// Accepts one connection from etcdctl. Returns its identity, whether HTTP/2 was negotiated, and
+/// the preface that it sent.
+async fn accept_etcdctl(
     server: &ServerTls,
     etcdctl: &Path,
     args: &[&str],
@@ -35,8 +37,8 @@ async fn visit(
         .spawn()
         .unwrap();
     let (stream, _) = listener.accept().await.unwrap();
-    let ends = Ends::of(&stream);
-    let result = server.accept(stream, &ends).await;
+    let addrs = ConnAddrs::of(&stream);
+    let result = server.accept(stream, &addrs).await;
     let result = match result {
         Ok(mut accepted) => {
             let mut preface = vec![0; 16];
@@ -52,10 +54,10 @@ async fn visit(
 }
 
 #[tokio::test]
-async fn etcdctl_connects_to_our_port() {
+async fn etcdctl_connects_to_our_listener() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let dir = Dir::new();
-    let ca = Authority::new("ca");
+    let ca = Ca::new("ca");
     let files = dir.trusting("server", &ca.server(), &ca);
     for (min, max) in [("", ""), ("", "TLS1.2")] {
         let protocol = Protocol::new::<&str>(min, max, &[]).unwrap();
@@ -69,7 +71,7 @@ async fn etcdctl_connects_to_our_port() {
             "--key",
             &alice.key,
         ];
-        let (identity, http2, preface) = visit(&server, &etcdctl, &args).await.unwrap();
+        let (identity, http2, preface) = accept_etcdctl(&server, &etcdctl, &args).await.unwrap();
         assert_eq!(identity.common_name, "alice");
         assert!(http2);
         assert_eq!(preface, b"PRI * HTTP/2.0\r\n");
@@ -83,16 +85,16 @@ async fn etcdctl_connects_to_our_port() {
             "--key",
             &old.key,
         ];
-        let (identity, _, _) = visit(&server, &etcdctl, &args).await.unwrap();
+        let (identity, _, _) = accept_etcdctl(&server, &etcdctl, &args).await.unwrap();
         assert_eq!(identity.common_name, "old");
 
         assert_eq!(
-            visit(&server, &etcdctl, &args[..2]).await.unwrap_err(),
+            accept_etcdctl(&server, &etcdctl, &args[..2]).await.unwrap_err(),
             "tls: client didn't provide a certificate"
         );
-        let other = dir.put("other.crt", Authority::new("other").pem());
+        let other = dir.put("other.crt", Ca::new("other").pem());
         assert_eq!(
-            visit(&server, &etcdctl, &["--cacert", &other])
+            accept_etcdctl(&server, &etcdctl, &["--cacert", &other])
                 .await
                 .unwrap_err(),
             "remote error: tls: bad certificate"
@@ -104,23 +106,23 @@ async fn etcdctl_connects_to_our_port() {
 async fn etcdctl_connects_to_an_automatic_certificate() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let dir = Dir::new();
-    let files = automatic(&dir.at("data"));
+    let files = auto_tls_files(&dir.at("data"));
     let server = common::server(&files);
-    let (identity, http2, _) = visit(&server, &etcdctl, &["--cacert", &files.cert])
+    let (identity, http2, _) = accept_etcdctl(&server, &etcdctl, &["--cacert", &files.cert])
         .await
         .unwrap();
     assert!(http2 && !identity.is_verified());
     let skipping = ["--insecure-skip-tls-verify"];
-    assert!(visit(&server, &etcdctl, &skipping).await.is_ok());
+    assert!(accept_etcdctl(&server, &etcdctl, &skipping).await.is_ok());
 }
 
-fn automatic(data_dir: &Path) -> TlsFiles {
-    let what = AutoTls {
+fn auto_tls_files(data_dir: &Path) -> TlsFiles {
+    let options = AutoTls {
         dir: &data_dir.join("fixtures/client"),
         hosts: &["127.0.0.1:2379".to_owned()],
         years: 1,
     };
-    self_signed(&RealFs, &what).unwrap()
+    self_signed(&RealFs, &options).unwrap()
 }
 
 /// A real etcd that serves clients over TLS.
@@ -132,12 +134,12 @@ struct Etcd {
 }
 
 impl Etcd {
-    fn start(program: &Path, dir: &Dir, args: &[&str]) -> Self {
+    fn start(binary: &Path, dir: &Dir, args: &[&str]) -> Self {
         let (client, peer) = (Port::reserve(), Port::reserve());
         let url = format!("https://127.0.0.1:{}", client.number());
         let peer_url = format!("http://127.0.0.1:{}", peer.number());
         let log = dir.at("etcd.log");
-        let child = Command::new(program)
+        let child = Command::new(binary)
             .args(["--name=m1", "--log-outputs"])
             .arg(&log)
             .arg("--data-dir")
@@ -164,10 +166,10 @@ impl Etcd {
         }
     }
 
-    /// Asks for `/health` until the server answers; a refused handshake ends that at once.
+    /// Requests `/health` until the server responds. Fails immediately on a TLS error.
     async fn health(&self, client: &ClientTls) -> Result<String, String> {
         for _ in 0..150 {
-            match self.ask(client).await {
+            match self.get_health(client).await {
                 Ok(text) if !text.is_empty() => return Ok(text),
                 Err(text) if text.starts_with("tls:") => return Err(text),
                 _ => tokio::time::sleep(Duration::from_millis(100)).await,
@@ -176,9 +178,9 @@ impl Etcd {
         Err(std::fs::read_to_string(&self.log).unwrap_or_default())
     }
 
-    async fn ask(&self, client: &ClientTls) -> Result<String, String> {
-        let there = ("127.0.0.1", self.client.number());
-        let io = TcpStream::connect(there).await.map_err(|e| e.to_string())?;
+    async fn get_health(&self, client: &ClientTls) -> Result<String, String> {
+        let address = ("127.0.0.1", self.client.number());
+        let io = TcpStream::connect(address).await.map_err(|e| e.to_string())?;
         let mut stream = client
             .connect(io, "127.0.0.1")
             .await
@@ -186,7 +188,7 @@ impl Etcd {
         let request = b"GET /health HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
         stream.write_all(request).await.map_err(|e| e.to_string())?;
         let mut text = Vec::new();
-        // Some servers end without saying goodbye.
+        // Some servers close the connection without `close_notify`.
         let _ = stream.read_to_end(&mut text).await;
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
@@ -201,9 +203,9 @@ impl Drop for Etcd {
 
 #[tokio::test]
 async fn our_client_connects_to_etcd() {
-    let program = need!(interop::etcd(Version::V37));
+    let binary = need!(interop::etcd(Version::V37));
     let dir = Dir::new();
-    let ca = Authority::new("ca");
+    let ca = Ca::new("ca");
     let files = dir.trusting("server", &ca.server(), &ca);
     let args = [
         "--cert-file",
@@ -213,7 +215,7 @@ async fn our_client_connects_to_etcd() {
         "--trusted-ca-file",
         &files.trusted_ca,
     ];
-    let etcd = Etcd::start(&program, &dir, &args);
+    let etcd = Etcd::start(&binary, &dir, &args);
     let alice = ca.issue("alice", |params| {
         params.subject_alt_names = vec![ip("127.0.0.1")];
     });
@@ -227,25 +229,25 @@ async fn our_client_connects_to_etcd() {
             "{text}"
         );
     }
-    let stranger = client(&dir.trusting("client", &ca.server(), &Authority::new("other")));
+    let untrusting = client(&dir.trusting("client", &ca.server(), &Ca::new("other")));
     assert_eq!(
-        etcd.health(&stranger).await.unwrap_err(),
+        etcd.health(&untrusting).await.unwrap_err(),
         "tls: failed to verify certificate: x509: certificate signed by unknown authority"
     );
 }
 
 #[tokio::test]
-async fn automatic_certificates_change_hands() {
-    let program = need!(interop::etcd(Version::V37));
-    // Ours, taken over by etcd.
+async fn auto_tls_certificates_are_interchangeable_with_etcd() {
+    let binary = need!(interop::etcd(Version::V37));
+    // etcd reuses our certificate.
     let dir = Dir::new();
-    let files = automatic(&dir.at("data"));
+    let files = auto_tls_files(&dir.at("data"));
     let before = std::fs::read(&files.cert).unwrap();
     let trusting = TlsFiles {
         trusted_ca: files.cert.clone(),
         ..TlsFiles::default()
     };
-    let etcd = Etcd::start(&program, &dir, &["--auto-tls"]);
+    let etcd = Etcd::start(&binary, &dir, &["--auto-tls"]);
     assert!(
         etcd.health(&client(&trusting))
             .await
@@ -255,10 +257,10 @@ async fn automatic_certificates_change_hands() {
     drop(etcd);
     assert_eq!(std::fs::read(&files.cert).unwrap(), before);
 
-    // etcd's, taken over by us.
+    // We reuse etcd's certificate.
     std::fs::remove_dir_all(dir.at("data")).unwrap();
-    let etcd = Etcd::start(&program, &dir, &["--auto-tls"]);
-    // Before etcd has made its certificate there is nothing to trust.
+    let etcd = Etcd::start(&binary, &dir, &["--auto-tls"]);
+    // Skip verification, because etcd has not generated its certificate yet.
     let skipping = TlsFiles {
         insecure_skip_verify: true,
         ..TlsFiles::default()
@@ -271,8 +273,8 @@ async fn automatic_certificates_change_hands() {
     );
     drop(etcd);
     let before = std::fs::read(&files.cert).unwrap();
-    let server = common::server(&automatic(&dir.at("data")));
+    let server = common::server(&auto_tls_files(&dir.at("data")));
     assert_eq!(std::fs::read(&files.cert).unwrap(), before);
-    let meeting = common::meet(&server, &client(&trusting)).await;
-    assert_eq!(meeting.client.as_deref(), Ok("hello"));
+    let outcome = common::handshake(&server, &client(&trusting)).await;
+    assert_eq!(outcome.client.as_deref(), Ok("hello"));
 }

@@ -1,13 +1,13 @@
-//! The lines operators look for. A process has one log, so this file has one test.
+//! The log lines that operators search for. The logger is global, so this file has a single test.
 
 mod common;
 
-use common::{Authority, Dir, client, connection, dns, ip, meet, nobody, server};
-use tls::{Ends, Protocol, ServerOptions, ServerTls};
+use common::{Ca, Dir, client, connection, dns, ip, handshake, anonymous_client, server};
+use tls::{ConnAddrs, Protocol, ServerOptions, ServerTls};
 use tokio::io::AsyncWriteExt as _;
 
-/// The fields of the newest line, without time and place in the source.
-fn newest(path: &std::path::Path) -> String {
+/// Returns the last log line without its timestamp and caller.
+fn last_log_line(path: &std::path::Path) -> String {
     logging::flush();
     let text = std::fs::read_to_string(path).unwrap();
     let line = text.lines().last().unwrap_or_default();
@@ -17,7 +17,7 @@ fn newest(path: &std::path::Path) -> String {
 }
 
 #[tokio::test]
-async fn refusals_are_logged_with_etcds_fields() {
+async fn rejections_are_logged_with_etcd_fields() {
     let dir = Dir::new();
     let log = dir.at("log");
     logging::init();
@@ -28,17 +28,17 @@ async fn refusals_are_logged_with_etcds_fields() {
     })
     .unwrap();
 
-    let ca = Authority::new("ca");
+    let ca = Ca::new("ca");
     let mut files = dir.trusting("server", &ca.server(), &ca);
     let alice = ca.issue("alice", |params| {
         params.subject_alt_names = vec![dns("client.local"), ip("10.9.9.9")];
     });
-    let visitor = client(&dir.trusting("alice", &alice, &ca));
+    let alice_client = client(&dir.trusting("alice", &alice, &ca));
 
-    // Before the certificate is verified its names are not shown.
+    // The SANs of an unverified certificate are not logged.
     let port = server(&files);
-    let _ = meet(&port, &nobody(&dir, &ca)).await;
-    let line = newest(&log);
+    let _ = handshake(&port, &anonymous_client(&dir, &ca)).await;
+    let line = last_log_line(&log);
     let begin = "{\"level\":\"warn\",\"msg\":\"rejected connection on client endpoint\",\"remote-addr\":\"127.0.0.1:";
     assert!(line.starts_with(begin), "{line}");
     assert!(
@@ -48,11 +48,11 @@ async fn refusals_are_logged_with_etcds_fields() {
         "{line}"
     );
 
-    // Afterwards they are.
+    // Those of a verified certificate are.
     files.allowed_cn = vec!["bob".into()];
     let peer = ServerTls::new(&files, &Protocol::default(), ServerOptions::peer()).unwrap();
-    let _ = meet(&peer, &visitor).await;
-    let line = newest(&log);
+    let _ = handshake(&peer, &alice_client).await;
+    let line = last_log_line(&log);
     assert!(
         line.contains("\"msg\":\"rejected connection on peer endpoint\""),
         "{line}"
@@ -61,35 +61,35 @@ async fn refusals_are_logged_with_etcds_fields() {
                \"error\":\"client certificate authentication failed\"}";
     assert!(line.ends_with(end), "{line}");
 
-    // The name a client asked for is shown.
-    let (here, there) = connection().await;
-    let ends = Ends::of(&here);
-    let stranger = nobody(&dir, &Authority::new("other"));
-    let (refusal, _) = tokio::join!(
-        port.accept(here, &ends),
-        stranger.connect(there, "localhost")
+    // The client's SNI is logged.
+    let (server_io, client_io) = connection().await;
+    let addrs = ConnAddrs::of(&server_io);
+    let untrusting = anonymous_client(&dir, &Ca::new("other"));
+    let (rejection, _) = tokio::join!(
+        port.accept(server_io, &addrs),
+        untrusting.connect(client_io, "localhost")
     );
     assert_eq!(
-        refusal.unwrap_err().to_string(),
+        rejection.unwrap_err().to_string(),
         "remote error: tls: bad certificate"
     );
-    assert!(newest(&log).contains("\"server-name\":\"localhost\""));
+    assert!(last_log_line(&log).contains("\"server-name\":\"localhost\""));
 
-    // Who just leaves is hardly worth a line.
-    let (here, mut there) = connection().await;
-    let ends = Ends::of(&here);
-    there.shutdown().await.unwrap();
-    let _ = port.accept(here, &ends).await;
-    let line = newest(&log);
+    // A client that just disconnects is logged at debug level.
+    let (server_io, mut client_io) = connection().await;
+    let addrs = ConnAddrs::of(&server_io);
+    client_io.shutdown().await.unwrap();
+    let _ = port.accept(server_io, &addrs).await;
+    let line = last_log_line(&log);
     assert!(
         line.starts_with("{\"level\":\"debug\"") && line.ends_with("\"error\":\"EOF\"}"),
         "{line}"
     );
 
-    // Bad files are reported once.
+    // Invalid files are reported once.
     dir.put("server.key", "junk");
     port.refresh();
-    let line = newest(&log);
+    let line = last_log_line(&log);
     assert!(
         line.starts_with(
             "{\"level\":\"error\",\"msg\":\"TLS files have changed and cannot be used; the previous ones stay in use\""

@@ -1,4 +1,4 @@
-//! The write buffer of the last segment.
+//! Write buffer of the last segment.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,28 +7,28 @@ use std::time::{Duration, Instant};
 use api::raftpb::{Entry, HardState};
 use disk::File;
 
-use crate::error::At;
+use crate::error::WithPath;
 use crate::frame;
 use crate::observe::Observer;
 use crate::{Error, Options};
 
-/// More than this is not kept in memory without being handed to the operating system.
-const BUFFER: usize = 128 * 1024;
-/// Early writes end at multiples of this, so that a page is not written twice.
-const PAGE: u64 = 4096;
-/// A buffer that a huge entry made larger than this is given back.
-const KEEP: usize = 4 * BUFFER;
-/// A sync that takes longer is reported.
-const SLOW_SYNC: Duration = Duration::from_secs(1);
+/// The buffer is written to the file once it reaches this size.
+const BUFFER_BYTES: usize = 128 * 1024;
+/// Writes of a full buffer end on a multiple of this size, so that no page is written twice.
+const PAGE_SIZE: u64 = 4096;
+/// A buffer that a huge entry has grown beyond this capacity is shrunk again.
+const MAX_RETAINED_BUFFER_BYTES: usize = 4 * BUFFER_BYTES;
+/// A sync that takes longer than this is logged.
+const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Appends records to one segment.
 #[derive(Debug)]
 pub(crate) struct Appender {
     pub file: Arc<dyn File>,
     pub path: PathBuf,
-    /// Encoded frames that were not handed to the operating system.
+    /// Encoded frames that have not been written to the file yet.
     buf: Vec<u8>,
-    /// Offset in the file of the first byte of `buf`.
+    /// File offset of the first byte of `buf`.
     written: u64,
     /// Offset up to which the file is known to be durable.
     synced: u64,
@@ -38,7 +38,7 @@ pub(crate) struct Appender {
 }
 
 impl Appender {
-    /// Continues `file` at `offset` with a running checksum.
+    /// Creates an appender that continues `file` at `offset` with the rolling checksum `crc`.
     pub fn new(
         file: Arc<dyn File>,
         path: PathBuf,
@@ -49,7 +49,7 @@ impl Appender {
         Self {
             file,
             path,
-            buf: Vec::with_capacity(BUFFER + PAGE as usize),
+            buf: Vec::with_capacity(BUFFER_BYTES + PAGE_SIZE as usize),
             written: offset,
             synced: offset,
             crc,
@@ -58,7 +58,8 @@ impl Appender {
         }
     }
 
-    /// Moves on to another segment, keeping buffer and checksum. Everything must have been flushed.
+    /// Switches to another segment, keeping the buffer and the checksum. The buffer must have been
+    /// flushed.
     pub fn switch(&mut self, file: Arc<dyn File>, path: PathBuf) {
         debug_assert!(self.buf.is_empty());
         self.file = file;
@@ -67,7 +68,7 @@ impl Appender {
         self.synced = 0;
     }
 
-    /// Length of the segment with everything that was appended.
+    /// Returns the length of the segment, including buffered records.
     pub fn offset(&self) -> u64 {
         self.written + self.buf.len() as u64
     }
@@ -84,18 +85,18 @@ impl Appender {
         self.crc = frame::put_state(&mut self.buf, self.crc, state);
     }
 
-    /// Appends an entry; writes whole pages when the buffer is full.
+    /// Appends an entry, and writes out whole pages if the buffer is full.
     pub fn put_entry(&mut self, entry: &Entry) -> Result<(), Error> {
         self.crc = frame::put_entry(&mut self.buf, self.crc, entry);
-        if self.buf.len() < BUFFER {
+        if self.buf.len() < BUFFER_BYTES {
             return Ok(());
         }
-        // A rest of a page stays, so that the next write starts at a page.
-        let end = self.offset() / PAGE * PAGE;
+        // Keep the last partial page buffered, so that the next write is page-aligned.
+        let end = self.offset() / PAGE_SIZE * PAGE_SIZE;
         self.write(end.saturating_sub(self.written) as usize)
     }
 
-    /// Hands everything to the operating system, in one write.
+    /// Writes the whole buffer to the file in one call.
     pub fn flush(&mut self) -> Result<(), Error> {
         self.write(self.buf.len())
     }
@@ -107,20 +108,20 @@ impl Appender {
         let start = Instant::now();
         self.file
             .write_all_at(&self.buf[..n], self.written)
-            .inspect_err(|_| self.abandon())
+            .inspect_err(|_| self.truncate_unsynced())
             .at(&self.path)?;
         self.observer.wal_written(n as u64, start.elapsed());
         self.written += n as u64;
         self.buf.drain(..n);
-        if self.buf.is_empty() && self.buf.capacity() > KEEP {
-            self.buf.shrink_to(BUFFER + PAGE as usize);
+        if self.buf.is_empty() && self.buf.capacity() > MAX_RETAINED_BUFFER_BYTES {
+            self.buf.shrink_to(BUFFER_BYTES + PAGE_SIZE as usize);
         }
         Ok(())
     }
 
-    /// Flushes and makes everything durable.
+    /// Flushes the buffer and makes everything durable.
     pub fn sync(&mut self) -> Result<(), Error> {
-        // Before anything is handed over: what waits in memory is lost with the process.
+        // This failpoint precedes the flush, so that a crash here loses the buffered records.
         failpoint::pass!(walBeforeSync);
         self.flush()?;
         if self.no_sync {
@@ -136,24 +137,25 @@ impl Appender {
         let start = Instant::now();
         self.file
             .sync_data()
-            .inspect_err(|_| self.abandon())
+            .inspect_err(|_| self.truncate_unsynced())
             .at(&self.path)?;
         self.synced = self.written;
         let took = start.elapsed();
-        if took > SLOW_SYNC {
-            tracing::warn!(took = %gotext::GoDuration(took), "expected-duration" = %gotext::GoDuration(SLOW_SYNC), "slow fdatasync");
+        if took > SLOW_SYNC_THRESHOLD {
+            tracing::warn!(took = %gotext::GoDuration(took), "expected-duration" = %gotext::GoDuration(SLOW_SYNC_THRESHOLD), "slow fdatasync");
         }
         self.observer.wal_synced(took);
         Ok(())
     }
 
-    /// Takes back what is not durable after a failed write or sync, as well as that goes. Half a record
-    /// would look like damage to the next start. And after a failed sync the page cache can hold bytes
-    /// that will never be written: the next start would take them for safe. It is synced because the power can fail next,
-    /// which would bring back what was cut off.
-    fn abandon(&self) {
-        let cut = self.file.set_len(self.synced);
-        if let Err(error) = cut.and_then(|()| self.file.sync_data()) {
+    /// Truncates the unsynced tail after a failed write or sync, on a best-effort basis.
+    ///
+    /// A partial record would look like corruption at the next start. After a failed sync, the page
+    /// cache can also hold bytes that will never reach the disk, and a restart would treat them as
+    /// durable. The truncation is synced, because a power loss could otherwise undo it.
+    fn truncate_unsynced(&self) {
+        let truncated = self.file.set_len(self.synced);
+        if let Err(error) = truncated.and_then(|()| self.file.sync_data()) {
             let path = self.path.display().to_string();
             tracing::warn!(path, %error, "failed to cut off what was not synced to a WAL segment");
         }

@@ -1,36 +1,36 @@
-//! What can go wrong with a log or a snapshot file.
+//! WAL and snapshot file errors.
 
 use std::io;
 use std::path::PathBuf;
 
-/// An error of the write-ahead log. Its text is the one etcd prints for the same condition, because
-/// operators search for it.
+/// A WAL or snapshot file error. The messages match etcd's for the same condition, because
+/// operators search for them.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The directory holds no segment.
+    /// The directory contains no segment.
     #[error("wal: file not found")]
     FileNotFound,
-    /// Every segment begins after the index that replay has to start from.
+    /// Every segment starts after the index at which replay must start.
     #[error("wal: file not found which matches the snapshot index '{0}'")]
     FileNotFoundForIndex(u64),
     /// A segment between the first and the last one is missing.
     #[error("wal: file sequence numbers (starting from {0}) do not increase continuously")]
     NotContinuous(u64),
-    /// The directory already holds segments.
+    /// The directory already contains segments.
     #[error("file already exists")]
     AlreadyExists,
-    /// The place of a new log holds something else.
-    #[error("{dir} is not empty, and what it holds is no write-ahead log: {found}", dir = dir.display())]
+    /// The directory for a new WAL contains unrelated files.
+    #[error("{dir} contains files that are not part of a write-ahead log: {found}", dir = dir.display())]
     NotEmpty {
         /// The directory.
         dir: PathBuf,
-        /// Some of the names in it.
+        /// Some of the unrelated file names.
         found: String,
     },
-    /// The database holds entries that the log does not have.
+    /// The database contains entries that are missing from the log.
     #[error("adjusted commit index {applied} exceeds the last WAL entry index {last}")]
-    EndsEarly {
+    MissingAppliedEntries {
         /// Index of the last entry in the database.
         applied: u64,
         /// Index of the last entry in the log.
@@ -39,27 +39,27 @@ pub enum Error {
     /// Two segments carry different metadata.
     #[error("wal: conflicting metadata found")]
     MetadataConflict,
-    /// A snapshot record has the wanted index but another term.
+    /// A snapshot record has the requested index but a different term.
     #[error("wal: snapshot mismatch")]
     SnapshotMismatch,
-    /// No snapshot record has the wanted index.
+    /// No snapshot record has the requested index.
     #[error("wal: snapshot not found")]
     SnapshotNotFound,
-    /// The running checksum does not fit the record.
+    /// A record's checksum does not match the rolling checksum.
     #[error(
         "walpb: crc mismatch: expected: {expected:x} computed: {computed:x}: in file '{file}' at position: {position}"
     )]
     CrcMismatch {
         /// The checksum stored in the record.
         expected: u32,
-        /// The checksum of what was read.
+        /// The checksum computed from the data read.
         computed: u32,
         /// Name of the segment.
         file: String,
         /// Offset of the frame in the segment, in bytes.
         position: u64,
     },
-    /// The log ends inside a record. A torn last write looks like this and can be repaired.
+    /// The log ends inside a record. This is typical of a torn write, and can be repaired.
     #[error("unexpected EOF: in file '{file}' at position: {position}")]
     UnexpectedEof {
         /// Name of the segment.
@@ -67,110 +67,110 @@ pub enum Error {
         /// Offset up to which the segment is valid, in bytes.
         position: u64,
     },
-    /// A frame claims more bytes than its file has. A torn last write can look like this, too.
+    /// A frame claims more bytes than its file has. A torn write can also cause this.
     #[error(
         "unexpected EOF: [wal] max entry size limit exceeded when reading \"{file}\", recBytes: {length}, fileSize({size}) - offset({position}) - padBytes({padding}) = entryLimit({limit})"
     )]
     FrameTooLong {
         /// Name of the segment.
         file: String,
-        /// Length the frame claims, in bytes.
+        /// Length that the frame claims, in bytes.
         length: u64,
         /// Length of the file.
         size: u64,
         /// Offset of the frame in the segment.
         position: u64,
-        /// Padding the frame claims.
+        /// Padding that the frame claims, in bytes.
         padding: u64,
-        /// The largest length that would have been believed.
+        /// The largest length that would have been accepted.
         limit: u64,
     },
-    /// A record with a correct checksum, or one that does not look torn, cannot be decoded.
+    /// A record cannot be decoded, although its checksum is correct or it does not look torn.
     #[error("wal: malformed {what}: in file '{file}' at position: {position}")]
     Malformed {
-        /// What could not be decoded.
+        /// The item that could not be decoded.
         what: &'static str,
         /// Name of the segment.
         file: String,
         /// Offset of the frame in the segment.
         position: u64,
     },
-    /// A record of a kind this version does not know.
+    /// A record has an unknown type.
     #[error("unexpected block type {0}")]
     UnexpectedType(i64),
-    /// An entry lies beyond the end of the entries before it.
+    /// Replay found an entry that would leave a gap in the log.
     #[error(
         "wal: slice bounds out of range, snapshot[Index: {start_index}, Term: {start_term}], current entry[Index: {index}, Term: {term}], len(ents): {collected}"
     )]
     SliceOutOfRange {
-        /// Index replay started from.
+        /// Index of the snapshot at which replay started.
         start_index: u64,
-        /// Its term.
+        /// Term of that snapshot.
         start_term: u64,
-        /// Index of the entry that does not fit.
+        /// Index of the offending entry.
         index: u64,
-        /// Its term.
+        /// Term of the offending entry.
         term: u64,
-        /// How many entries were collected before it.
+        /// Number of entries collected before it.
         collected: usize,
     },
-    /// Another process (or another handle in this one) uses the segment.
+    /// Another process, or another handle in this one, has locked the segment.
     #[error("fileutil: file already locked")]
     Locked,
-    /// Entries to append do not continue the log; nothing was written.
+    /// The entries to append would leave a gap in the log. Nothing was written.
     #[error("wal: entry {got} does not continue a log that ends at {last}")]
     Gap {
         /// Index of the last entry of the log.
         last: u64,
-        /// Index of the entry that does not fit.
+        /// Index of the offending entry.
         got: u64,
     },
-    /// A snapshot record that must name the members does not; nothing was written.
+    /// A snapshot record lacks its required conf state. Nothing was written.
     #[error("Saved (not-initial) snapshot is missing ConfState: index:{index} term:{term}")]
     MissingConfState {
         /// Index of the snapshot.
         index: u64,
-        /// Its term.
+        /// Term of the snapshot.
         term: u64,
     },
-    /// An earlier write or sync failed, so that nobody knows what the disk holds. Only a restart helps.
+    /// An earlier write or sync failed, so the disk state is unknown. The member must be restarted.
     #[error("wal: stopped after an earlier write error")]
     Poisoned,
     /// A torn segment could not be repaired.
     #[error("failed to repair WAL: {0}")]
     Repair(#[source] Box<Error>),
-    /// `.snap` file without content.
+    /// A `.snap` file is empty.
     #[error("snap: empty snapshot")]
     EmptySnapshot,
-    /// `.snap` file whose content does not fit its checksum.
+    /// A `.snap` file does not match its checksum.
     #[error("snap: crc mismatch")]
     SnapCrcMismatch,
-    /// `.snap` file that cannot be decoded.
+    /// A `.snap` file cannot be decoded.
     #[error("snap: malformed snapshot: {0}")]
     SnapMalformed(#[source] prost::DecodeError),
-    /// `.snap` file that is far too long to be one.
+    /// A `.snap` file exceeds the size limit.
     #[error("snap: malformed snapshot: {0} bytes")]
     SnapTooLong(u64),
-    /// No usable `.snap` file.
+    /// There is no usable `.snap` file.
     #[error("snap: no available snapshot")]
     NoSnapshot,
-    /// No `.snap.db` file of the wanted index.
+    /// There is no `.snap.db` file for the requested index.
     #[error("snap: snapshot file doesn't exist")]
     NoDbSnapshot,
-    /// The file system failed.
+    /// A file system operation failed.
     #[error("{path}: {source}", path = path.display())]
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// What it answered.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
 }
 
 impl Error {
-    /// Whether the log ends inside a record, as a crash during a write leaves it. [`crate::Wal::open`]
-    /// repairs that once; readers that do not write stop there without an error.
+    /// Returns whether the log ends inside a record, as it does after a crash during a write.
+    /// [`crate::Wal::open`] repairs this once. Read-only readers stop there without an error.
     pub fn is_unexpected_eof(&self) -> bool {
         matches!(
             self,
@@ -178,18 +178,18 @@ impl Error {
         )
     }
 
-    /// Whether the disk is full; the member has to stop all the same.
+    /// Returns whether the disk is full. The member must stop in that case too.
     pub fn is_storage_full(&self) -> bool {
         matches!(self, Error::Io { source, .. } if source.kind() == io::ErrorKind::StorageFull)
     }
 }
 
-/// Puts the path to an error of the file system.
-pub(crate) trait At<T> {
+/// Attaches a path to an I/O error.
+pub(crate) trait WithPath<T> {
     fn at(self, path: &std::path::Path) -> Result<T, Error>;
 }
 
-impl<T> At<T> for io::Result<T> {
+impl<T> WithPath<T> for io::Result<T> {
     fn at(self, path: &std::path::Path) -> Result<T, Error> {
         self.map_err(|source| Error::Io {
             path: path.to_path_buf(),

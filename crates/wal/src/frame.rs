@@ -1,12 +1,12 @@
-//! Frames and records, byte for byte. The layout is in `docs/internals/wal-format.md`.
+//! Encoding of frames and records. `docs/internals/wal-format.md` describes the layout.
 //!
-//! A frame is a length word, the record and zeros up to the next multiple of 8. A record is a small
-//! protobuf message `{1: type, 2: crc, 3: data}`. Both are encoded by hand straight into the write
-//! buffer, because this is the path of every write of the cluster.
+//! A frame consists of a length word, the record, and zero padding up to the next multiple of 8. A
+//! record is a small protobuf message, `{1: type, 2: crc, 3: data}`. Both are encoded by hand
+//! directly into the write buffer, because every write of the cluster takes this path.
 
 use api::raftpb::{Entry, HardState};
 
-/// Kinds of records.
+/// Record types.
 pub(crate) mod kind {
     pub const METADATA: i64 = 1;
     pub const ENTRY: i64 = 2;
@@ -15,14 +15,14 @@ pub(crate) mod kind {
     pub const SNAPSHOT: i64 = 5;
 }
 
-/// Bytes of the length word.
-pub(crate) const LENGTH_WORD: usize = 8;
+/// Size of the length word in bytes.
+pub(crate) const LENGTH_WORD_BYTES: usize = 8;
 
-/// The most a varint takes.
-const MAX_VARINT: usize = 10;
+/// Maximum size of a varint in bytes.
+const MAX_VARINT_BYTES: usize = 10;
 
-/// The length word for a record of `len` bytes, and the zeros after the record. The number of zeros
-/// stands in the top byte, marked by the sign bit, and only if there are any.
+/// Returns the length word and the padding for a record of `len` bytes. Non-zero padding is stored
+/// in the top byte and flagged by the sign bit.
 pub(crate) fn length_word(len: usize) -> (u64, usize) {
     let padding = (8 - len % 8) % 8;
     let mut word = len as u64;
@@ -32,20 +32,21 @@ pub(crate) fn length_word(len: usize) -> (u64, usize) {
     (word, padding)
 }
 
-/// The inverse of [`length_word`] for bytes that nobody vouches for: (record length, padding).
+/// Decodes an untrusted length word into the record length and the padding. The inverse of
+/// [`length_word`].
 pub(crate) fn parse_length_word(word: u64) -> (u64, u64) {
     let length = word & 0x00FF_FFFF_FFFF_FFFF;
     let padding = if word >> 63 == 1 { (word >> 56) & 7 } else { 0 };
     (length, padding)
 }
 
-/// A few bytes built on the stack.
-struct Small<const N: usize> {
+/// A small, fixed-capacity buffer on the stack.
+struct StackBuf<const N: usize> {
     bytes: [u8; N],
     len: usize,
 }
 
-impl<const N: usize> Small<N> {
+impl<const N: usize> StackBuf<N> {
     fn new() -> Self {
         Self {
             bytes: [0; N],
@@ -76,18 +77,18 @@ impl<const N: usize> Small<N> {
     }
 }
 
-/// Appends one frame whose data is `head` followed by `tail`, and returns the running checksum after
-/// it. The data come in two parts so that the bytes of an entry are copied once.
+/// Appends one frame whose data is `head` followed by `tail`, and returns the updated rolling
+/// checksum. Taking the data in two parts lets an entry's payload be copied only once.
 fn put_frame(buf: &mut Vec<u8>, kind: i64, crc: u32, head: &[u8], tail: &[u8]) -> u32 {
     let crc = crc32c::crc32c_append(crc32c::crc32c_append(crc, head), tail);
     let data_len = head.len() + tail.len();
-    let mut record = Small::<{ 3 + 2 * MAX_VARINT + 2 }>::new();
+    let mut record = StackBuf::<{ 3 + 2 * MAX_VARINT_BYTES + 2 }>::new();
     record.field(0x08, kind as u64);
     record.field(0x10, u64::from(crc));
     record.field(0x1a, data_len as u64);
     let len = record.len + data_len;
     let (word, padding) = length_word(len);
-    buf.reserve(LENGTH_WORD + len + padding);
+    buf.reserve(LENGTH_WORD_BYTES + len + padding);
     buf.extend_from_slice(&word.to_le_bytes());
     buf.extend_from_slice(record.as_slice());
     buf.extend_from_slice(head);
@@ -96,14 +97,14 @@ fn put_frame(buf: &mut Vec<u8>, kind: i64, crc: u32, head: &[u8], tail: &[u8]) -
     crc
 }
 
-/// Appends a record with data and returns the running checksum after it.
+/// Appends a record with data and returns the updated rolling checksum.
 pub(crate) fn put_data(buf: &mut Vec<u8>, kind: i64, crc: u32, data: &[u8]) -> u32 {
     put_frame(buf, kind, crc, data, &[])
 }
 
-/// Appends an entry. Fields that are zero are written, as etcd 3.5 and 3.6 do; empty data are left out.
+/// Appends an entry. Zero fields are written, as etcd 3.5 and 3.6 do, but empty data is omitted.
 pub(crate) fn put_entry(buf: &mut Vec<u8>, crc: u32, entry: &Entry) -> u32 {
-    let mut head = Small::<{ 4 * (1 + MAX_VARINT) }>::new();
+    let mut head = StackBuf::<{ 4 * (1 + MAX_VARINT_BYTES) }>::new();
     head.field(0x08, entry.r#type as u64);
     head.field(0x10, entry.term);
     head.field(0x18, entry.index);
@@ -113,18 +114,18 @@ pub(crate) fn put_entry(buf: &mut Vec<u8>, crc: u32, entry: &Entry) -> u32 {
     put_frame(buf, kind::ENTRY, crc, head.as_slice(), &entry.data)
 }
 
-/// Appends a hard state, zeros included.
+/// Appends a hard state, including zero fields.
 pub(crate) fn put_state(buf: &mut Vec<u8>, crc: u32, state: &HardState) -> u32 {
-    let mut data = Small::<{ 3 * (1 + MAX_VARINT) }>::new();
+    let mut data = StackBuf::<{ 3 * (1 + MAX_VARINT_BYTES) }>::new();
     data.field(0x08, state.term);
     data.field(0x10, state.vote);
     data.field(0x18, state.commit);
     put_frame(buf, kind::STATE, crc, data.as_slice(), &[])
 }
 
-/// Appends the record that carries the running checksum over into a segment. It has no data.
+/// Appends the record that carries the rolling checksum into a new segment. It has no data.
 pub(crate) fn put_crc(buf: &mut Vec<u8>, crc: u32) {
-    let mut record = Small::<{ 2 * (1 + MAX_VARINT) }>::new();
+    let mut record = StackBuf::<{ 2 * (1 + MAX_VARINT_BYTES) }>::new();
     record.field(0x08, kind::CRC as u64);
     record.field(0x10, u64::from(crc));
     let (word, padding) = length_word(record.len);
@@ -133,7 +134,7 @@ pub(crate) fn put_crc(buf: &mut Vec<u8>, crc: u32) {
     buf.extend_from_slice(&[0; 8][..padding]);
 }
 
-/// A record as it lies in the read buffer.
+/// A record borrowed from the read buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Record<'a> {
     pub kind: i64,
@@ -142,8 +143,8 @@ pub(crate) struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// Decodes the protobuf message; `None` if it is none. Unknown fields are skipped, of repeated
-    /// ones the last counts.
+    /// Decodes the protobuf message, or returns `None` if it is malformed. Unknown fields are
+    /// skipped. If a field is repeated, the last value wins.
     pub fn parse(mut bytes: &'a [u8]) -> Option<Self> {
         let mut record = Record {
             kind: 0,
@@ -213,9 +214,9 @@ mod tests {
         assert_eq!(crc32c::crc32c(b"123456789"), 0xe306_9283);
     }
 
-    /// The first bytes of a segment that etcd 3.7 wrote.
+    /// The expected bytes are the start of a segment written by etcd 3.7.
     #[test]
-    fn start_of_a_log_is_as_etcd_writes_it() {
+    fn log_start_matches_etcd() {
         let mut buf = Vec::new();
         put_crc(&mut buf, 0);
         let metadata = hex("0895e98ab9b0c3d19462 10feaa87e783c0b7cce201");
@@ -230,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn carried_checksum_at_the_start_of_a_later_segment() {
+    fn checksum_record_matches_etcd() {
         let mut buf = Vec::new();
         let want = hex("0800000000000000 080410f0d8c69d02");
         let crc = Record::parse(&want[8..]).unwrap().crc;
@@ -256,7 +257,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn entries_decode_as_prost_decodes_them(
+        fn entries_round_trip_through_prost(
             ty in 0i32..3, term: u64, index: u64, data: Vec<u8>, seed: u32,
         ) {
             use prost::Message;
@@ -274,7 +275,7 @@ mod tests {
         }
 
         #[test]
-        fn states_decode_as_prost_decodes_them(term: u64, vote: u64, commit: u64) {
+        fn hard_states_round_trip_through_prost(term: u64, vote: u64, commit: u64) {
             use prost::Message;
             let state = HardState { term, vote, commit };
             let mut buf = Vec::new();
@@ -285,12 +286,12 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_make_the_parser_panic(bytes: Vec<u8>) {
+        fn parser_never_panics(bytes: Vec<u8>) {
             let _ = Record::parse(&bytes);
         }
 
         #[test]
-        fn length_words_survive(len in 0usize..1 << 40) {
+        fn length_words_round_trip(len in 0usize..1 << 40) {
             let (word, padding) = length_word(len);
             prop_assert_eq!(parse_length_word(word), (len as u64, padding as u64));
             prop_assert_eq!((len + padding) % 8, 0);

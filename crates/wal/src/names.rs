@@ -1,11 +1,11 @@
-//! Names of segments and snapshot files: two 16-digit hexadecimal numbers.
+//! File names of segments and snapshots, which consist of two 16-digit hexadecimal numbers.
 
 use std::path::Path;
 
 use disk::Fs;
 
 use crate::Error;
-use crate::error::At;
+use crate::error::WithPath;
 
 /// Name of a segment: its sequence number and the index of the first entry it can hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,8 +27,8 @@ impl std::fmt::Display for SegmentName {
     }
 }
 
-/// `a-b` in hexadecimal, at most 16 digits each. Go scans names with a width, so shorter numbers are
-/// accepted as well.
+/// Parses `a-b`, where each number has at most 16 hexadecimal digits. Shorter numbers are accepted
+/// because Go's width-limited scan accepts them.
 pub(crate) fn parse_pair(stem: &str) -> Option<(u64, u64)> {
     let (a, b) = stem.split_once('-')?;
     Some((parse_hex(a)?, parse_hex(b)?))
@@ -41,14 +41,13 @@ pub(crate) fn parse_hex(digits: &str) -> Option<u64> {
     u64::from_str_radix(digits, 16).ok()
 }
 
-/// The segments of a directory in order of their names. What does not belong there is logged and left
-/// out.
+/// Returns the segments in a directory, sorted by name. Unrelated files are logged and skipped.
 pub(crate) fn list_segments(fs: &dyn Fs, dir: &Path) -> Result<Vec<(SegmentName, String)>, Error> {
     let mut segments = Vec::new();
     for entry in fs.read_dir(dir).at(dir)? {
         match SegmentName::parse(&entry.name) {
             Some(name) => segments.push((name, entry.name)),
-            None if entry.name.strip_suffix(".tmp").is_some() => {} // the pipeline's
+            None if entry.name.strip_suffix(".tmp").is_some() => {} // A preallocated segment.
             None => tracing::warn!(path = %entry.name, "ignored file in WAL directory"),
         }
     }
@@ -58,8 +57,8 @@ pub(crate) fn list_segments(fs: &dyn Fs, dir: &Path) -> Result<Vec<(SegmentName,
     Ok(segments)
 }
 
-/// Whether the directory holds a segment, which makes the member an initialised one. A directory that
-/// is missing or unreadable counts as empty, as in etcd.
+/// Returns whether the directory contains a segment, which means that the member is initialized. A
+/// missing or unreadable directory counts as empty, as in etcd.
 pub fn exists(fs: &dyn Fs, dir: &Path) -> bool {
     fs.read_dir(dir).is_ok_and(|entries| {
         entries
@@ -68,15 +67,16 @@ pub fn exists(fs: &dyn Fs, dir: &Path) -> bool {
     })
 }
 
-/// Whether the directory holds a segment that was prepared and not used: the log in it was not closed.
+/// Returns whether the directory contains an unused preallocated segment, which means that the WAL
+/// was not closed cleanly.
 pub(crate) fn was_interrupted(fs: &dyn Fs, dir: &Path) -> bool {
-    // Who cannot look takes the worse for granted.
+    // Assume the worst if the directory cannot be read.
     fs.read_dir(dir)
-        .map_or(true, |entries| entries.iter().any(|e| is_prepared(&e.name)))
+        .map_or(true, |entries| entries.iter().any(|e| is_preallocated(&e.name)))
 }
 
-/// Whether this is the name of a segment that is being made, by this program or by etcd.
-pub(crate) fn is_prepared(name: &str) -> bool {
+/// Returns whether `name` is that of a preallocated segment, created by Stele or by etcd.
+pub(crate) fn is_preallocated(name: &str) -> bool {
     name.strip_suffix(".tmp")
         .is_some_and(|stem| !stem.is_empty() && stem.bytes().all(|b| b.is_ascii_digit()))
 }
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_names_are_not_segments() {
+    fn rejects_invalid_segment_names() {
         for name in [
             "", ".wal", "1.wal", "0-0", "x-0.wal", "0-.wal", "-.wal", "0-+1.wal",
         ] {

@@ -1,37 +1,38 @@
-//! How a log is written.
+//! WAL writer options.
 
 use std::sync::Arc;
 
 use crate::observe::{NoObserver, Observer};
 
-/// Size at which a segment is closed, in bytes. Decimal, as in etcd.
+/// Size at which a segment is cut, in bytes. A decimal 64 MB, as in etcd.
 pub const SEGMENT_SIZE: u64 = 64_000_000;
 
-/// How the next segment comes to be.
+/// When the next segment is preallocated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Preparation {
-    /// A thread reserves the next segment while the present one is in use. Its blocks stay unwritten, as etcd leaves
-    /// them: writing zeros first makes single syncs cheaper on some disks, but doubles what is written to disk, and
-    /// measured no better tails.
+pub enum Preallocation {
+    /// A thread preallocates the next segment while the current one is in use. Its blocks stay
+    /// unwritten, as in etcd. Writing zeros first makes individual syncs cheaper on some disks, but
+    /// doubles the write volume and did not improve tail latency in measurements.
     #[default]
-    Reserved,
-    /// No thread: the next segment is made when it is needed. For tools that write a short log.
+    Background,
+    /// The next segment is created when it is needed, without a thread. For tools that write a
+    /// short log.
     OnDemand,
 }
 
-/// Options of a log that is written to.
+/// Options for writing a WAL.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Size at which a segment is closed, in bytes.
+    /// Size at which a segment is cut, in bytes.
     pub segment_size: u64,
-    /// How the next segment comes to be.
-    pub preparation: Preparation,
-    /// Never sync (`--unsafe-no-fsync`): a crash of the machine can lose acknowledged writes.
+    /// When the next segment is preallocated.
+    pub preallocation: Preallocation,
+    /// Skips all syncs (`--unsafe-no-fsync`). A machine crash can then lose acknowledged writes.
     pub no_sync: bool,
-    /// Gets durations and sizes.
+    /// Receives durations and sizes.
     pub observer: Arc<dyn Observer>,
-    /// Index of the last entry that the database holds. A log that ends before it is not the newest one, and is not
-    /// opened.
+    /// Index of the last entry applied to the database. A log that ends before it is stale, and
+    /// opening it fails.
     pub applied: u64,
 }
 
@@ -39,7 +40,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             segment_size: SEGMENT_SIZE,
-            preparation: Preparation::default(),
+            preallocation: Preallocation::default(),
             no_sync: false,
             observer: Arc::new(NoObserver),
             applied: 0,
@@ -48,10 +49,11 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Options for a tool that writes a log once and ends: no thread, no segments in advance.
+    /// Returns options for a tool that writes a log once and exits: no thread and no segments
+    /// prepared in advance.
     pub fn for_tools() -> Self {
         Self {
-            preparation: Preparation::OnDemand,
+            preallocation: Preallocation::OnDemand,
             ..Self::default()
         }
     }

@@ -1,6 +1,6 @@
-//! The thread that prepares segments before they are needed.
+//! Segment pipeline: a thread that preallocates segments before they are needed.
 //!
-//! Go prepares `0.tmp` and `1.tmp` in turn, each locked and reserved. So does this thread.
+//! Like etcd, it alternates between `0.tmp` and `1.tmp`, and locks and preallocates each file.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,104 +10,105 @@ use std::thread::JoinHandle;
 
 use disk::{File, Fs, LockKind, OpenOptions};
 
-use crate::error::At;
-use crate::{Error, Options, Preparation};
+use crate::error::WithPath;
+use crate::{Error, Options, Preallocation};
 
-/// A segment that can be used: locked, reserved, all zeros.
+/// A segment that is ready for use: locked, preallocated and all zeros.
 #[derive(Debug)]
-pub(crate) struct Prepared {
+pub(crate) struct PreallocatedSegment {
     pub file: Arc<dyn File>,
     pub path: PathBuf,
 }
 
-/// Gives out prepared segments.
+/// Source of preallocated segments.
 #[derive(Debug)]
 pub(crate) enum Pipeline {
-    /// Made by a thread in advance.
+    /// A thread creates segments in advance.
     Thread(Worker),
-    /// Made when asked for.
-    OnDemand(Maker),
+    /// Segments are created on request.
+    OnDemand(SegmentAllocator),
 }
 
-/// Makes `N.tmp` files.
+/// Creates `N.tmp` files.
 #[derive(Clone, Debug)]
-pub(crate) struct Maker {
+pub(crate) struct SegmentAllocator {
     fs: Arc<dyn Fs>,
     dir: PathBuf,
     size: u64,
     count: u64,
-    /// Whether the file that nobody took stays.
-    leave: Arc<AtomicBool>,
+    /// Whether to keep the unused file on shutdown.
+    keep_unused: Arc<AtomicBool>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Worker {
-    maker: Maker,
-    ready: Option<Receiver<Result<Prepared, Error>>>,
+    allocator: SegmentAllocator,
+    ready: Option<Receiver<Result<PreallocatedSegment, Error>>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Pipeline {
-    /// Starts preparing segments in `dir`.
+    /// Starts preallocating segments in `dir`.
     pub fn start(fs: Arc<dyn Fs>, dir: &Path, options: &Options) -> Result<Self, Error> {
-        let maker = Maker {
+        let allocator = SegmentAllocator {
             fs,
             dir: dir.to_path_buf(),
             size: options.segment_size,
             count: 0,
-            leave: Arc::default(),
+            keep_unused: Arc::default(),
         };
-        if options.preparation == Preparation::OnDemand {
-            return Ok(Pipeline::OnDemand(maker));
+        if options.preallocation == Preallocation::OnDemand {
+            return Ok(Pipeline::OnDemand(allocator));
         }
-        Worker::start(maker).map(Pipeline::Thread)
+        Worker::start(allocator).map(Pipeline::Thread)
     }
 
-    /// Leaves a prepared segment in its place at the end, as a crash does: a sign for the next opening that the log was
-    /// not closed.
-    pub fn leave_sign(&self) {
+    /// Keeps the unused segment on shutdown, as a crash would. The next open then knows that the
+    /// WAL was not closed cleanly.
+    pub fn mark_unclean(&self) {
         if let Pipeline::Thread(worker) = self {
-            worker.maker.leave.store(true, Ordering::SeqCst);
+            worker.allocator.keep_unused.store(true, Ordering::SeqCst);
         }
     }
 
-    /// The next segment; waits until it is ready.
-    pub fn take(&mut self) -> Result<Prepared, Error> {
+    /// Returns the next segment, blocking until it is ready.
+    pub fn take(&mut self) -> Result<PreallocatedSegment, Error> {
         match self {
-            Pipeline::OnDemand(maker) => maker.make(),
+            Pipeline::OnDemand(allocator) => allocator.create_segment(),
             Pipeline::Thread(worker) => worker.take(),
         }
     }
 }
 
 impl Worker {
-    fn start(maker: Maker) -> Result<Self, Error> {
-        let (give, ready) = sync_channel(0);
-        let own = maker.clone();
+    fn start(allocator: SegmentAllocator) -> Result<Self, Error> {
+        let (sender, ready) = sync_channel(0);
+        let thread_allocator = allocator.clone();
         let thread = std::thread::Builder::new()
             .name("wal-pipeline".into())
-            .spawn(move || prepare(own, &give))
-            .at(&maker.dir)?;
+            .spawn(move || run_pipeline(thread_allocator, &sender))
+            .at(&allocator.dir)?;
         Ok(Self {
-            maker,
+            allocator,
             ready: Some(ready),
             thread: Some(thread),
         })
     }
 
-    fn take(&mut self) -> Result<Prepared, Error> {
+    fn take(&mut self) -> Result<PreallocatedSegment, Error> {
         match self.next() {
             Ok(prepared) => Ok(prepared),
             Err(error) => {
-                // That may have been hours ago, on a disk that was full and has room now.
+                // The failure may be hours old, for example from a full disk that has free space
+                // again.
                 tracing::warn!(%error, "failed to prepare a WAL segment in advance; trying again");
-                *self = Self::start(self.maker.clone())?;
+                *self = Self::start(self.allocator.clone())?;
                 self.next()
             }
         }
     }
 
-    fn next(&self) -> Result<Prepared, Error> {
+    fn next(&self) -> Result<PreallocatedSegment, Error> {
         match &self.ready {
             Some(ready) => ready.recv().unwrap_or(Err(Error::Poisoned)),
             None => Err(Error::Poisoned),
@@ -117,7 +118,7 @@ impl Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        self.ready = None; // a thread that waits for a taker wakes up and removes its file
+        self.ready = None; // Wakes the thread from its blocked send, so that it removes its file.
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
@@ -126,11 +127,11 @@ impl Drop for Worker {
     }
 }
 
-impl Maker {
-    /// Makes the next file.
-    fn make(&mut self) -> Result<Prepared, Error> {
+impl SegmentAllocator {
+    /// Creates the next file.
+    fn create_segment(&mut self) -> Result<PreallocatedSegment, Error> {
         let path = self.dir.join(format!("{}.tmp", self.count % 2));
-        // What a crash left is of no use, and other content would be read as records.
+        // Truncate any file left by a crash, because its content would be read as records.
         let options = OpenOptions {
             truncate: true,
             ..OpenOptions::create()
@@ -141,23 +142,24 @@ impl Maker {
             file.allocate(self.size)
         };
         if let Err(source) = prepare() {
-            let _ = self.fs.remove_file(&path); // the error that counts is the first one
+            let _ = self.fs.remove_file(&path); // Report the original error instead.
             return Err(Error::Io { path, source });
         }
         self.count += 1;
-        Ok(Prepared { file, path })
+        Ok(PreallocatedSegment { file, path })
     }
 }
 
-/// The body of the thread: one segment ahead of the log, until nobody takes them any more or one cannot be made.
-fn prepare(mut maker: Maker, give: &SyncSender<Result<Prepared, Error>>) {
+/// Body of the thread. Stays one segment ahead of the WAL until the receiver is dropped or creating
+/// a segment fails.
+fn run_pipeline(mut allocator: SegmentAllocator, sender: &SyncSender<Result<PreallocatedSegment, Error>>) {
     loop {
-        let made = maker.make();
-        let failed = made.is_err();
-        if let Err(unwanted) = give.send(made) {
-            if let Ok(Prepared { path, .. }) = unwanted.0
-                && !maker.leave.load(Ordering::SeqCst)
-                && let Err(error) = maker.fs.remove_file(&path)
+        let result = allocator.create_segment();
+        let failed = result.is_err();
+        if let Err(unsent) = sender.send(result) {
+            if let Ok(PreallocatedSegment { path, .. }) = unsent.0
+                && !allocator.keep_unused.load(Ordering::SeqCst)
+                && let Err(error) = allocator.fs.remove_file(&path)
             {
                 tracing::warn!(path = %path.display(), %error, "failed to remove temporary WAL segment");
             }

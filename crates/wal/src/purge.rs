@@ -1,31 +1,31 @@
-//! Removing files that are no longer needed.
+//! Purging of old segments and snapshot files.
 //!
-//! The server runs this every 30 seconds. etcd's rule is simple: of each kind, the files with the
-//! smallest names go until as many are left as the operator wants to keep; a segment that somebody has
-//! locked ends the round, because a member that is running needs it and all after it.
+//! The server runs this every 30 seconds and follows etcd's rule: for each kind of file, those with
+//! the lowest names are deleted until the configured number remains. The pass stops at a locked
+//! segment, because a running member needs that one and all later ones.
 
 use std::path::{Path, PathBuf};
 
 use disk::{Fs, LockKind, OpenOptions};
 
 use crate::Error;
-use crate::error::At;
+use crate::error::WithPath;
 
-/// Removes the oldest segments until `keep` are left (`--max-wals`); 0 keeps all. Segments that are
-/// locked stay. Returns what was removed.
+/// Deletes the oldest segments until `keep` remain (`--max-wals`); 0 keeps all. Locked segments are
+/// kept. Returns the deleted paths.
 pub fn segments(fs: &dyn Fs, dir: &Path, keep: usize) -> Result<Vec<PathBuf>, Error> {
-    round(fs, dir, ".wal", keep, true)
+    purge_by_suffix(fs, dir, ".wal", keep, true)
 }
 
-/// Removes the oldest `.snap` files and the oldest `.snap.db` files until `keep` of each are left
-/// (`--max-snapshots`); 0 keeps all. Returns what was removed.
+/// Deletes the oldest `.snap` and `.snap.db` files until `keep` of each kind remain
+/// (`--max-snapshots`); 0 keeps all. Returns the deleted paths.
 pub fn snapshots(fs: &dyn Fs, dir: &Path, keep: usize) -> Result<Vec<PathBuf>, Error> {
-    let mut removed = round(fs, dir, ".snap.db", keep, false)?;
-    removed.extend(round(fs, dir, ".snap", keep, false)?);
+    let mut removed = purge_by_suffix(fs, dir, ".snap.db", keep, false)?;
+    removed.extend(purge_by_suffix(fs, dir, ".snap", keep, false)?);
     Ok(removed)
 }
 
-fn round(
+fn purge_by_suffix(
     fs: &dyn Fs,
     dir: &Path,
     suffix: &str,
@@ -43,8 +43,8 @@ fn round(
         .map(|e| dir.join(&e.name))
         .collect();
     for path in paths.iter().take(paths.len().saturating_sub(keep)) {
-        // The lock is held until the file is gone, so that no member can begin to use it meanwhile.
-        let _held = if lock {
+        // Hold the lock until the file is deleted, so that no member can start using it meanwhile.
+        let _lock_guard = if lock {
             let file = fs.open(path, OpenOptions::write()).at(path)?;
             if let Err(error) = file.try_lock(LockKind::OpenFileWrite) {
                 tracing::warn!(path = %path.display(), %error, "failed to lock file");

@@ -1,4 +1,4 @@
-//! Reading records from a row of segments, without believing anything they say.
+//! Record decoder for a sequence of segments. All input is treated as untrusted.
 
 use std::collections::VecDeque;
 use std::io;
@@ -8,16 +8,17 @@ use std::sync::Arc;
 use disk::File;
 
 use crate::Error;
-use crate::error::At;
-use crate::frame::{LENGTH_WORD, Record, kind, parse_length_word};
+use crate::error::WithPath;
+use crate::frame::{LENGTH_WORD_BYTES, Record, kind, parse_length_word};
 
-/// How much is read from a file at once.
-const CHUNK: usize = 256 * 1024;
-/// A request of gRPC has at most 2 GiB, whatever `--max-request-bytes` allows; the rest is for what is around it. A
-/// longer record is refused before memory is spent on it.
-const MAX_RECORD: u64 = (2 << 30) + (1 << 20);
-/// Disks write whole sectors: a torn write shows as a sector of zeros.
-const SECTOR: usize = 512;
+/// Minimum size of one read from a segment.
+const READ_CHUNK_BYTES: usize = 256 * 1024;
+/// Maximum record size. A gRPC request has at most 2 GiB regardless of `--max-request-bytes`, and
+/// the extra MiB covers its envelope. A longer record is rejected before any memory is allocated
+/// for it.
+const MAX_RECORD_BYTES: u64 = (2 << 30) + (1 << 20);
+/// Disks write whole sectors, so a torn write shows up as a sector of zeros.
+const SECTOR_BYTES: usize = 512;
 
 /// A segment to read from.
 #[derive(Clone, Debug)]
@@ -37,15 +38,15 @@ fn file_name(path: &Path) -> String {
         .map_or_else(String::new, |n| n.to_string_lossy().into_owned())
 }
 
-/// A window onto one file.
+/// Read buffer over one file.
 #[derive(Debug)]
 struct Window {
     source: Source,
     size: u64,
-    /// Bytes that were read; those before `start` are used up.
+    /// Bytes read from the file. Those before `start` have been consumed.
     buf: Vec<u8>,
     start: usize,
-    /// Offset in the file of the byte after `buf`.
+    /// File offset of the first byte after `buf`.
     next: u64,
 }
 
@@ -61,8 +62,8 @@ impl Window {
         })
     }
 
-    /// Makes `n` bytes available if the file has them. Memory grows with what the file delivers, not
-    /// with `n`.
+    /// Buffers `n` bytes if the file has that many. Memory use grows with the bytes actually read,
+    /// not with `n`.
     fn fill(&mut self, n: usize) -> Result<(), Error> {
         while self.buf.len() - self.start < n {
             if self.start > 0 {
@@ -71,7 +72,7 @@ impl Window {
             }
             let missing = n - self.buf.len();
             let old = self.buf.len();
-            self.buf.resize(old + missing.clamp(CHUNK, 4 * CHUNK), 0);
+            self.buf.resize(old + missing.clamp(READ_CHUNK_BYTES, 4 * READ_CHUNK_BYTES), 0);
             let got = match self.source.file.read_at(&mut self.buf[old..], self.next) {
                 Ok(got) => got,
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {
@@ -99,20 +100,20 @@ impl Window {
     }
 }
 
-/// Reads the records of a row of segments and checks the running checksum.
+/// Reads the records of a sequence of segments and verifies the rolling checksum.
 #[derive(Debug)]
 pub(crate) struct Decoder {
     window: Window,
     rest: VecDeque<Source>,
     crc: u32,
-    /// Offset in the present segment up to which it is valid.
+    /// Offset up to which the current segment is valid.
     valid: u64,
-    /// Length of the frame that was handed out last; it is used up at the next call.
+    /// Length of the frame that was returned last. The next call consumes it.
     used: usize,
 }
 
 impl Decoder {
-    /// A decoder that starts at the beginning of the first source. There must be one.
+    /// Creates a decoder positioned at the start of the first source. Fails if there is none.
     pub fn new(sources: Vec<Source>) -> Result<Self, Error> {
         let mut rest: VecDeque<Source> = sources.into();
         let first = rest.pop_front().ok_or(Error::FileNotFound)?;
@@ -125,18 +126,19 @@ impl Decoder {
         })
     }
 
-    /// The running checksum after the last record.
+    /// Returns the rolling checksum after the last record.
     pub fn crc(&self) -> u32 {
         self.crc
     }
 
-    /// Offset in the present (at the end: the last) segment up to which it is valid.
+    /// Returns the offset up to which the current segment is valid. At the end of the log, that is
+    /// the last segment.
     pub fn valid_offset(&self) -> u64 {
         self.valid
     }
 
-    /// The next record, or `None` at the clean end of the last segment. The record is checked; a
-    /// checksum record has been used already and is handed out only for information.
+    /// Returns the next verified record, or `None` at the clean end of the last segment. A checksum
+    /// record has already been applied, and is returned only for information.
     pub fn next(&mut self) -> Result<Option<Record<'_>>, Error> {
         self.window.start += std::mem::take(&mut self.used);
         let (length, padding) = loop {
@@ -151,24 +153,25 @@ impl Decoder {
                 },
             }
         };
-        self.window.fill(LENGTH_WORD + length + padding)?;
-        if self.window.available().len() < LENGTH_WORD + length + padding {
+        self.window.fill(LENGTH_WORD_BYTES + length + padding)?;
+        if self.window.available().len() < LENGTH_WORD_BYTES + length + padding {
             return Err(self.unexpected_eof());
         }
         self.check(length, padding)?;
-        let frame = LENGTH_WORD + length + padding;
+        let frame = LENGTH_WORD_BYTES + length + padding;
         self.used = frame;
         self.valid += frame as u64;
-        // Parsed once more because the checks above need `self`; it costs a few instructions.
-        let record = Record::parse(&self.window.available()[LENGTH_WORD..LENGTH_WORD + length]);
+        // Parse again, because the checks above need to borrow `self`. This costs only a few
+        // instructions.
+        let record = Record::parse(&self.window.available()[LENGTH_WORD_BYTES..LENGTH_WORD_BYTES + length]);
         Ok(record)
     }
 
-    /// Length and padding of the next frame, `None` at the end of this segment: its last byte or the
-    /// zeros of space that was reserved.
+    /// Returns the length and padding of the next frame, or `None` at the end of the segment:
+    /// either the end of the file or the zeros of preallocated space.
     fn length_word(&mut self) -> Result<Option<(usize, usize)>, Error> {
-        self.window.fill(LENGTH_WORD)?;
-        let Some(word) = self.window.available().first_chunk::<LENGTH_WORD>() else {
+        self.window.fill(LENGTH_WORD_BYTES)?;
+        let Some(word) = self.window.available().first_chunk::<LENGTH_WORD_BYTES>() else {
             let at_end = self.window.available().is_empty();
             return if at_end {
                 Ok(None)
@@ -196,19 +199,19 @@ impl Decoder {
                 limit,
             });
         }
-        if length > MAX_RECORD {
+        if length > MAX_RECORD_BYTES {
             return Err(self.malformed("record (too long)"));
         }
         Ok(Some((length as usize, padding as usize)))
     }
 
-    /// Parses the frame and moves the running checksum over it.
+    /// Parses the frame, verifies its checksum and advances the rolling checksum.
     fn check(&mut self, length: usize, padding: usize) -> Result<(), Error> {
-        let data = &self.window.available()[LENGTH_WORD..LENGTH_WORD + length + padding];
-        let (expected, computed, damaged) = match Record::parse(&data[..length]) {
+        let data = &self.window.available()[LENGTH_WORD_BYTES..LENGTH_WORD_BYTES + length + padding];
+        let (expected, computed, malformed) = match Record::parse(&data[..length]) {
             None => (0, 0, true),
             Some(record) if record.kind == kind::CRC => {
-                // A decoder that starts in the middle of the log takes the first one as it is.
+                // A decoder that starts in the middle of the log adopts the first checksum.
                 if self.crc != 0 && record.crc != self.crc {
                     return Err(self.mismatch(record.crc, self.crc));
                 }
@@ -224,17 +227,17 @@ impl Decoder {
                 (record.crc, crc, false)
             }
         };
-        if self.rest.is_empty() && is_torn(data, self.valid + LENGTH_WORD as u64) {
+        if self.rest.is_empty() && is_torn(data, self.valid + LENGTH_WORD_BYTES as u64) {
             return Err(self.unexpected_eof());
         }
-        Err(if damaged {
+        Err(if malformed {
             self.malformed("record")
         } else {
             self.mismatch(expected, computed)
         })
     }
 
-    /// An error about the record that was handed out last.
+    /// Returns an error for the record that was returned last.
     pub fn malformed_last(&self, what: &'static str) -> Error {
         let position = self.valid - self.used as u64;
         Error::Malformed {
@@ -269,13 +272,13 @@ impl Decoder {
     }
 }
 
-/// Whether a frame that fails its checks looks like a write that a crash tore: one of the sectors it
-/// covers holds only zeros. `offset` is where `data` lies in its file.
+/// Returns whether an invalid frame looks like a torn write: its part within some sector is all
+/// zeros. `offset` is the file offset of `data`.
 fn is_torn(data: &[u8], offset: u64) -> bool {
-    let first = SECTOR - (offset % SECTOR as u64) as usize;
+    let first = SECTOR_BYTES - (offset % SECTOR_BYTES as u64) as usize;
     let (head, tail) = data.split_at(first.min(data.len()));
     std::iter::once(head)
-        .chain(tail.chunks(SECTOR))
+        .chain(tail.chunks(SECTOR_BYTES))
         .any(|s| s.iter().all(|b| *b == 0))
 }
 
@@ -284,14 +287,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sectors_are_cut_at_file_offsets() {
+    fn sectors_are_aligned_to_file_offsets() {
         let mut data = vec![1u8; 1024];
         data[504..1016].fill(0);
-        // One whole sector of zeros if the data start 8 bytes into a sector …
+        // The zeros fill a whole sector if the data starts 8 bytes into a sector.
         assert!(is_torn(&data, 8));
-        // … but not if they start elsewhere.
+        // They do not if it starts elsewhere.
         assert!(!is_torn(&data, 16));
-        // A partial sector at either end counts with the bytes that belong to the frame.
+        // In a partial sector at either end, only the frame's own bytes count.
         assert!(is_torn(&[1, 1, 0, 0], 510));
         assert!(is_torn(&[0, 0, 1, 1], 510));
         assert!(!is_torn(&[0, 1, 1, 0], 510));

@@ -1,23 +1,23 @@
-//! Cutting off the torn end of a log.
+//! Repair of a torn WAL tail.
 
 use std::path::{Path, PathBuf};
 
 use disk::{File, Fs, LockKind, OpenOptions};
 
 use crate::Error;
-use crate::error::At;
-use crate::frame::{LENGTH_WORD, Record, kind, length_word, parse_length_word};
+use crate::error::WithPath;
+use crate::frame::{LENGTH_WORD_BYTES, Record, kind, length_word, parse_length_word};
 use crate::names::list_segments;
 use crate::reader::{Decoder, Source};
 
-/// How much is copied at once.
-const CHUNK: usize = 1 << 20;
+/// Size of one read and write when copying a segment.
+const COPY_CHUNK_BYTES: usize = 1 << 20;
 
-/// Cuts the last segment of a log at its last complete record if it ends inside one. The whole segment
-/// is kept beside it as `<name>.broken`. Nothing happens if the segment ends cleanly.
+/// Truncates the last segment after its last complete record, if it ends inside a record. A copy of
+/// the original is kept as `<name>.broken`. Does nothing if the segment ends cleanly.
 ///
-/// Any other damage, such as a wrong checksum or length that no torn write explains, is an error: it may concern
-/// entries that were acknowledged, and only a person can decide what to do.
+/// Any other corruption, such as a wrong checksum or length that a torn write cannot explain, is an
+/// error. It may affect acknowledged entries, so the operator must decide what to do.
 pub fn repair(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
     let mut segments = list_segments(fs, dir)?;
     let (_, name) = segments.pop().ok_or(Error::FileNotFound)?;
@@ -44,7 +44,7 @@ pub fn repair(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
         }
     };
     let position = decoder.valid_offset();
-    if swallows_records(file.as_ref(), position).at(&path)? {
+    if spans_later_records(file.as_ref(), position).at(&path)? {
         let file = path.file_name().unwrap_or_default();
         return Err(Error::Malformed {
             what: "length of a record",
@@ -52,33 +52,34 @@ pub fn repair(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
             position,
         });
     }
-    keep_copy(fs, file.as_ref(), &path)?;
+    save_broken_copy(fs, file.as_ref(), &path)?;
     file.set_len(decoder.valid_offset()).at(&path)?;
     file.sync_all().at(&path)?;
     tracing::info!(path = %path.display(), error = %torn, "repaired");
     Ok(())
 }
 
-/// How much of a frame is searched for records.
-const SEARCHED: u64 = 128 << 20;
+/// Maximum number of bytes of a frame that are searched for records.
+const MAX_SEARCH_BYTES: u64 = 128 << 20;
 
-/// Whether the frame at `position` claims the records behind it as its own data: then it is its length word that is
-/// wrong, which no torn write explains, and cutting the log there would throw away what was acknowledged.
-fn swallows_records(file: &dyn File, position: u64) -> std::io::Result<bool> {
-    let start = position + LENGTH_WORD as u64;
+/// Returns whether the claimed length of the frame at `position` spans further records. In that
+/// case the length word is corrupt rather than torn, and truncating the log there would discard
+/// acknowledged entries.
+fn spans_later_records(file: &dyn File, position: u64) -> std::io::Result<bool> {
+    let start = position + LENGTH_WORD_BYTES as u64;
     let size = file.len()?;
     if start >= size {
         return Ok(false);
     }
-    let mut word = [0; LENGTH_WORD];
+    let mut word = [0; LENGTH_WORD_BYTES];
     file.read_exact_at(&mut word, position)?;
     let (length, _) = parse_length_word(u64::from_le_bytes(word));
-    let mut claimed = vec![0; length.min(size - start).min(SEARCHED) as usize];
+    let mut claimed = vec![0; length.min(size - start).min(MAX_SEARCH_BYTES) as usize];
     file.read_exact_at(&mut claimed, start)?;
     let frames = (8..claimed.len()).step_by(8);
     Ok(frames
         .filter_map(|at| frame_at(&claimed[at..]).map(|(record, len)| (record, at + len)))
-        // The running checksum proves that one record follows another.
+        // The rolling checksum proves that one record follows another.
         .any(|(record, end)| {
             let next = claimed.get(end..).and_then(frame_at);
             next.is_some_and(|(next, _)| {
@@ -89,9 +90,9 @@ fn swallows_records(file: &dyn File, position: u64) -> std::io::Result<bool> {
         }))
 }
 
-/// The record of a frame that begins here, and the frame's length.
+/// Parses the frame at the start of `bytes` and returns its record and the frame length.
 fn frame_at(bytes: &[u8]) -> Option<(Record<'_>, usize)> {
-    let (word, rest) = bytes.split_first_chunk::<LENGTH_WORD>()?;
+    let (word, rest) = bytes.split_first_chunk::<LENGTH_WORD_BYTES>()?;
     let word = u64::from_le_bytes(*word);
     let length = usize::try_from(parse_length_word(word).0).ok()?;
     let (expected, padding) = length_word(length);
@@ -101,11 +102,11 @@ fn frame_at(bytes: &[u8]) -> Option<(Record<'_>, usize)> {
     let record = Record::parse(rest.get(..length)?)?;
     (kind::METADATA..=kind::SNAPSHOT)
         .contains(&record.kind)
-        .then_some((record, LENGTH_WORD + length + padding))
+        .then_some((record, LENGTH_WORD_BYTES + length + padding))
 }
 
-/// Copies the damaged segment, for people to look at.
-fn keep_copy(fs: &dyn Fs, file: &dyn File, path: &Path) -> Result<(), Error> {
+/// Copies the torn segment to `<name>.broken` for later inspection.
+fn save_broken_copy(fs: &dyn Fs, file: &dyn File, path: &Path) -> Result<(), Error> {
     let mut name = path.as_os_str().to_owned();
     name.push(".broken");
     let copy_path = PathBuf::from(name);
@@ -114,7 +115,7 @@ fn keep_copy(fs: &dyn Fs, file: &dyn File, path: &Path) -> Result<(), Error> {
         ..OpenOptions::create()
     };
     let copy = fs.open(&copy_path, options).at(&copy_path)?;
-    let mut chunk = vec![0; CHUNK];
+    let mut chunk = vec![0; COPY_CHUNK_BYTES];
     let mut offset = 0;
     loop {
         let n = file.read_at(&mut chunk, offset).at(path)?;

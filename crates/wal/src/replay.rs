@@ -1,4 +1,4 @@
-//! From records to the state of the log: the rules by which later records override earlier ones.
+//! WAL replay: rebuilds the log state from records, with later records overriding earlier ones.
 
 use std::path::Path;
 
@@ -6,41 +6,41 @@ use api::raftpb::{Entry, HardState};
 use disk::{Fs, LockKind, OpenOptions};
 use prost::Message;
 
-use crate::error::At;
+use crate::error::WithPath;
 use crate::frame::kind;
 use crate::names::{SegmentName, list_segments};
 use crate::reader::{Decoder, Source};
 use crate::{Error, WalSnapshot};
 
-/// What a log says from a snapshot on.
+/// The state recovered from a WAL, starting at a snapshot.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Recovered {
-    /// The metadata record, as it was written (an encoded `etcdserverpb.Metadata`: node id and
-    /// cluster id). Empty if the log has none, which only a damaged one does.
+    /// The raw metadata record: an encoded `etcdserverpb.Metadata` with the node ID and the cluster
+    /// ID. Empty if the record is missing, which only happens in a corrupt log.
     pub metadata: Vec<u8>,
-    /// The last hard state, zeros if there is none.
+    /// The last hard state, or all zeros if there is none.
     pub hard_state: HardState,
     /// The entries after the snapshot, without gaps.
     pub entries: Vec<Entry>,
-    /// The snapshot replay was started from.
+    /// The snapshot at which replay started.
     pub snapshot: WalSnapshot,
 }
 
-/// A segment that replay needs.
+/// An open segment.
 #[derive(Debug)]
-pub(crate) struct Opened {
+pub(crate) struct OpenSegment {
     pub name: SegmentName,
     pub source: Source,
 }
 
-/// Opens the segments from the one that holds `index` on. With `write`, each is locked against other
-/// processes.
+/// Opens the segment that contains `index` and all later ones. With `write`, locks each against
+/// other processes.
 pub(crate) fn open_segments(
     fs: &dyn Fs,
     dir: &Path,
     index: u64,
     write: bool,
-) -> Result<Vec<Opened>, Error> {
+) -> Result<Vec<OpenSegment>, Error> {
     let names = list_segments(fs, dir)?;
     let first = names
         .iter()
@@ -57,11 +57,11 @@ pub(crate) fn open_segments(
     }
     names
         .iter()
-        .map(|(name, text)| open_one(fs, &dir.join(text), *name, write))
+        .map(|(name, file_name)| open_one(fs, &dir.join(file_name), *name, write))
         .collect()
 }
 
-fn open_one(fs: &dyn Fs, path: &Path, name: SegmentName, write: bool) -> Result<Opened, Error> {
+fn open_one(fs: &dyn Fs, path: &Path, name: SegmentName, write: bool) -> Result<OpenSegment, Error> {
     let options = if write {
         OpenOptions::write()
     } else {
@@ -74,7 +74,7 @@ fn open_one(fs: &dyn Fs, path: &Path, name: SegmentName, write: bool) -> Result<
             other => other.at(path)?,
         }
     }
-    Ok(Opened {
+    Ok(OpenSegment {
         name,
         source: Source {
             file,
@@ -83,31 +83,31 @@ fn open_one(fs: &dyn Fs, path: &Path, name: SegmentName, write: bool) -> Result<
     })
 }
 
-/// All segments of a directory in order, without a check of their sequence.
+/// Opens all segments of a directory in order, without checking their sequence numbers.
 pub(crate) fn all_segments(fs: &dyn Fs, dir: &Path) -> Result<Vec<Source>, Error> {
-    let open = |(name, text): (SegmentName, String)| {
-        open_one(fs, &dir.join(text), name, false).map(|opened| opened.source)
+    let open = |(name, file_name): (SegmentName, String)| {
+        open_one(fs, &dir.join(file_name), name, false).map(|opened| opened.source)
     };
     list_segments(fs, dir)?.into_iter().map(open).collect()
 }
 
 /// Whether the log may end inside a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
-    /// It must not: it will be written to.
+pub(crate) enum TailPolicy {
+    /// The log must end cleanly, because it will be appended to.
     Clean,
-    /// It may: another process could be writing, or the caller only looks.
+    /// A torn tail is accepted, because another process may be writing or the caller only reads.
     MayBeTorn,
 }
 
-/// What replay collects.
+/// State accumulated during replay.
 #[derive(Debug)]
 pub(crate) struct Replay {
     pub recovered: Recovered,
     metadata_seen: bool,
-    /// Whether the snapshot replay was started from is in the log.
+    /// Whether the log has a record of the starting snapshot.
     pub matched: bool,
-    /// Index of the last entry, or of the snapshot if that is beyond it.
+    /// Index of the last entry, or of the snapshot if that is higher.
     pub last_index: u64,
     keep_entries: bool,
 }
@@ -128,24 +128,24 @@ impl Replay {
         }
     }
 
-    /// Whether the log has a metadata record.
+    /// Returns whether the log has a metadata record.
     pub fn has_metadata(&self) -> bool {
         self.metadata_seen
     }
 
-    /// Reads to the end.
-    pub fn run(&mut self, decoder: &mut Decoder, end: End) -> Result<(), Error> {
+    /// Replays all remaining records.
+    pub fn run(&mut self, decoder: &mut Decoder, tail_policy: TailPolicy) -> Result<(), Error> {
         loop {
             match self.step(decoder) {
                 Ok(true) => {}
                 Ok(false) => return Ok(()),
-                Err(e) if end == End::MayBeTorn && e.is_unexpected_eof() => return Ok(()),
+                Err(e) if tail_policy == TailPolicy::MayBeTorn && e.is_unexpected_eof() => return Ok(()),
                 Err(e) => return Err(e),
             }
         }
     }
 
-    /// Takes one record; false at the end.
+    /// Replays one record. Returns false at the end of the log.
     fn step(&mut self, decoder: &mut Decoder) -> Result<bool, Error> {
         let Some(record) = decoder.next()? else {
             return Ok(false);
@@ -179,10 +179,11 @@ impl Replay {
         Ok(true)
     }
 
-    /// A later entry replaces the one of its index and all after it: a new leader wrote them.
+    /// Adds an entry. It replaces the entry at its index and all later ones, because a new leader
+    /// has overwritten them.
     fn entry(&mut self, entry: Entry) -> Result<(), Error> {
         let start = &self.recovered.snapshot;
-        // A log that continues a received snapshot can still hold entries from long before it.
+        // A log that continues after a received snapshot can still contain much older entries.
         self.last_index = entry.index.max(start.index);
         if entry.index <= start.index {
             return Ok(());
@@ -215,10 +216,10 @@ impl Replay {
     }
 }
 
-/// Reads a log from `start` on without locking, repairing or changing anything. A torn end is taken
-/// as the end.
+/// Reads a log from `start` without locking, repairing or changing anything. A torn tail is treated
+/// as the end of the log.
 ///
-/// [`Error::SnapshotNotFound`] if the log has no record of `start`.
+/// Fails with [`Error::SnapshotNotFound`] if the log has no record of `start`.
 pub fn read_only(fs: &dyn Fs, dir: &Path, start: &WalSnapshot) -> Result<Recovered, Error> {
     let (recovered, matched) = read(fs, dir, start, true)?;
     if matched {
@@ -228,8 +229,8 @@ pub fn read_only(fs: &dyn Fs, dir: &Path, start: &WalSnapshot) -> Result<Recover
     }
 }
 
-/// Like [`read_only`], but without the entries: checks the checksums, that all segments have the same
-/// metadata and that `start` is in the log, and gives the last hard state.
+/// Verifies the checksums, that all segments have the same metadata and that the log has a record
+/// of `start`. Returns the last hard state. Like [`read_only`], but does not collect entries.
 pub fn verify(fs: &dyn Fs, dir: &Path, start: &WalSnapshot) -> Result<HardState, Error> {
     let (recovered, matched) = read(fs, dir, start, false)?;
     if matched {
@@ -248,13 +249,13 @@ fn read(
     let opened = open_segments(fs, dir, start.index, false)?;
     let mut decoder = Decoder::new(opened.into_iter().map(|o| o.source).collect())?;
     let mut replay = Replay::new(start, keep_entries);
-    replay.run(&mut decoder, End::MayBeTorn)?;
+    replay.run(&mut decoder, TailPolicy::MayBeTorn)?;
     Ok((replay.recovered, replay.matched))
 }
 
-/// The snapshot records a member can start from, oldest first: all in the log that are not beyond
-/// what it knows to be committed. A record that is beyond was written for a snapshot that had not
-/// become the base of the log when the process died.
+/// Returns the snapshot records that a member can start from, oldest first: those at or below the
+/// commit index. A record above it belongs to a snapshot that had not yet become the base of the
+/// log when the process died.
 pub fn valid_snapshots(fs: &dyn Fs, dir: &Path) -> Result<Vec<WalSnapshot>, Error> {
     let mut decoder = Decoder::new(all_segments(fs, dir)?)?;
     let mut snapshots = Vec::new();

@@ -1,4 +1,4 @@
-//! A log record by record, for tools that look into it.
+//! Record-by-record WAL reader, for inspection tools.
 
 use std::path::Path;
 
@@ -14,42 +14,42 @@ use crate::{Error, WalSnapshot};
 /// One record of a log.
 #[derive(Clone, Debug, PartialEq)]
 pub enum LogRecord {
-    /// The running checksum, at the beginning of a segment.
+    /// The rolling checksum at the start of a segment.
     Checksum(u32),
     /// An encoded `etcdserverpb.Metadata`.
     Metadata(Vec<u8>),
-    /// An entry. A later one replaces all from its index on.
+    /// An entry. It replaces earlier entries at its index and above.
     Entry(Entry),
-    /// A hard state; the last one counts.
+    /// A hard state. The last one wins.
     State(HardState),
-    /// A snapshot exists.
+    /// A record that a snapshot exists.
     Snapshot(WalSnapshot),
 }
 
-/// Reads records in the order they were written, without locking or changing anything, and with the memory of one
-/// record at a time.
+/// Reads records in the order in which they were written, without locking or changing anything.
+/// Holds only one record in memory at a time.
 #[derive(Debug)]
 pub struct Scan {
     decoder: Decoder,
 }
 
 impl Scan {
-    /// All segments, from the oldest one on.
+    /// Scans all segments, starting with the oldest.
     pub fn all(fs: &dyn Fs, dir: &Path) -> Result<Self, Error> {
         let decoder = Decoder::new(all_segments(fs, dir)?)?;
         Ok(Self { decoder })
     }
 
-    /// From the segment on that holds `index`. The segments must follow one another.
+    /// Scans from the segment that contains `index`. The sequence numbers must be consecutive.
     pub fn from_index(fs: &dyn Fs, dir: &Path, index: u64) -> Result<Self, Error> {
         let opened = open_segments(fs, dir, index, false)?;
         let decoder = Decoder::new(opened.into_iter().map(|o| o.source).collect())?;
         Ok(Self { decoder })
     }
 
-    /// The next record, `None` at the end. Where the log ends inside a record,
-    /// [`Error::is_unexpected_eof`] is true of the error.
-    #[allow(clippy::should_implement_trait)] // nothing more can be read after an error
+    /// Returns the next record, or `None` at the end. If the log ends inside a record, fails with
+    /// an error for which [`Error::is_unexpected_eof`] is true.
+    #[allow(clippy::should_implement_trait)] // Not an `Iterator`, because reading cannot continue after an error.
     pub fn next(&mut self) -> Result<Option<LogRecord>, Error> {
         let Some(record) = self.decoder.next()? else {
             return Ok(None);

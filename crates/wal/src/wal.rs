@@ -1,4 +1,4 @@
-//! The writing side of the log.
+//! WAL writer.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,44 +9,44 @@ use disk::{DirEntry, File, Fs, LockKind, OpenOptions};
 use prost::Message;
 
 use crate::appender::Appender;
-use crate::error::At;
+use crate::error::WithPath;
 use crate::frame::kind;
-use crate::names::{SegmentName, is_prepared, was_interrupted};
+use crate::names::{SegmentName, is_preallocated, was_interrupted};
 use crate::pipeline::Pipeline;
 use crate::reader::{Decoder, Source};
-use crate::replay::{End, Opened, Recovered, Replay, open_segments};
+use crate::replay::{TailPolicy, OpenSegment, Recovered, Replay, open_segments};
 use crate::{Error, Options, WalSnapshot, repair};
 
-/// A log that is open for writing. All its segments from the one it was opened at stay locked until
-/// [`Wal::release_to`] or the end.
+/// A WAL that is open for writing. All segments from the one at which it was opened stay locked
+/// until [`Wal::release_to`] releases them or the WAL is dropped.
 ///
-/// After any error of the file system the log is poisoned: every later call fails with
-/// [`Error::Poisoned`] and the member has to stop. Dropping it without [`Wal::close`] loses what was
-/// appended and not synced, as a crash would.
+/// Any file system error poisons the WAL: every later call fails with [`Error::Poisoned`], and the
+/// member must stop. Dropping it without [`Wal::close`] loses unsynced appends, as a crash would.
 #[derive(Debug)]
 pub struct Wal {
     fs: Arc<dyn Fs>,
     dir: PathBuf,
     options: Options,
     metadata: Option<Vec<u8>>,
-    /// Held segments in order; the last is the one the appender writes.
-    held: Vec<Opened>,
+    /// The locked segments, in order. The appender writes to the last one.
+    segments: Vec<OpenSegment>,
     appender: Appender,
     pipeline: Pipeline,
     /// The last hard state that was appended.
     state: HardState,
-    /// Index of the last entry, or of a snapshot beyond it.
+    /// Index of the last entry, or of the last snapshot if that is higher.
     last_index: u64,
-    /// Whether something was appended that must be durable before anyone hears of it.
+    /// Whether there are appended records that must be synced before they are acknowledged.
     needs_sync: bool,
     poisoned: bool,
 }
 
 impl Wal {
-    /// Makes a new log in `dir`, which must be missing, or empty but for the `lost+found` of a file system. The first
-    /// segment appears under its name only when it is complete and durable.
+    /// Creates a WAL in `dir`, which must be missing or empty apart from `lost+found`. The first
+    /// segment appears under its final name only once it is complete and durable.
     ///
-    /// `metadata` is an encoded `etcdserverpb.Metadata`; it is repeated at the start of every segment.
+    /// `metadata` is an encoded `etcdserverpb.Metadata`. It is repeated at the start of every
+    /// segment.
     pub fn create(
         fs: Arc<dyn Fs>,
         dir: &Path,
@@ -54,13 +54,14 @@ impl Wal {
         options: Options,
     ) -> Result<Self, Error> {
         let name = SegmentName { seq: 0, index: 0 };
-        let first = |place: &Path| first_segment(fs.as_ref(), place, metadata, &options);
-        let mut appender = if is_free(fs.as_ref(), dir)? {
+        let first = |path: &Path| first_segment(fs.as_ref(), path, metadata, &options);
+        let mut appender = if is_empty_wal_dir(fs.as_ref(), dir)? {
             let appender = first(&dir.join("0.tmp"))?;
             let path = dir.join(name.to_string());
             fs.rename(&appender.path, &path).at(&path)?;
             if let Err(source) = fs.sync_dir(dir) {
-                // The next start must not take it for a log. The error that counts is the first one.
+                // Remove the segment, so that the next start does not mistake it for a valid WAL.
+                // Report the original error.
                 let _ = fs.remove_file(&path);
                 return Err(Error::Io {
                     path: dir.to_path_buf(),
@@ -77,7 +78,7 @@ impl Wal {
             fs.rename(&temporary, dir).at(dir)?;
             let parent = disk::parent(dir);
             if let Err(source) = fs.sync_dir(&parent) {
-                set_aside(fs.as_ref(), dir);
+                rename_broken(fs.as_ref(), dir);
                 return Err(Error::Io {
                     path: parent,
                     source,
@@ -96,7 +97,7 @@ impl Wal {
             dir: dir.to_path_buf(),
             options,
             metadata: Some(metadata.to_vec()),
-            held: vec![Opened { name, source }],
+            segments: vec![OpenSegment { name, source }],
             appender,
             pipeline,
             state: HardState::default(),
@@ -106,12 +107,13 @@ impl Wal {
         })
     }
 
-    /// Opens the log in `dir` for writing, and reads it from the snapshot `start` on. A log that ends
-    /// inside a record is repaired once ([`repair()`]); whatever stands behind its end is cleared.
+    /// Opens the WAL in `dir` for writing and replays it from the snapshot `start`. A torn tail is
+    /// repaired once ([`repair()`]), and any data after the last record is cleared.
     ///
-    /// As in etcd, it is no error if the log has no record of `start`.
+    /// As in etcd, a missing record of `start` is not an error.
     ///
-    /// [`Error::EndsEarly`] if the log ends before [`Options::applied`]; nothing is changed then.
+    /// Fails with [`Error::MissingAppliedEntries`], without changing anything, if the log ends
+    /// before [`Options::applied`].
     pub fn open(
         fs: Arc<dyn Fs>,
         dir: &Path,
@@ -134,19 +136,20 @@ impl Wal {
         start: &WalSnapshot,
         options: Options,
     ) -> Result<(Self, Recovered), Error> {
-        let held = open_segments(fs.as_ref(), dir, start.index, true)?;
-        let tail = held.last().ok_or(Error::FileNotFound)?;
+        let segments = open_segments(fs.as_ref(), dir, start.index, true)?;
+        let tail = segments.last().ok_or(Error::FileNotFound)?;
         let (file, path) = (Arc::clone(&tail.source.file), tail.source.path.clone());
-        let mut decoder = Decoder::new(held.iter().map(|o| o.source.clone()).collect())?;
+        let mut decoder = Decoder::new(segments.iter().map(|o| o.source.clone()).collect())?;
         let mut replay = Replay::new(start, true);
-        let read = replay.run(&mut decoder, End::Clean);
+        let read = replay.run(&mut decoder, TailPolicy::Clean);
         if read
             .as_ref()
             .map_or_else(Error::is_unexpected_eof, |()| true)
             && replay.last_index < options.applied
         {
-            // Before anything is repaired or cleared: people may want to look at it.
-            return Err(Error::EndsEarly {
+            // Fail before anything is repaired or cleared, so that the operator can inspect the
+            // log.
+            return Err(Error::MissingAppliedEntries {
                 applied: options.applied,
                 last: replay.last_index,
             });
@@ -155,17 +158,18 @@ impl Wal {
 
         let offset = decoder.valid_offset();
         if !options.no_sync {
-            settle(fs.as_ref(), dir, file.as_ref(), offset).at(&path)?;
+            make_durable(fs.as_ref(), dir, file.as_ref(), offset).at(&path)?;
         }
-        clear_behind(file.as_ref(), offset, &options).at(&path)?;
+        clear_tail(file.as_ref(), offset, &options).at(&path)?;
         let mut appender = Appender::new(file, path, offset, decoder.crc(), &options);
         let metadata = replay
             .has_metadata()
             .then(|| replay.recovered.metadata.clone());
         let state = replay.recovered.hard_state;
         if offset == 0 {
-            // A crash on a file system without ordered renames can leave a segment without its head.
-            put_head(&mut appender, metadata.as_deref(), &state);
+            // On a file system without ordered renames, a crash can leave a segment without its
+            // initial records.
+            put_initial_records(&mut appender, metadata.as_deref(), &state);
             appender.sync()?;
         }
         let pipeline = Pipeline::start(Arc::clone(&fs), dir, &options)?;
@@ -174,7 +178,7 @@ impl Wal {
             dir: dir.to_path_buf(),
             options,
             metadata,
-            held,
+            segments,
             appender,
             pipeline,
             state,
@@ -185,11 +189,11 @@ impl Wal {
         Ok((wal, replay.recovered))
     }
 
-    /// Appends entries and then the hard state, syncs if etcd's rule demands it (entries, a new term
-    /// or a new vote; a new commit index alone does not), and begins a new segment if this one is
-    /// full. Says whether everything appended so far is durable.
+    /// Appends entries and then the hard state, and cuts a new segment if the current one is full.
+    /// Syncs according to etcd's rule: after entries, a new term or a new vote, but not for a new
+    /// commit index alone. Returns whether everything appended so far is durable.
     ///
-    /// A hard state of zeros counts as none.
+    /// An all-zero hard state is ignored.
     pub fn save(
         &mut self,
         hard_state: Option<&HardState>,
@@ -203,11 +207,11 @@ impl Wal {
         Ok(self.cut_if_full()? || synced)
     }
 
-    /// Like [`Wal::save`] without the sync: the caller appends all that waits, calls [`Wal::sync`]
-    /// once if [`Wal::needs_sync`] says so, and only then lets anyone hear of it. If the segment is
-    /// full, a new one is begun first.
+    /// Like [`Wal::save`], but without the sync, for group commit. The caller appends everything
+    /// pending, calls [`Wal::sync`] once if [`Wal::needs_sync`] is true, and only then acknowledges
+    /// the writes. If the segment is full, a new one is cut first.
     ///
-    /// [`Error::Gap`] if the entries do not continue the log; nothing is appended then.
+    /// Fails with [`Error::Gap`], without appending anything, if the entries would leave a gap.
     pub fn append(
         &mut self,
         hard_state: Option<&HardState>,
@@ -215,7 +219,7 @@ impl Wal {
     ) -> Result<(), Error> {
         self.check_order(entries)?;
         self.cut_if_full()?;
-        self.guarded(|wal| {
+        self.poison_on_error(|wal| {
             for entry in entries {
                 wal.appender.put_entry(entry)?;
                 wal.last_index = entry.index;
@@ -230,30 +234,32 @@ impl Wal {
         })
     }
 
-    /// Whether something was appended since the last sync that must be durable before it counts.
+    /// Returns whether records appended since the last sync must be synced before they are
+    /// acknowledged.
     pub fn needs_sync(&self) -> bool {
         self.needs_sync
     }
 
     /// Makes everything appended so far durable.
     pub fn sync(&mut self) -> Result<(), Error> {
-        self.guarded(|wal| {
+        self.poison_on_error(|wal| {
             wal.appender.sync()?;
             wal.needs_sync = false;
             Ok(())
         })
     }
 
-    /// Records that a snapshot exists, and makes that and everything before it durable. The `.snap`
-    /// file must be durable before.
+    /// Appends a snapshot record and syncs it along with all earlier records. The `.snap` file must
+    /// already be durable.
     ///
-    /// [`Error::MissingConfState`] for a snapshot other than the initial one without its members.
+    /// Fails with [`Error::MissingConfState`] if a snapshot other than the initial one has no conf
+    /// state.
     pub fn save_snapshot(&mut self, snapshot: &WalSnapshot) -> Result<(), Error> {
         if snapshot.index > 0 && snapshot.conf_state.is_none() {
             let (index, term) = (snapshot.index, snapshot.term);
             return Err(Error::MissingConfState { index, term });
         }
-        self.guarded(|wal| {
+        self.poison_on_error(|wal| {
             wal.appender
                 .put_data(kind::SNAPSHOT, &snapshot.encode_to_vec());
             wal.last_index = wal.last_index.max(snapshot.index);
@@ -263,14 +269,14 @@ impl Wal {
         })
     }
 
-    /// Gives up the locks of segments that hold nothing after `index`, so that [`crate::purge`] can
-    /// remove them.
+    /// Unlocks the segments that contain nothing after `index`, so that [`crate::purge`] can delete
+    /// them.
     pub fn release_to(&mut self, index: u64) {
-        let last = self.held.len() - 1;
-        let newer = self.held.iter().position(|held| held.name.index >= index);
-        // The segment before the first one that begins at or after `index` may hold `index + 1`.
+        let last = self.segments.len() - 1;
+        let newer = self.segments.iter().position(|segment| segment.name.index >= index);
+        // The segment before the first one that starts at or after `index` may contain `index + 1`.
         let keep_from = newer.map_or(last, |newer| newer.saturating_sub(1));
-        for released in self.held.drain(..keep_from) {
+        for released in self.segments.drain(..keep_from) {
             if let Err(error) = released.source.file.unlock(LockKind::OpenFileWrite) {
                 let path = released.source.path.display().to_string();
                 tracing::warn!(path, %error, "failed to unlock file");
@@ -278,8 +284,9 @@ impl Wal {
         }
     }
 
-    /// Begins a new segment if this one has reached its size; says whether it did. [`Wal::append`]
-    /// does it by itself, but a caller that has just answered its clients can do it while nobody waits.
+    /// Cuts a new segment if the current one is full, and returns whether it did. [`Wal::append`]
+    /// does this too, but calling it right after responding to clients keeps the cut off the
+    /// critical path.
     pub fn cut_if_full(&mut self) -> Result<bool, Error> {
         if self.appender.offset() < self.options.segment_size {
             return if self.poisoned {
@@ -288,27 +295,28 @@ impl Wal {
                 Ok(false)
             };
         }
-        self.guarded(Self::cut)?;
+        self.poison_on_error(Self::cut)?;
         Ok(true)
     }
 
-    /// Index of the last entry, or of a snapshot beyond it.
+    /// Returns the index of the last entry, or of the last snapshot if that is higher.
     pub fn last_index(&self) -> u64 {
         self.last_index
     }
 
-    /// The metadata record; empty if a damaged log had none.
+    /// Returns the metadata record, which is empty if a corrupt log had none.
     pub fn metadata(&self) -> &[u8] {
         self.metadata.as_deref().unwrap_or_default()
     }
 
-    /// Makes everything durable, gives up all locks and removes the segments prepared in advance.
+    /// Syncs the WAL, releases all locks and deletes the unused preallocated segment.
     pub fn close(mut self) -> Result<(), Error> {
         self.sync()
     }
 
     fn cut(&mut self) -> Result<(), Error> {
-        // The closed segment gets its exact length: its end must not look like reserved space.
+        // Truncate the old segment to its exact length, so that its end does not look like
+        // preallocated space.
         self.appender.flush()?;
         let length = self.appender.offset();
         self.appender.file.set_len(length).at(&self.appender.path)?;
@@ -316,13 +324,13 @@ impl Wal {
         self.needs_sync = false;
 
         let prepared = self.pipeline.take()?;
-        let seq = self.held[self.held.len() - 1].name.seq;
+        let seq = self.segments[self.segments.len() - 1].name.seq;
         let name = SegmentName {
             seq: seq.checked_add(1).ok_or(Error::NotContinuous(seq))?,
             index: self.last_index.saturating_add(1),
         };
         self.appender.switch(prepared.file, prepared.path);
-        put_head(&mut self.appender, self.metadata.as_deref(), &self.state);
+        put_initial_records(&mut self.appender, self.metadata.as_deref(), &self.state);
         self.appender.sync()?;
 
         let path = self.dir.join(name.to_string());
@@ -334,7 +342,7 @@ impl Wal {
             path,
         };
         tracing::info!(path = %source.path.display(), "created a new WAL segment");
-        self.held.push(Opened { name, source });
+        self.segments.push(OpenSegment { name, source });
         Ok(())
     }
 
@@ -342,7 +350,7 @@ impl Wal {
         let mut last = self.last_index;
         for (i, entry) in entries.iter().enumerate() {
             let next = last.saturating_add(1);
-            // The first one may replace entries that are there already.
+            // The first entry may overwrite existing ones.
             if entry.index > next || (i > 0 && entry.index != next) {
                 return Err(Error::Gap {
                     last,
@@ -354,25 +362,25 @@ impl Wal {
         Ok(())
     }
 
-    fn guarded<T>(&mut self, f: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
+    fn poison_on_error<T>(&mut self, f: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
         if self.poisoned {
             return Err(Error::Poisoned);
         }
         let result = f(self);
         if result.is_err() {
             self.poisoned = true;
-            self.pipeline.leave_sign();
+            self.pipeline.mark_unclean();
         }
         result
     }
 }
 
-/// What a file system puts into its own root.
+/// Directory that a file system creates in its root.
 const LOST_AND_FOUND: &str = "lost+found";
 
-/// Whether there is a directory that a new log can be made in. One that holds something else is none, and one that
-/// cannot be read may hold a log.
-fn is_free(fs: &dyn Fs, dir: &Path) -> Result<bool, Error> {
+/// Returns true if `dir` exists and a new WAL can be created in it, and false if it is missing.
+/// Fails if it has other content, or if it cannot be read and so might contain a WAL.
+fn is_empty_wal_dir(fs: &dyn Fs, dir: &Path) -> Result<bool, Error> {
     let entries = match fs.read_dir(dir) {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(false),
         listed => listed.at(dir)?,
@@ -383,32 +391,32 @@ fn is_free(fs: &dyn Fs, dir: &Path) -> Result<bool, Error> {
     {
         return Err(Error::AlreadyExists);
     }
-    refuse_others(dir, &entries, |name| {
-        name == LOST_AND_FOUND || is_prepared(name)
+    reject_unknown_files(dir, &entries, |name| {
+        name == LOST_AND_FOUND || is_preallocated(name)
     })?;
     Ok(true)
 }
 
-/// Removes a log whose creation was cut short.
+/// Removes a WAL whose creation was interrupted.
 fn remove_unfinished(fs: &dyn Fs, temporary: &Path) -> Result<(), Error> {
     let entries = match fs.read_dir(temporary) {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         listed => listed.at(temporary)?,
     };
-    refuse_others(temporary, &entries, |name| {
-        SegmentName::parse(name).is_some() || is_prepared(name)
+    reject_unknown_files(temporary, &entries, |name| {
+        SegmentName::parse(name).is_some() || is_preallocated(name)
     })?;
     fs.remove_dir_all(temporary).at(temporary)
 }
 
-fn refuse_others(
+fn reject_unknown_files(
     dir: &Path,
     entries: &[DirEntry],
     known: impl Fn(&str) -> bool,
 ) -> Result<(), Error> {
-    const SHOWN: usize = 5;
+    const MAX_LISTED_NAMES: usize = 5;
     let others = entries.iter().map(|e| e.name.as_str());
-    let others: Vec<&str> = others.filter(|name| !known(name)).take(SHOWN).collect();
+    let others: Vec<&str> = others.filter(|name| !known(name)).take(MAX_LISTED_NAMES).collect();
     if others.is_empty() {
         return Ok(());
     }
@@ -418,8 +426,8 @@ fn refuse_others(
     })
 }
 
-/// The first records of a segment that is not the first of its log.
-fn put_head(appender: &mut Appender, metadata: Option<&[u8]>, state: &HardState) {
+/// Appends the initial records of any segment but the first.
+fn put_initial_records(appender: &mut Appender, metadata: Option<&[u8]>, state: &HardState) {
     appender.put_crc();
     if let Some(metadata) = metadata {
         appender.put_data(kind::METADATA, metadata);
@@ -429,8 +437,8 @@ fn put_head(appender: &mut Appender, metadata: Option<&[u8]>, state: &HardState)
     }
 }
 
-/// Makes the first segment of a log, durable under a name that is not yet that of a segment or in a directory that is
-/// not yet that of a log.
+/// Creates and syncs the first segment at `path`. Either the file name or its directory is still
+/// temporary.
 fn first_segment(
     fs: &dyn Fs,
     path: &Path,
@@ -459,29 +467,31 @@ fn first_segment(
     Ok(appender)
 }
 
-/// Makes durable what the last process may have left in the memory of the system only: the names of the segments, and
-/// the records behind the last sync. The sync that brings those to the disk is [`clear_behind`]'s. But after one that
-/// failed the system takes them for written, so they are written again unless the log was closed.
-fn settle(fs: &dyn Fs, dir: &Path, file: &dyn File, end: u64) -> std::io::Result<()> {
-    const CHUNK: u64 = 1 << 20;
-    disk::settle_dir(fs, dir)?;
-    disk::settle_dir(fs, &disk::parent(dir))?;
+/// Recovers what the previous process may have left only in the page cache: the segments' directory
+/// entries and the records after its last sync.
+///
+/// [`clear_tail`] syncs those records. After a failed sync, however, the kernel considers their
+/// pages clean, so they are rewritten here unless the WAL was closed cleanly.
+fn make_durable(fs: &dyn Fs, dir: &Path, file: &dyn File, end: u64) -> std::io::Result<()> {
+    const REWRITE_CHUNK_BYTES: u64 = 1 << 20;
+    disk::sync_dir_if_supported(fs, dir)?;
+    disk::sync_dir_if_supported(fs, &disk::parent(dir))?;
     if !was_interrupted(fs, dir) {
         return Ok(());
     }
     let mut chunk = Vec::new();
-    for offset in (0..end).step_by(CHUNK as usize) {
-        chunk.resize((end - offset).min(CHUNK) as usize, 0);
+    for offset in (0..end).step_by(REWRITE_CHUNK_BYTES as usize) {
+        chunk.resize((end - offset).min(REWRITE_CHUNK_BYTES) as usize, 0);
         file.read_exact_at(&mut chunk, offset)?;
         file.write_all_at(&chunk, offset)?;
     }
     Ok(())
 }
 
-/// Clears what a torn write left behind the end of the log, and reserves the space again. It is synced
-/// before anything is appended: otherwise a second crash could mix the leftovers into a new record,
-/// which would look damaged instead of torn.
-fn clear_behind(file: &dyn File, offset: u64, options: &Options) -> std::io::Result<()> {
+/// Clears the remnants of a torn write after the end of the log, and preallocates the space again.
+/// This is synced before any append. Otherwise a second crash could mix the remnants into a new
+/// record, which would look corrupt instead of torn.
+fn clear_tail(file: &dyn File, offset: u64, options: &Options) -> std::io::Result<()> {
     let size = file.len()?;
     file.set_len(offset)?;
     let reserve = if offset < options.segment_size {
@@ -490,7 +500,7 @@ fn clear_behind(file: &dyn File, offset: u64, options: &Options) -> std::io::Res
         0
     };
     if let Err(error) = file.allocate(size.max(reserve)) {
-        // The segment can also grow as it is written.
+        // Not fatal: the segment grows as it is written.
         tracing::warn!(%error, "failed to preallocate space for a WAL segment");
     }
     if options.no_sync {
@@ -506,8 +516,9 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// Renames a directory whose creation failed late, so that the next start does not take it for a log.
-fn set_aside(fs: &dyn Fs, dir: &Path) {
+/// Renames a directory whose creation failed at the last step, so that the next start does not
+/// mistake it for a WAL.
+fn rename_broken(fs: &dyn Fs, dir: &Path) {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
@@ -517,10 +528,10 @@ fn set_aside(fs: &dyn Fs, dir: &Path) {
     }
 }
 
-/// `yyyymmdd.hhmmss.ffffff` in UTC.
+/// Formats a time as `yyyymmdd.hhmmss.ffffff` in UTC.
 fn timestamp(since_epoch: std::time::Duration) -> String {
     let (days, seconds) = (since_epoch.as_secs() / 86400, since_epoch.as_secs() % 86400);
-    // Days to a civil date, counting years from March so that the leap day comes last.
+    // Convert days to a civil date. Years start in March, so that the leap day comes last.
     let z = days + 719_468;
     let (era, day_of_era) = (z / 146_097, z % 146_097);
     let year_of_era =
@@ -545,7 +556,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn directories_that_failed_carry_the_time() {
+    fn formats_broken_directory_timestamp() {
         assert_eq!(timestamp(Duration::ZERO), "19700101.000000.000000");
         assert_eq!(
             timestamp(Duration::new(951_827_696, 42_000)),

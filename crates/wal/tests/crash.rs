@@ -1,110 +1,110 @@
-//! After a crash at any point the log opens to what had been synced, perhaps with more of what had been
-//! appended, and can go on.
+//! Crash tests. After a crash at any point, the WAL must recover everything that was synced,
+//! possibly with some later appends, and must accept new writes.
 
 mod common;
 
 use std::sync::Arc;
 
-use common::{Call, Driver, METADATA, Model, open, small};
+use common::{WalOp, Driver, METADATA, Model, open, small_segments};
 use disk::testing::RecordingFs;
 use disk::{Fs, OpenOptions, RealFs};
-use wal::{Preparation, Wal, WalSnapshot};
+use wal::{Preallocation, Wal, WalSnapshot};
 
-/// Images per number of operations: all lost, all kept, and two torn in random ways.
+/// Seeds of the crash images at each point: all unsynced data lost, all kept, and two random tears.
 const SEEDS: [u64; 4] = [0, 1, 2, 3];
 
-/// What was known after some number of operations on the disk.
+/// Number of durable records after some number of file operations.
 struct Acknowledged {
     ops: usize,
     durable: usize,
 }
 
-fn script() -> Vec<Call> {
+fn script() -> Vec<WalOp> {
     let mut calls = Vec::new();
     for round in 0..9u64 {
         let new_term = round % 3 == 0;
-        calls.push(Call::Save {
+        calls.push(WalOp::Save {
             back: round % 4,
             lens: vec![40, 700, 10],
             new_term,
         });
-        calls.push(Call::Commit);
-        calls.push(Call::Append {
+        calls.push(WalOp::Commit);
+        calls.push(WalOp::Append {
             back: 0,
             lens: vec![300; 4],
             new_term: false,
         });
-        calls.push(Call::Append {
+        calls.push(WalOp::Append {
             back: 2,
             lens: vec![90, 2000],
             new_term: round % 2 == 0,
         });
-        calls.push(Call::Sync);
+        calls.push(WalOp::Sync);
         match round {
-            2 | 6 => calls.push(Call::Snapshot),
-            4 => calls.push(Call::Save {
+            2 | 6 => calls.push(WalOp::Snapshot),
+            4 => calls.push(WalOp::Save {
                 back: 0,
                 lens: vec![150_000],
                 new_term: false,
             }),
             _ => {}
         }
-        calls.push(Call::Append {
+        calls.push(WalOp::Append {
             back: 1,
             lens: vec![5; 3],
             new_term: true,
         });
-        calls.push(Call::Commit);
+        calls.push(WalOp::Commit);
     }
     calls
 }
 
-/// Compares one image with what had been asked for.
-fn check(image: &std::path::Path, steps: &[common::Step], durable: usize, what: &str) {
+/// Checks one crash image against the records that were appended.
+fn check(image: &std::path::Path, steps: &[common::Step], durable: usize, context: &str) {
     let dir = image.join("wal");
-    let (wal, recovered) = open(&dir).unwrap_or_else(|e| panic!("{what}: {e}"));
-    assert_eq!(recovered.metadata, METADATA, "{what}");
+    let (wal, recovered) = open(&dir).unwrap_or_else(|e| panic!("{context}: {e}"));
+    assert_eq!(recovered.metadata, METADATA, "{context}");
     let mut model = Model::default();
-    steps[..durable].iter().for_each(|step| model.take(step));
-    let mut found = model.agrees(&recovered);
+    steps[..durable].iter().for_each(|step| model.apply(step));
+    let mut found = model.matches(&recovered);
     for step in &steps[durable..] {
         if found {
             break;
         }
-        model.take(step);
-        found = model.agrees(&recovered);
+        model.apply(step);
+        found = model.matches(&recovered);
     }
-    assert!(found, "{what}: not a prefix that has all that was synced");
+    assert!(found, "{context}: not a prefix that includes all synced records");
 
     let valid = wal::valid_snapshots(&RealFs, &dir).unwrap();
     let commit = recovered.hard_state.commit;
     let mut synced = Model::default();
-    steps[..durable].iter().for_each(|step| synced.take(step));
+    steps[..durable].iter().for_each(|step| synced.apply(step));
     for snapshot in synced.snapshots.iter().filter(|s| s.index <= commit) {
-        assert!(valid.contains(snapshot), "{what}: lost {snapshot:?}");
+        assert!(valid.contains(snapshot), "{context}: lost {snapshot:?}");
     }
 
     let mut driver = Driver::resume(wal, &recovered);
     driver
-        .call(&Call::Save {
+        .op(&WalOp::Save {
             back: 0,
             lens: vec![1000; 3],
             new_term: true,
         })
         .unwrap();
     driver.wal.close().unwrap();
-    let (_, again) = open(&dir).unwrap_or_else(|e| panic!("{what}, second start: {e}"));
+    let (_, again) = open(&dir).unwrap_or_else(|e| panic!("{context}, second start: {e}"));
     assert!(driver.steps.len() > again.entries.len());
     let mut whole = Model::default();
-    driver.steps.iter().for_each(|step| whole.take(step));
-    assert!(whole.agrees(&again), "{what}, second start");
+    driver.steps.iter().for_each(|step| whole.apply(step));
+    assert!(whole.matches(&again), "{context}, second start");
 }
 
-fn crash_everywhere(preparation: Preparation, every: usize) {
+fn check_crash_images(preallocation: Preallocation, every: usize) {
     let root = tempfile::tempdir().unwrap();
     let fs = RecordingFs::new(root.path()).unwrap();
     let dir = root.path().join("wal");
-    let wal = Wal::create(Arc::new(fs.clone()), &dir, METADATA, small(preparation)).unwrap();
+    let wal = Wal::create(Arc::new(fs.clone()), &dir, METADATA, small_segments(preallocation)).unwrap();
     let created = fs.op_count();
     let mut driver = Driver::new(wal);
     let mut acknowledged = vec![Acknowledged {
@@ -112,7 +112,7 @@ fn crash_everywhere(preparation: Preparation, every: usize) {
         durable: 0,
     }];
     for call in script() {
-        driver.call(&call).unwrap();
+        driver.op(&call).unwrap();
         acknowledged.push(Acknowledged {
             ops: fs.op_count(),
             durable: driver.durable,
@@ -123,7 +123,7 @@ fn crash_everywhere(preparation: Preparation, every: usize) {
 
     for ops in (0..=fs.op_count()).step_by(every) {
         for seed in SEEDS {
-            // The seed also varies with the point, or all images would be torn alike.
+            // Vary the seed with the crash point, or all images would be torn in the same way.
             let seed = if seed < 2 {
                 seed
             } else {
@@ -132,7 +132,7 @@ fn crash_everywhere(preparation: Preparation, every: usize) {
             let image = tempfile::tempdir().unwrap();
             fs.crash_image(ops, seed, image.path()).unwrap();
             if ops < created {
-                // Either there is no log yet or a complete one.
+                // The WAL is either absent or complete.
                 if wal::exists(&RealFs, &image.path().join("wal")) {
                     check(
                         image.path(),
@@ -158,46 +158,46 @@ fn crash_everywhere(preparation: Preparation, every: usize) {
 }
 
 #[test]
-fn every_crash_leaves_what_was_synced() {
-    crash_everywhere(Preparation::OnDemand, 1);
+fn crash_preserves_synced_records() {
+    check_crash_images(Preallocation::OnDemand, 1);
 }
 
 #[test]
-fn crashes_while_segments_are_prepared_in_the_background() {
-    crash_everywhere(Preparation::Reserved, 2);
+fn crash_preserves_synced_records_with_background_preallocation() {
+    check_crash_images(Preallocation::Background, 2);
 }
 
-/// The second crash happens while the first one is being repaired, or right after.
+/// The second crash happens during or right after the repair of the first.
 #[test]
 fn a_crash_during_repair_loses_nothing() {
     let root = tempfile::tempdir().unwrap();
     let fs = RecordingFs::new(root.path()).unwrap();
     let dir = root.path().join("wal");
-    let options = small(Preparation::OnDemand);
+    let options = small_segments(Preallocation::OnDemand);
     let wal = Wal::create(Arc::new(fs.clone()), &dir, METADATA, options.clone()).unwrap();
     let mut driver = Driver::new(wal);
     driver
-        .call(&Call::Save {
+        .op(&WalOp::Save {
             back: 0,
             lens: vec![100; 5],
             new_term: false,
         })
         .unwrap();
     driver
-        .call(&Call::Append {
+        .op(&WalOp::Append {
             back: 0,
             lens: vec![3000; 2],
             new_term: false,
         })
         .unwrap();
     let before = fs.op_count();
-    driver.call(&Call::Sync).unwrap();
+    driver.op(&WalOp::Sync).unwrap();
     let steps = driver.steps.clone();
     drop(driver);
-    let durable = 6; // five entries and a hard state
+    let durable = 6; // Five entries and a hard state.
     for first_seed in 2..20 {
         let first = tempfile::tempdir().unwrap();
-        // The write is there, its sync is not.
+        // Crash after the write and before its sync.
         fs.crash_image(before + 1, first_seed, first.path())
             .unwrap();
         let again = RecordingFs::new(first.path()).unwrap();
@@ -210,13 +210,13 @@ fn a_crash_during_repair_loses_nothing() {
         .unwrap();
         let mut driver = Driver::resume(wal, &recovered);
         driver
-            .call(&Call::Append {
+            .op(&WalOp::Append {
                 back: 0,
                 lens: vec![2500],
                 new_term: false,
             })
             .unwrap();
-        driver.call(&Call::Sync).unwrap();
+        driver.op(&WalOp::Sync).unwrap();
         let kept = recovered.entries.len();
         let mut all = steps[..durable].to_vec();
         all.extend(steps[durable..].iter().take(kept - 5).cloned());
@@ -237,7 +237,8 @@ fn a_crash_during_repair_loses_nothing() {
                     )
                     .unwrap();
                 let (_, found) = open(&second.path().join("wal")).unwrap();
-                // What the first crash left may be kept or lost; what was synced before is there.
+                // Entries that survived the first crash unsynced may be lost, but synced ones must
+                // remain.
                 assert!(found.entries.len() >= 5, "{first_seed} {ops} {seed}");
                 let expected: Vec<_> = all
                     .iter()
@@ -256,17 +257,17 @@ fn a_crash_during_repair_loses_nothing() {
     }
 }
 
-/// What a torn write left behind the end must not mix with the next record when the machine crashes
-/// again: half a record followed by old bytes looks damaged, not torn.
+/// Remnants of a torn write must not mix with the next record in a second crash. A partial record
+/// followed by stale bytes looks corrupt, not torn.
 #[test]
-fn leftovers_behind_the_end_never_reach_into_a_later_record() {
+fn stale_tail_never_mixes_with_later_record() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
-    let options = small(Preparation::OnDemand);
+    let options = small_segments(Preallocation::OnDemand);
     let wal = Wal::create(common::real(), &dir, METADATA, options.clone()).unwrap();
     let mut driver = Driver::new(wal);
     driver
-        .call(&Call::Save {
+        .op(&WalOp::Save {
             back: 0,
             lens: vec![100; 3],
             new_term: false,
@@ -281,17 +282,17 @@ fn leftovers_behind_the_end_never_reach_into_a_later_record() {
     let fs = RecordingFs::new(root.path()).unwrap();
     let start = WalSnapshot::default();
     let (wal, recovered) = Wal::open(Arc::new(fs.clone()), &dir, &start, options).unwrap();
-    assert!(model.agrees(&recovered));
+    assert!(model.matches(&recovered));
     let mut driver = Driver::resume(wal, &recovered);
     driver
-        .call(&Call::Append {
+        .op(&WalOp::Append {
             back: 0,
             lens: vec![2500],
             new_term: false,
         })
         .unwrap();
     let before = fs.op_count();
-    driver.call(&Call::Sync).unwrap();
+    driver.op(&WalOp::Sync).unwrap();
     for ops in 0..=before + 1 {
         for seed in 0..64 {
             let image = tempfile::tempdir().unwrap();
@@ -303,17 +304,17 @@ fn leftovers_behind_the_end_never_reach_into_a_later_record() {
     }
 }
 
-/// The first process is killed, or its last sync fails; the next one finds all its records in the memory of the system
-/// and builds on them. A power cut after that must not take them away.
+/// The first process is killed, or its last sync fails. The next process finds its records in the
+/// page cache and builds on them, so a later power loss must not lose them.
 #[test]
-fn what_a_log_was_opened_with_survives_a_power_cut() {
+fn replayed_records_survive_power_loss() {
     for failed_sync in [false, true] {
         for skip in 0..12 {
             let root = tempfile::tempdir().unwrap();
             let fs = RecordingFs::new(root.path()).unwrap();
             let dir = root.path().join("wal");
-            let begin = small(Preparation::Reserved);
-            let wal = Wal::create(Arc::new(fs.clone()), &dir, METADATA, begin.clone()).unwrap();
+            let options = small_segments(Preallocation::Background);
+            let wal = Wal::create(Arc::new(fs.clone()), &dir, METADATA, options.clone()).unwrap();
             let mut driver = Driver::new(wal);
             if failed_sync {
                 fs.fail(disk::testing::Fault {
@@ -326,7 +327,7 @@ fn what_a_log_was_opened_with_survives_a_power_cut() {
                 fs.kill_at(fs.op_count() + skip as usize);
             }
             for call in script() {
-                if driver.call(&call).is_err() {
+                if driver.op(&call).is_err() {
                     break;
                 }
             }
@@ -335,15 +336,15 @@ fn what_a_log_was_opened_with_survives_a_power_cut() {
             fs.restart();
 
             let start = WalSnapshot::default();
-            let (wal, found) = Wal::open(Arc::new(fs.clone()), &dir, &start, begin).unwrap();
+            let (wal, found) = Wal::open(Arc::new(fs.clone()), &dir, &start, options).unwrap();
             let opened = fs.op_count();
             let mut driver = Driver::resume(wal, &found);
-            let more = Call::Save {
+            let more = WalOp::Save {
                 back: 0,
                 lens: vec![100; 2],
                 new_term: false,
             };
-            driver.call(&more).unwrap();
+            driver.op(&more).unwrap();
             for n in opened..=fs.op_count() {
                 for seed in SEEDS {
                     let image = tempfile::tempdir().unwrap();

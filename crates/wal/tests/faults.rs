@@ -1,57 +1,59 @@
-//! Every call to the file system fails once: the log stops, and a restart finds what was acknowledged.
+//! Fault injection. Each file operation fails in turn: the WAL must stop, and a restart must
+//! recover all acknowledged records.
 
 mod common;
 
 use std::sync::Arc;
 
-use common::{Call, Driver, METADATA, Model, open, small};
+use common::{WalOp, Driver, METADATA, Model, open, small_segments};
 use disk::RealFs;
 use disk::testing::{Fault, OpKind, RecordingFs};
-use wal::{Error, Preparation, Wal, WalSnapshot};
+use wal::{Error, Preallocation, Wal, WalSnapshot};
 
 const EIO: i32 = 5;
 const ENOSPC: i32 = 28;
 
-fn script() -> Vec<Call> {
+fn script() -> Vec<WalOp> {
     let mut calls = Vec::new();
     for round in 0..6u64 {
-        calls.push(Call::Save {
+        calls.push(WalOp::Save {
             back: 1,
             lens: vec![600; 4],
             new_term: round % 2 == 0,
         });
-        calls.push(Call::Append {
+        calls.push(WalOp::Append {
             back: 0,
             lens: vec![2000; 2],
             new_term: false,
         });
-        calls.push(Call::Commit);
+        calls.push(WalOp::Commit);
         calls.push(if round == 3 {
-            Call::Snapshot
+            WalOp::Snapshot
         } else {
-            Call::Sync
+            WalOp::Sync
         });
     }
     calls
 }
 
-/// Whether `found` is what the first k records say, for some k of at least `durable`.
+/// Returns whether `found` equals the replay of the first k records, for some k of at least
+/// `durable`.
 fn is_prefix(driver: &Driver, found: &wal::Recovered) -> bool {
     let mut model = Model::default();
     let (durable, rest) = driver.steps.split_at(driver.durable);
     for step in durable {
-        model.take(step);
+        model.apply(step);
     }
-    model.agrees(found)
+    model.matches(found)
         || rest.iter().any(|step| {
-            model.take(step);
-            model.agrees(found)
+            model.apply(step);
+            model.matches(found)
         })
 }
 
-/// Runs the script with one failing call; false if nothing failed any more.
+/// Runs the script with one injected fault. Returns false if the fault was never triggered.
 fn run(fault: Fault) -> bool {
-    let what = format!("{fault:?}");
+    let context = format!("{fault:?}");
     let root = tempfile::tempdir().unwrap();
     let fs = RecordingFs::new(root.path()).unwrap();
     let dir = root.path().join("wal");
@@ -59,41 +61,41 @@ fn run(fault: Fault) -> bool {
         Arc::new(fs.clone()),
         &dir,
         METADATA,
-        small(Preparation::OnDemand),
+        small_segments(Preallocation::OnDemand),
     )
     .unwrap();
     let mut driver = Driver::new(wal);
     fs.fail(fault);
-    let failed = script().iter().find_map(|call| driver.call(call).err());
+    let failed = script().iter().find_map(|call| driver.op(call).err());
     fs.clear_faults();
     let Some(error) = failed else { return false };
-    assert!(matches!(error, Error::Io { .. }), "{what}: {error}");
-    assert_eq!(error.is_storage_full(), fault.errno == ENOSPC, "{what}");
+    assert!(matches!(error, Error::Io { .. }), "{context}: {error}");
+    assert_eq!(error.is_storage_full(), fault.errno == ENOSPC, "{context}");
 
-    // Nothing works any more, although the disk would.
+    // The WAL stays poisoned although the disk works again.
     let entry = common::entry(9, driver.wal.last_index() + 1, 10);
     assert!(
         matches!(driver.wal.append(None, &[entry]), Err(Error::Poisoned)),
-        "{what}"
+        "{context}"
     );
-    assert!(matches!(driver.wal.sync(), Err(Error::Poisoned)), "{what}");
+    assert!(matches!(driver.wal.sync(), Err(Error::Poisoned)), "{context}");
     let snapshot = common::snapshot(9, 9);
     assert!(
         matches!(driver.wal.save_snapshot(&snapshot), Err(Error::Poisoned)),
-        "{what}"
+        "{context}"
     );
     assert!(
         matches!(driver.wal.cut_if_full(), Err(Error::Poisoned)),
-        "{what}"
+        "{context}"
     );
 
-    // A write that failed half-way leaves half a record, which is cut off again. The power can fail next.
+    // A failed write leaves a partial record, which is truncated. A power loss may follow.
     for seed in 0..12 {
         let image = tempfile::tempdir().unwrap();
         fs.crash_image(fs.op_count(), seed, image.path()).unwrap();
         let (_, found) =
-            open(&image.path().join("wal")).unwrap_or_else(|e| panic!("{what} seed {seed}: {e}"));
-        assert!(is_prefix(&driver, &found), "{what} seed {seed}");
+            open(&image.path().join("wal")).unwrap_or_else(|e| panic!("{context} seed {seed}: {e}"));
+        assert!(is_prefix(&driver, &found), "{context} seed {seed}");
     }
     let Driver {
         wal,
@@ -101,16 +103,16 @@ fn run(fault: Fault) -> bool {
         durable,
         ..
     } = driver;
-    assert!(wal.close().is_err(), "{what}");
-    let (wal, found) = open(&dir).unwrap_or_else(|e| panic!("{what}: {e}"));
+    assert!(wal.close().is_err(), "{context}");
+    let (wal, found) = open(&dir).unwrap_or_else(|e| panic!("{context}: {e}"));
     let mut after = Driver::new(wal);
     (after.steps, after.durable) = (steps, durable);
-    assert!(is_prefix(&after, &found), "{what}");
+    assert!(is_prefix(&after, &found), "{context}");
     true
 }
 
 #[test]
-fn any_failing_call_stops_the_log_and_loses_nothing_acknowledged() {
+fn any_fault_poisons_wal_and_keeps_acknowledged_records() {
     for kind in [
         OpKind::Write,
         OpKind::Sync,
@@ -132,14 +134,14 @@ fn any_failing_call_stops_the_log_and_loses_nothing_acknowledged() {
             }) {
                 hits += 1;
             }
-            // Segments are opened by creating them.
+            // Segments are opened with `Create`, so `Open` never occurs.
             assert!(hits > 0 || kind == OpKind::Open, "{kind:?} never happens");
         }
     }
 }
 
 #[test]
-fn a_creation_that_fails_can_be_repeated() {
+fn failed_create_can_be_retried() {
     for kind in [
         OpKind::Write,
         OpKind::Sync,
@@ -154,7 +156,7 @@ fn a_creation_that_fails_can_be_repeated() {
             let fs = RecordingFs::new(root.path()).unwrap();
             let dir = root.path().join("wal");
             let create = || {
-                let options = small(Preparation::OnDemand);
+                let options = small_segments(Preallocation::OnDemand);
                 Wal::create(Arc::new(fs.clone()), &dir, METADATA, options)
             };
             fs.fail(Fault {
@@ -178,20 +180,20 @@ fn a_creation_that_fails_can_be_repeated() {
 }
 
 #[test]
-fn an_opening_that_fails_can_be_repeated() {
+fn failed_open_can_be_retried() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
-    let wal = Wal::create(common::real(), &dir, METADATA, small(Preparation::OnDemand)).unwrap();
+    let wal = Wal::create(common::real(), &dir, METADATA, small_segments(Preallocation::OnDemand)).unwrap();
     let mut driver = Driver::new(wal);
     driver
-        .call(&Call::Save {
+        .op(&WalOp::Save {
             back: 0,
             lens: vec![900; 30],
             new_term: false,
         })
         .unwrap();
     driver
-        .call(&Call::Save {
+        .op(&WalOp::Save {
             back: 0,
             lens: vec![900; 3],
             new_term: false,
@@ -210,7 +212,7 @@ fn an_opening_that_fails_can_be_repeated() {
     ] {
         for skip in 0.. {
             let open = || {
-                let options = small(Preparation::OnDemand);
+                let options = small_segments(Preallocation::OnDemand);
                 Wal::open(Arc::new(fs.clone()), &dir, &WalSnapshot::default(), options)
             };
             fs.fail(Fault {
@@ -225,7 +227,7 @@ fn an_opening_that_fails_can_be_repeated() {
                 Ok(opened) => opened,
                 Err(_) => open().unwrap_or_else(|e| panic!("{kind:?} {skip}: {e}")),
             };
-            assert!(model.agrees(&recovered), "{kind:?} {skip}");
+            assert!(model.matches(&recovered), "{kind:?} {skip}");
             wal.close().unwrap();
             if skip > 40 {
                 break;
@@ -234,12 +236,12 @@ fn an_opening_that_fails_can_be_repeated() {
     }
 }
 
-/// `--wal-dir` on a disk that answers again a moment later: the log in it must still be there.
+/// If the disk with `--wal-dir` fails briefly, the WAL on it must not be overwritten.
 #[test]
-fn a_directory_that_cannot_be_read_is_not_taken_for_an_empty_one() {
+fn unreadable_directory_is_not_treated_as_empty() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
-    let create = |fs| Wal::create(fs, &dir, METADATA, small(Preparation::OnDemand));
+    let create = |fs| Wal::create(fs, &dir, METADATA, small_segments(Preallocation::OnDemand));
     create(common::real()).unwrap().close().unwrap();
     let fs = RecordingFs::new(root.path()).unwrap();
     for forever in [false, true] {
@@ -256,9 +258,9 @@ fn a_directory_that_cannot_be_read_is_not_taken_for_an_empty_one() {
     }
 }
 
-/// Space that was missing when the thread wanted it can be there when a new segment is needed.
+/// A disk that was full during preallocation may have space again when the segment is needed.
 #[test]
-fn a_segment_that_could_not_be_prepared_is_made_when_it_is_needed() {
+fn failed_preallocation_is_retried_at_cut() {
     let root = tempfile::tempdir().unwrap();
     let fs = RecordingFs::new(root.path()).unwrap();
     let dir = root.path().join("wal");
@@ -268,7 +270,7 @@ fn a_segment_that_could_not_be_prepared_is_made_when_it_is_needed() {
         errno: ENOSPC,
         forever: false,
     });
-    let options = small(Preparation::Reserved);
+    let options = small_segments(Preallocation::Background);
     let mut wal = Wal::create(Arc::new(fs), &dir, METADATA, options).unwrap();
     for index in 1..=40 {
         wal.save(None, &[common::entry(1, index, 2000)]).unwrap();
@@ -279,7 +281,7 @@ fn a_segment_that_could_not_be_prepared_is_made_when_it_is_needed() {
 }
 
 #[test]
-fn the_thread_that_prepares_segments_reports_its_failure_when_one_is_needed() {
+fn persistent_preallocation_failure_is_reported_at_cut() {
     let root = tempfile::tempdir().unwrap();
     let fs = RecordingFs::new(root.path()).unwrap();
     let dir = root.path().join("wal");
@@ -289,13 +291,13 @@ fn the_thread_that_prepares_segments_reports_its_failure_when_one_is_needed() {
         errno: ENOSPC,
         forever: true,
     });
-    let options = small(Preparation::Reserved);
+    let options = small_segments(Preallocation::Background);
     let wal = Wal::create(Arc::new(fs), &dir, METADATA, options).unwrap();
     let mut driver = Driver::new(wal);
     let error = (0..100)
         .find_map(|_| {
             driver
-                .call(&Call::Save {
+                .op(&WalOp::Save {
                     back: 0,
                     lens: vec![900; 3],
                     new_term: false,

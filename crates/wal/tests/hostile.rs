@@ -1,35 +1,36 @@
-//! Damaged and foreign bytes never make a reader panic, and never make it allocate what they claim.
+//! Corrupt and arbitrary input must never make a reader panic or allocate the length that a frame
+//! claims.
 
 mod common;
 
 use std::path::Path;
 use std::sync::OnceLock;
 
-use common::{Call, Driver, METADATA, open, real, small};
+use common::{WalOp, Driver, METADATA, open, real, small_segments};
 use disk::{Fs, OpenOptions, RealFs};
 use proptest::prelude::*;
-use wal::{Error, Preparation, Wal, WalSnapshot};
+use wal::{Error, Preallocation, Wal, WalSnapshot};
 
 type Files = Vec<(String, Vec<u8>)>;
 
-/// A log of three segments.
-fn sound() -> &'static Files {
+/// Returns the files of a valid WAL with several segments.
+fn valid_files() -> &'static Files {
     static FILES: OnceLock<Files> = OnceLock::new();
     FILES.get_or_init(|| {
         let root = tempfile::tempdir().unwrap();
         let dir = root.path().join("wal");
-        let wal = Wal::create(real(), &dir, METADATA, small(Preparation::OnDemand)).unwrap();
+        let wal = Wal::create(real(), &dir, METADATA, small_segments(Preallocation::OnDemand)).unwrap();
         let mut driver = Driver::new(wal);
         for i in 0..9u64 {
             let lens = vec![700, 2500, 30];
             driver
-                .call(&Call::Save {
+                .op(&WalOp::Save {
                     back: 1,
                     lens,
                     new_term: i % 3 == 0,
                 })
                 .unwrap();
-            driver.call(&Call::Snapshot).unwrap();
+            driver.op(&WalOp::Snapshot).unwrap();
         }
         driver.wal.close().unwrap();
         let names = common::segment_names(&dir);
@@ -78,11 +79,11 @@ proptest! {
     #![proptest_config(config(150))]
 
     #[test]
-    fn flipped_bits(flips in prop::collection::vec((any::<prop::sample::Index>(), any::<prop::sample::Index>()), 1..4)) {
-        let mut files = sound().clone();
+    fn bit_flips_never_panic(flips in prop::collection::vec((any::<prop::sample::Index>(), any::<prop::sample::Index>()), 1..4)) {
+        let mut files = valid_files().clone();
         for (file, bit) in flips {
             let content = &mut file.get_mut(&mut files).1;
-            // Most of the last segment is empty: aim at what is in use.
+            // Most of the last segment is empty, so target the used part.
             let bit = bit.index(content.len().min(12_000) * 8);
             content[bit / 8] ^= 1 << (bit % 8);
         }
@@ -92,8 +93,8 @@ proptest! {
     }
 
     #[test]
-    fn cut_files(file: prop::sample::Index, at: prop::sample::Index) {
-        let mut files = sound().clone();
+    fn truncated_files_never_panic(file: prop::sample::Index, at: prop::sample::Index) {
+        let mut files = valid_files().clone();
         let content = &mut file.get_mut(&mut files).1;
         let at = at.index(content.len());
         content.truncate(at);
@@ -103,7 +104,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes(content: Vec<u8>, words in prop::collection::vec(any::<u64>(), 0..8)) {
+    fn arbitrary_bytes_never_panic(content: Vec<u8>, words in prop::collection::vec(any::<u64>(), 0..8)) {
         let mut bytes: Vec<u8> = words.iter().flat_map(|w| w.to_le_bytes()).collect();
         bytes.extend(content);
         let dir = tempfile::tempdir().unwrap();
@@ -111,10 +112,10 @@ proptest! {
         read_everything(dir.path());
     }
 
-    /// Cut anywhere in its last segment, a log opens with the entries before the cut.
+    /// A WAL truncated anywhere in its last segment opens with the entries before that point.
     #[test]
-    fn a_cut_in_the_last_segment_is_repaired(at: prop::sample::Index) {
-        let mut files = sound().clone();
+    fn truncated_last_segment_is_repaired(at: prop::sample::Index) {
+        let mut files = valid_files().clone();
         let content = &mut files.last_mut().unwrap().1;
         let at = at.index(content.len());
         content.truncate(at);
@@ -123,16 +124,16 @@ proptest! {
         let (wal, recovered) = open(dir.path()).unwrap();
         drop(wal);
         let whole = tempfile::tempdir().unwrap();
-        write(whole.path(), sound());
+        write(whole.path(), valid_files());
         let (_, all) = open(whole.path()).unwrap();
         let same = recovered.entries.iter().zip(&all.entries).take_while(|(a, b)| a == b).count();
-        // Only entries that were overridden later may differ.
+        // Only entries that were overwritten later may differ.
         prop_assert!(recovered.entries.len() <= same + 2);
     }
 }
 
 #[test]
-fn a_huge_length_is_not_believed() {
+fn huge_length_is_not_allocated() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("0-0.wal");
     let file = RealFs.open(&path, OpenOptions::create()).unwrap();
@@ -141,11 +142,11 @@ fn a_huge_length_is_not_believed() {
         real(),
         dir.path(),
         &WalSnapshot::default(),
-        small(Preparation::OnDemand),
+        small_segments(Preallocation::OnDemand),
     );
-    assert!(err.is_ok(), "the claim looks like a torn write: {err:?}");
+    assert!(err.is_ok(), "the length should be treated as a torn write: {err:?}");
 
-    // A sparse file can back any claim.
+    // A sparse file can be large enough for any claimed length.
     let file = RealFs.open(&path, OpenOptions::create()).unwrap();
     file.set_len(1 << 40).unwrap();
     file.write_all_at(&(1u64 << 39).to_le_bytes(), 0).unwrap();

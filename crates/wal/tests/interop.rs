@@ -1,4 +1,4 @@
-//! Logs written by real etcd, and ours read by its tools.
+//! Interoperability with etcd: reading its WALs, and having it read ours.
 
 mod common;
 
@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 
 use api::etcdserverpb::InternalRaftRequest;
 use api::raftpb::{ConfChange, Entry, EntryType, HardState};
-use common::{real, small};
+use common::{real, small_segments};
 use disk::{Fs, RealFs};
 use prost::Message;
 use testkit::{Server, Version, interop, need};
 use wal::snap::Snapshotter;
-use wal::{Preparation, Wal, WalSnapshot};
+use wal::{Preallocation, Wal, WalSnapshot};
 
-/// Keys put before and after a disk snapshot.
-const PUTS: usize = 30;
+/// Number of keys written in each phase.
+const PUT_COUNT: usize = 30;
 
 fn wal_dir(server: &Server) -> PathBuf {
     server.data_dir().join("member/wal")
@@ -22,19 +22,19 @@ fn wal_dir(server: &Server) -> PathBuf {
 
 fn put_many(server: &Server, etcdctl: &Path, from: usize) {
     let ctl = server.etcdctl(etcdctl);
-    for i in from..from + PUTS {
+    for i in from..from + PUT_COUNT {
         ctl.ok(&["put", &format!("key{i}"), &"v".repeat(i * 37)]);
     }
 }
 
-/// The puts in a row of entries: (key, length of the value).
+/// Returns the key and value length of each put in `entries`.
 fn puts(entries: &[Entry]) -> Vec<(String, usize)> {
     let normal = entries
         .iter()
         .filter(|e| e.r#type == EntryType::Normal as i32);
     normal
-        // 3.5 writes requests of another kind for its members and versions: they do not decode, or
-        // decode to nothing.
+        // 3.5 writes v2 requests for members and versions. They either fail to decode or decode to
+        // an empty request.
         .filter_map(|e| InternalRaftRequest::decode(e.data.clone()).ok()?.put)
         .map(|put| {
             (
@@ -56,7 +56,8 @@ fn check_order(entries: &[Entry], start: u64) {
     }
 }
 
-/// A log of one release, after puts, a SIGKILL, a restart with snapshots and another SIGKILL.
+/// Checks the WAL of one release after puts, a SIGKILL, a restart with snapshots and another
+/// SIGKILL.
 fn reads_logs_of(version: Version) {
     let etcd = need!(interop::etcd(version));
     let etcdctl = need!(interop::etcdctl(version));
@@ -66,11 +67,11 @@ fn reads_logs_of(version: Version) {
     server.kill();
     let dir = wal_dir(&server);
 
-    // From the beginning: bootstrap, then the puts. Nothing that was acknowledged is missing.
+    // Replay from the start: bootstrap, then all acknowledged puts.
     let start = WalSnapshot::default();
     let all = wal::read_only(&RealFs, &dir, &start).unwrap();
     check_order(&all.entries, 0);
-    assert_eq!(puts(&all.entries), expected_puts(0, PUTS));
+    assert_eq!(puts(&all.entries), expected_puts(0, PUT_COUNT));
     assert_eq!(all.entries[0].r#type, EntryType::ConfChange as i32);
     let change = ConfChange::decode(all.entries[0].data.clone()).unwrap();
     let metadata = api::etcdserverpb::Metadata::decode(&all.metadata[..]).unwrap();
@@ -78,7 +79,7 @@ fn reads_logs_of(version: Version) {
     assert_ne!(metadata.cluster_id, 0);
     assert_eq!(all.hard_state.vote, metadata.node_id);
 
-    // From the newest snapshot, as a start does.
+    // Replay from the newest snapshot, as startup does.
     let snapshots = wal::valid_snapshots(&RealFs, &dir).unwrap();
     assert!(snapshots.len() >= 2, "{snapshots:?}");
     let newest = snapshots.last().unwrap();
@@ -91,7 +92,7 @@ fn reads_logs_of(version: Version) {
     assert_eq!(rest.entries, all.entries[newest.index as usize..]);
     assert_eq!(wal::verify(&RealFs, &dir, newest).unwrap(), all.hard_state);
 
-    // The file of that snapshot.
+    // Load that snapshot's file.
     let snap_dir = server.data_dir().join("member/snap");
     let snapper = Snapshotter::new(real(), &snap_dir, std::sync::Arc::new(wal::NoObserver));
     let snapshot = snapper.load_newest(&snapshots).unwrap();
@@ -103,7 +104,7 @@ fn reads_logs_of(version: Version) {
     continues_with_ours(&mut server, &dir, newest, &etcdctl, &all.entries);
 }
 
-/// Opens the log for writing, appends an empty entry (as a leader does) and hands it back.
+/// Opens the WAL for writing, appends an empty entry as a new leader does, and restarts etcd on it.
 fn continues_with_ours(
     server: &mut Server,
     dir: &Path,
@@ -111,7 +112,7 @@ fn continues_with_ours(
     etcdctl: &Path,
     before: &[Entry],
 ) {
-    let options = small(Preparation::Reserved);
+    let options = small_segments(Preallocation::Background);
     let (mut wal, recovered) = Wal::open(real(), dir, newest, options).unwrap();
     let last = recovered.entries.last().map_or(newest.index, |e| e.index);
     assert_eq!(wal.last_index(), last);
@@ -131,7 +132,7 @@ fn continues_with_ours(
     wal.close().unwrap();
 
     server.restart().unwrap();
-    put_many(server, etcdctl, PUTS);
+    put_many(server, etcdctl, PUT_COUNT);
     let listed = server.etcdctl(etcdctl).ok(&[
         "get",
         "key",
@@ -140,34 +141,34 @@ fn continues_with_ours(
         "--write-out=fields",
     ]);
     assert!(
-        listed.contains(&format!("\"Count\" : {}", 2 * PUTS)),
+        listed.contains(&format!("\"Count\" : {}", 2 * PUT_COUNT)),
         "{listed}"
     );
     server.kill();
     let all = wal::read_only(&RealFs, dir, &WalSnapshot::default()).unwrap();
     check_order(&all.entries, 0);
-    assert_eq!(puts(&all.entries), expected_puts(0, 2 * PUTS));
+    assert_eq!(puts(&all.entries), expected_puts(0, 2 * PUT_COUNT));
     assert_eq!(all.entries[..before.len()], *before);
 }
 
 #[test]
-fn etcd_3_5() {
+fn reads_wal_of_etcd_3_5() {
     reads_logs_of(Version::V35);
 }
 
 #[test]
-fn etcd_3_6() {
+fn reads_wal_of_etcd_3_6() {
     reads_logs_of(Version::V36);
 }
 
 #[test]
-fn etcd_3_7() {
+fn reads_wal_of_etcd_3_7() {
     reads_logs_of(Version::V37);
 }
 
-/// What etcd's tool restores has the log that ours would have written, but for fields that are zero.
+/// The WAL that `etcdutl` restores equals the one that Stele would write, except for zero fields.
 #[test]
-fn a_restored_member_has_the_log_we_would_write() {
+fn restored_wal_matches_etcdutl() {
     let etcdutl = need!(interop::etcdutl(Version::V37));
     let etcd = need!(interop::etcd(Version::V37));
     let etcdctl = need!(interop::etcdctl(Version::V37));
@@ -189,7 +190,7 @@ fn a_restored_member_has_the_log_we_would_write() {
     assert_eq!(theirs.hard_state.commit, 1);
     assert_eq!(snapshots.len(), 2);
 
-    // The same content, written by us, replaces it; etcd starts from it.
+    // Replace it with the same content written by Stele. etcd must start from that.
     let own = server.home().join("own");
     let mut wal = Wal::create(real(), &own, &theirs.metadata, wal::Options::for_tools()).unwrap();
     wal.save(Some(&theirs.hard_state), &theirs.entries).unwrap();
@@ -201,7 +202,7 @@ fn a_restored_member_has_the_log_we_would_write() {
     RealFs.remove_dir_all(&dir).unwrap();
     RealFs.rename(&own, &dir).unwrap();
 
-    // Its .snap file as well.
+    // Rewrite the `.snap` file too.
     let snap_dir = data.join("member/snap");
     let snapper = Snapshotter::new(real(), &snap_dir, std::sync::Arc::new(wal::NoObserver));
     let theirs = snapper.load_newest(&snapshots).unwrap();
@@ -225,5 +226,5 @@ fn a_restored_member_has_the_log_we_would_write() {
         "--count-only",
         "--write-out=fields",
     ]);
-    assert!(listed.contains(&format!("\"Count\" : {PUTS}")), "{listed}");
+    assert!(listed.contains(&format!("\"Count\" : {PUT_COUNT}")), "{listed}");
 }

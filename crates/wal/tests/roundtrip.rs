@@ -1,4 +1,4 @@
-//! What was appended is read back, over any number of segments and restarts.
+//! Round-trip tests: appended records are read back across any number of segments and restarts.
 
 mod common;
 
@@ -7,22 +7,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::raftpb::HardState;
-use common::{Call, Driver, METADATA, Model, open, real, segment_names, small};
+use common::{WalOp, Driver, METADATA, Model, open, real, segment_names, small_segments};
 use disk::{Fs, LockKind, OpenOptions, RealFs};
 use proptest::prelude::*;
-use wal::{Error, Observer, Options, Preparation, Wal, WalSnapshot};
+use wal::{Error, Observer, Options, Preallocation, Wal, WalSnapshot};
 
-fn call() -> impl Strategy<Value = Call> {
+fn call() -> impl Strategy<Value = WalOp> {
     let lens = || prop::collection::vec(prop_oneof![8 => 0usize..600, 1 => 0usize..30_000], 0..6);
     prop_oneof![
         4 => (0u64..5, lens(), any::<bool>())
-            .prop_map(|(back, lens, new_term)| Call::Save { back, lens, new_term }),
+            .prop_map(|(back, lens, new_term)| WalOp::Save { back, lens, new_term }),
         4 => (0u64..5, lens(), any::<bool>())
-            .prop_map(|(back, lens, new_term)| Call::Append { back, lens, new_term }),
-        2 => Just(Call::Commit),
-        1 => Just(Call::Snapshot),
-        1 => Just(Call::Sync),
-        1 => Just(Call::Release),
+            .prop_map(|(back, lens, new_term)| WalOp::Append { back, lens, new_term }),
+        2 => Just(WalOp::Commit),
+        1 => Just(WalOp::Snapshot),
+        1 => Just(WalOp::Sync),
+        1 => Just(WalOp::Release),
     ]
 }
 
@@ -30,43 +30,43 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_log_is_read_back_as_it_was_appended(
+    fn appended_records_round_trip(
         runs in prop::collection::vec(prop::collection::vec(call(), 0..25), 1..4),
-        preparation in prop_oneof![Just(Preparation::OnDemand), Just(Preparation::Reserved)],
+        preparation in prop_oneof![Just(Preallocation::OnDemand), Just(Preallocation::Background)],
     ) {
         let root = tempfile::tempdir().unwrap();
         let dir = root.path().join("wal");
-        Wal::create(real(), &dir, METADATA, small(preparation)).unwrap().close().unwrap();
+        Wal::create(real(), &dir, METADATA, small_segments(preparation)).unwrap().close().unwrap();
         let mut model = Model::default();
         for calls in &runs {
             let (wal, recovered) =
-                Wal::open(real(), &dir, &WalSnapshot::default(), small(preparation)).unwrap();
-            prop_assert!(model.agrees(&recovered));
+                Wal::open(real(), &dir, &WalSnapshot::default(), small_segments(preparation)).unwrap();
+            prop_assert!(model.matches(&recovered));
             prop_assert_eq!(&recovered.metadata[..], METADATA);
             let mut driver = Driver::resume(wal, &recovered);
             for call in calls {
-                driver.call(call).unwrap();
+                driver.op(call).unwrap();
             }
             model = driver.model();
             driver.wal.close().unwrap();
             let read = wal::read_only(&RealFs, &dir, &WalSnapshot::default()).unwrap();
-            prop_assert!(model.agrees(&read));
+            prop_assert!(model.matches(&read));
             let state = wal::verify(&RealFs, &dir, &WalSnapshot::default()).unwrap();
             prop_assert_eq!(state, model.hard_state);
         }
-        // Prepared segments are gone after a clean end.
+        // A clean close removes the preallocated segments.
         let names = RealFs.read_dir(&dir).unwrap();
         prop_assert!(names.iter().all(|e| e.name.strip_suffix(".wal").is_some()));
     }
 }
 
 #[test]
-fn a_new_log_is_a_reserved_segment_and_a_prepared_one() {
+fn new_wal_has_locked_preallocated_segment() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
     assert!(!wal::exists(&RealFs, &dir));
     let options = Options {
-        preparation: Preparation::Reserved,
+        preallocation: Preallocation::Background,
         ..Options::default()
     };
     let wal = Wal::create(real(), &dir, METADATA, options).unwrap();
@@ -74,7 +74,7 @@ fn a_new_log_is_a_reserved_segment_and_a_prepared_one() {
     let first = dir.join("0000000000000000-0000000000000000.wal");
     assert_eq!(std::fs::metadata(&first).unwrap().len(), 64_000_000);
     assert!(!RealFs.exists(&root.path().join("wal.tmp")));
-    // Go's locks are of the open-file-description kind.
+    // Go uses open file description locks.
     let other = RealFs.open(&first, OpenOptions::write()).unwrap();
     assert!(other.try_lock(LockKind::OpenFileWrite).is_err());
     wal.close().unwrap();
@@ -87,14 +87,14 @@ fn a_new_log_is_a_reserved_segment_and_a_prepared_one() {
 }
 
 #[test]
-fn full_segments_are_closed_at_their_exact_length() {
+fn full_segments_are_truncated_to_exact_length() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
-    let wal = Wal::create(real(), &dir, METADATA, small(Preparation::Reserved)).unwrap();
+    let wal = Wal::create(real(), &dir, METADATA, small_segments(Preallocation::Background)).unwrap();
     let mut driver = Driver::new(wal);
     while driver.steps.len() < 500 {
         driver
-            .call(&Call::Save {
+            .op(&WalOp::Save {
                 back: 0,
                 lens: vec![100; 3],
                 new_term: false,
@@ -124,7 +124,7 @@ fn full_segments_are_closed_at_their_exact_length() {
         index: second - 1,
         ..WalSnapshot::default()
     };
-    let (_, recovered) = Wal::open(real(), &dir, &start, small(Preparation::OnDemand)).unwrap();
+    let (_, recovered) = Wal::open(real(), &dir, &start, small_segments(Preallocation::OnDemand)).unwrap();
     assert_eq!(recovered.entries[0].index, second);
 }
 
@@ -132,7 +132,7 @@ fn full_segments_are_closed_at_their_exact_length() {
 fn only_entries_terms_and_votes_force_a_sync() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
-    let mut wal = Wal::create(real(), &dir, METADATA, small(Preparation::OnDemand)).unwrap();
+    let mut wal = Wal::create(real(), &dir, METADATA, small_segments(Preallocation::OnDemand)).unwrap();
     let state = |term, vote, commit| HardState { term, vote, commit };
     assert!(wal.save(Some(&state(1, 0, 0)), &[]).unwrap());
     assert!(wal.save(Some(&state(1, 5, 0)), &[]).unwrap());
@@ -141,7 +141,7 @@ fn only_entries_terms_and_votes_force_a_sync() {
     assert!(!wal.save(Some(&state(1, 5, 1)), &[]).unwrap());
     assert!(!wal.save(Some(&HardState::default()), &[]).unwrap());
     assert!(!wal.save(None, &[]).unwrap());
-    // A commit index that was not synced is lost with the process, and nothing else is.
+    // Dropping the WAL loses an unsynced commit index and nothing else.
     drop(wal);
     let (wal, recovered) = open(&dir).unwrap();
     assert_eq!(recovered.hard_state, state(1, 5, 0));
@@ -150,25 +150,25 @@ fn only_entries_terms_and_votes_force_a_sync() {
 }
 
 #[test]
-fn entries_that_leave_a_gap_are_refused_before_anything_is_written() {
+fn append_rejects_gap_before_writing() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
-    let mut wal = Wal::create(real(), &dir, METADATA, small(Preparation::OnDemand)).unwrap();
+    let mut wal = Wal::create(real(), &dir, METADATA, small_segments(Preallocation::OnDemand)).unwrap();
     let gap = wal.append(None, &[common::entry(1, 2, 3)]);
     assert!(matches!(gap, Err(Error::Gap { last: 0, got: 2 })));
     let gap = wal.append(None, &[common::entry(1, 1, 3), common::entry(1, 3, 3)]);
     assert!(matches!(gap, Err(Error::Gap { last: 1, got: 3 })));
-    // A snapshot moves the log forward.
+    // A snapshot advances the last index.
     wal.save_snapshot(&common::snapshot(1, 40)).unwrap();
     wal.save(None, &[common::entry(1, 41, 3)]).unwrap();
     assert_eq!(wal.last_index(), 41);
 }
 
 #[test]
-fn a_snapshot_record_needs_its_members() {
+fn snapshot_record_requires_conf_state() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
-    let mut wal = Wal::create(real(), &dir, METADATA, small(Preparation::OnDemand)).unwrap();
+    let mut wal = Wal::create(real(), &dir, METADATA, small_segments(Preallocation::OnDemand)).unwrap();
     let bare = WalSnapshot {
         index: 5,
         term: 1,
@@ -179,7 +179,7 @@ fn a_snapshot_record_needs_its_members() {
         err.to_string()
             .starts_with("Saved (not-initial) snapshot is missing ConfState")
     );
-    // Nothing was written, so the log goes on.
+    // Nothing was written, so the WAL is not poisoned.
     wal.save_snapshot(&common::snapshot(1, 5)).unwrap();
 }
 
@@ -187,10 +187,10 @@ fn a_snapshot_record_needs_its_members() {
 fn another_process_cannot_open_a_log_in_use() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
-    let wal = Wal::create(real(), &dir, METADATA, small(Preparation::OnDemand)).unwrap();
+    let wal = Wal::create(real(), &dir, METADATA, small_segments(Preallocation::OnDemand)).unwrap();
     let err = open(&dir).unwrap_err();
     assert_eq!(err.to_string(), "fileutil: file already locked");
-    // Readers are not kept out.
+    // The lock does not block readers.
     wal::read_only(&RealFs, &dir, &WalSnapshot::default()).unwrap();
     wal.close().unwrap();
     open(&dir).unwrap();
@@ -200,11 +200,11 @@ fn another_process_cannot_open_a_log_in_use() {
 fn releasing_and_purging_keep_what_replay_needs() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
-    let wal = Wal::create(real(), &dir, METADATA, small(Preparation::OnDemand)).unwrap();
+    let wal = Wal::create(real(), &dir, METADATA, small_segments(Preallocation::OnDemand)).unwrap();
     let mut driver = Driver::new(wal);
     while segment_names(&dir).len() < 7 {
         driver
-            .call(&Call::Save {
+            .op(&WalOp::Save {
                 back: 0,
                 lens: vec![900; 3],
                 new_term: false,
@@ -213,9 +213,9 @@ fn releasing_and_purging_keep_what_replay_needs() {
     }
     let names = segment_names(&dir);
     let index = |i: usize| u64::from_str_radix(&names[i][17..33], 16).unwrap();
-    // Locked segments stay whatever the limit says.
+    // Locked segments are kept regardless of the limit.
     assert!(wal::purge::segments(&RealFs, &dir, 1).unwrap().is_empty());
-    // Entries from index(4) - 1 on are needed: they begin in segment 3.
+    // Entries from `index(4) - 1` are still needed, and they start in segment 3.
     driver.wal.release_to(index(4) - 1);
     let removed = wal::purge::segments(&RealFs, &dir, 5).unwrap();
     assert_eq!(removed.len(), 2);
@@ -234,7 +234,7 @@ fn releasing_and_purging_keep_what_replay_needs() {
         "wal: file not found which matches the snapshot index '0'"
     );
     let start = common::snapshot(1, index(6));
-    let (_, recovered) = Wal::open(real(), &dir, &start, small(Preparation::OnDemand)).unwrap();
+    let (_, recovered) = Wal::open(real(), &dir, &start, small_segments(Preallocation::OnDemand)).unwrap();
     assert_eq!(recovered.metadata, METADATA);
 }
 
@@ -279,7 +279,7 @@ fn many_appends_share_one_write_and_one_sync() {
     let dir = root.path().join("wal");
     let counter = Arc::new(Counter::default());
     let options = Options {
-        preparation: Preparation::OnDemand,
+        preallocation: Preallocation::OnDemand,
         observer: counter.clone(),
         ..Options::default()
     };
@@ -298,7 +298,7 @@ fn many_appends_share_one_write_and_one_sync() {
     assert_eq!(count(), (1, 1));
     wal.close().unwrap();
 
-    // Without syncs the bytes still get out of the process.
+    // With `no_sync`, records are still written to the file.
     count();
     let options = Options {
         no_sync: true,

@@ -1,6 +1,6 @@
-//! What etcd accepts and refuses when it opens a log, with its texts.
+//! Checks that opening a WAL accepts and rejects the same input as etcd, with the same messages.
 
-// A damaged file is made as damage comes: past everything that watches files.
+// These tests corrupt files directly, bypassing `disk::Fs`.
 #![allow(clippy::disallowed_methods)]
 
 mod common;
@@ -8,17 +8,17 @@ mod common;
 use std::path::Path;
 
 use api::raftpb::HardState;
-use common::{METADATA, entry, open, real, small, snapshot};
+use common::{METADATA, entry, open, real, small_segments, snapshot};
 use disk::{Fs, OpenOptions, RealFs};
-use wal::{Error, Preparation, Wal, WalSnapshot};
+use wal::{Error, Preallocation, Wal, WalSnapshot};
 
-const FIRST: &str = "0000000000000000-0000000000000000.wal";
+const FIRST_SEGMENT: &str = "0000000000000000-0000000000000000.wal";
 
 fn create(dir: &Path) -> Wal {
-    Wal::create(real(), dir, METADATA, small(Preparation::OnDemand)).unwrap()
+    Wal::create(real(), dir, METADATA, small_segments(Preallocation::OnDemand)).unwrap()
 }
 
-fn text<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
+fn error_message<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
     result.unwrap_err().to_string()
 }
 
@@ -37,18 +37,18 @@ fn put(path: &Path, content: &[u8]) {
 #[test]
 fn an_empty_directory_has_no_log() {
     let root = tempfile::tempdir().unwrap();
-    assert_eq!(text(open(root.path())), "wal: file not found");
+    assert_eq!(error_message(open(root.path())), "wal: file not found");
     assert_eq!(
-        text(wal::valid_snapshots(&RealFs, root.path())),
+        error_message(wal::valid_snapshots(&RealFs, root.path())),
         "wal: file not found"
     );
     put(&root.path().join("0.tmp"), b"");
     put(&root.path().join("x.wal"), b"");
-    assert_eq!(text(open(root.path())), "wal: file not found");
+    assert_eq!(error_message(open(root.path())), "wal: file not found");
 }
 
 #[test]
-fn a_missing_segment_is_noticed() {
+fn detects_missing_segment() {
     let root = tempfile::tempdir().unwrap();
     for name in ["1-5.wal", "2-8.wal", "4-9.wal"] {
         put(&root.path().join(name), b"");
@@ -59,17 +59,17 @@ fn a_missing_segment_is_noticed() {
     };
     let read = |index| wal::read_only(&RealFs, root.path(), &start(index));
     assert_eq!(
-        text(read(4)),
+        error_message(read(4)),
         "wal: file not found which matches the snapshot index '4'"
     );
     let gap = "wal: file sequence numbers (starting from 1) do not increase continuously";
-    assert_eq!(text(read(7)), gap);
-    // From the last segment on nothing is missing.
-    assert_eq!(text(read(9)), "wal: snapshot not found");
+    assert_eq!(error_message(read(7)), gap);
+    // Starting at the last segment, no segment is missing.
+    assert_eq!(error_message(read(9)), "wal: snapshot not found");
 }
 
 #[test]
-fn a_snapshot_record_must_fit_the_one_asked_for() {
+fn snapshot_record_must_match_requested_snapshot() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
     let mut wal = create(&dir);
@@ -85,24 +85,24 @@ fn a_snapshot_record_must_fit_the_one_asked_for() {
     }
     wal.close().unwrap();
 
-    // Beyond the commit index a snapshot never became the base of the log.
+    // A snapshot above the commit index never became the base of the log.
     let valid = wal::valid_snapshots(&RealFs, &dir).unwrap();
     assert_eq!(valid, [WalSnapshot::default(), snapshot(1, 3)]);
     let read = wal::read_only(&RealFs, &dir, &valid[1]).unwrap();
     assert_eq!(read.entries, entries[3..]);
     assert_eq!(read.snapshot, snapshot(1, 3));
     assert_eq!(
-        text(wal::verify(&RealFs, &dir, &snapshot(2, 3))),
+        error_message(wal::verify(&RealFs, &dir, &snapshot(2, 3))),
         "wal: snapshot mismatch"
     );
     assert_eq!(
-        text(wal::read_only(&RealFs, &dir, &snapshot(1, 4))),
+        error_message(wal::read_only(&RealFs, &dir, &snapshot(1, 4))),
         "wal: snapshot not found"
     );
     assert_eq!(wal::verify(&RealFs, &dir, &snapshot(1, 5)).unwrap(), state);
-    // For writing, a missing record is no error.
+    // A missing record is not an error when opening for writing.
     let (_, recovered) =
-        Wal::open(real(), &dir, &snapshot(1, 4), small(Preparation::OnDemand)).unwrap();
+        Wal::open(real(), &dir, &snapshot(1, 4), small_segments(Preallocation::OnDemand)).unwrap();
     assert_eq!(recovered.entries, entries[4..]);
 }
 
@@ -121,7 +121,7 @@ fn later_entries_override_earlier_ones() {
 }
 
 #[test]
-fn entries_with_a_gap_are_refused() {
+fn replay_rejects_gap() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
     let mut wal = create(&dir);
@@ -129,14 +129,15 @@ fn entries_with_a_gap_are_refused() {
     wal.save(None, &[entry(1, 10, 5)]).unwrap();
     wal.close().unwrap();
     assert_eq!(
-        text(open(&dir)),
+        error_message(open(&dir)),
         "wal: slice bounds out of range, snapshot[Index: 0, Term: 0], current entry[Index: 10, Term: 1], len(ents): 0"
     );
 }
 
-/// A follower that was sent a snapshot has only old entries in its log until the leader sends the next one.
+/// A follower that has received a snapshot has only older entries in its log until the leader sends
+/// the next one.
 #[test]
-fn a_log_that_ends_with_a_received_snapshot_goes_on_behind_it() {
+fn log_continues_after_received_snapshot() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
     let mut wal = create(&dir);
@@ -151,7 +152,7 @@ fn a_log_that_ends_with_a_received_snapshot_goes_on_behind_it() {
     wal.save(Some(&state), &[]).unwrap();
     wal.close().unwrap();
 
-    let again = || Wal::open(real(), &dir, &received, small(Preparation::OnDemand)).unwrap();
+    let again = || Wal::open(real(), &dir, &received, small_segments(Preallocation::OnDemand)).unwrap();
     let (mut wal, recovered) = again();
     assert_eq!(recovered.entries, []);
     assert_eq!(wal.last_index(), 90);
@@ -161,7 +162,7 @@ fn a_log_that_ends_with_a_received_snapshot_goes_on_behind_it() {
 }
 
 #[test]
-fn segments_of_different_logs_do_not_mix() {
+fn rejects_segments_of_different_logs() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
     create(&dir).close().unwrap();
@@ -170,17 +171,17 @@ fn segments_of_different_logs_do_not_mix() {
         real(),
         &other,
         b"\x08\x08\x10\x09",
-        small(Preparation::OnDemand),
+        small_segments(Preallocation::OnDemand),
     );
     wal.unwrap().close().unwrap();
-    let second = std::fs::read(other.join(FIRST)).unwrap();
+    let second = std::fs::read(other.join(FIRST_SEGMENT)).unwrap();
     put(&dir.join("1-1.wal"), &second);
-    // The second segment begins with a checksum of 0, which is not where the first one ended.
+    // The second segment starts with checksum 0, which does not continue the first.
     let mismatch = "walpb: crc mismatch: expected: 0 computed: ";
-    assert!(text(wal::verify(&RealFs, &dir, &WalSnapshot::default())).starts_with(mismatch));
+    assert!(error_message(wal::verify(&RealFs, &dir, &WalSnapshot::default())).starts_with(mismatch));
 
-    // With the right checksum the metadata tell them apart.
-    let whole = std::fs::read(dir.join(FIRST)).unwrap();
+    // With a matching checksum, the metadata reveals the mismatch.
+    let whole = std::fs::read(dir.join(FIRST_SEGMENT)).unwrap();
     let used = 16 + 8 + 16 + 8 + 16;
     let crc = crc_of_last_record(&whole[..used]);
     let mut forged = vec![];
@@ -192,10 +193,10 @@ fn segments_of_different_logs_do_not_mix() {
         Some(metadata),
     ));
     put(&dir.join("1-1.wal"), &forged);
-    assert_eq!(text(open(&dir)), "wal: conflicting metadata found");
+    assert_eq!(error_message(open(&dir)), "wal: conflicting metadata found");
 }
 
-/// A frame, made independently of the code under test.
+/// Encodes a frame independently of the code under test.
 fn frame(kind: u8, crc: u32, data: Option<&[u8]>) -> Vec<u8> {
     let mut record = vec![0x08, kind, 0x10];
     let mut rest = crc;
@@ -220,19 +221,19 @@ fn frame(kind: u8, crc: u32, data: Option<&[u8]>) -> Vec<u8> {
     frame
 }
 
-/// The running checksum after a log of metadata and the empty snapshot record.
+/// Returns the rolling checksum after the metadata and the initial snapshot record.
 fn crc_of_last_record(_log: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(METADATA), b"\x08\x00\x10\x00")
 }
 
 #[test]
-fn unknown_records_are_refused() {
+fn rejects_unknown_record_type() {
     let root = tempfile::tempdir().unwrap();
     let mut log = frame(4, 0, None);
     log.extend(frame(6, crc32c::crc32c(b"x"), Some(b"x")));
-    put(&root.path().join(FIRST), &log);
-    assert_eq!(text(open(root.path())), "unexpected block type 6");
-    // The scan for snapshots passes over them, as etcd's does.
+    put(&root.path().join(FIRST_SEGMENT), &log);
+    assert_eq!(error_message(open(root.path())), "unexpected block type 6");
+    // The scan for snapshots skips unknown records, as in etcd.
     assert!(
         wal::valid_snapshots(&RealFs, root.path())
             .unwrap()
@@ -240,8 +241,8 @@ fn unknown_records_are_refused() {
     );
 }
 
-/// 3.5 and 3.6 write fields that are zero, 3.7 leaves them out; members were not part of snapshot
-/// records before 3.5.
+/// 3.5 and 3.6 write zero fields, and 3.7 omits them. Snapshot records had no conf state before
+/// 3.5.
 #[test]
 fn records_of_all_releases_are_read() {
     let root = tempfile::tempdir().unwrap();
@@ -260,7 +261,7 @@ fn records_of_all_releases_are_read() {
         crc = crc32c::crc32c_append(crc, data);
         log.extend(frame(kind, crc, Some(data)));
     }
-    put(&root.path().join(FIRST), &log);
+    put(&root.path().join(FIRST_SEGMENT), &log);
     let (_, recovered) = open(root.path()).unwrap();
     assert_eq!(
         recovered.hard_state,
@@ -281,15 +282,15 @@ fn records_of_all_releases_are_read() {
     assert_eq!(valid, [WalSnapshot::default(), bare]);
 }
 
-/// The metadata go into later segments as they were read, byte for byte.
+/// The metadata is copied into later segments byte for byte.
 #[test]
-fn metadata_are_not_encoded_anew() {
+fn metadata_is_not_reencoded() {
     let root = tempfile::tempdir().unwrap();
-    // Node id 0 written out, and an unknown field.
+    // An explicit node ID of 0, and an unknown field.
     let metadata = b"\x08\x00\x10\x09\x78\x01";
     let mut log = frame(4, 0, None);
     log.extend(frame(1, crc32c::crc32c(metadata), Some(metadata)));
-    put(&root.path().join(FIRST), &log);
+    put(&root.path().join(FIRST_SEGMENT), &log);
     let (mut wal, recovered) = open(root.path()).unwrap();
     assert_eq!(recovered.metadata, metadata);
     wal.save(None, &[entry(1, 1, 20_000), entry(1, 2, 1)])
@@ -302,103 +303,102 @@ fn metadata_are_not_encoded_anew() {
 }
 
 #[test]
-fn a_torn_end_is_cut_off_and_kept_aside() {
+fn torn_tail_is_truncated_and_backed_up() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
     let mut wal = create(&dir);
     wal.save(None, &[entry(1, 1, 100)]).unwrap();
     wal.save(None, &[entry(1, 2, 2000)]).unwrap();
     wal.close().unwrap();
-    let path = dir.join(FIRST);
-    let sound = std::fs::read(&path).unwrap();
-    let mut torn = sound.clone();
+    let path = dir.join(FIRST_SEGMENT);
+    let intact = std::fs::read(&path).unwrap();
+    let mut torn = intact.clone();
     torn[1024..1536].fill(0);
     put(&path, &torn);
 
-    // Who only reads sees the end there.
+    // A read-only open treats the torn record as the end of the log.
     let read = wal::read_only(&RealFs, &dir, &WalSnapshot::default()).unwrap();
     assert_eq!(read.entries, [entry(1, 1, 100)]);
     assert_eq!(std::fs::read(&path).unwrap(), torn);
     let (mut wal, recovered) = open(&dir).unwrap();
     assert_eq!(recovered.entries, read.entries);
     assert_eq!(
-        std::fs::read(dir.join(format!("{FIRST}.broken"))).unwrap(),
+        std::fs::read(dir.join(format!("{FIRST_SEGMENT}.broken"))).unwrap(),
         torn
     );
     wal.save(None, &[entry(2, 2, 30)]).unwrap();
     wal.close().unwrap();
-    // Nothing of the torn record is left behind the new one.
+    // No remnant of the torn record follows the new one.
     let after = std::fs::read(&path).unwrap();
-    assert_eq!(after.len(), sound.len());
+    assert_eq!(after.len(), intact.len());
     assert!(after[300..].iter().all(|b| *b == 0));
     let (_, recovered) = open(&dir).unwrap();
     assert_eq!(recovered.entries, [entry(1, 1, 100), entry(2, 2, 30)]);
 }
 
 #[test]
-fn damage_that_no_torn_write_explains_is_not_repaired() {
+fn corruption_other_than_torn_write_is_not_repaired() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
     let mut wal = create(&dir);
     wal.save(None, &[entry(1, 1, 100)]).unwrap();
     wal.save(None, &[entry(1, 2, 2000)]).unwrap();
     wal.close().unwrap();
-    let path = dir.join(FIRST);
-    let mut damaged = std::fs::read(&path).unwrap();
-    damaged[1024] ^= 1;
-    put(&path, &damaged);
-    let err = text(open(&dir));
+    let path = dir.join(FIRST_SEGMENT);
+    let mut corrupt = std::fs::read(&path).unwrap();
+    corrupt[1024] ^= 1;
+    put(&path, &corrupt);
+    let err = error_message(open(&dir));
     assert!(err.starts_with("walpb: crc mismatch: expected: "), "{err}");
     assert!(
-        err.contains(&format!(": in file '{FIRST}' at position: ")),
+        err.contains(&format!(": in file '{FIRST_SEGMENT}' at position: ")),
         "{err}"
     );
-    assert!(text(wal::valid_snapshots(&RealFs, &dir)).starts_with("walpb: crc mismatch"));
-    assert!(text(wal::read_only(&RealFs, &dir, &WalSnapshot::default())).starts_with("walpb"));
-    assert_eq!(std::fs::read(&path).unwrap(), damaged);
-    assert!(!RealFs.exists(&dir.join(format!("{FIRST}.broken"))));
+    assert!(error_message(wal::valid_snapshots(&RealFs, &dir)).starts_with("walpb: crc mismatch"));
+    assert!(error_message(wal::read_only(&RealFs, &dir, &WalSnapshot::default())).starts_with("walpb"));
+    assert_eq!(std::fs::read(&path).unwrap(), corrupt);
+    assert!(!RealFs.exists(&dir.join(format!("{FIRST_SEGMENT}.broken"))));
 }
 
-/// A record that ends in the middle of a segment before the last one was not torn by the last crash.
-/// It looks like a torn end, but the records behind it were acknowledged.
+/// A corrupt length word looks like a torn tail, but the records after it were acknowledged.
 #[test]
-fn a_damaged_length_is_not_taken_for_the_end_of_the_log() {
+fn corrupt_length_is_not_treated_as_end_of_log() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
     let options = wal::Options {
         segment_size: 1 << 20,
-        ..small(Preparation::OnDemand)
+        ..small_segments(Preallocation::OnDemand)
     };
     let mut wal = Wal::create(real(), &dir, METADATA, options).unwrap();
     let entries: Vec<_> = (1..=8).map(|i| entry(1, i, 100)).collect();
     wal.save(None, &entries).unwrap();
     wal.close().unwrap();
-    let path = dir.join(FIRST);
+    let path = dir.join(FIRST_SEGMENT);
     let whole = std::fs::read(&path).unwrap();
-    // The frames of the first three entries follow the checksum, the metadata and the snapshot.
+    // Skip the checksum, metadata and snapshot records and two entries.
     let mut third = 0;
     for _ in 0..5 {
         third += 8 + (whole[third] as usize).next_multiple_of(8);
     }
-    // One length lies within the reserved zeros, one beyond the end of the file.
-    for (byte, what) in [(2, "within"), (5, "beyond")] {
-        let mut damaged = whole.clone();
-        damaged[third + byte] = 1;
-        std::fs::write(&path, &damaged).unwrap();
-        let error = text(open(&dir));
+    // One length ends within the preallocated zeros, the other beyond the end of the file.
+    for (byte, case) in [(2, "within"), (5, "beyond")] {
+        let mut corrupt = whole.clone();
+        corrupt[third + byte] = 1;
+        std::fs::write(&path, &corrupt).unwrap();
+        let error = error_message(open(&dir));
         assert!(
             error.contains("malformed length of a record"),
-            "{what}: {error}"
+            "{case}: {error}"
         );
-        assert!(std::fs::read(&path).unwrap() == damaged, "{what}");
+        assert!(std::fs::read(&path).unwrap() == corrupt, "{case}");
     }
     std::fs::write(&path, &whole).unwrap();
     assert_eq!(open(&dir).unwrap().1.entries.len(), 8);
 }
 
-/// What the database holds was acknowledged.
+/// Entries that the database has applied were acknowledged, so the WAL must contain them.
 #[test]
-fn a_log_that_ends_before_the_database_is_not_opened() {
+fn rejects_log_that_ends_before_applied_index() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
     let mut wal = create(&dir);
@@ -407,37 +407,37 @@ fn a_log_that_ends_before_the_database_is_not_opened() {
     let open_with = |applied| {
         let options = wal::Options {
             applied,
-            ..small(Preparation::OnDemand)
+            ..small_segments(Preallocation::OnDemand)
         };
         Wal::open(real(), &dir, &WalSnapshot::default(), options).map(|(_, found)| found)
     };
     let want = "adjusted commit index 3 exceeds the last WAL entry index 2";
-    assert_eq!(text(open_with(3)), want);
+    assert_eq!(error_message(open_with(3)), want);
     assert_eq!(open_with(2).unwrap().entries.len(), 2);
 }
 
 #[test]
-fn only_a_directory_for_a_log_is_taken() {
+fn create_rejects_directory_with_unrelated_files() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("disk");
-    let try_create = || Wal::create(real(), &dir, METADATA, small(Preparation::OnDemand));
+    let try_create = || Wal::create(real(), &dir, METADATA, small_segments(Preallocation::OnDemand));
     std::fs::create_dir_all(dir.join("lost+found")).unwrap();
     put(&dir.join("mine"), b"x");
     put(&dir.join("0.tmp"), b"left by a crash");
-    assert!(text(try_create()).ends_with("is no write-ahead log: mine"));
+    assert!(error_message(try_create()).ends_with("not part of a write-ahead log: mine"));
     std::fs::remove_file(dir.join("mine")).unwrap();
-    // Beside a new directory its unfinished form would stand.
-    let (other, beside) = (root.path().join("wal"), root.path().join("wal.tmp"));
-    std::fs::create_dir(&beside).unwrap();
-    put(&beside.join("mine"), b"x");
-    let error = text(Wal::create(
+    // A new WAL would be created in the sibling `.tmp` directory, which is checked too.
+    let (other, sibling) = (root.path().join("wal"), root.path().join("wal.tmp"));
+    std::fs::create_dir(&sibling).unwrap();
+    put(&sibling.join("mine"), b"x");
+    let error = error_message(Wal::create(
         real(),
         &other,
         METADATA,
-        small(Preparation::OnDemand),
+        small_segments(Preallocation::OnDemand),
     ));
-    assert!(error.ends_with("is no write-ahead log: mine"), "{error}");
-    assert!(beside.join("mine").exists());
+    assert!(error.ends_with("not part of a write-ahead log: mine"), "{error}");
+    assert!(sibling.join("mine").exists());
 
     try_create().unwrap().close().unwrap();
     assert!(dir.join("lost+found").is_dir());
@@ -446,7 +446,7 @@ fn only_a_directory_for_a_log_is_taken() {
 }
 
 #[test]
-fn a_torn_record_before_the_last_segment_stays_an_error() {
+fn torn_record_before_last_segment_is_an_error() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
     let mut wal = create(&dir);
@@ -454,21 +454,21 @@ fn a_torn_record_before_the_last_segment_stays_an_error() {
         .unwrap();
     wal.save(None, &[entry(1, 3, 5)]).unwrap();
     wal.close().unwrap();
-    let path = dir.join(FIRST);
-    let mut damaged = std::fs::read(&path).unwrap();
-    damaged[1024..1536].fill(0);
-    put(&path, &damaged);
-    assert!(text(open(&dir)).starts_with("walpb: crc mismatch"));
-    damaged.truncate(3000);
-    put(&path, &damaged);
+    let path = dir.join(FIRST_SEGMENT);
+    let mut corrupt = std::fs::read(&path).unwrap();
+    corrupt[1024..1536].fill(0);
+    put(&path, &corrupt);
+    assert!(error_message(open(&dir)).starts_with("walpb: crc mismatch"));
+    corrupt.truncate(3000);
+    put(&path, &corrupt);
     let err = open(&dir).unwrap_err();
     assert!(err.is_unexpected_eof(), "{err}");
-    assert_eq!(std::fs::read(&path).unwrap(), damaged);
+    assert_eq!(std::fs::read(&path).unwrap(), corrupt);
 }
 
-/// A segment without its head gets one, so that replay can start from it.
+/// A segment without its initial records gets them, so that replay can start from it.
 #[test]
-fn an_empty_last_segment_gets_its_head() {
+fn empty_last_segment_gets_initial_records() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
     let mut wal = create(&dir);
@@ -485,7 +485,7 @@ fn an_empty_last_segment_gets_its_head() {
     wal.save(None, &[entry(1, 2, 5)]).unwrap();
     wal.close().unwrap();
     let start = snapshot(1, 2);
-    let (_, recovered) = Wal::open(real(), &dir, &start, small(Preparation::OnDemand)).unwrap();
+    let (_, recovered) = Wal::open(real(), &dir, &start, small_segments(Preallocation::OnDemand)).unwrap();
     assert_eq!(recovered.metadata, METADATA);
     assert_eq!(recovered.hard_state, state);
 }

@@ -30,8 +30,8 @@ macro_rules! methods {
             pub(crate) fn named(name: &str) -> Option<&'static Self> {
                 match name {
                     $($name => {
-                        static METHOD: Method = Method { name: $name, kind: $kind };
-                        Some(&METHOD)
+                        static EXPORT_METHOD: Method = Method { name: $name, kind: $kind };
+                        Some(&EXPORT_METHOD)
                     })*
                     _ => None,
                 }

@@ -1,6 +1,6 @@
-//! What the tests share.
-#![allow(dead_code)] // Each test binary uses its own part.
-#![allow(clippy::disallowed_methods)] // Tests are at the edge.
+//! Shared test helpers.
+#![allow(dead_code)] // Each test binary uses only some of the helpers.
+#![allow(clippy::disallowed_methods)] // Tests may use real clocks and threads.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -12,14 +12,14 @@ use backend::{Backend, Bucket, Config, Position, Writer};
 use bytes::Bytes;
 use disk::{Fs, RealFs};
 
-/// What a database should hold.
+/// Expected content of a database.
 pub type Model = BTreeMap<(Bucket, Vec<u8>), Vec<u8>>;
 
 pub fn real() -> Arc<dyn Fs> {
     Arc::new(RealFs)
 }
 
-/// Commits only when told to, unless the test changes that.
+/// Returns a configuration that commits only on request.
 pub fn config(dir: &Path) -> Config {
     Config {
         batch_interval: Duration::from_hours(1),
@@ -39,7 +39,7 @@ pub fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-/// Everything but what makes up the position.
+/// Returns all records except those of the position.
 pub fn content(backend: &Backend) -> Model {
     let mut content = Model::new();
     for bucket in Bucket::ALL {
@@ -60,7 +60,7 @@ pub fn strip_position(content: &mut Model) {
     }
 }
 
-/// Value of a revision key as etcd makes them, so that the `key` bucket is appended to.
+/// Returns a revision key in etcd's format, so that writes append to the `key` bucket.
 pub fn revision(main: u64) -> Vec<u8> {
     let mut key = main.to_be_bytes().to_vec();
     key.push(b'_');

@@ -1,4 +1,4 @@
-//! Doing with a file of unknown content whatever can be done. Shared with the fuzz target.
+//! Runs every kind of operation on a file with arbitrary content. Shared with the fuzz target.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ fn walk(bucket: &Bucket<'_>, depth: usize, budget: &mut u32) -> Result<(), Error
             && depth < 8
             && let Some(nested) = bucket.bucket(key)?
         {
-            // Damage below does not keep the rest from being read.
+            // Keep reading even if the nested bucket is corrupt.
             let _ = walk(&nested, depth + 1, budget);
             let _ = nested.split_keys(3);
         }
@@ -57,7 +57,7 @@ fn change_all(db: &Db) -> Result<(), Error> {
     Ok(())
 }
 
-/// Does with a file whatever can be done.
+/// Opens, checks, reads, copies and modifies a database file with the given content.
 #[allow(clippy::disallowed_methods)]
 pub fn use_file(bytes: &[u8]) {
     let dir = tempfile::tempdir().unwrap();
@@ -84,12 +84,12 @@ pub fn use_file(bytes: &[u8]) {
     if let Ok(db) = Db::open(Arc::new(RealFs), &path, options()) {
         for _ in 0..2 {
             let before = db.read().unwrap();
-            let sound = before.check_strictly().is_empty();
+            let valid = before.check_strictly().is_empty();
             let changed = change_all(&db);
             let after = db.read().unwrap().check_strictly();
-            // What was sound stays sound.
+            // A valid file must stay valid.
             assert!(
-                !sound || (changed.is_ok() && after.is_empty()),
+                !valid || (changed.is_ok() && after.is_empty()),
                 "{changed:?} {after:?}"
             );
         }

@@ -1,5 +1,5 @@
-//! What the tests of this crate share: a model of a database and ways to compare with it.
-#![allow(dead_code)] // each test program uses a part
+//! Shared test helpers: a model of a database and comparisons against it.
+#![allow(dead_code)] // Each test binary uses only some of the helpers.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -46,12 +46,12 @@ pub fn open_on(fs: Arc<dyn Fs>, path: &Path, options: Options) -> Result<Db, Err
     Db::open(fs, path, options)
 }
 
-/// Reads everything that a transaction sees, forwards, and compares with reading backwards.
+/// Reads everything that a transaction sees, and checks that forward and backward iteration agree.
 pub fn content(tx: &ReadTx) -> Result<Model, Error> {
     let mut model = Model::default();
     for name in tx.buckets() {
         let name = name?;
-        let bucket = tx.bucket(name)?.expect("a listed bucket is there");
+        let bucket = tx.bucket(name)?.expect("a listed bucket exists");
         model
             .items
             .insert(name.to_vec(), Item::Bucket(bucket_content(&bucket)?));
@@ -77,7 +77,7 @@ pub fn bucket_content(bucket: &Bucket<'_>) -> Result<Model, Error> {
         };
         assert!(
             model.items.insert(key.to_vec(), item_model).is_none(),
-            "a key came twice"
+            "duplicate key"
         );
         item = cursor.next()?;
     }
@@ -115,7 +115,7 @@ pub fn compare_lookups(bucket: &Bucket<'_>, model: &Model, probes: &[Vec<u8>]) {
     }
 }
 
-pub fn assert_sound(tx: &ReadTx) {
+pub fn assert_valid(tx: &ReadTx) {
     let findings: Vec<String> = tx
         .check_strictly()
         .iter()
@@ -124,7 +124,7 @@ pub fn assert_sound(tx: &ReadTx) {
     assert!(findings.is_empty(), "{findings:?}");
 }
 
-/// Runs `change` on the bucket at a path, if all of the path exists.
+/// Runs `change` on the bucket at `path`, if that bucket exists.
 pub fn at_path<R>(
     tx: &mut WriteTx,
     path: &[Vec<u8>],

@@ -1,15 +1,15 @@
-//! Failures that a test injects.
+//! Fault injection.
 
 use std::io;
 
-/// What kind of call an operation was.
+/// The kind of a file system operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpKind {
     /// Opening a file.
     Open,
-    /// Creation of a file or directory.
+    /// Creating a file or directory.
     Create,
-    /// Reading through the file (not through a mapping).
+    /// Reading from a file, other than through a mapping.
     Read,
     /// Listing a directory.
     ReadDir,
@@ -17,9 +17,9 @@ pub enum OpKind {
     Write,
     /// `sync_data` or `sync_all` of a file.
     Sync,
-    /// Cutting or extending a file.
+    /// Truncating or extending a file.
     SetLen,
-    /// Reserving space.
+    /// Preallocating space.
     Allocate,
     /// Renaming.
     Rename,
@@ -29,24 +29,24 @@ pub enum OpKind {
     SyncDir,
     /// Mapping a file.
     Map,
-    /// Taking a lock.
+    /// Acquiring a lock.
     Lock,
 }
 
-/// A failure to inject.
+/// A fault to inject.
 #[derive(Clone, Copy, Debug)]
 pub struct Fault {
-    /// Which calls count.
+    /// The kind of operation that fails.
     pub kind: OpKind,
-    /// How many calls of that kind still succeed before the failing one.
+    /// Number of calls of that kind that succeed before the failure.
     pub skip: u64,
-    /// The error, as the operating system numbers it (`libc::EIO`, `libc::ENOSPC`).
+    /// The OS error number, such as `libc::EIO` or `libc::ENOSPC`.
     pub errno: i32,
-    /// Whether all later calls of the kind fail too.
+    /// Whether all later calls of that kind fail too.
     pub forever: bool,
 }
 
-/// The failures that are armed.
+/// The armed faults.
 #[derive(Debug, Default)]
 pub(super) struct Faults(Vec<Fault>);
 
@@ -59,7 +59,7 @@ impl Faults {
         self.0.clear();
     }
 
-    /// Counts one call and says whether it has to fail.
+    /// Counts one call, and returns an error if it must fail.
     pub(super) fn hit(&mut self, kind: OpKind) -> io::Result<()> {
         let mut errno = None;
         self.0.retain_mut(|fault| {

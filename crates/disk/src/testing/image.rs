@@ -1,4 +1,4 @@
-//! From a list of operations to the directory that a crash leaves.
+//! Crash image builder: derives the directory that a crash leaves from a list of operations.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
@@ -8,14 +8,14 @@ use std::path::Path;
 
 use super::{Chooser, OpKind};
 
-/// Disks write sectors of this size atomically, and nothing bigger.
-const SECTOR: u64 = 512;
-/// Blocks of zeros of this size are left out of image files, to keep preallocated ones cheap.
-const HOLE: usize = 4096;
+/// The largest unit that a disk writes atomically.
+const SECTOR_BYTES: u64 = 512;
+/// All-zero blocks of this size become holes in image files, which keeps preallocated files cheap.
+const HOLE_BLOCK_BYTES: usize = 4096;
 
-/// A file or directory, independent of its name.
+/// Identifies a file or directory, independently of its name.
 pub(super) type NodeId = usize;
-/// Names in each directory.
+/// The entries of each directory.
 pub(super) type Tree = HashMap<NodeId, BTreeMap<String, NodeId>>;
 
 /// A change, or a sync that makes changes durable.
@@ -34,7 +34,7 @@ pub(super) enum Op {
         from: (NodeId, String),
         to: (NodeId, String),
     },
-    /// Two names of a directory change what they name.
+    /// Swaps two entries of a directory.
     Exchange {
         dir: NodeId,
         names: (String, String),
@@ -55,7 +55,7 @@ pub(super) enum Op {
     Sync {
         node: NodeId,
     },
-    /// The system gives up on what it could not write, and a later sync does not try again.
+    /// The kernel drops the pages that it could not write, and a later sync does not retry them.
     FailedSync {
         node: NodeId,
     },
@@ -78,7 +78,7 @@ impl Op {
         }
     }
 
-    /// The directory whose sync makes this durable.
+    /// Returns the directory whose sync makes this operation durable.
     fn dir(&self) -> Option<NodeId> {
         match self {
             Op::Link { dir, .. } | Op::Unlink { dir, .. } | Op::Exchange { dir, .. } => Some(*dir),
@@ -87,7 +87,7 @@ impl Op {
         }
     }
 
-    /// The file whose size this sets.
+    /// Returns the file whose size this operation sets.
     fn resized(&self) -> Option<NodeId> {
         match self {
             Op::SetLen { node, .. } | Op::Allocate { node, .. } => Some(*node),
@@ -96,7 +96,7 @@ impl Op {
     }
 }
 
-/// What the disk surely had before the first operation.
+/// The durable state before the first operation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Base {
     pub(super) tree: Tree,
@@ -111,7 +111,7 @@ enum Mode {
 }
 
 impl Mode {
-    /// How many of `count` unsynced operations that reach the disk in order did reach it.
+    /// Returns how many of `count` unsynced, ordered operations reached the disk.
     fn prefix(&mut self, count: usize) -> usize {
         match self {
             Mode::LoseAll => 0,
@@ -121,7 +121,7 @@ impl Mode {
     }
 }
 
-/// Plays `ops` onto `base` and writes what a crash after them leaves into `target`.
+/// Replays `ops` on `base` and writes the state that a subsequent crash leaves into `target`.
 pub(super) fn build(
     base: &Base,
     ops: &[Op],
@@ -138,7 +138,7 @@ pub(super) fn build(
         disk: base.clone(),
         mode,
     };
-    builder.play(ops);
+    builder.replay(ops);
     fs::create_dir_all(target)?;
     builder.write_dir(root, target)
 }
@@ -149,7 +149,7 @@ struct Builder {
 }
 
 impl Builder {
-    fn play(&mut self, ops: &[Op]) {
+    fn replay(&mut self, ops: &[Op]) {
         let mut file_synced: HashMap<NodeId, usize> = HashMap::new();
         let mut written = written_back(ops);
         let mut dir_synced: HashMap<NodeId, usize> = HashMap::new();
@@ -160,8 +160,8 @@ impl Builder {
                 _ => {}
             }
         }
-        // Names of one directory, and sizes of one file, change on the disk in the order of the calls
-        // (file systems journal them); bytes do not.
+        // File systems journal the entries of a directory and the size of a file, so those changes
+        // reach the disk in call order. Data writes do not.
         let mut names = self.budget(ops, &dir_synced, Op::dir);
         let mut sizes = self.budget(ops, &file_synced, Op::resized);
         let synced = |map: &HashMap<NodeId, usize>, node: NodeId, i: usize| {
@@ -182,7 +182,7 @@ impl Builder {
         }
     }
 
-    /// For each node, how many of its unsynced ordered operations are kept.
+    /// Returns, for each node, how many of its unsynced ordered operations survive.
     fn budget(
         &mut self,
         ops: &[Op],
@@ -212,7 +212,8 @@ impl Builder {
                 tree.entry(*dir).or_default().remove(name);
             }
             Op::Move { from, to } => {
-                // The name moved may never have reached the disk; then there is nothing to move.
+                // The source entry may never have reached the disk, in which case there is nothing
+                // to move.
                 if let Some(node) = tree.entry(from.0).or_default().remove(&from.1) {
                     tree.entry(to.0).or_default().insert(to.1.clone(), node);
                 }
@@ -253,14 +254,14 @@ impl Builder {
             1 => put(content, offset, data),
             _ => {
                 if chooser.coin() {
-                    // The new length got there, not all of the bytes.
+                    // The new length reached the disk, but not all of the data.
                     let len = content.len().max(offset as usize + data.len());
                     content.resize(len, 0);
                 }
                 let mut at = 0;
                 while at < data.len() {
                     let here = offset + at as u64;
-                    let len = ((SECTOR - here % SECTOR) as usize).min(data.len() - at);
+                    let len = ((SECTOR_BYTES - here % SECTOR_BYTES) as usize).min(data.len() - at);
                     if chooser.coin() {
                         put(content, here, &data[at..at + len]);
                     }
@@ -285,7 +286,7 @@ impl Builder {
     }
 }
 
-/// Changes what two names of a directory name. One that never reached the disk gives the other one nothing.
+/// Swaps two entries of a directory. If one never reached the disk, the other name ends up missing.
 pub(super) fn exchange(tree: &mut Tree, dir: NodeId, (one, other): &(String, String)) {
     let entries = tree.entry(dir).or_default();
     let nodes = (entries.remove(one), entries.remove(other));
@@ -293,7 +294,7 @@ pub(super) fn exchange(tree: &mut Tree, dir: NodeId, (one, other): &(String, Str
     entries.extend(nodes.1.map(|node| (one.clone(), node)));
 }
 
-/// For each write, whether the first sync of its file after it succeeded.
+/// Returns, for each write, whether the next sync of its file succeeded.
 fn written_back(ops: &[Op]) -> std::vec::IntoIter<bool> {
     let mut next_sync: HashMap<NodeId, bool> = HashMap::new();
     let mut written = Vec::new();
@@ -309,7 +310,7 @@ fn written_back(ops: &[Op]) -> std::vec::IntoIter<bool> {
     written.into_iter()
 }
 
-/// Uses up one kept operation of `node`, if any is left.
+/// Consumes one surviving operation of `node`, and returns whether there was one.
 fn take(budget: &mut HashMap<NodeId, usize>, node: NodeId) -> bool {
     match budget.get_mut(&node) {
         Some(left) if *left > 0 => {
@@ -329,13 +330,13 @@ fn put(content: &mut Vec<u8>, offset: u64, data: &[u8]) {
     content[start..end].copy_from_slice(data);
 }
 
-#[allow(clippy::disallowed_methods)] // test images need no durability
+#[allow(clippy::disallowed_methods)] // Test images need no durability.
 fn write_file(path: &Path, content: &[u8]) -> io::Result<()> {
     let file = fs::File::create(path)?;
     file.set_len(content.len() as u64)?;
-    for (i, block) in content.chunks(HOLE).enumerate() {
+    for (i, block) in content.chunks(HOLE_BLOCK_BYTES).enumerate() {
         if block.iter().any(|b| *b != 0) {
-            file.write_all_at(block, (i * HOLE) as u64)?;
+            file.write_all_at(block, (i * HOLE_BLOCK_BYTES) as u64)?;
         }
     }
     Ok(())

@@ -1,18 +1,18 @@
-//! A file system for tests that remembers what was done to it.
+//! Recording file system for crash and fault injection tests.
 //!
-//! [`RecordingFs`] works on a real directory, so locks and mappings behave as they do in the product. It
-//! records every change in order and can
+//! [`RecordingFs`] works on a real directory, so locks and mappings behave as in production. It
+//! records every change in order, and can:
 //!
-//! * write the directory as a power failure after any number of operations could have left it
-//!   ([`RecordingFs::crash_image`]), and
+//! * write the directory as a power loss after any number of operations could have left it
+//!   ([`RecordingFs::crash_image`]);
 //! * make the n-th operation of a kind fail ([`RecordingFs::fail`]).
 //!
-//! It outlives the code under test: [`RecordingFs::kill_at`] ends one life of a process, and the next one finds what
-//! is in the memory of the system, synced or not.
+//! It outlives the code under test. [`RecordingFs::kill_at`] simulates killing the process, and the
+//! next run sees everything in the page cache, whether synced or not.
 //!
-//! The usual shape of a crash test: run the code under test, note [`RecordingFs::op_count`] whenever it
-//! acknowledges something, then for every `n` and a few seeds build the image, open it, and compare with
-//! what had been acknowledged by `n`.
+//! A typical crash test runs the code under test and notes [`RecordingFs::op_count`] at each
+//! acknowledgement. Then, for every `n` and a few seeds, it builds the image, opens it, and
+//! compares it with what had been acknowledged by operation `n`.
 
 mod faults;
 mod image;

@@ -1,4 +1,4 @@
-//! A file system that records what is done.
+//! File system implementation that records every operation.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,17 +11,18 @@ use super::image::{self, Base, NodeId, Op, Tree};
 use crate::{DirEntry, File, FileId, Fs, LockKind, Map, OpenOptions, RealFs};
 
 const ROOT: NodeId = 0;
-/// What a killed process gets for whatever it tries: "no such process".
-const KILLED: i32 = libc::ESRCH;
+/// The error that every operation of a killed process returns: "no such process".
+const KILLED_ERRNO: i32 = libc::ESRCH;
 
-/// A file system over a real directory that records what is done; see the module's text.
+/// A file system on top of a real directory that records every change, for building crash images
+/// and injecting faults.
 #[derive(Clone, Debug)]
 pub struct RecordingFs {
-    shared: Arc<Shared>,
+    shared: Arc<Recording>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct Recording {
     root: PathBuf,
     state: Mutex<State>,
 }
@@ -34,12 +35,12 @@ struct State {
     ops: Vec<Op>,
     faults: Faults,
     free_space: Option<u64>,
-    /// After how many operations nothing is done any more.
+    /// The operation count at which the process is killed.
     killed_at: Option<usize>,
 }
 
 impl RecordingFs {
-    /// Records what happens below the directory `root`, which must exist. What is in it now counts as
+    /// Starts recording below the directory `root`, which must exist. Its current content counts as
     /// durable.
     pub fn new(root: &Path) -> io::Result<Self> {
         let mut state = State {
@@ -48,7 +49,7 @@ impl RecordingFs {
         };
         state.scan(ROOT, root)?;
         state.live.clone_from(&state.base.tree);
-        let shared = Shared {
+        let shared = Recording {
             root: root.to_path_buf(),
             state: Mutex::new(state),
         };
@@ -57,73 +58,78 @@ impl RecordingFs {
         })
     }
 
-    /// How many operations (changes and syncs) have been recorded.
+    /// Returns the number of recorded operations (changes and syncs).
     pub fn op_count(&self) -> usize {
         self.shared.lock().ops.len()
     }
 
-    /// What operation `n` (from 0) was.
+    /// Returns the kind of operation `n`, counting from 0.
     pub fn op_kind(&self, n: usize) -> Option<OpKind> {
         self.shared.lock().ops.get(n).map(Op::kind)
     }
 
-    /// Writes into `target` (created if missing, expected empty) what a crash directly after the first
-    /// `n` operations can leave. Synced operations are there. Of the others
+    /// Writes a state that a crash directly after the first `n` operations can leave into `target`,
+    /// which is created if missing and must be empty. Synced operations always survive. For the
+    /// others, the seed decides:
     ///
-    /// * with seed 0 none is there,
-    /// * with seed 1 all are there,
-    /// * with any other seed some are: bytes written are lost, kept, or torn at 512-byte sectors;
-    ///   changes of a file's size and of a directory's names are kept up to some point in their order.
+    /// * With seed 0, none survive.
+    /// * With seed 1, all survive.
+    /// * With any other seed, some survive. Writes are lost, kept or torn at 512-byte sectors.
+    ///   Changes to a file's size or to a directory's entries survive up to some point in their
+    ///   order.
     ///
-    /// A file's operations become durable by its sync, names by `sync_dir` of their directory (for a
-    /// rename: of the new one).
+    /// A file's operations become durable when it is synced. Directory entries become durable with
+    /// `sync_dir` on their directory, which for a rename is the target directory.
     pub fn crash_image(&self, n: usize, seed: u64, target: &Path) -> io::Result<()> {
         let state = self.shared.lock();
         let n = n.min(state.ops.len());
         image::build(&state.base, &state.ops[..n], ROOT, seed, target)
     }
 
-    /// Arms a failure. Several can be armed; each counts calls for itself. A failing write leaves the
-    /// first half of its bytes in the file. A failing sync makes nothing durable, and what was written before it is
-    /// not made durable by later ones either: the system takes it for written.
+    /// Arms a fault. Several can be armed, and each counts calls separately. A failed write leaves
+    /// the first half of its bytes in the file. A failed sync makes nothing durable, and later
+    /// syncs do not cover the earlier writes either, because the kernel considers their pages
+    /// clean.
     pub fn fail(&self, fault: Fault) {
         self.shared.lock().faults.arm(fault);
     }
 
-    /// Disarms all failures.
+    /// Disarms all faults.
     pub fn clear_faults(&self) {
         self.shared.lock().faults.clear();
     }
 
-    /// The process is killed after so many operations in all: whatever it tries then fails and does nothing. What it
-    /// did before stays in the directory, durable or not, as in the memory of a system that runs on.
+    /// Simulates killing the process once `ops` operations have been recorded in total. Every later
+    /// operation fails without effect. Earlier changes stay in the directory, durable or not, as
+    /// they would in the page cache.
     pub fn kill_at(&self, ops: usize) {
         self.shared.lock().killed_at = Some(ops);
     }
 
-    /// The next process begins, on the same system: it finds everything the killed one did, and a crash can still
-    /// lose what was never synced. Files the killed one had open must be dropped before.
+    /// Simulates starting a new process on the same machine. It sees everything that the killed one
+    /// did, and a crash can still lose unsynced changes. Drop the killed process's open files
+    /// first.
     pub fn restart(&self) {
         self.shared.lock().killed_at = None;
     }
 
-    /// Pretends that so many bytes can still be written. Nothing counts them down.
+    /// Sets the free space that is reported. Writes do not reduce it.
     pub fn set_free_space(&self, bytes: u64) {
         self.shared.lock().free_space = Some(bytes);
     }
 
-    /// The directory that is recorded.
+    /// Returns the recorded directory.
     pub fn root(&self) -> &Path {
         &self.shared.root
     }
 }
 
-impl Shared {
+impl Recording {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The names that lead from the root to `path`.
+    /// Returns the components of `path` relative to the root.
     fn names(&self, path: &Path) -> io::Result<Vec<String>> {
         let inside = path.strip_prefix(&self.root).map_err(|_| {
             io::Error::other(format!(
@@ -140,15 +146,15 @@ impl Shared {
 }
 
 impl State {
-    /// Counts a call and says whether it has to fail.
+    /// Counts a call, and returns an error if it must fail.
     fn hit(&mut self, kind: OpKind) -> io::Result<()> {
         if self.killed_at.is_some_and(|n| self.ops.len() >= n) {
-            return Err(io::Error::from_raw_os_error(KILLED));
+            return Err(io::Error::from_raw_os_error(KILLED_ERRNO));
         }
         self.faults.hit(kind)
     }
 
-    /// Takes over a directory's present content as durable.
+    /// Records the current content of a directory as durable.
     fn scan(&mut self, dir: NodeId, path: &Path) -> io::Result<()> {
         let mut names = BTreeMap::new();
         for entry in fs::read_dir(path)? {
@@ -172,8 +178,8 @@ impl State {
             .try_fold(ROOT, |dir, name| self.live.get(&dir)?.get(name).copied())
     }
 
-    /// The directory a path lies in, and the path's last name.
-    fn place(&self, names: &[String]) -> io::Result<(NodeId, String)> {
+    /// Returns the parent directory and the last component of a path.
+    fn locate(&self, names: &[String]) -> io::Result<(NodeId, String)> {
         let (last, dirs) = names.split_last().ok_or(io::ErrorKind::InvalidInput)?;
         let dir = self.find(dirs).ok_or(io::ErrorKind::NotFound)?;
         Ok((dir, last.clone()))
@@ -184,7 +190,8 @@ impl State {
         self.nodes += 1;
         if is_dir {
             self.live.insert(node, BTreeMap::new());
-            // A directory is known as one even if none of its names ever reaches the disk.
+            // Record that the node is a directory, even if none of its entries ever reaches the
+            // disk.
             self.base.tree.insert(node, BTreeMap::new());
         }
         self.live.entry(dir).or_default().insert(name.clone(), node);
@@ -193,7 +200,7 @@ impl State {
     }
 
     fn unlink(&mut self, names: &[String]) -> io::Result<()> {
-        let (dir, name) = self.place(names)?;
+        let (dir, name) = self.locate(names)?;
         self.live.entry(dir).or_default().remove(&name);
         self.ops.push(Op::Unlink { dir, name });
         Ok(())
@@ -213,7 +220,7 @@ impl Fs for RecordingFs {
         let node = match state.find(&names) {
             Some(node) => node,
             None => {
-                let (dir, name) = state.place(&names)?;
+                let (dir, name) = state.locate(&names)?;
                 state.link(dir, name, false)
             }
         };
@@ -237,7 +244,7 @@ impl Fs for RecordingFs {
         RealFs.create_dir_all(path, mode)?;
         for depth in 1..=names.len() {
             if state.find(&names[..depth]).is_none() {
-                let (dir, name) = state.place(&names[..depth])?;
+                let (dir, name) = state.locate(&names[..depth])?;
                 state.link(dir, name, true);
             }
         }
@@ -253,23 +260,23 @@ impl Fs for RecordingFs {
         let (from_names, to_names) = (self.shared.names(from)?, self.shared.names(to)?);
         let mut state = self.shared.lock();
         state.hit(OpKind::Rename)?;
-        let (from_place, to_place) = (state.place(&from_names)?, state.place(&to_names)?);
+        let (from_entry, to_entry) = (state.locate(&from_names)?, state.locate(&to_names)?);
         RealFs.rename(from, to)?;
         if let Some(node) = state
             .live
-            .entry(from_place.0)
+            .entry(from_entry.0)
             .or_default()
-            .remove(&from_place.1)
+            .remove(&from_entry.1)
         {
             state
                 .live
-                .entry(to_place.0)
+                .entry(to_entry.0)
                 .or_default()
-                .insert(to_place.1.clone(), node);
+                .insert(to_entry.1.clone(), node);
         }
         state.ops.push(Op::Move {
-            from: from_place,
-            to: to_place,
+            from: from_entry,
+            to: to_entry,
         });
         Ok(())
     }
@@ -278,13 +285,13 @@ impl Fs for RecordingFs {
         let (one_names, other_names) = (self.shared.names(one)?, self.shared.names(other)?);
         let mut state = self.shared.lock();
         state.hit(OpKind::Rename)?;
-        let places = (state.place(&one_names)?, state.place(&other_names)?);
-        // Images know one moment for both names: that of their directory.
-        if places.0.0 != places.1.0 {
+        let entries = (state.locate(&one_names)?, state.locate(&other_names)?);
+        // A crash image can only swap entries atomically within one directory.
+        if entries.0.0 != entries.1.0 {
             return Err(io::ErrorKind::Unsupported.into());
         }
         RealFs.exchange(one, other)?;
-        let (dir, names) = (places.0.0, (places.0.1, places.1.1));
+        let (dir, names) = (entries.0.0, (entries.0.1, entries.1.1));
         image::exchange(&mut state.live, dir, &names);
         state.ops.push(Op::Exchange { dir, names });
         Ok(())
@@ -311,13 +318,13 @@ impl Fs for RecordingFs {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        // What lies outside counts as durable.
+        // Paths outside the root count as durable.
         let Ok(names) = self.shared.names(path) else {
             return Ok(());
         };
         let mut state = self.shared.lock();
         state.hit(OpKind::SyncDir)?;
-        // The real sync is left out: images come from the record, and tests need the speed.
+        // Skip the real sync for speed: images are built from the recording.
         let dir = state.find(&names).ok_or(io::ErrorKind::NotFound)?;
         state.ops.push(Op::SyncDir { dir });
         Ok(())
@@ -332,14 +339,14 @@ impl Fs for RecordingFs {
     }
 
     fn free_space(&self, path: &Path) -> io::Result<u64> {
-        let pretended = self.shared.lock().free_space;
-        pretended.map_or_else(|| RealFs.free_space(path), Ok)
+        let simulated = self.shared.lock().free_space;
+        simulated.map_or_else(|| RealFs.free_space(path), Ok)
     }
 }
 
 #[derive(Debug)]
 struct RecordingFile {
-    shared: Arc<Shared>,
+    shared: Arc<Recording>,
     node: NodeId,
     file: Arc<dyn File>,
 }
@@ -349,13 +356,13 @@ impl RecordingFile {
         self.write_out(Some(Op::Sync { node: self.node }))
     }
 
-    /// Counts as a sync, and as `done` if it does not fail.
+    /// Counts as a sync for fault injection, and records `done` if it succeeds.
     fn write_out(&self, done: Option<Op>) -> io::Result<()> {
         let mut state = self.shared.lock();
         let written = state.hit(OpKind::Sync);
         match &written {
             Ok(()) => state.ops.extend(done),
-            Err(e) if e.raw_os_error() == Some(KILLED) => {}
+            Err(e) if e.raw_os_error() == Some(KILLED_ERRNO) => {}
             Err(_) => state.ops.push(Op::FailedSync { node: self.node }),
         }
         written
@@ -373,7 +380,7 @@ impl File for RecordingFile {
         let failed = state.hit(OpKind::Write);
         let data = match &failed {
             Ok(()) => buf,
-            Err(e) if e.raw_os_error() == Some(KILLED) => return failed,
+            Err(e) if e.raw_os_error() == Some(KILLED_ERRNO) => return failed,
             Err(_) => &buf[..buf.len() / 2],
         };
         if !data.is_empty() {

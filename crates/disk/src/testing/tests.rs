@@ -1,6 +1,6 @@
-//! Tests of the test doubles.
+//! Tests of the recording file system.
 
-#![allow(clippy::disallowed_methods)] // tests look at files directly
+#![allow(clippy::disallowed_methods)] // These tests inspect files directly.
 
 use std::fs;
 use std::path::Path;
@@ -91,7 +91,7 @@ fn unsynced_writes_tear_only_at_sectors() {
 }
 
 #[test]
-fn a_rename_moves_what_is_durable_or_nothing() {
+fn rename_is_atomic_and_durable_after_directory_sync() {
     let (dir, fs) = recorder();
     let sub = dir.path().join("wal.tmp");
     fs.create_dir_all(&sub, 0o700).unwrap();
@@ -106,7 +106,7 @@ fn a_rename_moves_what_is_durable_or_nothing() {
     assert!(read(image(&fs, n, 1).path(), "wal/0").is_some());
     fs.sync_dir(dir.path()).unwrap();
     assert!(read(image(&fs, n + 1, 0).path(), "wal/0").is_some());
-    // The open handle still reaches the file under its new name.
+    // The open handle still refers to the file under its new name.
     file.write_all_at(b"y", 0).unwrap();
     file.sync_data().unwrap();
     assert_eq!(
@@ -116,7 +116,7 @@ fn a_rename_moves_what_is_durable_or_nothing() {
 }
 
 #[test]
-fn names_are_exchanged_both_or_not_at_all() {
+fn exchange_is_atomic() {
     let (dir, fs) = recorder();
     let (one, other) = (dir.path().join("one"), dir.path().join("other"));
     for path in [&one, &other] {
@@ -138,7 +138,7 @@ fn names_are_exchanged_both_or_not_at_all() {
     }
     fs.sync_dir(dir.path()).unwrap();
     assert_eq!(read(image(&fs, n + 1, 0).path(), "one").unwrap(), b"other");
-    // The record goes on under the new names.
+    // Recording continues under the new names.
     fs.remove_file(&one).unwrap();
     fs.sync_dir(dir.path()).unwrap();
     let image = image(&fs, fs.op_count(), 0);
@@ -147,7 +147,7 @@ fn names_are_exchanged_both_or_not_at_all() {
 }
 
 #[test]
-fn directories_that_are_made_durably_survive_with_their_parents() {
+fn create_dir_durably_syncs_all_parents() {
     let (dir, fs) = recorder();
     let deep = dir.path().join("a/b/c");
     create_dir_durably(&fs, &deep, 0o700).unwrap();
@@ -158,7 +158,7 @@ fn directories_that_are_made_durably_survive_with_their_parents() {
 }
 
 #[test]
-fn lengths_follow_the_order_of_the_calls() {
+fn size_changes_persist_in_call_order() {
     let (dir, fs) = recorder();
     let file = fs
         .open(&dir.path().join("a"), OpenOptions::create())
@@ -185,7 +185,7 @@ fn removals_need_the_directory_sync() {
 }
 
 #[test]
-fn faults_hit_the_chosen_call_once_or_for_ever() {
+fn faults_fail_the_chosen_call_once_or_permanently() {
     let (dir, fs) = recorder();
     let file = fs
         .open(&dir.path().join("a"), OpenOptions::create())
@@ -215,7 +215,7 @@ fn faults_hit_the_chosen_call_once_or_for_ever() {
 }
 
 #[test]
-fn a_killed_process_leaves_its_writes_in_memory_only() {
+fn killed_process_leaves_writes_in_page_cache_only() {
     let (dir, fs) = recorder();
     let path = dir.path().join("a");
     let file = fs.open(&path, OpenOptions::create()).unwrap();
@@ -236,7 +236,7 @@ fn a_killed_process_leaves_its_writes_in_memory_only() {
 }
 
 #[test]
-fn a_sync_after_a_failed_one_proves_nothing_about_older_writes() {
+fn sync_after_failed_sync_does_not_cover_older_writes() {
     let (dir, fs) = recorder();
     let file = fs
         .open(&dir.path().join("a"), OpenOptions::create())

@@ -125,7 +125,7 @@ impl Job<'_> {
                 .write_all_at(chunk, offset)
                 .map_err(Error::file("write", self.to))?;
             let done = offset + chunk.len() as u64;
-            behind.reached(done);
+            behind.on_progress(done);
             self.progress.reached(done)
         })?;
         behind.finish().map_err(Error::file("sync", self.to))

@@ -246,7 +246,7 @@ fn create(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
 }
 
 fn sync(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
-    disk::settle_dir(fs, dir).map_err(Error::file("sync", dir))
+    disk::sync_dir_if_supported(fs, dir).map_err(Error::file("sync", dir))
 }
 
 #[cfg(test)]

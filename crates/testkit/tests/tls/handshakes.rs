@@ -362,7 +362,7 @@ async fn incomplete_handshakes_do_not_block_others() {
     }
     // Incomplete handshakes time out.
     let mut last = open.pop().unwrap();
-    let timeout = tls::HANDSHAKE_LIMIT + Duration::from_secs(20);
+    let timeout = tls::HANDSHAKE_TIMEOUT + Duration::from_secs(20);
     let end = tokio::time::timeout(timeout, last.read(&mut [0; 64])).await;
     assert!(matches!(end.expect("it is closed in time"), Ok(0) | Err(_)));
     let line = &logged_rejections(&server)[0];

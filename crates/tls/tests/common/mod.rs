@@ -1,4 +1,4 @@
-//! A little public-key infrastructure, and two ends that meet over loopback.
+//! Shared test helpers: a small PKI, and client-server connections over loopback.
 
 #![allow(dead_code, clippy::disallowed_methods)]
 
@@ -9,19 +9,19 @@ use rcgen::{
     ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, RevokedCertParams, SanType,
     SerialNumber, SigningKey as _,
 };
-use tls::{ClientOptions, ClientTls, Ends, Identity, Protocol, ServerOptions, ServerTls, TlsFiles};
+use tls::{ClientOptions, ClientTls, ConnAddrs, Identity, Protocol, ServerOptions, ServerTls, TlsFiles};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-/// A certificate with its key, as PEM.
+/// A certificate and its key, in PEM format.
 pub struct Leaf {
     pub cert: String,
     pub key: String,
     pub serial: Vec<u8>,
 }
 
-/// An authority.
-pub struct Authority(CertifiedIssuer<'static, KeyPair>);
+/// A certificate authority.
+pub struct Ca(CertifiedIssuer<'static, KeyPair>);
 
 fn params(name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
@@ -30,36 +30,36 @@ fn params(name: &str) -> CertificateParams {
     params
 }
 
-fn authority_params(name: &str, below: BasicConstraints) -> CertificateParams {
+fn ca_params(name: &str, constraints: BasicConstraints) -> CertificateParams {
     let mut params = params(name);
-    params.is_ca = IsCa::Ca(below);
+    params.is_ca = IsCa::Ca(constraints);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params
 }
 
-impl Authority {
+impl Ca {
     pub fn new(name: &str) -> Self {
         Self::limited(name, BasicConstraints::Unconstrained)
     }
 
-    pub fn limited(name: &str, below: BasicConstraints) -> Self {
-        let params = authority_params(name, below);
+    pub fn limited(name: &str, constraints: BasicConstraints) -> Self {
+        let params = ca_params(name, constraints);
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
     pub fn expired(name: &str) -> Self {
-        let mut params = authority_params(name, BasicConstraints::Unconstrained);
+        let mut params = ca_params(name, BasicConstraints::Unconstrained);
         params.not_after = rcgen::date_time_ymd(2020, 1, 1);
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
-    /// An authority below this one.
-    pub fn below(&self, name: &str) -> Self {
-        self.below_as(name, |_| {})
+    /// Issues an intermediate CA.
+    pub fn intermediate(&self, name: &str) -> Self {
+        self.intermediate_with(name, |_| {})
     }
 
-    pub fn below_as(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Self {
-        let mut params = authority_params(name, BasicConstraints::Unconstrained);
+    pub fn intermediate_with(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Self {
+        let mut params = ca_params(name, BasicConstraints::Unconstrained);
         change(&mut params);
         let key = KeyPair::generate().unwrap();
         Self(CertifiedIssuer::signed_by(params, key, &self.0).unwrap())
@@ -69,7 +69,8 @@ impl Authority {
         self.0.pem()
     }
 
-    /// A certificate for everything, changed as wanted.
+    /// Issues a certificate for both server and client use, after applying `change` to its
+    /// parameters.
     pub fn issue(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Leaf {
         let mut params = params(name);
         let mut serial = vec![0x0a];
@@ -88,14 +89,15 @@ impl Authority {
         }
     }
 
-    /// A certificate of a server on loopback.
+    /// Issues a server certificate for the loopback interface.
     pub fn server(&self) -> Leaf {
         self.issue("server", |params| {
             params.subject_alt_names = vec![dns("localhost"), ip("127.0.0.1")];
         })
     }
 
-    /// A certificate of version 1: without version and extensions, signed anew.
+    /// Issues a version 1 certificate by removing the version and the extensions and signing it
+    /// again.
     pub fn issue_v1(&self, name: &str) -> Leaf {
         let leaf = self.issue(name, |_| {});
         let der = from_pem(&leaf.cert);
@@ -127,7 +129,7 @@ impl Authority {
         }
     }
 
-    /// A revocation list, as DER and PEM.
+    /// Returns a revocation list in DER and PEM format.
     pub fn revoke(&self, leaves: &[&Leaf]) -> (Vec<u8>, String) {
         let list = CertificateRevocationListParams {
             this_update: rcgen::date_time_ymd(2024, 1, 1),
@@ -168,8 +170,8 @@ fn from_pem(text: &str) -> Vec<u8> {
 fn to_pem(label: &str, der: &[u8]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut text = String::new();
-    for (place, three) in der.chunks(3).enumerate() {
-        if place % 16 == 0 {
+    for (index, three) in der.chunks(3).enumerate() {
+        if index % 16 == 0 {
             text.push('\n');
         }
         let mut word = [0; 4];
@@ -187,7 +189,7 @@ fn to_pem(label: &str, der: &[u8]) -> String {
     format!("-----BEGIN {label}-----{text}\n-----END {label}-----\n")
 }
 
-/// The content of an element and its whole length.
+/// Returns the content of a DER element and its total length.
 fn content(der: &[u8]) -> (&[u8], usize) {
     let (len, header) = match der[1] {
         short if short < 0x80 => (usize::from(short), 2),
@@ -217,7 +219,7 @@ fn sequence(content: &[u8]) -> Vec<u8> {
     all
 }
 
-/// Files of a test.
+/// A temporary directory for a test's files.
 pub struct Dir(tempfile::TempDir);
 
 impl Dir {
@@ -233,7 +235,7 @@ impl Dir {
         self.0.path().join(name)
     }
 
-    /// Puts a file in place, as a whole; returns its path.
+    /// Writes a file atomically and returns its path.
     pub fn put(&self, name: &str, content: impl AsRef<[u8]>) -> String {
         let path = self.at(name);
         let new = self.at(&format!("{name}.new"));
@@ -242,7 +244,7 @@ impl Dir {
         path.to_str().unwrap().to_owned()
     }
 
-    /// The files of a pair.
+    /// Writes a key pair and returns its paths.
     pub fn pair(&self, name: &str, leaf: &Leaf) -> TlsFiles {
         TlsFiles {
             cert: self.put(&format!("{name}.crt"), &leaf.cert),
@@ -251,10 +253,10 @@ impl Dir {
         }
     }
 
-    /// The files of a pair with an authority.
-    pub fn trusting(&self, name: &str, leaf: &Leaf, authority: &Authority) -> TlsFiles {
+    /// Writes a key pair and a trusted CA, and returns their paths.
+    pub fn trusting(&self, name: &str, leaf: &Leaf, ca: &Ca) -> TlsFiles {
         TlsFiles {
-            trusted_ca: self.put(&format!("{name}-ca.crt"), authority.pem()),
+            trusted_ca: self.put(&format!("{name}-ca.crt"), ca.pem()),
             ..self.pair(name, leaf)
         }
     }
@@ -268,55 +270,55 @@ pub fn client(files: &TlsFiles) -> ClientTls {
     ClientTls::new(files, &Protocol::default(), ClientOptions::default()).unwrap()
 }
 
-/// A client that presents nothing and trusts an authority.
-pub fn nobody(dir: &Dir, authority: &Authority) -> ClientTls {
+/// Returns a client that trusts `ca` and presents no certificate.
+pub fn anonymous_client(dir: &Dir, ca: &Ca) -> ClientTls {
     client(&TlsFiles {
-        trusted_ca: dir.put("nobody-ca.crt", authority.pem()),
+        trusted_ca: dir.put("nobody-ca.crt", ca.pem()),
         ..TlsFiles::default()
     })
 }
 
-/// What both ends of a connection have seen.
+/// The result of a connection on both sides.
 #[derive(Debug)]
-pub struct Meeting {
-    /// Who came, or why it was refused.
+pub struct Outcome {
+    /// The client's identity, or why it was rejected.
     pub server: Result<Identity, String>,
-    /// What the server said, or what went wrong.
+    /// The data that the client received, or its error.
     pub client: Result<String, String>,
 }
 
-impl Meeting {
-    /// The refusal on the server's side.
-    pub fn refusal(self) -> String {
+impl Outcome {
+    /// Returns the server's rejection message.
+    pub fn rejection(self) -> String {
         self.server.unwrap_err()
     }
 
-    /// Who came, when all went well.
-    pub fn guest(self) -> Identity {
+    /// Asserts that the connection succeeded and returns the client's identity.
+    pub fn identity(self) -> Identity {
         assert_eq!(self.client.as_deref(), Ok("hello"), "{:?}", self.server);
         self.server.unwrap()
     }
 }
 
-/// A connection over loopback: the server's end, and the client's.
+/// Opens a loopback connection and returns the server's and the client's socket.
 pub async fn connection() -> (TcpStream, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let (there, here) = tokio::join!(TcpStream::connect(address), listener.accept());
-    (here.unwrap().0, there.unwrap())
+    let (client_io, server_io) = tokio::join!(TcpStream::connect(address), listener.accept());
+    (server_io.unwrap().0, client_io.unwrap())
 }
 
-/// One connection from client to server.
-pub async fn meet(server: &ServerTls, client: &ClientTls) -> Meeting {
-    meet_as(server, client, "127.0.0.1").await
+/// Connects `client` to `server` once.
+pub async fn handshake(server: &ServerTls, client: &ClientTls) -> Outcome {
+    handshake_with_host(server, client, "127.0.0.1").await
 }
 
-pub async fn meet_as(server: &ServerTls, client: &ClientTls, host: &str) -> Meeting {
-    let (here, there) = connection().await;
-    let ends = Ends::of(&here);
+pub async fn handshake_with_host(server: &ServerTls, client: &ClientTls, host: &str) -> Outcome {
+    let (server_io, client_io) = connection().await;
+    let addrs = ConnAddrs::of(&server_io);
     let serve = async {
         let mut accepted = server
-            .accept(here, &ends)
+            .accept(server_io, &addrs)
             .await
             .map_err(|rejection| rejection.to_string())?;
         accepted.stream.write_all(b"hello").await.unwrap();
@@ -325,7 +327,7 @@ pub async fn meet_as(server: &ServerTls, client: &ClientTls, host: &str) -> Meet
     };
     let call = async {
         let mut stream = client
-            .connect(there, host)
+            .connect(client_io, host)
             .await
             .map_err(|error| error.to_string())?;
         let mut text = String::new();
@@ -336,5 +338,5 @@ pub async fn meet_as(server: &ServerTls, client: &ClientTls, host: &str) -> Meet
         Ok(text)
     };
     let (server, client) = tokio::join!(serve, call);
-    Meeting { server, client }
+    Outcome { server, client }
 }

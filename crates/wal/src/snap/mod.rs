@@ -1,4 +1,4 @@
-//! The snapshot directory: `.snap` files, and databases received from a leader.
+//! Snapshot directory: `.snap` files and databases received from a leader.
 
 mod receive;
 
@@ -11,18 +11,19 @@ use bytes::Bytes;
 use disk::{Fs, OpenOptions};
 use prost::Message;
 
-use crate::error::At;
+use crate::error::WithPath;
 use crate::names::{parse_hex, parse_pair};
 use crate::{Error, Observer, SnapTimes, WalSnapshot};
 
 pub use receive::DbReceiver;
 
-/// How much is read at once.
-const CHUNK: usize = 1 << 20;
-/// The list of members is thousands of times shorter; a longer file is refused before memory is spent on it.
-const MAX_FILE: u64 = 1 << 30;
+/// Size of one read from a `.snap` file.
+const READ_CHUNK_BYTES: usize = 1 << 20;
+/// Maximum size of a `.snap` file, thousands of times more than a membership needs. A larger file
+/// is rejected before any memory is allocated for it.
+const MAX_SNAP_FILE_BYTES: u64 = 1 << 30;
 
-/// Reads and writes the files of `member/snap`, except the database itself.
+/// Reads and writes the files in `member/snap`, except the database itself.
 #[derive(Clone, Debug)]
 pub struct Snapshotter {
     fs: Arc<dyn Fs>,
@@ -31,7 +32,7 @@ pub struct Snapshotter {
 }
 
 impl Snapshotter {
-    /// For the directory `dir`, which must exist.
+    /// Creates a snapshotter for `dir`, which must exist.
     pub fn new(fs: Arc<dyn Fs>, dir: &Path, observer: Arc<dyn Observer>) -> Self {
         Self {
             fs,
@@ -40,8 +41,8 @@ impl Snapshotter {
         }
     }
 
-    /// Writes `<term>-<index>.snap` and makes it durable. The initial snapshot, of index 0, has no
-    /// file. A file that could not be written completely is removed.
+    /// Writes `<term>-<index>.snap` and makes it durable. The initial snapshot, at index 0, has no
+    /// file. A partially written file is removed.
     pub fn save(&self, snapshot: &Snapshot) -> Result<(), Error> {
         let metadata = &snapshot.metadata;
         if metadata.index == 0 {
@@ -82,15 +83,15 @@ impl Snapshotter {
         let file = self.fs.open(path, options).at(path)?;
         file.write_all_at(content, 0).at(path)?;
         file.sync_all().at(path)?;
-        // The WAL record that comes next promises that the file is there.
+        // The WAL record that is written next implies that this file exists.
         self.fs.sync_dir(&self.dir).at(&self.dir)
     }
 
-    /// The newest readable snapshot that one of the records in the log vouches for
-    /// ([`crate::valid_snapshots`]); files without a record are leftovers of a crash.
+    /// Returns the newest readable snapshot that has a record in `valid` (see
+    /// [`crate::valid_snapshots`]). A file without a record is left over from a crash.
     ///
-    /// A file that cannot be decoded is renamed to `<name>.broken` and the next older one is tried;
-    /// [`Error::NoSnapshot`] if none is left.
+    /// A file that cannot be decoded is renamed to `<name>.broken`, and the next older one is
+    /// tried. Fails with [`Error::NoSnapshot`] if none remains.
     pub fn load_newest(&self, valid: &[WalSnapshot]) -> Result<Snapshot, Error> {
         self.load_matching(|snapshot| {
             let at = &snapshot.metadata;
@@ -100,7 +101,7 @@ impl Snapshotter {
         })
     }
 
-    /// The newest readable snapshot, whether the log knows of it or not.
+    /// Returns the newest readable snapshot, whether or not the WAL has a record of it.
     pub fn load(&self) -> Result<Snapshot, Error> {
         self.load_matching(|_| true)
     }
@@ -111,17 +112,17 @@ impl Snapshotter {
             match read(self.fs.as_ref(), &path) {
                 Ok(snapshot) if wanted(&snapshot) => return Ok(snapshot),
                 Ok(_) => {}
-                Err(error) => self.set_aside(&path, &error),
+                Err(error) => self.rename_broken(&path, &error),
             }
         }
         Err(Error::NoSnapshot)
     }
 
-    fn set_aside(&self, path: &Path, error: &Error) {
+    fn rename_broken(&self, path: &Path, error: &Error) {
         let shown = path.display().to_string();
         tracing::warn!(path = shown, %error, "failed to read a snap file");
         if matches!(error, Error::Io { .. }) {
-            return; // the file may be sound
+            return; // The file itself may be intact.
         }
         let mut broken = path.as_os_str().to_owned();
         broken.push(".broken");
@@ -136,8 +137,8 @@ impl Snapshotter {
         }
     }
 
-    /// Names of the `.snap` files, newest (highest term, then index) first. Databases that a killed
-    /// defragmentation left are removed; other unexpected files are logged.
+    /// Returns the names of the `.snap` files, newest first (by term, then index). Also deletes
+    /// orphaned defragmentation files and logs other unexpected files.
     pub fn names(&self) -> Result<Vec<String>, Error> {
         let mut names = Vec::new();
         for entry in self.fs.read_dir(&self.dir).at(&self.dir)? {
@@ -152,7 +153,7 @@ impl Snapshotter {
                 tracing::warn!(path = name, "found unexpected non-snap file; skipping");
             }
         }
-        // Names of 16 digits sort as their numbers do, but shorter ones are accepted as well.
+        // Sort numerically, because names with fewer than 16 digits are also accepted.
         names.sort_by_cached_key(|name| {
             let stem = name.trim_end_matches(".snap");
             std::cmp::Reverse((parse_pair(stem), name.clone()))
@@ -160,7 +161,8 @@ impl Snapshotter {
         Ok(names)
     }
 
-    /// Removes what interrupted transfers left (`tmp*`). For the start, before anything is received.
+    /// Deletes the `tmp*` files of interrupted transfers. Call this at startup, before receiving
+    /// any database.
     pub fn remove_temporary(&self) -> Result<(), Error> {
         for entry in self.fs.read_dir(&self.dir).at(&self.dir)? {
             if entry.name.starts_with("tmp") && !entry.is_dir {
@@ -171,12 +173,13 @@ impl Snapshotter {
         Ok(())
     }
 
-    /// Where a database received from a leader lies until it is adopted.
+    /// Returns the path at which a database received from a leader is kept until it is installed.
     pub fn db_path(&self, index: u64) -> PathBuf {
         self.dir.join(format!("{index:016x}.snap.db"))
     }
 
-    /// The database received for the snapshot at `index`; [`Error::NoDbSnapshot`] if there is none.
+    /// Returns the path of the database received for the snapshot at `index`, or
+    /// [`Error::NoDbSnapshot`] if there is none.
     pub fn find_db(&self, index: u64) -> Result<PathBuf, Error> {
         let path = self.db_path(index);
         if self.fs.exists(&path) {
@@ -186,7 +189,7 @@ impl Snapshotter {
         }
     }
 
-    /// Begins to receive a database for the snapshot at `index`.
+    /// Starts receiving a database for the snapshot at `index`.
     pub fn receive_db(&self, index: u64) -> Result<DbReceiver, Error> {
         DbReceiver::new(
             Arc::clone(&self.fs),
@@ -196,8 +199,8 @@ impl Snapshotter {
         )
     }
 
-    /// Removes received databases older than the snapshot at `index`: they were never adopted and
-    /// never will be.
+    /// Deletes received databases that are older than the snapshot at `index`. They will never be
+    /// installed.
     pub fn release_db_before(&self, index: u64) -> Result<(), Error> {
         for entry in self.fs.read_dir(&self.dir).at(&self.dir)? {
             let Some(found) = entry.name.strip_suffix(".snap.db") else {
@@ -217,7 +220,7 @@ impl Snapshotter {
     }
 }
 
-/// Reads and checks one `.snap` file.
+/// Reads and verifies one `.snap` file.
 pub fn read(fs: &dyn Fs, path: &Path) -> Result<Snapshot, Error> {
     let content = read_all(fs, path)?;
     if content.is_empty() {
@@ -236,13 +239,13 @@ pub fn read(fs: &dyn Fs, path: &Path) -> Result<Snapshot, Error> {
 fn read_all(fs: &dyn Fs, path: &Path) -> Result<Bytes, Error> {
     let file = fs.open(path, OpenOptions::read()).at(path)?;
     let length = file.len().at(path)?;
-    if length > MAX_FILE {
+    if length > MAX_SNAP_FILE_BYTES {
         return Err(Error::SnapTooLong(length));
     }
     let mut content = Vec::new();
     loop {
         let old = content.len();
-        content.resize(old + CHUNK, 0);
+        content.resize(old + READ_CHUNK_BYTES, 0);
         let n = file.read_at(&mut content[old..], old as u64).at(path)?;
         content.truncate(old + n);
         if n == 0 {

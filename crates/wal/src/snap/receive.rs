@@ -1,4 +1,4 @@
-//! A database on its way in from a leader.
+//! Receiver for a database sent by the leader.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,17 +7,17 @@ use std::time::Instant;
 
 use disk::{File, Fs, OpenOptions};
 
-use crate::error::At;
+use crate::error::WithPath;
 use crate::{Error, Observer};
 
-/// Bytes that are sent to the disk at a time. A sync of the log waits behind one such piece at most.
-const PIECE: u64 = 1 << 20;
+/// Number of bytes written back to the disk at a time. A WAL sync waits for at most one such chunk.
+const WRITEBACK_CHUNK_BYTES: u64 = 1 << 20;
 
-/// Tells apart transfers that run at the same time.
-static NEXT: AtomicU64 = AtomicU64::new(0);
+/// Counter that gives concurrent transfers distinct file names.
+static NEXT_TRANSFER_ID: AtomicU64 = AtomicU64::new(0);
 
-/// Takes the bytes of a database into `tmp<n>` and gives the file its name when it is complete. A
-/// receiver that is dropped before that removes its file.
+/// Writes a database to `tmp<n>` and renames the file when it is complete. Dropping the receiver
+/// before that deletes the file.
 #[derive(Debug)]
 pub struct DbReceiver {
     fs: Arc<dyn Fs>,
@@ -25,8 +25,8 @@ pub struct DbReceiver {
     temporary: PathBuf,
     target: PathBuf,
     written: u64,
-    /// Bytes that the disk has.
-    sent: u64,
+    /// Number of bytes already written back to the disk.
+    written_back: u64,
     start: Instant,
     observer: Arc<dyn Observer>,
     finished: bool,
@@ -41,7 +41,7 @@ impl DbReceiver {
     ) -> Result<Self, Error> {
         let start = Instant::now();
         let (file, temporary) = loop {
-            let path = dir.join(format!("tmp{:09}", NEXT.fetch_add(1, Ordering::Relaxed)));
+            let path = dir.join(format!("tmp{:09}", NEXT_TRANSFER_ID.fetch_add(1, Ordering::Relaxed)));
             let options = OpenOptions {
                 create_new: true,
                 ..OpenOptions::create()
@@ -57,36 +57,37 @@ impl DbReceiver {
             temporary,
             target,
             written: 0,
-            sent: 0,
+            written_back: 0,
             start,
             observer,
             finished: false,
         })
     }
 
-    /// Takes the next bytes.
+    /// Appends `bytes` to the file.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
         self.file
             .write_all_at(bytes, self.written)
             .at(&self.temporary)?;
         self.written += bytes.len() as u64;
-        if self.written - self.sent >= PIECE {
-            // An error that is told here is not told again by the sync.
+        if self.written - self.written_back >= WRITEBACK_CHUNK_BYTES {
+            // An error reported here is not reported again by the sync.
             self.file
-                .write_back(self.sent, self.written - self.sent)
+                .write_back(self.written_back, self.written - self.written_back)
                 .at(&self.temporary)?;
-            self.sent = self.written;
+            self.written_back = self.written;
         }
         Ok(())
     }
 
-    /// The file that holds the bytes so far, so that the caller can validate it before [`DbReceiver::finish`].
+    /// Returns the path of the temporary file, so that the caller can validate it before
+    /// [`DbReceiver::finish`].
     pub fn path(&self) -> &Path {
         &self.temporary
     }
 
-    /// Makes the database durable under its name and returns how many bytes it has. If a file of that
-    /// name is there already, it stays as it is.
+    /// Makes the database durable under its final name and returns its size in bytes. An existing
+    /// file with that name is left unchanged.
     pub fn finish(mut self) -> Result<u64, Error> {
         let sync_start = Instant::now();
         self.file.sync_all().at(&self.temporary)?;
@@ -97,7 +98,7 @@ impl DbReceiver {
                 .at(&self.target)?;
             self.finished = true;
         }
-        // Also for a file that was there: whoever put it there may have failed at this.
+        // Sync even if the file already existed, because its creator may have failed at this step.
         let dir = disk::parent(&self.target);
         self.fs.sync_dir(&dir).at(&dir)?;
         self.observer.snap_db_saved(sync, self.start.elapsed());

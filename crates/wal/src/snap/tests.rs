@@ -63,7 +63,7 @@ fn record(term: u64, index: u64) -> WalSnapshot {
 }
 
 #[test]
-fn what_is_saved_is_loaded() {
+fn saved_snapshot_round_trips() {
     let dir = Dir::new();
     dir.snapper.save(&snapshot(2, 0xab)).unwrap();
     assert_eq!(dir.listing(), ["0000000000000002-00000000000000ab.snap"]);
@@ -74,7 +74,7 @@ fn what_is_saved_is_loaded() {
 }
 
 #[test]
-fn the_initial_snapshot_has_no_file() {
+fn initial_snapshot_has_no_file() {
     let dir = Dir::new();
     dir.snapper.save(&snapshot(0, 0)).unwrap();
     assert!(dir.listing().is_empty());
@@ -82,12 +82,12 @@ fn the_initial_snapshot_has_no_file() {
 }
 
 #[test]
-fn a_file_without_a_record_in_the_log_is_an_orphan() {
+fn file_without_wal_record_is_skipped() {
     let dir = Dir::new();
     for (term, index) in [(1, 5), (1, 0x10), (2, 7)] {
         dir.snapper.save(&snapshot(term, index)).unwrap();
     }
-    // The term counts before the index.
+    // The term takes precedence over the index.
     assert_eq!(dir.snapper.load().unwrap(), snapshot(2, 7));
     let known = [record(1, 5), record(1, 0x10)];
     assert_eq!(dir.snapper.load_newest(&known).unwrap(), snapshot(1, 0x10));
@@ -96,7 +96,7 @@ fn a_file_without_a_record_in_the_log_is_an_orphan() {
 }
 
 #[test]
-fn broken_files_are_set_aside_and_older_ones_used() {
+fn broken_file_is_renamed_and_older_one_is_used() {
     let dir = Dir::new();
     dir.snapper.save(&snapshot(1, 1)).unwrap();
     dir.snapper.save(&snapshot(1, 2)).unwrap();
@@ -127,7 +127,7 @@ fn broken_files_are_set_aside_and_older_ones_used() {
 }
 
 #[test]
-fn leftovers_go_at_their_time() {
+fn orphaned_files_are_removed() {
     let dir = Dir::new();
     for name in [
         "db",
@@ -174,7 +174,7 @@ fn a_received_database_appears_only_when_complete() {
         b"abcde"
     );
 
-    // The first one that is complete stays.
+    // The first complete file wins.
     let mut receiver = dir.snapper.receive_db(0x1f).unwrap();
     receiver.write(b"other").unwrap();
     receiver.finish().unwrap();
@@ -185,14 +185,14 @@ fn a_received_database_appears_only_when_complete() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn no_bytes_make_the_reader_panic(bytes: Vec<u8>) {
+    fn reader_never_panics(bytes: Vec<u8>) {
         let dir = Dir::new();
         dir.put("x.snap", &bytes);
         let _ = read(&RealFs, &dir.file("x.snap"));
     }
 
     #[test]
-    fn no_flipped_bit_goes_unnoticed(bit in 0usize..400) {
+    fn bit_flip_never_yields_wrong_snapshot(bit in 0usize..400) {
         let dir = Dir::new();
         dir.snapper.save(&snapshot(3, 9)).unwrap();
         let path = dir.file("0000000000000003-0000000000000009.snap");

@@ -1,6 +1,6 @@
-//! A model of the log, and a script that drives it.
+//! Shared test helpers: a model of the WAL and a driver that runs scripted calls.
 
-#![allow(dead_code)] // each test uses its part
+#![allow(dead_code)] // Each test binary uses only some of the helpers.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,15 +8,15 @@ use std::sync::Arc;
 use api::raftpb::{ConfState, Entry, HardState};
 use bytes::Bytes;
 use disk::{Fs, RealFs};
-use wal::{Options, Preparation, Recovered, Wal, WalSnapshot};
+use wal::{Options, Preallocation, Recovered, Wal, WalSnapshot};
 
 pub const METADATA: &[u8] = b"\x08\x07\x10\x09";
 
-/// Options for segments so small that a test goes through many.
-pub fn small(preparation: Preparation) -> Options {
+/// Returns options with small segments, so that a test cuts many of them.
+pub fn small_segments(preallocation: Preallocation) -> Options {
     Options {
         segment_size: 16 * 1024,
-        preparation,
+        preallocation,
         ..Options::default()
     }
 }
@@ -26,7 +26,7 @@ pub fn real() -> Arc<dyn Fs> {
 }
 
 pub fn entry(term: u64, index: u64, len: usize) -> Entry {
-    // No zero bytes: a sector of zeros inside an entry is what a torn write looks like.
+    // Avoid zero bytes, because a sector of zeros inside an entry looks like a torn write.
     let data: Vec<u8> = (0..len)
         .map(|i| (i as u64 * 7 + index + term) as u8 | 1)
         .collect();
@@ -50,7 +50,7 @@ pub fn snapshot(term: u64, index: u64) -> WalSnapshot {
     }
 }
 
-/// One record, as the model sees it.
+/// One record in the model.
 #[derive(Clone, Debug)]
 pub enum Step {
     Entry(Entry),
@@ -58,7 +58,7 @@ pub enum Step {
     Snapshot(WalSnapshot),
 }
 
-/// What a log of these records has to be read as.
+/// The expected result of replaying a sequence of records.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Model {
     pub entries: Vec<Entry>,
@@ -67,7 +67,7 @@ pub struct Model {
 }
 
 impl Model {
-    pub fn take(&mut self, step: &Step) {
+    pub fn apply(&mut self, step: &Step) {
         match step {
             Step::Entry(entry) => {
                 self.entries.truncate(entry.index as usize - 1);
@@ -78,38 +78,39 @@ impl Model {
         }
     }
 
-    pub fn agrees(&self, recovered: &Recovered) -> bool {
+    pub fn matches(&self, recovered: &Recovered) -> bool {
         self.entries == recovered.entries && self.hard_state == recovered.hard_state
     }
 }
 
-/// A call on the log.
+/// An operation on the WAL.
 #[derive(Clone, Debug)]
-pub enum Call {
-    /// (How many entries to replace, lengths of the new ones, whether the term goes up, sync).
+pub enum WalOp {
+    /// Saves entries of the lengths `lens`. With `new_term`, first increments the term and
+    /// overwrites the last `back` entries.
     Save {
         back: u64,
         lens: Vec<usize>,
         new_term: bool,
     },
-    /// The same without a sync.
+    /// Like `Save`, but without a sync.
     Append {
         back: u64,
         lens: Vec<usize>,
         new_term: bool,
     },
-    /// A new commit index alone.
+    /// Advances only the commit index.
     Commit,
     Snapshot,
     Sync,
     Release,
 }
 
-/// Makes calls and remembers what was asked for.
+/// Runs operations on a WAL and tracks the records that they append.
 pub struct Driver {
     pub wal: Wal,
     pub steps: Vec<Step>,
-    /// How many steps are known to be durable.
+    /// Number of steps that are known to be durable.
     pub durable: usize,
     term: u64,
     last: u64,
@@ -126,7 +127,7 @@ impl Driver {
         }
     }
 
-    /// Goes on with a log that was read.
+    /// Creates a driver for a WAL that has been replayed.
     pub fn resume(wal: Wal, recovered: &Recovered) -> Self {
         let mut steps: Vec<Step> = recovered.entries.iter().cloned().map(Step::Entry).collect();
         steps.push(Step::State(recovered.hard_state));
@@ -148,24 +149,24 @@ impl Driver {
 
     pub fn model(&self) -> Model {
         let mut model = Model::default();
-        self.steps.iter().for_each(|step| model.take(step));
+        self.steps.iter().for_each(|step| model.apply(step));
         model
     }
 
-    pub fn call(&mut self, call: &Call) -> Result<(), wal::Error> {
-        match call {
-            Call::Save {
+    pub fn op(&mut self, op: &WalOp) -> Result<(), wal::Error> {
+        match op {
+            WalOp::Save {
                 back,
                 lens,
                 new_term,
             }
-            | Call::Append {
+            | WalOp::Append {
                 back,
                 lens,
                 new_term,
             } => {
                 let (state, entries) = self.prepare(*back, lens, *new_term);
-                if matches!(call, Call::Save { .. }) {
+                if matches!(op, WalOp::Save { .. }) {
                     if self.wal.save(Some(&state), &entries)? {
                         self.durable = self.steps.len();
                     }
@@ -173,7 +174,7 @@ impl Driver {
                     self.wal.append(Some(&state), &entries)?;
                 }
             }
-            Call::Commit => {
+            WalOp::Commit => {
                 let state = HardState {
                     term: self.term,
                     vote: 7,
@@ -182,19 +183,19 @@ impl Driver {
                 self.steps.push(Step::State(state));
                 self.wal.append(Some(&state), &[])?;
             }
-            Call::Snapshot if self.last == 0 => {} // the initial one is there already
-            Call::Snapshot => {
+            WalOp::Snapshot if self.last == 0 => {} // The initial snapshot already has a record.
+            WalOp::Snapshot => {
                 let snapshot = snapshot(self.term, self.last);
                 self.steps.push(Step::Snapshot(snapshot.clone()));
                 self.wal.save_snapshot(&snapshot)?;
                 self.durable = self.steps.len();
             }
-            Call::Sync => {
+            WalOp::Sync => {
                 self.wal.sync()?;
                 self.durable = self.steps.len();
             }
-            // Replay in these tests starts at 0: locks may go, nothing is purged.
-            Call::Release => self.wal.release_to(self.last),
+            // These tests replay from index 0, so locks are released but nothing is purged.
+            WalOp::Release => self.wal.release_to(self.last),
         }
         Ok(())
     }
@@ -221,13 +222,13 @@ impl Driver {
     }
 }
 
-/// Reads a log from its beginning, for writing.
+/// Opens a WAL for writing and replays it from the start.
 pub fn open(dir: &Path) -> Result<(Wal, Recovered), wal::Error> {
     Wal::open(
         real(),
         dir,
         &WalSnapshot::default(),
-        small(Preparation::OnDemand),
+        small_segments(Preallocation::OnDemand),
     )
 }
 

@@ -200,7 +200,7 @@ fn write(file: &Arc<dyn File>, mut waiting: mpsc::Receiver<Bytes>) -> io::Result
     while let Some(piece) = waiting.blocking_recv() {
         file.write_all_at(&piece, offset)?;
         offset += piece.len() as u64;
-        behind.reached(offset);
+        behind.on_progress(offset);
     }
     Ok(behind.finish())
 }

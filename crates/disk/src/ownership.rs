@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use crate::{DirEntry, File, FileId, Fs, OpenOptions, RealFs, parent, real};
 
-/// The file system for writing to a member's directories. When the process runs as root, new files
-/// and directories get the owner and group of the member's existing directories.
+/// Returns the file system for writing to a member's directories. When the process runs as root,
+/// new files and directories get the owner and group of the member's existing directories.
 pub fn for_member(data_dir: &Path, wal_dir: Option<&Path>) -> Arc<dyn Fs> {
     let member = data_dir.join("member");
     // Innermost first: the root of a mounted volume often belongs to root.
@@ -20,14 +20,14 @@ pub fn for_member(data_dir: &Path, wal_dir: Option<&Path>) -> Arc<dyn Fs> {
     with_owner_of(dirs.into_iter().chain(wal_dir))
 }
 
-/// The file system for writing one file at a path that the user chose. Inside a data directory the
-/// file gets the owner of the directory that contains it; elsewhere it belongs to its creator.
+/// Returns the file system for writing one file at a path that the user chose. Inside a data
+/// directory, the file gets the owner of its parent directory. Elsewhere it belongs to its creator.
 pub fn for_file(path: &Path) -> Arc<dyn Fs> {
     /// The data directory, `member`, and `snap` or `wal`.
     const DATA_DIR_DEPTH: usize = 3;
     let dir = fs::canonicalize(parent(path)).ok().filter(|dir| {
-        let mut above = dir.ancestors().take(DATA_DIR_DEPTH);
-        above.any(|dir| dir.join("member/snap").is_dir())
+        let mut ancestors = dir.ancestors().take(DATA_DIR_DEPTH);
+        ancestors.any(|dir| dir.join("member/snap").is_dir())
     });
     with_owner_of(dir.as_deref())
 }
@@ -51,9 +51,10 @@ struct OwnedFs {
     gid: u32,
 }
 
-/// Root cannot always change owners: containers drop the capability, NFS squashes root, and some
-/// file systems have no owners. A member that has always run that way must keep working.
-fn unless_forbidden(changed: io::Result<()>) -> io::Result<()> {
+/// Ignores errors that mean that changing the owner is not allowed. Even root cannot always do so:
+/// containers drop the capability, NFS squashes root, and some file systems have no owners. A
+/// member that has always run that way must keep working.
+fn ignore_if_not_permitted(changed: io::Result<()>) -> io::Result<()> {
     use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
     match changed {
         Err(error) if matches!(error.kind(), PermissionDenied | InvalidInput | Unsupported) => {
@@ -75,7 +76,7 @@ impl Fs for OwnedFs {
         };
         match real::open(path, exclusive) {
             Ok(file) => {
-                unless_forbidden(fchown(&file, Some(self.uid), Some(self.gid)))?;
+                ignore_if_not_permitted(fchown(&file, Some(self.uid), Some(self.gid)))?;
                 Ok(real::wrap(file))
             }
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
@@ -89,10 +90,11 @@ impl Fs for OwnedFs {
         let is_missing = |dir: &&Path| dir.file_name().is_some() && !dir.exists();
         let missing: Vec<&Path> = path.ancestors().take_while(is_missing).collect();
         RealFs.create_dir_all(path, mode)?;
-        // Innermost first: the new owner cannot redirect a path through directories that are root's.
+        // Innermost first, so that the new owner cannot redirect a path: its parents still belong
+        // to root.
         missing
             .into_iter()
-            .try_for_each(|dir| unless_forbidden(lchown(dir, Some(self.uid), Some(self.gid))))
+            .try_for_each(|dir| ignore_if_not_permitted(lchown(dir, Some(self.uid), Some(self.gid))))
     }
 
     fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {

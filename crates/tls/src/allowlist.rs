@@ -1,34 +1,34 @@
-//! Which verified clients are let in, and which verified servers are talked to.
+//! Allowlist of common names or host names for verified clients and servers.
 
-use crate::certificate::Names;
+use crate::certificate::SubjectAltNames;
 use crate::files::TlsFiles;
 
-/// `--*-cert-allowed-cn`, `--*-cert-allowed-hostname`.
+/// The restriction from `--*-cert-allowed-cn` or `--*-cert-allowed-hostname`.
 #[derive(Clone, Debug)]
-pub(crate) enum Allowed {
-    Everybody,
+pub(crate) enum Allowlist {
+    Any,
     CommonNames(Vec<String>),
     Hosts(Vec<String>),
 }
 
-impl Allowed {
+impl Allowlist {
     pub(crate) fn new(files: &TlsFiles) -> Self {
         if !files.allowed_cn.is_empty() {
             Self::CommonNames(files.allowed_cn.clone())
         } else if !files.allowed_hostname.is_empty() {
             Self::Hosts(files.allowed_hostname.clone())
         } else {
-            Self::Everybody
+            Self::Any
         }
     }
 
-    pub(crate) fn is_limited(&self) -> bool {
-        !matches!(self, Self::Everybody)
+    pub(crate) fn is_restricted(&self) -> bool {
+        !matches!(self, Self::Any)
     }
 
-    pub(crate) fn permits(&self, common_name: &str, names: &Names) -> bool {
+    pub(crate) fn permits(&self, common_name: &str, names: &SubjectAltNames) -> bool {
         match self {
-            Self::Everybody => true,
+            Self::Any => true,
             Self::CommonNames(list) => list.iter().any(|name| name == common_name),
             Self::Hosts(list) => list.iter().any(|host| names.check_host(host).is_ok()),
         }

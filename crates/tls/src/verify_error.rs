@@ -1,4 +1,4 @@
-//! Why a certificate is refused.
+//! Certificate verification errors.
 
 use std::fmt;
 
@@ -6,60 +6,60 @@ use rustls::CertificateError;
 
 use crate::go;
 
-/// Why a certificate is refused. `Display` is what Go's verifier says.
+/// Why a certificate was rejected. `Display` prints the message of Go's verifier.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
-    /// No path leads to a trusted authority.
-    Unknown,
-    /// It is over.
+pub(crate) enum VerifyError {
+    /// No path leads to a trusted CA.
+    UnknownAuthority,
+    /// The certificate has expired.
     Expired { now: i64, not_after: i64 },
-    /// It has not begun.
-    NotYet { now: i64, not_before: i64 },
-    /// It, or an authority above it, is for something else.
-    Usage,
-    /// Anything else, as text.
+    /// The certificate is not yet valid.
+    NotYetValid { now: i64, not_before: i64 },
+    /// The extended key usage of the certificate, or of one of its CAs, does not allow this use.
+    IncompatibleUsage,
+    /// Any other reason, with its message.
     Other(String),
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for VerifyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const TIME: &str = "x509: certificate has expired or is not yet valid: current time";
+        const VALIDITY_PREFIX: &str = "x509: certificate has expired or is not yet valid: current time";
         match self {
-            Self::Unknown => f.write_str("x509: certificate signed by unknown authority"),
+            Self::UnknownAuthority => f.write_str("x509: certificate signed by unknown authority"),
             Self::Expired { now, not_after } => {
                 write!(
                     f,
-                    "{TIME} {} is after {}",
-                    go::moment(*now),
-                    go::moment(*not_after)
+                    "{VALIDITY_PREFIX} {} is after {}",
+                    go::rfc3339(*now),
+                    go::rfc3339(*not_after)
                 )
             }
-            Self::NotYet { now, not_before } => {
+            Self::NotYetValid { now, not_before } => {
                 write!(
                     f,
-                    "{TIME} {} is before {}",
-                    go::moment(*now),
-                    go::moment(*not_before)
+                    "{VALIDITY_PREFIX} {} is before {}",
+                    go::rfc3339(*now),
+                    go::rfc3339(*not_before)
                 )
             }
-            Self::Usage => f.write_str("x509: certificate specifies an incompatible key usage"),
+            Self::IncompatibleUsage => f.write_str("x509: certificate specifies an incompatible key usage"),
             Self::Other(text) => f.write_str(text),
         }
     }
 }
 
-impl Refusal {
-    /// The error that makes rustls send the alert Go sends.
+impl VerifyError {
+    /// Returns the error that makes rustls send the same alert as Go.
     pub(crate) fn alert(&self) -> rustls::Error {
         rustls::Error::InvalidCertificate(match self {
-            Self::Unknown => CertificateError::UnknownIssuer,
-            Self::Expired { .. } | Self::NotYet { .. } => CertificateError::Expired,
+            Self::UnknownAuthority => CertificateError::UnknownIssuer,
+            Self::Expired { .. } | Self::NotYetValid { .. } => CertificateError::Expired,
             // Becomes the alert `bad_certificate`.
-            Self::Usage | Self::Other(_) => CertificateError::BadEncoding,
+            Self::IncompatibleUsage | Self::Other(_) => CertificateError::BadEncoding,
         })
     }
 
-    /// What webpki found.
+    /// Converts a webpki error.
     pub(crate) fn from_webpki(error: &webpki::Error) -> Self {
         use webpki::Error as E;
         match error {
@@ -67,11 +67,11 @@ impl Refusal {
                 now: time.as_secs() as i64,
                 not_after: not_after.as_secs() as i64,
             },
-            E::CertNotValidYet { time, not_before } => Self::NotYet {
+            E::CertNotValidYet { time, not_before } => Self::NotYetValid {
                 now: time.as_secs() as i64,
                 not_before: not_before.as_secs() as i64,
             },
-            E::RequiredEkuNotFoundContext(_) => Self::Usage,
+            E::RequiredEkuNotFoundContext(_) => Self::IncompatibleUsage,
             E::UnknownIssuer
             | E::InvalidSignatureForPublicKey
             | E::CaUsedAsEndEntity
@@ -80,7 +80,7 @@ impl Refusal {
             | E::MaximumPathDepthExceeded
             | E::MaximumSignatureChecksExceeded
             | E::UnsupportedSignatureAlgorithmContext(_)
-            | E::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => Self::Unknown,
+            | E::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => Self::UnknownAuthority,
             E::PathLenConstraintViolated => Self::path_length(),
             E::NameConstraintViolation => Self::Other(
                 "x509: a root or intermediate certificate is not authorized to sign for this name"

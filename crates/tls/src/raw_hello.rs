@@ -1,25 +1,26 @@
-//! What a client's first message says and rustls does not tell: the versions it offers, for the text of a refusal.
+//! Raw ClientHello parser. Extracts the offered versions, which rustls does not expose, for error
+//! messages.
 
-/// More than any first message has that is worth repeating.
-const KEPT: usize = 16 * 1024;
+/// Maximum number of bytes retained. Any ClientHello worth quoting is shorter.
+const MAX_RETAINED_BYTES: usize = 16 * 1024;
 
-/// The beginning of what a client sent.
+/// The first bytes that a client sent.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Raw(Vec<u8>);
+pub(crate) struct RawHello(Vec<u8>);
 
-impl Raw {
-    /// Adds what came next.
+impl RawHello {
+    /// Appends received bytes, up to the limit.
     pub fn add(&mut self, bytes: &[u8]) {
-        let room = KEPT.saturating_sub(self.0.len());
-        self.0.extend_from_slice(&bytes[..bytes.len().min(room)]);
+        let remaining = MAX_RETAINED_BYTES.saturating_sub(self.0.len());
+        self.0.extend_from_slice(&bytes[..bytes.len().min(remaining)]);
     }
 
-    /// All of it, if nothing had to be left out.
-    pub fn whole(&self) -> Option<&[u8]> {
-        (self.0.len() < KEPT).then_some(&self.0)
+    /// Returns all received bytes, or `None` if some were dropped.
+    pub fn complete(&self) -> Option<&[u8]> {
+        (self.0.len() < MAX_RETAINED_BYTES).then_some(&self.0)
     }
 
-    /// The versions offered, as Go prints them; `None` if the message is not understood.
+    /// Returns the offered versions in Go's format, or `None` if the message cannot be parsed.
     pub fn versions(&self) -> Option<String> {
         let message = payload(&self.0);
         let versions = versions(&mut Reader(&message))?;
@@ -28,7 +29,7 @@ impl Raw {
     }
 }
 
-/// What the records of a connection carry, put together.
+/// Concatenates the payloads of the TLS records in `raw`.
 fn payload(raw: &[u8]) -> Vec<u8> {
     let mut reader = Reader(raw);
     let mut message = Vec::new();
@@ -43,22 +44,22 @@ fn payload(raw: &[u8]) -> Vec<u8> {
 }
 
 fn versions(hello: &mut Reader<'_>) -> Option<Vec<usize>> {
-    const EXTENSION: usize = 43;
-    // Kind and length of the message.
+    const SUPPORTED_VERSIONS_EXTENSION: usize = 43;
+    // Message type and length.
     hello.take(4)?;
     let newest = hello.number(2)?;
-    // Random bytes, session, suites, compressions.
+    // Random, session ID, cipher suites and compression methods.
     hello.take(32)?;
     for width in [1, 2, 1] {
-        hello.block(width)?;
+        hello.length_prefixed(width)?;
     }
     if !hello.0.is_empty() {
-        let mut extensions = Reader(hello.block(2)?);
+        let mut extensions = Reader(hello.length_prefixed(2)?);
         while !extensions.0.is_empty() {
             let kind = extensions.number(2)?;
-            let content = extensions.block(2)?;
-            if kind == EXTENSION {
-                let mut list = Reader(Reader(content).block(1)?);
+            let content = extensions.length_prefixed(2)?;
+            if kind == SUPPORTED_VERSIONS_EXTENSION {
+                let mut list = Reader(Reader(content).length_prefixed(1)?);
                 let mut versions = Vec::new();
                 while !list.0.is_empty() {
                     versions.push(list.number(2)?);
@@ -67,12 +68,12 @@ fn versions(hello: &mut Reader<'_>) -> Option<Vec<usize>> {
             }
         }
     }
-    // Without a list, a version stands for all before it.
+    // Without the extension, the legacy version implies all earlier ones.
     let all = [0x304, 0x303, 0x302, 0x301];
     Some(all.into_iter().filter(|v| *v <= newest).collect())
 }
 
-/// Bytes that are taken from the front.
+/// A cursor that consumes bytes from the front of a slice.
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -87,8 +88,8 @@ impl<'a> Reader<'a> {
         Some(bytes.iter().fold(0, |n, byte| n << 8 | usize::from(*byte)))
     }
 
-    /// Bytes with their count before them.
-    pub(crate) fn block(&mut self, width: usize) -> Option<&'a [u8]> {
+    /// Reads a byte string with a length prefix of `width` bytes.
+    pub(crate) fn length_prefixed(&mut self, width: usize) -> Option<&'a [u8]> {
         let count = self.number(width)?;
         self.take(count)
     }
@@ -98,8 +99,8 @@ impl<'a> Reader<'a> {
 mod tests {
     use super::*;
 
-    /// A first message in records of at most `piece` bytes.
-    fn hello(extensions: &[u8], piece: usize) -> Raw {
+    /// Builds a ClientHello split into records of at most `chunk` bytes.
+    fn hello(extensions: &[u8], chunk: usize) -> RawHello {
         let mut body = vec![3, 3];
         body.extend([7; 32]);
         body.extend([0, 0, 2, 0x13, 1, 1, 0]);
@@ -109,16 +110,16 @@ mod tests {
         }
         let mut message = vec![1, 0, 0, body.len() as u8];
         message.extend(body);
-        let mut raw = Raw::default();
-        for piece in message.chunks(piece) {
-            raw.add(&[0x16, 3, 1, 0, piece.len() as u8]);
-            raw.add(piece);
+        let mut raw = RawHello::default();
+        for chunk in message.chunks(chunk) {
+            raw.add(&[0x16, 3, 1, 0, chunk.len() as u8]);
+            raw.add(chunk);
         }
         raw
     }
 
     #[test]
-    fn versions_are_told_as_go_tells_them() {
+    fn offered_versions_match_go_format() {
         let listed = [0, 0x2b, 0, 5, 4, 3, 4, 0x2a, 0x2a];
         assert_eq!(hello(&listed, 200).versions().unwrap(), "[304 2a2a]");
         assert_eq!(hello(&listed, 10).versions().unwrap(), "[304 2a2a]");
@@ -128,15 +129,15 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_has_no_versions() {
-        let whole = hello(&[0, 0x2b, 0, 5, 4, 3, 4, 0x2a, 0x2a], 200).0;
-        for end in 0..whole.len() {
-            let mut raw = Raw::default();
-            raw.add(&whole[..end]);
-            // Cut where the extensions begin, it is a message without any.
+    fn malformed_hello_has_no_versions() {
+        let complete = hello(&[0, 0x2b, 0, 5, 4, 3, 4, 0x2a, 0x2a], 200).0;
+        for end in 0..complete.len() {
+            let mut raw = RawHello::default();
+            raw.add(&complete[..end]);
+            // Truncated right before the extensions, the message is valid and has none.
             let _ = raw.versions();
         }
-        let mut raw = Raw::default();
+        let mut raw = RawHello::default();
         raw.add(&[0xff; 100]);
         assert_eq!(raw.versions(), None);
     }

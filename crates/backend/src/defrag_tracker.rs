@@ -1,4 +1,4 @@
-//! What a running rewrite of the file has to know about commits to the old one.
+//! Tracking of the keys that commits change during a defragmentation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,25 +7,26 @@ use crate::Bucket;
 use crate::layer::Key;
 use crate::layers::Batch;
 
-/// How far the copy has come.
+/// Progress of the copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Copied {
-    /// Keys of a state taken earlier are being copied; nobody knows up to where until that is finished.
+    /// A step is copying from an earlier state. Its last key is unknown until it finishes.
     Unknown,
-    /// Everything up to this bucket name and key, both included.
+    /// Everything up to and including this bucket name and key has been copied.
     UpTo(Vec<u8>, Vec<u8>),
 }
 
-/// Collects the keys that changed behind the copy's back. Keys the copy has not reached need no note: it will read
-/// them from a newer state. So appends to the `key` bucket, nearly all of what is written, are noted only while the
-/// copy is at its end.
+/// Collects the keys that changed after the copy passed them. Keys that the copy has not reached
+/// need no tracking, because it will read them from a newer state. Appends to the `key` bucket,
+/// which are nearly all writes, are therefore tracked only once the copy has reached the end of
+/// that bucket.
 #[derive(Debug)]
-pub(crate) struct Rewrite {
+pub(crate) struct DefragTracker {
     copied: Copied,
     stale: BTreeSet<(Bucket, Key)>,
 }
 
-impl Rewrite {
+impl DefragTracker {
     pub fn new() -> Self {
         Self {
             copied: Copied::Unknown,
@@ -33,25 +34,25 @@ impl Rewrite {
         }
     }
 
-    /// Batches reached the old file.
+    /// Records batches that were committed to the old file.
     pub fn record(&mut self, batches: &[Arc<Batch>]) {
         for bucket in Bucket::ALL {
             for batch in batches {
                 let keys = batch.layer.bucket(bucket).keys();
-                let behind = keys
+                let already_copied = keys
                     .filter(|key| reached(&self.copied, bucket, key))
                     .cloned();
-                self.stale.extend(behind.map(|key| (bucket, key)));
+                self.stale.extend(already_copied.map(|key| (bucket, key)));
             }
         }
     }
 
-    /// The copy goes on from the present state of the old file.
+    /// Starts a step that copies from the latest state of the old file.
     pub fn start_step(&mut self) {
         self.copied = Copied::Unknown;
     }
 
-    /// The copy has come up to here.
+    /// Finishes a step that copied up to and including `key` in bucket `name`.
     pub fn end_step(&mut self, name: &[u8], key: &[u8]) {
         let copied = Copied::UpTo(name.to_vec(), key.to_vec());
         self.stale
@@ -59,7 +60,8 @@ impl Rewrite {
         self.copied = copied;
     }
 
-    /// Keys whose copy is out of date. The caller reads their values from the present state.
+    /// Takes the keys whose copy is out of date. The caller reads their values from the latest
+    /// state.
     pub fn take_stale(&mut self) -> BTreeSet<(Bucket, Key)> {
         std::mem::take(&mut self.stale)
     }
