@@ -1,4 +1,4 @@
-//! The alarms that members have raised.
+//! Cluster alarms.
 
 use std::collections::BTreeSet;
 use std::sync::RwLock;
@@ -9,15 +9,15 @@ use backend::Bucket;
 use bytes::Bytes;
 use prost::Message;
 
-/// The alarms of all members: who raised what. Owned by the state machine.
+/// The active alarms, as a set of (type, member ID) pairs. Owned by the state machine.
 #[derive(Debug, Default)]
 pub struct Alarms {
     raised: BTreeSet<(i32, u64)>,
 }
 
 impl Alarms {
-    /// Reads the alarms the database holds. A record that does not parse is left out with a warning,
-    /// as it can block nothing.
+    /// Loads the alarms from the database. A malformed record is skipped with a warning, since it
+    /// cannot block any request.
     pub fn load(backend: &backend::Backend) -> Result<Self, backend::Error> {
         let mut alarms = Self::default();
         backend.for_each(Bucket::Alarm, b"", None, &mut |key, _| {
@@ -32,7 +32,7 @@ impl Alarms {
         Ok(alarms)
     }
 
-    /// Raises an alarm; whether it is a new one.
+    /// Raises an alarm. Returns `false` if it was already active.
     pub(crate) fn raise(&mut self, db: &mut backend::Writer, alarm: &AlarmMember) -> bool {
         let new = self.raised.insert((alarm.alarm, alarm.member_id));
         if new {
@@ -41,7 +41,7 @@ impl Alarms {
         new
     }
 
-    /// Disarms an alarm; whether it was there.
+    /// Disarms an alarm. Returns `true` if it was active.
     pub(crate) fn disarm(&mut self, db: &mut backend::Writer, alarm: &AlarmMember) -> bool {
         let known = self.raised.remove(&(alarm.alarm, alarm.member_id));
         if known {
@@ -50,7 +50,7 @@ impl Alarms {
         known
     }
 
-    /// The alarms of one kind, or all for [`AlarmType::None`].
+    /// Returns the alarms of one type, or all alarms for [`AlarmType::None`].
     pub fn get(&self, kind: i32) -> Vec<AlarmMember> {
         self.raised
             .iter()
@@ -59,13 +59,13 @@ impl Alarms {
             .collect()
     }
 
-    /// Whether any member raised this kind.
+    /// Returns whether any member has an active alarm of this type.
     pub fn any(&self, kind: AlarmType) -> bool {
         self.raised.iter().any(|(alarm, _)| *alarm == kind as i32)
     }
 }
 
-/// What others may see of the alarms at any time.
+/// A read-only view of the alarms for other threads.
 #[derive(Debug, Default)]
 pub struct AlarmView {
     list: RwLock<Vec<AlarmMember>>,
@@ -73,7 +73,7 @@ pub struct AlarmView {
 }
 
 impl AlarmView {
-    /// All raised alarms.
+    /// Returns all active alarms.
     pub fn list(&self) -> Vec<AlarmMember> {
         self.list
             .read()
@@ -81,7 +81,7 @@ impl AlarmView {
             .clone()
     }
 
-    /// Whether any member is out of space.
+    /// Returns whether any member has an active NOSPACE alarm.
     pub fn no_space(&self) -> bool {
         self.no_space.load(Ordering::Acquire)
     }

@@ -1,24 +1,24 @@
-//! What entries of the log changed, in short, so that members can compare it.
+//! Digests of the key changes made by spans of log entries, for comparison between members.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Entries that one digest covers. A span begins at a multiple of this number.
+/// Number of entries that one digest covers. A span starts at a multiple of this number.
 pub const DIGEST_SPAN: u64 = 1024;
-/// Newest digests that are kept: some seconds of the highest load.
-const KEPT: usize = 256;
+/// Number of recent digests to keep, enough for several seconds at peak load.
+const MAX_DIGESTS: usize = 256;
 
-/// The checksum of all changes of keys by a span of entries. Members that applied the same log to the same data have the
-/// same.
+/// The checksum of all key changes made by a span of entries. It is equal on members that applied
+/// the same log to the same data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Digest {
-    /// Index of the last entry.
+    /// Index of the span's last entry.
     pub last: u64,
     /// The checksum.
     pub sum: u32,
 }
 
-/// The newest digests of a member, for any thread.
+/// A member's most recent digests, readable from any thread.
 #[derive(Debug, Default)]
 pub struct Digests(Mutex<VecDeque<Digest>>);
 
@@ -27,21 +27,22 @@ impl Digests {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// In the order of the log.
+    /// Returns the digests in log order.
     pub fn all(&self) -> Vec<Digest> {
         self.lock().iter().copied().collect()
     }
 
     fn push(&self, digest: Digest) {
         let mut digests = self.lock();
-        if digests.len() == KEPT {
+        if digests.len() == MAX_DIGESTS {
             digests.pop_front();
         }
         digests.push_back(digest);
     }
 }
 
-/// Whether the span that ends with an entry, if one does, was applied as a whole by a member that applied `since` first.
+/// Returns `None` unless entry `index` is the last of a span. Otherwise returns whether a member
+/// whose first applied entry was `since` has applied the whole span.
 pub(crate) fn ends_span(index: u64, since: u64, span: u64) -> Option<bool> {
     let next = index + 1;
     // There is no entry 0.
@@ -49,18 +50,19 @@ pub(crate) fn ends_span(index: u64, since: u64, span: u64) -> Option<bool> {
     next.is_multiple_of(span).then_some(first >= since)
 }
 
-/// Goes with the state machine from entry to entry.
+/// Records a digest at the end of each span.
 #[derive(Debug)]
-pub(crate) struct Summary {
-    /// The first entry that this member applied itself; what was before came with the database.
+pub(crate) struct DigestRecorder {
+    /// The first entry that this member applied itself. Earlier entries were already in the
+    /// database.
     since: u64,
     /// Entries per digest.
     pub span: u64,
     pub digests: Arc<Digests>,
 }
 
-impl Summary {
-    /// For a state machine whose database has everything up to entry `position`.
+impl DigestRecorder {
+    /// Creates a recorder for a database that contains all entries up to `position`.
     pub fn new(position: u64) -> Self {
         Self {
             since: position + 1,
@@ -69,18 +71,18 @@ impl Summary {
         }
     }
 
-    /// The database was replaced by one that has everything up to entry `position`. What the old one held is no fault of
-    /// this one.
+    /// Restarts after the database was replaced by one that contains all entries up to `position`.
+    /// The old digests are dropped, because a mismatch in them says nothing about the new database.
     pub fn restored(&mut self, position: u64) {
         self.since = position + 1;
         self.digests.lock().clear();
     }
 
-    /// An entry is applied.
+    /// Called after each applied entry.
     pub fn end_entry(&mut self, index: u64, keys: &mut mvcc::Writer) {
-        if let Some(whole) = ends_span(index, self.since, self.span) {
+        if let Some(complete) = ends_span(index, self.since, self.span) {
             let sum = keys.take_digest();
-            if whole {
+            if complete {
                 self.digests.push(Digest { last: index, sum });
             }
         }
@@ -92,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_span_counts_only_if_it_was_applied_as_a_whole() {
+    fn partially_applied_span_has_no_digest() {
         for (index, since, want) in [
             (1022, 1, None),
             (1023, 1, Some(true)),
@@ -110,14 +112,14 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_digests_are_kept() {
+    fn keeps_most_recent_digests() {
         let digests = Digests::default();
         for last in 0..1000 {
             digests.push(Digest { last, sum: 0 });
         }
         let all = digests.all();
-        assert_eq!((all.len(), all[0].last), (KEPT, 1000 - KEPT as u64));
-        let mut summary = Summary::new(0);
+        assert_eq!((all.len(), all[0].last), (MAX_DIGESTS, 1000 - MAX_DIGESTS as u64));
+        let mut summary = DigestRecorder::new(0);
         summary.digests = Arc::new(digests);
         summary.restored(1000);
         assert!(summary.digests.all().is_empty());

@@ -3,7 +3,7 @@
 use api::etcdserverpb as pb;
 use lease::Lessor;
 
-/// The options of a range as the store takes them.
+/// Converts a range request to the store's range options.
 pub fn range_options(request: &pb::RangeRequest) -> mvcc::RangeOptions {
     mvcc::RangeOptions {
         limit: request.limit,
@@ -29,7 +29,7 @@ pub fn range_options(request: &pb::RangeRequest) -> mvcc::RangeOptions {
     }
 }
 
-/// A store's answer as the message clients get, with the header's revision filled.
+/// Converts the store's result to a client response, with the header revision set.
 pub fn range_response(result: mvcc::RangeResult) -> pb::RangeResponse {
     pb::RangeResponse {
         header: header(result.revision),
@@ -39,8 +39,8 @@ pub fn range_response(result: mvcc::RangeResult) -> pb::RangeResponse {
     }
 }
 
-/// A header that carries only a revision, as operations inside a transaction have it.
-#[allow(clippy::unnecessary_wraps)] // the form of the messages' fields
+/// Returns a header that carries only a revision, as used for operations inside a transaction.
+#[allow(clippy::unnecessary_wraps)] // matches the type of the protobuf field
 pub(crate) fn header(revision: i64) -> Option<pb::ResponseHeader> {
     Some(pb::ResponseHeader {
         revision,
@@ -48,12 +48,12 @@ pub(crate) fn header(revision: i64) -> Option<pb::ResponseHeader> {
     })
 }
 
-/// The texts clients see for what the store refuses.
+/// Maps a store error to the error that clients see.
 pub fn store_error(error: mvcc::Error) -> api::Error {
     match error {
         mvcc::Error::Compacted => api::Error::Compacted,
         mvcc::Error::FutureRev => api::Error::FutureRev,
-        mvcc::Error::Altered(_) => api::Error::Corrupt,
+        mvcc::Error::CorruptRecord(_) => api::Error::Corrupt,
         other => api::Error::Other {
             code: api::Code::Unknown,
             text: other.to_string(),
@@ -61,8 +61,8 @@ pub fn store_error(error: mvcc::Error) -> api::Error {
     }
 }
 
-/// What a put needs to hold before anything is written: its lease must exist, and the key too where
-/// the old value or lease is to be kept. The lease is looked at first, as in 3.7.
+/// Checks the preconditions of a put before anything is written: the lease must exist, and with
+/// `ignore_value` or `ignore_lease` so must the key. The lease is checked first, as in etcd 3.7.
 pub(crate) fn check_put(
     txn: &mvcc::WriteTxn<'_>,
     lessor: &Lessor,
@@ -79,9 +79,9 @@ pub(crate) fn check_put(
 
 /// Writes a put that passed [`check_put`].
 ///
-/// `ignore_value` or `ignore_lease` of a key that an earlier operation of the same transaction deleted
-/// has nothing to keep: the put then changes nothing. Frontends refuse such transactions, and a Go
-/// member does not survive one, so all that matters is that every member of ours does the same.
+/// With `ignore_value` or `ignore_lease`, the put is a no-op if an earlier operation of the same
+/// transaction deleted the key. The frontend rejects such transactions and an etcd member crashes
+/// on them, so it only matters that all Stele members behave alike.
 pub(crate) fn put(
     txn: &mut mvcc::WriteTxn<'_>,
     put: pb::PutRequest,
@@ -126,7 +126,7 @@ pub(crate) fn delete_range(
     let count = deleted.len() as i64;
     let mut prev_kvs = Vec::new();
     if request.prev_kv {
-        prev_kvs.extend(deleted.into_iter().filter_map(|one| one.prev));
+        prev_kvs.extend(deleted.into_iter().filter_map(|deletion| deletion.prev));
     }
     Ok(pb::DeleteRangeResponse {
         header: header(txn.revision()),
@@ -135,8 +135,8 @@ pub(crate) fn delete_range(
     })
 }
 
-/// Ends a transaction, then moves its keys between leases. In this order a transaction that fails half-way leaves the leases
-/// as untouched as the keys.
+/// Finishes a transaction, then updates the lease attachments of its keys. In this order, a
+/// transaction that fails partway changes neither keys nor leases.
 pub(crate) fn finish(txn: mvcc::WriteTxn<'_>, lessor: &mut Lessor) {
     for event in &*txn.finish().events {
         match event.kind {
@@ -146,7 +146,7 @@ pub(crate) fn finish(txn: mvcc::WriteTxn<'_>, lessor: &mut Lessor) {
     }
 }
 
-/// The live record of one key as the transaction sees it.
+/// Returns the key's current record as seen by the transaction.
 pub(crate) fn current(
     txn: &mvcc::WriteTxn<'_>,
     key: &[u8],

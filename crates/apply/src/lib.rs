@@ -1,15 +1,15 @@
-//! The replicated state machine: a committed log entry in, its result out.
+//! The replicated state machine, which applies committed log entries.
 //!
-//! [`StateMachine`] owns everything a log entry may change — keys, leases, alarms, users, membership — and
-//! changes it in one deterministic step per entry, so that two members given the same log hold the
-//! same data. The rules are described in `docs/internals/apply.md`.
+//! [`StateMachine`] owns all state that a log entry may change (keys, leases, alarms, users,
+//! membership) and changes it in one deterministic step per entry, so two members with the same log
+//! hold the same data. The rules are described in `docs/internals/apply.md`.
 //!
-//! Architecture invariant: nothing here reads a clock, draws a random number, waits, or knows of
-//! network or threads. What the surroundings must do afterwards comes back as an [`Effect`].
+//! Architecture invariant: this crate does not read clocks, draw random numbers, wait, or depend on
+//! the network or threads. Follow-up work for the member is returned as an [`Effect`].
 
 mod alarm;
 mod digests;
-mod follow;
+mod host;
 mod kv;
 mod machine;
 mod quota;
@@ -19,35 +19,35 @@ mod txn;
 
 pub use alarm::{AlarmView, Alarms};
 pub use digests::{DIGEST_SPAN, Digest, Digests};
-pub use follow::Surroundings;
+pub use host::ApplyHost;
 pub use kv::{range_options, range_response, store_error};
-pub use machine::{Applied, ConfChangeVerdict, Effect, Fatal, Parts, StateMachine};
+pub use machine::{Applied, ConfChangeOutcome, Effect, Fatal, StateMachineParts, StateMachine};
 pub use quota::{Quota, put_cost, txn_cost};
 pub use request::{DecodeError, Op, Request, encode};
 pub use snapshot_plan::SnapshotPlan;
 pub use txn::read_only as read_only_txn;
 
-/// What an applied request answers. Headers carry only the revision; the frontend adds the rest.
+/// The response to an applied request. Headers carry only the revision; the frontend adds the rest.
 #[derive(Debug)]
 pub enum Response {
-    /// Answer to a Range that travelled as an entry.
+    /// Response to a Range that went through the log.
     Range(api::etcdserverpb::RangeResponse),
-    /// Answer to a Put.
+    /// Response to a Put.
     Put(api::etcdserverpb::PutResponse),
-    /// Answer to a DeleteRange.
+    /// Response to a DeleteRange.
     DeleteRange(api::etcdserverpb::DeleteRangeResponse),
-    /// Answer to a Txn.
+    /// Response to a Txn.
     Txn(api::etcdserverpb::TxnResponse),
-    /// Answer to a Compaction; the deletion itself goes on in the background.
+    /// Response to a Compaction. The records are deleted in the background.
     Compaction(api::etcdserverpb::CompactionResponse),
-    /// Answer to a LeaseGrant.
+    /// Response to a LeaseGrant.
     LeaseGrant(api::etcdserverpb::LeaseGrantResponse),
-    /// Answer to a LeaseRevoke.
+    /// Response to a LeaseRevoke.
     LeaseRevoke(api::etcdserverpb::LeaseRevokeResponse),
-    /// Answer to an Alarm request.
+    /// Response to an Alarm request.
     Alarm(api::etcdserverpb::AlarmResponse),
-    /// Answer to a request about users and roles.
+    /// Response to an auth request.
     Auth(auth::AuthResponse),
-    /// The request has no answer of its own (attributes, versions, checkpoints).
+    /// The request has no response payload (attributes, versions, checkpoints).
     Done,
 }

@@ -1,4 +1,4 @@
-//! The state machine: one entry of the log after another.
+//! The state machine and the handlers for each request type.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -14,14 +14,14 @@ use lease::Lessor;
 use pb::alarm_request::AlarmAction;
 
 use crate::alarm::{AlarmView, Alarms};
-use crate::digests::{Digests, Summary};
+use crate::digests::{Digests, DigestRecorder};
 use crate::quota::Quota;
 use crate::request::{Op, Request};
 use crate::{Response, kv, txn};
 
-/// What the state machine is made of.
-pub struct Parts {
-    /// This member's id, for alarms it raises.
+/// The components of a [`StateMachine`].
+pub struct StateMachineParts {
+    /// This member's ID, for the alarms that it raises.
     pub member_id: u64,
     /// Write side of the database.
     pub db: backend::Writer,
@@ -29,19 +29,19 @@ pub struct Parts {
     pub backend: Arc<backend::Backend>,
     /// Write side of the key-value store.
     pub kv: mvcc::Writer,
-    /// Leases, shared with whoever renews and expires them.
+    /// Leases, shared with the tasks that renew and expire them.
     pub lessor: Arc<Mutex<Lessor>>,
     /// Members and versions, shared with readers.
     pub membership: Arc<RwLock<Membership>>,
     /// Limit on the size of the database.
     pub quota: Quota,
-    /// Alarms as others see them.
+    /// The view through which other threads read the alarms.
     pub alarm_view: Arc<AlarmView>,
     /// Users and roles.
     pub auth: AuthStore,
 }
 
-/// One member's replicated state; see the crate's documentation.
+/// One member's replicated state: keys, leases, alarms, users and membership.
 pub struct StateMachine {
     member_id: u64,
     db: backend::Writer,
@@ -53,54 +53,56 @@ pub struct StateMachine {
     alarms: Alarms,
     alarm_view: Arc<AlarmView>,
     auth: AuthStore,
-    /// Entries up to here are in the database; they must not change it again.
+    /// The consistent index and its term. Entries up to this position are already in the database
+    /// and must not change it again.
     consistent: Position,
-    summary: Summary,
+    digest_recorder: DigestRecorder,
 }
 
-/// What applying one entry led to.
+/// The outcome of applying one entry.
 #[derive(Debug)]
 pub struct Applied {
-    /// The answer for whoever waits; `None` when the entry was in the database already.
+    /// The result for the waiter, or `None` if the database already contained the entry.
     pub result: Option<Result<Response, api::Error>>,
-    /// What the surroundings must do now.
+    /// Follow-up work for the member.
     pub effect: Option<Effect>,
 }
 
-/// What an entry asks of the member around the state machine.
+/// A side effect of an entry, which the member must carry out.
 #[derive(Debug)]
 pub enum Effect {
-    /// The file is over its quota and no alarm says so yet: propose one for this member.
+    /// The database exceeds its quota and no NOSPACE alarm is active: propose one for this member.
     RaiseNoSpace,
-    /// The cluster version was set. A lower one than before wants a disk snapshot at once.
+    /// The cluster version was set. Lowering it requires an immediate disk snapshot.
     ClusterVersion(cluster::VersionChange),
 }
 
-/// What the membership says of a configuration change.
+/// The outcome of validating and applying a conf change.
 #[derive(Debug)]
-pub struct ConfChangeVerdict {
-    /// The change for raft: its node id is 0 when it was refused; `None` when raft knows it already.
+pub struct ConfChangeOutcome {
+    /// The change to pass to Raft, with node ID 0 if it was rejected. `None` if Raft already has
+    /// it.
     pub for_raft: Option<ConfChange>,
-    /// What the connections to other members have to do, or why the change was refused.
+    /// The update for the peer transport, or the reason for the rejection.
     pub result: Result<cluster::Effect, api::Error>,
     /// Whether this member itself was removed.
     pub removed_self: bool,
 }
 
-/// The log holds what this member cannot follow, or the database failed: it must stop.
+/// An entry that this member cannot apply, or a database failure. The member must stop.
 #[derive(Debug, thiserror::Error)]
 pub enum Fatal {
-    /// Membership or versions.
+    /// A membership or version change cannot be applied.
     #[error(transparent)]
     Cluster(#[from] cluster::FatalError),
-    /// An entry that is no request.
+    /// The entry is not a valid request.
     #[error(transparent)]
     Decode(#[from] crate::DecodeError),
-    /// Reading what a transaction needs failed in its middle.
+    /// A read failed in the middle of a transaction.
     #[error("unexpected error during txn with writes: {0}")]
     Store(api::Error),
-    /// The entry needs a corrupt record. Unlike the other errors this one leaves no trace, so the caller may apply the entry
-    /// again after a repair.
+    /// The entry needs a corrupt record. Unlike the other errors, this one has no side effects, so
+    /// the caller may apply the entry again after a repair.
     #[error("unexpected error during txn with writes: {}", api::Error::Corrupt)]
     CorruptRecord,
     /// An entry of a kind that etcd never writes.
@@ -109,14 +111,14 @@ pub enum Fatal {
     /// A database received from the leader cannot be used.
     #[error("failed to recover from a received snapshot: {0}")]
     Restore(String),
-    /// Raft could not follow a change that the membership accepted.
+    /// Raft could not apply a conf change that the membership accepted.
     #[error("failed to apply a configuration change: {0}")]
     ConfChange(String),
 }
 
 impl StateMachine {
-    /// Takes over the parts; alarms are read from the database.
-    pub fn new(parts: Parts) -> Result<Self, backend::Error> {
+    /// Creates a state machine from its components and loads the alarms from the database.
+    pub fn new(parts: StateMachineParts) -> Result<Self, backend::Error> {
         let alarms = Alarms::load(&parts.backend)?;
         parts.alarm_view.set(&alarms);
         let consistent = parts.backend.position().unwrap_or_default();
@@ -132,38 +134,39 @@ impl StateMachine {
             alarm_view: parts.alarm_view,
             auth: parts.auth,
             consistent,
-            summary: Summary::new(consistent.index),
+            digest_recorder: DigestRecorder::new(consistent.index),
         })
     }
 
-    /// The last entry whose effects are in the database (or on their way there).
+    /// Returns the position of the last entry written to the backend, which may not be committed
+    /// yet.
     pub fn position(&self) -> Position {
         self.consistent
     }
 
-    /// What the entries changed, for a comparison with other members.
+    /// Returns the digests of the applied entries, for comparison with other members.
     pub fn digests(&self) -> &Arc<Digests> {
-        &self.summary.digests
+        &self.digest_recorder.digests
     }
 
     /// Sets how many entries one digest covers. All members of a cluster must use the same number; only the simulator changes
     /// the default, [`crate::DIGEST_SPAN`].
     pub fn set_digest_span(&mut self, entries: u64) {
-        self.summary.span = entries;
+        self.digest_recorder.span = entries;
     }
 
-    /// What all requests did to keys since the start.
-    pub fn work(&self) -> mvcc::Work {
-        self.kv.work()
+    /// Returns the cumulative counts of key operations since startup.
+    pub fn op_counts(&self) -> mvcc::OpCounts {
+        self.kv.op_counts()
     }
 
-    /// Write side of the database, for commits.
+    /// Returns the write side of the database, for commits.
     pub fn db(&mut self) -> &mut backend::Writer {
         &mut self.db
     }
 
-    /// Applies an entry without data: a new leader's first, or one raft put in place of a refused
-    /// configuration change.
+    /// Applies an empty entry: a new leader's first entry, or Raft's replacement for a rejected
+    /// conf change.
     pub fn apply_empty(&mut self, at: Position) {
         failpoint::pass!(beforeApplyOneEntryNormal);
         if at.index > self.consistent.index {
@@ -171,37 +174,38 @@ impl StateMachine {
         }
     }
 
-    /// Applies a decoded request. `waited` says whether somebody here wants the answer; `now` is the
-    /// time leases count from.
+    /// Applies a decoded request. `has_waiter` is true if a local client is waiting for the
+    /// response. `now` is the current time on the lease clock.
     pub fn apply(
         &mut self,
         at: Position,
         request: Request,
-        waited: bool,
+        has_waiter: bool,
         now: Duration,
     ) -> Result<Applied, Fatal> {
         failpoint::pass!(beforeApplyOneEntryNormal);
-        let fresh = at.index > self.consistent.index;
+        let is_new = at.index > self.consistent.index;
         let applied = match request.op {
             Op::ClusterVersionSet(_)
             | Op::ClusterMemberAttrSet(_)
             | Op::DowngradeInfoSet(_)
-            | Op::DowngradeVersionTest => self.apply_cluster(request.op, fresh)?,
-            _ if !fresh => Applied {
+            | Op::DowngradeVersionTest => self.apply_cluster(request.op, is_new)?,
+            _ if !is_new => Applied {
                 result: None,
                 effect: None,
             },
-            Op::Auth(_) => self.apply_auth(request, waited, now),
-            _ => self.apply_checked(request, waited, now)?,
+            Op::Auth(_) => self.apply_auth(request, has_waiter, now),
+            _ => self.apply_checked(request, has_waiter, now)?,
         };
-        if fresh {
+        if is_new {
             self.end_entry(at);
         }
         Ok(applied)
     }
 
-    /// Ends an entry that needs a corrupt record without applying it, which only a member without peers may do. The outcome
-    /// is durable on return: if the entry succeeded in a replay, every response since would be wrong.
+    /// Finishes an entry that needs a corrupt record without applying it, which only a member
+    /// without peers may do. The outcome is durable on return: if the entry succeeded in a replay,
+    /// every response since would be wrong.
     pub fn fail_entry(&mut self, at: Position) -> Result<(), Fatal> {
         self.end_entry(at);
         let committed = self.db.commit().wait();
@@ -211,11 +215,11 @@ impl StateMachine {
     fn end_entry(&mut self, at: Position) {
         self.consistent = at;
         self.db.end_entry(at);
-        self.summary.end_entry(at.index, &mut self.kv);
+        self.digest_recorder.end_entry(at.index, &mut self.kv);
     }
 
-    /// Users, roles and tokens. No alarm and no quota stands in their way.
-    fn apply_auth(&mut self, request: Request, waited: bool, now: Duration) -> Applied {
+    /// Applies an auth request. Alarms and the quota do not apply to these.
+    fn apply_auth(&mut self, request: Request, has_waiter: bool, now: Duration) -> Applied {
         let entry = auth::Entry {
             caller: auth::Caller {
                 username: &request.username,
@@ -225,7 +229,7 @@ impl StateMachine {
             now,
         };
         let result = match request.op {
-            Op::Auth(op) if waited || !op.is_read_only() => self
+            Op::Auth(op) if has_waiter || !op.is_read_only() => self
                 .auth
                 .apply(&mut self.db, op, &entry)
                 .map(Response::Auth),
@@ -237,7 +241,7 @@ impl StateMachine {
         }
     }
 
-    /// Whether the user of the entry may do this.
+    /// Checks that the entry's user has the permissions that the request needs.
     fn check_permission(&self, request: &Request) -> Result<(), api::Error> {
         let permissions = self.auth.permissions();
         if !permissions.enabled() {
@@ -256,30 +260,29 @@ impl StateMachine {
         }
     }
 
-    /// The checks that any request passes, outermost first: alarms, permissions, then quota around the request
-    /// itself.
+    /// Checks alarms and permissions, executes the request, and then enforces the quota.
     fn apply_checked(
         &mut self,
         request: Request,
-        waited: bool,
+        has_waiter: bool,
         now: Duration,
     ) -> Result<Applied, Fatal> {
-        let refused = match self.refused_by_alarm(&request.op) {
+        let checked = match self.rejected_by_alarm(&request.op) {
             Some(error) => Err(error),
             None => self.check_permission(&request),
         };
-        if let Err(error) = refused {
+        if let Err(error) = checked {
             return Ok(Applied {
                 result: Some(Err(error)),
                 effect: None,
             });
         }
         let op = request.op;
-        // The size differs between members, so a full file must not keep the change from happening;
-        // it only turns the answer into an error.
+        // File sizes differ between members, so exceeding the quota must not prevent the change. It
+        // only turns the response into an error.
         let cost = Quota::cost(&op);
         let available = self.quota.admits(&self.backend, self.kv.store(), cost);
-        let mut result = self.dispatch(op, waited, now);
+        let mut result = self.dispatch(op, has_waiter, now);
         match result {
             Err(error @ api::Error::Other { .. }) => return Err(Fatal::Store(error)),
             Err(api::Error::Corrupt) => return Err(Fatal::CorruptRecord),
@@ -296,7 +299,7 @@ impl StateMachine {
         })
     }
 
-    fn refused_by_alarm(&self, op: &Op) -> Option<api::Error> {
+    fn rejected_by_alarm(&self, op: &Op) -> Option<api::Error> {
         let changes_data = matches!(
             op,
             Op::Put(_)
@@ -318,13 +321,13 @@ impl StateMachine {
         (grows && self.alarms.any(pb::AlarmType::Nospace)).then_some(api::Error::NoSpace)
     }
 
-    fn dispatch(&mut self, op: Op, waited: bool, now: Duration) -> Result<Response, api::Error> {
+    fn dispatch(&mut self, op: Op, has_waiter: bool, now: Duration) -> Result<Response, api::Error> {
         match op {
             Op::Put(request) => self.put(request).map(Response::Put),
             Op::DeleteRange(request) => self.delete_range(&request).map(Response::DeleteRange),
-            Op::Txn(request) => self.txn(request, waited).map(Response::Txn),
+            Op::Txn(request) => self.txn(request, has_waiter).map(Response::Txn),
             Op::Range(request) => {
-                if !waited {
+                if !has_waiter {
                     return Ok(Response::Done);
                 }
                 let txn = self.kv.begin(&mut self.db);
@@ -376,17 +379,17 @@ impl StateMachine {
     fn txn(
         &mut self,
         request: pb::TxnRequest,
-        waited: bool,
+        has_waiter: bool,
     ) -> Result<pb::TxnResponse, api::Error> {
         let compacted = self.kv.store().compact_revision();
         let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
         let mut txn = self.kv.begin(&mut self.db);
-        let response = txn::apply(&mut txn, &lessor, request, waited, compacted)?;
+        let response = txn::apply(&mut txn, &lessor, request, has_waiter, compacted)?;
         kv::finish(txn, &mut lessor);
         Ok(response)
     }
 
-    /// The deletion itself goes on in the background of the store.
+    /// Schedules a compaction. The store deletes the records in the background.
     fn compact(
         &mut self,
         request: &pb::CompactionRequest,
@@ -416,7 +419,7 @@ impl StateMachine {
         })
     }
 
-    /// Deletes the attached keys, in bytewise order and one revision, and the lease with them.
+    /// Deletes the attached keys, in bytewise order and in one revision, and then the lease.
     fn lease_revoke(
         &mut self,
         request: pb::LeaseRevokeRequest,
@@ -425,11 +428,11 @@ impl StateMachine {
         let keys: Vec<Bytes> = lessor.keys_sorted(request.id).map_err(lease_error)?;
         let mut txn = self.kv.begin(&mut self.db);
         for key in keys {
-            let one = pb::DeleteRangeRequest {
+            let delete = pb::DeleteRangeRequest {
                 key,
                 ..Default::default()
             };
-            kv::delete_range(&mut txn, &one)?;
+            kv::delete_range(&mut txn, &delete)?;
         }
         kv::finish(txn, &mut lessor);
         lessor
@@ -448,8 +451,8 @@ impl StateMachine {
             .version();
         let persist = version.is_some_and(|version| version >= cluster::Version::V3_6);
         let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
-        for one in &request.checkpoints {
-            lessor.checkpoint(&mut self.db, one.id, one.remaining_ttl, persist, now);
+        for checkpoint in &request.checkpoints {
+            lessor.checkpoint(&mut self.db, checkpoint.id, checkpoint.remaining_ttl, persist, now);
         }
     }
 
@@ -487,13 +490,14 @@ impl StateMachine {
         }
     }
 
-    /// Versions and attributes. They are taken over in memory even when the database has them already.
-    fn apply_cluster(&mut self, op: Op, fresh: bool) -> Result<Applied, Fatal> {
+    /// Applies version, attribute and downgrade requests. They update the in-memory state even if
+    /// the database already contains the entry.
+    fn apply_cluster(&mut self, op: Op, is_new: bool) -> Result<Applied, Fatal> {
         let mut membership = self
             .membership
             .write()
             .unwrap_or_else(PoisonError::into_inner);
-        let persist = if fresh {
+        let persist = if is_new {
             Persist::Backend(&mut self.db)
         } else {
             Persist::MemoryOnly
@@ -501,17 +505,18 @@ impl StateMachine {
         let effect = match op {
             Op::ClusterVersionSet(request) => {
                 let change = membership.set_version(&request.ver, persist)?;
-                // A replay passes through versions that are history.
-                fresh.then_some(Effect::ClusterVersion(change))
+                // Versions seen during replay are outdated and need no follow-up.
+                is_new.then_some(Effect::ClusterVersion(change))
             }
             Op::ClusterMemberAttrSet(request) => {
                 let attributes = request.member_attributes.unwrap_or_default();
                 let (name, urls) = (&attributes.name, &attributes.client_urls);
                 let set = membership.set_attributes(request.member_id, name, urls, persist);
-                if fresh {
+                if is_new {
                     set?;
                 }
-                // In a replay it may be one that old releases have let go without a record.
+                // Errors are ignored during replay: old etcd releases may have removed the member
+                // without leaving a record.
                 None
             }
             Op::DowngradeInfoSet(request) => {
@@ -526,49 +531,48 @@ impl StateMachine {
         })
     }
 
-    /// Validates a configuration change and takes it over. After raft has been given
-    /// [`ConfChangeVerdict::for_raft`], the caller hands the resulting state to
-    /// [`StateMachine::end_conf_change`].
+    /// Validates and applies a conf change. The caller then passes [`ConfChangeOutcome::for_raft`]
+    /// to Raft, and the resulting conf state to [`StateMachine::end_conf_change`].
     pub fn apply_conf_change(
         &mut self,
         at: Position,
         change: &ConfChange,
-    ) -> Result<ConfChangeVerdict, Fatal> {
+    ) -> Result<ConfChangeOutcome, Fatal> {
         failpoint::pass!(beforeApplyOneConfChange);
-        let fresh = at.index > self.consistent.index;
+        let is_new = at.index > self.consistent.index;
         let decoded = Change::decode(change)?;
         let mut membership = self
             .membership
             .write()
             .unwrap_or_else(PoisonError::into_inner);
-        if fresh && let Err(error) = membership.validate(&decoded) {
+        if is_new && let Err(error) = membership.validate(&decoded) {
             tracing::error!(%error, "Validation on configuration change failed");
-            let refused = ConfChange {
+            let rejected = ConfChange {
                 node_id: 0,
                 ..change.clone()
             };
-            return Ok(ConfChangeVerdict {
-                for_raft: Some(refused),
+            return Ok(ConfChangeOutcome {
+                for_raft: Some(rejected),
                 result: Err(error.into()),
                 removed_self: false,
             });
         }
-        let persist = if fresh {
+        let persist = if is_new {
             Persist::Backend(&mut self.db)
         } else {
             Persist::MemoryOnly
         };
         let effect = membership.apply(&decoded, persist);
-        // A replayed removal may have been rejected in its time; the database knows.
+        // A replayed removal may originally have been rejected, so check the stored membership.
         let removed_self = matches!(decoded, Change::Remove(id) if id == self.member_id && membership.is_removed(id));
-        Ok(ConfChangeVerdict {
-            for_raft: fresh.then(|| change.clone()),
+        Ok(ConfChangeOutcome {
+            for_raft: is_new.then(|| change.clone()),
             result: Ok(effect),
             removed_self,
         })
     }
 
-    /// Ends the entry of a configuration change with the state raft has after it.
+    /// Finishes a conf change entry and stores the conf state that Raft returned for it.
     pub fn end_conf_change(&mut self, at: Position, conf_state: Option<Bytes>) {
         if at.index <= self.consistent.index {
             return;
@@ -579,8 +583,8 @@ impl StateMachine {
         self.end_entry(at);
     }
 
-    /// Goes on from a database that the leader has sent, which takes the place of the present one, as if all entries
-    /// up to its position had been applied. After an error the member must stop.
+    /// Replaces the database with a snapshot from the leader and reloads all state, as if all
+    /// entries up to the snapshot's position had been applied. After an error the member must stop.
     pub fn restore(&mut self, database: &Path) -> Result<(), Fatal> {
         let failed = |error: &dyn std::fmt::Display| Fatal::Restore(error.to_string());
         self.kv.suspend();
@@ -593,7 +597,8 @@ impl StateMachine {
         let membership =
             Membership::load(settings, self.backend.as_ref()).map_err(|e| failed(&e))?;
         {
-            // Nobody may see the keys of one and the leases of the other.
+            // Hold the lock throughout, so that no thread sees new leases with old keys or vice
+            // versa.
             let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
             lessor.recover(&self.backend).map_err(|e| failed(&e))?;
             let attached = self.kv.restore(Arc::clone(&self.backend));
@@ -612,11 +617,11 @@ impl StateMachine {
             .write()
             .unwrap_or_else(PoisonError::into_inner) = membership;
         self.consistent = position.unwrap_or_default();
-        self.summary.restored(self.consistent.index);
+        self.digest_recorder.restored(self.consistent.index);
         Ok(())
     }
 
-    /// This member's id.
+    /// Returns this member's ID.
     pub fn member_id(&self) -> u64 {
         self.member_id
     }

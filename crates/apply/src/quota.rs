@@ -1,15 +1,15 @@
-//! The limit on the size of the database file, and what a request adds to it.
+//! The backend quota and the estimated cost of requests.
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::request_op::Request as RequestOp;
 
-/// etcd's default limit of the database file: 2 GiB.
-const DEFAULT_BYTES: i64 = 2 * 1024 * 1024 * 1024;
-/// Free pages that the file has at any time, since a commit writes pages anew before it gives up the old ones. Only what is
-/// free beyond them counts as room.
-const ALWAYS_FREE: i64 = 256 * 1024;
-/// What a put costs beside its key and value.
-const KEY_VALUE_OVERHEAD: i64 = 256;
+/// etcd's default quota: 2 GiB.
+const DEFAULT_QUOTA_BYTES: i64 = 2 * 1024 * 1024 * 1024;
+/// Free space that the file always has, because a commit writes new pages before it releases the
+/// old ones. Only free space beyond this counts as available.
+const RESERVED_FREE_BYTES: i64 = 256 * 1024;
+/// Cost of a put in addition to its key and value.
+const PUT_OVERHEAD_BYTES: i64 = 256;
 
 /// The limit on the size of the database file (`--quota-backend-bytes`).
 #[derive(Clone, Copy, Debug)]
@@ -21,43 +21,47 @@ impl Quota {
     /// Cost of a lease grant in bytes.
     pub const LEASE_COST: i64 = 64;
 
-    /// `configured` as given by the flag: 0 is the default, negative means no limit.
+    /// Creates a quota from the flag's value: 0 selects the default, and a negative value means
+    /// unlimited.
     pub fn new(configured: i64) -> Self {
         Self {
             bytes: if configured == 0 {
-                DEFAULT_BYTES
+                DEFAULT_QUOTA_BYTES
             } else {
                 configured
             },
         }
     }
 
-    /// The limit in bytes; negative means none.
+    /// Returns the limit in bytes. A negative value means unlimited.
     pub fn bytes(self) -> i64 {
         self.bytes
     }
 
-    /// Whether a request of this cost fits into the database. Free pages count once the history has been compacted: before
-    /// that, as in etcd, they are only what commits leave behind.
+    /// Returns whether a request of this cost fits into the database. Free pages count only once
+    /// the history has been compacted. Before that they are just leftovers from commits and are
+    /// ignored, as in etcd.
     pub fn admits(self, backend: &backend::Backend, store: &mvcc::Store, cost: i64) -> bool {
         let size = backend.size();
         self.available(size, size, cost)
             || store.compact_revision() > 0 && self.available(size, backend.size_in_use(), cost)
     }
 
-    /// Whether a request of this cost fits into a file of `size` bytes, of which `in_use` hold something. A full file
-    /// whose free pages have room for the request does not grow by it. A request that costs nothing always fits, so deletes
-    /// can free a full store.
+    /// Returns whether a request of this cost fits into a file of `size` bytes, of which `in_use`
+    /// are in use.
+    ///
+    /// A file at the quota still admits a request that fits into its free pages, since the file
+    /// will not grow. A request with cost 0 always fits, so that deletes can free a full store.
     pub fn available(self, size: u64, in_use: u64, cost: i64) -> bool {
         if cost == 0 || self.bytes < 0 {
             return true;
         }
         let fits = |size: u64| (size as i64).saturating_add(cost) < self.bytes;
         let free = size.saturating_sub(in_use) as i64;
-        fits(size) || fits(in_use) && free.saturating_sub(ALWAYS_FREE) >= cost
+        fits(size) || fits(in_use) && free.saturating_sub(RESERVED_FREE_BYTES) >= cost
     }
 
-    /// What an operation costs; 0 for those the quota does not know.
+    /// Returns the cost of an operation in bytes, or 0 if the quota does not apply to it.
     pub fn cost(op: &crate::Op) -> i64 {
         match op {
             crate::Op::Put(put) => put_cost(put),
@@ -68,12 +72,12 @@ impl Quota {
     }
 }
 
-/// Bytes a put may add to the file.
+/// Returns the number of bytes that a put may add to the file.
 pub fn put_cost(put: &pb::PutRequest) -> i64 {
-    KEY_VALUE_OVERHEAD + put.key.len() as i64 + put.value.len() as i64
+    PUT_OVERHEAD_BYTES + put.key.len() as i64 + put.value.len() as i64
 }
 
-/// Bytes a transaction may add: the dearer of its branches.
+/// Returns the number of bytes that a transaction may add: the cost of its more expensive branch.
 pub fn txn_cost(txn: &pb::TxnRequest) -> i64 {
     branch_cost(&txn.success).max(branch_cost(&txn.failure))
 }
@@ -103,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_txn_costs_its_dearer_branch_nested_ones_included() {
+    fn txn_cost_is_maximum_over_branches_including_nested() {
         let nested = pb::TxnRequest {
             success: vec![put(10), put(1)],
             ..Default::default()
@@ -119,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn free_requests_pass_a_full_store_and_a_negative_quota_has_no_limit() {
+    fn zero_cost_always_fits_and_negative_quota_is_unlimited() {
         assert!(Quota::new(10).available(100, 100, 0));
         assert!(!Quota::new(10).available(9, 9, 1));
         assert!(Quota::new(10).available(8, 8, 1));
@@ -128,16 +132,16 @@ mod tests {
     }
 
     #[test]
-    fn a_full_file_takes_what_its_free_pages_have_room_for() {
+    fn full_file_admits_requests_that_fit_free_pages() {
         const MIB: u64 = 1 << 20;
         let quota = Quota::new(10 * MIB as i64);
         let cost = MIB as i64;
         assert!(!quota.available(10 * MIB, 10 * MIB, 1));
         assert!(!quota.available(10 * MIB, 9 * MIB + MIB / 2, cost));
         assert!(quota.available(10 * MIB, 8 * MIB, cost));
-        // The few pages that are always free are none to count on.
+        // The reserved free pages do not count as available.
         assert!(!quota.available(10 * MIB, 10 * MIB - 64 * 1024, 1));
-        // A quota below what is in use stays exceeded.
+        // Free pages do not help if the bytes in use exceed the quota.
         assert!(!quota.available(20 * MIB, 10 * MIB, 1));
     }
 }

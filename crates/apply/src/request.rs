@@ -1,4 +1,4 @@
-//! Requests as the log carries them.
+//! Encoding and decoding of the requests in log entries.
 
 use api::etcdserverpb as pb;
 use auth::{AuthOp, Caller};
@@ -7,24 +7,25 @@ use cluster::LegacyRequest;
 use prost::Message;
 
 /// Field number of `header` in `InternalRaftRequest`.
-const HEADER: u32 = 100;
+const HEADER_TAG: u32 = 100;
 
-/// A request of the log in decoded form.
+/// A decoded log entry request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Request {
-    /// Id the proposer waits under. Requests of other members can have the same.
+    /// The ID under which the proposer registered its waiter. Another member's request may have the
+    /// same ID.
     pub id: u64,
     /// Name of the user on whose behalf the request was proposed; empty without auth.
     pub username: String,
     /// Auth revision at proposal time; 0 without auth.
     pub auth_revision: u64,
-    /// What to do.
+    /// The requested operation.
     pub op: Op,
 }
 
-/// What a request asks for; one variant per member of `InternalRaftRequest`.
+/// A requested operation, with one variant per field of `InternalRaftRequest`.
 #[derive(Clone, Debug, PartialEq)]
-#[allow(missing_docs)] // the variants are the messages' own names
+#[allow(missing_docs)] // the variants are named after the protobuf messages
 pub enum Op {
     Range(pb::RangeRequest),
     Put(pb::PutRequest),
@@ -40,17 +41,18 @@ pub enum Op {
     DowngradeInfoSet(api::membershippb::DowngradeInfoSetRequest),
     /// Only upstream's tests propose it; it changes nothing.
     DowngradeVersionTest,
-    /// Users, roles, permissions, tokens.
+    /// A request that concerns users, roles, permissions or tokens.
     Auth(AuthOp),
     /// A request that changes nothing, since no supported release acts on it.
     Skipped,
 }
 
-/// Operations of a transaction that is short.
-const FEW: usize = 8;
+/// Maximum number of compares, and of operations, in a small transaction.
+const MAX_SMALL_TXN_OPS: usize = 8;
 
 impl Op {
-    /// Stops asking for previous values. They only appear in the response, so the effect on the store stays the same.
+    /// Clears all `prev_kv` flags. They only affect the response, so the effect on the store stays
+    /// the same.
     pub fn drop_previous_values(&mut self) {
         fn drop_in(txn: &mut pb::TxnRequest) {
             for op in txn.success.iter_mut().chain(&mut txn.failure) {
@@ -72,26 +74,27 @@ impl Op {
         }
     }
 
-    /// Whether it is applied in no time: it is about a few single keys.
-    pub fn is_short(&self) -> bool {
+    /// Returns whether the operation is cheap to apply: a put, or a transaction on a few single
+    /// keys.
+    pub fn is_small(&self) -> bool {
         match self {
             Self::Put(_) => true,
             Self::Txn(txn) => {
                 let operations = || txn.success.iter().chain(&txn.failure);
-                txn.compare.len() <= FEW
-                    && operations().count() <= FEW
+                txn.compare.len() <= MAX_SMALL_TXN_OPS
+                    && operations().count() <= MAX_SMALL_TXN_OPS
                     && txn
                         .compare
                         .iter()
                         .all(|compare| compare.range_end.is_empty())
-                    && operations().all(is_of_one_key)
+                    && operations().all(is_single_key)
             }
             _ => false,
         }
     }
 }
 
-fn is_of_one_key(operation: &pb::RequestOp) -> bool {
+fn is_single_key(operation: &pb::RequestOp) -> bool {
     use pb::request_op::Request as Of;
     match &operation.request {
         Some(Of::RequestPut(_)) => true,
@@ -101,22 +104,22 @@ fn is_of_one_key(operation: &pb::RequestOp) -> bool {
     }
 }
 
-/// Why an entry's data are not a request this member can apply.
+/// The reason why an entry's data is not a request that this member can apply.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    /// Neither the present nor the 3.5 form.
+    /// The data is valid in neither the current format nor that of 3.5.
     #[error("unmarshal should never fail ({0})")]
     Malformed(#[from] prost::DecodeError),
-    /// A 3.5 request that names this cluster, but cannot be read.
+    /// A 3.5 request about the cluster's membership or version is malformed.
     #[error(transparent)]
     Legacy(#[from] cluster::FatalError),
-    /// No member of the message that we know is set.
+    /// No known operation field is set.
     #[error("not implemented apply")]
     UnknownOperation,
 }
 
 impl Request {
-    /// On whose behalf it was proposed.
+    /// Returns the user on whose behalf the request was proposed.
     pub fn caller(&self) -> Caller<'_> {
         Caller {
             username: &self.username,
@@ -133,7 +136,8 @@ impl Request {
         Self::from_internal(api::decode_internal(data.clone())?)
     }
 
-    /// The order of the arms is etcd's order of dispatch: the first set member counts.
+    /// The first field that is set determines the operation. The branches are in etcd's dispatch
+    /// order.
     fn from_internal(mut raw: pb::InternalRaftRequest) -> Result<Self, DecodeError> {
         let header = raw.header.take().unwrap_or_default();
         let id = if raw.id == 0 { header.id } else { raw.id };
@@ -178,8 +182,8 @@ impl Request {
         })
     }
 
-    /// What 3.5 members say about the cluster, in today's words. Their other v2 requests concern a store
-    /// that no supported release keeps.
+    /// Converts a v2 request about members or the cluster version to its v3 equivalent. Other v2
+    /// requests are skipped, since no supported release keeps the v2 store.
     fn from_legacy(id: u64, request: LegacyRequest) -> Self {
         let op = match request {
             LegacyRequest::SetAttributes {
@@ -231,26 +235,26 @@ pub fn encode(request: &Request) -> Bytes {
             encode_field(header, 9900, &pb::DowngradeVersionTestRequest::default())
         }
         Op::Auth(op) => {
-            let length = prost::encoding::message::encoded_len(HEADER, header) + op.field_len();
+            let length = prost::encoding::message::encoded_len(HEADER_TAG, header) + op.field_len();
             let mut buffer = Vec::with_capacity(length);
-            prost::encoding::message::encode(HEADER, header, &mut buffer);
+            prost::encoding::message::encode(HEADER_TAG, header, &mut buffer);
             op.encode_field(&mut buffer);
             buffer.into()
         }
-        // Never proposed; what only exists in logs of others is not written again.
+        // Never proposed. It only results from decoding entries that etcd wrote.
         Op::Skipped => encode_field(header, 2, &pb::Request::default()),
     }
 }
 
 fn encode_field<M: Message>(header: &pb::RequestHeader, tag: u32, message: &M) -> Bytes {
     let length = prost::encoding::message::encoded_len(tag, message)
-        + prost::encoding::message::encoded_len(HEADER, header);
+        + prost::encoding::message::encoded_len(HEADER_TAG, header);
     let mut buffer = Vec::with_capacity(length);
-    if tag < HEADER {
+    if tag < HEADER_TAG {
         prost::encoding::message::encode(tag, message, &mut buffer);
     }
-    prost::encoding::message::encode(HEADER, header, &mut buffer);
-    if tag > HEADER {
+    prost::encoding::message::encode(HEADER_TAG, header, &mut buffer);
+    if tag > HEADER_TAG {
         prost::encoding::message::encode(tag, message, &mut buffer);
     }
     buffer.into()
@@ -263,7 +267,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn short_is_what_concerns_a_few_single_keys() {
+    fn only_ops_on_few_single_keys_are_small() {
         let put = || Of::RequestPut(pb::PutRequest::default());
         let delete = |end: &'static str| {
             Of::RequestDeleteRange(pb::DeleteRangeRequest {
@@ -282,20 +286,20 @@ mod tests {
         };
         let mut compared = txn(vec![put()]);
         compared.compare.push(pb::Compare::default());
-        assert!(Op::Put(pb::PutRequest::default()).is_short());
-        assert!(Op::Txn(txn(vec![put(), delete("")])).is_short());
-        assert!(Op::Txn(compared.clone()).is_short());
+        assert!(Op::Put(pb::PutRequest::default()).is_small());
+        assert!(Op::Txn(txn(vec![put(), delete("")])).is_small());
+        assert!(Op::Txn(compared.clone()).is_small());
 
         compared.compare[0].range_end = "z".into();
         let nested = Of::RequestTxn(txn(vec![put()]));
-        for long in [
+        for large in [
             compared,
             txn(vec![put(), delete("z")]),
             txn(vec![nested]),
-            txn((0..=FEW).map(|_| put()).collect()),
+            txn((0..=MAX_SMALL_TXN_OPS).map(|_| put()).collect()),
         ] {
-            assert!(!Op::Txn(long.clone()).is_short(), "{long:?}");
+            assert!(!Op::Txn(large.clone()).is_small(), "{large:?}");
         }
-        assert!(!Op::DeleteRange(pb::DeleteRangeRequest::default()).is_short());
+        assert!(!Op::DeleteRange(pb::DeleteRangeRequest::default()).is_small());
     }
 }

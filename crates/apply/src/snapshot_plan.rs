@@ -1,65 +1,66 @@
-//! When a member writes a snapshot of its own: the point in the log behind which it does not have to read after a restart.
+//! Scheduling of local snapshots, which bound how much of the log is replayed after a restart.
 
 /// Decides when the next snapshot is due.
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotPlan {
     /// Applied entries between two snapshots (`--snapshot-count`).
-    every: u64,
+    interval: u64,
     last: u64,
     forced: bool,
-    /// One is due as soon as this entry is applied.
-    wanted_at: Option<u64>,
+    /// A snapshot becomes due as soon as this entry is applied.
+    force_at: Option<u64>,
 }
 
 impl SnapshotPlan {
-    /// `last` is the index of the snapshot the member started from. At `wanted_at` there must be another one.
-    pub fn new(every: u64, last: u64, wanted_at: Option<u64>) -> Self {
+    /// Creates a plan. `last` is the index of the snapshot that the member started from. A snapshot
+    /// is forced once entry `force_at` is applied.
+    pub fn new(interval: u64, last: u64, force_at: Option<u64>) -> Self {
         Self {
-            every,
+            interval,
             last,
             forced: false,
-            wanted_at,
+            force_at,
         }
     }
 
-    /// Wants a snapshot as soon as one can be taken, however few entries there were.
+    /// Requests a snapshot as soon as possible, regardless of the number of applied entries.
     pub fn force(&mut self) {
         self.forced = true;
     }
 
-    /// Index of the last snapshot.
+    /// Returns the index of the last snapshot.
     pub fn last(&self) -> u64 {
         self.last
     }
 
-    /// Applied entries between two snapshots.
-    pub fn every(&self) -> u64 {
-        self.every
+    /// Returns the number of applied entries between two snapshots.
+    pub fn interval(&self) -> u64 {
+        self.interval
     }
 
-    /// Whether one is wanted however few entries there were.
+    /// Returns whether a forced snapshot is pending.
     pub fn is_forced(&self) -> bool {
         self.forced
     }
 
-    /// A snapshot at this entry is being written.
+    /// Records that a snapshot at `index` is being written.
     pub fn taken(&mut self, index: u64) {
         self.last = index;
         self.forced = false;
     }
 
-    /// The leader has sent a snapshot, which is durable.
+    /// Records that a snapshot from the leader has been stored durably.
     pub fn received(&mut self, index: u64) {
         self.last = index;
     }
 
-    /// Whether one is due when everything up to `applied` is applied.
+    /// Returns whether a snapshot is due, given that all entries up to `applied` are applied.
     pub fn is_due(&mut self, applied: u64) -> bool {
-        if self.wanted_at.is_some_and(|at| applied >= at) {
-            self.wanted_at = None;
+        if self.force_at.is_some_and(|at| applied >= at) {
+            self.force_at = None;
             self.forced = true;
         }
-        self.forced || applied.saturating_sub(self.last) > self.every
+        self.forced || applied.saturating_sub(self.last) > self.interval
     }
 }
 
@@ -68,11 +69,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_snapshot_is_due_after_so_many_entries_or_when_it_is_wanted() {
+    fn snapshot_is_due_after_interval_or_when_forced() {
         let mut plan = SnapshotPlan::new(10, 5, Some(8));
         assert!(!plan.is_due(7));
         assert!(plan.is_due(8));
-        // It could not be taken yet.
+        // It stays due until it is taken.
         assert!(plan.is_due(9));
         plan.taken(9);
         assert!(!plan.is_due(19) && plan.is_due(20));

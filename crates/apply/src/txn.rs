@@ -1,4 +1,4 @@
-//! Transactions: which branches are taken, whether they may run, and running them.
+//! Transactions: branch selection, validation and execution.
 
 use std::cmp::Ordering;
 
@@ -12,14 +12,14 @@ use crate::kv;
 use lease::Lessor;
 use mvcc::KeyMeta;
 
-/// Which branch each transaction of a tree takes, in the order the tree is walked.
+/// The result of the compares of each transaction on the chosen path, in pre-order.
 type Path = Vec<bool>;
 
-/// Applies a transaction: all compares against the state before it, then the checks of everything on
-/// the taken path, then its operations in order. An error leaves no trace.
+/// Applies a transaction: evaluates all compares against the state before it, validates the
+/// operations on the chosen path, and then executes them in order. An error has no side effects.
 ///
-/// `execute_ranges` is false where nobody waits for the answer; the checks still run there, or members
-/// would diverge over a range at a compacted revision.
+/// `execute_ranges` is false on members without a waiting client. Ranges are still validated there;
+/// otherwise a range at a compacted revision would make the members diverge.
 pub(crate) fn apply(
     txn: &mut mvcc::WriteTxn<'_>,
     lessor: &Lessor,
@@ -35,7 +35,7 @@ pub(crate) fn apply(
     Ok(response)
 }
 
-/// Answers a transaction that only reads, at one state of the store.
+/// Executes a read-only transaction at a single revision of the store.
 pub fn read_only(
     store: &mvcc::Store,
     request: &pb::TxnRequest,
@@ -46,7 +46,7 @@ pub fn read_only(
             revision: store.current_revision(),
         };
         match read_at(&reader, request) {
-            // A compaction overtook the transaction: what it saw is gone, so it starts again.
+            // A concurrent compaction removed the transaction's revision, so retry.
             Err(api::Error::Compacted) if store.compact_revision() > reader.revision => {}
             other => return other,
         }
@@ -99,9 +99,9 @@ fn read_at(
     })
 }
 
-/// Where compares read from: the state before a write transaction, or a snapshot of the store.
+/// The state that compares read: that before a write transaction, or the store at a fixed revision.
 trait Reader {
-    /// The state of a key without its value.
+    /// Returns a key's metadata without reading its value.
     fn meta(&self, key: &[u8]) -> Result<Option<KeyMeta>, api::Error>;
     fn get(&self, key: &[u8]) -> Result<Option<RawKv>, api::Error>;
     fn range(&self, key: &[u8], end: &[u8]) -> Result<Vec<RawKv>, api::Error>;
@@ -182,14 +182,14 @@ fn all_hold<R: Reader>(reader: &R, compares: &[pb::Compare]) -> Result<bool, api
     Ok(true)
 }
 
-/// Whether a compare holds: for its key, or for every key of its range. A key that is not there has
-/// no value, so that no compare of values holds for it, and 0 for everything else.
+/// Evaluates a compare for its key, or for every key in its range. For a missing key, value
+/// compares are false and all other targets are 0.
 fn holds<R: Reader>(reader: &R, compare: &pb::Compare) -> Result<bool, api::Error> {
     if compare.range_end.is_empty()
         && let Some(number) = number_in_index(compare.target)
     {
-        let found = reader.meta(&compare.key)?.map_or(0, number);
-        return Ok(satisfies(compare, found.cmp(&wanted_number(compare))));
+        let actual = reader.meta(&compare.key)?.map_or(0, number);
+        return Ok(satisfies(compare, actual.cmp(&numeric_operand(compare))));
     }
     let kvs = if compare.range_end.is_empty() {
         reader.get(&compare.key)?.into_iter().collect()
@@ -205,8 +205,8 @@ fn holds<R: Reader>(reader: &R, compare: &pb::Compare) -> Result<bool, api::Erro
     Ok(kvs.iter().all(|kv| matches(compare, kv)))
 }
 
-/// Where the index knows what a compare is about. Most compares are of this kind, and the value of their key, which
-/// may be on disk only, need not be read.
+/// Returns an accessor for the compare target if the index stores it. This covers most compares and
+/// avoids reading the value, which may only be on disk.
 fn number_in_index(target: i32) -> Option<fn(KeyMeta) -> i64> {
     match CompareTarget::try_from(target) {
         Ok(CompareTarget::Version) => Some(|meta| meta.version),
@@ -216,40 +216,40 @@ fn number_in_index(target: i32) -> Option<fn(KeyMeta) -> i64> {
     }
 }
 
-/// The number on the right-hand side; 0 when there is none of the kind that the target needs.
-fn wanted_number(compare: &pb::Compare) -> i64 {
+/// Returns the compare's numeric operand, or 0 if the operand does not match the target.
+fn numeric_operand(compare: &pb::Compare) -> i64 {
     match (
         CompareTarget::try_from(compare.target),
         &compare.target_union,
     ) {
-        (Ok(CompareTarget::Version), Some(TargetUnion::Version(wanted)))
-        | (Ok(CompareTarget::Create), Some(TargetUnion::CreateRevision(wanted)))
-        | (Ok(CompareTarget::Mod), Some(TargetUnion::ModRevision(wanted)))
-        | (Ok(CompareTarget::Lease), Some(TargetUnion::Lease(wanted))) => *wanted,
+        (Ok(CompareTarget::Version), Some(TargetUnion::Version(operand)))
+        | (Ok(CompareTarget::Create), Some(TargetUnion::CreateRevision(operand)))
+        | (Ok(CompareTarget::Mod), Some(TargetUnion::ModRevision(operand)))
+        | (Ok(CompareTarget::Lease), Some(TargetUnion::Lease(operand))) => *operand,
         _ => 0,
     }
 }
 
 fn matches(compare: &pb::Compare, kv: &RawKv) -> bool {
-    let number = |found: i64| found.cmp(&wanted_number(compare));
+    let number = |actual: i64| actual.cmp(&numeric_operand(compare));
     let ordering = match CompareTarget::try_from(compare.target) {
         Ok(CompareTarget::Version) => number(kv.version()),
         Ok(CompareTarget::Create) => number(kv.create_revision()),
         Ok(CompareTarget::Mod) => number(kv.mod_revision()),
         Ok(CompareTarget::Lease) => number(kv.lease()),
         Ok(CompareTarget::Value) => {
-            let wanted: &[u8] = match &compare.target_union {
+            let operand: &[u8] = match &compare.target_union {
                 Some(TargetUnion::Value(v)) => v,
                 _ => &[],
             };
-            kv.value_slice().cmp(wanted)
+            kv.value_slice().cmp(operand)
         }
         Err(_) => Ordering::Equal,
     };
     satisfies(compare, ordering)
 }
 
-/// Whether the compare wants what was found to stand so to its right-hand side.
+/// Returns whether `ordering`, of the actual value relative to the operand, satisfies the compare.
 fn satisfies(compare: &pb::Compare, ordering: Ordering) -> bool {
     match CompareResult::try_from(compare.result) {
         Ok(CompareResult::Equal) => ordering.is_eq(),
@@ -260,13 +260,13 @@ fn satisfies(compare: &pb::Compare, ordering: Ordering) -> bool {
     }
 }
 
-fn next(path: &mut std::slice::Iter<'_, bool>) -> bool {
+fn next_branch(path: &mut std::slice::Iter<'_, bool>) -> bool {
     *path
         .next()
         .expect("the path was built by walking the same tree")
 }
 
-/// Whether everything on the taken path can run, judged on the state before the transaction.
+/// Validates all operations on the chosen path against the state before the transaction.
 fn check(
     txn: &mvcc::WriteTxn<'_>,
     lessor: &Lessor,
@@ -274,7 +274,7 @@ fn check(
     path: &mut std::slice::Iter<'_, bool>,
     compacted: i64,
 ) -> Result<(), api::Error> {
-    let ops = if next(path) {
+    let ops = if next_branch(path) {
         &request.success
     } else {
         &request.failure
@@ -294,8 +294,8 @@ fn check(
     Ok(())
 }
 
-/// The revision of a range inside a transaction: unlike for a plain range, a negative one is not the
-/// latest but older than anything.
+/// Validates the revision of a range inside a transaction. Unlike in a plain range, a negative
+/// revision is treated as an old revision and not as the latest.
 fn check_range(revision: i64, current: i64, compacted: i64) -> Result<(), api::Error> {
     if revision == 0 {
         Ok(())
@@ -314,7 +314,7 @@ fn execute(
     path: &mut std::slice::Iter<'_, bool>,
     execute_ranges: bool,
 ) -> Result<pb::TxnResponse, api::Error> {
-    let succeeded = next(path);
+    let succeeded = next_branch(path);
     let ops = if succeeded {
         request.success
     } else {
@@ -331,9 +331,9 @@ fn execute(
                 ResponseOp::ResponseDeleteRange(kv::delete_range(txn, &delete)?)
             }
             Some(RequestOp::RequestTxn(nested)) => {
-                let mut answer = execute(txn, nested, path, execute_ranges)?;
-                answer.header = Some(pb::ResponseHeader::default());
-                ResponseOp::ResponseTxn(answer)
+                let mut nested_response = execute(txn, nested, path, execute_ranges)?;
+                nested_response.header = Some(pb::ResponseHeader::default());
+                ResponseOp::ResponseTxn(nested_response)
             }
             None => continue,
         };

@@ -1,4 +1,4 @@
-//! How requests look in the log (docs/internals/apply.md): byte for byte what other members write and read.
+//! Log entry encoding (docs/internals/apply.md), which must match etcd's byte for byte.
 
 mod support;
 
@@ -20,7 +20,7 @@ fn message(id: u64) -> pb::InternalRaftRequest {
     }
 }
 
-/// Every operation, and the same as the generated message.
+/// Returns every operation, paired with the equivalent generated message.
 fn all(id: u64) -> Vec<(Op, pb::InternalRaftRequest)> {
     let txn = success(vec![
         put_op("a", "1"),
@@ -122,7 +122,7 @@ fn all(id: u64) -> Vec<(Op, pb::InternalRaftRequest)> {
 }
 
 #[test]
-fn a_request_is_encoded_as_the_message_it_stands_for_and_decoded_back() {
+fn encoding_matches_generated_message_and_round_trips() {
     for id in [1, 0x7f, u64::MAX] {
         for (op, raw) in all(id) {
             for (user, revision) in [("", 0), ("u", 7)] {
@@ -140,7 +140,7 @@ fn a_request_is_encoded_as_the_message_it_stands_for_and_decoded_back() {
 }
 
 #[test]
-fn the_bytes_are_those_seen_in_real_logs() {
+fn encoding_matches_etcd_logs() {
     let version = Op::ClusterVersionSet(mpb::ClusterVersionSetRequest {
         ver: "3.7.0".into(),
     });
@@ -156,7 +156,7 @@ fn the_bytes_are_those_seen_in_real_logs() {
         &encode(&request_of(1, "", 0, downgrade))[..],
         b"\xa2\x06\x02\x08\x01\xb2\x51\x09\x08\x01\x12\x053.6.0"
     );
-    // Fields come in the order of their numbers: a put before the header.
+    // Fields are in tag order, so the put precedes the header.
     assert_eq!(
         &encode(&request_of(1, "", 0, Op::Put(put("k", "v"))))[..],
         b"\x22\x06\x0a\x01k\x12\x01v\xa2\x06\x02\x08\x01"
@@ -164,7 +164,7 @@ fn the_bytes_are_those_seen_in_real_logs() {
 }
 
 #[test]
-fn the_id_of_old_members_and_the_user_are_read_and_the_first_known_field_counts() {
+fn decodes_legacy_id_user_and_first_known_field() {
     let mut raw = message(5);
     raw.id = 4;
     raw.put = Some(put("a", "1"));
@@ -183,7 +183,7 @@ fn the_id_of_old_members_and_the_user_are_read_and_the_first_known_field_counts(
 }
 
 #[test]
-fn what_is_no_request_is_an_error_and_never_a_panic() {
+fn rejects_malformed_entries() {
     let unknown = Request::decode(&message(1).encode_to_vec().into());
     assert!(matches!(unknown, Err(DecodeError::UnknownOperation)));
     for junk in [&b"\xff"[..], b"\x22\xff", b"\x0a", b"\x22\x05\x0a\x09abc"] {

@@ -1,4 +1,4 @@
-//! What the users of entries may do: checked when an entry is applied, with the permissions of that moment.
+//! Permission checks, which use the permissions in effect at apply time.
 
 mod support;
 
@@ -8,8 +8,8 @@ use apply::{Op, Response};
 use auth::{AuthOp, AuthResponse};
 use support::*;
 
-/// An auth revision that no change makes old.
-const RECENT: u64 = 1000;
+/// An auth revision so high that it never becomes stale.
+const FRESH_AUTH_REVISION: u64 = 1000;
 
 fn host() -> (tempfile::TempDir, Host) {
     let dir = tempfile::tempdir().unwrap();
@@ -19,16 +19,16 @@ fn host() -> (tempfile::TempDir, Host) {
 }
 
 #[test]
-fn a_user_writes_its_own_range_only_and_nobody_writes_nothing() {
+fn put_requires_known_user_with_permission() {
     let (_dir, mut host) = host();
     let mut run = |user: &str, revision, key: &str| {
         let result = host.run_as(user, revision, Op::Put(put(key, "1")));
         result.err()
     };
-    assert_eq!(run("u", RECENT, "a"), None);
-    assert_eq!(run("u", RECENT, "b"), Some(Error::PermissionDenied));
-    assert_eq!(run("root", RECENT, "b"), None);
-    assert_eq!(run("nobody", RECENT, "a"), Some(Error::PermissionDenied));
+    assert_eq!(run("u", FRESH_AUTH_REVISION, "a"), None);
+    assert_eq!(run("u", FRESH_AUTH_REVISION, "b"), Some(Error::PermissionDenied));
+    assert_eq!(run("root", FRESH_AUTH_REVISION, "b"), None);
+    assert_eq!(run("nobody", FRESH_AUTH_REVISION, "a"), Some(Error::PermissionDenied));
     assert_eq!(run("", 0, "a"), Some(Error::UserEmpty));
     assert_eq!(run("u", 1, "a"), Some(Error::AuthOldRevision));
     assert_eq!(run("root", 1, "a"), Some(Error::AuthOldRevision));
@@ -43,7 +43,7 @@ fn every_kind_of_request_on_keys_is_checked() {
             txn_op(success(vec![put_op(key, "2")])),
         ])
     };
-    let mut denied = |op| host.run_as("u", RECENT, op).err() == Some(Error::PermissionDenied);
+    let mut denied = |op| host.run_as("u", FRESH_AUTH_REVISION, op).err() == Some(Error::PermissionDenied);
     assert!(denied(Op::DeleteRange(delete("a", "c"))));
     assert!(!denied(Op::DeleteRange(delete("a", "b"))));
     assert!(denied(Op::Range(range("b", "", 0))));
@@ -54,15 +54,15 @@ fn every_kind_of_request_on_keys_is_checked() {
         (host.value("b"), host.value("aa")),
         (None, Some("2".into()))
     );
-    // A transaction that was refused has left nothing.
-    host.run_as("u", RECENT, Op::DeleteRange(delete("a", "b")))
+    // A rejected transaction has no side effects.
+    host.run_as("u", FRESH_AUTH_REVISION, Op::DeleteRange(delete("a", "b")))
         .unwrap();
-    host.run_as("u", RECENT, Op::Txn(txn("b"))).unwrap_err();
+    host.run_as("u", FRESH_AUTH_REVISION, Op::Txn(txn("b"))).unwrap_err();
     assert_eq!(host.value("a"), None);
 }
 
 #[test]
-fn a_lease_with_keys_of_others_is_neither_revoked_nor_used() {
+fn lease_use_and_revoke_require_access_to_attached_keys() {
     let (_dir, mut host) = host();
     host.grant(7);
     let with_lease = |key: &str| {
@@ -72,13 +72,13 @@ fn a_lease_with_keys_of_others_is_neither_revoked_nor_used() {
         })
     };
     let revoke = || Op::LeaseRevoke(pb::LeaseRevokeRequest { id: 7 });
-    host.run_as("u", RECENT, with_lease("a")).unwrap();
-    host.run_as("root", RECENT, with_lease("z")).unwrap();
+    host.run_as("u", FRESH_AUTH_REVISION, with_lease("a")).unwrap();
+    host.run_as("root", FRESH_AUTH_REVISION, with_lease("z")).unwrap();
     for op in [with_lease("a"), revoke()] {
-        let result = host.run_as("u", RECENT, op);
+        let result = host.run_as("u", FRESH_AUTH_REVISION, op);
         assert_eq!(result.err(), Some(Error::PermissionDenied));
     }
-    // Root revokes with whatever revision: the member itself does so when a lease ends.
+    // Root may revoke with a stale auth revision, as the member does when a lease expires.
     host.run_as("root", 1, revoke()).unwrap();
     assert_eq!((host.value("a"), host.value("z")), (None, None));
 }
@@ -91,9 +91,9 @@ fn users_and_roles_are_changed_by_root_only_and_survive_a_restart() {
             name: name.into(),
         }))
     };
-    let refused = host.run_as("u", RECENT, role("x"));
-    assert_eq!(refused.err(), Some(Error::PermissionDenied));
-    host.run_as("root", RECENT, role("x")).unwrap();
+    let rejected = host.run_as("u", FRESH_AUTH_REVISION, role("x"));
+    assert_eq!(rejected.err(), Some(Error::PermissionDenied));
+    host.run_as("root", FRESH_AUTH_REVISION, role("x")).unwrap();
     let revision = host.auth.revision();
     host.backend.close().unwrap();
     drop(host);
@@ -102,21 +102,21 @@ fn users_and_roles_are_changed_by_root_only_and_survive_a_restart() {
     assert_eq!(host.auth.revision(), revision);
     host.index = 100;
     let list = Op::Auth(AuthOp::RoleList(pb::AuthRoleListRequest {}));
-    match host.run_as("root", RECENT, list) {
+    match host.run_as("root", FRESH_AUTH_REVISION, list) {
         Ok(Response::Auth(AuthResponse::RoleList(list))) => assert_eq!(list.roles, ["r", "x"]),
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn a_token_names_the_entry_before_its_own_and_reads_are_left_out_where_nobody_waits() {
+fn token_has_previous_index_and_reads_without_waiter_are_skipped() {
     let (_dir, mut host) = host();
     let password = AuthOp::UserAdd(pb::AuthUserAddRequest {
         name: "p".into(),
         hashed_password: "aGFzaA==".into(),
         ..Default::default()
     });
-    host.run_as("root", RECENT, Op::Auth(password)).unwrap();
+    host.run_as("root", FRESH_AUTH_REVISION, Op::Auth(password)).unwrap();
     let before = host.index;
     let login = AuthOp::Authenticate(pb::InternalAuthenticateRequest {
         name: "p".into(),

@@ -1,5 +1,5 @@
-//! Members given the same log hold the same data, whoever waits for answers, however full their disks are and
-//! whenever they were restarted.
+//! Determinism: members with the same log hold the same data, regardless of waiters, quota and
+//! restarts.
 
 mod support;
 
@@ -156,7 +156,7 @@ fn cluster_op() -> impl Strategy<Value = Op> {
     prop_oneof![attributes, version, downgrade]
 }
 
-/// Who proposes, and since when that is known; from far in the future is always recent enough.
+/// Generates the proposing user and an auth revision. Revision 1000 is never stale.
 fn caller() -> impl Strategy<Value = (&'static str, u64)> {
     let user = select(vec!["root", "root", "root", "u", "u", "nobody", ""]);
     let revision = prop_oneof![3 => Just(1000_u64), 1 => 0_u64..12];
@@ -247,7 +247,7 @@ fn request() -> impl Strategy<Value = Op> {
             checkpoints: vec![pb::LeaseCheckpoint { id, remaining_ttl }],
         })
     });
-    // Disarmed more often than raised, or nothing would happen any more.
+    // Disarm more often than raise; otherwise alarms would reject most requests.
     let alarm =
         (select(vec![0, 1, 2, 2, 2]), 1_u64..3, 0_i32..3).prop_map(|(action, member_id, alarm)| {
             Op::Alarm(pb::AlarmRequest {
@@ -333,17 +333,18 @@ fn log() -> impl Strategy<Value = Vec<Entry>> {
             let at = rest.len() / 3;
             rest.splice(at..at, root());
         }
-        let founder = Entry::Change(Change::Add {
+        let initial_member = Entry::Change(Change::Add {
             member: member(LOCAL, false),
             as_learner: false,
         });
-        [vec![founder], rest].concat()
+        [vec![initial_member], rest].concat()
     })
 }
 
 impl Host {
-    /// Applies the entry at `index`; `waiting` has the request at hand as its proposer, otherwise it is decoded.
-    fn follow(&mut self, index: u64, entry: &Entry, waiting: bool) {
+    /// Applies the entry at `index`. With `waiting`, the member acts as the proposer and uses the
+    /// original request; otherwise it decodes the entry.
+    fn apply_entry(&mut self, index: u64, entry: &Entry, waiting: bool) {
         let at = Position { index, term: 2 };
         match entry {
             Entry::Empty => self.machine.apply_empty(at),
@@ -351,26 +352,26 @@ impl Host {
                 let change: ConfChange = change.encode(index);
                 self.conf_change(at, &change);
             }
-            Entry::Legacy(data) => self.decoded(at, data, waiting),
+            Entry::Legacy(data) => self.apply_encoded(at, data, waiting),
             Entry::Request(user, revision, op) => {
                 let request = request_of(index, user, *revision, op.clone());
                 if waiting {
                     self.machine.apply(at, request, true, NOW).unwrap();
                 } else {
-                    self.decoded(at, &encode(&request), false);
+                    self.apply_encoded(at, &encode(&request), false);
                 }
             }
         }
     }
 
-    fn decoded(&mut self, at: Position, data: &Bytes, waited: bool) {
+    fn apply_encoded(&mut self, at: Position, data: &Bytes, has_waiter: bool) {
         let request = Request::decode(data).unwrap();
-        self.machine.apply(at, request, waited, NOW).unwrap();
+        self.machine.apply(at, request, has_waiter, NOW).unwrap();
     }
 
-    fn follow_all(&mut self, log: &[Entry], from: u64, waiting: bool) {
+    fn apply_entries(&mut self, log: &[Entry], from: u64, waiting: bool) {
         for (index, entry) in (from..).zip(log) {
-            self.follow(index, entry, waiting);
+            self.apply_entry(index, entry, waiting);
         }
     }
 }
@@ -387,25 +388,25 @@ proptest! {
             Host::open(&home, quota)
         };
         let mut proposer = member("proposer", -1);
-        proposer.follow_all(&log, 1, true);
+        proposer.apply_entries(&log, 1, true);
         let expected = proposer.state();
 
-        // Decodes everything, and its disk has been too full from the start.
+        // This member decodes every entry and is over its quota from the start.
         let mut follower = member("follower", 1);
-        follower.follow_all(&log, 1, false);
+        follower.apply_entries(&log, 1, false);
         prop_assert_eq!(follower.state(), expected.clone());
 
-        // Restarted in the middle: it sees old entries again, from the first one on.
+        // This member restarts midway and replays the log from the first entry.
         let mut before = member("before", -1);
         let stop = stop.index(log.len());
-        before.follow_all(&log[..stop], 1, false);
+        before.apply_entries(&log[..stop], 1, false);
         before.copy_to(&dir.path().join("after"));
         drop(before);
         let mut after = member("after", -1);
-        after.follow_all(&log, 1, false);
+        after.apply_entries(&log, 1, false);
         prop_assert_eq!(after.state(), expected.clone());
 
-        // And once more from what is on disk in the end.
+        // Finally, reopen the database without replaying anything.
         after.copy_to(&dir.path().join("last"));
         let last = member("last", -1);
         let mut state = last.state();

@@ -51,13 +51,13 @@ fn requests() -> Vec<(&'static str, Op)> {
     ]
 }
 
-fn refused_under(alarms: &[i32]) -> Vec<(&'static str, String)> {
+fn rejected_under(alarms: &[i32]) -> Vec<(&'static str, String)> {
     let dir = tempfile::tempdir().unwrap();
     let mut host = Host::open(dir.path(), -1);
     host.put("a", "1");
     host.grant(1);
     for alarm in alarms {
-        // Whoever raised it: an alarm of any member counts.
+        // An alarm applies regardless of which member raised it.
         host.alarm(ACTIVATE, 77, *alarm);
     }
     requests()
@@ -67,12 +67,12 @@ fn refused_under(alarms: &[i32]) -> Vec<(&'static str, String)> {
 }
 
 #[test]
-fn alarms_refuse_what_they_must_and_nothing_else() {
-    assert_eq!(refused_under(&[]), []);
+fn alarms_reject_exactly_the_affected_requests() {
+    assert_eq!(rejected_under(&[]), []);
     let no_space = |name| (name, Error::NoSpace.text().to_owned());
     let corrupt = |name| (name, Error::Corrupt.text().to_owned());
     assert_eq!(
-        refused_under(&[NOSPACE]),
+        rejected_under(&[NOSPACE]),
         [
             no_space("put"),
             no_space("txn with a put"),
@@ -86,8 +86,8 @@ fn alarms_refuse_what_they_must_and_nothing_else() {
         .filter(|name| *name != "checkpoint")
         .map(corrupt)
         .collect();
-    assert_eq!(refused_under(&[CORRUPT]), all);
-    assert_eq!(refused_under(&[NOSPACE, CORRUPT]), all);
+    assert_eq!(rejected_under(&[CORRUPT]), all);
+    assert_eq!(rejected_under(&[NOSPACE, CORRUPT]), all);
 }
 
 #[test]
@@ -124,11 +124,11 @@ fn an_alarm_is_raised_once_disarmed_exactly_and_survives_a_restart() {
 }
 
 #[test]
-fn over_quota_the_change_stays_the_answer_is_an_error_and_one_alarm_is_wished() {
+fn over_quota_request_is_applied_but_fails_and_proposes_alarm() {
     let dir = tempfile::tempdir().unwrap();
     let mut host = Host::open(dir.path(), 1);
     let applied = host.applied(Op::Put(put("a", "1")));
-    assert!(is_no_space_wish(&applied));
+    assert!(proposes_no_space_alarm(&applied));
     assert_eq!(
         applied.result.unwrap().unwrap_err().text(),
         Error::NoSpace.text()
@@ -137,19 +137,19 @@ fn over_quota_the_change_stays_the_answer_is_an_error_and_one_alarm_is_wished() 
         (host.value("a").as_deref(), host.revision()),
         (Some("1"), 2)
     );
-    // What takes no room goes on.
+    // Requests without a cost still succeed.
     let applied = host.applied(Op::DeleteRange(delete("a", "")));
     assert!(applied.result.unwrap().is_ok() && applied.effect.is_none());
     let grant = host.applied(Op::LeaseGrant(pb::LeaseGrantRequest { id: 5, ttl: 60 }));
-    assert!(is_no_space_wish(&grant) && host.lessor.lock().unwrap().exists(5));
-    // Another error of the request is told as it is.
+    assert!(proposes_no_space_alarm(&grant) && host.lessor.lock().unwrap().exists(5));
+    // The request's own error takes precedence over the quota.
     let applied = host.applied(Op::LeaseGrant(pb::LeaseGrantRequest { id: 5, ttl: 60 }));
     assert_eq!(
         applied.result.unwrap().unwrap_err().text(),
         Error::LeaseExist.text()
     );
     assert!(applied.effect.is_none());
-    // With the alarm raised nothing is wished and nothing happens.
+    // Once the alarm is active, the put is rejected and no further alarm is proposed.
     host.alarm(ACTIVATE, LOCAL, NOSPACE);
     let applied = host.applied(Op::Put(put("b", "1")));
     assert!(applied.effect.is_none() && host.value("b").is_none());
@@ -157,7 +157,7 @@ fn over_quota_the_change_stays_the_answer_is_an_error_and_one_alarm_is_wished() 
 }
 
 #[test]
-fn a_revoked_lease_takes_its_keys_in_bytewise_order_and_one_revision() {
+fn revoke_deletes_keys_in_bytewise_order_in_one_revision() {
     let dir = tempfile::tempdir().unwrap();
     let mut host = Host::open(dir.path(), -1);
     host.grant(1);
@@ -186,7 +186,7 @@ fn a_revoked_lease_takes_its_keys_in_bytewise_order_and_one_revision() {
         assert_eq!(key[9..17], (sub as u64).to_be_bytes());
         assert_eq!(key.last(), Some(&b't'));
     }
-    // Without keys no revision is used, and the record is gone all the same.
+    // Revoking a lease without keys consumes no revision but still deletes its record.
     host.run(Op::LeaseRevoke(pb::LeaseRevokeRequest { id: 2 }))
         .unwrap();
     assert_eq!(host.revision(), before + 1);
@@ -201,19 +201,19 @@ fn a_revoked_lease_takes_its_keys_in_bytewise_order_and_one_revision() {
 }
 
 #[test]
-fn grants_are_refused_for_id_zero_a_taken_id_and_too_long_a_life() {
+fn grant_rejects_zero_id_duplicate_id_and_excessive_ttl() {
     let dir = tempfile::tempdir().unwrap();
     let mut host = Host::open(dir.path(), -1);
     let mut grant = |id, ttl| match host.run(Op::LeaseGrant(pb::LeaseGrantRequest { id, ttl })) {
-        Ok(Response::LeaseGrant(answer)) => Ok(answer.ttl),
+        Ok(Response::LeaseGrant(response)) => Ok(response.ttl),
         Err(error) => Err(error.text().to_owned()),
         other => panic!("{other:?}"),
     };
-    let refused = |error: Error| Err(error.text().to_owned());
-    assert_eq!(grant(0, 10), refused(Error::LeaseNotFound));
-    assert_eq!(grant(1, 9_000_000_001), refused(Error::LeaseTtlTooLarge));
+    let rejected = |error: Error| Err(error.text().to_owned());
+    assert_eq!(grant(0, 10), rejected(Error::LeaseNotFound));
+    assert_eq!(grant(1, 9_000_000_001), rejected(Error::LeaseTtlTooLarge));
     assert_eq!(grant(1, 9_000_000_000), Ok(9_000_000_000));
-    assert_eq!(grant(1, 10), refused(Error::LeaseExist));
+    assert_eq!(grant(1, 10), rejected(Error::LeaseExist));
     assert_eq!((grant(-5, -1), grant(6, 0)), (Ok(2), Ok(2)));
 }
 
@@ -253,7 +253,7 @@ fn version(ver: &str) -> Op {
 }
 
 #[test]
-fn entries_the_database_holds_change_nothing_when_they_come_again() {
+fn replayed_entries_do_not_change_the_database() {
     let dir = tempfile::tempdir().unwrap();
     let mut host = Host::open(dir.path(), -1);
     host.change(&Change::Add {
@@ -281,15 +281,15 @@ fn entries_the_database_holds_change_nothing_when_they_come_again() {
         }
         host.machine.apply_empty(at);
         let removal = Change::Remove(55).encode(1);
-        let verdict = host.machine.apply_conf_change(at, &removal).unwrap();
-        assert!(verdict.for_raft.is_none(), "raft knows it already");
+        let outcome = host.machine.apply_conf_change(at, &removal).unwrap();
+        assert!(outcome.for_raft.is_none(), "Raft already has this change");
         host.machine.end_conf_change(at, Some("{}".into()));
     }
     let mut after = host.state();
     assert_eq!(after.buckets, before.buckets);
     after.membership = before.membership.clone();
     assert_eq!(after, before);
-    // Attributes are taken over in memory, and only there.
+    // Attributes are applied in memory only.
     let attributes = ClusterMemberAttrSetRequest {
         member_id: LOCAL,
         member_attributes: Some(Attributes {
@@ -305,7 +305,7 @@ fn entries_the_database_holds_change_nothing_when_they_come_again() {
 }
 
 #[test]
-fn every_entry_moves_the_consistent_index_whatever_came_of_it() {
+fn every_entry_advances_the_consistent_index() {
     let dir = tempfile::tempdir().unwrap();
     let mut host = Host::open(dir.path(), -1);
     let failing = Op::LeaseRevoke(pb::LeaseRevokeRequest { id: 99 });
@@ -320,7 +320,7 @@ fn every_entry_moves_the_consistent_index_whatever_came_of_it() {
 }
 
 #[test]
-fn requests_of_3_5_about_members_and_version_count_and_others_are_skipped() {
+fn v2_attributes_and_version_are_applied_and_others_skipped() {
     let dir = tempfile::tempdir().unwrap();
     let mut host = Host::open(dir.path(), -1);
     host.change(&Change::Add {
@@ -367,7 +367,7 @@ fn requests_of_3_5_about_members_and_version_count_and_others_are_skipped() {
 }
 
 #[test]
-fn changes_of_members_are_judged_and_a_refused_one_still_moves_the_index() {
+fn rejected_conf_change_still_advances_the_index() {
     let dir = tempfile::tempdir().unwrap();
     let mut host = Host::open(dir.path(), -1);
     let add = |id, learner| Change::Add {
@@ -381,7 +381,7 @@ fn changes_of_members_are_judged_and_a_refused_one_still_moves_the_index() {
         id: 1,
         peer_urls: member(2, false).peer_urls,
     };
-    let refused = [
+    let rejected = [
         (add(2, false), Error::MemberExist),
         (add(4, true), Error::TooManyLearners),
         (Change::Promote(2), Error::MemberNotLearner),
@@ -389,36 +389,36 @@ fn changes_of_members_are_judged_and_a_refused_one_still_moves_the_index() {
         (Change::Remove(9), Error::MemberNotFound),
         (moved, Error::PeerUrlExist),
     ];
-    for (change, expected) in refused {
+    for (change, expected) in rejected {
         let before = host.membership.read().unwrap().clone();
-        let verdict = host.change(&change);
-        assert_eq!(verdict.result.unwrap_err().text(), expected.text());
-        let for_raft = verdict.for_raft.unwrap();
-        assert_eq!(for_raft.node_id, 0, "raft must not follow a refused change");
+        let outcome = host.change(&change);
+        assert_eq!(outcome.result.unwrap_err().text(), expected.text());
+        let for_raft = outcome.for_raft.unwrap();
+        assert_eq!(for_raft.node_id, 0, "Raft must not apply a rejected change");
         assert_eq!(*host.membership.read().unwrap(), before);
         assert_eq!(host.machine.position().index, host.index);
     }
     assert!(host.change(&Change::Promote(3)).result.is_ok());
     assert!(host.change(&Change::Remove(2)).result.is_ok());
-    let verdict = host.change(&add(2, false));
+    let outcome = host.change(&add(2, false));
     assert_eq!(
-        verdict.result.unwrap_err().text(),
+        outcome.result.unwrap_err().text(),
         Error::MemberNotFound.text()
     );
-    let verdict = host.change(&Change::Remove(LOCAL));
-    assert!(verdict.removed_self);
-    // Again at a replay: it stops again.
+    let outcome = host.change(&Change::Remove(LOCAL));
+    assert!(outcome.removed_self);
+    // Replaying its own removal stops the member again.
     let at = Position {
         index: host.index,
         term: 2,
     };
     let removal = Change::Remove(LOCAL).encode(1);
-    let verdict = host.machine.apply_conf_change(at, &removal).unwrap();
-    assert!(verdict.removed_self && verdict.for_raft.is_none());
+    let outcome = host.machine.apply_conf_change(at, &removal).unwrap();
+    assert!(outcome.removed_self && outcome.for_raft.is_none());
 }
 
 #[test]
-fn what_a_member_cannot_follow_stops_it_before_the_index_moves() {
+fn fatal_entry_does_not_advance_the_index() {
     let dir = tempfile::tempdir().unwrap();
     let mut host = Host::open(dir.path(), -1);
     host.put("a", "1");
@@ -447,7 +447,7 @@ fn what_a_member_cannot_follow_stops_it_before_the_index_moves() {
 }
 
 #[test]
-fn a_compaction_answers_at_once_and_refuses_what_is_gone_or_to_come() {
+fn compaction_rejects_compacted_and_future_revisions() {
     let dir = tempfile::tempdir().unwrap();
     let mut host = Host::open(dir.path(), -1);
     let mut compact = |revision| {
@@ -475,7 +475,8 @@ fn a_compaction_at_zero_is_remembered_before_it_has_run() {
     host.run(Op::Compaction(request)).unwrap();
     host.backend.close().unwrap();
     drop(host);
-    // Compacted at 0 or not decides whether a transaction that reads at −1 may run.
+    // Whether the store was compacted at 0 determines whether a transaction may read at revision
+    // −1.
     let host = Host::open(dir.path(), -1);
     assert_eq!(host.store.compact_revision(), 0);
 }

@@ -1,4 +1,4 @@
-//! A short run of fuzz target `entries`, the same every time (docs/internals/testing.md).
+//! A short deterministic run of the `entries` fuzz target (docs/internals/testing.md).
 
 #![allow(clippy::disallowed_methods)]
 
@@ -8,6 +8,6 @@ mod body;
 mod mutate;
 
 #[test]
-fn nothing_near_the_seeds_breaks_anything() {
+fn survives_mutated_seeds() {
     mutate::play("entries", 100, body::run);
 }

@@ -1,4 +1,5 @@
-//! Transactions: compares, checks of the taken path, order of effects (docs/internals/apply.md).
+//! Transactions: compares, validation of the chosen path, and execution order
+//! (docs/internals/apply.md).
 
 mod support;
 
@@ -31,7 +32,7 @@ fn host(dir: &tempfile::TempDir) -> Host {
     Host::open(dir.path(), -1)
 }
 
-/// Whether a transaction with these compares takes its first branch.
+/// Returns whether a transaction with these compares takes its success branch.
 fn holds(host: &mut Host, compare: Vec<pb::Compare>) -> bool {
     let before = host.revision();
     let txn = pb::TxnRequest {
@@ -39,10 +40,10 @@ fn holds(host: &mut Host, compare: Vec<pb::Compare>) -> bool {
         ..Default::default()
     };
     let local = apply::read_only_txn(&host.store, &txn).unwrap().succeeded;
-    let answer = host.txn(txn).unwrap();
-    assert_eq!(answer.succeeded, local, "reads and writes must judge alike");
-    assert_eq!(answer.header.unwrap().revision, before);
-    answer.succeeded
+    let response = host.txn(txn).unwrap();
+    assert_eq!(response.succeeded, local, "read-only and write paths must agree");
+    assert_eq!(response.header.unwrap().revision, before);
+    response.succeeded
 }
 
 #[test]
@@ -89,7 +90,7 @@ fn every_target_compares_with_every_result() {
 }
 
 #[test]
-fn a_missing_key_compares_as_zeros_but_no_value_of_it_does() {
+fn missing_key_compares_as_zero_and_fails_value_compares() {
     use CompareResult::{Equal, Greater, Less, NotEqual};
     let dir = tempfile::tempdir().unwrap();
     let mut host = host(&dir);
@@ -121,7 +122,7 @@ fn a_missing_key_compares_as_zeros_but_no_value_of_it_does() {
 }
 
 #[test]
-fn a_range_compare_holds_only_if_every_key_does_and_all_compares_count() {
+fn range_compare_must_hold_for_every_key() {
     use CompareResult::{Equal, Greater};
     let dir = tempfile::tempdir().unwrap();
     let mut host = host(&dir);
@@ -167,14 +168,14 @@ fn unknown_results_hold_unknown_targets_are_equal_and_a_missing_union_is_zero() 
             CompareResult::Greater as i32
         )]
     ));
-    // A union of another kind than the target counts as zero.
+    // An operand that does not match the target counts as zero.
     let mut other = one(CompareTarget::Lease as i32, CompareResult::Equal as i32);
     other.target_union = Some(TargetUnion::Version(1));
     assert!(holds(&mut host, vec![other]));
 }
 
 #[test]
-fn nested_compares_look_at_the_state_before_the_transaction_and_ranges_at_the_present_one() {
+fn nested_compares_see_initial_state_and_ranges_see_earlier_writes() {
     let dir = tempfile::tempdir().unwrap();
     let mut host = host(&dir);
     let nested = pb::TxnRequest {
@@ -187,18 +188,18 @@ fn nested_compares_look_at_the_state_before_the_transaction_and_ranges_at_the_pr
         success: vec![range_op("a", "", 0), put_op("b", "nested")],
         failure: vec![put_op("c", "wrong")],
     };
-    let answer = host
+    let response = host
         .txn(success(vec![
             put_op("a", "1"),
             txn_op(nested),
             delete_op("a", ""),
         ]))
         .unwrap();
-    assert_eq!(answer.header.unwrap().revision, 2);
+    assert_eq!(response.header.unwrap().revision, 2);
     assert_eq!(host.value("b").as_deref(), Some("nested"));
     assert_eq!((host.value("a"), host.value("c")), (None, None));
-    let Some(ResponseOp::ResponseTxn(inner)) = &answer.responses[1].response else {
-        panic!("{answer:?}");
+    let Some(ResponseOp::ResponseTxn(inner)) = &response.responses[1].response else {
+        panic!("{response:?}");
     };
     assert_eq!(inner.header, Some(pb::ResponseHeader::default()));
     let Some(ResponseOp::ResponseRange(seen)) = &inner.responses[0].response else {
@@ -209,7 +210,7 @@ fn nested_compares_look_at_the_state_before_the_transaction_and_ranges_at_the_pr
 }
 
 #[test]
-fn the_first_failed_check_ends_a_transaction_without_a_trace() {
+fn failed_validation_aborts_without_side_effects() {
     let dir = tempfile::tempdir().unwrap();
     let mut host = host(&dir);
     host.put("a", "1");
@@ -242,18 +243,18 @@ fn the_first_failed_check_ends_a_transaction_without_a_trace() {
         (ignore(false), Error::KeyNotFound),
     ];
     for (bad, expected) in cases {
-        for waited in [true, false] {
+        for has_waiter in [true, false] {
             let before = host.state();
             let nested = success(vec![bad.clone()]);
             let txn = success(vec![put_op("x", "1"), delete_op("a", ""), txn_op(nested)]);
             let at = host.next();
-            let applied = host.try_apply(at, Op::Txn(txn), waited).unwrap();
+            let applied = host.try_apply(at, Op::Txn(txn), has_waiter).unwrap();
             let error = applied.result.unwrap().unwrap_err();
             assert_eq!(error.text(), expected.text());
             let after = host.state();
             assert_eq!((after.hash, after.revision), (before.hash, before.revision));
         }
-        // What is not on the taken path is not looked at.
+        // Operations outside the chosen path are not validated.
         let txn = pb::TxnRequest {
             failure: vec![bad],
             ..Default::default()
@@ -282,7 +283,7 @@ fn before_the_first_compaction_a_range_at_minus_one_is_the_latest_and_below_is_c
 }
 
 #[test]
-fn a_put_that_keeps_what_its_own_transaction_deleted_changes_nothing_and_stops_nobody() {
+fn ignore_flag_put_after_delete_in_same_txn_is_a_no_op() {
     let dir = tempfile::tempdir().unwrap();
     let mut host = host(&dir);
     for kept in ["value", "lease"] {
@@ -298,8 +299,8 @@ fn a_put_that_keeps_what_its_own_transaction_deleted_changes_nothing_and_stops_n
             op(RequestOp::RequestPut(keeping)),
             put_op("after", kept),
         ]);
-        let answer = host.txn(poison).unwrap();
-        assert_eq!(answer.responses.len(), 3);
+        let response = host.txn(poison).unwrap();
+        assert_eq!(response.responses.len(), 3);
         assert_eq!(host.revision(), before + 1);
         assert_eq!(
             (host.value("k"), host.value("after")),
@@ -325,12 +326,12 @@ fn a_txn_uses_a_revision_only_if_it_changes_something() {
         put_op("b", "1"),
         delete_op("a", "\0"),
     ]);
-    let answer = host.txn(many).unwrap();
-    assert_eq!((answer.header.unwrap().revision, host.revision()), (2, 2));
+    let response = host.txn(many).unwrap();
+    assert_eq!((response.header.unwrap().revision, host.revision()), (2, 2));
 }
 
 #[test]
-fn puts_keep_value_or_lease_as_asked_and_lease_zero_detaches() {
+fn put_honours_ignore_flags_and_lease_zero_detaches() {
     let dir = tempfile::tempdir().unwrap();
     let mut host = host(&dir);
     host.grant(7);
@@ -345,10 +346,10 @@ fn puts_keep_value_or_lease_as_asked_and_lease_zero_detaches() {
         prev_kv: true,
         ..put("k", "2")
     };
-    let Ok(Response::Put(answer)) = host.run(Op::Put(keep_lease)) else {
-        panic!("the put must work");
+    let Ok(Response::Put(response)) = host.run(Op::Put(keep_lease)) else {
+        panic!("the put must succeed");
     };
-    let previous = answer.prev_kv.unwrap();
+    let previous = response.prev_kv.unwrap();
     assert_eq!(
         (previous.value().as_ref(), previous.lease()),
         (&b"1"[..], 7)
@@ -366,7 +367,7 @@ fn puts_keep_value_or_lease_as_asked_and_lease_zero_detaches() {
         (host.value("k").as_deref(), attached(&host)),
         (Some("2"), None)
     );
-    // The lease is looked at before the key.
+    // The lease is checked before the key.
     let both_missing = pb::PutRequest {
         lease: 99,
         ignore_value: true,

@@ -1,20 +1,21 @@
-//! The order Go's `sort.Sort` leaves elements in.
+//! A sort that reproduces the element order of Go's `sort.Sort`.
 //!
-//! Go sorts by an unstable, but deterministic method: where elements compare as equal, their order afterwards
-//! depends on every comparison and swap it made. Permissions of a role are stored in that order, so members that
-//! sorted in another way would hold different records. This is pattern-defeating quicksort with Go's constants (as of
-//! Go 1.19, with the generator as corrected in 1.21); `interop/sortcheck` compares the two.
+//! Go's sort is unstable but deterministic: the order of equal elements depends on every comparison
+//! and swap. A role's permissions are stored in that order, so a member that sorted differently
+//! would store different records. This is pattern-defeating quicksort with Go's constants (as of Go
+//! 1.19, with the random generator as corrected in 1.21); `interop/sortcheck` compares the two.
 
-/// Ranges up to this length are sorted by insertion.
-const INSERTION_MAX: usize = 12;
-/// From this length on, a pivot is the median of three medians, and a nearly sorted range is repaired.
-const LONG: usize = 50;
-/// Pivots of shorter ranges are taken without looking.
-const SAMPLED: usize = 8;
-/// All samples of a pivot were out of order: four medians of three swaps.
-const ALL_SWAPS: u32 = 12;
-/// Out-of-order pairs a nearly sorted range is repaired for before it counts as unsorted.
-const REPAIRS: u32 = 5;
+/// Ranges up to this length use insertion sort.
+const MAX_INSERTION_LEN: usize = 12;
+/// From this length on, the pivot is a median of three medians, and partial insertion sort may
+/// shift elements.
+const MIN_NINTHER_LEN: usize = 50;
+/// Shorter ranges choose their pivot without sampling.
+const MIN_SAMPLED_LEN: usize = 8;
+/// The swap count if all pivot samples are in descending order: four medians with three swaps each.
+const MAX_PIVOT_SWAPS: u32 = 12;
+/// Maximum number of out-of-order pairs that partial insertion sort fixes before it gives up.
+const MAX_PARTIAL_SORT_STEPS: u32 = 5;
 
 /// Sorts as Go's `sort.Sort` does with this `less`.
 pub fn sort<T>(items: &mut [T], less: impl Fn(&T, &T) -> bool) {
@@ -25,11 +26,11 @@ pub fn sort<T>(items: &mut [T], less: impl Fn(&T, &T) -> bool) {
     }
 }
 
-/// What the samples for a pivot say about the range.
+/// The order of a range, as suggested by the pivot samples.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Shape {
-    Rising,
-    Falling,
+enum OrderHint {
+    Increasing,
+    Decreasing,
     Unknown,
 }
 
@@ -47,32 +48,34 @@ impl<T, F: Fn(&T, &T) -> bool> Sorter<'_, T, F> {
         self.items.swap(a, b);
     }
 
-    /// Sorts `start..end`; after `bad_pivots_allowed` unbalanced partitions by heap.
+    /// Sorts `start..end`, falling back to heapsort after `bad_pivots_allowed` unbalanced
+    /// partitions.
     fn quicksort(&mut self, mut start: usize, mut end: usize, mut bad_pivots_allowed: u32) {
         let mut balanced = true;
         let mut was_partitioned = true;
         loop {
             let length = end - start;
-            if length <= INSERTION_MAX {
+            if length <= MAX_INSERTION_LEN {
                 return self.insertion_sort(start, end);
             }
             if bad_pivots_allowed == 0 {
                 return self.heap_sort(start, end);
             }
             if !balanced {
-                self.scatter(start, end);
+                self.break_patterns(start, end);
                 bad_pivots_allowed -= 1;
             }
-            let (mut pivot, mut shape) = self.choose_pivot(start, end);
-            if shape == Shape::Falling {
+            let (mut pivot, mut hint) = self.choose_pivot(start, end);
+            if hint == OrderHint::Decreasing {
                 self.items[start..end].reverse();
                 pivot = (end - 1) - (pivot - start);
-                shape = Shape::Rising;
+                hint = OrderHint::Increasing;
             }
-            if balanced && was_partitioned && shape == Shape::Rising && self.repair(start, end) {
+            if balanced && was_partitioned && hint == OrderHint::Increasing && self.partial_insertion_sort(start, end) {
                 return;
             }
-            // The element before the range is a lower bound: if the pivot equals it, so does much of the range.
+            // The element before the range is a lower bound. If the pivot equals it, the range
+            // probably has many duplicates.
             if start > 0 && !self.less(start - 1, pivot) {
                 start = self.partition_equal(start, end, pivot);
                 continue;
@@ -81,7 +84,7 @@ impl<T, F: Fn(&T, &T) -> bool> Sorter<'_, T, F> {
             (middle, was_partitioned) = self.partition(start, end, pivot);
             let (left, right) = (middle - start, end - middle);
             balanced = left.min(right) >= length / 8;
-            // The shorter side first, so that the depth stays logarithmic.
+            // Recurse into the shorter side, so that the depth stays logarithmic.
             if left < right {
                 self.quicksort(start, middle, bad_pivots_allowed);
                 start = middle + 1;
@@ -98,7 +101,7 @@ impl<T, F: Fn(&T, &T) -> bool> Sorter<'_, T, F> {
         }
     }
 
-    /// Moves an element to the left while it is less than its neighbour, at most to `lowest`.
+    /// Moves an element left while it is less than its neighbour, but not past index `lowest`.
     fn sink_left(&mut self, from: usize, lowest: usize) {
         let mut at = from;
         while at > lowest && self.less(at, at - 1) {
@@ -135,10 +138,11 @@ impl<T, F: Fn(&T, &T) -> bool> Sorter<'_, T, F> {
         }
     }
 
-    /// Swaps three elements around the middle with pseudo-random ones, against inputs made to be slow.
-    fn scatter(&mut self, start: usize, end: usize) {
+    /// Swaps three elements near the middle with pseudo-random ones, to defeat adversarial
+    /// patterns.
+    fn break_patterns(&mut self, start: usize, end: usize) {
         let length = end - start;
-        if length < SAMPLED {
+        if length < MIN_SAMPLED_LEN {
             return;
         }
         let mut state = length as u64;
@@ -156,27 +160,28 @@ impl<T, F: Fn(&T, &T) -> bool> Sorter<'_, T, F> {
         }
     }
 
-    fn choose_pivot(&self, start: usize, end: usize) -> (usize, Shape) {
+    fn choose_pivot(&self, start: usize, end: usize) -> (usize, OrderHint) {
         let length = end - start;
         let quarter = length / 4;
         let mut samples = [start + quarter, start + quarter * 2, start + quarter * 3];
         let mut swaps = 0;
         let mut pivot = samples[1];
-        if length >= SAMPLED {
-            if length >= LONG {
+        if length >= MIN_SAMPLED_LEN {
+            if length >= MIN_NINTHER_LEN {
                 samples = samples.map(|at| self.median([at - 1, at, at + 1], &mut swaps));
             }
             pivot = self.median(samples, &mut swaps);
         }
-        let shape = match swaps {
-            0 => Shape::Rising,
-            ALL_SWAPS => Shape::Falling,
-            _ => Shape::Unknown,
+        let hint = match swaps {
+            0 => OrderHint::Increasing,
+            MAX_PIVOT_SWAPS => OrderHint::Decreasing,
+            _ => OrderHint::Unknown,
         };
-        (pivot, shape)
+        (pivot, hint)
     }
 
-    /// The place of the median of three elements; counts how often two had to change places for it.
+    /// Returns the index of the median of three elements, and counts the swaps needed to order
+    /// them.
     fn median(&self, [mut a, mut b, mut c]: [usize; 3], swaps: &mut u32) -> usize {
         let mut order = |low: &mut usize, high: &mut usize| {
             if self.less(*high, *low) {
@@ -190,22 +195,23 @@ impl<T, F: Fn(&T, &T) -> bool> Sorter<'_, T, F> {
         b
     }
 
-    /// Sorts a range in which few elements are out of place; whether that worked.
-    fn repair(&mut self, start: usize, end: usize) -> bool {
+    /// Tries to sort a range in which only a few elements are out of place. Returns whether it
+    /// succeeded.
+    fn partial_insertion_sort(&mut self, start: usize, end: usize) -> bool {
         let mut at = start + 1;
-        for _ in 0..REPAIRS {
+        for _ in 0..MAX_PARTIAL_SORT_STEPS {
             while at < end && !self.less(at, at - 1) {
                 at += 1;
             }
             if at == end {
                 return true;
             }
-            if end - start < LONG {
+            if end - start < MIN_NINTHER_LEN {
                 return false;
             }
             self.swap(at, at - 1);
             if at - start >= 2 {
-                // Not bounded by the range: what is before it is not greater.
+                // No lower bound is needed, since no element before the range is greater.
                 self.sink_left(at - 1, 0);
             }
             if end - at >= 2 {
@@ -219,11 +225,11 @@ impl<T, F: Fn(&T, &T) -> bool> Sorter<'_, T, F> {
         false
     }
 
-    /// Brings what is less than the pivot before it and the rest behind it; where the pivot is then, and whether
-    /// nothing had to move.
+    /// Moves the elements less than the pivot before it, and the rest after it. Returns the pivot's
+    /// new index and whether the range was already partitioned.
     fn partition(&mut self, start: usize, end: usize, pivot: usize) -> (usize, bool) {
         self.swap(start, pivot);
-        // `low..high` is what has not been looked at.
+        // `low..high` holds the elements not yet examined.
         let (mut low, mut high) = (start + 1, end);
         let mut moved = false;
         loop {
@@ -245,7 +251,8 @@ impl<T, F: Fn(&T, &T) -> bool> Sorter<'_, T, F> {
         (high - 1, !moved)
     }
 
-    /// Brings what equals the pivot to the front of a range without lesser elements; where the others begin.
+    /// Moves the elements equal to the pivot to the front of a range that has no smaller ones.
+    /// Returns the index of the first greater element.
     fn partition_equal(&mut self, start: usize, end: usize, pivot: usize) -> usize {
         self.swap(start, pivot);
         let (mut low, mut high) = (start + 1, end);
@@ -285,9 +292,9 @@ mod tests {
         }
     }
 
-    /// With a comparison that is no order nothing panics, and nothing gets lost.
+    /// An inconsistent comparison must neither panic nor lose elements.
     #[test]
-    fn survives_a_comparison_without_sense() {
+    fn survives_inconsistent_comparison() {
         for length in [13, 50, 51, 300, 1000] {
             let mut items: Vec<u32> = (0..length).collect();
             let state = std::cell::Cell::new(1_u32);

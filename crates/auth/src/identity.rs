@@ -1,28 +1,29 @@
-//! Who sends a request, and by which credentials.
+//! Request credentials and the authenticated user.
 
 use std::sync::Arc;
 
-/// Who sends a request and what the auth revision was when that was established. `None` of it means that the client
-/// gave neither token nor certificate.
+/// The authenticated user of a request, with the auth revision at authentication. An
+/// `Option<AuthInfo>` is `None` if the client presented neither a token nor a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthInfo {
-    /// The user's name; nothing says yet that there is such a user.
+    /// The user's name. The user does not necessarily exist.
     pub username: Arc<str>,
-    /// With a signed token, the revision it was made at; else the current one.
+    /// The auth revision at which a JWT was issued, or the current revision for other credentials.
     pub revision: u64,
 }
 
-/// An [`AuthInfo`] for a check; the default stands for nobody. Entries of the log carry it in their header.
+/// A borrowed [`AuthInfo`] for permission checks, as carried in a log entry's header. The default
+/// is anonymous.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Caller<'a> {
     /// The user's name.
     pub username: &'a str,
-    /// The auth revision the name was established at; 0 without a user.
+    /// The auth revision at authentication; 0 for an anonymous caller.
     pub revision: u64,
 }
 
 impl AuthInfo {
-    /// For a check.
+    /// Returns the borrowed form for permission checks.
     pub fn caller(&self) -> Caller<'_> {
         Caller {
             username: &self.username,
@@ -49,40 +50,42 @@ impl<'a> From<&'a AuthInfo> for Caller<'a> {
     }
 }
 
-/// What a client shows to say who it is.
+/// The credentials that a client presents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Credentials<'a> {
-    /// Nothing.
+    /// No credentials.
     None,
     /// A token.
     Token(&'a str),
-    /// A verified certificate, by its common name.
+    /// The common name of a verified client certificate.
     CommonName(&'a str),
 }
 
-/// Metadata of gRPC clients.
-const TOKEN: &str = "token";
-/// Metadata and HTTP header of everybody else.
-const AUTHORIZATION: &str = "authorization";
-/// The gateway sets it; the certificate of its connection says nothing about its client.
-const GATEWAY: &str = "grpcgateway-accept";
+/// The metadata key that gRPC clients use for the token.
+const TOKEN_HEADER: &str = "token";
+/// The metadata key and HTTP header that other clients use for the token.
+const AUTHORIZATION_HEADER: &str = "authorization";
+/// The header that marks requests from the JSON gateway, whose connection certificate does not
+/// identify the client.
+const GATEWAY_HEADER: &str = "grpcgateway-accept";
 
-/// Finds a request's credentials by etcd's rules: metadata `token`, else `authorization`, of which a prefix `Bearer `
-/// is cut off once and in this spelling only; without either the certificate, unless the gateway relayed the request.
+/// Extracts a request's credentials by etcd's rules: the `token` metadata, or else `authorization`,
+/// with one case-sensitive `Bearer ` prefix removed. Without either, the certificate is used,
+/// unless the request came through the gateway.
 ///
-/// `header` gives the first value of a metadata key, `common_name` is the subject of a verified client certificate;
-/// `None` unless `--client-cert-auth` is on.
+/// `header` returns the first value of a metadata key. `common_name` is the subject of the verified
+/// client certificate, and must be `None` unless `--client-cert-auth` is set.
 pub fn credentials<'a>(
     header: impl Fn(&str) -> Option<&'a str>,
     common_name: Option<&'a str>,
 ) -> Credentials<'a> {
-    if let Some(value) = header(TOKEN).or_else(|| header(AUTHORIZATION)) {
+    if let Some(value) = header(TOKEN_HEADER).or_else(|| header(AUTHORIZATION_HEADER)) {
         return Credentials::Token(value.strip_prefix("Bearer ").unwrap_or(value));
     }
     let Some(name) = common_name else {
         return Credentials::None;
     };
-    if header(GATEWAY).is_some() {
+    if header(GATEWAY_HEADER).is_some() {
         tracing::warn!(
             "common-name" = name,
             "ignoring common name in gRPC-gateway proxy request"

@@ -1,18 +1,18 @@
-//! Sets of keys as intervals.
+//! Key sets, represented as intervals.
 
 use bytes::Bytes;
 
 /// The end of an interval of keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// The interval ends before this key.
+    /// The exclusive upper bound.
     Before(Bytes),
-    /// The interval has no end.
+    /// The interval has no upper bound.
     Open,
 }
 
 impl End {
-    /// Whether a key lies before the end.
+    /// Returns whether `key` is below this bound.
     fn is_after(&self, key: &[u8]) -> bool {
         match self {
             Self::Before(end) => key < end.as_ref(),
@@ -28,20 +28,20 @@ impl End {
     }
 }
 
-/// Whether an interval's end, as requests and permissions name it, stands for "no end".
+/// Returns whether a `range_end` means "no upper bound".
 pub(crate) fn is_open(range_end: &[u8]) -> bool {
     range_end == [0]
 }
 
-/// A set of keys as disjoint intervals that do not touch, in order.
+/// A set of keys, stored as sorted intervals that neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct IntervalSet {
     intervals: Vec<(Bytes, End)>,
 }
 
 impl IntervalSet {
-    /// The union of keys and ranges as permissions name them. What has no place in the order of keys (an empty first
-    /// key, an end that is not behind it; both in databases of old releases only) covers nothing.
+    /// Returns the union of (key, range end) pairs. A pair with an empty key, or with an end that
+    /// is not above its key, covers nothing; only databases of old releases contain those.
     pub(crate) fn union<'a>(ranges: impl IntoIterator<Item = (&'a Bytes, &'a Bytes)>) -> Self {
         let mut all: Vec<(Bytes, End)> = ranges
             .into_iter()
@@ -62,13 +62,13 @@ impl IntervalSet {
         Self { intervals }
     }
 
-    /// Whether everything a request names is in the set: one key, or a range, all of it. A range without keys asks
-    /// for its first key only, as in etcd.
+    /// Returns whether the set contains the requested key or the whole requested range. For an
+    /// empty range only `key` is checked, as in etcd.
     pub(crate) fn covers(&self, key: &[u8], range_end: &[u8]) -> bool {
-        let behind = self
+        let after = self
             .intervals
             .partition_point(|(start, _)| start.as_ref() <= key);
-        let Some((_, end)) = behind.checked_sub(1).and_then(|at| self.intervals.get(at)) else {
+        let Some((_, end)) = after.checked_sub(1).and_then(|at| self.intervals.get(at)) else {
             return false;
         };
         if is_open(range_end) {
@@ -92,7 +92,7 @@ fn end_of(key: &Bytes, range_end: &Bytes) -> End {
     }
 }
 
-/// Whether an interval that starts here continues one that ends there.
+/// Returns whether an interval that begins at `start` overlaps or adjoins one that ends at `end`.
 fn touches(end: &End, start: &[u8]) -> bool {
     match end {
         End::Before(end) => start <= end.as_ref(),

@@ -1,15 +1,17 @@
 //! Users, roles, permissions, tokens and passwords. The rules are in `docs/reference/auth.md`.
 //!
-//! [`AuthStore`] is the replicated part: a plain state machine that the apply thread owns. After each change it
-//! publishes an immutable [`Permissions`] through the [`AuthView`] that all other threads share. Passwords are hashed by
-//! a [`PasswordPool`], the only thing here with threads.
+//! [`AuthStore`] is the replicated part, a plain state machine that the apply thread owns. After
+//! each change it publishes an immutable [`Permissions`] through the [`AuthView`] that all other
+//! threads share. Passwords are hashed by the [`PasswordPool`], the only component with its own
+//! threads.
 //!
 //! **Architecture invariants:**
 //!
-//! * The same log gives the same records, answers and errors on all members, Go's included. The store takes time and
-//!   positions as arguments; randomness it needs is in the log.
-//! * No check of a permission takes a lock or waits.
-//! * This crate knows requests, but neither raft nor gRPC.
+//! * The same log produces the same records, responses and errors on all members, including etcd
+//!   members. The store takes time and log positions as arguments, and any randomness comes from
+//!   the log.
+//! * Permission checks never take a lock or wait.
+//! * This crate uses the request messages, but is independent of Raft and gRPC.
 
 pub mod gosort;
 mod identity;
@@ -29,7 +31,7 @@ mod view;
 pub use identity::{AuthInfo, Caller, Credentials, credentials};
 pub use op::AuthOp;
 pub use password::{
-    Cost, HashError, PASSWORD_MAX, PasswordPool, PoolConfig, hash, verify, wrap_hash,
+    Cost, HashError, MAX_PASSWORD_BYTES, PasswordPool, PoolConfig, hash, verify, wrap_hash,
 };
 pub use permissions::{LeaseKeys, PasswordCheck, Permissions};
 pub use recover::RecoverError;

@@ -1,21 +1,22 @@
-//! The operations on users and roles that the log carries.
+//! The auth operations in log entries.
 
 use api::etcdserverpb as pb;
 use bytes::BufMut;
 use prost::encoding::message;
 
-/// Declares the operations once: variant, field number in `InternalRaftRequest`, its field, its message.
+/// Declares each operation with its variant, its `InternalRaftRequest` field number and name, and
+/// its message type.
 macro_rules! operations {
     ($($(#[$doc:meta])* $variant:ident = $tag:literal $field:ident: $message:ident,)*) => {
-        /// A request about users, roles and tokens, as it travels in the log.
+        /// An auth request in a log entry.
         #[derive(Clone, Debug, PartialEq)]
         pub enum AuthOp {
             $($(#[$doc])* $variant(pb::$message),)*
         }
 
         impl AuthOp {
-            /// Takes the operation out of a decoded log entry. Where several are set, which no member writes, the
-            /// first in etcd's order of dispatch counts.
+            /// Takes the auth operation out of a decoded log entry. No member sets more than one;
+            /// if several are set, the first in etcd's dispatch order wins.
             pub fn take(request: &mut pb::InternalRaftRequest) -> Option<Self> {
                 $(if let Some(message) = request.$field.take() {
                     return Some(Self::$variant(message));
@@ -23,14 +24,15 @@ macro_rules! operations {
                 None
             }
 
-            /// Number of the field of `InternalRaftRequest` that carries it; above that of `header`.
+            /// Returns the operation's field number in `InternalRaftRequest`, which is higher than
+            /// that of `header`.
             pub fn tag(&self) -> u32 {
                 match self {
                     $(Self::$variant(_) => $tag,)*
                 }
             }
 
-            /// Length of [`AuthOp::encode_field`].
+            /// Returns the number of bytes that [`AuthOp::encode_field`] writes.
             pub fn field_len(&self) -> usize {
                 match self {
                     $(Self::$variant(message) => message::encoded_len($tag, message),)*
@@ -48,13 +50,13 @@ macro_rules! operations {
 }
 
 operations! {
-    /// Trades a checked password for a token.
+    /// Exchanges a verified password for a token.
     Authenticate = 1012 authenticate: InternalAuthenticateRequest,
-    /// Turns authentication on.
+    /// Enables authentication.
     Enable = 1000 auth_enable: AuthEnableRequest,
-    /// Turns authentication off.
+    /// Disables authentication.
     Disable = 1011 auth_disable: AuthDisableRequest,
-    /// Asks whether it is on.
+    /// Returns whether authentication is enabled.
     Status = 1013 auth_status: AuthStatusRequest,
     /// Creates a user.
     UserAdd = 1100 auth_user_add: AuthUserAddRequest,
@@ -62,30 +64,30 @@ operations! {
     UserDelete = 1101 auth_user_delete: AuthUserDeleteRequest,
     /// Replaces a password.
     UserChangePassword = 1103 auth_user_change_password: AuthUserChangePasswordRequest,
-    /// Gives a user a role.
+    /// Grants a role to a user.
     UserGrantRole = 1104 auth_user_grant_role: AuthUserGrantRoleRequest,
-    /// Asks for a user's roles.
+    /// Returns a user's roles.
     UserGet = 1102 auth_user_get: AuthUserGetRequest,
-    /// Takes a role from a user.
+    /// Revokes a role from a user.
     UserRevokeRole = 1105 auth_user_revoke_role: AuthUserRevokeRoleRequest,
     /// Creates a role.
     RoleAdd = 1200 auth_role_add: AuthRoleAddRequest,
-    /// Gives a role a permission.
+    /// Grants a permission to a role.
     RoleGrantPermission = 1203 auth_role_grant_permission: AuthRoleGrantPermissionRequest,
-    /// Asks for a role's permissions.
+    /// Returns a role's permissions.
     RoleGet = 1202 auth_role_get: AuthRoleGetRequest,
-    /// Takes a permission from a role.
+    /// Revokes a permission from a role.
     RoleRevokePermission = 1204 auth_role_revoke_permission: AuthRoleRevokePermissionRequest,
-    /// Deletes a role and takes it from all users.
+    /// Deletes a role and revokes it from all users.
     RoleDelete = 1201 auth_role_delete: AuthRoleDeleteRequest,
-    /// Asks for the names of all users.
+    /// Returns the names of all users.
     UserList = 1106 auth_user_list: AuthUserListRequest,
-    /// Asks for the names of all roles.
+    /// Returns the names of all roles.
     RoleList = 1107 auth_role_list: AuthRoleListRequest,
 }
 
 impl AuthOp {
-    /// The name etcd's metrics know the operation by.
+    /// Returns the operation's name in etcd's metrics.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Authenticate(_) => "Authenticate",
@@ -108,7 +110,8 @@ impl AuthOp {
         }
     }
 
-    /// Whether it changes nothing, so that a member where nobody waits may leave it out.
+    /// Returns whether the operation is read-only, so that a member without a waiting client may
+    /// skip it.
     pub fn is_read_only(&self) -> bool {
         matches!(
             self,
@@ -120,8 +123,9 @@ impl AuthOp {
         )
     }
 
-    /// Whether only root may ask for it. Of the others, `Status` and `Authenticate` are for anybody, `UserGet` and
-    /// `RoleGet` also for those they concern.
+    /// Returns whether the operation always requires the root role. `Status` and `Authenticate` are
+    /// open to everyone. `UserGet` and `RoleGet` are also allowed for the caller's own user and
+    /// roles.
     pub fn needs_root(&self) -> bool {
         !matches!(
             self,
@@ -129,15 +133,17 @@ impl AuthOp {
         )
     }
 
-    /// Takes the plain password out of a request, which must not reach the log. When there is one to be hashed, the
-    /// hash goes back with [`AuthOp::set_hash`]. A new user has a password, if only the empty one, unless it is one
-    /// without; where a password is changed to the empty one, there is none afterwards.
+    /// Removes the plaintext password from the request, so that it does not reach the log. Returns
+    /// it if it must be hashed; the caller then stores the hash with [`AuthOp::set_hash`].
+    ///
+    /// A new user always has a password, possibly the empty one, unless `no_password` is set.
+    /// Changing a password to the empty string removes it.
     pub fn take_password(&mut self) -> Option<String> {
         match self {
             Self::UserAdd(request) => {
                 let password = std::mem::take(&mut request.password);
-                let none = request.options.is_some_and(|options| options.no_password);
-                (!none).then_some(password)
+                let no_password = request.options.is_some_and(|options| options.no_password);
+                (!no_password).then_some(password)
             }
             Self::UserChangePassword(request) => {
                 Some(std::mem::take(&mut request.password)).filter(|password| !password.is_empty())
@@ -146,8 +152,8 @@ impl AuthOp {
         }
     }
 
-    /// Puts the hash (see [`PasswordPool::hash`](crate::PasswordPool::hash)) of a taken password into the request,
-    /// in place of whatever a client may have written there.
+    /// Stores a password hash from [`PasswordPool::hash`](crate::PasswordPool::hash) in the
+    /// request, replacing any hash that the client supplied.
     pub fn set_hash(&mut self, hash: &str) {
         match self {
             Self::UserAdd(request) => request.hashed_password = crate::wrap_hash(hash),

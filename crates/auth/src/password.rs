@@ -1,9 +1,9 @@
-//! Passwords as etcd keeps them: texts of bcrypt hashes.
+//! Password hashing and verification. As in etcd, passwords are stored as bcrypt hash strings.
 
 mod cache;
 mod hash;
 mod pool;
 
-pub use hash::{Cost, HashError, PASSWORD_MAX, hash, verify, wrap_hash};
+pub use hash::{Cost, HashError, MAX_PASSWORD_BYTES, hash, verify, wrap_hash};
 pub(crate) use hash::{derived_salt, unwrap_hash};
 pub use pool::{PasswordPool, PoolConfig};

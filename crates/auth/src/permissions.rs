@@ -1,4 +1,4 @@
-//! What users may do, as of one auth revision.
+//! Permission checks against a snapshot of one auth revision.
 
 use std::sync::Arc;
 
@@ -11,17 +11,17 @@ use crate::identity::Caller;
 use crate::intervals::IntervalSet;
 use crate::user_map::UserMap;
 
-/// The user and the role that may do everything.
+/// The name of the root user and of the root role.
 pub(crate) const ROOT: &str = "root";
 
-/// What a user wants to do with keys.
+/// The kind of access to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
     Read,
     Write,
 }
 
-/// What the roles of a user add up to; users with the same roles share it.
+/// The combined permissions of a user's roles, shared between users with the same roles.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Grants {
     read: IntervalSet,
@@ -29,17 +29,17 @@ pub(crate) struct Grants {
 }
 
 impl Grants {
-    /// The union of permissions; one of a kind that etcd does not know grants nothing.
+    /// Returns the union of permissions. A permission of an unknown type grants nothing.
     pub(crate) fn union<'a>(
         permissions: impl IntoIterator<Item = &'a Permission, IntoIter: Clone>,
     ) -> Self {
         let permissions = permissions.into_iter();
         let of = |kind: Type| {
-            let wanted = [kind as i32, Type::Readwrite as i32];
+            let granting_types = [kind as i32, Type::Readwrite as i32];
             IntervalSet::union(
                 permissions
                     .clone()
-                    .filter(|permission| wanted.contains(&permission.perm_type))
+                    .filter(|permission| granting_types.contains(&permission.perm_type))
                     .map(|permission| (&permission.key, &permission.range_end)),
             )
         };
@@ -50,18 +50,18 @@ impl Grants {
     }
 }
 
-/// A user as the checks need it.
+/// A user, compiled for permission checks.
 #[derive(Debug)]
 pub(crate) struct User {
-    /// Text of the bcrypt hash.
+    /// The bcrypt hash string.
     pub(crate) password: Bytes,
     pub(crate) no_password: bool,
     pub(crate) root: bool,
     pub(crate) grants: Arc<Grants>,
 }
 
-/// Everything permission checks depend on, as of one auth revision. Immutable; a change makes a new one, which
-/// shares with the old what did not change.
+/// An immutable snapshot of everything that permission checks need, at one auth revision. A change
+/// creates a new snapshot that shares the unchanged parts with the old one.
 #[derive(Clone, Debug, Default)]
 pub struct Permissions {
     pub(crate) enabled: bool,
@@ -69,31 +69,32 @@ pub struct Permissions {
     pub(crate) users: UserMap,
 }
 
-/// The password hash a login must match, and as of when.
+/// The password hash that a login must match, and the auth revision at which it was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PasswordCheck {
     /// The user.
     pub username: Arc<str>,
-    /// Text of the bcrypt hash.
+    /// The bcrypt hash string.
     pub hash: Bytes,
-    /// The auth revision the hash is from. If it is not that of the applied [`Login`](crate::Login), the password may
-    /// have changed in between: start over.
+    /// The auth revision at which the hash was read. If the applied [`Login`](crate::Login) has a
+    /// different one, the password may have changed in between, and the login must restart.
     pub revision: u64,
 }
 
 impl Permissions {
-    /// Whether authentication is on. While it is off, every check passes.
+    /// Returns whether authentication is enabled. While it is disabled, every check passes.
     pub fn enabled(&self) -> bool {
         self.enabled
     }
 
-    /// The auth revision: it grows with every change of users, roles and permissions.
+    /// Returns the auth revision, which increases with every change to users, roles and
+    /// permissions.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// Whether somebody may read `key`, or the range up to `range_end` in etcd's notation: empty for the key alone,
-    /// one zero byte for everything from `key` on.
+    /// Checks that the caller may read `key`, or the range up to `range_end` in etcd's notation:
+    /// empty for the key alone, or one zero byte for all keys from `key` on.
     pub fn is_range_permitted(
         &self,
         caller: Caller<'_>,
@@ -103,12 +104,12 @@ impl Permissions {
         self.check(caller, Access::Read, key, range_end)
     }
 
-    /// Whether somebody may write a key.
+    /// Checks that the caller may write a key.
     pub fn is_put_permitted(&self, caller: Caller<'_>, key: &[u8]) -> Result<(), api::Error> {
         self.check(caller, Access::Write, key, &[])
     }
 
-    /// Whether somebody may delete a range.
+    /// Checks that the caller may delete a range.
     pub fn is_delete_range_permitted(
         &self,
         caller: Caller<'_>,
@@ -118,7 +119,8 @@ impl Permissions {
         self.check(caller, Access::Write, key, range_end)
     }
 
-    /// Whether somebody has the role root. Unlike checks of keys, it takes no notice of the revision.
+    /// Checks that the caller has the root role. Unlike the key checks, this ignores the auth
+    /// revision.
     pub fn is_admin(&self, caller: Caller<'_>) -> Result<(), api::Error> {
         if !self.enabled {
             return Ok(());
@@ -133,8 +135,9 @@ impl Permissions {
         }
     }
 
-    /// What needs a user, whoever it is: member list, status, list of alarms, leases without their keys. That the
-    /// user exists and the revision is current does not matter.
+    /// Checks that the request is authenticated as any user, as required for the member list,
+    /// status, the alarm list and leases without their keys. The user need not exist, and the auth
+    /// revision need not be current.
     pub fn is_identified(&self, has_info: bool) -> Result<(), api::Error> {
         if self.enabled && !has_info {
             Err(api::Error::UserEmpty)
@@ -174,7 +177,7 @@ impl Permissions {
         }
     }
 
-    /// A login before its password is checked.
+    /// Starts a login by looking up the hash that the password must match.
     pub fn login(&self, username: &str) -> Result<PasswordCheck, api::Error> {
         if !self.enabled {
             return Err(api::Error::AuthNotEnabled);
@@ -194,9 +197,10 @@ impl Permissions {
     }
 }
 
-/// Where the keys attached to a lease come from.
+/// A source of the keys attached to leases.
 pub trait LeaseKeys {
-    /// Gives `visit` each key attached to a lease, until it fails; an unknown lease has none.
+    /// Calls `visit` for each key attached to a lease, stopping at the first error. An unknown
+    /// lease has no keys.
     fn visit(
         &self,
         lease: i64,
@@ -220,9 +224,9 @@ where
     }
 }
 
-/// Whole requests.
+/// Checks for whole requests.
 impl Permissions {
-    /// Range: READ.
+    /// Checks a Range, which needs READ on the range.
     pub fn check_range(
         &self,
         caller: Caller<'_>,
@@ -231,8 +235,8 @@ impl Permissions {
         self.is_range_permitted(caller, &request.key, &request.range_end)
     }
 
-    /// Put: WRITE on the key; READ too if the previous value is asked for; WRITE on everything that hangs on the
-    /// given lease, since attaching the key ties their fate together.
+    /// Checks a Put, which needs WRITE on the key, and READ for `prev_kv`. With a lease it also
+    /// needs WRITE on all keys attached to that lease, since they will be deleted together.
     pub fn check_put(
         &self,
         caller: Caller<'_>,
@@ -252,7 +256,7 @@ impl Permissions {
         Ok(())
     }
 
-    /// DeleteRange: WRITE on the range; READ too if the previous values are asked for.
+    /// Checks a DeleteRange, which needs WRITE on the range, and READ for `prev_kv`.
     pub fn check_delete_range(
         &self,
         caller: Caller<'_>,
@@ -266,8 +270,9 @@ impl Permissions {
         Ok(())
     }
 
-    /// Txn: READ on what is compared, and whatever the operations of both branches need, nested ones included. A
-    /// transaction without any needs nothing, not even a user.
+    /// Checks a Txn, which needs READ on the compared keys and the permissions for the operations
+    /// of both branches, including nested ones. An empty transaction needs nothing, not even a
+    /// user.
     pub fn check_txn(
         &self,
         caller: Caller<'_>,
@@ -294,7 +299,8 @@ impl Permissions {
         Ok(())
     }
 
-    /// LeaseRevoke and LeaseKeepAlive: WRITE on every attached key. Root may, whatever the revision.
+    /// Checks a LeaseRevoke or LeaseKeepAlive, which needs WRITE on every attached key. Root passes
+    /// even with a stale auth revision.
     pub fn check_lease_write(
         &self,
         caller: Caller<'_>,
@@ -307,8 +313,8 @@ impl Permissions {
         leases.visit(lease, &mut |key| self.is_put_permitted(caller, key))
     }
 
-    /// LeaseTimeToLive with keys, and each lease of LeaseLeases: READ on every attached key. Root may, whatever the
-    /// revision.
+    /// Checks a LeaseTimeToLive with keys, or one lease of LeaseLeases, which needs READ on every
+    /// attached key. Root passes even with a stale auth revision.
     pub fn check_lease_read(
         &self,
         caller: Caller<'_>,
@@ -321,8 +327,8 @@ impl Permissions {
         leases.visit(lease, &mut |key| self.is_range_permitted(caller, key, &[]))
     }
 
-    /// Watch: READ on the range, once, at its creation. An empty key stands for the first possible one, as in the
-    /// request.
+    /// Checks the creation of a watcher, which needs READ on the range. The check is not repeated
+    /// later. As in the request, an empty key stands for the smallest key.
     pub fn check_watch(
         &self,
         caller: Caller<'_>,

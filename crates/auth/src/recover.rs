@@ -1,19 +1,19 @@
-//! Why users and roles cannot be read from a database.
+//! Errors from loading users and roles.
 
 use backend::{Bucket, SourceError};
 
-/// What a database holds cannot be used.
+/// The auth data in a database cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// It cannot be read.
+    /// The database cannot be read.
     #[error("cannot read users and roles: {0}")]
     Source(#[from] SourceError),
-    /// A record is not what etcd writes.
+    /// A record holds data that etcd never writes.
     #[error("record {key:?} in bucket {bucket} is corrupt")]
     Corrupt {
         /// The bucket's name.
         bucket: &'static str,
-        /// The record's key, as far as it is text.
+        /// The record's key, lossily converted to UTF-8.
         key: String,
     },
 }

@@ -1,12 +1,13 @@
-//! What an applied operation answers.
+//! Responses to auth operations.
 
 use std::sync::Arc;
 
 use api::etcdserverpb as pb;
 
-/// What an applied [`AuthOp`](crate::AuthOp) answers. The headers are empty; whoever answers the client fills them.
+/// The response to an applied [`AuthOp`](crate::AuthOp). The headers are empty; the frontend fills
+/// them in.
 #[derive(Clone, Debug, PartialEq)]
-#[allow(missing_docs)] // the variants are the operations' own names
+#[allow(missing_docs)] // the variants are named after the operations
 pub enum AuthResponse {
     Authenticate(Login),
     Enable(pb::AuthEnableResponse),
@@ -30,12 +31,13 @@ pub enum AuthResponse {
 /// An applied login.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Login {
-    /// Who logged in.
+    /// The user that logged in.
     pub username: Arc<str>,
-    /// The auth revision of the moment. If it is not the one the password was checked at, the client has no token
-    /// yet: check again and propose anew.
+    /// The auth revision when the login was applied. If the password was checked at a different
+    /// one, the client must not get the token: check the password and propose the login again.
     pub revision: u64,
-    /// The simple token, the same on all members. Empty with signed tokens:
-    /// [`AuthView::finish_login`](crate::AuthView::finish_login) signs one off the apply thread.
+    /// The simple token, which is the same on all members. It is empty with JWT, where
+    /// [`AuthView::finish_login`](crate::AuthView::finish_login) signs a token outside the apply
+    /// thread.
     pub token: String,
 }

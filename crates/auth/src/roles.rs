@@ -9,7 +9,7 @@ use crate::gosort;
 use crate::identity::Caller;
 use crate::intervals::is_open;
 use crate::permissions::ROOT;
-use crate::store::{AuthStore, fits, has_role};
+use crate::store::{AuthStore, check_name_len, has_role};
 use crate::users::names;
 
 impl AuthStore {
@@ -21,7 +21,7 @@ impl AuthStore {
         if request.name.is_empty() {
             return Err(api::Error::RoleEmpty);
         }
-        fits(&request.name)?;
+        check_name_len(&request.name)?;
         if self.roles.contains_key(request.name.as_bytes()) {
             return Err(api::Error::RoleAlreadyExist);
         }
@@ -31,7 +31,7 @@ impl AuthStore {
             key_permission: Vec::new(),
         };
         self.put_role(records, role);
-        self.bump(records);
+        self.bump_revision(records);
         Ok(pb::AuthRoleAddResponse::default())
     }
 
@@ -62,7 +62,7 @@ impl AuthStore {
             self.put_user(records, user);
         }
         tracing::info!("role-name" = request.role, "deleted a role");
-        self.bump(records);
+        self.bump_revision(records);
         Ok(pb::AuthRoleDeleteResponse::default())
     }
 
@@ -72,7 +72,7 @@ impl AuthStore {
         request: pb::AuthRoleGrantPermissionRequest,
     ) -> Result<pb::AuthRoleGrantPermissionResponse, api::Error> {
         let permission = request.perm.ok_or(api::Error::PermissionNotGiven)?;
-        if !is_range(&permission.key, &permission.range_end) {
+        if !is_valid_range(&permission.key, &permission.range_end) {
             return Err(api::Error::InvalidAuthMgmt);
         }
         let role = self
@@ -88,9 +88,9 @@ impl AuthStore {
             "range-end" = %permission.range_end.escape_ascii(),
             "granted/updated a permission to a user"
         );
-        place(&mut role.key_permission, permission);
+        insert_permission(&mut role.key_permission, permission);
         self.put_role(records, role);
-        self.bump(records);
+        self.bump_revision(records);
         Ok(pb::AuthRoleGrantPermissionResponse::default())
     }
 
@@ -106,7 +106,7 @@ impl AuthStore {
         let mut changed = role.clone();
         changed
             .key_permission
-            .retain(|one| one.key != request.key || one.range_end != request.range_end);
+            .retain(|permission| permission.key != request.key || permission.range_end != request.range_end);
         if changed.key_permission.len() == role.key_permission.len() {
             return Err(api::Error::PermissionNotGranted);
         }
@@ -117,11 +117,12 @@ impl AuthStore {
             "revoked a permission on range"
         );
         self.put_role(records, changed);
-        self.bump(records);
+        self.bump_revision(records);
         Ok(pb::AuthRoleRevokePermissionResponse::default())
     }
 
-    /// For root, and for everybody about roles they have. What the role root holds is not asked: it may do anything.
+    /// Allowed for root and for users that have the role. The root role is reported with full
+    /// access, regardless of its stored permissions.
     pub(crate) fn role_get(
         &self,
         request: &pb::AuthRoleGetRequest,
@@ -157,15 +158,17 @@ impl AuthStore {
     }
 }
 
-/// Whether a permission names a key or a range of keys.
-fn is_range(key: &[u8], range_end: &[u8]) -> bool {
+/// Returns whether a permission denotes a key or a non-empty range.
+fn is_valid_range(key: &[u8], range_end: &[u8]) -> bool {
     !key.is_empty() && (range_end.is_empty() || is_open(range_end) || key < range_end)
 }
 
-/// Puts a granted permission into a role's list, where etcd would: the first one with the same or a greater key is
-/// replaced if it is for the same range; else the new one is added and the list sorted by key. So a permission whose
-/// like is not the first of its key is there twice afterwards.
-fn place(permissions: &mut Vec<Permission>, new: Permission) {
+/// Inserts a granted permission into a role's list exactly as etcd does.
+///
+/// If the first permission whose key is not less has the same range, its type is replaced.
+/// Otherwise the new one is appended and the list is sorted by key. A range that is not the first
+/// with its key therefore ends up in the list twice.
+fn insert_permission(permissions: &mut Vec<Permission>, new: Permission) {
     let at = lower_bound(permissions, &new.key);
     if let Some(same) = permissions.get_mut(at)
         && same.key == new.key
@@ -178,8 +181,8 @@ fn place(permissions: &mut Vec<Permission>, new: Permission) {
     gosort::sort(permissions, |a, b| a.key < b.key);
 }
 
-/// The first permission whose key is not less, found by halving from the middle: which one that is matters where a
-/// list of an old release is not in order.
+/// Returns the index of the first permission whose key is not less than `key`. The probe order must
+/// match etcd's binary search, because lists written by old releases may be unsorted.
 fn lower_bound(permissions: &[Permission], key: &[u8]) -> usize {
     let (mut low, mut high) = (0, permissions.len());
     while low < high {

@@ -1,4 +1,4 @@
-//! The replicated state: users, roles, and whether authentication is on.
+//! The auth store: the replicated users, roles and enabled flag.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -18,41 +18,41 @@ use crate::response::{AuthResponse, Login};
 use crate::view::AuthView;
 use crate::{AuthOp, user_map::UserMap};
 
-const ENABLED: &[u8] = b"authEnabled";
-const REVISION: &[u8] = b"authRevision";
+const ENABLED_KEY: &[u8] = b"authEnabled";
+const REVISION_KEY: &[u8] = b"authRevision";
 
-/// Longest key of the database file's format; a longer name would stop a Go member for good.
-const MAX_NAME: usize = 32768;
+/// bbolt's maximum key size. A longer name would permanently crash an etcd member.
+const MAX_NAME_BYTES: usize = 32768;
 
-/// The log entry an operation came in.
+/// The context of the log entry that carries an operation.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Entry<'a> {
-    /// User and auth revision of the entry's header.
+    /// The user and auth revision from the entry's header.
     pub caller: Caller<'a>,
-    /// Index of the entry before this one, that is the consistent index when this one is applied. It becomes part of
-    /// simple tokens.
+    /// The index of the previous entry, which is the consistent index when this one is applied.
+    /// Simple tokens contain it.
     pub previous_index: u64,
-    /// The time this member's tokens count from; an [`AuthView`] must be given the same.
+    /// The current time for token expiry. The [`AuthView`] must be given times from the same clock.
     pub now: Duration,
 }
 
-/// Users, roles, and whether authentication is on: the replicated part. See `docs/reference/auth.md`.
+/// The replicated auth state: users, roles and the enabled flag. See `docs/reference/auth.md`.
 ///
-/// The thread that applies the log owns it; others see it through its [`AuthView`].
+/// The apply thread owns it, and other threads read it through its [`AuthView`].
 #[derive(Debug)]
 pub struct AuthStore {
     enabled: bool,
     pub(crate) revision: u64,
     pub(crate) users: BTreeMap<Bytes, UserRecord>,
     pub(crate) roles: BTreeMap<Bytes, Role>,
-    /// `users` and `roles` in the form checks need.
+    /// `users` and `roles`, compiled for permission checks.
     compiled: UserMap,
     permissions: Arc<Permissions>,
     view: Arc<AuthView>,
     cost: Cost,
 }
 
-/// `enabled`, `revision`, users and roles as a database holds them.
+/// The enabled flag, auth revision, users and roles loaded from a database.
 type Loaded = (
     bool,
     u64,
@@ -61,8 +61,8 @@ type Loaded = (
 );
 
 impl AuthStore {
-    /// Reads what a database holds. A database without an auth revision gets its first, 1. `cost` is what old
-    /// entries with a plain password are hashed with.
+    /// Loads the store from a database, and initializes a missing auth revision to 1. `cost` is the
+    /// bcrypt cost for plaintext passwords in old entries.
     pub fn open(
         source: &impl Source,
         records: &mut impl Records,
@@ -81,16 +81,17 @@ impl AuthStore {
         };
         store.recover(source)?;
         if store.revision == 0 {
-            store.bump(records);
+            store.bump_revision(records);
             store.publish();
         }
         Ok(store)
     }
 
-    /// Starts over with the content of another database, after a snapshot from the leader. On an error everything
-    /// stays as it was.
+    /// Reloads the store from another database, after a snapshot from the leader. On an error the
+    /// state is unchanged.
     ///
-    /// Tokens of users that are gone or have another password now end, all of them if authentication is off now.
+    /// Invalidates the tokens of users that were deleted or have a new password, and all tokens if
+    /// authentication is now disabled.
     pub fn recover(&mut self, source: &impl Source) -> Result<(), RecoverError> {
         let (enabled, revision, users, roles) = load(source)?;
         let old = std::mem::replace(&mut self.users, users);
@@ -116,18 +117,19 @@ impl AuthStore {
         Ok(())
     }
 
-    /// What others see of this store.
+    /// Returns the view through which other threads read this store.
     pub fn view(&self) -> &Arc<AuthView> {
         &self.view
     }
 
-    /// The present permissions, for the checks of the entry that is being applied.
+    /// Returns the current permissions, for checking the entry that is being applied.
     pub fn permissions(&self) -> &Permissions {
         &self.permissions
     }
 
-    /// Applies an operation: who may ask first, then the operation's own checks, then its effect. An error changes
-    /// nothing. The same entries give the same records, answers and errors on all members.
+    /// Applies an operation: checks the caller's permission, validates the request, and then
+    /// executes it. An error has no side effects. The same entries produce the same records,
+    /// responses and errors on all members.
     pub fn apply(
         &mut self,
         records: &mut impl Records,
@@ -202,7 +204,7 @@ impl AuthStore {
         })
     }
 
-    /// Does not change the revision, unlike everything else that changes something.
+    /// Unlike all other changes, this one does not increment the auth revision.
     fn enable(&mut self, records: &mut impl Records) -> Result<pb::AuthEnableResponse, api::Error> {
         if self.enabled {
             tracing::info!("authentication is already enabled; ignored auth enable request");
@@ -216,7 +218,7 @@ impl AuthStore {
             return Err(api::Error::RootRoleNotExist);
         }
         self.enabled = true;
-        records.put(Bucket::Auth, ENABLED, Bytes::from_static(&[1]));
+        records.put(Bucket::Auth, ENABLED_KEY, Bytes::from_static(&[1]));
         tracing::info!("enabled authentication");
         Ok(pb::AuthEnableResponse::default())
     }
@@ -224,8 +226,8 @@ impl AuthStore {
     fn disable(&mut self, records: &mut impl Records) -> pb::AuthDisableResponse {
         if self.enabled {
             self.enabled = false;
-            records.put(Bucket::Auth, ENABLED, Bytes::from_static(&[0]));
-            self.bump(records);
+            records.put(Bucket::Auth, ENABLED_KEY, Bytes::from_static(&[0]));
+            self.bump_revision(records);
             self.view.provider().drop_all();
             tracing::info!("disabled authentication");
         }
@@ -240,20 +242,22 @@ impl AuthStore {
         }
     }
 
-    /// Whether authentication is on, which protects root from being locked out.
+    /// Returns whether root is protected from being locked out, which is the case while
+    /// authentication is enabled.
     pub(crate) fn protects_root(&self) -> bool {
         self.enabled
     }
 
-    /// One more change of users, roles or permissions.
-    pub(crate) fn bump(&mut self, records: &mut impl Records) {
+    /// Increments and stores the auth revision.
+    pub(crate) fn bump_revision(&mut self, records: &mut impl Records) {
         self.revision += 1;
         let value = Bytes::copy_from_slice(&self.revision.to_be_bytes());
-        records.put(Bucket::Auth, REVISION, value);
+        records.put(Bucket::Auth, REVISION_KEY, value);
     }
 
-    /// The password hash of a request: what it carries, or made here from a plain password, which only entries from
-    /// before 3.5 have. The salt is then made from the entry, so that all our members store the same.
+    /// Returns the password hash to store: the one in the request, or a hash of its plaintext
+    /// password, which only entries from before 3.5 have. The salt is then derived from the entry,
+    /// so that all Stele members store the same hash.
     pub(crate) fn stored_password(
         &self,
         plain: &str,
@@ -269,7 +273,7 @@ impl AuthStore {
             .map_err(|_| api::Error::NoPasswordUser)
     }
 
-    /// Stores a user and what its checks need.
+    /// Stores a user and recompiles its permissions.
     pub(crate) fn put_user(&mut self, records: &mut impl Records, user: UserRecord) {
         let name = user.name.clone();
         records.put(Bucket::AuthUsers, &name, user.encode_to_vec().into());
@@ -285,21 +289,21 @@ impl AuthStore {
         self.view.provider().drop_user(name);
     }
 
-    /// Stores a role; users that have it are compiled anew.
+    /// Stores a role and recompiles the users that have it.
     pub(crate) fn put_role(&mut self, records: &mut impl Records, role: Role) {
         let name = role.name.clone();
         records.put(Bucket::AuthRoles, &name, role.encode_to_vec().into());
         self.roles.insert(name.clone(), role);
-        let concerned: Vec<Bytes> = self
+        let affected: Vec<Bytes> = self
             .users
             .values()
             .filter(|user| user.roles.iter().any(|role| role.as_bytes() == name))
             .map(|user| user.name.clone())
             .collect();
-        self.compile(concerned);
+        self.compile(affected);
     }
 
-    /// Brings the compiled form of these users up to date.
+    /// Recompiles the given users.
     fn compile(&mut self, names: impl IntoIterator<Item = Bytes>) {
         let mut by_roles: HashMap<&[String], Arc<Grants>> = HashMap::new();
         for name in names {
@@ -335,16 +339,16 @@ impl AuthStore {
 }
 
 pub(crate) fn has_role(user: &UserRecord, role: &str) -> bool {
-    user.roles.iter().any(|one| one == role)
+    user.roles.iter().any(|granted| granted == role)
 }
 
 pub(crate) fn no_password(user: &UserRecord) -> bool {
     user.options.is_some_and(|options| options.no_password)
 }
 
-/// Whether a name can be stored.
-pub(crate) fn fits(name: &str) -> Result<(), api::Error> {
-    if name.len() > MAX_NAME {
+/// Checks that a name fits into a bbolt key.
+pub(crate) fn check_name_len(name: &str) -> Result<(), api::Error> {
+    if name.len() > MAX_NAME_BYTES {
         Err(api::Error::InvalidAuthMgmt)
     } else {
         Ok(())
@@ -353,12 +357,12 @@ pub(crate) fn fits(name: &str) -> Result<(), api::Error> {
 
 fn load(source: &impl Source) -> Result<Loaded, RecoverError> {
     let enabled = source
-        .get(Bucket::Auth, ENABLED)?
+        .get(Bucket::Auth, ENABLED_KEY)?
         .is_some_and(|value| value.as_ref() == [1]);
-    let revision = match source.get(Bucket::Auth, REVISION)? {
+    let revision = match source.get(Bucket::Auth, REVISION_KEY)? {
         Some(value) => {
             let bytes = <[u8; 8]>::try_from(value.as_ref())
-                .map_err(|_| RecoverError::corrupt(Bucket::Auth, REVISION))?;
+                .map_err(|_| RecoverError::corrupt(Bucket::Auth, REVISION_KEY))?;
             u64::from_be_bytes(bytes)
         }
         None => 0,

@@ -1,4 +1,4 @@
-//! Tokens: what a login gives and later requests show.
+//! Auth tokens, which a login issues and later requests present.
 
 mod jwt;
 mod keys;

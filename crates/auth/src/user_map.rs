@@ -1,4 +1,4 @@
-//! Users by name, in parts that copies share.
+//! A sharded copy-on-write map of users.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hasher as _};
@@ -8,12 +8,12 @@ use bytes::Bytes;
 
 use crate::permissions::User;
 
-/// Parts the users are kept in: a change copies only one of them.
+/// Number of shards. A change copies only one of them.
 const SHARDS: usize = 64;
 
 type Shard = HashMap<Bytes, Arc<User>, BuildFnv>;
 
-/// Users by name. A copy shares everything with the original until one of them is changed.
+/// Users by name. A clone shares each shard with the original until one of them modifies it.
 #[derive(Clone, Debug)]
 pub(crate) struct UserMap {
     shards: Vec<Arc<Shard>>,
@@ -43,17 +43,19 @@ impl UserMap {
 }
 
 fn shard_of(name: &[u8]) -> usize {
-    spread(name, SHARDS)
+    shard_index(name, SHARDS)
 }
 
-/// Chooses one of `count` parts for a key, evenly also where keys differ in their last byte only.
-pub(crate) fn spread(key: &[u8], count: usize) -> usize {
+/// Returns a key's shard index below `count`. The distribution is even, even if keys differ only in
+/// their last byte.
+pub(crate) fn shard_index(key: &[u8], count: usize) -> usize {
     let mut hasher = Fnv::default();
     hasher.write(key);
     (hasher.finish().wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32) as usize % count
 }
 
-/// FNV-1a. Nobody can make keys collide: names of users come from root, and tokens that are kept from members.
+/// FNV-1a. Hash flooding is no concern: only root creates user names, and only members create
+/// stored tokens.
 #[derive(Clone, Copy)]
 pub(crate) struct Fnv(u64);
 

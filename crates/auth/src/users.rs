@@ -6,7 +6,7 @@ use backend::Records;
 
 use crate::identity::Caller;
 use crate::permissions::ROOT;
-use crate::store::{AuthStore, Entry, fits, has_role, no_password};
+use crate::store::{AuthStore, Entry, check_name_len, has_role, no_password};
 
 impl AuthStore {
     pub(crate) fn user_add(
@@ -18,11 +18,12 @@ impl AuthStore {
         if request.name.is_empty() {
             return Err(api::Error::UserEmpty);
         }
-        fits(&request.name)?;
+        check_name_len(&request.name)?;
         if self.users.contains_key(request.name.as_bytes()) {
             return Err(api::Error::UserAlreadyExist);
         }
-        // Stored even when empty, as Go does it: the record tells "no options" from options of an old release.
+        // Store the options even if they are empty, as etcd does. Only records of old releases have
+        // none.
         let options = request
             .options
             .unwrap_or(UserAddOptions { no_password: false });
@@ -37,7 +38,7 @@ impl AuthStore {
         tracing::info!("user-name" = request.name, "added a user");
         user.name = request.name.into();
         self.put_user(records, user);
-        self.bump(records);
+        self.bump_revision(records);
         Ok(pb::AuthUserAddResponse::default())
     }
 
@@ -55,11 +56,11 @@ impl AuthStore {
             .ok_or(api::Error::UserNotFound)?;
         tracing::info!("user-name" = request.name, "user-roles" = ?user.roles, "deleted a user");
         self.remove_user(records, &request.name);
-        self.bump(records);
+        self.bump_revision(records);
         Ok(pb::AuthUserDeleteResponse::default())
     }
 
-    /// The password of a user that logs in without one stays empty, whatever is given.
+    /// The password of a `no_password` user stays empty, regardless of the request.
     pub(crate) fn user_change_password(
         &mut self,
         records: &mut impl Records,
@@ -84,12 +85,12 @@ impl AuthStore {
             "changed a password of a user"
         );
         self.put_user(records, user);
-        self.bump(records);
+        self.bump_revision(records);
         self.view().provider().drop_user(&request.name);
         Ok(pb::AuthUserChangePasswordResponse::default())
     }
 
-    /// The role root needs no record.
+    /// The root role can be granted even if it has no record.
     pub(crate) fn user_grant_role(
         &mut self,
         records: &mut impl Records,
@@ -121,7 +122,7 @@ impl AuthStore {
             "granted a role to a user"
         );
         self.put_user(records, user);
-        self.bump(records);
+        self.bump_revision(records);
         Ok(pb::AuthUserGrantRoleResponse::default())
     }
 
@@ -150,11 +151,11 @@ impl AuthStore {
             "revoked a role from a user"
         );
         self.put_user(records, changed);
-        self.bump(records);
+        self.bump_revision(records);
         Ok(pb::AuthUserRevokeRoleResponse::default())
     }
 
-    /// For root, and for everybody about themselves.
+    /// Allowed for root and for the user in question.
     pub(crate) fn user_get(
         &self,
         request: &pb::AuthUserGetRequest,

@@ -1,4 +1,4 @@
-//! Users, permissions and tokens as all threads see them.
+//! The view of permissions and tokens that all threads share.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -13,35 +13,36 @@ use crate::permissions::Permissions;
 use crate::response::Login;
 use crate::token::{TokenProvider, simple_token_index};
 
-/// The times tokens depend on.
+/// The clocks for token expiry.
 pub trait Clock {
-    /// Time of the member; the same as in [`Entry::now`](crate::Entry).
+    /// Returns the member's monotonic time, on the same clock as [`Entry::now`](crate::Entry).
     fn since_start(&self) -> Duration;
-    /// Time since 1970, for signed tokens.
-    fn since_1970(&self) -> Duration;
+    /// Returns the time since the Unix epoch, for JWTs.
+    fn since_unix_epoch(&self) -> Duration;
 }
 
-/// What is known about who sends a request.
+/// The result of identifying a request's user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Identity {
-    /// This user, or nobody.
+    /// The authenticated user, or `None` for an anonymous request.
     Known(Option<AuthInfo>),
-    /// The token may come from an entry this member has not applied: ask again when it has applied this index. The
-    /// index comes from the client, so the wait must end with the request.
+    /// The token may come from an entry that this member has not applied yet. Retry once it has
+    /// applied this index. The client controls the index, so the wait must not outlive the request.
     AfterIndex(u64),
 }
 
-/// Users, permissions and tokens as all threads of a member see them. Reading takes no lock.
+/// The permissions and tokens that all threads of a member share. Reading the permissions takes no
+/// lock.
 #[derive(Debug)]
 pub struct AuthView {
     permissions: ArcSwap<Permissions>,
-    /// What the permissions say, too; every request asks.
+    /// A copy of the flag in `permissions`, since every request reads it.
     enabled: AtomicBool,
     provider: TokenProvider,
 }
 
 impl AuthView {
-    /// Nobody knows anybody, until an [`AuthStore`](crate::AuthStore) is opened with it.
+    /// Creates a view that has no users until an [`AuthStore`](crate::AuthStore) is opened with it.
     pub fn new(provider: TokenProvider) -> Arc<Self> {
         Arc::new(Self {
             permissions: ArcSwap::default(),
@@ -56,33 +57,34 @@ impl AuthView {
         self.enabled.store(enabled, Ordering::Release);
     }
 
-    /// The permissions of this moment. For the length of one check; use [`AuthView::permissions_owned`] to keep them.
+    /// Returns the current permissions for a single check. Use [`AuthView::permissions_owned`] to
+    /// hold them longer.
     pub fn permissions(&self) -> Guard<Arc<Permissions>> {
         self.permissions.load()
     }
 
-    /// The permissions of this moment, to keep.
+    /// Returns the current permissions as an `Arc` that may be held for long.
     pub fn permissions_owned(&self) -> Arc<Permissions> {
         self.permissions.load_full()
     }
 
-    /// Whether authentication is on.
+    /// Returns whether authentication is enabled.
     pub fn enabled(&self) -> bool {
         self.enabled.load(Ordering::Acquire)
     }
 
-    /// The auth revision.
+    /// Returns the auth revision.
     pub fn revision(&self) -> u64 {
         self.permissions.load().revision()
     }
 
-    /// The kind of tokens.
+    /// Returns the token provider.
     pub fn provider(&self) -> &TokenProvider {
         &self.provider
     }
 
-    /// Finds out who sends a request. `applied` is the index of the last entry applied here. Without authentication
-    /// tokens are not looked at; a common name still is, as in etcd.
+    /// Identifies the user of a request. `applied` is this member's applied index. While
+    /// authentication is disabled, tokens are ignored but a common name is still used, as in etcd.
     pub fn identify(
         &self,
         credentials: &Credentials<'_>,
@@ -96,20 +98,21 @@ impl AuthView {
                 revision: self.revision(),
             }),
             Credentials::Token(_) if !self.enabled() => None,
-            Credentials::Token(token) => match self.holder(token, clock) {
+            Credentials::Token(token) => match self.token_user(token, clock) {
                 Some(info) => Some(info),
                 None => {
                     let pending = self.login_index(token).filter(|index| *index > applied);
                     return pending
                         .map(Identity::AfterIndex)
-                        .ok_or_else(|| invalid(token));
+                        .ok_or_else(|| reject_token(token));
                 }
             },
         };
         Ok(Identity::Known(known))
     }
 
-    /// The log index of the login that created a simple token. The token carries the index before.
+    /// Returns the log index of the login that created a simple token. The token contains the
+    /// previous index.
     fn login_index(&self, token: &str) -> Option<u64> {
         match self.provider {
             TokenProvider::Simple(_) => Some(simple_token_index(token)?.saturating_add(1)),
@@ -117,13 +120,15 @@ impl AuthView {
         }
     }
 
-    /// Holders of simple tokens are up to date by definition; signed ones say themselves as of when they are.
-    fn holder(&self, token: &str, clock: &impl Clock) -> Option<AuthInfo> {
+    /// Returns the user of a valid token. A simple token gets the current auth revision, whereas a
+    /// JWT carries its own.
+    fn token_user(&self, token: &str, clock: &impl Clock) -> Option<AuthInfo> {
         match &self.provider {
             TokenProvider::Disabled => None,
-            TokenProvider::Jwt(jwt) => jwt.verify(token, clock.since_1970()),
+            TokenProvider::Jwt(jwt) => jwt.verify(token, clock.since_unix_epoch()),
             TokenProvider::Simple(tokens) => {
-                // The revision first: a token that a later change ends must not be taken for one of after it.
+                // Read the revision first, so that a token is never paired with the revision of a
+                // change that invalidated it.
                 let revision = self.revision();
                 let username = tokens.lookup(token, clock.since_start())?;
                 Some(AuthInfo { username, revision })
@@ -131,7 +136,7 @@ impl AuthView {
         }
     }
 
-    /// The token for the client whose login was applied: the one all members know, or one signed here.
+    /// Returns the token for an applied login: the replicated simple token, or a newly signed JWT.
     pub fn finish_login(&self, login: Login, clock: &impl Clock) -> Result<String, api::Error> {
         match &self.provider {
             TokenProvider::Jwt(jwt) => {
@@ -139,13 +144,13 @@ impl AuthView {
                     username: login.username,
                     revision: login.revision,
                 };
-                jwt.sign(&info, clock.since_1970())
+                jwt.sign(&info, clock.since_unix_epoch())
             }
             TokenProvider::Simple(_) | TokenProvider::Disabled => Ok(login.token),
         }
     }
 
-    /// After a read that was checked before: whether what the check was based on still holds.
+    /// Checks after a read that the auth revision of its permission check is still current.
     pub fn still_current(&self, info: Option<&AuthInfo>) -> Result<(), api::Error> {
         match info {
             Some(info) if info.revision != 0 && info.revision != self.revision() => {
@@ -156,8 +161,9 @@ impl AuthView {
     }
 }
 
-/// The log must not help anybody to the token.
-fn invalid(token: &str) -> api::Error {
+/// Logs an invalid token and returns the error. Only a fingerprint is logged, never the token
+/// itself.
+fn reject_token(token: &str) -> api::Error {
     let hash = digest::digest(&digest::SHA256, token.as_bytes());
     let mut fingerprint = String::new();
     for byte in &hash.as_ref()[..6] {

@@ -1,7 +1,7 @@
-//! Our sort leaves elements that compare as equal in the order Go's `sort.Sort` does: `interop/sortcheck` sorts the
-//! same lists with real Go.
+//! Checks that `gosort` orders equal elements as Go's `sort.Sort` does. `interop/sortcheck` sorts
+//! the same lists in Go.
 //!
-//! Needs a Go toolchain; without it the test is skipped, unless `CI=true`.
+//! The test needs a Go toolchain and is skipped without one, unless `CI=true`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,25 +12,25 @@ use testkit::{Skip, need};
 
 fn build() -> Result<PathBuf, Skip> {
     let interop = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../interop");
-    let program = testkit::cache::dir("sortcheck").join("sortcheck");
+    let binary = testkit::cache::dir("sortcheck").join("sortcheck");
     let output = Command::new("go")
         .args(["build", "-trimpath", "-mod=readonly", "-o"])
-        .arg(&program)
+        .arg(&binary)
         .arg(".")
         .env("CGO_ENABLED", "0")
         .current_dir(interop.join("sortcheck"))
         .output()
         .map_err(|error| Skip::new(format!("no Go toolchain: {error}")))?;
     if output.status.success() {
-        Ok(program)
+        Ok(binary)
     } else {
         let text = String::from_utf8_lossy(&output.stderr);
         Err(Skip::new(format!("go build: {text}")))
     }
 }
 
-/// Lists that lead through all parts of the sort: random, nearly sorted, with few different elements, in waves, and
-/// the one thing etcd sorts, a sorted list with one more element at its end.
+/// Returns lists that cover all paths of the sort: random, nearly sorted, with few distinct
+/// elements, in waves, and etcd's actual case, a sorted list with one element appended.
 fn lists() -> Vec<Vec<u32>> {
     let mut random = SmallRng::seed_from_u64(7);
     let mut lists = Vec::new();
@@ -82,8 +82,8 @@ fn lists() -> Vec<Vec<u32>> {
     lists
 }
 
-/// Lists made against the choice of pivots, which lead to the heap sort: the comparison decides the values as it goes
-/// along (McIlroy's adversary).
+/// Returns lists that defeat the pivot selection and force the heapsort fallback. The comparison
+/// assigns the values lazily (McIlroy's adversary).
 fn killers() -> Vec<Vec<u32>> {
     [200_usize, 1000, 3000].map(killer).to_vec()
 }
@@ -114,8 +114,8 @@ fn killer(length: usize) -> Vec<u32> {
 }
 
 #[test]
-fn equal_elements_come_out_in_the_order_of_go() {
-    let program = need!(build());
+fn orders_equal_elements_as_go_does() {
+    let binary = need!(build());
     let lists = lists();
     let mut input = String::new();
     for list in &lists {
@@ -125,10 +125,10 @@ fn equal_elements_come_out_in_the_order_of_go() {
     }
     let file = tempfile::NamedTempFile::new().unwrap();
     std::io::Write::write_all(&mut file.as_file(), input.as_bytes()).unwrap();
-    let output = Command::new(program)
+    let output = Command::new(binary)
         .stdin(file.reopen().unwrap())
         .output()
-        .expect("the program was built");
+        .expect("the binary was built");
     assert!(
         output.status.success(),
         "{}",

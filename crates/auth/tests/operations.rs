@@ -1,4 +1,4 @@
-//! What each operation checks, changes, stores and answers.
+//! Validation, effects, stored records and responses of each auth operation.
 
 mod support;
 
@@ -10,10 +10,10 @@ use backend::Bucket;
 use prost::Message as _;
 use support::*;
 
-/// An operation and what it must come to; `Ok(n)`: the auth revision grows by `n`.
+/// An operation and its expected result. `Ok(n)` means that the auth revision increases by `n`.
 type Case = (AuthOp, Result<u64, Error>);
 
-fn play(member: &mut Member, cases: Vec<Case>) {
+fn run_cases(member: &mut Member, cases: Vec<Case>) {
     for (op, expected) in cases {
         let text = format!("{op:?}");
         let (before, records) = (member.revision(), member.database.clone());
@@ -28,7 +28,7 @@ fn play(member: &mut Member, cases: Vec<Case>) {
                 assert_eq!(member.revision(), before, "{text}");
                 assert_eq!(
                     member.database, records,
-                    "{text}: a refused operation wrote something"
+                    "{text}: a rejected operation wrote something"
                 );
             }
         }
@@ -57,7 +57,7 @@ fn grant_nothing(role: &str) -> AuthOp {
 }
 
 #[test]
-fn a_new_database_has_revision_one_and_no_word_of_being_enabled() {
+fn new_database_has_revision_one_and_no_enabled_flag() {
     let member = Member::default();
     assert_eq!(member.revision(), 1);
     let all: Vec<_> = member.database.0.iter().collect();
@@ -71,7 +71,7 @@ fn a_new_database_has_revision_one_and_no_word_of_being_enabled() {
 #[test]
 fn users_and_roles() {
     let mut member = Member::default();
-    play(
+    run_cases(
         &mut member,
         vec![
             (user_add(""), Err(Error::UserEmpty)),
@@ -118,8 +118,8 @@ fn users_and_roles() {
         other => panic!("{other:?}"),
     };
     assert_eq!(roles(&mut member, "ann"), ["a", "r"]);
-    // One step for all users that have the role.
-    play(
+    // Deleting a role increments the revision once, however many users have it.
+    run_cases(
         &mut member,
         vec![
             (role_delete("r"), Ok(1)),
@@ -147,7 +147,7 @@ fn users_and_roles() {
 #[test]
 fn enabling_needs_root_with_its_role_and_leaves_the_revision() {
     let mut member = Member::default();
-    play(
+    run_cases(
         &mut member,
         vec![
             (disable(), Ok(0)),
@@ -164,7 +164,7 @@ fn enabling_needs_root_with_its_role_and_leaves_the_revision() {
         Some(&[1][..])
     );
     assert!(member.view().enabled());
-    play(&mut member, vec![(disable(), Ok(1)), (disable(), Ok(0))]);
+    run_cases(&mut member, vec![(disable(), Ok(1)), (disable(), Ok(0))]);
     assert_eq!(
         member.database.record(Bucket::Auth, "authEnabled"),
         Some(&[0][..])
@@ -173,9 +173,9 @@ fn enabling_needs_root_with_its_role_and_leaves_the_revision() {
 }
 
 #[test]
-fn root_cannot_be_harmed_while_auth_is_on() {
+fn root_is_protected_while_auth_is_enabled() {
     let mut member = Member::enabled();
-    play(
+    run_cases(
         &mut member,
         vec![
             (user_delete("root"), Err(Error::InvalidAuthMgmt)),
@@ -194,7 +194,7 @@ fn root_cannot_be_harmed_while_auth_is_on() {
 fn permissions_of_a_role() {
     let mut member = Member::default();
     let bad = Err(Error::InvalidAuthMgmt);
-    play(
+    run_cases(
         &mut member,
         vec![
             (grant_nothing("none"), Err(Error::PermissionNotGiven)),
@@ -227,7 +227,8 @@ fn permissions_of_a_role() {
             permission(Type::Write, "b", "")
         ]
     );
-    // Only the first of a key is found again: a second grant for [b, d) is added beside the first.
+    // A grant matches only the first permission with its key, so the second grant for [b, d) adds a
+    // duplicate.
     for end in ["c", "d", "d"] {
         member.ok(grant("r", Type::Read, "b", end));
     }
@@ -236,37 +237,37 @@ fn permissions_of_a_role() {
         .map(|one| one.range_end)
         .collect();
     assert_eq!(ends, ["\0", "", "c", "d", "d"]);
-    play(&mut member, vec![(revoke("r", "b", "d"), Ok(1))]);
+    run_cases(&mut member, vec![(revoke("r", "b", "d"), Ok(1))]);
     assert_eq!(stored(&member).len(), 3);
 }
 
-/// Kinds of access a newer release may know are kept, and grant nothing here.
+/// Permission types from a newer release are stored but grant nothing.
 #[test]
 fn unknown_kinds_of_permission_are_stored_and_grant_nothing() {
     let mut member = Member::enabled();
-    let strange = Permission {
+    let unknown = Permission {
         perm_type: 7,
         ..permission(Type::Read, "q", "")
     };
     member.ok(AuthOp::RoleGrantPermission(
         pb::AuthRoleGrantPermissionRequest {
             name: "r".into(),
-            perm: Some(strange.clone()),
+            perm: Some(unknown.clone()),
         },
     ));
     let AuthResponse::RoleGet(response) = member.ok(role_get("r")) else {
         panic!()
     };
-    assert_eq!(response.perm, [strange]);
+    assert_eq!(response.perm, [unknown]);
     let permissions = member.view().permissions_owned();
     let ann = caller("ann", member.revision());
     assert!(permissions.is_range_permitted(ann, b"q", b"").is_err());
     assert!(permissions.is_put_permitted(ann, b"q").is_err());
 }
 
-/// The bytes are those Go writes: empty options are there, zero fields are not.
+/// The bytes match etcd's: empty options are encoded, and zero fields are not.
 #[test]
-fn records_are_gos_to_the_byte() {
+fn records_match_etcd_byte_for_byte() {
     let mut member = Member::default();
     member.ok(user_add_with("u", "pw"));
     let mut expected = b"\x0a\x01u\x12\x3c".to_vec();
@@ -295,7 +296,7 @@ fn records_are_gos_to_the_byte() {
     );
 }
 
-/// Users of releases before 3.4 have no options; they get none by being changed.
+/// Users created before 3.4 have no options, and modifying them does not add any.
 #[test]
 fn records_without_options_stay_without() {
     let mut database = Database::default();
@@ -341,14 +342,14 @@ fn passwords() {
     assert_eq!(check(&member, "ghost", "pw"), Err(Error::AuthFailed));
     assert_eq!(check(&member, "np", "pw"), Err(Error::NoPasswordUser));
     assert_eq!(check(&member, "empty", ""), Ok(()));
-    // Changed to nothing: no password fits, not even the empty one.
+    // After a change to the empty password, no password matches, not even the empty one.
     member.ok(change_password("empty", String::new()));
     assert_eq!(check(&member, "empty", ""), Err(Error::AuthFailed));
     member.ok(disable());
     assert_eq!(check(&member, "ann", "pw"), Err(Error::AuthNotEnabled));
 }
 
-/// Members of before 3.5 proposed passwords in plain.
+/// Members before 3.5 proposed plaintext passwords.
 #[test]
 fn plain_passwords_of_old_entries_are_hashed_the_same_everywhere() {
     let op = || {
@@ -370,15 +371,15 @@ fn plain_passwords_of_old_entries_are_hashed_the_same_everywhere() {
     let again = User::decode(members[0].database.record(Bucket::AuthUsers, "u").unwrap()).unwrap();
     assert_ne!(
         record.password, again.password,
-        "another entry, another salt"
+        "each entry has its own salt"
     );
 }
 
 #[test]
-fn who_may_ask_for_what() {
+fn operations_check_the_callers_role() {
     let mut member = Member::enabled();
     let old = caller("root", 1);
-    let (ann, ghost, nobody) = (caller("ann", 1), caller("ghost", 99), Caller::default());
+    let (ann, ghost, anonymous) = (caller("ann", 1), caller("ghost", 99), Caller::default());
     let for_root = || {
         vec![
             enable(),
@@ -396,18 +397,18 @@ fn who_may_ask_for_what() {
             role_list(),
         ]
     };
-    for (who, error) in [
+    for (user, error) in [
         (ann, Error::PermissionDenied),
         (ghost, Error::UserNotFound),
-        (nobody, Error::UserEmpty),
+        (anonymous, Error::UserEmpty),
     ] {
         for op in for_root() {
-            assert_eq!(member.apply_as(who, op), Err(error.clone()));
+            assert_eq!(member.apply_as(user, op), Err(error.clone()));
         }
     }
-    // Root is not asked for the revision.
+    // Root's auth revision is not checked.
     member.apply_as(old, user_add("x")).unwrap();
-    // Everybody may see themselves and their roles.
+    // Every user may read their own user and roles.
     assert!(member.apply_as(ann, user_get("ann")).is_ok());
     assert!(member.apply_as(ann, role_get("r")).is_ok());
     assert_eq!(
@@ -431,19 +432,19 @@ fn who_may_ask_for_what() {
         Err(Error::UserNotFound)
     );
     assert_eq!(
-        member.apply_as(nobody, user_get("ann")),
+        member.apply_as(anonymous, user_get("ann")),
         Err(Error::UserEmpty)
     );
     assert_eq!(
-        member.apply_as(nobody, role_get("r")),
+        member.apply_as(anonymous, role_get("r")),
         Err(Error::UserEmpty)
     );
     let AuthResponse::RoleGet(root) = member.ok(role_get("root")) else {
         panic!()
     };
     assert_eq!(root.perm, [permission(Type::Readwrite, "", "\0")]);
-    // And anybody may ask for the status.
-    let AuthResponse::Status(status) = member.apply_as(nobody, status()).unwrap() else {
+    // The status needs no authentication.
+    let AuthResponse::Status(status) = member.apply_as(anonymous, status()).unwrap() else {
         panic!()
     };
     assert!(status.enabled);
@@ -458,7 +459,7 @@ fn logins() {
     let AuthResponse::Authenticate(login_of_ann) = member.ok(login("ann", "abc")) else {
         panic!()
     };
-    // The entry is 123; etcd's tokens carry the one before.
+    // The login is entry 123, and etcd's tokens contain the previous index.
     assert_eq!(login_of_ann.token, "abc.122");
     assert_eq!(login_of_ann.revision, member.revision());
     assert_eq!(member.apply(login("np", "abc")), Err(Error::AuthFailed));
@@ -471,7 +472,7 @@ fn logins() {
 }
 
 #[test]
-fn what_the_database_holds_comes_back() {
+fn state_is_reloaded_from_the_database() {
     let mut member = Member::enabled();
     member.ok(grant("r", Type::Readwrite, "k", "m"));
     let before = (
@@ -498,8 +499,8 @@ fn what_the_database_holds_comes_back() {
 }
 
 #[test]
-fn a_database_with_broken_records_is_refused_and_the_old_state_kept() {
-    let good = Member::enabled();
+fn recover_rejects_corrupt_records_and_keeps_state() {
+    let intact = Member::enabled();
     let user = (Bucket::AuthUsers, b"ann".to_vec());
     for (key, value) in [
         (user.clone(), &b"\xff"[..]),
@@ -508,7 +509,7 @@ fn a_database_with_broken_records_is_refused_and_the_old_state_kept() {
         ((Bucket::AuthRoles, b"r".to_vec()), b"\x0a"),
         ((Bucket::Auth, b"authRevision".to_vec()), b"123"),
     ] {
-        let mut database = good.database.clone();
+        let mut database = intact.database.clone();
         database.0.insert(key, bytes::Bytes::copy_from_slice(value));
         let mut member = Member::enabled();
         let before = member.revision();
@@ -523,7 +524,7 @@ fn a_database_with_broken_records_is_refused_and_the_old_state_kept() {
 }
 
 #[test]
-fn a_snapshot_ends_tokens_of_users_it_changes() {
+fn snapshot_invalidates_tokens_of_changed_users() {
     let mut member = Member::enabled();
     member.ok(user_add("bob"));
     member.ok(user_add("eve"));
@@ -536,25 +537,25 @@ fn a_snapshot_ends_tokens_of_users_it_changes() {
     newer.ok(user_delete("eve"));
     member.store.recover(&newer.database).unwrap();
     assert_eq!(member.revision(), newer.revision());
-    let good = tokens.each_ref().map(|token| {
-        let who = auth::Credentials::Token(token);
-        member.view().identify(&who, 1000, &At::default()).is_ok()
+    let valid = tokens.each_ref().map(|token| {
+        let credentials = auth::Credentials::Token(token);
+        member.view().identify(&credentials, 1000, &FixedClock::default()).is_ok()
     });
-    assert_eq!(good, [true, false, false]);
+    assert_eq!(valid, [true, false, false]);
     newer.ok(disable());
     member.store.recover(&newer.database).unwrap();
     newer.ok(enable());
     member.store.recover(&newer.database).unwrap();
-    let who = auth::Credentials::Token(&tokens[0]);
+    let credentials = auth::Credentials::Token(&tokens[0]);
     assert_eq!(
-        member.view().identify(&who, 1000, &At::default()),
+        member.view().identify(&credentials, 1000, &FixedClock::default()),
         Err(Error::InvalidAuthToken)
     );
 }
 
-/// Each operation is found in, and written into, its field of the log entry.
+/// Each operation is encoded to and decoded from its field of the log entry.
 #[test]
-fn operations_travel_in_log_entries() {
+fn operations_round_trip_through_log_entries() {
     let all = [
         enable(),
         disable(),

@@ -1,4 +1,4 @@
-//! Who may do what with which keys.
+//! Permission checks on keys and ranges.
 
 mod support;
 
@@ -13,7 +13,8 @@ use support::*;
 
 const NO_LEASES: fn(i64) -> [&'static [u8]; 0] = |_| [];
 
-/// `ann` writes `a` and reads `b`; lease 7 holds `x`, lease 8 holds `a`, 9 holds nothing.
+/// Returns a store in which `ann` may write `a` and read `b`. In `leases`, lease 7 holds `x`, 8
+/// holds `a`, and 9 is empty.
 fn store() -> Member {
     let mut member = Member::enabled();
     member.ok(grant("r", Type::Write, "a", ""));
@@ -59,9 +60,9 @@ fn txn(ops: Vec<RequestOp>) -> pb::TxnRequest {
     }
 }
 
-/// Every line was seen on etcd 3.7.3.
+/// Every case was observed on etcd 3.7.3.
 #[test]
-fn requests_need_the_rights_of_all_their_parts() {
+fn requests_need_permissions_for_all_their_parts() {
     let member = store();
     let permissions = member.view().permissions_owned();
     let ann = caller("ann", member.revision());
@@ -101,7 +102,7 @@ fn requests_need_the_rights_of_all_their_parts() {
     assert_eq!(
         check_put(&put_lease(77)),
         Ok(()),
-        "an unknown lease is somebody else's matter"
+        "an unknown lease is rejected later, not by the permission check"
     );
 
     assert_eq!(permissions.check_delete_range(ann, &delete("a")), Ok(()));
@@ -147,7 +148,7 @@ fn requests_need_the_rights_of_all_their_parts() {
     assert_eq!(permissions.check_lease_read(old_root, 7, &leases), Ok(()));
 }
 
-/// Ranges without keys ask for their first key; the end `\0` is the end of all keys.
+/// For an empty range only its key is checked. The range end `\0` means no upper bound.
 #[test]
 fn watches_need_read_on_their_range() {
     let member = store();
@@ -172,23 +173,24 @@ fn watches_need_read_on_their_range() {
     assert_eq!(permissions.check_watch(ann, b"", b"\0"), Ok(()));
 }
 
-/// Who one is and as of when comes before what one may do. Seen on etcd 3.7.3 with tokens signed for the purpose.
+/// The user and auth revision are checked before the permissions. Observed on etcd 3.7.3 with
+/// specially signed tokens.
 #[test]
 fn users_and_revisions() {
     let mut member = store();
     let revision = member.revision();
     let permissions = member.view().permissions_owned();
-    let everything = |who: Caller<'_>| {
-        let put = permissions.check_put(who, &put("a"), &NO_LEASES);
-        let range = permissions.check_range(who, &range("b", ""));
-        let admin = permissions.is_admin(who);
-        let empty_txn = permissions.check_txn(who, &pb::TxnRequest::default(), &NO_LEASES);
-        let empty_lease = permissions.check_lease_write(who, 9, &leases);
+    let check_all = |identity: Caller<'_>| {
+        let put = permissions.check_put(identity, &put("a"), &NO_LEASES);
+        let range = permissions.check_range(identity, &range("b", ""));
+        let admin = permissions.is_admin(identity);
+        let empty_txn = permissions.check_txn(identity, &pb::TxnRequest::default(), &NO_LEASES);
+        let empty_lease = permissions.check_lease_write(identity, 9, &leases);
         assert_eq!(put, range);
         assert_eq!(
             (empty_txn, empty_lease),
             (Ok(()), Ok(())),
-            "nothing is asked for, so nobody"
+            "a request without keys needs no user"
         );
         (put, admin)
     };
@@ -196,7 +198,7 @@ fn users_and_revisions() {
     let old = Err(Error::AuthOldRevision);
     let empty = Err(Error::UserEmpty);
     let unknown = Err(Error::UserNotFound);
-    for (who, keys, admin) in [
+    for (identity, keys, admin) in [
         (Caller::default(), empty.clone(), empty.clone()),
         (caller("ann", revision), Ok(()), denied.clone()),
         (caller("ann", revision + 5), Ok(()), denied.clone()),
@@ -208,21 +210,21 @@ fn users_and_revisions() {
         (caller("ghost", 1), old, unknown),
         (caller("", revision), denied, empty),
     ] {
-        assert_eq!(everything(who), (keys, admin), "{who:?}");
+        assert_eq!(check_all(identity), (keys, admin), "{identity:?}");
     }
     assert_eq!(permissions.is_identified(true), Ok(()));
     assert_eq!(permissions.is_identified(false), Err(Error::UserEmpty));
     member.ok(disable());
     let permissions = member.view().permissions_owned();
-    let nobody = Caller::default();
-    assert_eq!(permissions.is_range_permitted(nobody, b"a", b""), Ok(()));
-    assert_eq!(permissions.is_admin(nobody), Ok(()));
+    let anonymous = Caller::default();
+    assert_eq!(permissions.is_range_permitted(anonymous, b"a", b""), Ok(()));
+    assert_eq!(permissions.is_admin(anonymous), Ok(()));
     assert_eq!(permissions.is_identified(false), Ok(()));
 }
 
-/// What was compiled before a change is not touched by it, and what is compiled after has it.
+/// A change affects later snapshots of the permissions, but not earlier ones.
 #[test]
-fn changes_reach_all_users_they_concern() {
+fn changes_reach_all_affected_users() {
     let mut member = store();
     member.ok(user_add("bob"));
     member.ok(grant_role("bob", "r"));
@@ -257,7 +259,7 @@ fn changes_reach_all_users_they_concern() {
     assert_eq!(result, Err(Error::PermissionDenied));
 }
 
-/// Permissions that today's etcd refuses, but old databases hold.
+/// Current etcd rejects these permissions, but old databases may contain them.
 #[test]
 fn permissions_without_keys_grant_nothing() {
     let all = [("", "\0"), ("", ""), ("", "z"), ("z", "a"), ("m", "m")];
@@ -280,7 +282,7 @@ fn permissions_without_keys_grant_nothing() {
     }
 }
 
-/// A store whose role `r` holds just these, as they are.
+/// Returns a store whose role `r` has exactly these permissions, without validation.
 fn with_permissions(permissions: Vec<Permission>) -> Member {
     use api::authpb::Role;
     use prost::Message as _;
@@ -306,7 +308,7 @@ fn range_end() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-/// The end as a key, `None` for no end.
+/// Returns a range's exclusive end, or `None` if it is unbounded.
 fn end_key(key: &[u8], range_end: &[u8]) -> Option<Vec<u8>> {
     match range_end {
         [] => Some([key, &[0]].concat()),
@@ -315,7 +317,7 @@ fn end_key(key: &[u8], range_end: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// Walks from permission to permission until the end of the range is reached.
+/// Reference check: chains permissions from `key` until they reach the end of the range.
 fn naive(permissions: &[Permission], kind: Type, key: &[u8], range_end: &[u8]) -> bool {
     let target = end_key(key, range_end).map(|end| end.max([key, &[0]].concat()));
     let mut at = key.to_vec();
@@ -343,9 +345,9 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1000))]
 
     #[test]
-    fn a_range_is_allowed_when_permissions_add_up_to_it(
+    fn range_is_allowed_if_union_of_permissions_covers_it(
         granted in prop::collection::vec((0..3_i32, key(), range_end()), 0..12),
-        asked in prop::collection::vec((key(), range_end()), 1..20),
+        requested in prop::collection::vec((key(), range_end()), 1..20),
     ) {
         let granted: Vec<Permission> = granted
             .into_iter()
@@ -358,7 +360,7 @@ proptest! {
         let member = with_permissions(granted.clone());
         let permissions = member.view().permissions_owned();
         let ann = caller("ann", member.revision());
-        for (key, end) in asked {
+        for (key, end) in requested {
             let read = permissions.is_range_permitted(ann, &key, &end).is_ok();
             prop_assert_eq!(read, naive(&granted, Type::Read, &key, &end), "read {:?} {:?}", key, end);
             let write = permissions.is_delete_range_permitted(ann, &key, &end).is_ok();
@@ -366,9 +368,9 @@ proptest! {
         }
     }
 
-    /// After any operations, a store that starts on the records is like the one that wrote them.
+    /// After any operations, a store opened on the records equals the one that wrote them.
     #[test]
-    fn a_store_and_its_records_are_the_same(ops in prop::collection::vec(any_op(), 0..60)) {
+    fn reopened_store_matches_original(ops in prop::collection::vec(any_op(), 0..60)) {
         let mut member = Member::enabled();
         for op in ops {
             let _ = member.apply(op);
@@ -380,13 +382,13 @@ proptest! {
         }
         let (a, b) = (member.view().permissions_owned(), again.view().permissions_owned());
         for user in ["root", "ann", "u", "v"] {
-            let who = caller(user, member.revision());
+            let identity = caller(user, member.revision());
             for key in ["a", "b", "c"] {
                 for end in ["", "\0", "b", "c"] {
                     let (key, end) = (key.as_bytes(), end.as_bytes());
                     prop_assert_eq!(
-                        a.is_range_permitted(who, key, end),
-                        b.is_range_permitted(who, key, end)
+                        a.is_range_permitted(identity, key, end),
+                        b.is_range_permitted(identity, key, end)
                     );
                 }
             }
@@ -415,7 +417,7 @@ fn any_op() -> impl Strategy<Value = AuthOp> {
     ]
 }
 
-/// The trait is what the apply thread's lessor looks like.
+/// The apply thread passes the lessor's keys in this form.
 #[test]
 fn lease_keys_can_be_any_iterator() {
     fn check(keys: &impl LeaseKeys) -> usize {

@@ -1,4 +1,4 @@
-//! The pool that hashes passwords.
+//! Tests of the bcrypt thread pool.
 
 mod support;
 
@@ -25,11 +25,11 @@ fn check_of(user: &str, password: &str, revision: u64) -> PasswordCheck {
     }
 }
 
-/// Checks and waits.
+/// Verifies a password and waits for the result.
 fn check(pool: &PasswordPool, check: &PasswordCheck, password: &str) -> bool {
     let (sender, receiver) = mpsc::channel();
-    pool.check(check.clone(), password, move |right| {
-        sender.send(right).unwrap();
+    pool.check(check.clone(), password, move |matches| {
+        sender.send(matches).unwrap();
     })
     .unwrap();
     receiver.recv().unwrap()
@@ -68,14 +68,14 @@ fn block(pool: &PasswordPool) -> mpsc::Sender<()> {
 }
 
 #[test]
-fn what_was_right_is_remembered_until_something_changes() {
+fn verified_password_is_cached_until_revision_changes() {
     let pool = PasswordPool::start(config()).unwrap();
     let ann = check_of("ann", "pw", 1);
     assert!(check(&pool, &ann, "pw"));
     let blocked = block(&pool);
     assert!(
         check(&pool, &ann, "pw"),
-        "answered although no thread is free"
+        "served from the cache while no thread is free"
     );
     let (sender, receiver) = mpsc::channel();
     for (check, password) in [
@@ -97,18 +97,18 @@ fn what_was_right_is_remembered_until_something_changes() {
         (PasswordCheck { revision: 2, ..ann }, "pw"),
     ] {
         let sender = sender.clone();
-        pool.check(check, password, move |right| sender.send(right).unwrap())
+        pool.check(check, password, move |matches| sender.send(matches).unwrap())
             .unwrap();
     }
     assert_eq!(pool.queued(), 4);
-    assert!(receiver.try_recv().is_err(), "nothing else is known");
+    assert!(receiver.try_recv().is_err(), "no other check is cached");
     drop(blocked);
     let results: Vec<bool> = receiver.iter().take(4).collect();
     assert_eq!(results, [false, true, false, true]);
 }
 
 #[test]
-fn the_same_check_is_made_once_for_all_who_wait() {
+fn identical_checks_are_merged() {
     let pool = PasswordPool::start(PoolConfig {
         waiters: 5,
         ..config()
@@ -117,54 +117,54 @@ fn the_same_check_is_made_once_for_all_who_wait() {
     let blocked = block(&pool);
     let (sender, receiver) = mpsc::channel();
     let ann = check_of("ann", "pw", 1);
-    let ask = || {
+    let submit = || {
         let sender = sender.clone();
-        pool.check(ann.clone(), "pw", move |right| sender.send(right).unwrap())
+        pool.check(ann.clone(), "pw", move |matches| sender.send(matches).unwrap())
     };
     for _ in 0..6 {
-        ask().unwrap();
+        submit().unwrap();
     }
     assert_eq!(pool.queued(), 1);
-    assert_eq!(ask(), Err(Error::TooManyRequests));
+    assert_eq!(submit(), Err(Error::TooManyRequests));
     drop(blocked);
     assert_eq!(receiver.iter().take(6).collect::<Vec<_>>(), [true; 6]);
-    // The places are free again.
-    pool.forget();
+    // The waiter slots are free again.
+    pool.clear_cache();
     let blocked = block(&pool);
     for _ in 0..6 {
-        ask().unwrap();
+        submit().unwrap();
     }
     drop(blocked);
     assert_eq!(receiver.iter().take(6).count(), 6);
 }
 
 #[test]
-fn a_full_pool_refuses() {
+fn full_pool_rejects_work() {
     let pool = PasswordPool::start(PoolConfig {
         queue: 2,
         ..config()
     })
     .unwrap();
     let blocked = block(&pool);
-    let ask = |password: &str| pool.check(check_of("ann", "pw", 1), password, |_| {});
-    ask("1").unwrap();
+    let submit = |password: &str| pool.check(check_of("ann", "pw", 1), password, |_| {});
+    submit("1").unwrap();
     pool.hash("2".into(), [0; 16], |_| {}).unwrap();
-    assert_eq!(ask("3"), Err(Error::TooManyRequests));
+    assert_eq!(submit("3"), Err(Error::TooManyRequests));
     assert_eq!(
         pool.hash("4".into(), [0; 16], |_| {}),
         Err(Error::TooManyRequests)
     );
-    ask("1").unwrap();
+    submit("1").unwrap();
     drop(blocked);
 }
 
 #[test]
-fn whoever_waits_when_the_pool_ends_is_let_go() {
+fn dropping_the_pool_releases_waiters() {
     let pool = PasswordPool::start(config()).unwrap();
     let blocked = block(&pool);
     let (sender, receiver) = mpsc::channel();
-    pool.check(check_of("ann", "pw", 1), "pw", move |right| {
-        sender.send(right).unwrap();
+    pool.check(check_of("ann", "pw", 1), "pw", move |matches| {
+        sender.send(matches).unwrap();
     })
     .unwrap();
     let stopper = std::thread::Builder::new()
@@ -173,6 +173,6 @@ fn whoever_waits_when_the_pool_ends_is_let_go() {
     std::thread::sleep(Duration::from_millis(20));
     drop(blocked);
     stopper.join().unwrap();
-    // Either the check was made in time, or nobody will answer.
+    // Either the check ran in time, or its callback was dropped.
     assert!(matches!(receiver.recv(), Ok(true) | Err(mpsc::RecvError)));
 }

@@ -1,8 +1,9 @@
-//! The same random operations on real etcd 3.7.3 and on our store: every answer is compared while they go on, and at
-//! the end the bytes both have stored. Requests come from many users, some of whom do not exist or know an old
-//! auth revision; the tokens that say so are signed by us and so accepted by etcd.
+//! Differential test that runs the same random operations on real etcd 3.7.3 and on Stele's store.
+//! It compares every response, and at the end the stored bytes.
 //!
-//! For the stored bytes, etcd's own log is applied by a second store of ours: it has the password hashes.
+//! Requests come from many users, some of which do not exist or have a stale auth revision. The
+//! test signs their tokens itself, with a key that etcd accepts. For the stored bytes, a second
+//! Stele store replays etcd's own log, which contains the password hashes.
 
 mod support;
 
@@ -33,7 +34,7 @@ const ROLES: [&str; 4] = ["root", "r1", "r2", "r3"];
 const KEYS: [&str; 7] = ["a", "aa", "b", "c", "d", "e", "f"];
 const ENDS: [&str; 8] = ["", "\0", "b", "bb", "c", "d", "e", "zz"];
 
-/// Keys of values, as their leases; enough of a key-value store for the checks.
+/// A minimal key-value store for the checks, which maps each key to its lease.
 #[derive(Default)]
 struct Values(BTreeMap<Bytes, i64>);
 
@@ -131,7 +132,7 @@ impl Generator {
         }
     }
 
-    /// Not one without keys: see `docs/reference/auth.md`.
+    /// Generates a range that is never empty; see `docs/reference/auth.md`.
     fn range(&mut self) -> (Bytes, Bytes) {
         let (key, end) = (self.key(), self.end());
         if end.len() == 1 && end[0] == 0 || end > key {
@@ -157,7 +158,7 @@ impl Generator {
         };
         let mut txn = pb::TxnRequest::default();
         let op = pb::RequestOp { request: Some(op) };
-        // An operation of the branch not taken counts as well, the rest needs nothing.
+        // Operations in the branch that is not taken need permissions too.
         if self.chance(70) {
             txn.success.push(op);
         } else {
@@ -225,8 +226,9 @@ impl Generator {
         }
     }
 
-    /// Mostly root where root is needed, else anybody; now and then with a wrong revision.
-    fn who(&mut self, step: &Step, revision: u64) -> Option<AuthInfo> {
+    /// Chooses the caller: mostly root for auth operations, otherwise any user, and occasionally
+    /// with a wrong revision.
+    fn choose_caller(&mut self, step: &Step, revision: u64) -> Option<AuthInfo> {
         let user = match step {
             Step::Auth(_) if self.chance(85) => "root",
             _ => self.one(&["root", "u1", "u1", "u2", "u2", "u3", "u3", "ghost"]),
@@ -242,7 +244,7 @@ impl Generator {
     }
 }
 
-/// Both sides.
+/// An etcd client and the Stele store that is compared with it.
 struct Pair {
     clients: Clients,
     ours: Member,
@@ -253,24 +255,24 @@ fn now() -> Duration {
     SystemTime::UNIX_EPOCH.elapsed().unwrap()
 }
 
-/// What is compared of an answer: the message without its header, or the error.
-type Answer = Result<String, (Code, String)>;
+/// The compared part of a response: the message without its header, or the error.
+type Outcome = Result<String, (Code, String)>;
 
-#[allow(clippy::needless_pass_by_value)] // given to `map_err`
+#[allow(clippy::needless_pass_by_value)] // passed to `map_err`
 fn error(error: api::Error) -> (Code, String) {
     (error.code(), error.to_string())
 }
 
 impl Pair {
-    async fn play(&mut self, step: Step, who: Option<AuthInfo>) {
-        let text = format!("{step:?} as {who:?} at {}", self.ours.revision());
-        let token = who.as_ref().map(|who| {
+    async fn run_step(&mut self, step: Step, identity: Option<AuthInfo>) {
+        let text = format!("{step:?} as {identity:?} at {}", self.ours.revision());
+        let token = identity.as_ref().map(|identity| {
             let view = self.ours.view();
-            view.provider().jwt().unwrap().sign(who, now()).unwrap()
+            view.provider().jwt().unwrap().sign(identity, now()).unwrap()
         });
-        let who = who.filter(|_| self.ours.view().enabled());
+        let identity = identity.filter(|_| self.ours.view().enabled());
         let permissions = self.ours.view().permissions_owned();
-        let caller = Caller::from(&who);
+        let caller = Caller::from(&identity);
         let (ours, theirs) = match step {
             Step::Auth(op) => {
                 let theirs = auth(&mut self.clients, op.clone(), token).await;
@@ -282,11 +284,11 @@ impl Pair {
                     password: password.into(),
                 };
                 let theirs = self.clients.auth.authenticate(request).await;
-                let theirs = theirs.map(|answer| {
+                let theirs = theirs.map(|response| {
                     let jwt = self.ours.view().provider().jwt().unwrap();
                     format!(
                         "{:?}",
-                        jwt.verify(&answer.into_inner().token, now()).unwrap()
+                        jwt.verify(&response.into_inner().token, now()).unwrap()
                     )
                 });
                 (
@@ -300,7 +302,7 @@ impl Pair {
                 if check.is_ok() {
                     self.values.put(&put);
                 }
-                (allowed(check), allowed_there(theirs))
+                (allowed(check), allowed_by_etcd(theirs))
             }
             Step::Delete(delete) => {
                 let theirs = self
@@ -312,19 +314,19 @@ impl Pair {
                 if check.is_ok() {
                     self.values.delete(&delete);
                 }
-                (allowed(check), allowed_there(theirs))
+                (allowed(check), allowed_by_etcd(theirs))
             }
             Step::Txn(txn) => {
                 let theirs = self.clients.kv.txn(with(txn.clone(), token)).await;
                 let mut check =
                     permissions.check_txn(caller, &txn, &|lease| self.values.keys(lease));
                 if only_ranges(&txn) {
-                    check = check.and_then(|()| self.ours.view().still_current(who.as_ref()));
+                    check = check.and_then(|()| self.ours.view().still_current(identity.as_ref()));
                 }
                 if check.is_ok() {
                     self.values.txn(&txn);
                 }
-                (allowed(check), allowed_there(theirs))
+                (allowed(check), allowed_by_etcd(theirs))
             }
             Step::TimeToLive(id) => {
                 let request = pb::LeaseTimeToLiveRequest { id, keys: true };
@@ -334,22 +336,22 @@ impl Pair {
                     .lease_time_to_live(with(request, token))
                     .await;
                 (
-                    allowed(self.leases(&permissions, who.as_ref(), &[id])),
-                    allowed_there(theirs),
+                    allowed(self.leases(&permissions, identity.as_ref(), &[id])),
+                    allowed_by_etcd(theirs),
                 )
             }
             Step::Leases => {
                 let request = with(pb::LeaseLeasesRequest {}, token);
                 let theirs = self.clients.lease.lease_leases(request).await;
                 (
-                    allowed(self.leases(&permissions, who.as_ref(), &[1, 2])),
-                    allowed_there(theirs),
+                    allowed(self.leases(&permissions, identity.as_ref(), &[1, 2])),
+                    allowed_by_etcd(theirs),
                 )
             }
             Step::Range(range) => {
                 let theirs = self.clients.kv.range(with(range.clone(), token)).await;
-                let check = self.read(&permissions, who.as_ref(), &range);
-                (allowed(check), allowed_there(theirs))
+                let check = self.read(&permissions, identity.as_ref(), &range);
+                (allowed(check), allowed_by_etcd(theirs))
             }
         };
         assert_eq!(ours, theirs, "{text}");
@@ -358,36 +360,36 @@ impl Pair {
     fn read(
         &self,
         permissions: &Permissions,
-        who: Option<&AuthInfo>,
+        identity: Option<&AuthInfo>,
         range: &pb::RangeRequest,
     ) -> Result<(), api::Error> {
-        permissions.check_range(who.into(), range)?;
-        self.ours.view().still_current(who)
+        permissions.check_range(identity.into(), range)?;
+        self.ours.view().still_current(identity)
     }
 
     fn leases(
         &self,
         permissions: &Permissions,
-        who: Option<&AuthInfo>,
+        identity: Option<&AuthInfo>,
         ids: &[i64],
     ) -> Result<(), api::Error> {
-        permissions.is_identified(who.is_some())?;
+        permissions.is_identified(identity.is_some())?;
         let keys = |lease| self.values.keys(lease);
         ids.iter()
-            .try_for_each(|id| permissions.check_lease_read(who.into(), *id, &keys))
+            .try_for_each(|id| permissions.check_lease_read(identity.into(), *id, &keys))
     }
 
-    fn auth(&mut self, mut op: AuthOp, caller: Caller<'_>) -> Answer {
+    fn auth(&mut self, mut op: AuthOp, caller: Caller<'_>) -> Outcome {
         if let Some(password) = op.take_password() {
             op.set_hash(&auth::hash(&password, cheap(), [3; 16]).unwrap());
         }
         self.ours
             .apply_as(caller, op)
-            .map(|response| shown(&response))
+            .map(|response| summarize(&response))
             .map_err(error)
     }
 
-    fn login(&mut self, name: &str, password: &str) -> Answer {
+    fn login(&mut self, name: &str, password: &str) -> Outcome {
         let check = self.ours.view().permissions().login(name).map_err(error)?;
         if !auth::verify(password, &check.hash) {
             return Err(error(api::Error::AuthFailed));
@@ -414,18 +416,18 @@ fn only_ranges(txn: &pb::TxnRequest) -> bool {
     txn.success.iter().chain(&txn.failure).all(is_range)
 }
 
-fn allowed(check: Result<(), api::Error>) -> Answer {
+fn allowed(check: Result<(), api::Error>) -> Outcome {
     check.map(|()| String::new()).map_err(error)
 }
 
-fn allowed_there<T>(answer: Result<T, tonic::Status>) -> Answer {
-    answer
+fn allowed_by_etcd<T>(response: Result<T, tonic::Status>) -> Outcome {
+    response
         .map(|_| String::new())
         .map_err(|status| (status.code(), status.message().into()))
 }
 
-/// An answer's content, without the header.
-fn shown(response: &AuthResponse) -> String {
+/// Returns a response's content without the header.
+fn summarize(response: &AuthResponse) -> String {
     match response {
         AuthResponse::Status(r) => format!("{} {}", r.enabled, r.auth_revision),
         AuthResponse::UserGet(r) => format!("{:?}", r.roles),
@@ -436,8 +438,8 @@ fn shown(response: &AuthResponse) -> String {
     }
 }
 
-/// Asks etcd.
-async fn auth(clients: &mut Clients, op: AuthOp, token: Option<String>) -> Answer {
+/// Sends an auth operation to etcd.
+async fn auth(clients: &mut Clients, op: AuthOp, token: Option<String>) -> Outcome {
     macro_rules! ask {
         ($($variant:ident = $method:ident,)*) => {
             match op {
@@ -468,7 +470,7 @@ async fn auth(clients: &mut Clients, op: AuthOp, token: Option<String>) -> Answe
         RoleList = role_list,
     };
     answer
-        .map(|response| shown(&response))
+        .map(|response| summarize(&response))
         .map_err(|status| (status.code(), status.message().into()))
 }
 
@@ -477,7 +479,7 @@ fn hmac_tokens() -> TokenProvider {
     TokenProvider::new(config, |_| Ok(b"the key of both".to_vec())).unwrap()
 }
 
-/// The three buckets of auth in a database file.
+/// Reads the three auth buckets from a database file.
 fn stored(data_dir: &Path) -> Database {
     let options = bbolt::Options {
         read_only: true,
@@ -503,12 +505,13 @@ fn stored(data_dir: &Path) -> Database {
     database
 }
 
-/// What our store makes of the log etcd wrote, and how many permissions a role had at most.
+/// Replays etcd's log on a new store. Returns the resulting database and the largest number of
+/// permissions that a role had.
 fn replayed(data_dir: &Path) -> (Database, usize) {
     let log = data_dir.join("member/wal");
     let recovered = wal::read_only(&disk::RealFs, &log, &wal::WalSnapshot::default()).unwrap();
     let mut member = Member::with(hmac_tokens());
-    let mut most = 0;
+    let mut max_permissions = 0;
     for entry in recovered.entries {
         if entry.r#type != 0 || entry.data.is_empty() {
             continue;
@@ -522,21 +525,21 @@ fn replayed(data_dir: &Path) -> (Database, usize) {
                 previous_index: entry.index - 1,
                 now: Duration::ZERO,
             };
-            // Refused ones are in the log as well.
+            // Rejected operations are in the log too.
             let _ = member.store.apply(&mut member.database, op, &at);
             for role in ROLES {
                 let record = member.database.record(Bucket::AuthRoles, role);
                 let role = record.map(|record| api::authpb::Role::decode(record).unwrap());
-                most = most.max(role.map_or(0, |role| role.key_permission.len()));
+                max_permissions = max_permissions.max(role.map_or(0, |role| role.key_permission.len()));
             }
         }
     }
-    (member.database, most)
+    (member.database, max_permissions)
 }
 
 #[test]
 fn random_operations_have_the_same_outcome_and_leave_the_same_bytes() {
-    let program = need!(interop::etcd(Version::V37));
+    let binary = need!(interop::etcd(Version::V37));
     let steps = if std::env::var_os("STELE_LONG").is_some() {
         30_000
     } else {
@@ -553,7 +556,7 @@ fn random_operations_have_the_same_outcome_and_leave_the_same_bytes() {
         b"the key of both",
     )
     .unwrap();
-    let mut server = Server::builder(program)
+    let mut server = Server::builder(binary)
         .arg(format!(
             "--auth-token=jwt,sign-method=HS256,priv-key={}",
             key.display()
@@ -588,22 +591,22 @@ fn random_operations_have_the_same_outcome_and_leave_the_same_bytes() {
             }),
             grant_role("root", "root"),
         ] {
-            pair.play(Step::Auth(op), None).await;
+            pair.run_step(Step::Auth(op), None).await;
         }
         for _ in 0..steps {
             let step = generator.step();
-            let who = generator.who(&step, pair.ours.revision());
-            pair.play(step, who).await;
+            let identity = generator.choose_caller(&step, pair.ours.revision());
+            pair.run_step(step, identity).await;
         }
         pair.ours
     });
-    // Open connections would hold up the end of the server.
+    // Open connections would delay the server's shutdown.
     drop(runtime);
     server.stop();
     let theirs = stored(server.data_dir());
-    let (replayed, most) = replayed(server.data_dir());
+    let (replayed, max_permissions) = replayed(server.data_dir());
     assert_eq!(replayed, theirs);
-    // The store that knew other password hashes differs in nothing else.
+    // The first store has different password hashes, but must match in everything else.
     let without_passwords = |database: &Database| -> Vec<_> {
         let records = database
             .0
@@ -618,10 +621,10 @@ fn random_operations_have_the_same_outcome_and_leave_the_same_bytes() {
         without_passwords(&theirs)
     );
     assert!(
-        most > 20,
-        "no role had so many permissions that their order matters: {most}"
+        max_permissions > 20,
+        "no role had enough permissions for their order to matter: {max_permissions}"
     );
-    // And etcd's database is one we can go on from.
+    // Stele must be able to open etcd's database.
     let again = Member::on(theirs, hmac_tokens());
     assert_eq!(again.revision(), ours.revision());
 }

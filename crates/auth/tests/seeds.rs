@@ -1,4 +1,4 @@
-//! A short run of fuzz target `tokens`, the same every time (docs/internals/testing.md).
+//! A short deterministic run of the `tokens` fuzz target (docs/internals/testing.md).
 
 #![allow(clippy::disallowed_methods)]
 
@@ -8,6 +8,6 @@ mod body;
 mod mutate;
 
 #[test]
-fn nothing_near_the_seeds_breaks_anything() {
+fn survives_mutated_seeds() {
     mutate::play("tokens", 20000, body::run);
 }

@@ -1,4 +1,4 @@
-//! Tokens, and finding out who sends a request.
+//! Tokens and the identification of a request's user.
 
 mod support;
 
@@ -35,7 +35,7 @@ fn headers<'a>(pairs: &'a [(&'a str, &'a str)]) -> impl Fn(&str) -> Option<&'a s
 }
 
 #[test]
-fn credentials_by_rank() {
+fn credentials_follow_etcds_precedence() {
     let of = |pairs: &'static [(&str, &str)], name| credentials(headers(pairs), name);
     assert_eq!(of(&[], None), Credentials::None);
     assert_eq!(of(&[], Some("cn")), Credentials::CommonName("cn"));
@@ -57,7 +57,7 @@ fn credentials_by_rank() {
         Credentials::Token("bearer a")
     );
     assert_eq!(of(&[("token", "")], Some("cn")), Credentials::Token(""));
-    // The certificate of the gateway's own connection is nobody's.
+    // The certificate of the gateway's own connection identifies no user.
     assert_eq!(
         of(&[("grpcgateway-accept", "*/*")], Some("cn")),
         Credentials::None
@@ -69,7 +69,7 @@ fn credentials_by_rank() {
 }
 
 #[test]
-fn simple_tokens_are_good_once_their_entry_is_applied() {
+fn simple_tokens_are_valid_once_their_entry_is_applied() {
     let mut member = Member::enabled();
     member.index = 122;
     let AuthResponse::Authenticate(login_of_ann) = member.ok(login("ann", "abc")) else {
@@ -77,58 +77,58 @@ fn simple_tokens_are_good_once_their_entry_is_applied() {
     };
     let token = member
         .view()
-        .finish_login(login_of_ann, &At::default())
+        .finish_login(login_of_ann, &FixedClock::default())
         .unwrap();
-    let who = |member: &Member, token: &str, applied| {
+    let identify = |member: &Member, token: &str, applied| {
         member
             .view()
-            .identify(&Credentials::Token(token), applied, &At::default())
+            .identify(&Credentials::Token(token), applied, &FixedClock::default())
     };
     let known = |revision| Ok(Identity::Known(Some(info("ann", revision))));
-    assert_eq!(who(&member, &token, 122), known(member.revision()));
-    // It keeps up with the revision.
+    assert_eq!(identify(&member, &token, 122), known(member.revision()));
+    // A simple token follows the current auth revision.
     member.ok(role_add("new"));
-    assert_eq!(who(&member, &token, 125), known(member.revision()));
+    assert_eq!(identify(&member, &token, 125), known(member.revision()));
     for bad in [
         "x.122", "x.1", "x", "", ".", "x.", ".1", "x.+1", "x.1.1", "abc.0122", "ABC.122",
     ] {
         assert_eq!(
-            who(&member, bad, 125),
+            identify(&member, bad, 125),
             Err(Error::InvalidAuthToken),
             "{bad}"
         );
     }
-    // These changes end no token, these do.
+    // These changes leave the token valid. The ones after the loop invalidate it.
     for op in [
         revoke_role("ann", "r"),
         role_delete("r"),
         change_password("root", hashed("x")),
     ] {
         member.ok(op);
-        assert!(who(&member, &token, 200).is_ok());
+        assert!(identify(&member, &token, 200).is_ok());
     }
     member.ok(change_password("ann", hashed("x")));
-    assert_eq!(who(&member, &token, 200), Err(Error::InvalidAuthToken));
+    assert_eq!(identify(&member, &token, 200), Err(Error::InvalidAuthToken));
     for ops in [
         vec![user_delete("ann"), user_add("ann")],
         vec![disable(), enable()],
     ] {
         member.ok(login("ann", "new"));
         let token = format!("new.{}", member.index - 1);
-        assert!(who(&member, &token, 400).is_ok());
+        assert!(identify(&member, &token, 400).is_ok());
         for op in ops {
             member.ok(op);
         }
-        assert_eq!(who(&member, &token, 400), Err(Error::InvalidAuthToken));
+        assert_eq!(identify(&member, &token, 400), Err(Error::InvalidAuthToken));
     }
 }
 
 #[test]
-fn without_auth_tokens_are_not_looked_at() {
+fn tokens_are_ignored_while_auth_is_disabled() {
     let mut member = Member::enabled();
     member.ok(disable());
     let view = member.view();
-    let identify = |credentials| view.identify(&credentials, 0, &At::default());
+    let identify = |credentials| view.identify(&credentials, 0, &FixedClock::default());
     assert_eq!(
         identify(Credentials::Token("x.99")),
         Ok(Identity::Known(None))
@@ -139,7 +139,7 @@ fn without_auth_tokens_are_not_looked_at() {
 }
 
 #[test]
-fn a_read_must_not_outlive_what_it_was_checked_against() {
+fn read_fails_if_auth_revision_changed_after_check() {
     let mut member = Member::enabled();
     let now = info("ann", member.revision());
     let view = member.view().clone();
@@ -170,7 +170,7 @@ fn pem(label: &str, der: &[u8]) -> Vec<u8> {
     .into_bytes()
 }
 
-/// Key pairs of all kinds, two of each: `rsa.pem`, `rsa.pub`, `rsa2.pem`, …
+/// Returns key pairs of all types, two of most: `rsa.pem`, `rsa.pub`, `rsa2.pem`, …
 fn key_files() -> &'static Files {
     static FILES: std::sync::OnceLock<Files> = std::sync::OnceLock::new();
     FILES.get_or_init(|| {
@@ -262,7 +262,7 @@ fn tokens_signed_by_every_method_are_verified() {
             assert_eq!(both.verify(&token, last_moment), Some(ann.clone()));
             assert_eq!(both.verify(&token, at + Duration::from_secs(10)), None);
         }
-        // Another method's tokens are no good, also where the key would do.
+        // Tokens of another method are rejected, even if the key is the same.
         for (other, private, _) in METHODS {
             if other != method {
                 let other = jwt(&format!("sign-method={other},priv-key={private}"));
@@ -308,7 +308,7 @@ fn tampered(jwt: &Jwt, token: &str, at: Duration) {
     assert_eq!(jwt.verify(&format!("{token}.x"), at), None);
 }
 
-/// Signs claims of any form with the key that `HS256,priv-key=secret` has.
+/// Signs arbitrary claims with the key of `HS256,priv-key=secret`.
 fn signed(header: &str, claims: &str) -> String {
     use aws_lc_rs::hmac;
     let key = hmac::Key::new(hmac::HMAC_SHA256, &key_files()["secret"]);
@@ -321,9 +321,9 @@ fn signed(header: &str, claims: &str) -> String {
     format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature))
 }
 
-/// What etcd 3.7.3 said to each.
+/// The expected results were observed on etcd 3.7.3.
 #[test]
-fn claims_of_others() {
+fn validates_claims_as_etcd_does() {
     let provider = jwt("sign-method=HS256,priv-key=secret");
     let jwt = provider.jwt().unwrap();
     let now = Duration::from_millis(1_000_500);
@@ -356,7 +356,7 @@ fn claims_of_others() {
         );
     }
     let claims = r#"{"username":"ann","revision":8}"#;
-    for (head, good) in [
+    for (head, valid) in [
         (r#"{"alg":"HS256"}"#, true),
         (r#"{"alg":"HS256","crit":["x"]}"#, true),
         (r#"{"alg":"HS512"}"#, false),
@@ -367,7 +367,7 @@ fn claims_of_others() {
     ] {
         assert_eq!(
             jwt.verify(&signed(head, claims), now).is_some(),
-            good,
+            valid,
             "{head}"
         );
     }
@@ -380,7 +380,7 @@ fn claims_of_others() {
 }
 
 #[test]
-fn signed_tokens_keep_the_revision_they_were_made_at() {
+fn jwt_keeps_its_issuing_revision() {
     let mut member = Member::with(jwt("sign-method=EdDSA,priv-key=ed.pem"));
     for op in [
         user_add("root"),
@@ -401,19 +401,19 @@ fn signed_tokens_keep_the_revision_they_were_made_at() {
         panic!()
     };
     assert_eq!(login.token, "");
-    let made_at = login.revision;
-    let token = member.view().finish_login(login, &At::secs(1000)).unwrap();
+    let issued_at = login.revision;
+    let token = member.view().finish_login(login, &FixedClock::secs(1000)).unwrap();
     member.ok(role_add("new"));
-    assert!(member.revision() > made_at);
-    let who = |at| {
+    assert!(member.revision() > issued_at);
+    let identify = |at| {
         member
             .view()
-            .identify(&Credentials::Token(&token), 0, &At::secs(at))
+            .identify(&Credentials::Token(&token), 0, &FixedClock::secs(at))
     };
-    assert_eq!(who(1299), Ok(Identity::Known(Some(info("ann", made_at)))));
-    assert_eq!(who(1300), Err(Error::InvalidAuthToken));
+    assert_eq!(identify(1299), Ok(Identity::Known(Some(info("ann", issued_at)))));
+    assert_eq!(identify(1300), Err(Error::InvalidAuthToken));
     let ann = AuthInfo {
-        ..info("ann", made_at)
+        ..info("ann", issued_at)
     };
     let result = member
         .view()
@@ -423,7 +423,7 @@ fn signed_tokens_keep_the_revision_they_were_made_at() {
 }
 
 #[test]
-fn no_tokens_at_all() {
+fn disabled_provider_issues_and_accepts_no_tokens() {
     let mut member = Member::with(provider("").unwrap());
     for op in [user_add("root"), grant_role("root", "root"), enable()] {
         member.ok(op);
@@ -432,16 +432,16 @@ fn no_tokens_at_all() {
         panic!()
     };
     assert_eq!(
-        member.view().finish_login(login, &At::default()),
+        member.view().finish_login(login, &FixedClock::default()),
         Ok(String::new())
     );
-    let who = member
+    let identity = member
         .view()
-        .identify(&Credentials::Token(""), 0, &At::default());
-    assert_eq!(who, Err(Error::InvalidAuthToken));
+        .identify(&Credentials::Token(""), 0, &FixedClock::default());
+    assert_eq!(identity, Err(Error::InvalidAuthToken));
 }
 
-/// The errors are those etcd 3.7.3 refuses to start with.
+/// The errors are those with which etcd 3.7.3 refuses to start.
 #[test]
 fn options() {
     let invalid = "auth: invalid auth options";
@@ -520,7 +520,7 @@ fn options() {
             "jwt,sign-method=RS256,ttl=1h,ttl=1h,priv-key=rsa.pem",
             invalid,
         ),
-        // Here etcd starts, and every login fails.
+        // With this configuration etcd starts, but every login fails.
         (
             "jwt,sign-method=ES256,priv-key=p384.pem",
             "key is not a valid ECDSA private key",
@@ -535,7 +535,7 @@ fn options() {
 }
 
 #[test]
-fn expired_from_the_start() {
+fn non_positive_ttl_issues_expired_tokens() {
     for ttl in ["0", "-5m"] {
         let provider = jwt(&format!("sign-method=HS256,priv-key=secret,ttl={ttl}"));
         let jwt = provider.jwt().unwrap();
@@ -546,7 +546,7 @@ fn expired_from_the_start() {
 }
 
 #[test]
-fn keys_are_exchanged_when_the_new_ones_are_good() {
+fn reload_replaces_keys_only_if_valid() {
     let ann = info("ann", 1);
     let now = Duration::from_secs(1000);
     let provider = jwt("sign-method=RS256,priv-key=rsa.pem");
@@ -566,14 +566,14 @@ fn keys_are_exchanged_when_the_new_ones_are_good() {
         "the old keys stay"
     );
     assert_eq!(jwt.reload(|_| read("rsa2.pem")), Ok(true));
-    assert_eq!(jwt.verify(&old, now), None, "also what was verified before");
+    assert_eq!(jwt.verify(&old, now), None, "the cache is cleared too");
     let new = jwt.sign(&ann, now).unwrap();
     assert_eq!(jwt.verify(&new, now), Some(ann));
 }
 
 /// SEC 1, PKCS#1 and certificates, as `openssl` writes them.
 #[test]
-fn keys_in_other_forms() {
+fn loads_keys_in_other_formats() {
     let dir = tempfile::tempdir().unwrap();
     let run = |line: &str| {
         let output = std::process::Command::new("sh")
@@ -626,7 +626,7 @@ fn keys_in_other_forms() {
 }
 
 #[test]
-fn random_letters() {
+fn token_prefixes_are_random() {
     use aws_lc_rs::rand::SecureRandom as _;
     let random = SystemRandom::new();
     let provider = simple();
@@ -635,10 +635,10 @@ fn random_letters() {
     assert_eq!(prefix().len(), 16);
 }
 
-/// Tokens signed by real etcd are good here, and ours there.
+/// Stele accepts tokens signed by real etcd, and vice versa.
 #[test]
-fn signed_tokens_are_good_on_both_sides() {
-    let program = testkit::need!(testkit::interop::etcd(testkit::Version::V37));
+fn jwts_are_interchangeable_with_etcd() {
+    let binary = testkit::need!(testkit::interop::etcd(testkit::Version::V37));
     let long = std::env::var_os("STELE_LONG").is_some();
     let some = ["RS512", "PS384", "ES512", "EdDSA", "HS384"];
     let dir = tempfile::tempdir().unwrap();
@@ -660,7 +660,7 @@ fn signed_tokens_are_good_on_both_sides() {
         if !public.is_empty() && method != "RS512" {
             options = format!("{options},pub-key={}", path(public));
         }
-        let server = testkit::Server::builder(&program)
+        let server = testkit::Server::builder(&binary)
             .arg(format!("--auth-token={options}"))
             .arg("--bcrypt-cost=4")
             .start()
@@ -721,9 +721,9 @@ fn exchange_tokens(server: &testkit::Server, ours: &Jwt, method: &str) {
 }
 
 proptest::proptest! {
-    /// What clients send is never trusted: no token leads to more than a refusal.
+    /// Tokens are untrusted input: an arbitrary one leads only to a wait or a rejection.
     #[test]
-    fn no_token_is_a_surprise(token in "[-.=A-Za-z0-9_{}\"\u{0}\u{ff}]{0,80}", applied in 0..100_u64) {
+    fn arbitrary_tokens_are_never_accepted(token in "[-.=A-Za-z0-9_{}\"\u{0}\u{ff}]{0,80}", applied in 0..100_u64) {
         static MEMBERS: std::sync::OnceLock<[std::sync::Arc<auth::AuthView>; 3]> =
             std::sync::OnceLock::new();
         let views = MEMBERS.get_or_init(|| {
@@ -737,7 +737,7 @@ proptest::proptest! {
             })
         });
         for view in views {
-            match view.identify(&Credentials::Token(&token), applied, &At::default()) {
+            match view.identify(&Credentials::Token(&token), applied, &FixedClock::default()) {
                 Ok(Identity::AfterIndex(index)) => proptest::prop_assert!(index > applied),
                 result => proptest::prop_assert_eq!(result, Err(Error::InvalidAuthToken)),
             }
@@ -750,7 +750,7 @@ fn an_unknown_simple_token_waits_for_the_entry_after_its_index() {
     let member = Member::enabled();
     let identify = |applied| {
         let token = Credentials::Token("unknown.122");
-        member.view().identify(&token, applied, &At::default())
+        member.view().identify(&token, applied, &FixedClock::default())
     };
     assert_eq!(identify(121), Ok(Identity::AfterIndex(123)));
     assert_eq!(identify(122), Ok(Identity::AfterIndex(123)));

@@ -144,7 +144,7 @@ fn store(found: &Found<'_>, settings: &mut Settings) -> Result<(), FileError> {
 /// `yes` and `on` are booleans, numbers with a leading 0 are octal, and only the first document is
 /// read.
 fn parse_yaml(content: &[u8]) -> Result<Json, String> {
-    let content = gotext::unmarked(content);
+    let content = gotext::decode_bom(content);
     let text = std::str::from_utf8(&content).map_err(|error| {
         let valid = &content[..error.valid_up_to()];
         let line = valid.split(|byte| *byte == b'\n').count();

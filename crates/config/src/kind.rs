@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use gotext::{
-    NumberError, NumberFault, Url, parse_bool, parse_duration, parse_int, parse_uint,
+    NumberError, NumberErrorKind, Url, parse_bool, parse_duration, parse_int, parse_uint,
     parse_url_list, quote,
 };
 
@@ -123,8 +123,8 @@ impl Kind {
 /// Formats a number error without the number, as etcd's server flags do.
 fn short_error(error: &NumberError) -> String {
     match error.fault {
-        NumberFault::Syntax => "parse error".to_owned(),
-        NumberFault::Range => error.fault.to_string(),
+        NumberErrorKind::Syntax => "parse error".to_owned(),
+        NumberErrorKind::Range => error.fault.to_string(),
     }
 }
 

@@ -1,20 +1,20 @@
-//! Durations.
+//! Parsing and formatting of Go durations.
 
 use std::fmt;
 use std::time::Duration;
 
 use crate::quote;
 
-/// Why a text is no duration; `Display` is Go's text.
+/// A duration parse error. `Display` prints Go's message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
     /// Not of the form `[+-]<number><unit>…`, or beyond ±292 years.
     #[error("time: invalid duration {}", quote(.0))]
     Invalid(String),
-    /// A number without a unit (only `0` may stand alone).
+    /// A number has no unit, which only `0` may omit.
     #[error("time: missing unit in duration {}", quote(.0))]
     MissingUnit(String),
-    /// The first field is the unit, the second the whole text.
+    /// A unit is unknown. Holds the unit and the whole input.
     #[error("time: unknown unit {} in duration {}", quote(.0), quote(.1))]
     UnknownUnit(String, String),
 }
@@ -61,7 +61,8 @@ pub fn parse_duration(text: &str) -> Result<i64, DurationError> {
     }
 }
 
-/// One `<number><unit>` at the start of `rest`: its nanoseconds and what follows.
+/// Parses one `<number><unit>` at the start of `rest`. Returns its nanoseconds and the remaining
+/// input.
 fn parse_part<'a>(rest: &'a str, whole: &str) -> Result<(u64, &'a str), DurationError> {
     let invalid = || DurationError::Invalid(whole.to_owned());
     let int_len = digits(rest);
@@ -95,7 +96,7 @@ fn parse_part<'a>(rest: &'a str, whole: &str) -> Result<(u64, &'a str), Duration
         .checked_mul(unit)
         .filter(|n| *n <= 1 << 63)
         .ok_or_else(invalid)?;
-    // 18 digits hold more than a nanosecond of any unit; the rest cannot change the result.
+    // 18 digits give sub-nanosecond precision for every unit, so further digits are ignored.
     let frac_text = &frac_text[..frac_text.len().min(18)];
     if !frac_text.is_empty() {
         let frac: u128 = frac_text.parse().map_err(|_| invalid())?;
@@ -112,7 +113,7 @@ fn digits(text: &str) -> usize {
     text.bytes().take_while(u8::is_ascii_digit).count()
 }
 
-/// Nanoseconds as Go prints a duration: `1h0m0s`, `1.5ms`, `-3µs`, `0s`.
+/// Formats nanoseconds as Go prints a duration: `1h0m0s`, `1.5ms`, `-3µs`, `0s`.
 pub fn format_nanos(nanos: i64) -> String {
     let mut out = String::new();
     if nanos < 0 {
@@ -143,7 +144,7 @@ fn push_magnitude(out: &mut String, nanos: u64) {
     }
 }
 
-/// `nanos` in the given unit, with as many fraction digits as needed.
+/// Appends `nanos` in the given unit, with as many fractional digits as needed.
 fn push_unit(out: &mut String, nanos: u64, unit: u64, name: &str) {
     out.push_str(&(nanos / unit).to_string());
     let fraction = nanos % unit;
@@ -158,7 +159,7 @@ fn push_unit(out: &mut String, nanos: u64, unit: u64, name: &str) {
 
 /// Displays a [`Duration`] as Go does: `100.826422ms`, `1m30s`.
 ///
-/// More than 292 years are shown as 292 years, the most Go can hold.
+/// Longer durations are clamped to Go's maximum of about 292 years.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GoDuration(pub Duration);
 
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_with_go_texts() {
+    fn errors_match_go() {
         for (text, want) in [
             ("", r#"time: invalid duration """#),
             ("abc", r#"time: invalid duration "abc""#),
@@ -247,12 +248,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_printed_is_read_back(nanos: i64) {
+        fn formatting_round_trips(nanos: i64) {
             prop_assert_eq!(parse_duration(&format_nanos(nanos)), Ok(nanos));
         }
 
         #[test]
-        fn no_text_panics(text in ".{0,20}") {
+        fn arbitrary_input_never_panics(text in ".{0,20}") {
             let _ = parse_duration(&text);
         }
     }

@@ -1,13 +1,13 @@
-//! Ids in hexadecimal.
+//! Hexadecimal IDs.
 
 use std::fmt;
 
-/// An id as etcd writes it everywhere: lower-case hex without leading zeros and without `0x`.
+/// An ID in etcd's format: lower-case hex without leading zeros or `0x`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Hex(pub u64);
 
 impl Hex {
-    /// Reads 1 to 16 hex digits of either case.
+    /// Parses 1 to 16 hex digits of either case.
     pub fn parse(text: &str) -> Option<u64> {
         let hex = !text.is_empty() && text.len() <= 16;
         (hex && text.bytes().all(|b| b.is_ascii_hexdigit()))

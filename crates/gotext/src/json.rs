@@ -1,8 +1,8 @@
-//! Strings in JSON.
+//! JSON string escaping.
 
 use std::fmt::Write as _;
 
-/// Which characters a JSON string escapes beyond what JSON demands.
+/// The characters to escape in addition to those that JSON requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Escape {
     /// As Go's `encoding/json` does by default: `<`, `>`, `&` and the line separators U+2028 and

@@ -1,14 +1,14 @@
-//! Texts as Go programs write and read them: numbers, durations, JSON strings, quoted strings, URLs.
+//! Go's text formats: numbers, durations, JSON strings, quoted strings and URLs.
 //!
-//! etcd's flags, log lines, member records and error messages carry these forms, and scripts, other
-//! members and old data directories depend on them to the letter.
+//! etcd's flags, log lines, member records and error messages use these formats. Scripts, other
+//! members and old data directories depend on them byte for byte.
 //!
-//! Architecture invariant: this crate knows nothing of etcd; it does no I/O and has no state.
+//! Architecture invariant: this crate is independent of etcd, does no I/O and has no state.
 
 mod duration;
 mod hex;
 mod json;
-mod marked;
+mod bom;
 mod number;
 mod os_error;
 mod quote;
@@ -18,8 +18,8 @@ mod url;
 pub use duration::{DurationError, GoDuration, format_nanos, parse_duration};
 pub use hex::Hex;
 pub use json::{Escape, push_json_string};
-pub use marked::unmarked;
-pub use number::{NumberError, NumberFault, parse_bool, parse_int, parse_uint};
+pub use bom::decode_bom;
+pub use number::{NumberError, NumberErrorKind, parse_bool, parse_int, parse_uint};
 pub use os_error::os_error;
 pub use quote::{quote, quote_bytes};
 pub use unquote::unquote;

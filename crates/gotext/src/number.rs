@@ -1,33 +1,34 @@
-//! Numbers and truth values.
+//! Parsing of integers and booleans, as in Go's `strconv`.
 
 use crate::quote;
 
-/// Why a text is no number; `Display` is Go's text.
+/// A number parse error. `Display` prints Go's message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("strconv.{function}: parsing {}: {fault}", quote(text))]
 pub struct NumberError {
-    /// What Go's parser is called.
+    /// The name of the Go function, such as `ParseInt`.
     pub function: &'static str,
-    /// What should have been a number.
+    /// The input.
     pub text: String,
-    /// What is wrong with it.
-    pub fault: NumberFault,
+    /// The kind of error.
+    pub fault: NumberErrorKind,
 }
 
-/// The two ways not to be a number.
+/// The kind of a [`NumberError`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NumberFault {
-    /// Other characters than digits.
+pub enum NumberErrorKind {
+    /// The input is not a well-formed number.
     #[error("invalid syntax")]
     Syntax,
-    /// More than the type holds.
+    /// The value does not fit into the type.
     #[error("value out of range")]
     Range,
 }
 
-/// A signed number of 64 bits.
+/// Parses a signed 64-bit integer.
 ///
-/// With a `radix` of 0 the text is a Go literal: decimal, `0x`, `0o` or `0`, `0b`, with underscores between digits.
+/// With a `radix` of 0 the input is a Go literal: decimal, or prefixed with `0x`, `0o`, `0` or
+/// `0b`, with optional underscores between digits.
 pub fn parse_int(text: &str, radix: u32) -> Result<i64, NumberError> {
     let (negative, digits) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),
@@ -38,22 +39,22 @@ pub fn parse_int(text: &str, radix: u32) -> Result<i64, NumberError> {
         .and_then(|magnitude| {
             let magnitude = i128::from(magnitude);
             let number = if negative { -magnitude } else { magnitude };
-            i64::try_from(number).map_err(|_| NumberFault::Range)
+            i64::try_from(number).map_err(|_| NumberErrorKind::Range)
         })
         .map_err(|fault| error("ParseInt", text, fault))
 }
 
-/// An unsigned number of so many bits; for `radix` see [`parse_int`].
+/// Parses an unsigned integer of at most `bits` bits. For `radix`, see [`parse_int`].
 pub fn parse_uint(text: &str, radix: u32, bits: u32) -> Result<u64, NumberError> {
     magnitude(text, radix)
         .and_then(|number| {
             let fits = bits >= 64 || number >> bits == 0;
-            fits.then_some(number).ok_or(NumberFault::Range)
+            fits.then_some(number).ok_or(NumberErrorKind::Range)
         })
         .map_err(|fault| error("ParseUint", text, fault))
 }
 
-fn error(function: &'static str, text: &str, fault: NumberFault) -> NumberError {
+fn error(function: &'static str, text: &str, fault: NumberErrorKind) -> NumberError {
     NumberError {
         function,
         text: text.to_owned(),
@@ -61,7 +62,7 @@ fn error(function: &'static str, text: &str, fault: NumberFault) -> NumberError 
     }
 }
 
-fn magnitude(text: &str, radix: u32) -> Result<u64, NumberFault> {
+fn magnitude(text: &str, radix: u32) -> Result<u64, NumberErrorKind> {
     let text = text.to_ascii_lowercase();
     if radix != 0 {
         return digits(&text, radix);
@@ -73,24 +74,24 @@ fn magnitude(text: &str, radix: u32) -> Result<u64, NumberFault> {
         [b'0', _, ..] => (8, &text[1..], true),
         _ => (10, &text[..], false),
     };
-    // An underscore stands between digits, or between the prefix and a digit.
-    let underscores_fit =
+    // An underscore must be between two digits, or between the prefix and a digit.
+    let underscores_valid =
         !rest.ends_with('_') && !rest.contains("__") && (has_prefix || !rest.starts_with('_'));
-    if !underscores_fit {
-        return Err(NumberFault::Syntax);
+    if !underscores_valid {
+        return Err(NumberErrorKind::Syntax);
     }
     digits(&rest.replace('_', ""), radix)
 }
 
-fn digits(text: &str, radix: u32) -> Result<u64, NumberFault> {
-    // The standard library would take a sign.
+fn digits(text: &str, radix: u32) -> Result<u64, NumberErrorKind> {
+    // `from_str_radix` would accept a sign.
     if text.is_empty() || !text.chars().all(|c| c.is_digit(radix)) {
-        return Err(NumberFault::Syntax);
+        return Err(NumberErrorKind::Syntax);
     }
-    u64::from_str_radix(text, radix).map_err(|_| NumberFault::Range)
+    u64::from_str_radix(text, radix).map_err(|_| NumberErrorKind::Range)
 }
 
-/// The words Go takes for yes and no.
+/// Parses a boolean as Go's `strconv.ParseBool` does.
 pub fn parse_bool(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
@@ -105,7 +106,7 @@ mod tests {
 
     #[test]
     fn numbers_are_go_literals() {
-        use NumberFault::{Range, Syntax};
+        use NumberErrorKind::{Range, Syntax};
         for (text, want) in [
             ("0", Ok(0)),
             ("10", Ok(10)),
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn other_radices_know_digits_only() {
+    fn explicit_radix_accepts_only_digits() {
         assert_eq!(parse_int("-7fF", 16), Ok(-0x7ff));
         for (text, radix) in [("0xff", 16), ("1_0", 10), ("zz", 16)] {
             assert_eq!(

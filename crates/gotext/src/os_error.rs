@@ -1,15 +1,16 @@
-//! Errors of the operating system.
+//! Go's messages for OS errors.
 
 use std::io;
 
-/// The text Go has for an error of the operating system: `no such file or directory`.
+/// Returns Go's message for an OS error, such as `no such file or directory`.
 pub fn os_error(error: &io::Error) -> String {
     let text = error.to_string();
     if error.raw_os_error().is_none() {
         return text;
     }
     let text = text.split(" (os error").next().unwrap_or_default();
-    // The C library begins with a capital where Go does not; names like "I/O" stay.
+    // The C library capitalizes the first word and Go does not. Acronyms such as "I/O" keep their
+    // case.
     let mut chars = text.chars();
     match (chars.next(), chars.next()) {
         (Some(first), Some(second)) if second.is_ascii_lowercase() => {
@@ -24,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_those_of_go() {
+    fn messages_match_go() {
         for (code, want) in [
             (2, "no such file or directory"),
             (13, "permission denied"),

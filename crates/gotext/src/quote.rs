@@ -1,15 +1,16 @@
-//! Text in quotes.
+//! String quoting, as in Go's `%q`.
 
 use std::fmt::Write as _;
 
-/// `text` in double quotes as Go's `%q` prints it: `"a\tb"`.
+/// Returns `text` in double quotes as Go's `%q` prints it: `"a\tb"`.
 ///
-/// Printable characters stand for themselves; control characters and the like become escapes.
+/// Printable characters are kept, and all others are escaped.
 pub fn quote(text: &str) -> String {
     quote_bytes(text.as_bytes())
 }
 
-/// [`quote`] for bytes that need not be text: a byte that belongs to no character becomes `\xff`.
+/// Like [`quote`], but for arbitrary bytes. A byte that is not valid UTF-8 becomes an escape such
+/// as `\xff`.
 pub fn quote_bytes(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len() + 2);
     out.push('"');
@@ -49,8 +50,8 @@ fn push_text(out: &mut String, text: &str) {
     }
 }
 
-/// A close approximation of Go's `IsPrint`: everything but control, format, private-use characters
-/// and blanks other than the ASCII one.
+/// Approximates Go's `IsPrint`: true except for control, format and private-use characters, and
+/// whitespace other than the ASCII space.
 fn is_printable(c: char) -> bool {
     c == ' '
         || !(c.is_control()

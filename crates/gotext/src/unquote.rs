@@ -1,8 +1,9 @@
-//! String literals.
+//! Parsing of Go string literals.
 
-/// What a Go string literal stands for: in double quotes with escapes, or in back-quotes without. `None` if it is none.
+/// Parses a Go string literal, either double-quoted with escapes or back-quoted without. Returns
+/// `None` if it is malformed.
 ///
-/// Escapes can make bytes that are no text.
+/// The result is bytes, because escapes can produce invalid UTF-8.
 pub fn unquote(literal: &str) -> Option<Vec<u8>> {
     let inside = |quote| literal.strip_prefix(quote)?.strip_suffix(quote);
     if let Some(raw) = inside('`') {
@@ -19,7 +20,7 @@ pub fn unquote(literal: &str) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// Takes what follows a backslash; gives what follows that.
+/// Appends the value of the escape sequence after a backslash. Returns the remaining input.
 fn push_escaped<'a>(out: &mut Vec<u8>, escape: &'a str) -> Option<&'a str> {
     let kind = escape.chars().next()?;
     let simple = match kind {
@@ -64,7 +65,7 @@ mod tests {
     use crate::quote_bytes;
 
     #[test]
-    fn literals_are_read() {
+    fn parses_literals() {
         for (literal, want) in [
             (r#""""#, Some(&b""[..])),
             (
@@ -87,12 +88,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_quoted_is_read_back(bytes: Vec<u8>) {
+        fn quoting_round_trips(bytes: Vec<u8>) {
             prop_assert_eq!(unquote(&quote_bytes(&bytes)), Some(bytes));
         }
 
         #[test]
-        fn no_text_panics(text in "[\"`]?.{0,12}[\"`]?") {
+        fn arbitrary_input_never_panics(text in "[\"`]?.{0,12}[\"`]?") {
             let _ = unquote(&text);
         }
     }

@@ -1,41 +1,43 @@
-//! URLs.
+//! URL and `host:port` parsing, as in Go's `net/url` and `net`.
 
 use std::fmt;
 
 use crate::quote;
 
-/// Why a text is no URL; `Display` is the text Go's parser gives, with `parse "…": ` in front.
+/// A URL parse error. `Display` prints Go's message, which for syntax errors starts with
+/// `parse "…": `.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UrlError {
-    /// The text is not a URL at all.
+    /// The input is not a valid URL.
     #[error("parse {}: {cause}", quote(.text))]
     Syntax {
-        /// The text that was parsed, without its fragment.
+        /// The input, without its fragment unless the error is in the fragment.
         text: String,
-        /// What Go's parser says.
+        /// The message of Go's parser.
         cause: String,
     },
-    /// A rule etcd adds for its URL lists.
+    /// The URL violates one of etcd's rules for URL lists.
     #[error("{0}")]
     Rule(String),
 }
 
-/// A URL, cut up as Go's `net/url` does.
+/// A URL, split into components as Go's `net/url` does.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Url {
-    /// Lower case, without the colon.
+    /// The scheme in lower case, without the colon.
     pub scheme: String,
-    /// What follows `scheme:` when no slash does; then everything below but `query` is empty.
+    /// The part after `scheme:` if it does not start with a slash. In that case `userinfo`, `host`
+    /// and `path` are empty.
     pub opaque: String,
     /// `user[:password]` as written, without the `@`.
     pub userinfo: Option<String>,
-    /// Host and port as written (percent escapes resolved).
+    /// The host and port, percent-decoded.
     pub host: String,
     /// The path as written, with its percent escapes.
     pub path: String,
-    /// What follows the `?`.
+    /// The query, without the `?`.
     pub query: Option<String>,
-    /// What follows the `#`; an empty one is none.
+    /// The fragment, without the `#`. Empty if there is none.
     pub fragment: String,
 }
 
@@ -114,29 +116,30 @@ impl Url {
         Ok(())
     }
 
-    /// The host without port and brackets.
+    /// Returns the host without port and brackets.
     pub fn hostname(&self) -> &str {
         split_port(&self.host).0
     }
 
-    /// The port, empty when there is none.
+    /// Returns the port, or an empty string if there is none.
     pub fn port(&self) -> &str {
         split_port(&self.host).1
     }
 
-    /// Name and password of `userinfo`, with their percent escapes resolved. A password that is missing is empty.
+    /// Returns the percent-decoded user name and password of `userinfo`. A missing password is
+    /// empty.
     pub fn credentials(&self) -> Option<(String, String)> {
         let user = self.userinfo.as_ref()?;
         let (name, password) = user.split_once(':').unwrap_or((user, ""));
         Some((unescape(name), unescape(password)))
     }
 
-    /// Whether the URL names a unix socket (`unix` or `unixs`).
+    /// Returns whether the URL names a Unix socket (`unix` or `unixs`).
     pub fn is_unix(&self) -> bool {
         matches!(self.scheme.as_str(), "unix" | "unixs")
     }
 
-    /// Whether the URL asks for TLS (`https` or `unixs`).
+    /// Returns whether the scheme uses TLS (`https` or `unixs`).
     pub fn is_tls(&self) -> bool {
         matches!(self.scheme.as_str(), "https" | "unixs")
     }
@@ -204,7 +207,7 @@ fn parse_host(host: &str) -> Result<String, String> {
     if let Some(bad) = first_bad_escape(host) {
         return Err(format!("invalid URL escape {}", quote(bad)));
     }
-    // Only non-ASCII bytes and the percent sign itself may hide behind an escape in a host.
+    // In a host, only non-ASCII bytes and the percent sign itself may be percent-encoded.
     let is_zone = host.starts_with('[') && host.contains("%25");
     for (at, _) in host.match_indices('%') {
         let escape = &host[at..at + 3];
@@ -224,7 +227,8 @@ fn parse_host(host: &str) -> Result<String, String> {
     Ok(unescape(host))
 }
 
-/// The first percent sign that does not start an escape, with up to two characters after it.
+/// Returns the first percent sign that does not start a valid escape, with up to two characters
+/// after it.
 fn first_bad_escape(text: &str) -> Option<&str> {
     text.match_indices('%').find_map(|(at, _)| {
         let tail = &text[at..];
@@ -283,7 +287,7 @@ fn is_host_byte(byte: u8) -> bool {
     is_unreserved(byte) || b"!$&'()*+,;=:[]<>\"".contains(&byte)
 }
 
-/// A path is kept with the escapes it was written with, so the percent sign stands for itself.
+/// A path keeps its original escapes, so the percent sign is not escaped again.
 fn is_path_byte(byte: u8) -> bool {
     is_unreserved(byte) || b"!$&'()*+,;=:@/%[]".contains(&byte)
 }
@@ -306,8 +310,8 @@ fn split_port(host: &str) -> (&str, &str) {
     )
 }
 
-/// Splits `host:port` by the rules of Go's `net.SplitHostPort`: the port must be there, an IPv6
-/// address must stand in brackets (which are dropped).
+/// Splits `host:port` as Go's `net.SplitHostPort` does. The colon is required, and an IPv6 address
+/// must be in brackets, which are removed.
 pub fn split_host_port(text: &str) -> Option<(&str, &str)> {
     let colon = text.rfind(':')?;
     let (host, port) = (&text[..colon], &text[colon + 1..]);
@@ -320,11 +324,11 @@ pub fn split_host_port(text: &str) -> Option<(&str, &str)> {
     (!host.contains(bracket) && !port.contains(bracket)).then_some((host, port))
 }
 
-/// Host and port of a place to listen at or to connect to, in the form of [`split_host_port`]. No port is port 0. The
-/// error is what Go's `net` says behind `listen tcp: ` or `dial tcp: `.
+/// Parses a listen or dial address in the form that [`split_host_port`] accepts. An empty port
+/// is 0. The error is the message that Go's `net` prints after `listen tcp: ` or `dial tcp: `.
 pub fn parse_host_port(text: &str) -> Result<(&str, u16), String> {
     let split = split_host_port(text);
-    let (host, port) = split.ok_or_else(|| format!("address {text}: {}", host_port_fault(text)))?;
+    let (host, port) = split.ok_or_else(|| format!("address {text}: {}", host_port_error(text)))?;
     match port.parse::<i64>() {
         _ if port.is_empty() => Ok((host, 0)),
         Ok(number) => match u16::try_from(number) {
@@ -335,8 +339,8 @@ pub fn parse_host_port(text: &str) -> Result<(&str, u16), String> {
     }
 }
 
-/// What is wrong with a text that [`split_host_port`] does not take.
-fn host_port_fault(text: &str) -> &'static str {
+/// Returns Go's message for an address that [`split_host_port`] rejects.
+fn host_port_error(text: &str) -> &'static str {
     const MISSING: &str = "missing port in address";
     let Some(colon) = text.rfind(':') else {
         return MISSING;
@@ -367,7 +371,7 @@ fn host_port_fault(text: &str) -> &'static str {
     MISSING
 }
 
-/// `host:port`, the host in brackets when it contains a colon.
+/// Returns `host:port`, with the host in brackets if it contains a colon.
 pub fn join_host_port(host: &str, port: &str) -> String {
     if host.contains(':') {
         format!("[{host}]:{port}")
@@ -376,9 +380,9 @@ pub fn join_host_port(host: &str, port: &str) -> String {
     }
 }
 
-/// Parses the items of one of etcd's URL lists: blanks around items are ignored, the scheme must be
-/// `http`, `https`, `unix` or `unixs`, the first two need `host:port` and no path. The result is
-/// sorted by text; duplicates stay.
+/// Parses the items of one of etcd's URL lists. Whitespace around items is ignored. The scheme must
+/// be `http`, `https`, `unix` or `unixs`, and the first two need `host:port` and no path. The
+/// result is sorted as strings and keeps duplicates.
 pub fn parse_url_list<'a>(items: impl IntoIterator<Item = &'a str>) -> Result<Vec<Url>, UrlError> {
     let mut urls = Vec::new();
     for item in items {
@@ -424,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn places_that_make_no_sense_are_refused_in_gos_words() {
+    fn invalid_addresses_are_rejected_with_go_messages() {
         assert_eq!(parse_host_port("h:1"), Ok(("h", 1)));
         assert_eq!(parse_host_port(":"), Ok(("", 0)));
         assert_eq!(parse_host_port("[::1]:80"), Ok(("::1", 80)));
@@ -454,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn list_rules_have_etcds_texts() {
+    fn list_errors_match_etcd() {
         for (text, want) in [
             (
                 "http://a",
@@ -502,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_found() {
+    fn parses_components() {
         let url = Url::parse("HTTPS://u:p@[::1]:2379?x#f").unwrap();
         assert_eq!(
             (url.scheme.as_str(), url.hostname(), url.port()),
@@ -515,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn host_and_port_need_each_other() {
+    fn splits_and_joins_host_and_port() {
         assert_eq!(split_host_port("a:1"), Some(("a", "1")));
         assert_eq!(split_host_port(":1"), Some(("", "1")));
         assert_eq!(split_host_port("[::1]:1"), Some(("::1", "1")));
@@ -527,13 +531,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_panics(text in "(http://|unix:)?.{0,24}") {
+        fn arbitrary_input_never_panics(text in "(http://|unix:)?.{0,24}") {
             let _ = Url::parse(&text).map(|u| u.to_string());
             let _ = split_host_port(&text);
         }
 
         #[test]
-        fn what_is_printed_is_read_back(
+        fn display_round_trips(
             text in "(http|unix)s?://[a-z.]{1,8}:[0-9]{1,5}(/[a-z/]{0,4})?",
         ) {
             let url = Url::parse(&text).unwrap();

@@ -2,35 +2,35 @@
 
 use std::time::Duration;
 
-/// Largest time to live a lease may ask for, in seconds (about 285 years).
+/// Maximum TTL in seconds (about 285 years).
 pub const MAX_TTL: i64 = 9_000_000_000;
 
-/// How many expired leases a caller should take per [`ROUND`].
-pub const EXPIRED_PER_ROUND: usize = 500;
+/// Maximum number of expired leases that the caller should collect per [`SCAN_INTERVAL`].
+pub const MAX_EXPIRED_PER_SCAN: usize = 500;
 
-/// Pause between two looks at expired leases and due checkpoints.
-pub const ROUND: Duration = Duration::from_millis(500);
+/// Interval between two scans for expired leases and due checkpoints.
+pub const SCAN_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How many checkpoints one log entry carries at most.
-pub const CHECKPOINTS_PER_ENTRY: usize = 1000;
+/// Maximum number of checkpoints in one log entry.
+pub const MAX_CHECKPOINTS_PER_ENTRY: usize = 1000;
 
-/// How many checkpoint entries a caller should propose per [`ROUND`].
-pub const CHECKPOINT_ENTRIES_PER_ROUND: usize = 500;
+/// Maximum number of checkpoint entries that the caller should propose per [`SCAN_INTERVAL`].
+pub const MAX_CHECKPOINT_ENTRIES_PER_SCAN: usize = 500;
 
 /// Options of a lessor. All members of a cluster need the same `min_ttl`, because the raised
 /// value is what they store (see `docs/internals/lease.md`).
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Shortest time to live in seconds; shorter wishes are raised to it.
+    /// Minimum TTL in seconds. A shorter requested TTL is raised to it.
     pub min_ttl: i64,
-    /// How long a reported expired lease is left alone before it is reported again.
+    /// Delay before an expired lease that has not been revoked is reported again.
     pub retry_interval: Duration,
-    /// Age between two checkpoints of one lease; `None` when the primary makes none.
+    /// Interval between two checkpoints of a lease. `None` disables checkpoints.
     pub checkpoint_interval: Option<Duration>,
 }
 
 impl Config {
-    /// etcd's default intervals with the given minimum (seconds), no checkpoints.
+    /// Returns etcd's defaults with the given minimum TTL in seconds, and checkpoints disabled.
     pub fn new(min_ttl: i64) -> Self {
         Self {
             min_ttl,
@@ -43,8 +43,8 @@ impl Config {
 /// etcd's default for [`Config::checkpoint_interval`] when checkpoints are on.
 pub const CHECKPOINT_INTERVAL: Duration = Duration::from_mins(5);
 
-/// The minimum time to live in whole seconds for an election timeout of `election_ticks` ticks:
-/// one and a half election timeouts, rounded up, so that a lease outlives an election.
+/// Returns the minimum TTL in whole seconds for an election timeout of `election_ticks` ticks: 1.5
+/// election timeouts, rounded up, so that a lease outlives an election.
 pub fn min_ttl(election_ticks: u32, tick: Duration) -> i64 {
     let ticks = u64::from(election_ticks) * 3 / 2;
     let nanos = tick.as_nanos().saturating_mul(u128::from(ticks));

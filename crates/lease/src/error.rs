@@ -1,18 +1,18 @@
-//! What lease operations can fail with.
+//! Lease errors.
 
 /// Failure of a lease operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// No lease has this id, or the id is 0, which never names a lease.
+    /// No lease has this ID. ID 0 is never valid.
     #[error("lease not found")]
     NotFound,
-    /// A lease with this id exists already.
+    /// A lease with this ID already exists.
     #[error("lease already exists")]
     Exists,
-    /// The wanted time to live is above [`MAX_TTL`](crate::MAX_TTL).
+    /// The requested TTL exceeds [`MAX_TTL`](crate::MAX_TTL).
     #[error("too large lease TTL")]
     TtlTooLarge,
-    /// Only the primary (the leader's lessor) knows remaining times.
+    /// The operation needs expiry times, which only the primary (the leader's lessor) has.
     #[error("not a primary lessor")]
     NotPrimary,
 }
@@ -20,7 +20,7 @@ pub enum Error {
 /// The stored leases cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// A record cannot be decoded or does not fit its key; holds the key, escaped.
+    /// A record cannot be decoded or does not match its key. Holds the escaped key.
     #[error("corrupt lease record {0}")]
     CorruptRecord(String),
     /// The database cannot be read.

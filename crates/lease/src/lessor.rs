@@ -1,4 +1,4 @@
-//! Leases, what is attached to them, and when they expire.
+//! The lessor, which tracks leases, their attached keys and their expiry.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -16,25 +16,25 @@ use crate::table::{Lease, Table, Timing};
 /// Outcome of [`Lessor::renew`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Renewal {
-    /// The lease starts its full time anew.
+    /// The lease's full TTL has been restored.
     Renewed {
-        /// Granted time to live in seconds.
+        /// The granted TTL in seconds.
         ttl: i64,
-        /// The lease has a checkpoint, which would shorten it after an election: propose a
-        /// checkpoint with remaining time 0 and answer when it is applied.
+        /// The lease has a checkpoint, which would shorten it after an election. The caller must
+        /// propose a checkpoint with remaining TTL 0 and respond only once that is applied.
         clear_checkpoint: bool,
     },
-    /// The lease's time is over, its revocation is on the way. Wait until [`Lessor::revoke`]
-    /// reports it or the lessor is demoted; such a lease cannot come back to life.
+    /// The lease has expired and cannot be renewed; its revocation is in flight. The caller waits
+    /// until [`Lessor::revoke`] has removed it or the lessor is demoted.
     Expired,
 }
 
 /// Outcome of [`Lessor::time_to_live`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TimeToLive {
-    /// Remaining whole seconds; 0 while an expired lease waits for its revocation.
+    /// The remaining TTL in whole seconds; 0 while an expired lease awaits revocation.
     pub ttl: i64,
-    /// Granted seconds.
+    /// The granted TTL in seconds.
     pub granted_ttl: i64,
 }
 
@@ -43,15 +43,15 @@ pub struct TimeToLive {
 pub struct Expired {
     /// Leases to revoke.
     pub ids: Vec<i64>,
-    /// The call stopped because it had done its share of work: give others the lock, call again.
+    /// The call reached its work limit. The caller should release the lock and call again.
     pub more: bool,
 }
 
 /// All leases of a member. See `docs/internals/lease.md`.
 ///
-/// The log decides which leases exist and what is attached to them, the same on all members. Time
-/// runs only on the primary (the leader) and is not part of the replicated state. All times are
-/// durations since an epoch of the caller's choice that never go back.
+/// The log determines which leases exist and which keys are attached to them, so this state is
+/// equal on all members. Timers run only on the primary (the leader) and are not replicated. All
+/// times are monotonic durations since an epoch that the caller chooses.
 #[derive(Debug)]
 pub struct Lessor {
     config: Config,
@@ -60,28 +60,28 @@ pub struct Lessor {
     items: HashMap<Bytes, i64>,
     primary: Option<Primary>,
     /// Number of promotions so far.
-    terms: u64,
+    promotions: u64,
 }
 
 impl Lessor {
-    /// An empty lessor, not primary. `min_ttl` in seconds, see [`crate::min_ttl`].
+    /// Creates an empty, non-primary lessor. `min_ttl` is in seconds; see [`crate::min_ttl`].
     pub fn new(min_ttl: i64) -> Self {
         Self::with_config(Config::new(min_ttl))
     }
 
-    /// An empty lessor, not primary.
+    /// Creates an empty, non-primary lessor with the given options.
     pub fn with_config(config: Config) -> Self {
         Self {
             config,
             table: Table::default(),
             items: HashMap::new(),
             primary: None,
-            terms: 0,
+            promotions: 0,
         }
     }
 
-    /// Creates a lease and its record; answers the effective time to live in seconds, which is at
-    /// least the configured minimum. Id 0 is refused: whoever proposes picks an id.
+    /// Creates a lease and its record. Returns the effective TTL in seconds, which is at least the
+    /// configured minimum. ID 0 is rejected: the proposing member must choose an ID.
     pub fn grant(
         &mut self,
         records: &mut impl Records,
@@ -116,8 +116,8 @@ impl Lessor {
         Ok(ttl)
     }
 
-    /// First step of a revocation: the attached keys in bytewise order. The caller deletes them,
-    /// each detached as it goes, and calls [`Lessor::revoke`] in the same log entry.
+    /// Returns the attached keys in bytewise order, as the first step of a revocation. The caller
+    /// deletes and detaches them, and calls [`Lessor::revoke`] in the same log entry.
     pub fn keys_sorted(&self, id: i64) -> Result<Vec<Bytes>, Error> {
         let lease = self.table.get(id).ok_or(Error::NotFound)?;
         let mut keys: Vec<Bytes> = lease.keys.iter().cloned().collect();
@@ -125,8 +125,8 @@ impl Lessor {
         Ok(keys)
     }
 
-    /// Last step of a revocation: deletes the lease and its record. Keys that are still attached
-    /// are detached.
+    /// Deletes the lease and its record, as the last step of a revocation. Any remaining keys are
+    /// detached.
     pub fn revoke(&mut self, records: &mut impl Records, id: i64) -> Result<(), Error> {
         let lease = self.table.remove(id).ok_or(Error::NotFound)?;
         for key in &lease.keys {
@@ -136,22 +136,22 @@ impl Lessor {
         Ok(())
     }
 
-    /// Whether a lease has this id; 0 never does.
+    /// Returns whether a lease with this ID exists. ID 0 never does.
     pub fn exists(&self, id: i64) -> bool {
         self.table.index_of(id).is_some()
     }
 
-    /// Number of leases.
+    /// Returns the number of leases.
     pub fn len(&self) -> usize {
         self.table.len()
     }
 
-    /// Whether there is no lease.
+    /// Returns whether there are no leases.
     pub fn is_empty(&self) -> bool {
         self.table.len() == 0
     }
 
-    /// Granted time to live in seconds.
+    /// Returns the granted TTL in seconds.
     pub fn granted_ttl(&self, id: i64) -> Result<i64, Error> {
         self.table
             .get(id)
@@ -159,7 +159,7 @@ impl Lessor {
             .ok_or(Error::NotFound)
     }
 
-    /// Attaches a key; an attachment to another lease ends.
+    /// Attaches a key to a lease, replacing any previous attachment.
     pub fn attach(&mut self, id: i64, key: impl AsRef<[u8]>) -> Result<(), Error> {
         if !self.exists(id) {
             return Err(Error::NotFound);
@@ -168,9 +168,8 @@ impl Lessor {
         Ok(())
     }
 
-    /// What a put does: the key belongs to `id` from now on, or to no lease if that is 0 or
-    /// unknown. Costs one look-up when the key has no lease and gets none, none at all when
-    /// nothing is attached anywhere.
+    /// Updates a key's attachment for a put: attaches it to lease `id`, or detaches it if `id` is 0
+    /// or unknown. A put without any lease costs one lookup, or none if no key is attached at all.
     pub fn reattach(&mut self, key: impl AsRef<[u8]>, id: i64) {
         let key = key.as_ref();
         if !self.items.is_empty() {
@@ -184,14 +183,14 @@ impl Lessor {
             return;
         }
         if let Some(lease) = self.table.get_mut(id) {
-            // A copy: the key is often a piece of a whole request, which must not live as long.
+            // Copy the key, because a slice of the request would keep the whole request alive.
             let key = Bytes::copy_from_slice(key);
             lease.keys.insert(key.clone());
             self.items.insert(key, id);
         }
     }
 
-    /// What a delete does: the key belongs to no lease any more.
+    /// Detaches a key from its lease, as a delete does.
     pub fn detach_key(&mut self, key: &[u8]) {
         if self.items.is_empty() {
             return;
@@ -203,7 +202,7 @@ impl Lessor {
         }
     }
 
-    /// The lease a key is attached to.
+    /// Returns the ID of the lease that a key is attached to.
     pub fn lease_of(&self, key: &[u8]) -> Option<i64> {
         if self.items.is_empty() {
             None
@@ -212,7 +211,7 @@ impl Lessor {
         }
     }
 
-    /// The attached keys in no order, for permission checks and answers.
+    /// Returns the attached keys in arbitrary order, for permission checks and responses.
     pub fn keys(&self, id: i64) -> Result<impl Iterator<Item = &Bytes>, Error> {
         self.table
             .get(id)
@@ -220,42 +219,46 @@ impl Lessor {
             .ok_or(Error::NotFound)
     }
 
-    /// Whether time runs here.
+    /// Returns whether this lessor is the primary, which runs the timers.
     pub fn is_primary(&self) -> bool {
         self.primary.is_some()
     }
 
-    /// Time starts to run: each lease gets its time to live, or what a checkpoint says remained
-    /// of it, plus `extend` (the election timeout), counted from `now`. With many leases the
-    /// expiries are spread. The call itself takes constant time: timers are set by the following
-    /// calls of [`Lessor::expired`].
+    /// Makes this lessor the primary. Each lease restarts at `now` with its TTL, or its
+    /// checkpointed remaining TTL, plus `extend` (the election timeout). With many leases, the
+    /// expiries are spread out.
+    ///
+    /// This takes constant time, because later calls of [`Lessor::expired`] set the timers lazily.
     pub fn promote(&mut self, now: Duration, extend: Duration) {
-        self.terms += 1;
+        self.promotions += 1;
         self.primary = Some(Primary::new(
-            self.terms,
+            self.promotions,
             now.saturating_add(extend),
-            self.table.places(),
+            self.table.capacity(),
             self.table.len(),
         ));
     }
 
-    /// Time stops: nothing expires here any more.
+    /// Makes this lessor non-primary, so that it no longer expires leases.
     pub fn demote(&mut self) {
         self.primary = None;
     }
 
-    /// Prolongs a lease to its full time to live. Only on the primary; never part of the log. `now` may be a little late:
-    /// what [`Lessor::expired`] has found meanwhile stays expired, and what a later renewal has promised is kept.
+    /// Restores a lease's full TTL. Renewals work only on the primary and do not go through the
+    /// log.
+    ///
+    /// `now` may be slightly stale: a lease that [`Lessor::expired`] has already found expired
+    /// stays expired, and the expiry set by a later renewal is never shortened.
     pub fn renew(&mut self, id: i64, now: Duration) -> Result<Renewal, Error> {
         let primary = self.primary.as_mut().ok_or(Error::NotPrimary)?;
         let index = self.table.index_of(id).ok_or(Error::NotFound)?;
         let handle = self.table.handle(index);
         let lease = self.table.by_handle(handle).ok_or(Error::NotFound)?;
-        if primary.expiry(lease) <= now.max(primary.looked) {
+        if primary.expiry(lease) <= now.max(primary.last_scan) {
             return Ok(Renewal::Expired);
         }
-        primary.renewed = primary.renewed.max(now);
-        let expiry = primary.renewed.saturating_add(seconds(lease.ttl));
+        primary.last_renewal = primary.last_renewal.max(now);
+        let expiry = primary.last_renewal.saturating_add(seconds(lease.ttl));
         primary.start(lease, handle, expiry, now, &self.config);
         Ok(Renewal::Renewed {
             ttl: lease.ttl,
@@ -263,7 +266,7 @@ impl Lessor {
         })
     }
 
-    /// Remaining and granted time of a lease. Only on the primary.
+    /// Returns the remaining and granted TTL of a lease. Works only on the primary.
     pub fn time_to_live(&self, id: i64, now: Duration) -> Result<TimeToLive, Error> {
         let primary = self.primary.as_ref().ok_or(Error::NotPrimary)?;
         let lease = self.table.get(id).ok_or(Error::NotFound)?;
@@ -275,7 +278,7 @@ impl Lessor {
         })
     }
 
-    /// A copy of all ids, to be sorted after the lock is given back.
+    /// Returns a copy of all lease IDs, to be sorted after the lock is released.
     pub fn leases(&self) -> Listing {
         let time = |lease: &Lease| match &self.primary {
             Some(primary) => primary.expiry(lease),
@@ -290,10 +293,12 @@ impl Lessor {
         }
     }
 
-    /// Up to `limit` leases whose time is over; each is reported again after the retry interval
-    /// unless it was revoked. Nothing unless primary. Work per call is bounded: repeat the call
-    /// while [`Expired::more`] is set, up to [`EXPIRED_PER_ROUND`](crate::EXPIRED_PER_ROUND)
-    /// leases per [`ROUND`](crate::ROUND).
+    /// Returns up to `limit` expired leases, or none if this lessor is not the primary. Each is
+    /// reported again after the retry interval unless it has been revoked.
+    ///
+    /// The work per call is bounded. Repeat the call while [`Expired::more`] is set, up to
+    /// [`MAX_EXPIRED_PER_SCAN`](crate::MAX_EXPIRED_PER_SCAN) leases per
+    /// [`SCAN_INTERVAL`](crate::SCAN_INTERVAL).
     pub fn expired(&mut self, now: Duration, limit: usize) -> Expired {
         match &mut self.primary {
             Some(primary) => primary.expired(&mut self.table, now, limit, &self.config),
@@ -301,9 +306,9 @@ impl Lessor {
         }
     }
 
-    /// Gives back leases that [`Lessor::expired`] reported and that could not be proposed: they
-    /// are reported again by the next call.
-    pub fn not_proposed(&mut self, ids: &[i64], now: Duration) {
+    /// Requeues expired leases whose revocation could not be proposed, so that the next call of
+    /// [`Lessor::expired`] reports them again.
+    pub fn requeue_expired(&mut self, ids: &[i64], now: Duration) {
         let Some(primary) = &mut self.primary else {
             return;
         };
@@ -311,14 +316,14 @@ impl Lessor {
             if let Some(index) = self.table.index_of(id) {
                 let handle = self.table.handle(index);
                 if let Some(lease) = self.table.by_handle(handle) {
-                    primary.offer_again(lease, handle, now);
+                    primary.requeue(lease, handle, now);
                 }
             }
         }
     }
 
-    /// Up to `limit` checkpoints to propose, as (id, remaining seconds). Nothing unless primary
-    /// and checkpoints are configured.
+    /// Returns up to `limit` checkpoints to propose, as (ID, remaining seconds). Returns none
+    /// unless this lessor is the primary and checkpoints are enabled.
     pub fn due_checkpoints(&mut self, now: Duration, limit: usize) -> Vec<(i64, i64)> {
         match &mut self.primary {
             Some(primary) => primary.due_checkpoints(&mut self.table, now, limit, &self.config),
@@ -326,9 +331,9 @@ impl Lessor {
         }
     }
 
-    /// Applies a checkpoint: after the next election the lease has `remaining_ttl` seconds left
-    /// (0 = its full time). Running times do not change. Unknown ids are ignored. With `persist`
-    /// (cluster version 3.6, or the feature gate) the record is rewritten.
+    /// Applies a checkpoint: after the next election the lease has `remaining_ttl` seconds left, or
+    /// its full TTL for 0. A running timer does not change, and unknown IDs are ignored. With
+    /// `persist` (cluster version 3.6, or the feature gate) the record is rewritten.
     pub fn checkpoint(
         &mut self,
         records: &mut impl Records,
@@ -345,8 +350,8 @@ impl Lessor {
             return;
         };
         if let Some(primary) = &mut self.primary {
-            // The running time does not depend on the checkpoint, so it is fixed before that.
-            primary.settle(lease, handle, now, &self.config);
+            // Set the lazy timer first, so that the checkpoint does not change the running expiry.
+            primary.ensure_timer(lease, handle, now, &self.config);
             primary.schedule_checkpoint(lease, handle, now, &self.config);
         }
         lease.remaining_ttl = remaining_ttl;
@@ -359,10 +364,11 @@ impl Lessor {
         }
     }
 
-    /// Starts over with the leases of a database: not primary, nothing attached. A time to live
-    /// below the minimum is raised in memory only. On an error the lessor stays as it was.
+    /// Replaces all state with the leases of a database. Afterwards the lessor is not the primary
+    /// and no keys are attached. A TTL below the minimum is raised in memory only. On an error the
+    /// lessor is unchanged.
     ///
-    /// The caller then attaches the keys that the key-value store found to have a lease.
+    /// The caller then attaches the leased keys that the key-value store found.
     pub fn recover(&mut self, backend: &Backend) -> Result<(), RecoverError> {
         self.recover_records(backend.range(Bucket::Lease, b"", None, 0)?)
     }
@@ -397,7 +403,7 @@ fn new_lease(id: i64, ttl: i64, remaining_ttl: i64) -> Lease {
     }
 }
 
-/// Seconds as a duration; what is negative counts as none.
+/// Converts seconds to a duration, clamping negative values to zero.
 pub(crate) fn seconds(seconds: i64) -> Duration {
     Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
 }

@@ -1,11 +1,12 @@
-//! Leases: keys that go away when nobody renews them. The rules are in `docs/internals/lease.md`.
+//! Leases, which delete their attached keys unless they are renewed. The rules are in
+//! `docs/internals/lease.md`.
 //!
-//! [`Lessor`] is a plain state machine. The time is an argument of every call that needs it, and
-//! nothing here knows about raft, threads or requests. It is meant to sit in a mutex: every call
-//! takes a short, bounded time, whatever the number of leases, except [`Lessor::leases`], which
-//! copies all ids once.
+//! [`Lessor`] is a plain state machine that is independent of Raft, threads and requests. Calls
+//! that need the time take it as an argument. It is meant to be kept in a mutex: every call takes a
+//! short, bounded time regardless of the number of leases, except [`Lessor::leases`], which copies
+//! all IDs.
 
-mod calendar;
+mod timers;
 mod config;
 mod error;
 mod lessor;
@@ -16,8 +17,8 @@ mod spread;
 mod table;
 
 pub use config::{
-    CHECKPOINT_ENTRIES_PER_ROUND, CHECKPOINT_INTERVAL, CHECKPOINTS_PER_ENTRY, Config,
-    EXPIRED_PER_ROUND, MAX_TTL, ROUND, min_ttl,
+    MAX_CHECKPOINT_ENTRIES_PER_SCAN, CHECKPOINT_INTERVAL, MAX_CHECKPOINTS_PER_ENTRY, Config,
+    MAX_EXPIRED_PER_SCAN, MAX_TTL, SCAN_INTERVAL, min_ttl,
 };
 pub use error::{Error, RecoverError};
 pub use lessor::{Expired, Lessor, Renewal, TimeToLive};

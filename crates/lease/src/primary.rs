@@ -1,55 +1,55 @@
-//! The part of a lessor that exists only while it is primary: time.
+//! Expiry and checkpoint timers, which exist only on the primary.
 
 use std::time::Duration;
 
-use crate::calendar::{Calendar, Handle, NO_SLOT, slot_of};
+use crate::timers::{TimerQueue, Handle, NO_SLOT, slot_of};
 use crate::config::Config;
 use crate::lessor::{Expired, seconds};
-use crate::spread::{MIN_LEASES, Spread};
+use crate::spread::{MIN_LEASES_TO_SPREAD, Spread};
 use crate::table::{Lease, Table, Timing};
 
-/// How many timers or places one call looks at.
-const WORK: usize = 4 * 1024;
+/// Maximum number of timers or table entries that one call processes.
+const MAX_WORK_PER_CALL: usize = 4 * 1024;
 
-/// See the module's text.
+/// The timer state of a primary lessor.
 ///
-/// After a promotion the leases have no timers yet; [`Primary::expired`] walks through the table
-/// in steps and sets them. Until a lease's turn has come its expiry follows from the promotion.
+/// After a promotion the leases have no timers yet; [`Primary::expired`] walks the table in steps
+/// and sets them. Until then, a lease's expiry is derived from the promotion time.
 #[derive(Debug)]
 pub(crate) struct Primary {
-    term: u64,
+    promotion: u64,
     /// Promotion time plus the extension.
     start: Duration,
-    /// The next place to set a timer for, and the end of the places that need one.
-    next_place: u32,
-    end_place: u32,
+    /// The next table index that needs a timer, and the table's capacity at promotion.
+    next_index: u32,
+    end_index: u32,
     spread: Option<Spread>,
-    /// Up to when leases were found to have expired.
-    pub(crate) looked: Duration,
-    /// When the latest renewal came.
-    pub(crate) renewed: Duration,
-    expiries: Calendar,
-    checkpoints: Calendar,
+    /// The latest time at which expired leases were collected.
+    pub(crate) last_scan: Duration,
+    /// The time of the latest renewal.
+    pub(crate) last_renewal: Duration,
+    expiries: TimerQueue,
+    checkpoints: TimerQueue,
 }
 
 impl Primary {
-    pub(crate) fn new(term: u64, start: Duration, places: u32, leases: usize) -> Self {
+    pub(crate) fn new(promotion: u64, start: Duration, capacity: u32, leases: usize) -> Self {
         Self {
-            term,
+            promotion,
             start,
-            next_place: 0,
-            end_place: places,
-            looked: Duration::ZERO,
-            renewed: Duration::ZERO,
-            spread: (leases >= MIN_LEASES).then(Spread::default),
-            expiries: Calendar::default(),
-            checkpoints: Calendar::default(),
+            next_index: 0,
+            end_index: capacity,
+            last_scan: Duration::ZERO,
+            last_renewal: Duration::ZERO,
+            spread: (leases >= MIN_LEASES_TO_SPREAD).then(Spread::default),
+            expiries: TimerQueue::default(),
+            checkpoints: TimerQueue::default(),
         }
     }
 
-    /// When the lease expires.
+    /// Returns the time at which the lease expires.
     pub(crate) fn expiry(&self, lease: &Lease) -> Duration {
-        if lease.timing.term == self.term {
+        if lease.timing.promotion == self.promotion {
             return lease.timing.expiry;
         }
         let left = if lease.remaining_ttl > 0 {
@@ -60,7 +60,7 @@ impl Primary {
         self.start.saturating_add(seconds(left))
     }
 
-    /// Lets the lease expire at `expiry`.
+    /// Sets the lease's expiry and schedules its timers.
     pub(crate) fn start(
         &mut self,
         lease: &mut Lease,
@@ -69,14 +69,14 @@ impl Primary {
         now: Duration,
         config: &Config,
     ) {
-        if lease.timing.term != self.term {
+        if lease.timing.promotion != self.promotion {
             lease.timing = Timing {
-                term: self.term,
+                promotion: self.promotion,
                 ..Timing::NONE
             };
         }
         lease.timing.expiry = expiry;
-        // A timer that is too early moves on when it is due; one that is too late is replaced.
+        // An early timer is rescheduled when it fires, so only a late one has to be replaced.
         if lease.timing.expiry_slot > slot_of(expiry) {
             lease.timing.expiry_slot = self.expiries.set(expiry, handle);
         }
@@ -95,7 +95,7 @@ impl Primary {
             return;
         };
         let timing = &mut lease.timing;
-        if timing.term == self.term
+        if timing.promotion == self.promotion
             && timing.checkpoint_slot == NO_SLOT
             && timing.expiry.saturating_sub(now) > interval
         {
@@ -103,11 +103,11 @@ impl Primary {
         }
     }
 
-    pub(crate) fn offer_again(&mut self, lease: &mut Lease, handle: Handle, now: Duration) {
-        if self.expiry(lease) <= now && lease.timing.term == self.term {
-            // The slot that has begun already, so that the timer is due at once.
-            let begun = Duration::from_millis((now.as_millis() / 100 * 100) as u64);
-            lease.timing.expiry_slot = self.expiries.set(begun, handle);
+    pub(crate) fn requeue(&mut self, lease: &mut Lease, handle: Handle, now: Duration) {
+        if self.expiry(lease) <= now && lease.timing.promotion == self.promotion {
+            // Use the slot that has already begun, so that the timer is due immediately.
+            let slot_start = Duration::from_millis((now.as_millis() / 100 * 100) as u64);
+            lease.timing.expiry_slot = self.expiries.set(slot_start, handle);
         }
     }
 
@@ -118,8 +118,8 @@ impl Primary {
         limit: usize,
         config: &Config,
     ) -> Expired {
-        self.looked = self.looked.max(now);
-        let mut work = WORK;
+        self.last_scan = self.last_scan.max(now);
+        let mut work = MAX_WORK_PER_CALL;
         self.set_timers(table, &mut work, now, config);
         let mut ids = Vec::new();
         while ids.len() < limit && work > 0 {
@@ -127,22 +127,22 @@ impl Primary {
             let Some((slot, handle)) = self.expiries.take_due(now) else {
                 return Expired {
                     ids,
-                    more: self.next_place < self.end_place,
+                    more: self.next_index < self.end_index,
                 };
             };
             let Some(lease) = table.by_handle(handle) else {
                 continue;
             };
-            if lease.timing.term != self.term || lease.timing.expiry_slot != slot {
+            if lease.timing.promotion != self.promotion || lease.timing.expiry_slot != slot {
                 continue;
             }
-            let again = if lease.timing.expiry <= now {
+            let next_check = if lease.timing.expiry <= now {
                 ids.push(lease.id);
                 now.saturating_add(config.retry_interval)
             } else {
                 lease.timing.expiry
             };
-            lease.timing.expiry_slot = self.expiries.set(again, handle);
+            lease.timing.expiry_slot = self.expiries.set(next_check, handle);
         }
         Expired {
             ids,
@@ -150,32 +150,32 @@ impl Primary {
         }
     }
 
-    /// Sets timers for leases that were there before the promotion.
+    /// Sets timers for the leases that existed before the promotion.
     fn set_timers(&mut self, table: &mut Table, work: &mut usize, now: Duration, config: &Config) {
-        while self.next_place < self.end_place && *work > 0 {
+        while self.next_index < self.end_index && *work > 0 {
             *work -= 1;
-            let index = self.next_place;
-            self.next_place += 1;
+            let index = self.next_index;
+            self.next_index += 1;
             let handle = table.handle(index);
-            let Some(lease) = table.at_place(index) else {
+            let Some(lease) = table.at_index(index) else {
                 continue;
             };
-            self.settle(lease, handle, now, config);
+            self.ensure_timer(lease, handle, now, config);
         }
-        if self.next_place >= self.end_place {
+        if self.next_index >= self.end_index {
             self.spread = None;
         }
     }
 
-    /// Sets the timer that the promotion owes to a lease, unless that was done.
-    pub(crate) fn settle(
+    /// Sets the lease's timer for this promotion, unless it is already set.
+    pub(crate) fn ensure_timer(
         &mut self,
         lease: &mut Lease,
         handle: Handle,
         now: Duration,
         config: &Config,
     ) {
-        if lease.timing.term == self.term {
+        if lease.timing.promotion == self.promotion {
             return;
         }
         let mut expiry = self.expiry(lease);
@@ -196,7 +196,7 @@ impl Primary {
         let Some(interval) = config.checkpoint_interval else {
             return due;
         };
-        let mut work = WORK;
+        let mut work = MAX_WORK_PER_CALL;
         while due.len() < limit && work > 0 {
             work -= 1;
             let Some((slot, handle)) = self.checkpoints.take_due(now) else {
@@ -205,7 +205,7 @@ impl Primary {
             let Some(lease) = table.by_handle(handle) else {
                 continue;
             };
-            if lease.timing.term != self.term || lease.timing.checkpoint_slot != slot {
+            if lease.timing.promotion != self.promotion || lease.timing.checkpoint_slot != slot {
                 continue;
             }
             lease.timing.checkpoint_slot = NO_SLOT;
@@ -214,7 +214,7 @@ impl Primary {
                 continue;
             }
             let remaining = left.as_secs() as i64 + i64::from(left.subsec_nanos() > 0);
-            // Just renewed: a checkpoint would say nothing new.
+            // A lease that was just renewed needs no checkpoint.
             if remaining < lease.ttl {
                 due.push((lease.id, remaining));
             }

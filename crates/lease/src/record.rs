@@ -1,15 +1,16 @@
-//! Stored form of a lease: bucket `lease`, key = id as 8 bytes big endian, value = `leasepb.Lease`.
+//! Lease records. In the `lease` bucket, the key is the ID (8 bytes, big-endian) and the value is a
+//! `leasepb.Lease`.
 
 use api::leasepb;
 use bytes::Bytes;
 use prost::Message;
 
-/// The key of a lease's record.
+/// Returns the bucket key of a lease.
 pub(crate) fn key(id: i64) -> [u8; 8] {
     id.to_be_bytes()
 }
 
-/// The value of a lease's record; times in seconds.
+/// Encodes a lease record. TTLs are in seconds.
 pub(crate) fn encode(id: i64, ttl: i64, remaining_ttl: i64) -> Bytes {
     leasepb::Lease {
         id,
@@ -20,8 +21,8 @@ pub(crate) fn encode(id: i64, ttl: i64, remaining_ttl: i64) -> Bytes {
     .into()
 }
 
-/// Reads a record back as (id, ttl, remaining ttl); `None` if it is none or lies under another
-/// lease's key.
+/// Decodes a record as (ID, TTL, remaining TTL). Returns `None` if it is malformed or its ID does
+/// not match the key.
 pub(crate) fn decode(key: &[u8], value: &[u8]) -> Option<(i64, i64, i64)> {
     let lease = leasepb::Lease::decode(value).ok()?;
     if key != self::key(lease.id) || lease.id == 0 {
@@ -36,14 +37,14 @@ mod tests {
 
     #[test]
     fn records_are_etcds_bytes() {
-        // `etcdctl lease grant` of id 0x1234 with 60 s: field 1 and 2, no third.
+        // As written by `etcdctl lease grant` for ID 0x1234 and 60 s: fields 1 and 2, but not 3.
         assert_eq!(&encode(0x1234, 60, 0)[..], [0x08, 0xb4, 0x24, 0x10, 0x3c]);
         assert_eq!(&encode(1, 60, 7)[..], [0x08, 0x01, 0x10, 0x3c, 0x18, 0x07]);
         assert_eq!(key(-2), [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xfe]);
     }
 
     #[test]
-    fn foreign_bytes_are_refused() {
+    fn rejects_malformed_records() {
         let value = encode(5, 60, 0);
         assert_eq!(decode(&key(5), &value), Some((5, 60, 0)));
         assert_eq!(decode(&key(6), &value), None);

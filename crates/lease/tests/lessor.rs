@@ -1,4 +1,4 @@
-//! Behaviour of the lessor, rule by rule.
+//! Tests of the individual lessor rules.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,14 +37,14 @@ fn key(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-/// All expired leases at a time, however many calls that takes.
+/// Collects all leases that are expired at `now`, over as many calls as needed.
 fn drain(lessor: &mut Lessor, now: Duration) -> Vec<i64> {
     let mut ids = Vec::new();
     loop {
-        let round = lessor.expired(now, 500);
-        let full = round.ids.len() == 500;
-        ids.extend(round.ids);
-        if !round.more && !full {
+        let batch = lessor.expired(now, 500);
+        let full = batch.ids.len() == 500;
+        ids.extend(batch.ids);
+        if !batch.more && !full {
             ids.sort_unstable();
             return ids;
         }
@@ -52,7 +52,7 @@ fn drain(lessor: &mut Lessor, now: Duration) -> Vec<i64> {
 }
 
 #[test]
-fn grant_refuses_id_zero_too_large_times_and_ids_in_use_and_raises_short_times() {
+fn grant_validates_id_and_ttl_and_raises_short_ttl() {
     let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
     assert_eq!(lessor.grant(&mut bucket, 0, 10, s(0)), Err(Error::NotFound));
     assert_eq!(
@@ -64,7 +64,7 @@ fn grant_refuses_id_zero_too_large_times_and_ids_in_use_and_raises_short_times()
         Ok(lease::MAX_TTL)
     );
     assert_eq!(lessor.grant(&mut bucket, 1, 10, s(0)), Err(Error::Exists));
-    // Too large comes before in use, in use does not matter for id 0.
+    // The TTL is checked before the duplicate ID.
     assert_eq!(
         lessor.grant(&mut bucket, 1, i64::MAX, s(0)),
         Err(Error::TtlTooLarge)
@@ -73,7 +73,7 @@ fn grant_refuses_id_zero_too_large_times_and_ids_in_use_and_raises_short_times()
         assert_eq!(lessor.grant(&mut bucket, id, ttl, s(0)), Ok(2));
     }
     assert_eq!(lessor.len(), 5);
-    // The stored time is the raised one.
+    // The raised TTL is the one that is stored.
     assert_eq!(
         &bucket.0[&Bytes::copy_from_slice(&2i64.to_be_bytes())][..],
         [8, 2, 16, 2]
@@ -120,7 +120,7 @@ fn a_put_moves_a_key_between_leases_and_lease_zero_detaches_it() {
 }
 
 #[test]
-fn time_runs_only_on_the_primary() {
+fn timers_run_only_on_the_primary() {
     let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
     lessor.grant(&mut bucket, 1, 10, s(0)).unwrap();
     assert!(!lessor.is_primary());
@@ -128,7 +128,7 @@ fn time_runs_only_on_the_primary() {
     assert_eq!(lessor.time_to_live(1, s(1)), Err(Error::NotPrimary));
     assert_eq!(drain(&mut lessor, s(1_000_000)), []);
     lessor.promote(s(100), s(1));
-    // Full time plus one election timeout.
+    // The full TTL plus one election timeout.
     assert_eq!(
         lessor.time_to_live(1, s(100)),
         Ok(TimeToLive {
@@ -146,7 +146,7 @@ fn time_runs_only_on_the_primary() {
 }
 
 #[test]
-fn times_to_live_are_cut_to_whole_seconds_and_never_negative() {
+fn remaining_ttl_is_rounded_down_and_never_negative() {
     let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
     lessor.promote(s(0), s(1));
     lessor.grant(&mut bucket, 1, 10, s(0)).unwrap();
@@ -164,7 +164,7 @@ fn times_to_live_are_cut_to_whole_seconds_and_never_negative() {
 }
 
 #[test]
-fn renewal_starts_the_full_time_anew() {
+fn renewal_restores_the_full_ttl() {
     let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
     lessor.promote(s(0), s(1));
     lessor.grant(&mut bucket, 1, 10, s(0)).unwrap();
@@ -180,10 +180,10 @@ fn renewal_starts_the_full_time_anew() {
     assert_eq!(lessor.renew(9, s(0)), Err(Error::NotFound));
 }
 
-/// Right after an election a lease has its time plus the extension; a keep-alive then makes its
-/// end come *earlier*, and the timer must follow.
+/// Right after an election a lease has its TTL plus the extension. A keep-alive then moves its
+/// expiry *earlier*, and the timer must follow.
 #[test]
-fn a_renewal_may_bring_the_end_forward() {
+fn renewal_may_move_the_expiry_earlier() {
     let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
     lessor.grant(&mut bucket, 1, 10, s(0)).unwrap();
     lessor.promote(s(0), s(100));
@@ -207,9 +207,10 @@ fn an_expired_lease_cannot_be_renewed() {
     assert_eq!(lessor.renew(1, s(11)), Err(Error::NotFound));
 }
 
-/// A renewal is timed by when its request came, which may be before others have looked for expired leases.
+/// A renewal uses the arrival time of its request, which may precede the last scan for expired
+/// leases.
 #[test]
-fn what_was_found_expired_is_not_renewed_by_an_earlier_request() {
+fn stale_renewal_does_not_revive_expired_lease() {
     let (mut lessor, mut records) = (Lessor::new(1), Bucket::default());
     lessor.promote(s(0), s(0));
     lessor.grant(&mut records, 1, 10, s(0)).unwrap();
@@ -220,7 +221,7 @@ fn what_was_found_expired_is_not_renewed_by_an_earlier_request() {
 }
 
 #[test]
-fn a_renewal_that_was_overtaken_does_not_shorten_its_lease() {
+fn stale_renewal_does_not_shorten_lease() {
     let (mut lessor, mut records) = (Lessor::new(1), Bucket::default());
     lessor.promote(s(0), s(0));
     lessor.grant(&mut records, 1, 10, s(0)).unwrap();
@@ -238,8 +239,8 @@ fn unrevoked_expired_leases_are_reported_again_after_the_retry_interval() {
     assert_eq!(drain(&mut lessor, s(10)), [1]);
     assert_eq!(drain(&mut lessor, s(16)), []);
     assert_eq!(drain(&mut lessor, s(17)), [1]);
-    // What could not be proposed comes back at once, and still only once.
-    lessor.not_proposed(&[1, 99], s(17));
+    // A requeued lease is reported again immediately, and only once.
+    lessor.requeue_expired(&[1, 99], s(17));
     assert_eq!(drain(&mut lessor, s(17)), [1]);
     assert_eq!(drain(&mut lessor, s(23)), []);
     assert_eq!(drain(&mut lessor, s(24)), [1]);
@@ -248,7 +249,7 @@ fn unrevoked_expired_leases_are_reported_again_after_the_retry_interval() {
 }
 
 #[test]
-fn a_round_reports_no_more_than_its_limit_and_the_next_one_goes_on() {
+fn scan_respects_limit_and_next_scan_continues() {
     let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
     lessor.promote(s(0), s(1));
     for id in 1..=1200 {
@@ -262,7 +263,7 @@ fn a_round_reports_no_more_than_its_limit_and_the_next_one_goes_on() {
 }
 
 #[test]
-fn an_election_with_many_leases_spreads_their_ends() {
+fn election_with_many_leases_spreads_expiries() {
     let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
     for id in 1..=20_000 {
         lessor.grant(&mut bucket, id, 60, s(0)).unwrap();
@@ -281,7 +282,7 @@ fn an_election_with_many_leases_spreads_their_ends() {
     assert_eq!(seen, 20_000);
 }
 
-/// Few leases: nothing is moved, 999 may end together.
+/// Below the threshold, expiries are not spread: 999 leases may expire together.
 #[test]
 fn an_election_with_few_leases_moves_nothing() {
     let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
@@ -293,10 +294,10 @@ fn an_election_with_few_leases_moves_nothing() {
     assert_eq!(drain(&mut lessor, s(61)).len(), 999);
 }
 
-/// The timers of leases that were there before the promotion are set in steps, by `expired`. A
-/// lease whose turn has not come behaves as if it had.
+/// `expired` sets the timers of existing leases lazily after a promotion. A lease without a timer
+/// must behave as if it had one.
 #[test]
-fn leases_without_a_timer_yet_can_be_renewed_asked_and_listed() {
+fn leases_without_a_timer_can_be_renewed_queried_and_listed() {
     let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
     for id in 1..=3 {
         lessor.grant(&mut bucket, id, 10 * id, s(0)).unwrap();
@@ -322,7 +323,7 @@ fn leases_are_sorted_by_remaining_time_on_the_primary_and_by_id_elsewhere() {
 }
 
 #[test]
-fn recovery_brings_back_records_raises_short_times_in_memory_and_attaches_known_leases() {
+fn recovery_loads_records_and_raises_short_ttl_in_memory_only() {
     let (mut old, mut bucket) = (Lessor::new(2), Bucket::default());
     old.grant(&mut bucket, 1, 3, s(0)).unwrap();
     old.grant(&mut bucket, -2, 100, s(0)).unwrap();
@@ -343,7 +344,7 @@ fn recovery_brings_back_records_raises_short_times_in_memory_and_attaches_known_
     assert_eq!(drain(&mut lessor, s(6)), [1]);
     assert_eq!(drain(&mut lessor, s(12)), []);
     assert_eq!(drain(&mut lessor, s(13)), [1]);
-    // The checkpoint counts: 40 + 1 seconds, not 100 + 1.
+    // The checkpoint applies: 40 + 1 seconds, not 100 + 1.
     assert_eq!(drain(&mut lessor, s(40)), [1]);
     assert_eq!(drain(&mut lessor, s(41)), [-2]);
 }
@@ -375,13 +376,13 @@ fn checkpoints_come_every_interval_for_leases_that_outlive_it() {
     lessor.checkpoint(&mut bucket, 1, 700, false, s(300));
     assert_eq!(lessor.due_checkpoints(s(599), 1000), []);
     assert_eq!(lessor.due_checkpoints(s(600), 1000), [(1, 400)]);
-    // Even when that one got lost on its way, the next comes.
+    // The next checkpoint is due even if the previous proposal was lost.
     assert_eq!(lessor.due_checkpoints(s(900), 1000), [(1, 100)]);
     assert_eq!(lessor.due_checkpoints(s(5000), 1000), []);
 }
 
 #[test]
-fn a_checkpoint_that_says_nothing_new_is_left_out() {
+fn checkpoint_is_skipped_right_after_renewal() {
     let (mut lessor, mut bucket) = (with_checkpoints(), Bucket::default());
     lessor.promote(s(0), s(1));
     lessor.grant(&mut bucket, 1, 1000, s(0)).unwrap();
@@ -391,7 +392,7 @@ fn a_checkpoint_that_says_nothing_new_is_left_out() {
 }
 
 #[test]
-fn a_renewal_after_a_checkpoint_asks_to_clear_it() {
+fn renewal_after_checkpoint_requires_clearing_it() {
     let (mut lessor, mut bucket) = (with_checkpoints(), Bucket::default());
     lessor.promote(s(0), s(1));
     lessor.grant(&mut bucket, 1, 1000, s(0)).unwrap();
@@ -409,7 +410,7 @@ fn a_renewal_after_a_checkpoint_asks_to_clear_it() {
         })
     };
     assert_eq!(lessor.renew(1, s(301)), clear(true));
-    // The running time is the full one already.
+    // The running timer already has the full TTL.
     assert_eq!(lessor.time_to_live(1, s(301)).unwrap().ttl, 1000);
     lessor.checkpoint(&mut bucket, 1, 0, true, s(301));
     assert_eq!(lessor.renew(1, s(302)), clear(false));
@@ -417,7 +418,7 @@ fn a_renewal_after_a_checkpoint_asks_to_clear_it() {
 }
 
 #[test]
-fn a_new_leader_goes_on_from_the_checkpoint() {
+fn new_leader_resumes_from_the_checkpoint() {
     let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
     lessor.grant(&mut bucket, 1, 1000, s(0)).unwrap();
     lessor.checkpoint(&mut bucket, 1, 50, false, s(0));
@@ -434,12 +435,12 @@ fn a_new_leader_goes_on_from_the_checkpoint() {
 }
 
 #[test]
-fn the_longest_times_do_not_overflow() {
+fn maximum_ttl_does_not_overflow() {
     let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
     bucket.put(
         backend::Bucket::Lease,
         &1i64.to_be_bytes(),
-        // TTL and remaining TTL of i64::MAX, as a broken or hostile file may have it.
+        // TTL and remaining TTL of i64::MAX, as a corrupt or malicious file might contain.
         Bytes::from_static(&[
             8, 1, 16, 255, 255, 255, 255, 255, 255, 255, 255, 127, 24, 255, 255, 255, 255, 255,
             255, 255, 255, 127,
@@ -454,17 +455,17 @@ fn the_longest_times_do_not_overflow() {
     assert_eq!(drain(&mut lessor, s(10_000_000_000)), []);
 }
 
-/// A million leases: every call does a bounded amount of work, counted in calls.
+/// With a million leases, each call does a bounded amount of work. The test counts calls, not time.
 #[test]
 fn a_million_leases_need_a_bounded_number_of_calls() {
-    struct Nothing;
-    impl Records for Nothing {
+    struct DiscardRecords;
+    impl Records for DiscardRecords {
         fn put(&mut self, _: backend::Bucket, _: &[u8], _: Bytes) {}
         fn delete(&mut self, _: backend::Bucket, _: &[u8]) {}
     }
     let mut lessor = Lessor::new(2);
     for id in 1..=1_000_000 {
-        lessor.grant(&mut Nothing, id, 5000, s(0)).unwrap();
+        lessor.grant(&mut DiscardRecords, id, 5000, s(0)).unwrap();
     }
     lessor.promote(s(0), s(1));
     let mut calls = 0;

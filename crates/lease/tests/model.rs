@@ -1,4 +1,4 @@
-//! Random operations against a model that is a plain map.
+//! Random lessor operations, checked against a map-based model.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -56,9 +56,9 @@ fn op() -> impl Strategy<Value = Op> {
 struct ModelLease {
     ttl: i64,
     remaining: i64,
-    /// Times in milliseconds; `None` unless primary.
+    /// The expiry in milliseconds; `None` unless the lessor is the primary.
     expiry: Option<u64>,
-    quiet_until: u64,
+    retry_at: u64,
 }
 
 #[derive(Default)]
@@ -69,8 +69,8 @@ struct Model {
     now: u64,
 }
 
-const MIN: i64 = 3;
-const EXTEND: u64 = 1000;
+const MIN_TTL_SECS: i64 = 3;
+const EXTEND_MILLIS: u64 = 1000;
 
 struct Pair {
     model: Model,
@@ -88,19 +88,19 @@ impl Pair {
         let (model, lessor, bucket) = (&mut self.model, &mut self.lessor, &mut self.bucket);
         match op {
             Op::Grant(id, ttl) => {
-                let wanted = match id {
+                let expected = match id {
                     0 => Err(Error::NotFound),
                     _ if model.leases.contains_key(&id) => Err(Error::Exists),
-                    _ => Ok(ttl.max(MIN)),
+                    _ => Ok(ttl.max(MIN_TTL_SECS)),
                 };
-                assert_eq!(lessor.grant(bucket, id, ttl, now), wanted);
-                if let Ok(ttl) = wanted {
+                assert_eq!(lessor.grant(bucket, id, ttl, now), expected);
+                if let Ok(ttl) = expected {
                     let expiry = model.primary.then_some(model.now + ttl as u64 * 1000);
                     let lease = ModelLease {
                         ttl,
                         remaining: 0,
                         expiry,
-                        quiet_until: 0,
+                        retry_at: 0,
                     };
                     model.leases.insert(id, lease);
                 }
@@ -130,7 +130,7 @@ impl Pair {
                 }
             }
             Op::Promote => {
-                lessor.promote(now, Duration::from_millis(EXTEND));
+                lessor.promote(now, Duration::from_millis(EXTEND_MILLIS));
                 model.primary = true;
                 for lease in model.leases.values_mut() {
                     let left = if lease.remaining > 0 {
@@ -138,8 +138,8 @@ impl Pair {
                     } else {
                         lease.ttl
                     };
-                    lease.expiry = Some(model.now + EXTEND + left as u64 * 1000);
-                    lease.quiet_until = 0;
+                    lease.expiry = Some(model.now + EXTEND_MILLIS + left as u64 * 1000);
+                    lease.retry_at = 0;
                 }
             }
             Op::Demote => {
@@ -191,22 +191,22 @@ impl Pair {
         );
     }
 
-    /// Only expired ones are reported, none twice within the retry interval, and none is left
-    /// out once it is 100 ms late.
+    /// Checks that only expired leases are reported, none twice within the retry interval, and none
+    /// more than 100 ms late.
     fn expired(model: &mut Model, lessor: &mut Lessor, limit: usize) {
         let got = lessor.expired(Duration::from_millis(model.now), limit);
         assert!(!got.more && got.ids.len() <= limit);
         for id in &got.ids {
             let lease = model.leases.get_mut(id).unwrap();
             assert!(lease.expiry.is_some_and(|expiry| expiry <= model.now));
-            assert!(lease.quiet_until <= model.now);
-            lease.quiet_until = model.now + 7000;
+            assert!(lease.retry_at <= model.now);
+            lease.retry_at = model.now + 7000;
         }
         if got.ids.len() < limit {
             for lease in model.leases.values() {
                 let due = lease
                     .expiry
-                    .map(|expiry| expiry.max(lease.quiet_until) + 100);
+                    .map(|expiry| expiry.max(lease.retry_at) + 100);
                 assert!(due.is_none_or(|due| due > model.now));
             }
         }
@@ -244,10 +244,10 @@ impl Pair {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 512, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
-    fn the_lessor_does_what_a_plain_map_would(ops in prop::collection::vec(op(), 1..120)) {
+    fn lessor_matches_model(ops in prop::collection::vec(op(), 1..120)) {
         let mut pair = Pair {
             model: Model::default(),
-            lessor: Lessor::new(MIN),
+            lessor: Lessor::new(MIN_TTL_SECS),
             bucket: Bucket::default(),
         };
         for op in ops {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::raftpb::{ConfChange, ConfState, Entry, Message, Snapshot};
 use apply::{
-    Applied, ConfChangeVerdict, Effect, Fatal, Op, Request, Response, StateMachine, Surroundings,
+    Applied, ConfChangeOutcome, Effect, Fatal, Op, Request, Response, StateMachine, ApplyHost,
 };
 use backend::Position;
 use bytes::Bytes;
@@ -48,7 +48,7 @@ pub(super) struct Applier {
     /// Raft's conf state after the last applied conf change.
     conf_state: ConfState,
     /// The store's counters as last added to the metrics.
-    reported_work: mvcc::Work,
+    reported_work: mvcc::OpCounts,
     /// v2 requests up to this index need no warning, because they have already been logged.
     v2_logged_until: u64,
     /// The waiter of an entry that has just hit a corrupt record.
@@ -73,7 +73,7 @@ impl Applier {
             snapshots,
             snapshotter,
             conf_state,
-            reported_work: mvcc::Work::default(),
+            reported_work: mvcc::OpCounts::default(),
             v2_logged_until: member.integrity.replay_end(),
             postponed: None,
             pause: None,
@@ -137,7 +137,7 @@ impl Applier {
         let mut count = 0_usize;
         while let Some(entry) = entries.next() {
             let (machine, mut host) = self.split(&mut wakes);
-            match machine.follow(&entry, &mut host) {
+            match machine.apply_entry(&entry, &mut host) {
                 Ok(ControlFlow::Continue(())) => {}
                 Ok(ControlFlow::Break(())) => return Ok(ControlFlow::Break(())),
                 Err(Fatal::CorruptRecord) => {
@@ -265,7 +265,7 @@ impl Applier {
 
     /// Publishes `index` as the applied index and wakes the requests that were waiting for it.
     fn publish(&mut self, index: u64, wakes: &mut WakeBatch) {
-        let work = self.machine.work();
+        let work = self.machine.op_counts();
         self.member.metrics.mvcc.record_work(&work.since(&self.reported_work));
         self.reported_work = work;
         self.member.set_applied(index);
@@ -300,7 +300,7 @@ pub(super) struct MemberHost<'a> {
     wakes: &'a mut WakeBatch,
 }
 
-impl Surroundings for MemberHost<'_> {
+impl ApplyHost for MemberHost<'_> {
     type Waiter = Waiter;
 
     fn now(&self) -> Duration {
@@ -311,7 +311,7 @@ impl Surroundings for MemberHost<'_> {
         self.member.proposer.pending.take_request(id, data)
     }
 
-    fn take_members(&mut self, id: u64, data: &Bytes) -> Option<Waiter> {
+    fn take_conf_change_waiter(&mut self, id: u64, data: &Bytes) -> Option<Waiter> {
         self.member.proposer.pending.take_conf_change_waiter(id, data)
     }
 
@@ -326,7 +326,7 @@ impl Surroundings for MemberHost<'_> {
         }
     }
 
-    fn begin(&mut self, at: Position, request: &Request) {
+    fn before_apply(&mut self, at: Position, request: &Request) {
         if matches!(request.op, Op::Skipped) && at.index > *self.v2_logged_until {
             *self.v2_logged_until = u64::MAX;
             tracing::warn!("skipping requests for the v2 store: other members still serve it");
@@ -334,7 +334,7 @@ impl Surroundings for MemberHost<'_> {
         self.op_name = op_name(&request.op);
     }
 
-    fn end(&mut self, entry: &Entry, applied: Applied, started: Duration, waiter: Option<Waiter>) {
+    fn after_apply(&mut self, entry: &Entry, applied: Applied, started: Duration, waiter: Option<Waiter>) {
         let took = self.member.now().saturating_sub(started);
         if let Some(result) = &applied.result {
             let metrics = &self.member.metrics;
@@ -363,7 +363,7 @@ impl Surroundings for MemberHost<'_> {
         *self.postponed = waiter;
     }
 
-    fn change_raft(
+    fn apply_raft_conf_change(
         &mut self,
         index: u64,
         change: Option<ConfChange>,
@@ -378,7 +378,7 @@ impl Surroundings for MemberHost<'_> {
         }
     }
 
-    fn end_members(&mut self, index: u64, verdict: ConfChangeVerdict, waiter: Option<Waiter>) {
+    fn finish_conf_change(&mut self, index: u64, verdict: ConfChangeOutcome, waiter: Option<Waiter>) {
         if verdict.for_raft.is_some() {
             // Report this before the client gets its response: Raft would reject an immediate next
             // conf change while this one counts as unapplied.

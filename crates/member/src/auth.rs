@@ -38,7 +38,7 @@ impl auth::Clock for Member {
         self.now()
     }
 
-    fn since_1970(&self) -> Duration {
+    fn since_unix_epoch(&self) -> Duration {
         self.runtime.unix_time()
     }
 }

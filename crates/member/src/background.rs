@@ -134,8 +134,8 @@ async fn run_internal_proposals(member: Arc<Member>) {
 async fn expire_leases(member: Arc<Member>) {
     let permits = Arc::new(tokio::sync::Semaphore::new(MAX_CONCURRENT_REVOCATIONS));
     while !member.is_stopping() {
-        member.runtime.sleep(lease::ROUND).await;
-        let mut left = lease::EXPIRED_PER_ROUND;
+        member.runtime.sleep(lease::SCAN_INTERVAL).await;
+        let mut left = lease::MAX_EXPIRED_PER_SCAN;
         loop {
             let expired = member.lessor().expired(member.now(), left);
             left -= expired.ids.len().min(left);
@@ -180,10 +180,10 @@ async fn revoke(member: Arc<Member>, id: i64, permit: tokio::sync::OwnedSemaphor
 }
 
 async fn propose_checkpoints(member: &Arc<Member>) {
-    for _ in 0..lease::CHECKPOINT_ENTRIES_PER_ROUND {
+    for _ in 0..lease::MAX_CHECKPOINT_ENTRIES_PER_SCAN {
         let due = member
             .lessor()
-            .due_checkpoints(member.now(), lease::CHECKPOINTS_PER_ENTRY);
+            .due_checkpoints(member.now(), lease::MAX_CHECKPOINTS_PER_ENTRY);
         if due.is_empty() {
             return;
         }

@@ -165,7 +165,7 @@ impl Pending {
             .map(|entry| &entry.proposed)
         {
             Some(Proposed::Request(proposed, request)) => {
-                is_same(entry, proposed) && request.op.is_short()
+                is_same(entry, proposed) && request.op.is_small()
             }
             _ => false,
         }

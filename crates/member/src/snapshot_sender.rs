@@ -58,7 +58,7 @@ fn send(
     hold: CompactionPause,
 ) -> Result<(), Box<dyn Error>> {
     check_data(member)?;
-    let image = member.store.sound_image()?;
+    let image = member.store.verified_image()?;
     check_data(member)?;
     let settings = member.membership().settings();
     message.snapshot = Some(describe(&image.view()?, settings, message.term)?);

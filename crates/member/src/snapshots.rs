@@ -73,7 +73,7 @@ impl Snapshots {
             "local-member-id" = %Hex(member.id),
             "local-member-applied-index" = applied,
             "local-member-snapshot-index" = self.plan.last(),
-            "local-member-snapshot-count" = self.plan.every(),
+            "local-member-snapshot-count" = self.plan.interval(),
             "snapshot-forced" = self.plan.is_forced(),
             "triggering snapshot"
         );

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, RwLock};
 
-use apply::{AlarmView, Parts, Quota, StateMachine};
+use apply::{AlarmView, StateMachineParts, Quota, StateMachine};
 use auth::{AuthStore, AuthView, Cost, PasswordPool, PoolConfig, TokenConfig, TokenProvider};
 use backend::Backend;
 use cluster::Membership;
@@ -55,7 +55,7 @@ impl State {
         // An overflowing cost is replaced like any other invalid cost.
         let cost = Cost::new(u32::try_from(config.bcrypt_cost).unwrap_or(u32::MAX));
         let users = AuthStore::open(backend.as_ref(), &mut db, Arc::clone(&auth), cost);
-        let machine = StateMachine::new(Parts {
+        let machine = StateMachine::new(StateMachineParts {
             member_id,
             db,
             backend: Arc::clone(backend),

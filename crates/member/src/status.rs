@@ -125,7 +125,7 @@ impl State for Member {
             keys: store.keys as u64,
             watch_streams: watch.streams,
             watchers: watch.watchers,
-            slow_watchers: watch.behind,
+            slow_watchers: watch.unsynced,
             pending_events: 0,
         }
     }

@@ -104,7 +104,7 @@ impl MvccMetrics {
     }
 
     /// Counts the operations of write transactions.
-    pub fn record_work(&self, work: &mvcc::Work) {
+    pub fn record_work(&self, work: &mvcc::OpCounts) {
         let counts = [
             (&self.puts, work.puts),
             (&self.deletes, work.deletes),

@@ -1,8 +1,9 @@
-//! Rough speed of the store by itself: `cargo run --release -p mvcc --example speed [keys] [value bytes]`.
+//! Microbenchmark of the store alone: `cargo run --release -p mvcc --example speed [keys] [value
+//! bytes]`.
 //!
-//! Not a test: numbers mean something only side by side on one machine.
+//! The results are only comparable between runs on the same machine.
 
-#![allow(clippy::disallowed_methods)] // It measures time.
+#![allow(clippy::disallowed_methods)] // The benchmark reads clocks.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -34,15 +35,15 @@ fn open(dir: &Path) -> Store {
     }
 }
 
-/// CPU time of this thread: other load on the machine disturbs it less than the clock on the wall.
+/// Returns this thread's CPU time, which is less sensitive to other load than wall-clock time.
 fn cpu() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-fn report(what: &str, count: usize, since: Duration) {
+fn report(label: &str, count: usize, since: Duration) {
     let nanos = cpu().saturating_sub(since).as_nanos() / count as u128;
-    println!("{what:<32} {nanos:>8} ns CPU each");
+    println!("{label:<32} {nanos:>8} ns CPU each");
 }
 
 fn key(i: usize) -> String {
@@ -53,7 +54,7 @@ fn key(i: usize) -> String {
     )
 }
 
-fn put_all(store: &mut Store, keys: usize, value: &[u8], what: &str) {
+fn put_all(store: &mut Store, keys: usize, value: &[u8], label: &str) {
     let start = cpu();
     for i in 0..keys {
         let mut txn = store.restored.writer.begin(&mut store.log);
@@ -65,10 +66,10 @@ fn put_all(store: &mut Store, keys: usize, value: &[u8], what: &str) {
             term: 1,
         });
     }
-    report(what, keys, start);
+    report(label, keys, start);
 }
 
-fn read(store: &Store, keys: usize, what: &str) {
+fn read(store: &Store, keys: usize, label: &str) {
     let reader = &store.restored.store;
     let start = cpu();
     let mut bytes = 0;
@@ -78,7 +79,7 @@ fn read(store: &Store, keys: usize, what: &str) {
             .unwrap();
         bytes += result.kvs[0].encoded().len();
     }
-    report(&format!("get {what}"), keys, start);
+    report(&format!("get {label}"), keys, start);
     for limit in [0, 500] {
         let start = cpu();
         let mut count = 0;
@@ -97,7 +98,7 @@ fn read(store: &Store, keys: usize, what: &str) {
                 .unwrap();
             count += result.kvs.len();
         }
-        report(&format!("listed pair {what}, limit {limit}"), count, start);
+        report(&format!("listed pair {label}, limit {limit}"), count, start);
     }
     let start = cpu();
     let options = RangeOptions {

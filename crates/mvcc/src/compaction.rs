@@ -1,4 +1,4 @@
-//! The background half of compactions.
+//! The compaction queue and the background thread that serves it.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -10,38 +10,41 @@ use backend::Ticket;
 
 use crate::{Error, Store, compaction_pass};
 
-/// Key of bucket `meta`: the compaction that was applied.
+/// Key in the `meta` bucket for the revision of the last applied compaction.
 pub const SCHEDULED: &[u8] = b"scheduledCompactRev";
-/// Key of bucket `meta`: the compaction whose deletions are complete.
+/// Key in the `meta` bucket for the revision of the last compaction that finished its deletions.
 pub const FINISHED: &[u8] = b"finishedCompactRev";
 
-/// How many compactions may wait. When there are more, the oldest is left to its successor, which deletes a superset.
-const QUEUE: usize = 64;
+/// Capacity of the queue. On overflow the oldest job is dropped, since its successor deletes a
+/// superset of its records.
+const MAX_QUEUED_JOBS: usize = 64;
 
-/// One compaction to do.
+/// A queued compaction.
 #[derive(Debug)]
 pub(crate) struct Job {
     pub revision: i64,
-    /// The compacted revision before.
+    /// The previous compacted revision.
     pub previous: i64,
-    /// Done when the compaction itself, and so everything before it, is durable. `None` after a restart.
+    /// Completes when the compaction's entry, and therefore every earlier one, is durable. `None`
+    /// for a compaction resumed after a restart.
     pub ticket: Option<Ticket>,
-    /// Whether its hash says anything: not if the compaction before was cut short or skipped.
+    /// Whether to store the hash. It is meaningless if the previous compaction was interrupted or
+    /// skipped.
     pub keep_hash: bool,
 }
 
 #[derive(Default)]
 struct Queue {
     jobs: VecDeque<Job>,
-    /// Highest revision ever queued.
+    /// The highest revision ever queued.
     scheduled: i64,
-    /// Everything up to here is deleted.
+    /// The revision of the last finished compaction.
     finished: i64,
     failed: Option<Error>,
     stop: bool,
 }
 
-/// The queue between the applying thread and the compacting one.
+/// The job queue between the apply thread and the compaction thread.
 #[derive(Default)]
 pub(crate) struct Compaction {
     queue: Mutex<Queue>,
@@ -64,7 +67,8 @@ impl Compaction {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts over with what a database says; `unfinished` is a compaction that was cut short.
+    /// Resets the queue to the state stored in a database. `unfinished` is the revision of an
+    /// interrupted compaction.
     pub fn reset(&self, finished: i64, unfinished: Option<i64>) {
         let mut queue = self.lock();
         queue.scheduled = unfinished.unwrap_or(finished);
@@ -88,10 +92,10 @@ impl Compaction {
 
     pub fn enqueue(&self, mut job: Job) {
         let mut queue = self.lock();
-        // As etcd does, a hash is kept only if the compaction before is complete; one that is about to be counts, too,
-        // since jobs are done in order and each is whole before the next begins.
+        // As in etcd, the hash is stored only if the previous compaction finished. One that is
+        // still queued or running counts too, because jobs run in order, one at a time.
         job.keep_hash &= queue.failed.is_none();
-        if queue.jobs.len() >= QUEUE {
+        if queue.jobs.len() >= MAX_QUEUED_JOBS {
             queue.jobs.pop_front();
             if let Some(next) = queue.jobs.front_mut() {
                 next.keep_hash = false;
@@ -103,7 +107,7 @@ impl Compaction {
         self.changed.notify_all();
     }
 
-    /// The next compaction; `None` when there will be none.
+    /// Blocks until a job is available. Returns `None` after a stop request.
     pub fn next(&self) -> Option<Job> {
         let mut queue = self.lock();
         loop {
@@ -120,7 +124,7 @@ impl Compaction {
         }
     }
 
-    /// Sleeps between batches; `false` when it is time to stop.
+    /// Sleeps between batches. Returns `false` after a stop request.
     pub fn pause(&self, time: Duration) -> bool {
         let queue = self.lock();
         let (queue, _) = self
@@ -130,27 +134,27 @@ impl Compaction {
         !queue.stop
     }
 
-    /// A compaction is complete.
+    /// Records that the compaction at `revision` has finished.
     pub fn finish(&self, revision: i64) {
-        self.settle(|queue| queue.finished = queue.finished.max(revision));
+        self.update_and_notify(|queue| queue.finished = queue.finished.max(revision));
     }
 
-    /// The last compaction that has deleted everything it had to; −1 if there is none.
+    /// Returns the revision of the last finished compaction, or −1 if there is none.
     pub fn finished(&self) -> i64 {
         self.lock().finished
     }
 
-    /// No compaction will be completed any more.
+    /// Records a failure, after which no further compaction finishes.
     pub fn fail(&self, error: Error) {
-        self.settle(|queue| queue.failed = Some(error));
+        self.update_and_notify(|queue| queue.failed = Some(error));
     }
 
     pub fn stop(&self) {
-        self.settle(|queue| queue.stop = true);
+        self.update_and_notify(|queue| queue.stop = true);
     }
 
-    fn settle(&self, act: impl FnOnce(&mut Queue)) {
-        act(&mut self.lock());
+    fn update_and_notify(&self, update: impl FnOnce(&mut Queue)) {
+        update(&mut self.lock());
         self.changed.notify_all();
     }
 
@@ -183,7 +187,7 @@ impl Queue {
     }
 }
 
-/// A compaction that was applied and whose deletions go on in the background.
+/// A handle to an applied compaction whose deletions run in the background.
 #[derive(Clone, Debug)]
 pub struct CompactionJob {
     store: Arc<Store>,
@@ -195,19 +199,19 @@ impl CompactionJob {
         Self { store, revision }
     }
 
-    /// The compacted revision.
+    /// Returns the compacted revision.
     pub fn revision(&self) -> i64 {
         self.revision
     }
 
-    /// Blocks until everything is deleted and durable. Must not be called by the applying thread before it has ended
-    /// the raft entry that compacted.
+    /// Blocks until all deletions are durable. The apply thread must not call this before it has
+    /// finished the compaction's Raft entry.
     pub fn wait(&self) -> Result<(), Error> {
         self.store.compaction.wait(self.revision)
     }
 }
 
-/// Starts the thread that does compactions, one after the other.
+/// Spawns the compaction thread, which runs one job at a time.
 pub(crate) fn spawn(store: Arc<Store>) -> Option<JoinHandle<()>> {
     let shared = store.clone();
     let run = move || {

@@ -1,4 +1,4 @@
-//! One compaction: forgetting old changes in the index and deleting their records.
+//! Compaction pass: removes old changes from the index and deletes their records.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -7,39 +7,41 @@ use backend::{Backend, Bucket, Op};
 use bytes::Bytes;
 
 use crate::compaction::{FINISHED, Job};
-use crate::hash::{CompactionHash, Cursor, Hasher, Keep};
-use crate::image::MAPPED;
+use crate::hash::{CompactionHash, KeepCursor, Hasher, KeepSet};
+use crate::image::MAX_MAPPED_BYTES;
 use crate::revision::REVISION_LEN;
 use crate::state::State;
 use crate::{Error, Observer, Revision, Store};
 
-/// Leaves of the index gone through per hold of its lock.
-const LEAVES: usize = 4;
-/// After so many holds, which take a fraction of a millisecond together, others get the lock for certain: whoever takes
-/// it again at once is faster than a thread that has to be woken for it.
-const HOLDS: usize = 8;
-/// Rest after them.
-const REST: Duration = Duration::from_micros(200);
-/// How often the mark of the compaction is asked for.
-const POLL: Duration = Duration::from_millis(2);
-/// Records looked at per batch, in multiples of the records deleted.
-const LOOKED_AT: usize = 10;
-/// After so many bytes of records there is a rest, too: syncs of the log wait until the disk has read them.
-const BYTES: usize = 1 << 20;
-/// The longest rest after them, for 100 MiB per second. A longer one that is configured is meant for deletions.
-const BYTES_REST: Duration = Duration::from_millis(10);
+/// Number of index leaves compacted per lock acquisition.
+const LEAVES_PER_LOCK: usize = 4;
+/// Number of lock acquisitions between two pauses; together they take a fraction of a millisecond.
+/// Without a pause, this thread would retake the lock before a waiting thread has woken up.
+const LOCKS_PER_PAUSE: usize = 8;
+/// Length of the pause that lets other threads take the index lock.
+const INDEX_PAUSE: Duration = Duration::from_micros(200);
+/// How often to check whether `scheduledCompactRev` is durable.
+const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// Maximum number of records scanned per batch, as a multiple of the deletion limit.
+const SCAN_LIMIT_FACTOR: usize = 10;
+/// A batch also ends after reading this many bytes, because WAL syncs queue behind its disk reads.
+const MAX_BATCH_BYTES: usize = 1 << 20;
+/// Maximum pause after a batch that reached the byte limit, which allows 100 MiB/s. A longer
+/// configured pause is meant to throttle deletions only.
+const MAX_READ_PAUSE: Duration = Duration::from_millis(10);
 
-/// Does a compaction. `false` if it was interrupted; it is then resumed at the next start.
+/// Runs a compaction. Returns `false` if it was interrupted; it is then resumed at the next start.
 ///
-/// The order makes it safe to stop anywhere: the mark of the scheduled compaction is durable before the first record
-/// goes, records needed at the compacted revision or later never go, and the mark of the finished one is written
-/// together with the last deletions.
+/// It is safe to stop at any point: `scheduledCompactRev` is durable before the first record is
+/// deleted, records needed at or after the compacted revision are never deleted, and
+/// `finishedCompactRev` is written together with the last deletions.
 pub(crate) fn run(store: &Store, job: &Job) -> Result<bool, Error> {
     let start = now();
     if let Some(ticket) = &job.ticket {
-        // Not simply a wait: if the member stops before the entry has ended, this must stop, too.
+        // Poll instead of blocking: if the member stops before the entry is finished, this thread
+        // must stop too.
         while !ticket.is_done() {
-            if !store.compaction.pause(POLL) {
+            if !store.compaction.pause(COMMIT_POLL_INTERVAL) {
                 return Ok(false);
             }
         }
@@ -55,19 +57,19 @@ pub(crate) fn run(store: &Store, job: &Job) -> Result<bool, Error> {
         observer.index_compacted(began.elapsed());
     }
     let backend = store.backend();
-    let mut records = Records {
+    let mut records = RecordScan {
         store,
         backend: &backend,
         job,
-        keep: Cursor::new(&keep),
+        keep: KeepCursor::new(&keep),
         hasher: Hasher::new(job.previous, job.revision, &keep),
         next: vec![0; REVISION_LEN],
         deleted: 0,
         read: 0,
-        rest: Duration::ZERO,
+        pause: Duration::ZERO,
     };
-    while !timed(&mut records, observer)? {
-        if !store.compaction.pause(records.rest) {
+    while !run_timed_batch(&mut records, observer)? {
+        if !store.compaction.pause(records.pause) {
             return Ok(false);
         }
     }
@@ -100,8 +102,8 @@ pub(crate) fn run(store: &Store, job: &Job) -> Result<bool, Error> {
     Ok(true)
 }
 
-/// One step, and what it took.
-fn timed(records: &mut Records<'_>, observer: Option<&dyn Observer>) -> Result<bool, Error> {
+/// Runs one batch and reports its duration to the observer.
+fn run_timed_batch(records: &mut RecordScan<'_>, observer: Option<&dyn Observer>) -> Result<bool, Error> {
     let (began, before) = (now(), records.deleted);
     let complete = records.batch()?;
     if let Some(observer) = observer {
@@ -110,41 +112,43 @@ fn timed(records: &mut Records<'_>, observer: Option<&dyn Observer>) -> Result<b
     Ok(complete)
 }
 
-/// For the log line and metrics only; nothing depends on it.
+/// Returns the time for log lines and metrics only. No state depends on it.
 #[allow(clippy::disallowed_methods)]
 fn now() -> std::time::Instant {
     std::time::Instant::now()
 }
 
-/// Compacts all entries of the index, a few leaves at a time, and tells which changes at or before the revision stay.
-fn compact_index(store: &Store, revision: i64) -> Keep {
+/// Compacts the index, a few leaves at a time. Returns the changes at or before `revision` that are
+/// kept.
+fn compact_index(store: &Store, revision: i64) -> KeepSet {
     let mut kept = Vec::new();
-    let mut some = Vec::new();
+    let mut chunk = Vec::new();
     let mut next = Some(Box::default());
-    for hold in 1.. {
-        next = compact_leaves(&mut store.write(), revision, next, &mut some);
-        // Without the lock: when there is no room for them, all are copied.
-        kept.append(&mut some);
+    for locks in 1.. {
+        next = compact_leaves(&mut store.write(), revision, next, &mut chunk);
+        // Append outside the lock, because growing the vector copies all of it.
+        kept.append(&mut chunk);
         if next.is_none() {
             break;
         }
-        if hold % HOLDS == 0 {
-            // Half an index would need to know where it was left; the rest of it is a matter of moments.
-            store.compaction.pause(REST);
+        if locks % LOCKS_PER_PAUSE == 0 {
+            // A stop request is ignored here: a partial sweep could not be resumed, and the rest is
+            // quick.
+            store.compaction.pause(INDEX_PAUSE);
         }
     }
     let any = !kept.is_empty();
-    Keep::new(kept, any)
+    KeepSet::new(kept, any)
 }
 
-/// Compacts the next few leaves, and tells where those after them begin.
+/// Compacts the next few leaves. Returns the key at which to continue.
 fn compact_leaves(
     state: &mut State,
     revision: i64,
     mut next: Option<Box<[u8]>>,
     kept: &mut Vec<Revision>,
 ) -> Option<Box<[u8]>> {
-    for _ in 0..LEAVES {
+    for _ in 0..LEAVES_PER_LOCK {
         let from = next?;
         let mut freed = 0;
         let cache = &mut state.cache;
@@ -163,40 +167,43 @@ fn compact_leaves(
     next
 }
 
-/// The pass over the records.
-struct Records<'a> {
+/// The scan that hashes the records and deletes the compacted ones.
+struct RecordScan<'a> {
     store: &'a Store,
     backend: &'a Backend,
     job: &'a Job,
-    keep: Cursor<'a>,
+    keep: KeepCursor<'a>,
     hasher: Hasher<'a>,
-    /// Where the next batch starts.
+    /// The key at which the next batch starts.
     next: Vec<u8>,
     deleted: usize,
-    /// Bytes read since memory was given back.
+    /// Bytes read since mapped memory was last released.
     read: usize,
-    /// How long to rest before the next batch.
-    rest: Duration,
+    /// How long to pause before the next batch.
+    pause: Duration,
 }
 
-impl Records<'_> {
-    /// Goes through some records; `true` after the last, when the deletions and the mark that says so are durable.
+impl RecordScan<'_> {
+    /// Processes one batch of records. Returns `true` after the last batch, once the deletions and
+    /// `finishedCompactRev` are durable.
     fn batch(&mut self) -> Result<bool, Error> {
         let limit = self.store.config.compaction_batch_limit.max(1);
         let _no_rewrite = self.backend.maintenance();
-        // No lock of writers: those never wait for a compaction here.
+        // etcd takes the batch transaction lock here. Stele has none, so writers never wait for a
+        // compaction.
         failpoint::pass!(compactAfterAcquiredBatchTxLock);
         let mut ops = Vec::new();
         let complete = self.collect(limit, &mut ops)?;
         self.deleted += ops.len();
         if complete {
-            // The record goes with the last deletions, so the two around the commit of a batch come in between.
+            // `finishedCompactRev` is committed with the last deletions, so the two batch commit
+            // failpoints fire between this one and its counterpart.
             failpoint::pass!(compactBeforeSetFinishedCompact);
-            let mark = Revision::new(self.job.revision, 0).key(false);
+            let finished = Revision::new(self.job.revision, 0).key(false);
             ops.push(Op::Put {
                 bucket: Bucket::Meta,
                 key: Bytes::from_static(FINISHED),
-                value: Bytes::copy_from_slice(mark.as_ref()),
+                value: Bytes::copy_from_slice(finished.as_ref()),
             });
         }
         if !ops.is_empty() {
@@ -211,24 +218,24 @@ impl Records<'_> {
     fn collect(&mut self, limit: usize, ops: &mut Vec<Op>) -> Result<bool, Error> {
         let view = self.backend.view();
         let end = self.job.revision.saturating_add(1).to_be_bytes();
-        let (mut looked_at, mut bytes) = (0, 0);
+        let (mut scanned, mut bytes) = (0, 0);
         let mut complete = true;
-        self.rest = self.store.config.compaction_sleep;
+        self.pause = self.store.config.compaction_sleep;
         let mut result = Ok(());
         let start = std::mem::take(&mut self.next);
         view.for_each(Bucket::Key, &start, Some(&end), &mut |key, value| {
-            let is_full = ops.len() >= limit || looked_at >= limit * LOOKED_AT;
-            if is_full || bytes >= BYTES {
+            let is_full = ops.len() >= limit || scanned >= limit * SCAN_LIMIT_FACTOR;
+            if is_full || bytes >= MAX_BATCH_BYTES {
                 complete = false;
                 if !is_full {
-                    self.rest = self.rest.min(BYTES_REST);
+                    self.pause = self.pause.min(MAX_READ_PAUSE);
                 }
                 self.next = key.to_vec();
                 return ControlFlow::Break(());
             }
-            looked_at += 1;
+            scanned += 1;
             bytes += key.len() + value.len();
-            result = self.look_at(key, value, ops);
+            result = self.scan_record(key, value, ops);
             if result.is_ok() {
                 ControlFlow::Continue(())
             } else {
@@ -236,14 +243,14 @@ impl Records<'_> {
             }
         })?;
         self.read += bytes;
-        if self.read >= MAPPED {
+        if self.read >= MAX_MAPPED_BYTES {
             self.read = 0;
             view.release_memory();
         }
         result.map(|()| complete)
     }
 
-    fn look_at(&mut self, key: &[u8], value: &[u8], ops: &mut Vec<Op>) -> Result<(), Error> {
+    fn scan_record(&mut self, key: &[u8], value: &[u8], ops: &mut Vec<Op>) -> Result<(), Error> {
         self.hasher.add(key, value)?;
         let (revision, _) = Revision::parse(key)?;
         if !self.keep.contains(revision) {

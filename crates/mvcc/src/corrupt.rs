@@ -17,12 +17,13 @@ use crate::{Error, Revision, Store, record};
 /// Capacity of the registry. Reads of further corrupt records fail too, and register them once there is room.
 const MAX_CORRUPT_RECORDS: usize = 1 << 16;
 
-/// A record of bucket `key` that differs from what the index says.
+/// A record in the `key` bucket that does not match the index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CorruptRecord {
     /// The record's key in the bucket: its encoded revision.
     pub position: Bytes,
-    /// What belongs there. `None` if no record does, because the position itself is corrupt.
+    /// The record that the index expects at this position. `None` if there is none, because the
+    /// position itself is corrupt.
     pub expected: Option<Expected>,
 }
 
@@ -51,12 +52,12 @@ pub struct CorruptList {
 }
 
 impl CorruptRecord {
-    /// The record's revision, if its position is well-formed.
+    /// Returns the record's revision, if its position is well-formed.
     pub fn revision(&self) -> Option<Revision> {
         Some(Revision::parse(&self.position).ok()?.0)
     }
 
-    /// Whether `copy` is the record that belongs at this position.
+    /// Returns whether `copy` is the record that belongs at this position.
     pub fn matches(&self, copy: &[u8]) -> bool {
         self.expected.as_ref().is_some_and(|expected| {
             crc32c::crc32c(copy) == expected.checksum
@@ -70,7 +71,8 @@ impl CorruptRecord {
 }
 
 impl CorruptList {
-    /// The records of an earlier process's list that are still corrupt in `view`, which is compacted at `compacted`.
+    /// Returns the records of an earlier process's list that are still corrupt in `view`, which is
+    /// compacted at `compacted`.
     pub(crate) fn still_corrupt(
         &self,
         view: &View,
@@ -81,7 +83,7 @@ impl CorruptList {
             let keep = match (&record.expected, view.get(Bucket::Key, &record.position)?) {
                 (None, _) => record.is_after(compacted),
                 (Some(_), Some(stored)) => !record.matches(&stored),
-                // A compaction since then may have deleted the record rightly.
+                // A later compaction may have deleted the record legitimately.
                 (Some(_), None) => record.is_after(compacted) || compacted == self.compacted,
             };
             corrupt.extend(keep.then(|| record.clone()));
@@ -105,7 +107,7 @@ type Slots = BTreeMap<Bytes, Slot>;
 #[derive(Default)]
 pub(crate) struct Registry {
     slots: Mutex<Slots>,
-    /// Some slot is not overdue. Read for every watch response with previous values.
+    /// Whether any slot is not yet overdue. Read for every watch response with `prev_kv`.
     pending: AtomicBool,
     changes: AtomicU64,
     listener: OnceLock<Box<dyn Fn() + Send + Sync>>,
@@ -128,7 +130,7 @@ impl Registry {
         changed
     }
 
-    /// Replaces the content by records that are confirmed already.
+    /// Replaces the registry's contents with already confirmed records.
     pub fn reset(&self, records: Vec<CorruptRecord>) {
         self.update(|slots| {
             let slot = |record: CorruptRecord| {
@@ -144,23 +146,24 @@ impl Registry {
 }
 
 impl Store {
-    /// Sets the function that is called when a read finds a new corrupt record. The caller takes on the repair. Only the
-    /// first call has an effect.
+    /// Sets the listener that is called when a read finds a new corrupt record. The caller becomes
+    /// responsible for repairs. Only the first call has an effect.
     pub fn on_corruption(&self, listener: impl Fn() + Send + Sync + 'static) {
         let _ = self.corrupt.listener.set(Box::new(listener));
     }
 
-    /// Whether any record is known or suspected to be corrupt.
+    /// Returns whether any record is known or suspected to be corrupt.
     pub fn has_corrupt_records(&self) -> bool {
         !self.corrupt.lock().is_empty()
     }
 
-    /// Whether this record is still registered as corrupt.
+    /// Returns whether this record is still registered as corrupt.
     pub fn is_corrupt(&self, record: &CorruptRecord) -> bool {
         self.corrupt.lock().contains_key(&record.position)
     }
 
-    /// Whether the first attempt to repair some record is still in progress, so that a read is worth retrying.
+    /// Returns whether the first attempt to repair some record is still in progress, so that a read
+    /// is worth retrying.
     pub fn is_repair_pending(&self) -> bool {
         self.corrupt.pending.load(Ordering::Acquire) && self.corrupt.listener.get().is_some()
     }
@@ -171,19 +174,19 @@ impl Store {
         read: impl Fn() -> Result<T, Error>,
     ) -> Option<Result<T, Error>> {
         match read() {
-            Err(Error::Altered(_)) if self.is_repair_pending() => None,
+            Err(Error::CorruptRecord(_)) if self.is_repair_pending() => None,
             // The repair may have completed since the read.
-            Err(Error::Altered(_)) => Some(read()),
+            Err(Error::CorruptRecord(_)) => Some(read()),
             result => Some(result),
         }
     }
 
-    /// A counter that increases whenever the set of corrupt records or their state changes.
+    /// Returns a counter that increases whenever the set of corrupt records or their state changes.
     pub fn corruption_changes(&self) -> u64 {
         self.corrupt.changes.load(Ordering::Acquire)
     }
 
-    /// The corrupt records whose first repair attempt has failed.
+    /// Returns the corrupt records whose first repair attempt has failed.
     pub fn unrepaired_records(&self) -> Vec<CorruptRecord> {
         let slots = self.corrupt.lock();
         let overdue = slots.values().filter(|slot| slot.overdue);
@@ -203,8 +206,8 @@ impl Store {
         });
     }
 
-    /// Registers the record at `position` as a suspect, unless the content of `epoch` has been replaced. The caller must not
-    /// hold the index lock.
+    /// Registers the record at `position` as a suspect, unless the database of `epoch` has been
+    /// replaced. The caller must not hold the index lock.
     pub(crate) fn suspect(&self, epoch: u64, position: &[u8]) {
         let state = self.read();
         if state.epoch != epoch || state.frozen.is_some() {
@@ -223,8 +226,9 @@ impl Store {
         }
     }
 
-    /// Confirms suspects, drops records that are intact or compacted, and returns the rest. Walks the whole index if there
-    /// is a new suspect. Fails with [`Error::Closed`] while the content is being replaced.
+    /// Confirms suspects, drops records that are intact or compacted, and returns the rest. Walks
+    /// the whole index if there is a new suspect. Fails with [`Error::Closed`] while the database
+    /// is being replaced.
     pub fn review_corrupt_records(&self) -> Result<CorruptList, Error> {
         let epoch = self.read().epoch;
         let (mut records, mut suspects) = (Vec::new(), BTreeSet::new());
@@ -237,7 +241,7 @@ impl Store {
         records.extend(self.identify(epoch, &suspects)?);
         records.sort_by(|a, b| a.position.cmp(&b.position));
         let view = self.backend().view().with_checked_reads();
-        // An unreadable page makes a record as unusable as a changed one.
+        // Treat a record on an unreadable page as missing.
         let read = |record: &CorruptRecord| view.get(Bucket::Key, &record.position).ok().flatten();
         let stored: Vec<Option<Bytes>> = records.iter().map(read).collect();
 
@@ -253,7 +257,8 @@ impl Store {
         for (record, stored) in records.into_iter().zip(stored) {
             let is_corrupt = match (&record.expected, stored) {
                 (None, _) => record.is_after(state.compacted),
-                // Also after the index has compacted it: a restart would read it until it is deleted.
+                // This holds even if the index has compacted it: until it is deleted, a restart
+                // would read it.
                 (Some(_), Some(stored)) => !record.matches(&stored),
                 (Some(_), None) => is_indexed(&state.tree, &record),
             };
@@ -273,7 +278,7 @@ impl Store {
                 if let Some(slot) = slots.get_mut(&record.position)
                     && slot.confirmed.replace(record.clone()).is_none()
                 {
-                    let error = Error::Altered(record.revision().unwrap_or_default());
+                    let error = Error::CorruptRecord(record.revision().unwrap_or_default());
                     tracing::error!(%error, "found damaged data");
                 }
             }
@@ -296,7 +301,7 @@ impl Store {
                 for (stamp, tombstone) in entry.changes() {
                     let position = stamp.revision().key(tombstone);
                     if let Some(position) = suspects.get(position.as_ref()) {
-                        found.insert(position, expected(entry, stamp.revision(), stamp.sum));
+                        found.insert(position, expected(entry, stamp.revision(), stamp.checksum));
                     }
                 }
             })?;
@@ -308,14 +313,15 @@ impl Store {
         Ok(suspects.iter().map(record).collect())
     }
 
-    /// The record at `position`, if it has this checksum. Serves another member's repair.
+    /// Returns the record at `position` if it has this checksum. Used to serve another member's
+    /// repair.
     pub fn intact_record(&self, position: &[u8], checksum: u32) -> Option<Bytes> {
         let view = self.backend().view().with_checked_reads();
         let stored = view.get(Bucket::Key, position).ok()??;
         (crc32c::crc32c(&stored) == checksum).then_some(stored)
     }
 
-    /// An intact copy of a corrupt record from the value cache.
+    /// Returns an intact copy of a corrupt record from the value cache, if there is one.
     pub fn cached_copy(&self, record: &CorruptRecord) -> Option<Bytes> {
         let state = self.read();
         let entry = state.tree.get(&record.expected.as_ref()?.key)?;
@@ -360,7 +366,7 @@ fn expected(entry: &Entry, revision: Revision, checksum: u32) -> Expected {
     }
 }
 
-/// Whether the index still expects this record.
+/// Returns whether the index still expects this record.
 fn is_indexed(index: &crate::index::Tree, record: &CorruptRecord) -> bool {
     let (Some(expected), Ok((revision, tombstone))) =
         (&record.expected, Revision::parse(&record.position))
@@ -368,5 +374,5 @@ fn is_indexed(index: &crate::index::Tree, record: &CorruptRecord) -> bool {
         return false;
     };
     let entry = index.get(&expected.key);
-    entry.and_then(|entry| entry.sum_of(revision, tombstone)) == Some(expected.checksum)
+    entry.and_then(|entry| entry.checksum_of(revision, tombstone)) == Some(expected.checksum)
 }

@@ -1,29 +1,30 @@
-//! What can go wrong.
+//! Store errors.
 
 use crate::Revision;
 
-/// Why the store refused or failed.
+/// An error from the store.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// The revision was compacted away.
+    /// The revision has been compacted.
     #[error("mvcc: required revision has been compacted")]
     Compacted,
-    /// The revision lies in the future.
+    /// The revision is higher than the current one.
     #[error("mvcc: required revision is a future revision")]
     FutureRev,
     /// The database could not be read or written.
     #[error(transparent)]
     Backend(#[from] backend::Error),
-    /// The index knows a change that the database does not have.
+    /// The index has a change for which the database has no record.
     #[error("range failed to find revision pair {}_{}", .0.main, .0.sub)]
     Missing(Revision),
-    /// A record is missing or fails its checksum: the disk or the memory has changed it since it was written or first read.
-    #[error("the value of revision {}_{} was changed by disk or memory", .0.main, .0.sub)]
-    Altered(Revision),
-    /// Bucket `key` or `meta` holds something etcd never writes.
-    #[error("damaged key bucket: {0}")]
-    Damaged(&'static str),
-    /// The store was closed, or its content replaced, before the wish was fulfilled.
+    /// A record is missing or fails its checksum: it was corrupted on disk or in memory after it
+    /// was written or first read.
+    #[error("the record at revision {}_{} is corrupt or missing", .0.main, .0.sub)]
+    CorruptRecord(Revision),
+    /// The `key` or `meta` bucket holds data that etcd never writes.
+    #[error("corrupt key bucket: {0}")]
+    Malformed(&'static str),
+    /// The store was closed, or its database replaced, before the operation completed.
     #[error("mvcc: closed")]
     Closed,
 }

@@ -1,53 +1,54 @@
-//! Changes as watchers see them.
+//! Events, the key changes that watchers receive.
 
 use std::sync::Arc;
 
 use api::RawKv;
 use bytes::Bytes;
 
-/// What happened to a key.
+/// The type of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventKind {
-    /// It was stored.
+    /// The key was put.
     Put,
-    /// It was deleted.
+    /// The key was deleted.
     Delete,
 }
 
-/// One change of one key.
+/// A change to one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// What happened.
+    /// The type of the change.
     pub kind: EventKind,
     /// The key, sharing memory with `kv`.
     pub key: Bytes,
-    /// The pair that was stored; for a deletion the key and the revision of the deletion.
+    /// The stored pair. For a deletion it holds only the key and the deletion's revision.
     pub kv: RawKv,
-    /// Whether this put brought the key to life.
+    /// Whether this put created the key.
     pub create: bool,
-    /// The pair before the change if it was at hand. `None` does not mean that there was none: unless `create` is
-    /// set, [`crate::Store::kv_at`] of the revision before knows.
+    /// The previous pair, if it was in memory. `None` does not imply that there was none: unless
+    /// `create` is set, call [`crate::Store::kv_at`] with the previous revision.
     pub prev: Option<RawKv>,
-    /// Number of changes of the same transaction before this one.
+    /// The sub-revision: the index of this change within its transaction.
     pub sub: i64,
 }
 
-/// Takes in changes in the order in which they happen.
+/// Receives the store's changes in order.
 pub trait EventSink: Send + Sync {
-    /// A transaction is about to become visible. Called on the applying thread for one revision after the other,
-    /// just before readers can see it, so that no progress report can run ahead of its events.
+    /// Receives the events of a transaction. Called on the apply thread, in revision order, just
+    /// before the revision becomes visible to readers, so that a progress notification cannot
+    /// overtake its events.
     fn publish(&self, revision: i64, events: Arc<[Event]>);
-    /// History before this revision can no longer be read.
+    /// Reports that revisions below `revision` can no longer be read.
     fn compacted(&self, revision: i64);
 }
 
-/// A piece of history.
+/// A chunk of the event history.
 #[derive(Clone, Debug, Default)]
 pub struct EventBatch {
-    /// Whole transactions in order, with their revisions.
+    /// Complete transactions in order, with their revisions.
     pub transactions: Vec<(i64, Arc<[Event]>)>,
-    /// From where to go on.
+    /// The revision at which the next read continues.
     pub next: i64,
-    /// The store's revision when this was read: `next` is higher exactly if nothing is left.
+    /// The store revision at the time of the read. `next` exceeds it exactly if no events are left.
     pub current: i64,
 }

@@ -1,4 +1,4 @@
-//! Hashes that members compare to find out whether they hold the same.
+//! Key-value hashes, which members compare to detect divergence.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -6,40 +6,41 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use backend::{Bucket, View};
 
-use crate::read::LEAVES;
+use crate::read::MAX_STEP_LEAVES;
 use crate::span::Span;
 use crate::{Error, Revision, Store};
 
 /// The hash starts with the name of the bucket.
 const SEED: &[u8] = b"key";
-/// How many compaction hashes are remembered.
-const REMEMBERED: usize = 10;
+/// Number of recent compaction hashes to keep.
+const MAX_COMPACTION_HASHES: usize = 10;
 
-/// The answer of [`Store::hash_kv`].
+/// The result of [`Store::hash_kv`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashKv {
-    /// CRC-32C over all records up to `hash_revision` that a compaction at `compact_revision` leaves.
+    /// CRC-32C over all records up to `hash_revision` that survive a compaction at
+    /// `compact_revision`.
     pub hash: u32,
-    /// The compacted revision that was taken into account; −1 if there was none.
+    /// The compacted revision that the hash accounts for, or −1 if there was no compaction.
     pub compact_revision: i64,
-    /// Up to which revision the hash goes.
+    /// The last revision that the hash covers.
     pub hash_revision: i64,
-    /// The store's revision.
+    /// The current store revision.
     pub current_revision: i64,
 }
 
-/// The hash over what a compaction found, before it deleted anything.
+/// The hash of the records that a compaction scanned, including those it deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactionHash {
     /// The hash.
     pub hash: u32,
     /// The revision that was compacted.
     pub revision: i64,
-    /// The compaction before.
+    /// The revision of the previous compaction.
     pub compact_revision: i64,
 }
 
-/// The newest compaction hashes.
+/// The most recent compaction hashes.
 #[derive(Debug, Default)]
 pub(crate) struct Hashes(Mutex<VecDeque<CompactionHash>>);
 
@@ -58,7 +59,7 @@ impl Hashes {
         let mut hashes = self.lock();
         hashes.push_back(hash);
         hashes.make_contiguous().sort_by_key(|hash| hash.revision);
-        while hashes.len() > REMEMBERED {
+        while hashes.len() > MAX_COMPACTION_HASHES {
             hashes.pop_front();
         }
     }
@@ -79,16 +80,17 @@ impl Hashes {
     }
 }
 
-/// The revisions of a state that a compaction keeps, in ascending order.
+/// The revisions that a compaction keeps, in ascending order.
 #[derive(Debug, Default)]
-pub(crate) struct Keep {
+pub(crate) struct KeepSet {
     pub revisions: Vec<Revision>,
-    /// Whether anything is kept at all; `revisions` may be cut to those that matter.
+    /// Whether any record is kept. May be true with empty `revisions`, which can be limited to the
+    /// relevant ones.
     pub any: bool,
 }
 
-impl Keep {
-    /// From revisions in any order.
+impl KeepSet {
+    /// Creates the set from revisions in any order.
     pub fn new(mut revisions: Vec<Revision>, any: bool) -> Self {
         revisions.sort_unstable();
         revisions.dedup();
@@ -96,13 +98,13 @@ impl Keep {
     }
 }
 
-/// Looks up revisions that are asked for in ascending order.
-pub(crate) struct Cursor<'k> {
+/// Tests membership in a [`KeepSet`] for revisions that are queried in ascending order.
+pub(crate) struct KeepCursor<'k> {
     rest: &'k [Revision],
 }
 
-impl<'k> Cursor<'k> {
-    pub fn new(keep: &'k Keep) -> Self {
+impl<'k> KeepCursor<'k> {
+    pub fn new(keep: &'k KeepSet) -> Self {
         Self {
             rest: &keep.revisions,
         }
@@ -119,25 +121,25 @@ impl<'k> Cursor<'k> {
     }
 }
 
-/// Hashes the records of bucket `key`, fed in order.
+/// Hashes the records of the `key` bucket, which must be added in order.
 pub(crate) struct Hasher<'k> {
     crc: u32,
     compacted: i64,
     until: i64,
     any: bool,
-    keep: Cursor<'k>,
+    keep: KeepCursor<'k>,
 }
 
 impl<'k> Hasher<'k> {
-    /// `compacted`: what lies at or before it counts only if `keep` has it, and no deletion made exactly there does.
-    /// Nothing after `until` counts.
-    pub fn new(compacted: i64, until: i64, keep: &'k Keep) -> Self {
+    /// Creates a hasher for the records up to revision `until`. A record at or below `compacted` is
+    /// included only if it is in `keep`, and a tombstone exactly at `compacted` is never included.
+    pub fn new(compacted: i64, until: i64, keep: &'k KeepSet) -> Self {
         Self {
             crc: crc32c::crc32c(SEED),
             compacted,
             until,
             any: keep.any,
-            keep: Cursor::new(keep),
+            keep: KeepCursor::new(keep),
         }
     }
 
@@ -163,9 +165,9 @@ impl<'k> Hasher<'k> {
 }
 
 impl Store {
-    /// The hash of the state at `revision` (0: the present one), equal on all members that hold the same. Takes as
-    /// long as reading the whole bucket takes. Before the first revision there is nothing: a negative revision
-    /// gives the hash of that, as in etcd.
+    /// Returns the hash of the store at `revision`, or at the current revision for 0. Members with
+    /// the same data have the same hash. This reads the whole bucket. As in etcd, a negative
+    /// revision gives the hash of an empty store.
     ///
     /// Fails with [`Error::Compacted`] or [`Error::FutureRev`] if the revision cannot be read.
     pub fn hash_kv(&self, revision: i64) -> Result<HashKv, Error> {
@@ -199,27 +201,27 @@ impl Store {
         }
         drop(state);
         loop {
-            // Once more if a snapshot from the leader came in between.
+            // Retry if a snapshot from the leader was installed during the read.
             if let Some(hash) = self.try_hash(revision)? {
                 return Ok(hash);
             }
         }
     }
 
-    /// `None` if the content was replaced while it was read.
+    /// Returns `None` if the database was replaced during the read.
     fn try_hash(&self, revision: i64) -> Result<Option<HashKv>, Error> {
         let state = self.read();
         let at = state.resolve(revision)?;
         let (compacted, current, epoch) = (state.compacted, state.current, state.epoch);
         let values = state.values();
-        // Until the records are pinned, no later compaction may begin to delete them; until the keep set is known,
-        // none beyond `at` may change the index.
+        // The first pin keeps later compactions from deleting records until the view is taken. The
+        // second keeps compactions above `at` from changing the index until the keep set is built.
         let records = self.pins.pin(compacted.min(at));
         let index = self.pins.pin(at);
         drop(state);
         let view = values.view();
         drop(records);
-        if self.overtaken(&values, epoch) {
+        if self.is_replaced(&values, epoch) {
             return Ok(None);
         }
         let keep = match self.keep_at(at, compacted, epoch) {
@@ -236,8 +238,9 @@ impl Store {
         }))
     }
 
-    /// What a compaction at `at` would keep for the purpose of the hash; of that, what lies at or before `compacted`.
-    fn keep_at(&self, at: i64, compacted: i64, epoch: u64) -> Result<Keep, Error> {
+    /// Returns the changes that a compaction at `at` would keep for the hash, limited to those at
+    /// or below `compacted`.
+    fn keep_at(&self, at: i64, compacted: i64, epoch: u64) -> Result<KeepSet, Error> {
         let mut keep = Vec::new();
         let mut any = false;
         if compacted > 0 {
@@ -248,10 +251,11 @@ impl Store {
                 }
             })?;
         }
-        Ok(Keep::new(keep, any))
+        Ok(KeepSet::new(keep, any))
     }
 
-    /// Visits all entries of the index in steps. Fails if the content is replaced meanwhile.
+    /// Visits all index entries, a chunk of leaves at a time. Fails if the database is replaced
+    /// meanwhile.
     pub(crate) fn each_entry(
         &self,
         epoch: u64,
@@ -264,7 +268,7 @@ impl Store {
                 end: None,
             };
             let index = self.index(epoch).ok_or(Error::Closed)?;
-            let leaves = index.leaves(span, LEAVES);
+            let leaves = index.leaves(span, MAX_STEP_LEAVES);
             drop(index);
             let _ = leaves.visit(span, &mut |entry| {
                 visit(entry);
@@ -276,7 +280,7 @@ impl Store {
     }
 }
 
-fn hash_records(view: &View, compacted: i64, until: i64, keep: &Keep) -> Result<u32, Error> {
+fn hash_records(view: &View, compacted: i64, until: i64, keep: &KeepSet) -> Result<u32, Error> {
     let mut hasher = Hasher::new(compacted, until, keep);
     let mut result = Ok(());
     view.for_each(Bucket::Key, b"", None, &mut |key, value| {

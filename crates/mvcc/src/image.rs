@@ -1,4 +1,5 @@
-//! Copies of the database that go to others, who would take everything in them for what was stored.
+//! Verification of database images. The receiver of a snapshot trusts every record in it, so
+//! corruption must be detected before it is sent.
 
 use std::ops::ControlFlow;
 
@@ -7,39 +8,39 @@ use backend::{Bucket, SnapshotImage, View};
 use crate::index::Stamp;
 use crate::{Error, Revision, Store, record};
 
-/// Records looked up per hold of the index lock.
-const CHECKED: usize = 16;
+/// Number of records verified per acquisition of the index lock.
+const RECORDS_PER_LOCK: usize = 16;
 
-/// So much of the file is mapped before the system gets the memory back.
-pub(crate) const MAPPED: usize = 64 << 20;
+/// A scan releases its mapped memory to the system after reading this many bytes.
+pub(crate) const MAX_MAPPED_BYTES: usize = 64 << 20;
 
-/// Hears the length of each record before it is looked at; false ends the look.
-type Wanted<'w> = &'w dyn Fn(usize) -> bool;
+/// Called with the length of each record before it is checked. Returning `false` cancels the scan.
+type ShouldContinue<'w> = &'w dyn Fn(usize) -> bool;
 
-/// What is done with the key and the bytes of a record.
-type Look<'v, 'f> = dyn FnMut(&[u8], &'v [u8]) -> Result<ControlFlow<()>, Error> + 'f;
+/// Called with the key and value of each record.
+type RecordVisitor<'v, 'f> = dyn FnMut(&[u8], &'v [u8]) -> Result<ControlFlow<()>, Error> + 'f;
 
-/// Calls `look` for the records from `start` on, until it breaks or fails. Fails with [`Error::Closed`] once it is not `wanted`
-/// any more.
+/// Calls `visit` for each record from `start` on, until it breaks or fails. Fails with
+/// [`Error::Closed`] when `should_continue` returns `false`.
 pub(crate) fn each_record<'v>(
     view: &'v View,
     start: &[u8],
-    wanted: Wanted<'_>,
-    look: &mut Look<'v, '_>,
+    should_continue: ShouldContinue<'_>,
+    visit: &mut RecordVisitor<'v, '_>,
 ) -> Result<(), Error> {
     let (mut result, mut mapped) = (Ok(()), 0);
     view.for_each(Bucket::Key, start, None, &mut |key, value| {
         mapped += value.len();
-        if mapped >= MAPPED {
+        if mapped >= MAX_MAPPED_BYTES {
             mapped = 0;
             view.release_memory();
         }
-        let looked = if wanted(key.len() + value.len()) {
-            look(key, value)
+        let flow = if should_continue(key.len() + value.len()) {
+            visit(key, value)
         } else {
             Err(Error::Closed)
         };
-        looked.unwrap_or_else(|error| {
+        flow.unwrap_or_else(|error| {
             result = Err(error);
             ControlFlow::Break(())
         })
@@ -47,88 +48,90 @@ pub(crate) fn each_record<'v>(
     result
 }
 
-/// A record of an image that waits to be compared with the index.
-struct Found<'v> {
+/// A scanned record that has not been compared with the index yet.
+struct PendingRecord<'v> {
     revision: Revision,
     tombstone: bool,
     key: &'v [u8],
     checksum: u32,
 }
 
-/// What was seen of an image so far.
+/// The state of a scan that compares records with the index.
 #[derive(Default)]
-pub(crate) struct Seen<'v> {
-    waiting: Vec<Found<'v>>,
-    /// Records that the index knows, too.
-    pub known: usize,
-    /// The last record.
+pub(crate) struct ScanState<'v> {
+    pending: Vec<PendingRecord<'v>>,
+    /// Number of records that match the index.
+    pub matched: usize,
+    /// The revision of the last scanned record.
     pub last: Revision,
-    /// There was a compacted record that the index does not know. A compaction may be about to delete it.
+    /// Whether the scan found a compacted record that is not in the index. A compaction may be
+    /// about to delete it.
     pub has_unknown: bool,
-    /// The first corrupt record. All of them are registered.
+    /// The first corrupt record. Later ones are registered too.
     pub corrupt: Option<Revision>,
 }
 
-/// A copy of the database as it was at one moment.
+/// A point-in-time copy of the database.
 #[derive(Debug)]
 pub struct Image {
-    /// Its bytes.
+    /// The contents of the database file.
     pub bytes: SnapshotImage,
-    /// Of the index that knows its records.
+    /// The epoch of the index that describes the image's records.
     epoch: u64,
 }
 
 impl Store {
-    /// The present image of the database, which nobody has looked into yet.
+    /// Returns an unverified image of the current database.
     pub fn image(&self) -> Result<Image, Error> {
         let epoch = self.read().epoch;
         let bytes = self.backend().snapshot()?;
         Ok(Image { bytes, epoch })
     }
 
-    /// An image of the database with only sound records: [`Store::check_image`].
-    pub fn sound_image(&self) -> Result<SnapshotImage, Error> {
+    /// Returns an image of the current database that has passed [`Store::check_image`].
+    pub fn verified_image(&self) -> Result<SnapshotImage, Error> {
         let image = self.image()?;
         self.check_image(&image, &|_| true)?;
         Ok(image.bytes)
     }
 
-    /// Whether every record of an image that a reader can see is as it was written, or was at the start. Takes as long as
-    /// reading them all takes.
+    /// Verifies that every readable record of the image is unchanged since it was written or loaded
+    /// at startup. This reads all records.
     ///
-    /// Fails with [`Error::Altered`] if disk or memory has changed one, and with [`Error::Closed`] if that cannot be told any
-    /// more: the store has other content by now, or the answer is not `wanted`, which hears the length of each record.
-    pub fn check_image(&self, image: &Image, wanted: Wanted<'_>) -> Result<(), Error> {
+    /// Fails with [`Error::CorruptRecord`] if a record is corrupt. Fails with [`Error::Closed`] if
+    /// the store's database has been replaced, or if `should_continue`, which is called with the
+    /// length of each record, returns `false`.
+    pub fn check_image(&self, image: &Image, should_continue: ShouldContinue<'_>) -> Result<(), Error> {
         let content = image.bytes.view()?.with_checked_reads();
-        if self.is_all(&content, image.epoch, wanted)? {
+        if self.matches_index(&content, image.epoch, should_continue)? {
             return Ok(());
         }
-        match self.compare(&content, image.epoch, wanted)? {
-            Some(revision) if !self.config.serve_corrupt => Err(Error::Altered(revision)),
+        match self.compare(&content, image.epoch, should_continue)? {
+            Some(revision) if !self.config.serve_corrupt => Err(Error::CorruptRecord(revision)),
             _ => Ok(()),
         }
     }
 
-    /// Whether an image has exactly the records that the index knows. That is the rule, and found out without holding up anybody
-    /// who needs the index.
-    fn is_all(&self, image: &View, epoch: u64, wanted: Wanted<'_>) -> Result<bool, Error> {
-        let (mut found, mut last) = (0_u64, Revision::default());
+    /// Returns whether the image has exactly the records that are in the index. This is the common
+    /// case, and comparing digests detects it without blocking other users of the index.
+    fn matches_index(&self, image: &View, epoch: u64, should_continue: ShouldContinue<'_>) -> Result<bool, Error> {
+        let (mut scanned, mut last) = (0_u64, Revision::default());
         let mut is_readable = true;
-        each_record(image, b"", wanted, &mut |key, value| {
+        each_record(image, b"", should_continue, &mut |key, value| {
             let Ok((revision, _)) = Revision::parse(key) else {
                 is_readable = false;
                 return Ok(ControlFlow::Break(()));
             };
             last = revision;
             let stamp = Stamp::new(last, crc32c::crc32c(value));
-            found = found.wrapping_add(stamp.digest());
+            scanned = scanned.wrapping_add(stamp.digest());
             Ok(ControlFlow::Continue(()))
         })?;
-        let mut known = 0_u64;
+        let mut indexed = 0_u64;
         self.each_entry(epoch, &mut |entry| {
-            known = known.wrapping_add(entry.digest_until(last));
+            indexed = indexed.wrapping_add(entry.digest_until(last));
         })?;
-        Ok(is_readable && found == known)
+        Ok(is_readable && scanned == indexed)
     }
 
     /// Compares the records of an image with the index one by one, which tolerates those that a compaction has yet to delete.
@@ -137,21 +140,21 @@ impl Store {
         &self,
         image: &View,
         epoch: u64,
-        wanted: Wanted<'_>,
+        should_continue: ShouldContinue<'_>,
     ) -> Result<Option<Revision>, Error> {
-        let mut seen = Seen::default();
-        each_record(image, b"", wanted, &mut |key, value| {
-            self.see(&mut seen, epoch, key, value)?;
+        let mut scan = ScanState::default();
+        each_record(image, b"", should_continue, &mut |key, value| {
+            self.queue_record(&mut scan, epoch, key, value)?;
             Ok(ControlFlow::Continue(()))
         })?;
-        self.look_up(&mut seen, epoch)?;
+        self.verify_queued(&mut scan, epoch)?;
         let mut indexed = 0;
-        self.each_entry(epoch, &mut |entry| indexed += entry.len_until(seen.last))?;
-        if seen.known >= indexed {
-            return Ok(seen.corrupt);
+        self.each_entry(epoch, &mut |entry| indexed += entry.len_until(scan.last))?;
+        if scan.matched >= indexed {
+            return Ok(scan.corrupt);
         }
-        let missing = self.find_missing(image, epoch, seen.last)?;
-        Ok(seen.corrupt.or(missing))
+        let missing = self.find_missing(image, epoch, scan.last)?;
+        Ok(scan.corrupt.or(missing))
     }
 
     /// Looks up every indexed change up to `last` in the image, registers those without an intact record, and returns one.
@@ -166,7 +169,7 @@ impl Store {
             for (change, tombstone) in entry.changes() {
                 let position = change.revision().key(tombstone);
                 let stored = || image.get(Bucket::Key, position.as_ref()).ok().flatten();
-                let is_intact = |stored: bytes::Bytes| crc32c::crc32c(&stored) == change.sum;
+                let is_intact = |stored: bytes::Bytes| crc32c::crc32c(&stored) == change.checksum;
                 if change.revision() <= last && !stored().is_some_and(is_intact) {
                     self.suspect(epoch, position.as_ref());
                     missing = Some(change.revision());
@@ -176,10 +179,10 @@ impl Store {
         Ok(missing)
     }
 
-    /// Takes in a record. Records are compared with the index in batches.
-    pub(crate) fn see<'v>(
+    /// Queues a record for verification. Records are compared with the index in batches.
+    pub(crate) fn queue_record<'v>(
         &self,
-        seen: &mut Seen<'v>,
+        scan: &mut ScanState<'v>,
         epoch: u64,
         position: &[u8],
         value: &'v [u8],
@@ -188,42 +191,43 @@ impl Store {
             (Revision::parse(position), record::parse(value))
         else {
             self.suspect(epoch, position);
-            let revision = Revision::parse(position).map_or(seen.last, |(revision, _)| revision);
-            seen.corrupt = seen.corrupt.or(Some(revision));
+            let revision = Revision::parse(position).map_or(scan.last, |(revision, _)| revision);
+            scan.corrupt = scan.corrupt.or(Some(revision));
             return Ok(());
         };
-        seen.last = revision;
-        seen.waiting.push(Found {
+        scan.last = revision;
+        scan.pending.push(PendingRecord {
             revision,
             tombstone,
             key: parsed.key,
             checksum: crc32c::crc32c(value),
         });
-        if seen.waiting.len() == CHECKED {
-            self.look_up(seen, epoch)?;
+        if scan.pending.len() == RECORDS_PER_LOCK {
+            self.verify_queued(scan, epoch)?;
         }
         Ok(())
     }
 
-    /// Compares the waiting records with the index. Fails with [`Error::Closed`] if the content has been replaced.
-    pub(crate) fn look_up(&self, seen: &mut Seen<'_>, epoch: u64) -> Result<(), Error> {
+    /// Compares the queued records with the index. Fails with [`Error::Closed`] if the database has
+    /// been replaced.
+    pub(crate) fn verify_queued(&self, scan: &mut ScanState<'_>, epoch: u64) -> Result<(), Error> {
         let state = self.read();
         if state.epoch != epoch || state.frozen.is_some() {
             return Err(Error::Closed);
         }
         let mut corrupt = Vec::new();
-        for found in seen.waiting.drain(..) {
-            let entry = state.tree.get(found.key);
-            match entry.and_then(|entry| entry.sum_of(found.revision, found.tombstone)) {
-                Some(checksum) if checksum == found.checksum => seen.known += 1,
-                None if found.revision.main <= state.compacted => seen.has_unknown = true,
-                _ => corrupt.push(found),
+        for record in scan.pending.drain(..) {
+            let entry = state.tree.get(record.key);
+            match entry.and_then(|entry| entry.checksum_of(record.revision, record.tombstone)) {
+                Some(checksum) if checksum == record.checksum => scan.matched += 1,
+                None if record.revision.main <= state.compacted => scan.has_unknown = true,
+                _ => corrupt.push(record),
             }
         }
         drop(state);
-        for found in corrupt {
-            self.suspect(epoch, found.revision.key(found.tombstone).as_ref());
-            seen.corrupt = seen.corrupt.or(Some(found.revision));
+        for record in corrupt {
+            self.suspect(epoch, record.revision.key(record.tombstone).as_ref());
+            scan.corrupt = scan.corrupt.or(Some(record.revision));
         }
         Ok(())
     }

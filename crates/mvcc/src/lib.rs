@@ -1,22 +1,25 @@
-//! The key-value store with all its revisions: index, transactions, reads at a revision, compaction, hashes, history.
+//! The MVCC key-value store: index, transactions, reads at a revision, compaction, hashes and event
+//! history.
 //!
-//! [`Store`] is read from any thread; [`Writer`] belongs to the thread that applies the raft log. The index lives in
-//! memory and knows every change of every key since the last compaction; records are in bucket `key` of the backend,
-//! values of living keys also in memory as far as the budget goes. `docs/internals/mvcc.md` tells more.
+//! [`Store`] can be read from any thread; [`Writer`] belongs to the apply thread. The in-memory
+//! index holds every change of every key since the last compaction. The records are in the
+//! backend's `key` bucket, and the current values of live keys are also cached in memory, up to a
+//! budget. See `docs/internals/mvcc.md`.
 //!
 //! **Architecture invariants:**
 //!
-//! * The same sequence of transactions and compactions gives the same records and the same answers on every member:
-//!   nothing here asks for time, chance or configuration to decide.
-//! * No lock that a reader or the writer needs is held during I/O, or for longer than a bounded number of steps.
-//! * This crate knows neither gRPC nor raft, and of leases only that a record carries a number.
+//! * The same sequence of transactions and compactions produces the same records and results on
+//!   every member. No decision depends on time, randomness or configuration.
+//! * No lock that a reader or the writer needs is held during I/O, or for more than a bounded
+//!   number of steps.
+//! * This crate is independent of gRPC and Raft. It treats a lease as an opaque ID in a record.
 
 mod compaction;
 mod compaction_pass;
 mod corrupt;
 mod error;
 mod event;
-mod events;
+mod history;
 mod hash;
 mod image;
 mod index;
@@ -29,12 +32,12 @@ mod restore;
 mod revision;
 mod rows;
 mod scrubber;
-mod share;
+mod partition;
 mod span;
 mod state;
 mod store;
 mod txn;
-mod work;
+mod op_counts;
 mod writer;
 
 pub use compaction::{
@@ -52,6 +55,6 @@ pub use record::{Parsed as StoredRecord, parse as parse_record};
 pub use revision::{Revision, RevisionKey};
 pub use scrubber::Scrubber;
 pub use store::{Config, Stats, Store};
-pub use txn::{Deleted, TxnEnd, WriteTxn};
-pub use work::Work;
+pub use txn::{Deleted, TxnOutcome, WriteTxn};
+pub use op_counts::OpCounts;
 pub use writer::{Restored, Writer, open, open_read_only};

@@ -1,13 +1,13 @@
-//! Whom compactions tell what they do.
+//! Compaction observer, for metrics.
 
 use std::time::Duration;
 
-/// Hears what compactions do, on the thread that does them. All methods do nothing by default.
+/// Receives compaction progress on the compaction thread. All methods do nothing by default.
 pub trait Observer: Send + Sync + std::fmt::Debug {
-    /// The index forgot what is compacted.
+    /// Called after the index has been compacted.
     fn index_compacted(&self, _took: Duration) {}
-    /// One step deleted so many records.
+    /// Called after each batch, with the number of records that it deleted.
     fn step(&self, _took: Duration, _records: usize) {}
-    /// A compaction is complete.
+    /// Called when a compaction has finished.
     fn compacted(&self, _took: Duration) {}
 }

@@ -1,11 +1,11 @@
-//! What a range read can ask for, and what it gets.
+//! Options and results of range reads.
 
 use api::RawKv;
 
-/// In which order a range read returns its pairs.
+/// The sort order of a range read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SortOrder {
-    /// None asked for: by key, or ascending by the target if that is not the key.
+    /// Unspecified: by key, or ascending by the target if that is not the key.
     #[default]
     None,
     /// Ascending.
@@ -14,44 +14,44 @@ pub enum SortOrder {
     Descend,
 }
 
-/// By what a range read sorts.
+/// The field by which a range read sorts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SortTarget {
     /// The key.
     #[default]
     Key,
-    /// Number of puts since the key came to life.
+    /// The version.
     Version,
-    /// Revision in which the key came to life.
+    /// The create revision.
     Create,
-    /// Revision of the last change.
+    /// The mod revision.
     Mod,
     /// The value.
     Value,
 }
 
-/// What a range read asks for; the default is everything at the present revision.
+/// The options of a range read. The default reads everything at the current revision.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RangeOptions {
-    /// At most so many pairs; 0 and less mean all.
+    /// Maximum number of pairs. 0 or less means no limit.
     pub limit: i64,
-    /// State after this revision; 0 and less mean the present one.
+    /// The revision to read at. 0 or less means the current revision.
     pub revision: i64,
     /// Order of the result.
     pub sort_order: SortOrder,
-    /// What the order is about.
+    /// The field to sort by.
     pub sort_target: SortTarget,
-    /// Leave values out. Leases, too, unless sorted by value, as etcd 3.7 does.
+    /// Omit values. As in etcd 3.7, leases are omitted too unless the result is sorted by value.
     pub keys_only: bool,
-    /// Only count.
+    /// Return only the count.
     pub count_only: bool,
-    /// Lowest revision of the last change; 0 means any.
+    /// Minimum mod revision; 0 means no bound.
     pub min_mod_revision: i64,
-    /// Highest revision of the last change; 0 means any.
+    /// Maximum mod revision; 0 means no bound.
     pub max_mod_revision: i64,
-    /// Lowest revision in which the key came to life; 0 means any.
+    /// Minimum create revision; 0 means no bound.
     pub min_create_revision: i64,
-    /// Highest revision in which the key came to life; 0 means any.
+    /// Maximum create revision; 0 means no bound.
     pub max_create_revision: i64,
 }
 
@@ -66,9 +66,10 @@ impl RangeOptions {
         filters.iter().any(|revision| *revision != 0)
     }
 
-    /// Whether pairs are wanted in key order, so that reading can stop at the limit. This also holds for a target
-    /// other than the key without an order: etcd cuts first and sorts what is left.
-    pub(crate) fn cuts_in_key_order(&self) -> bool {
+    /// Returns whether the limit applies in key order, so that the scan can stop early. This is
+    /// also true for a sort target other than the key without a sort order: etcd truncates first
+    /// and sorts the remainder.
+    pub(crate) fn limits_in_key_order(&self) -> bool {
         let by_key = match self.sort_order {
             SortOrder::None => true,
             SortOrder::Ascend => self.sort_target == SortTarget::Key,
@@ -77,9 +78,9 @@ impl RangeOptions {
         by_key && !self.has_filters()
     }
 
-    /// How many pairs have to be read: one more than asked for tells whether there are more.
+    /// Returns how many pairs to collect. One more than the limit is needed to determine `more`.
     pub(crate) fn read_limit(&self) -> usize {
-        if self.limit > 0 && self.cuts_in_key_order() {
+        if self.limit > 0 && self.limits_in_key_order() {
             usize::try_from(self.limit)
                 .unwrap_or(usize::MAX)
                 .saturating_add(1)
@@ -88,21 +89,21 @@ impl RangeOptions {
         }
     }
 
-    /// Whether results carry no value and need not be loaded for anything else.
+    /// Returns whether the index alone can serve the read, without loading any records.
     pub(crate) fn needs_no_records(&self) -> bool {
         self.keys_only && self.sort_target != SortTarget::Value
     }
 }
 
-/// What a range read found.
+/// The result of a range read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeResult {
-    /// The store's revision at the time of the read, whatever revision was asked for.
+    /// The store revision at the time of the read, regardless of the requested revision.
     pub revision: i64,
     /// The pairs.
     pub kvs: Vec<RawKv>,
-    /// Number of keys in the range at the revision asked for, before limit and filters.
+    /// The number of keys in the range at the requested revision, before the limit and the filters.
     pub count: i64,
-    /// Whether the limit cut something off.
+    /// Whether the limit truncated the result.
     pub more: bool,
 }

@@ -1,11 +1,12 @@
-//! Keeping compactions from overtaking reads.
+//! Revision pins, which keep compaction from removing data that a read still needs.
 
 use std::collections::BTreeMap;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-/// Revisions that are being read outside of the index lock. A compaction removes nothing that a pinned revision
-/// needs: it waits until the pins below it are gone. New ones cannot appear there, since reads below the compaction
-/// are refused from the moment it was applied.
+/// The revisions that are being read outside the index lock.
+///
+/// A compaction waits until all pins below its revision are released. No new ones can appear there,
+/// because such reads are rejected as soon as the compaction is applied.
 #[derive(Debug, Default)]
 pub(crate) struct Pins {
     revisions: Mutex<BTreeMap<i64, usize>>,
@@ -19,7 +20,8 @@ impl Pins {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Must be called while the index lock is held (for reading or writing) that showed `revision` to be readable.
+    /// Pins a revision. The caller must still hold the index lock (read or write) under which it
+    /// found `revision` readable.
     pub fn pin(&self, revision: i64) -> Pin<'_> {
         *self.lock().entry(revision).or_default() += 1;
         Pin {

@@ -5,36 +5,37 @@ use std::ops::ControlFlow;
 use crate::index::{Leaves, Tree};
 use crate::rows::{self, Row};
 use crate::span::{Keys, Span};
-use crate::state::Values;
+use crate::state::ValueSource;
 use crate::{Error, RangeOptions, RangeResult, Store};
 
-/// Leaves of the index that a read takes in its first step; each further step takes twice as many,
-const FIRST: usize = 2;
-/// up to this. Taking one costs less than a microsecond.
-pub(crate) const LEAVES: usize = 512;
-/// Values offered to the cache per hold of the lock.
-const OFFERED: usize = 16;
+/// Number of index leaves that a read takes in its first step. Each further step doubles it.
+const FIRST_STEP_LEAVES: usize = 2;
+/// Maximum number of index leaves per step. Taking one costs less than a microsecond.
+pub(crate) const MAX_STEP_LEAVES: usize = 512;
+/// Number of values offered to the cache per lock acquisition.
+const CACHE_FILLS_PER_LOCK: usize = 16;
 
-/// A list in progress: what the steps have in common.
-struct List<'r> {
+/// The state of a range scan between its steps.
+struct RangeScan<'r> {
     span: Span<'r>,
     at: i64,
     options: &'r RangeOptions,
     rows: Vec<Row>,
-    /// Where the next step starts.
+    /// The key at which the next step starts.
     next: Option<Box<[u8]>>,
 }
 
-/// How many leaves the next step takes.
-fn widen(leaves: usize) -> usize {
-    (leaves * 2).min(LEAVES)
+/// Returns the number of leaves for the next step.
+fn next_step_leaves(leaves: usize) -> usize {
+    (leaves * 2).min(MAX_STEP_LEAVES)
 }
 
 impl Store {
-    /// The pairs of a range of keys. An empty `end` means the key itself, `\0` everything from `key` on; otherwise
-    /// the range ends before `end`.
+    /// Reads a range of keys. An empty `end` selects `key` alone, and `\0` selects all keys from
+    /// `key` on. Otherwise `end` is exclusive.
     ///
-    /// Fails with [`Error::Compacted`] or [`Error::FutureRev`] if the revision asked for cannot be read.
+    /// Fails with [`Error::Compacted`] or [`Error::FutureRev`] if the requested revision cannot be
+    /// read.
     pub fn range(
         &self,
         key: &[u8],
@@ -55,7 +56,7 @@ impl Store {
         }
     }
 
-    /// `None` if the content was replaced while the read was under way.
+    /// Returns `None` if the database was replaced during the read.
     fn try_one(&self, key: &[u8], options: &RangeOptions) -> Result<Option<RangeResult>, Error> {
         let state = self.read();
         let epoch = state.epoch;
@@ -73,14 +74,14 @@ impl Store {
                 ..RangeResult::default()
             }));
         };
-        // The usual case, a value in memory, is over here.
+        // In the common case the value is cached, and neither a pin nor the backend is needed.
         let pin = row.kv.is_none().then(|| self.pins.pin(at));
         let values = pin.is_some().then(|| state.values());
         drop(state);
         let mut load = |rows: &mut [Row]| self.load(epoch, values.as_ref(), rows);
-        let settled = rows::settle(vec![row], options, &mut load);
+        let result = rows::finalize(vec![row], options, &mut load);
         drop(pin);
-        let Some((kvs, more)) = self.unless_overtaken(settled, values.as_ref(), epoch)? else {
+        let Some((kvs, more)) = self.unless_replaced(result, values.as_ref(), epoch)? else {
             return Ok(None);
         };
         Ok(Some(RangeResult {
@@ -93,14 +94,14 @@ impl Store {
 
     fn range_span(&self, span: Span<'_>, options: &RangeOptions) -> Result<RangeResult, Error> {
         loop {
-            // Once more if a snapshot from the leader came in between.
+            // Retry if a snapshot from the leader was installed during the read.
             if let Some(result) = self.try_span(span, options)? {
                 return Ok(result);
             }
         }
     }
 
-    /// `None` if the content was replaced while the read was under way.
+    /// Returns `None` if the database was replaced during the read.
     fn try_span(
         &self,
         span: Span<'_>,
@@ -110,8 +111,8 @@ impl Store {
         let epoch = state.epoch;
         let at = state.resolve(options.revision)?;
         let revision = state.current;
-        // Nothing that takes time is done under the lock: the threads of long lists stand back behind others, and one that lost its
-        // processor there would hold up every write.
+        // Do nothing slow under the lock. Large ranges run on low-priority threads, and one that is
+        // preempted here would block every write.
         let index = state.tree.clone();
         let reading = (!options.count_only).then(|| (self.pins.pin(at), state.values()));
         drop(state);
@@ -123,25 +124,25 @@ impl Store {
                 ..RangeResult::default()
             }));
         };
-        let leaves = index.leaves(span, FIRST);
+        let leaves = index.leaves(span, FIRST_STEP_LEAVES);
         drop(index);
-        let mut list = List {
+        let mut scan = RangeScan {
             span,
             at,
             options,
             rows: Vec::new(),
             next: None,
         };
-        list.take(&leaves, span);
+        scan.take(&leaves, span);
         drop(leaves);
-        if !self.finish_list(&mut list, epoch) {
+        if !self.finish_scan(&mut scan, epoch) {
             return Ok(None);
         }
-        let List { rows, .. } = list;
+        let RangeScan { rows, .. } = scan;
         let mut load = |rows: &mut [Row]| self.load(epoch, Some(&values), rows);
-        let settled = rows::settle(rows, options, &mut load);
+        let result = rows::finalize(rows, options, &mut load);
         drop(pin);
-        let Some((kvs, more)) = self.unless_overtaken(settled, Some(&values), epoch)? else {
+        let Some((kvs, more)) = self.unless_replaced(result, Some(&values), epoch)? else {
             return Ok(None);
         };
         Ok(Some(RangeResult {
@@ -152,69 +153,71 @@ impl Store {
         }))
     }
 
-    /// Takes the further steps of a list whose revision is pinned. False if the content was replaced.
-    fn finish_list(&self, list: &mut List<'_>, epoch: u64) -> bool {
-        let mut max = FIRST;
-        while let Some(start) = list.next.take() {
-            max = widen(max);
+    /// Runs the remaining steps of a scan whose revision is pinned. Returns `false` if the database
+    /// was replaced.
+    fn finish_scan(&self, scan: &mut RangeScan<'_>, epoch: u64) -> bool {
+        let mut max = FIRST_STEP_LEAVES;
+        while let Some(start) = scan.next.take() {
+            max = next_step_leaves(max);
             let span = Span {
                 start: &start,
-                end: list.span.end,
+                end: scan.span.end,
             };
             let Some(index) = self.index(epoch) else {
                 return false;
             };
             let leaves = index.leaves(span, max);
             drop(index);
-            list.take(&leaves, span);
+            scan.take(&leaves, span);
         }
         true
     }
 
-    /// A copy of the index, to be given back soon; `None` if the content was replaced since it had this epoch.
+    /// Returns a clone of the index, which the caller should drop soon, or `None` if the database
+    /// was replaced since `epoch`.
     pub(crate) fn index(&self, epoch: u64) -> Option<Tree> {
         let state = self.read();
         (state.epoch == epoch).then(|| state.tree.clone())
     }
 
-    /// What a read found, or `None` if it failed because the database began to be replaced after the index was looked
-    /// at: what the new one does not have any more was there.
-    fn unless_overtaken<T>(
+    /// Passes on a read's result, but returns `None` for an error if the database was replaced
+    /// after the index lookup: the new database may lack records that the old one had.
+    fn unless_replaced<T>(
         &self,
-        found: Result<T, Error>,
-        values: Option<&Values>,
+        result: Result<T, Error>,
+        values: Option<&ValueSource>,
         epoch: u64,
     ) -> Result<Option<T>, Error> {
-        match (found, values) {
-            (Ok(found), _) => Ok(Some(found)),
-            (Err(_), Some(values)) if self.overtaken(values, epoch) => Ok(None),
+        match (result, values) {
+            (Ok(result), _) => Ok(Some(result)),
+            (Err(_), Some(values)) if self.is_replaced(values, epoch) => Ok(None),
             (Err(error), _) => Err(error),
         }
     }
 
-    /// Whether what `values` reads may be another database than the one whose index had this epoch.
-    pub(crate) fn overtaken(&self, values: &Values, epoch: u64) -> bool {
+    /// Returns whether `values` may read from a different database than the one indexed at `epoch`.
+    pub(crate) fn is_replaced(&self, values: &ValueSource, epoch: u64) -> bool {
         let state = self.read();
         !values.is_frozen() && (state.epoch != epoch || state.frozen.is_some())
     }
 
-    /// Reads what is missing, and offers the newest values to the cache.
-    fn load(&self, epoch: u64, values: Option<&Values>, rows: &mut [Row]) -> Result<(), Error> {
+    /// Loads the uncached values from the backend and offers them to the cache.
+    fn load(&self, epoch: u64, values: Option<&ValueSource>, rows: &mut [Row]) -> Result<(), Error> {
         let Some(values) = values else {
             return Ok(());
         };
         let loaded = rows::load(self, epoch, values, rows)?;
-        // The threads of long lists stand back behind others. One that loses its processor while it has the lock for writing
-        // holds up every write: never for nothing.
+        // Take the write lock only if there is something to cache. Large ranges run on low-priority
+        // threads, and one that is preempted while holding it would block every write.
         if loaded.is_empty() || !self.read().cache.has_room_for_read() {
             return Ok(());
         }
-        for part in loaded.chunks(OFFERED) {
-            // Never at the price of waiting.
+        for chunk in loaded.chunks(CACHE_FILLS_PER_LOCK) {
+            // Caching is optional, so never wait for the lock.
             let Some(mut state) = self.try_write() else {
                 continue;
             };
-            for row in part.iter().map(|i| &rows[*i]) {
+            for row in chunk.iter().map(|i| &rows[*i]) {
                 if let Some(kv) = row.kv.as_ref().filter(|_| state.cache.has_room_for_read()) {
                     state.admit(kv.key_slice(), row.meta.modified, kv);
                 }
@@ -224,7 +227,7 @@ impl Store {
     }
 }
 
-impl List<'_> {
+impl RangeScan<'_> {
     /// Collects the rows of one step.
     fn take(&mut self, leaves: &Leaves, span: Span<'_>) {
         let limit = self.options.read_limit();
@@ -250,8 +253,8 @@ impl Store {
         index.count(span, at).keys
     }
 
-    /// Visits the keys of a span that exist at a revision the caller knows to be safe from compaction, in steps;
-    /// the rows are those of [`Row::of`].
+    /// Visits the [`Row::of`] of each key in a span that exists at revision `at`, a chunk of leaves
+    /// at a time. The caller must ensure that `at` cannot be compacted meanwhile.
     pub(crate) fn each_at(
         &self,
         span: Span<'_>,
@@ -260,7 +263,7 @@ impl Store {
         visit: &mut dyn FnMut(&[u8], Row) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         let mut next = Some(Box::from(span.start));
-        let mut max = FIRST;
+        let mut max = FIRST_STEP_LEAVES;
         while let Some(start) = next.take() {
             let span = Span {
                 start: &start,
@@ -269,7 +272,7 @@ impl Store {
             let index = self.read().tree.clone();
             let leaves = index.leaves(span, max);
             drop(index);
-            max = widen(max);
+            max = next_step_leaves(max);
             leaves.visit(span, &mut |entry| match Row::of(entry, at, from_index) {
                 Some(row) => visit(entry.key(), row),
                 None => ControlFlow::Continue(()),
@@ -279,7 +282,7 @@ impl Store {
         ControlFlow::Continue(())
     }
 
-    /// The row of one key at a revision, for the applying thread.
+    /// Returns the row of one key at a revision. For use by the apply thread.
     pub(crate) fn row_at(&self, key: &[u8], at: i64) -> Option<Row> {
         self.read()
             .tree

@@ -1,15 +1,16 @@
-//! Records of bucket `key`: encoded key-value pairs.
+//! Records of the `key` bucket, which are encoded key-value pairs.
 //!
-//! The encoding is canonical (fields by number, shortest varints, no zero fields): members compare hashes over it.
-//! One allocation serves the bucket, the index, the event and the answers to clients.
+//! The encoding is canonical (fields in numeric order, minimal varints, no zero fields), because
+//! members compare hashes over it. One allocation serves as the bucket record, the cached value,
+//! the event and the response payload.
 
 use api::RawKv;
 use bytes::{Buf, Bytes};
 
 use crate::Error;
 
-/// Longest varint of a 64-bit number.
-const MAX_VARINT: usize = 10;
+/// Maximum length of a 64-bit varint.
+const MAX_VARINT_BYTES: usize = 10;
 
 fn varint_len(number: u64) -> usize {
     (64 - (number | 1).leading_zeros() as usize).div_ceil(7)
@@ -61,7 +62,7 @@ const VERSION: u8 = 0x20;
 const VALUE: u8 = 0x2a;
 const LEASE: u8 = 0x30;
 
-/// An encoded record and where its key lies.
+/// An encoded record and a slice of its key.
 pub(crate) struct Encoded {
     /// The whole pair.
     pub kv: RawKv,
@@ -93,10 +94,10 @@ pub(crate) fn encode_put(
     push_bytes(&mut out, VALUE, value);
     push_number(&mut out, LEASE, lease);
     debug_assert_eq!(out.len(), size, "the size was computed exactly");
-    share(out, key.len(), key_end)
+    into_encoded(out, key.len(), key_end)
 }
 
-fn share(out: Vec<u8>, key_len: usize, key_end: usize) -> Encoded {
+fn into_encoded(out: Vec<u8>, key_len: usize, key_end: usize) -> Encoded {
     let bytes = Bytes::from(out);
     let key = bytes.slice(key_end - key_len..key_end);
     Encoded {
@@ -105,19 +106,19 @@ fn share(out: Vec<u8>, key_len: usize, key_end: usize) -> Encoded {
     }
 }
 
-/// Encodes a deletion: the event's pair (key and revision), and the stored tombstone (key only), which is its
-/// beginning.
+/// Encodes a deletion. Returns the event's pair (key and mod revision) and the stored tombstone
+/// (key only), which is a prefix of that pair.
 pub(crate) fn encode_delete(key: &[u8], modified: i64) -> (Encoded, Bytes) {
     let mut out = Vec::with_capacity(bytes_len(key) + number_len(modified));
     push_bytes(&mut out, KEY, key);
     let key_end = out.len();
     push_number(&mut out, MOD, modified);
-    let encoded = share(out, key.len(), key_end);
+    let encoded = into_encoded(out, key.len(), key_end);
     let tombstone = encoded.kv.encoded().slice(..key_end);
     (encoded, tombstone)
 }
 
-/// The pair without its value.
+/// Returns the pair without its value.
 pub(crate) fn strip_value(kv: &RawKv) -> RawKv {
     let (key, lease) = (kv.key_slice(), kv.lease());
     encode_put(
@@ -131,63 +132,63 @@ pub(crate) fn strip_value(kv: &RawKv) -> RawKv {
     .kv
 }
 
-/// What the index needs of a stored record. Everything is borrowed or a number.
+/// The fields of a stored record that the index needs, parsed without allocating.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Parsed<'a> {
     /// The user's key.
     pub key: &'a [u8],
-    /// Revision in which it came to life; 0 in a deletion.
+    /// The create revision; 0 in a tombstone.
     pub create: i64,
-    /// Number of puts since then; 0 in a deletion.
+    /// The version; 0 in a tombstone.
     pub version: i64,
-    /// The lease it hangs on, or 0.
+    /// The ID of the attached lease, or 0.
     pub lease: i64,
 }
 
-/// Reads a stored record. Fields that are not known are skipped, the last of a repeated field counts.
+/// Parses a stored record. Unknown fields are skipped, and the last occurrence of a field wins.
 pub fn parse(mut rest: &[u8]) -> Result<Parsed<'_>, Error> {
     let mut parsed = Parsed::default();
     while !rest.is_empty() {
         let tag = varint(&mut rest)?;
         match (tag >> 3, tag & 7) {
-            (1, 2) => parsed.key = chunk(&mut rest)?,
+            (1, 2) => parsed.key = length_delimited(&mut rest)?,
             (2, 0) => parsed.create = varint(&mut rest)? as i64,
             (4, 0) => parsed.version = varint(&mut rest)? as i64,
             (6, 0) => parsed.lease = varint(&mut rest)? as i64,
-            (1 | 2 | 4 | 6 | 0, _) => return Err(DAMAGED),
+            (1 | 2 | 4 | 6 | 0, _) => return Err(MALFORMED),
             (_, 0) => drop(varint(&mut rest)?),
             (_, 1) => skip(&mut rest, 8)?,
-            (_, 2) => drop(chunk(&mut rest)?),
+            (_, 2) => drop(length_delimited(&mut rest)?),
             (_, 5) => skip(&mut rest, 4)?,
-            _ => return Err(DAMAGED),
+            _ => return Err(MALFORMED),
         }
     }
     Ok(parsed)
 }
 
-const DAMAGED: Error = Error::Damaged("a record that is no key-value pair");
+const MALFORMED: Error = Error::Malformed("record is not a valid key-value pair");
 
 fn varint(rest: &mut &[u8]) -> Result<u64, Error> {
     let mut number = 0;
-    for (i, byte) in rest.iter().enumerate().take(MAX_VARINT) {
+    for (i, byte) in rest.iter().enumerate().take(MAX_VARINT_BYTES) {
         number |= u64::from(byte & 0x7f) << (7 * i);
         if byte & 0x80 == 0 {
             rest.advance(i + 1);
             return Ok(number);
         }
     }
-    Err(DAMAGED)
+    Err(MALFORMED)
 }
 
-fn chunk<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Error> {
-    let len = usize::try_from(varint(rest)?).map_err(|_| DAMAGED)?;
-    let (bytes, after) = rest.split_at_checked(len).ok_or(DAMAGED)?;
+fn length_delimited<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Error> {
+    let len = usize::try_from(varint(rest)?).map_err(|_| MALFORMED)?;
+    let (bytes, after) = rest.split_at_checked(len).ok_or(MALFORMED)?;
     *rest = after;
     Ok(bytes)
 }
 
 fn skip(rest: &mut &[u8], len: usize) -> Result<(), Error> {
-    *rest = rest.get(len..).ok_or(DAMAGED)?;
+    *rest = rest.get(len..).ok_or(MALFORMED)?;
     Ok(())
 }
 
@@ -223,7 +224,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn records_are_what_protobuf_makes_of_them(
+        fn encoding_matches_protobuf(
             key in proptest::collection::vec(any::<u8>(), 0..200),
             value in proptest::collection::vec(any::<u8>(), 0..200),
             create in any::<i64>(), modified in any::<i64>(), version in 0..300_i64, lease in any::<i64>(),
@@ -241,7 +242,7 @@ mod tests {
         }
 
         #[test]
-        fn foreign_bytes_never_panic(bytes: Vec<u8>) {
+        fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
             let _ = parse(&bytes);
         }
     }

@@ -1,22 +1,22 @@
-//! Revisions and their form as keys of bucket `key`.
+//! Revisions and their encoding as keys of the `key` bucket.
 
 use crate::Error;
 
-/// Names one change: the transaction that made it and its place in there.
+/// Identifies one change by its transaction and its index within that transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Revision {
     /// The store's revision after the transaction.
     pub main: i64,
-    /// Number of changes of the same transaction before this one.
+    /// The index of the change within its transaction.
     pub sub: i64,
 }
 
-/// Bytes of a revision as a key; a tombstone's key has one more.
+/// Length of an encoded revision in bytes. A tombstone's key is one byte longer.
 pub(crate) const REVISION_LEN: usize = 17;
 const SEPARATOR: u8 = b'_';
 const TOMBSTONE: u8 = b't';
 
-/// A key of bucket `key`: main and sub as big-endian numbers with `_` between, and `t` after a tombstone's.
+/// A key of the `key` bucket: big-endian `main`, `_`, big-endian `sub`, and `t` for a tombstone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RevisionKey {
     bytes: [u8; REVISION_LEN + 1],
@@ -30,12 +30,12 @@ impl AsRef<[u8]> for RevisionKey {
 }
 
 impl Revision {
-    /// Change `sub` of the transaction that made revision `main`.
+    /// Creates the revision of change `sub` in transaction `main`.
     pub const fn new(main: i64, sub: i64) -> Self {
         Self { main, sub }
     }
 
-    /// The key under which a change is stored.
+    /// Returns the bucket key under which the change is stored.
     pub fn key(self, tombstone: bool) -> RevisionKey {
         let mut bytes = [0; REVISION_LEN + 1];
         bytes[..8].copy_from_slice(&self.main.to_be_bytes());
@@ -48,13 +48,13 @@ impl Revision {
         }
     }
 
-    /// Reads a key back; the flag says whether it is a tombstone's.
+    /// Parses a bucket key. The flag is true for a tombstone.
     pub fn parse(key: &[u8]) -> Result<(Self, bool), Error> {
         let tombstone = match key.len() {
             REVISION_LEN => false,
             18 if key[REVISION_LEN] == TOMBSTONE => true,
-            18 => return Err(Error::Damaged("a revision with a foreign mark")),
-            _ => return Err(Error::Damaged("invalid revision length")),
+            18 => return Err(Error::Malformed("invalid tombstone marker in bucket key")),
+            _ => return Err(Error::Malformed("invalid revision length")),
         };
         let number = |at: usize| key[at..at + 8].try_into().map_or(-1, i64::from_be_bytes);
         let revision = Self {
@@ -62,13 +62,13 @@ impl Revision {
             sub: number(9),
         };
         if key[8] != SEPARATOR {
-            return Err(Error::Damaged("invalid separator in bucket key"));
+            return Err(Error::Malformed("invalid separator in bucket key"));
         }
         if revision.main < 0 || revision.sub < 0 {
-            return Err(Error::Damaged("negative revision"));
+            return Err(Error::Malformed("negative revision"));
         }
         if revision.sub > u32::MAX.into() {
-            return Err(Error::Damaged("a transaction of too many changes"));
+            return Err(Error::Malformed("sub-revision out of range"));
         }
         Ok((revision, tombstone))
     }
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_keys_are_refused() {
+    fn rejects_malformed_keys() {
         for key in [&b""[..], b"x", &[0; 17], &[0; 18], &[0xff; 17], &[0; 19]] {
             assert!(Revision::parse(key).is_err(), "{key:?}");
         }

@@ -1,4 +1,4 @@
-//! What a range read collects before it has all values, and the rules of etcd that turn it into the answer.
+//! Intermediate rows of a range read, and etcd's rules for filtering, sorting and limiting them.
 
 use std::cmp::Ordering;
 
@@ -6,22 +6,24 @@ use api::RawKv;
 
 use crate::index::{Entry, KeyMeta};
 use crate::record;
-use crate::state::{self, Values};
+use crate::state::{self, ValueSource};
 use crate::{Error, RangeOptions, SortOrder, SortTarget, Store};
 
-/// Values looked up at once in what has not reached the file, which no write can change meanwhile.
-const LOAD: usize = 256;
+/// Maximum number of values per lookup in the backend's uncommitted batches, during which writes
+/// are blocked.
+const MAX_VALUES_PER_LOOKUP: usize = 256;
 
 /// One key of the result.
 #[derive(Clone, Debug)]
 pub(crate) struct Row {
     pub meta: KeyMeta,
-    /// `None`: to be read from the backend.
+    /// `None` until the record is loaded from the backend.
     pub kv: Option<RawKv>,
 }
 
 impl Row {
-    /// The row for a key at revision `at`, if it exists then, with what is in memory.
+    /// Returns the row of a key at revision `at` from memory, or `None` if the key did not exist
+    /// then. With `from_index`, the pair is built from the index, without value or lease.
     pub fn of(entry: &Entry, at: i64, from_index: bool) -> Option<Self> {
         let meta = entry.at(at)?;
         let kv = if from_index {
@@ -35,27 +37,28 @@ impl Row {
     }
 }
 
-/// A pair as the index knows it: neither value nor lease.
+/// Builds a pair from the index alone, without value or lease.
 pub(crate) fn without_value(key: &[u8], meta: KeyMeta) -> RawKv {
     record::encode_put(key, meta.create, meta.modified.main, meta.version, b"", 0).kv
 }
 
-/// Reads the values that are not in memory. Returns which rows were read. Registers every corrupt record among them, so
-/// that one repair covers the whole read. `epoch` is that of the index the rows come from.
+/// Loads the uncached values and returns the indexes of their rows. Registers every corrupt record
+/// among them, so that one repair covers the whole read. `epoch` is that of the index that produced
+/// the rows.
 pub(crate) fn load(
     store: &Store,
     epoch: u64,
-    values: &Values,
+    values: &ValueSource,
     rows: &mut [Row],
 ) -> Result<Vec<usize>, Error> {
     let mut corrupt = None;
     let missing: Vec<usize> = (0..rows.len()).filter(|i| rows[*i].kv.is_none()).collect();
     let newest = missing.iter().map(|i| rows[*i].meta.modified).max();
     let view = newest
-        .filter(|_| missing.len() > LOAD)
+        .filter(|_| missing.len() > MAX_VALUES_PER_LOOKUP)
         .map(|newest| values.view_until(newest));
-    for part in missing.chunks(LOAD) {
-        let keys: Vec<_> = part
+    for chunk in missing.chunks(MAX_VALUES_PER_LOOKUP) {
+        let keys: Vec<_> = chunk
             .iter()
             .map(|i| rows[*i].meta.modified.key(false))
             .collect();
@@ -63,9 +66,9 @@ pub(crate) fn load(
             Some(view) => state::get_many(view, &keys)?,
             None => values.get_many(&keys)?,
         };
-        for (i, value) in part.iter().zip(found) {
+        for (i, value) in chunk.iter().zip(found) {
             let meta = rows[*i].meta;
-            let is_intact = |value: &bytes::Bytes| crc32c::crc32c(value) == meta.sum;
+            let is_intact = |value: &bytes::Bytes| crc32c::crc32c(value) == meta.checksum;
             if !value.as_ref().is_some_and(is_intact) {
                 store.suspect(epoch, meta.modified.key(false).as_ref());
                 let is_readable = |value: &bytes::Bytes| record::parse(value).is_ok();
@@ -77,10 +80,10 @@ pub(crate) fn load(
             rows[*i].kv = value.map(RawKv::from_encoded);
         }
     }
-    corrupt.map_or(Ok(missing), |revision| Err(Error::Altered(revision)))
+    corrupt.map_or(Ok(missing), |revision| Err(Error::CorruptRecord(revision)))
 }
 
-/// Drops rows outside of the asked-for revisions; bounds are inclusive, 0 is none.
+/// Applies the revision filters. Bounds are inclusive, and 0 means no bound.
 pub(crate) fn filter(rows: &mut Vec<Row>, options: &RangeOptions) {
     if !options.has_filters() {
         return;
@@ -95,9 +98,10 @@ pub(crate) fn filter(rows: &mut Vec<Row>, options: &RangeOptions) {
     });
 }
 
-/// Sorts rows that are in key order. Rows that are equal in the target stay in key order, ascending or descending:
-/// so Go's sort does for up to 12 rows; for more, its order of equal rows is an accident of its pivots, and key order
-/// is as good an answer.
+/// Sorts rows that are in key order. Rows with equal targets stay in key order in both directions.
+///
+/// Go's sort gives the same result for up to 12 rows. Beyond that its order of equal rows depends
+/// on pivot selection, so key order is equally valid.
 pub(crate) fn sort(rows: &mut [Row], options: &RangeOptions) {
     let descending = options.sort_order == SortOrder::Descend;
     if options.sort_target == SortTarget::Key {
@@ -124,8 +128,8 @@ fn value(row: &Row) -> &[u8] {
     row.kv.as_ref().map_or(&[], RawKv::value_slice)
 }
 
-/// Cuts to the limit; returns whether something was cut off.
-pub(crate) fn cut(rows: &mut Vec<Row>, options: &RangeOptions) -> bool {
+/// Truncates to the limit. Returns whether any rows were removed.
+pub(crate) fn truncate(rows: &mut Vec<Row>, options: &RangeOptions) -> bool {
     let limit = usize::try_from(options.limit).unwrap_or(0);
     let more = limit > 0 && rows.len() > limit;
     if more {
@@ -134,7 +138,7 @@ pub(crate) fn cut(rows: &mut Vec<Row>, options: &RangeOptions) -> bool {
     more
 }
 
-/// The pairs, once all are loaded.
+/// Converts fully loaded rows to pairs.
 pub(crate) fn finish(rows: Vec<Row>, options: &RangeOptions) -> Result<Vec<RawKv>, Error> {
     let strip = options.keys_only && !options.needs_no_records();
     rows.into_iter()
@@ -145,11 +149,13 @@ pub(crate) fn finish(rows: Vec<Row>, options: &RangeOptions) -> Result<Vec<RawKv
         .collect()
 }
 
-/// Everything between collecting and answering; `load` fills in values that are missing.
+/// Filters, sorts and truncates the collected rows, and returns the pairs and the `more` flag.
+/// `load` fills in missing values.
 ///
-/// What was collected is what [`RangeOptions::read_limit`] allows: for a target other than the key without an order
-/// those are the first keys, sorted and cut here, not the lowest targets of all.
-pub(crate) fn settle(
+/// The rows were collected up to [`RangeOptions::read_limit`]. With a sort target other than the
+/// key but no sort order, the result therefore comes from the first keys, not from the lowest
+/// targets of the whole range.
+pub(crate) fn finalize(
     mut rows: Vec<Row>,
     options: &RangeOptions,
     load: &mut dyn FnMut(&mut [Row]) -> Result<(), Error>,
@@ -159,7 +165,7 @@ pub(crate) fn settle(
         load(&mut rows)?;
     }
     sort(&mut rows, options);
-    let more = cut(&mut rows, options);
+    let more = truncate(&mut rows, options);
     load(&mut rows)?;
     Ok((finish(rows, options)?, more))
 }

@@ -4,10 +4,10 @@ use std::ops::ControlFlow;
 
 use backend::View;
 
-use crate::image::{MAPPED, Seen, each_record};
+use crate::image::{MAX_MAPPED_BYTES, ScanState, each_record};
 use crate::{Error, Revision, Store};
 
-/// Records verified in one step, at most.
+/// Maximum number of records verified per step.
 const MAX_RECORDS_PER_STEP: usize = 128;
 /// A step ends once it has read this many bytes.
 const MAX_BYTES_PER_STEP: usize = 128 << 10;
@@ -25,16 +25,16 @@ pub struct Scrubber {
 /// One pass over the records.
 #[derive(Debug, Default)]
 struct Pass {
-    /// Where the next step begins; empty before the first.
+    /// The key at which the next step begins; empty before the first step.
     next: Vec<u8>,
-    /// Epoch of the content that the pass reads.
+    /// The epoch of the database that the pass reads.
     epoch: u64,
     /// The compacted revision when the pass began.
     compacted: i64,
     /// The pass did not begin at the first record.
     is_partial: bool,
-    /// Records that match the index.
-    known: usize,
+    /// Number of records that match the index.
+    matched: usize,
     /// The last record that was verified.
     last: Revision,
     /// The pass has found corruption or compared the whole database, so another full comparison would add nothing.
@@ -42,8 +42,9 @@ struct Pass {
 }
 
 impl Scrubber {
-    /// A scrubber that starts at `offset`, from 0 to 1, within the uncompacted revisions. With random offsets, members that
-    /// start together verify different records, and a member that restarts often still reaches all of them.
+    /// Creates a scrubber that starts at `offset`, from 0 to 1, within the uncompacted revisions.
+    /// With random offsets, members that start together verify different records, and a member that
+    /// restarts often still reaches all of them.
     pub fn starting_at(offset: f64) -> Self {
         Self {
             offset: Some(offset),
@@ -51,7 +52,7 @@ impl Scrubber {
         }
     }
 
-    /// Begins a new pass after the last one, or when the content has been replaced.
+    /// Begins a new pass if the last one is complete or the database has been replaced.
     fn begin(&mut self, epoch: u64, compacted: i64, current: i64) {
         if !self.pass.next.is_empty() && self.pass.epoch == epoch {
             return;
@@ -71,29 +72,32 @@ impl Scrubber {
 }
 
 impl Store {
-    /// Verifies the next few records. Returns true when a pass over all records is complete. A step takes about a
-    /// millisecond. The last one also walks the index, and one that finds an inconsistency compares the whole database for
-    /// as long as that is `wanted`. No step blocks readers or the writer.
+    /// Verifies the next few records. Returns `true` when a pass over all records is complete.
     ///
-    /// Fails with [`Error::Altered`] if a record is corrupt or missing; the next step continues after it.
-    pub fn scrub(&self, scrubber: &mut Scrubber, wanted: &dyn Fn() -> bool) -> Result<bool, Error> {
+    /// A step takes about a millisecond. The last step also walks the index, and a step that finds
+    /// an inconsistency compares the whole database, for as long as `should_continue` returns
+    /// `true`. No step blocks readers or the writer.
+    ///
+    /// Fails with [`Error::CorruptRecord`] if a record is corrupt or missing; the next step
+    /// continues after it.
+    pub fn scrub(&self, scrubber: &mut Scrubber, should_continue: &dyn Fn() -> bool) -> Result<bool, Error> {
         let finished = self.compaction.finished();
         let state = self.read();
         if state.frozen.is_some() {
-            // The content is being replaced.
+            // The database is being replaced.
             return Ok(false);
         }
         scrubber.begin(state.epoch, state.compacted, state.current);
         let backend = state.backend.clone();
         drop(state);
         let view = backend.view().with_checked_reads();
-        let step = self.scrub_some(&view, scrubber, finished, wanted);
-        if scrubber.read >= MAPPED {
+        let step = self.scrub_step(&view, scrubber, finished, should_continue);
+        if scrubber.read >= MAX_MAPPED_BYTES {
             scrubber.read = 0;
             view.release_memory();
         }
         match step {
-            Ok(_) | Err(Error::Altered(_)) => step,
+            Ok(_) | Err(Error::CorruptRecord(_)) => step,
             Err(error) => {
                 scrubber.pass.next.clear();
                 match error {
@@ -104,54 +108,56 @@ impl Store {
         }
     }
 
-    /// `finished` is a compaction that had deleted all of its records before the view was taken.
-    fn scrub_some(
+    /// Runs one step. `finished` is the last compaction that had deleted all its records before
+    /// `view` was taken.
+    fn scrub_step(
         &self,
         view: &View,
         scrubber: &mut Scrubber,
         finished: i64,
-        wanted: &dyn Fn() -> bool,
+        should_continue: &dyn Fn() -> bool,
     ) -> Result<bool, Error> {
         let pass = &mut scrubber.pass;
         let start = std::mem::take(&mut pass.next);
-        let mut seen = Seen::default();
+        let mut scan = ScanState::default();
         let (mut records, mut bytes) = (0, 0);
-        each_record(view, &start, &|_| wanted(), &mut |key, value| {
+        each_record(view, &start, &|_| should_continue(), &mut |key, value| {
             if records == MAX_RECORDS_PER_STEP || bytes >= MAX_BYTES_PER_STEP {
                 pass.next = key.to_vec();
                 return Ok(ControlFlow::Break(()));
             }
             records += 1;
             bytes += key.len() + value.len();
-            self.see(&mut seen, pass.epoch, key, value)?;
+            self.queue_record(&mut scan, pass.epoch, key, value)?;
             Ok(ControlFlow::Continue(()))
         })?;
-        self.look_up(&mut seen, pass.epoch)?;
+        self.verify_queued(&mut scan, pass.epoch)?;
         scrubber.read += bytes;
-        pass.known += seen.known;
-        pass.last = pass.last.max(seen.last);
-        if let Some(revision) = seen.corrupt {
+        pass.matched += scan.matched;
+        pass.last = pass.last.max(scan.last);
+        if let Some(revision) = scan.corrupt {
             pass.is_conclusive = true;
-            return Err(Error::Altered(revision));
+            return Err(Error::CorruptRecord(revision));
         }
         let is_complete = pass.next.is_empty() && !pass.is_partial;
-        let is_inconsistent = (seen.has_unknown && finished == self.compact_revision())
+        let is_inconsistent = (scan.has_unknown && finished == self.compact_revision())
             || (is_complete && self.may_lack_records(pass, finished)?);
         if is_inconsistent && !pass.is_conclusive {
             pass.is_conclusive = true;
-            // Only a comparison of one consistent image can tell for certain.
-            self.check_image(&self.image()?, &|_| wanted())?;
+            // Only a comparison against one consistent image is conclusive.
+            self.check_image(&self.image()?, &|_| should_continue())?;
         }
         Ok(is_complete)
     }
 
-    /// Whether the pass saw fewer records than the index knows, or a compaction has made their number meaningless.
+    /// Returns whether the pass saw fewer records than the index has, or a compaction has
+    /// invalidated the count.
     fn may_lack_records(&self, pass: &Pass, finished: i64) -> Result<bool, Error> {
         let mut indexed = 0;
         self.each_entry(pass.epoch, &mut |entry| {
             indexed += entry.len_until(pass.last);
         })?;
         let is_unchanged = [finished, self.compact_revision()] == [pass.compacted; 2];
-        Ok(!is_unchanged || pass.known < indexed)
+        Ok(!is_unchanged || pass.matched < indexed)
     }
 }

@@ -1,13 +1,13 @@
-//! Ranges of keys as etcd's requests name them.
+//! Key ranges in the notation of etcd's requests.
 
-/// A range of keys: from `start` on, and before `end` if there is one.
+/// A key range from `start` (inclusive) to `end` (exclusive, or unbounded if `None`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Span<'a> {
     pub start: &'a [u8],
     pub end: Option<&'a [u8]>,
 }
 
-/// What a request's `key` and `range_end` mean.
+/// The keys selected by a request's `key` and `range_end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keys<'a> {
     /// One key.
@@ -17,7 +17,8 @@ pub(crate) enum Keys<'a> {
 }
 
 impl<'a> Keys<'a> {
-    /// An empty end means the key itself, a single zero byte "all keys from `key` on".
+    /// Interprets a range: an empty `end` selects `key` alone, and a single zero byte selects all
+    /// keys from `key` on.
     pub fn new(key: &'a [u8], end: &'a [u8]) -> Self {
         match end {
             b"" => Self::One(key),
@@ -34,12 +35,12 @@ impl<'a> Keys<'a> {
 }
 
 impl Span<'_> {
-    /// Whether no key can lie in it.
+    /// Returns whether the span cannot contain any key.
     pub fn is_empty(&self) -> bool {
         self.end.is_some_and(|end| end <= self.start)
     }
 
-    /// Whether `key` lies before the end.
+    /// Returns whether `key` is below the span's end.
     pub fn before_end(&self, key: &[u8]) -> bool {
         self.end.is_none_or(|end| key < end)
     }

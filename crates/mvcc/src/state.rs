@@ -1,4 +1,4 @@
-//! What the index lock protects.
+//! The state protected by the index lock, including the value cache.
 
 use std::sync::Arc;
 
@@ -9,43 +9,46 @@ use bytes::Bytes;
 use crate::index::Tree;
 use crate::{Error, Revision};
 
-/// What a cached value costs beside its bytes: the shared allocation's head.
-const OVERHEAD: usize = 64;
-/// Leaves the cache's hand passes per call; bounds how long the lock is held.
-const HAND_LEAVES: usize = 8;
+/// Cost of a cached value in addition to its bytes, for the shared allocation's header.
+const VALUE_OVERHEAD_BYTES: usize = 64;
+/// Maximum number of leaves that one eviction call sweeps, which bounds how long the lock is held.
+const MAX_EVICTION_LEAVES: usize = 8;
 
-/// The index and what must be seen together with it.
+/// The index and the state that must be read atomically with it.
 #[derive(Debug)]
 pub(crate) struct State {
     pub tree: Tree,
-    /// The revision readers see. Entries of the index may be newer while a large transaction is being published.
+    /// The revision visible to readers. The index may hold newer changes while a large transaction
+    /// is being published.
     pub current: i64,
-    /// Below this nothing can be read; −1 before the first compaction.
+    /// The compacted revision, below which reads fail; −1 before the first compaction.
     pub compacted: i64,
-    /// Where the values are.
+    /// The backend that stores the records.
     pub backend: Arc<Backend>,
-    /// Where they were before the database began to be replaced, until the index that belongs to the new one is there.
+    /// A view of the old database while it is being replaced, used until the new index is ready.
     pub frozen: Option<View>,
-    /// How often the whole content was replaced. A read in several steps must not go on in other content.
+    /// The number of times the database was replaced. A multi-step read must restart if this
+    /// changes.
     pub epoch: u64,
     pub cache: Cache,
-    /// Changes known to the index, tombstones included.
+    /// The number of changes in the index, including tombstones.
     pub revisions: usize,
 }
 
-/// Accounts for the values held by entries.
+/// Accounting and CLOCK state of the value cache. The values themselves are in the index entries.
 #[derive(Debug)]
 pub(crate) struct Cache {
     pub budget: usize,
     pub bytes: usize,
-    /// Where the clock's hand stands.
+    /// The key at which the CLOCK hand stands.
     hand: Box<[u8]>,
-    /// Keys that it has to pass before it is where time has it; less than none when it is ahead.
+    /// The number of keys by which the hand lags the periodic sweep's schedule; negative if it is
+    /// ahead.
     pub due: f64,
 }
 
 fn cost(value: &RawKv) -> usize {
-    value.encoded().len() + OVERHEAD
+    value.encoded().len() + VALUE_OVERHEAD_BYTES
 }
 
 impl Cache {
@@ -66,33 +69,34 @@ impl Cache {
         self.bytes -= value.map_or(0, cost);
     }
 
-    /// Whether values that were only read may come in. The last part is left to those that are written: a full cache changes
-    /// with every write, and readers would take the lock for one value each.
+    /// Returns whether a read may add values to the cache. The last sixteenth is reserved for
+    /// writes: a full cache evicts on every write, and readers would take the lock to add one value
+    /// each.
     pub fn has_room_for_read(&self) -> bool {
         self.bytes < self.budget - self.budget / 16
     }
 
-    /// Whether it holds so little that nothing needs to go, wanted or not.
+    /// Returns whether the cache is so small that evicting unused values is not worthwhile.
     pub fn is_small(&self) -> bool {
         self.bytes <= self.budget / 32
     }
 
-    /// Whether a value of this size may be held at all.
+    /// Returns whether a value is small enough to be cached.
     pub fn admits(&self, value: &RawKv) -> bool {
         cost(value) <= self.budget / 4
     }
 }
 
-/// Where a read finds the values of the index it looked at.
+/// The database from which a read loads the records of its index snapshot.
 #[derive(Clone, Debug)]
-pub(crate) enum Values {
-    /// The database as it is.
+pub(crate) enum ValueSource {
+    /// The current database.
     Live(Arc<Backend>),
-    /// The database as it was before it began to be replaced.
+    /// A view of the old database while it is being replaced.
     Frozen(View),
 }
 
-/// The values of some records, in the order of their keys.
+/// Returns the records with the given bucket keys, in the same order.
 pub(crate) fn get_many<K: AsRef<[u8]>>(
     view: &View,
     keys: &[K],
@@ -101,7 +105,7 @@ pub(crate) fn get_many<K: AsRef<[u8]>>(
     keys.iter().map(get).collect()
 }
 
-impl Values {
+impl ValueSource {
     pub fn get_many<K: AsRef<[u8]>>(
         &self,
         keys: &[K],
@@ -112,16 +116,16 @@ impl Values {
         }
     }
 
-    /// All records of changes up to `newest`; later ones may be missing.
+    /// Returns a view with all records up to `newest`. Later ones may be missing.
     pub fn view_until(&self, newest: Revision) -> View {
         match self {
-            // A deletion's key sorts behind that of a put.
+            // A tombstone's key sorts after that of a put.
             Self::Live(backend) => backend.view_until(Bucket::Key, newest.key(true).as_ref()),
             Self::Frozen(view) => view.clone(),
         }
     }
 
-    /// Visits the records from `start` on and before `end`.
+    /// Visits the records from `start` (inclusive) to `end` (exclusive).
     pub fn for_each(
         &self,
         start: &[u8],
@@ -138,7 +142,7 @@ impl Values {
         }
     }
 
-    /// All records of the bucket as they are now.
+    /// Returns a view of all current records of the bucket.
     pub fn view(&self) -> View {
         match self {
             Self::Live(backend) => backend.latest(Bucket::Key),
@@ -171,15 +175,16 @@ impl State {
         }
     }
 
-    /// Where the values are that this index knows.
-    pub fn values(&self) -> Values {
+    /// Returns the source of the records that this index describes.
+    pub fn values(&self) -> ValueSource {
         match &self.frozen {
-            Some(view) => Values::Frozen(view.clone()),
-            None => Values::Live(Arc::clone(&self.backend)),
+            Some(view) => ValueSource::Frozen(view.clone()),
+            None => ValueSource::Live(Arc::clone(&self.backend)),
         }
     }
 
-    /// The revision a read is about, checked.
+    /// Returns the revision to read at (the current one for 0 or less), or an error if it cannot be
+    /// read.
     pub fn resolve(&self, revision: i64) -> Result<i64, Error> {
         if revision > self.current {
             return Err(Error::FutureRev);
@@ -196,7 +201,7 @@ impl State {
         }
     }
 
-    /// Offers a value read from the backend to the cache; it is taken if it is still the newest.
+    /// Caches a value read from the backend, if it is still the key's latest.
     pub fn admit(&mut self, key: &[u8], modified: Revision, value: &RawKv) {
         if !self.cache.admits(value) {
             return;
@@ -211,10 +216,10 @@ impl State {
         }
     }
 
-    /// Takes values that nobody wanted lately out of the cache until it is within its budget, or for a bounded
-    /// number of steps.
+    /// Evicts values that were not used recently, until the cache is within its budget or a bounded
+    /// number of leaves has been swept.
     pub fn shrink_cache(&mut self) {
-        for _ in 0..HAND_LEAVES {
+        for _ in 0..MAX_EVICTION_LEAVES {
             if self.cache.bytes <= self.cache.budget {
                 return;
             }
@@ -222,16 +227,16 @@ impl State {
         }
     }
 
-    /// Moves the cache's hand over one leaf; `taken` gets the values that nobody has wanted since it was there last. Returns how
-    /// many living keys it has passed.
-    pub fn move_hand(&mut self, taken: &mut dyn FnMut(RawKv)) -> usize {
+    /// Moves the CLOCK hand over one leaf, and passes the values unused since its last visit to
+    /// `on_evict`. Returns the number of live keys in the leaf.
+    pub fn move_hand(&mut self, on_evict: &mut dyn FnMut(RawKv)) -> usize {
         let (cache, mut keys) = (&mut self.cache, 0);
         let hand = std::mem::take(&mut cache.hand);
         let next = self.tree.sweep_leaf(&hand, &mut |entry| {
             keys += usize::from(entry.is_live());
             if let Some(value) = entry.age() {
                 cache.removed(Some(&value));
-                taken(value);
+                on_evict(value);
             }
             true
         });

@@ -1,4 +1,4 @@
-//! The read side.
+//! The read side of the store.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -14,16 +14,16 @@ use crate::pins::Pins;
 use crate::state::State;
 use crate::{CorruptList, Error, EventSink, Observer};
 
-/// How a store is set up.
+/// Store configuration.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Bytes of memory for values of living keys; what does not fit is read from the backend when wanted.
+    /// The value cache budget in bytes. Uncached values are read from the backend on demand.
     pub value_cache_bytes: usize,
     /// Records a compaction deletes per batch (`--compaction-batch-limit`).
     pub compaction_batch_limit: usize,
     /// Pause between a compaction's batches (`--compaction-sleep-interval`).
     pub compaction_sleep: std::time::Duration,
-    /// Hears what compactions do.
+    /// Receives compaction progress.
     pub observer: Option<Arc<dyn Observer>>,
     /// Records that an earlier process found corrupt. Opening the store must not accept their bytes.
     pub known_corrupt: CorruptList,
@@ -44,27 +44,28 @@ impl Default for Config {
     }
 }
 
-/// Numbers about a store.
+/// Store statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Keys that live now.
+    /// The number of live keys.
     pub keys: usize,
     /// Bytes of values held in memory.
     pub cached_bytes: usize,
-    /// The present revision.
+    /// The current revision.
     pub revision: i64,
     /// The compacted revision; −1 before the first compaction.
     pub compacted: i64,
 }
 
-/// All revisions of all keys since the last compaction; readable from any thread.
+/// All revisions of all keys since the last compaction, readable from any thread.
 ///
-/// The index lock is held for bounded steps only and never during I/O. A read that needs more than one step, or
-/// values that are not in memory, pins its revision, so that it sees one state from beginning to end.
+/// The index lock is held only for bounded steps and never during I/O. A read that needs several
+/// steps or uncached values pins its revision, so that it sees one consistent state.
 pub struct Store {
     pub(crate) config: Config,
     state: RwLock<State>,
-    /// The revision in `state`, which changes under its lock only: every answer tells it.
+    /// A lock-free copy of the revision in `state`, since every response header needs it. Written
+    /// only under that lock.
     current: AtomicI64,
     pub(crate) pins: Pins,
     pub(crate) hashes: Hashes,
@@ -95,8 +96,8 @@ impl Store {
         }
     }
 
-    /// A panicking reader changes nothing, and the writer's steps do not panic half-way, so a poisoned lock still
-    /// protects a whole state.
+    /// Takes the index read lock, ignoring poisoning. Readers change nothing and the writer's steps
+    /// do not panic partway, so the state is always consistent.
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, State> {
         self.state.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -105,12 +106,12 @@ impl Store {
         self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The write lock if nobody has any; for things that can as well be left.
+    /// Takes the write lock only if it is free. For optional work.
     pub(crate) fn try_write(&self) -> Option<RwLockWriteGuard<'_, State>> {
         self.state.try_write().ok()
     }
 
-    /// Says who gets the events from now on. Only the first call has an effect.
+    /// Sets the receiver of all future events. Only the first call has an effect.
     pub fn set_sink(&self, sink: Arc<dyn EventSink>) {
         let _ = self.sink.set(sink);
     }
@@ -119,28 +120,28 @@ impl Store {
         self.sink.get()
     }
 
-    /// The backend whose content this is.
+    /// Returns the store's backend.
     pub fn backend(&self) -> Arc<Backend> {
         self.read().backend.clone()
     }
 
-    /// The revision of the newest transaction readers can see; 1 in an empty store.
+    /// Returns the revision of the latest transaction visible to readers; 1 in an empty store.
     pub fn current_revision(&self) -> i64 {
         self.current.load(Ordering::Acquire)
     }
 
-    /// Shows a new revision; `state` has it from now on.
+    /// Makes a new revision visible to readers.
     pub(crate) fn set_current(&self, state: &mut State, revision: i64) {
         state.current = revision;
         self.current.store(revision, Ordering::Release);
     }
 
-    /// Below this revision nothing can be read; −1 before the first compaction.
+    /// Returns the compacted revision, below which reads fail; −1 before the first compaction.
     pub fn compact_revision(&self) -> i64 {
         self.read().compacted
     }
 
-    /// Numbers for metrics.
+    /// Returns statistics for metrics.
     pub fn stats(&self) -> Stats {
         let state = self.read();
         Stats {
@@ -151,31 +152,32 @@ impl Store {
         }
     }
 
-    /// Moves the cache's hand over this share of the keys, from 0 to 1, so that values which nobody wants leave memory though
-    /// there is room for them. For a timer: one that is wanted once per round stays.
-    pub fn age_values(&self, share: f64) {
-        let mut taken = Vec::new();
+    /// Moves the CLOCK hand over `fraction` (0 to 1) of the keys, to evict unused values even if
+    /// the cache is within its budget. Meant to be called from a timer: a value that is used once
+    /// per full sweep stays cached.
+    pub fn age_values(&self, fraction: f64) {
+        let mut evicted = Vec::new();
         let mut state = self.write();
-        state.cache.due = state.cache.due.min(0.0) + share * state.tree.live() as f64;
+        state.cache.due = state.cache.due.min(0.0) + fraction * state.tree.live() as f64;
         while state.cache.due > 0.0 && !state.cache.is_small() {
-            let passed = state.move_hand(&mut |value| taken.push(value));
+            let passed = state.move_hand(&mut |value| evicted.push(value));
             state.cache.due -= passed.max(1) as f64;
-            let old = taken.first().map(|kv| state.tree.relocate(kv.key_slice()));
-            // Others have their turn while memory is freed.
+            let old = evicted.first().map(|kv| state.tree.relocate(kv.key_slice()));
+            // Free the memory outside the lock, so that other threads can take it.
             drop(state);
             drop(old);
-            taken.clear();
+            evicted.clear();
             state = self.write();
         }
     }
 
-    /// Hashes of the last compactions, oldest first; at most ten.
+    /// Returns the hashes of up to ten recent compactions, oldest first.
     pub fn compaction_hashes(&self) -> Vec<CompactionHash> {
         self.hashes.all()
     }
 
-    /// The pair a key had after revision `revision` (0: the present one). `None` if it did not exist then or the
-    /// revision cannot be read any more.
+    /// Returns a key's pair at `revision`, or at the current revision for 0. Returns `None` if the
+    /// key did not exist then or the revision can no longer be read.
     pub fn kv_at(&self, key: &[u8], revision: i64) -> Option<RawKv> {
         let options = crate::RangeOptions {
             revision,
@@ -184,7 +186,7 @@ impl Store {
         match self.range(key, b"", &options) {
             Ok(mut result) => result.kvs.pop(),
             // The repair reports a corrupt record.
-            Err(Error::Compacted | Error::FutureRev | Error::Altered(_)) => None,
+            Err(Error::Compacted | Error::FutureRev | Error::CorruptRecord(_)) => None,
             Err(error) => {
                 tracing::error!(error = %error, revision, "failed to read an earlier pair");
                 None
@@ -192,7 +194,8 @@ impl Store {
         }
     }
 
-    /// The state of a key at a revision (0: the present one) without its value; asks the index only.
+    /// Returns a key's metadata at `revision`, or at the current revision for 0. This reads only
+    /// the index.
     ///
     /// Fails with [`Error::Compacted`] or [`Error::FutureRev`] if the revision cannot be read.
     pub fn meta_at(&self, key: &[u8], revision: i64) -> Result<Option<KeyMeta>, Error> {
@@ -201,7 +204,8 @@ impl Store {
         Ok(state.tree.get(key).and_then(|entry| entry.at(at)))
     }
 
-    /// Blocks until the compaction at `revision` has deleted what it had to, or its turn will never come.
+    /// Blocks until the compaction at `revision` has finished its deletions. Fails if it never
+    /// will.
     pub fn wait_compaction(&self, revision: i64) -> Result<(), Error> {
         self.compaction.wait(revision)
     }

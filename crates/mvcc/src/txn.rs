@@ -1,4 +1,4 @@
-//! The write side.
+//! Write transactions.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -12,25 +12,25 @@ use crate::index::{Entry, KeyMeta, Stamp};
 use crate::record;
 use crate::rows::{self, Row};
 use crate::span::{Keys, Span};
-use crate::state::{State, Values};
+use crate::state::{State, ValueSource};
 use crate::{Error, Event, EventKind, RangeOptions, RangeResult, Revision, Store, Writer};
 
-/// Changes brought into the index per hold of the lock.
-const PUBLISH: usize = 512;
+/// Number of changes inserted into the index per lock acquisition.
+const CHANGES_PER_LOCK: usize = 512;
 
 /// A deleted key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deleted {
     /// The key.
     pub key: Bytes,
-    /// What was deleted; from [`WriteTxn::delete_range`] only if it was at hand.
+    /// The deleted pair. [`WriteTxn::delete_range`] sets it only if the pair was in memory.
     pub prev: Option<RawKv>,
 }
 
 /// The outcome of a transaction.
 #[derive(Clone, Debug)]
-pub struct TxnEnd {
-    /// The store's revision now: one more than before if anything changed.
+pub struct TxnOutcome {
+    /// The store revision after the transaction. It is incremented only if something changed.
     pub revision: i64,
     /// The changes in order.
     pub events: Arc<[Event]>,
@@ -38,24 +38,24 @@ pub struct TxnEnd {
 
 struct Change {
     event: Event,
-    /// What is stored; for a deletion not the event's pair.
+    /// The stored record. For a deletion it differs from the event's pair.
     record: Bytes,
-    /// Its CRC-32C.
-    sum: u32,
+    /// CRC-32C of `record`.
+    checksum: u32,
     revision: Revision,
     /// The key's state after the change; `None` after a deletion.
     meta: Option<KeyMeta>,
 }
 
 struct Latest {
-    /// The key's newest change.
+    /// The index in `changes` of the key's latest change.
     change: usize,
-    /// Whether the key lived before the transaction.
-    lived: bool,
+    /// Whether the key existed before the transaction.
+    existed: bool,
 }
 
-/// One transaction. Its reads see its changes, others see them when it is finished. Dropping it without
-/// [`WriteTxn::finish`] leaves no trace.
+/// A write transaction. Its own reads see its changes, and other readers see them after
+/// [`WriteTxn::finish`]. Dropping it unfinished has no side effects.
 pub struct WriteTxn<'a> {
     writer: &'a mut Writer,
     backend: &'a mut backend::Writer,
@@ -80,27 +80,28 @@ impl<'a> WriteTxn<'a> {
         self.writer.store()
     }
 
-    /// The store's revision before the transaction.
+    /// Returns the store revision before the transaction.
     pub fn base_revision(&self) -> i64 {
         self.base
     }
 
-    /// The revision reads of this transaction see: one more than the base once something has changed.
+    /// Returns the revision that this transaction's reads see: the base revision, plus one after
+    /// the first change.
     pub fn revision(&self) -> i64 {
         self.base + i64::from(self.changed())
     }
 
-    /// Whether anything has changed.
+    /// Returns whether the transaction has changed anything.
     pub fn changed(&self) -> bool {
         !self.changes.is_empty()
     }
 
-    /// The backend's side of the transaction, for records beside the keys (leases, for one).
+    /// Returns the backend writer, for records in other buckets, such as leases.
     pub fn backend(&mut self) -> &mut backend::Writer {
         self.backend
     }
 
-    /// The state of a key without its value.
+    /// Returns a key's metadata without reading its value.
     pub fn meta(&self, key: &[u8]) -> Option<KeyMeta> {
         match self.latest.get(key) {
             Some(latest) => self.changes[latest.change].meta,
@@ -113,13 +114,13 @@ impl<'a> WriteTxn<'a> {
         }
     }
 
-    /// The same, as a read of the request's own: it counts in [`crate::Work`].
+    /// Like [`WriteTxn::meta`], but counts as a read in [`crate::OpCounts`].
     pub fn read_meta(&self, key: &[u8]) -> Option<KeyMeta> {
         self.writer.counts.range();
         self.meta(key)
     }
 
-    /// The row of a key; its pair may have to be loaded.
+    /// Returns a key's row, whose pair may still have to be loaded.
     fn row(&self, key: &[u8]) -> Option<Row> {
         match self.latest.get(key) {
             Some(latest) => self.own_row(latest, false),
@@ -138,17 +139,17 @@ impl<'a> WriteTxn<'a> {
         Some(Row { meta, kv: Some(kv) })
     }
 
-    /// Reads what is not in memory. Whoever writes has the database as it is.
+    /// Loads uncached values. The writer always reads the live database.
     fn load(&self, rows: &mut [Row]) -> Result<(), Error> {
         if rows.iter().all(|row| row.kv.is_some()) {
             return Ok(());
         }
-        let values = Values::Live(Arc::clone(self.backend.backend()));
+        let values = ValueSource::Live(Arc::clone(self.backend.backend()));
         let epoch = self.store().read().epoch;
         rows::load(self.store(), epoch, &values, rows).map(drop)
     }
 
-    /// The pair of a key.
+    /// Returns a key's current pair.
     pub fn get(&self, key: &[u8]) -> Result<Option<RawKv>, Error> {
         self.writer.counts.range();
         let Some(row) = self.row(key) else {
@@ -160,7 +161,8 @@ impl<'a> WriteTxn<'a> {
         Ok(row.kv)
     }
 
-    /// Reads a range; see [`Store::range`]. The present revision includes this transaction's changes.
+    /// Reads a range like [`Store::range`]. A read at the current revision sees this transaction's
+    /// changes.
     pub fn range(
         &self,
         key: &[u8],
@@ -179,7 +181,7 @@ impl<'a> WriteTxn<'a> {
         }
         let (rows, count) = self.collect(Keys::new(key, end), options);
         let mut load = |rows: &mut [Row]| self.load(rows);
-        let (kvs, more) = rows::settle(rows, options, &mut load)?;
+        let (kvs, more) = rows::finalize(rows, options, &mut load)?;
         Ok(RangeResult {
             revision,
             kvs,
@@ -188,7 +190,7 @@ impl<'a> WriteTxn<'a> {
         })
     }
 
-    /// Rows and count of a range with this transaction's changes in place.
+    /// Returns the rows and the count of a range, including this transaction's changes.
     fn collect(&self, keys: Keys<'_>, options: &RangeOptions) -> (Vec<Row>, usize) {
         let from_index = options.needs_no_records();
         let limit = if options.count_only {
@@ -242,13 +244,13 @@ impl<'a> WriteTxn<'a> {
         let change: isize = self
             .own_range(span)
             .map(|(_, latest)| {
-                isize::from(self.changes[latest.change].meta.is_some()) - isize::from(latest.lived)
+                isize::from(self.changes[latest.change].meta.is_some()) - isize::from(latest.existed)
             })
             .sum();
         before.saturating_add_signed(change)
     }
 
-    /// Visits the keys of a span as they are now, in order.
+    /// Visits the live keys of a span in order, including this transaction's changes.
     fn each(
         &self,
         span: Span<'_>,
@@ -282,7 +284,7 @@ impl<'a> WriteTxn<'a> {
         }
     }
 
-    /// Stores a pair; returns the revision of this transaction.
+    /// Puts a key. Returns the revision of this transaction.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lease: i64) -> i64 {
         let (key, value) = (key.as_ref(), value.as_ref());
         self.writer.counts.put(key.len() + value.len());
@@ -292,12 +294,12 @@ impl<'a> WriteTxn<'a> {
         let version = old.as_ref().map_or(1, |row| row.meta.version + 1);
         let put = record::encode_put(key, create, revision.main, version, value, lease);
         let record = put.kv.encoded().clone();
-        let sum = crc32c::crc32c(&record);
+        let checksum = crc32c::crc32c(&record);
         let meta = KeyMeta {
             modified: revision,
             create,
             version,
-            sum,
+            checksum,
         };
         let event = Event {
             kind: EventKind::Put,
@@ -311,7 +313,7 @@ impl<'a> WriteTxn<'a> {
             Change {
                 event,
                 record,
-                sum,
+                checksum,
                 revision,
                 meta: Some(meta),
             },
@@ -331,16 +333,16 @@ impl<'a> WriteTxn<'a> {
             .entry(change.event.key.clone())
             .or_insert(Latest {
                 change: index,
-                lived: existed,
+                existed: existed,
             });
         latest.change = index;
         self.changes.push(change);
     }
 
-    /// Deletes the keys of a range in ascending order. Values that are not in memory are not looked up.
+    /// Deletes the keys of a range in ascending order. Uncached previous values are not loaded.
     pub fn delete_range(&mut self, key: &[u8], end: &[u8]) -> Vec<Deleted> {
         self.writer.counts.delete();
-        let rows = self.doomed(key, end);
+        let rows = self.rows_to_delete(key, end);
         self.delete_rows(rows)
     }
 
@@ -352,12 +354,12 @@ impl<'a> WriteTxn<'a> {
     ) -> Result<Vec<Deleted>, Error> {
         self.writer.counts.delete();
         self.writer.counts.range();
-        let (keys, mut rows): (Vec<_>, Vec<_>) = self.doomed(key, end).into_iter().unzip();
+        let (keys, mut rows): (Vec<_>, Vec<_>) = self.rows_to_delete(key, end).into_iter().unzip();
         self.load(&mut rows)?;
         Ok(self.delete_rows(keys.into_iter().zip(rows).collect()))
     }
 
-    fn doomed(&self, key: &[u8], end: &[u8]) -> Vec<(Vec<u8>, Row)> {
+    fn rows_to_delete(&self, key: &[u8], end: &[u8]) -> Vec<(Vec<u8>, Row)> {
         match Keys::new(key, end) {
             Keys::One(key) => self
                 .row(key)
@@ -395,7 +397,7 @@ impl<'a> WriteTxn<'a> {
             self.record(
                 Change {
                     event,
-                    sum: crc32c::crc32c(&record),
+                    checksum: crc32c::crc32c(&record),
                     record,
                     revision,
                     meta: None,
@@ -406,9 +408,9 @@ impl<'a> WriteTxn<'a> {
         deleted
     }
 
-    /// Ends the transaction. Its changes go to the backend, to the event sink, and then become visible to readers,
-    /// all at once.
-    pub fn finish(self) -> TxnEnd {
+    /// Finishes the transaction: writes its changes to the backend, publishes them to the event
+    /// sink, and then makes them visible to readers atomically.
+    pub fn finish(self) -> TxnOutcome {
         let revision = self.revision();
         let Self {
             writer,
@@ -417,14 +419,14 @@ impl<'a> WriteTxn<'a> {
             ..
         } = self;
         if changes.is_empty() {
-            return TxnEnd {
+            return TxnOutcome {
                 revision,
                 events: Arc::default(),
             };
         }
         let records = changes.iter().map(|change| {
             let key = change.revision.key(change.meta.is_none());
-            writer.digest(key.as_ref(), change.sum);
+            writer.add_to_digest(key.as_ref(), change.checksum);
             (key, change.record.clone())
         });
         backend.put_all(Bucket::Key, records);
@@ -434,17 +436,17 @@ impl<'a> WriteTxn<'a> {
         }
         publish(writer.store(), &changes, revision);
         writer.set_current(revision);
-        TxnEnd { revision, events }
+        TxnOutcome { revision, events }
     }
 }
 
-/// Brings changes into the index. Until the last of them is in, readers see the revision before and find it
-/// untouched, since they look for changes up to that revision only.
+/// Inserts changes into the index in chunks. Readers ignore changes above the visible revision,
+/// which advances only with the last chunk.
 fn publish(store: &Store, changes: &[Change], revision: i64) {
-    let mut rest = changes.chunks(PUBLISH).peekable();
-    while let Some(part) = rest.next() {
+    let mut rest = changes.chunks(CHANGES_PER_LOCK).peekable();
+    while let Some(chunk) = rest.next() {
         let mut state = store.write();
-        for change in part {
+        for change in chunk {
             state.apply(change);
         }
         if rest.peek().is_none() {
@@ -464,7 +466,7 @@ impl State {
         self.revisions += 1;
         let mut cached = Some(cached);
         let mut old = None;
-        let stamp = Stamp::new(change.revision, change.sum);
+        let stamp = Stamp::new(change.revision, change.checksum);
         let put = change.meta.is_some();
         self.tree
             .upsert(&change.event.key, &mut |entry| match entry {

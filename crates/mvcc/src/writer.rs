@@ -1,4 +1,4 @@
-//! The handle of the applying thread.
+//! The write side of the store, owned by the apply thread.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -8,8 +8,8 @@ use bytes::Bytes;
 
 use crate::compaction::{self, CompactionJob, Job, SCHEDULED};
 use crate::state::State;
-use crate::work::Counts;
-use crate::{Config, CorruptList, Error, Revision, Store, Work, WriteTxn, restore};
+use crate::op_counts::OpCounters;
+use crate::{Config, CorruptList, Error, Revision, Store, OpCounts, WriteTxn, restore};
 
 /// A store rebuilt from its backend.
 #[derive(Debug)]
@@ -22,34 +22,34 @@ pub struct Restored {
     pub leases: Vec<(i64, Bytes)>,
 }
 
-/// Changes the store. There is one, and whoever has it applies the raft log. Dropping it ends background work at the
-/// next safe point.
+/// The store's only writer, owned by the thread that applies the Raft log. Dropping it stops
+/// compaction at the next safe point.
 #[derive(Debug)]
 pub struct Writer {
     store: Arc<Store>,
-    /// Same as the state's, without its lock.
+    /// A copy of the current revision that needs no lock.
     current: i64,
     worker: Option<JoinHandle<()>>,
-    pub(crate) counts: Counts,
-    /// Over what was changed since it was taken last.
+    pub(crate) counts: OpCounters,
+    /// The running checksum of the changes since the last `take_digest`.
     digest: u32,
 }
 
-/// Rebuilds the index from the backend and resumes a compaction that was cut short.
+/// Rebuilds the index from the backend and resumes an interrupted compaction.
 ///
-/// Fails if the backend does, or holds records that are none of etcd's.
+/// Fails on a backend error or a malformed record.
 pub fn open(backend: Arc<Backend>, config: Config) -> Result<Restored, Error> {
     let restored = restore::run(backend, config.value_cache_bytes, &config.known_corrupt)?;
     let current = restored.state.current;
-    let marks = restored.marks;
+    let compactions = restored.compactions;
     let store = Arc::new(Store::new(config, restored.state));
     store.corrupt.reset(restored.corrupt);
-    store.compaction.reset(marks.finished, marks.unfinished());
+    store.compaction.reset(compactions.finished, compactions.unfinished());
     let mut writer = Writer {
         store: store.clone(),
         current,
         worker: None,
-        counts: Counts::default(),
+        counts: OpCounters::default(),
         digest: 0,
     };
     writer.start();
@@ -60,15 +60,15 @@ pub fn open(backend: Arc<Backend>, config: Config) -> Result<Restored, Error> {
     })
 }
 
-/// Rebuilds the index from a backend that nobody writes to. A compaction that was cut short stays as it is; what it
-/// has left to delete is not seen.
+/// Rebuilds the index from a backend that has no writer. An interrupted compaction is not resumed,
+/// and the records that it has yet to delete are invisible.
 pub fn open_read_only(backend: Arc<Backend>, config: Config) -> Result<Store, Error> {
     let restored = restore::run(backend, config.value_cache_bytes, &config.known_corrupt)?;
     Ok(Store::new(config, restored.state))
 }
 
 impl Writer {
-    /// The read side.
+    /// Returns the read side.
     pub fn store(&self) -> &Arc<Store> {
         &self.store
     }
@@ -81,32 +81,36 @@ impl Writer {
         self.current = revision;
     }
 
-    /// CRC-32C over revisions and checksums of all records written since this was asked last, or the content was replaced.
-    /// Equal on members that changed the same in the same way; a key that differed before differs in it once it is changed.
+    /// Returns and resets the CRC-32C over the revisions and checksums of all records written since
+    /// the last call or restore.
+    ///
+    /// It is equal on members that made the same changes to the same data. If a key has already
+    /// diverged, the next change to it shows up in the digest.
     pub fn take_digest(&mut self) -> u32 {
         std::mem::take(&mut self.digest)
     }
 
-    pub(crate) fn digest(&mut self, key: &[u8], record: u32) {
+    pub(crate) fn add_to_digest(&mut self, key: &[u8], record: u32) {
         let sum = crc32c::crc32c_append(self.digest, key);
         self.digest = crc32c::crc32c_append(sum, &record.to_be_bytes());
     }
 
-    /// Begins a transaction. What it changes belongs to the raft entry that `backend` is in.
+    /// Begins a transaction. Its changes become part of the Raft entry that `backend` is applying.
     pub fn begin<'a>(&'a mut self, backend: &'a mut backend::Writer) -> WriteTxn<'a> {
-        self.counts.end();
+        self.counts.end_txn();
         WriteTxn::new(self, backend)
     }
 
-    /// What all transactions did since the store was opened.
-    pub fn work(&self) -> Work {
-        self.counts.work()
+    /// Returns the operation counts of all transactions since the store was opened.
+    pub fn op_counts(&self) -> OpCounts {
+        self.counts.totals()
     }
 
-    /// Applies a compaction: from now on nothing before `revision` can be read. The deletion of what is no longer
-    /// needed happens in the background, after the running raft entry has ended and is durable.
+    /// Applies a compaction, after which reads below `revision` fail. The obsolete records are
+    /// deleted in the background, once the current Raft entry is finished and durable.
     ///
-    /// Fails with [`Error::Compacted`] if this was done already, with [`Error::FutureRev`] beyond the present revision.
+    /// Fails with [`Error::Compacted`] if `revision` is already compacted, and with
+    /// [`Error::FutureRev`] if it is above the current revision.
     pub fn compact(
         &mut self,
         backend: &mut backend::Writer,
@@ -122,13 +126,14 @@ impl Writer {
         }
         state.compacted = revision;
         drop(state);
-        let mark = Revision::new(revision, 0).key(false);
+        let scheduled = Revision::new(revision, 0).key(false);
         backend.put(
             Bucket::Meta,
             SCHEDULED,
-            Bytes::copy_from_slice(mark.as_ref()),
+            Bytes::copy_from_slice(scheduled.as_ref()),
         );
-        // The mark is written and on its way to the file from here on; `compaction_pass` waits until it is there.
+        // `scheduledCompactRev` is now written but not committed; `compaction_pass` waits for the
+        // commit.
         failpoint::pass!(compactBeforeCommitScheduledCompact);
         let ticket = backend.commit();
         if let Some(sink) = self.store.sink() {
@@ -143,8 +148,8 @@ impl Writer {
         Ok(CompactionJob::new(self.store.clone(), revision))
     }
 
-    /// Replaces the whole content by that of another database, as after a snapshot from the leader. Readers see the
-    /// one or the other. Returns the lease attachments.
+    /// Replaces the store's contents with those of another database, such as a snapshot from the
+    /// leader. Readers see either the old or the new contents. Returns the lease attachments.
     pub fn restore(&mut self, backend: Arc<Backend>) -> Result<Vec<(i64, Bytes)>, Error> {
         let cache = self.store.config.value_cache_bytes;
         let restored = restore::run(backend, cache, &CorruptList::default())?;
@@ -152,7 +157,7 @@ impl Writer {
         self.current = restored.state.current;
         self.digest = 0;
         self.store.hashes.clear();
-        let marks = restored.marks;
+        let compactions = restored.compactions;
         let mut state = self.store.write();
         let epoch = state.epoch + 1;
         let old = std::mem::replace(
@@ -164,19 +169,20 @@ impl Writer {
         );
         let current = state.current;
         self.store.set_current(&mut state, current);
-        // Before the lock is given back: what is found from now on is about the new content.
+        // Reset before releasing the lock, because corruption reported after that concerns the new
+        // database.
         self.store.corrupt.reset(Vec::new());
         drop(state);
         self.store
             .compaction
-            .reset(marks.finished, marks.unfinished());
+            .reset(compactions.finished, compactions.unfinished());
         self.start();
         drop(old);
         Ok(restored.leases)
     }
 
-    /// Stops deleting what is compacted, before the database is replaced; [`Writer::restore`] starts it again. Until
-    /// then readers go on with the database as it is now.
+    /// Stops compaction before the database is replaced. Readers keep using a view of the current
+    /// database until [`Writer::restore`], which also restarts compaction.
     pub fn suspend(&mut self) {
         self.stop();
         let mut state = self.store.write();
@@ -191,9 +197,10 @@ impl Writer {
     fn stop(&mut self) {
         self.store.compaction.stop();
         if let Some(worker) = self.worker.take() {
-            // What is compacted waits for a rewrite of the file, which may take minutes.
+            // The compaction may be waiting for a defragmentation, which can take minutes, so abort
+            // that.
             let backend = self.store.backend();
-            let _unwanted = backend.cancel_defrag();
+            let _no_rewrites = backend.cancel_defrag();
             let _ = worker.join();
         }
     }

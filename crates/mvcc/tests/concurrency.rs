@@ -1,6 +1,6 @@
-//! Readers on other threads while one thread writes, compacts and rewrites the file.
+//! Concurrent readers while one thread writes, compacts and defragments.
 
-#![allow(clippy::disallowed_methods)] // Tests are at the edge.
+#![allow(clippy::disallowed_methods)] // The determinism rules do not apply to tests.
 
 mod common;
 
@@ -21,8 +21,9 @@ fn options(revision: i64, limit: i64) -> RangeOptions {
     }
 }
 
-/// Every transaction moves one unit between two accounts, so in each revision the sum is the same, and the number of
-/// accounts, too. Lists take several steps of the lock, and most values come from the backend.
+/// Lists the accounts repeatedly. Every transaction moves one unit between two accounts, so the sum
+/// and the number of accounts are the same at every revision. Each list takes several steps, and
+/// most values come from the backend.
 fn read(store: &Store, stop: &AtomicBool) -> usize {
     let mut lists = 0;
     while !stop.load(Ordering::Relaxed) {
@@ -51,7 +52,7 @@ fn read(store: &Store, stop: &AtomicBool) -> usize {
     lists
 }
 
-/// The same list in pages, as Kubernetes reads it.
+/// Reads the same list in pages, as Kubernetes does.
 fn paged(store: &Store, revision: i64, expected: &[api::RawKv]) {
     let mut key = b"acct".to_vec();
     let mut kvs = Vec::new();
@@ -73,7 +74,7 @@ fn paged(store: &Store, revision: i64, expected: &[api::RawKv]) {
 }
 
 #[test]
-fn a_list_at_a_revision_never_changes_whatever_else_happens() {
+fn list_at_a_revision_is_stable_under_concurrent_writes() {
     let dir = tempfile::tempdir().unwrap();
     let config = Config {
         value_cache_bytes: 20_000,
@@ -108,7 +109,7 @@ fn a_list_at_a_revision_never_changes_whatever_else_happens() {
         let (store, stop) = (member.store.clone(), stop.clone());
         move || {
             while !stop.load(Ordering::Relaxed) {
-                store.sound_image().unwrap();
+                store.verified_image().unwrap();
             }
         }
     });
@@ -122,7 +123,7 @@ fn a_list_at_a_revision_never_changes_whatever_else_happens() {
             passes
         }
     });
-    work(&mut member);
+    run_transfers(&mut member);
     stop.store(true, Ordering::Relaxed);
     images.join().unwrap();
     assert!(scrubber.join().unwrap() > 0);
@@ -139,7 +140,7 @@ fn a_list_at_a_revision_never_changes_whatever_else_happens() {
     assert_eq!(hash.hash, naive);
 }
 
-fn work(member: &mut Member) {
+fn run_transfers(member: &mut Member) {
     let mut balance = vec![0_i64; KEYS];
     let mut txn = member.writer.begin(&mut member.log);
     for i in 0..KEYS {
@@ -161,7 +162,7 @@ fn work(member: &mut Member) {
             balance[i] += by;
             let key = format!("acct{i:04}");
             if round % 3 == 0 {
-                // A new life for the key.
+                // Start a new generation of the key.
                 txn.delete_range(key.as_bytes(), b"");
             }
             txn.put(key, balance[i].to_string(), 0);

@@ -1,6 +1,6 @@
-//! Databases of real etcd: what its HashKV answers, ours answers, before and after each of the two compacted.
+//! HashKV compatibility with real etcd, before and after compaction by either implementation.
 
-#![allow(clippy::disallowed_methods)] // Tests are at the edge.
+#![allow(clippy::disallowed_methods)] // The determinism rules do not apply to tests.
 
 mod common;
 
@@ -12,7 +12,7 @@ use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
 use testkit::{Builder, Server, need};
 
-/// Puts, deletions, new lives of keys, leases, transactions of several changes.
+/// Writes puts, deletions, recreated keys and leased keys.
 async fn fill(clients: &mut Clients, rounds: std::ops::Range<i32>) {
     clients.grant(77, 10_000).await.ok();
     for round in rounds {
@@ -38,9 +38,9 @@ async fn fill(clients: &mut Clients, rounds: std::ops::Range<i32>) {
     }
 }
 
-/// What the server says about some revisions: hash, compacted revision, number of keys.
-async fn ask(clients: &mut Clients, revisions: &[i64]) -> Vec<(i64, u32, i64, i64)> {
-    let mut answers = Vec::new();
+/// Returns (revision, hash, compacted revision, key count) from the server for each revision.
+async fn query_etcd(clients: &mut Clients, revisions: &[i64]) -> Vec<(i64, u32, i64, i64)> {
+    let mut results = Vec::new();
     for revision in revisions {
         let hash = clients.hash_kv(*revision).await.unwrap();
         let range = api::etcdserverpb::RangeRequest {
@@ -51,13 +51,13 @@ async fn ask(clients: &mut Clients, revisions: &[i64]) -> Vec<(i64, u32, i64, i6
             ..Default::default()
         };
         let count = clients.kv.range(range).await.unwrap().into_inner().count;
-        answers.push((*revision, hash.hash, hash.compact_revision, count));
+        results.push((*revision, hash.hash, hash.compact_revision, count));
     }
-    answers
+    results
 }
 
-fn ask_ours(member: &Member, revisions: &[i64]) -> Vec<(i64, u32, i64, i64)> {
-    let answer = |revision: &i64| {
+fn query_store(member: &Member, revisions: &[i64]) -> Vec<(i64, u32, i64, i64)> {
+    let query = |revision: &i64| {
         let hash = member.store.hash_kv(*revision).unwrap();
         let options = RangeOptions {
             revision: *revision,
@@ -67,7 +67,7 @@ fn ask_ours(member: &Member, revisions: &[i64]) -> Vec<(i64, u32, i64, i64)> {
         let count = member.store.range(b"\0", b"\0", &options).unwrap().count;
         (*revision, hash.hash, hash.compact_revision, count)
     };
-    revisions.iter().map(answer).collect()
+    revisions.iter().map(query).collect()
 }
 
 fn copy_of(server: &Server) -> tempfile::TempDir {
@@ -85,13 +85,13 @@ fn open(dir: &Path) -> Member {
 }
 
 fn compare(version: Version) {
-    let program = need!(interop::etcd(version));
+    let binary = need!(interop::etcd(version));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .unwrap();
     let home = tempfile::tempdir().unwrap();
-    let mut server = Builder::new(program)
+    let mut server = Builder::new(binary)
         .data_dir(home.path().join("data"))
         .start()
         .unwrap();
@@ -101,17 +101,17 @@ fn compare(version: Version) {
     runtime.block_on(fill(&mut clients, 0..6));
     let last = runtime.block_on(clients.revision()).unwrap();
     let revisions = [0, last, last - 1, last / 2, 2, 1];
-    let theirs = runtime.block_on(ask(&mut clients, &revisions));
+    let theirs = runtime.block_on(query_etcd(&mut clients, &revisions));
     server.stop();
     let before = copy_of(&server);
     let mut ours = open(before.path());
     assert_eq!(
-        ask_ours(&ours, &revisions),
+        query_store(&ours, &revisions),
         theirs,
         "{version:?}, not compacted"
     );
 
-    // Both compact: the hash of the compaction, and of what is left.
+    // Compact both, then compare the compaction's hash and the hashes of the remaining revisions.
     server.restart().unwrap();
     let mut clients = runtime.block_on(async { Clients::new(&server.url()) });
     let compacted = last / 2 + 3;
@@ -125,39 +125,39 @@ fn compare(version: Version) {
         "{version:?}"
     );
     let revisions = [last, last - 1, compacted + 1];
-    let theirs = runtime.block_on(ask(&mut clients, &revisions));
+    let theirs = runtime.block_on(query_etcd(&mut clients, &revisions));
     assert_eq!(
-        ask_ours(&ours, &revisions),
+        query_store(&ours, &revisions),
         theirs,
         "{version:?}, compacted by both"
     );
-    // A stored hash answers for its own revision only.
+    // A stored compaction hash is used only for its own revision.
     let now = runtime.block_on(clients.hash_kv(0)).unwrap();
     assert_eq!(now.hash, ours.store.hash_kv(0).unwrap().hash, "{version:?}");
 
-    // What they compacted and went on with, opened by us.
+    // Open a database that etcd has compacted and then written to.
     runtime.block_on(fill(&mut clients, 6..8));
     server.stop();
     server.restart().unwrap();
     let mut clients = runtime.block_on(async { Clients::new(&server.url()) });
     let last = runtime.block_on(clients.revision()).unwrap();
     let revisions = [0, last, last - 20, compacted + 1, compacted];
-    let theirs = runtime.block_on(ask(&mut clients, &revisions));
+    let theirs = runtime.block_on(query_etcd(&mut clients, &revisions));
     server.stop();
     let after = copy_of(&server);
     let mut ours = open(after.path());
     assert_eq!(
-        ask_ours(&ours, &revisions),
+        query_store(&ours, &revisions),
         theirs,
         "{version:?}, compacted by them"
     );
     assert_eq!(ours.leases.len(), 8);
 
-    // What we compact and rewrite, opened by them.
+    // Let etcd open a database that Stele has compacted and defragmented.
     ours.compact(last - 10).unwrap();
     ours.backend.defrag().unwrap();
     let revisions = [0, last, last - 5, last - 10];
-    let mine = ask_ours(&ours, &revisions[..3]);
+    let mine = query_store(&ours, &revisions[..3]);
     drop(ours);
     std::fs::copy(
         after.path().join("db"),
@@ -167,7 +167,7 @@ fn compare(version: Version) {
     server.restart().unwrap();
     let mut clients = runtime.block_on(async { Clients::new(&server.url()) });
     assert_eq!(
-        runtime.block_on(ask(&mut clients, &revisions[..3])),
+        runtime.block_on(query_etcd(&mut clients, &revisions[..3])),
         mine,
         "{version:?}, compacted by us"
     );

@@ -1,4 +1,4 @@
-//! Random transactions, compactions, restarts and reads against a store that remembers everything.
+//! Random transactions, compactions, restarts and reads, checked against the reference model.
 
 mod common;
 
@@ -31,7 +31,7 @@ fn key() -> impl Strategy<Value = u8> {
     0..12_u8
 }
 
-/// `None`: the key alone. 255: everything from the key on.
+/// Generates a range end: `None` for a single key, 255 for an open-ended range.
 fn end() -> impl Strategy<Value = Option<u8>> {
     prop_oneof![2 => Just(None), 4 => (0..14_u8).prop_map(Some), 2 => Just(Some(255))]
 }
@@ -105,7 +105,8 @@ fn range_end(end: Option<u8>) -> Vec<u8> {
     }
 }
 
-/// Turns the "so many revisions back" of the generator into a revision; small ones mean the present.
+/// Converts the generated offset into the past to an absolute revision. 0 or less means the current
+/// revision.
 fn resolve(options: RangeOptions, current: i64) -> RangeOptions {
     let back = options.revision;
     RangeOptions {
@@ -243,7 +244,7 @@ impl World {
                     let (key, end) = (name(*key), range_end(*end));
                     let now = if events.is_empty() { base } else { main };
                     let options = resolve(*options, base);
-                    // Within a transaction the present is its own revision.
+                    // Within a transaction, the current revision is the transaction's own.
                     let seen = Model {
                         current: now,
                         ..model.clone()
@@ -309,7 +310,7 @@ impl World {
         }
     }
 
-    /// After a compaction only what its readers can see is left, and the hash over what it found is known.
+    /// Checks that a compaction left only the records that are still visible, and stored its hash.
     fn compacted(&mut self, revision: i64) {
         let before = self.model.compacted;
         self.model.compacted = revision;
@@ -346,7 +347,7 @@ impl World {
         let member = self.member.as_ref().unwrap();
         let got = member.store.hash_kv(revision);
         if revision < 0 {
-            // Nothing is at or below such a revision: the hash of no record.
+            // A negative revision gives the hash of an empty store.
             let got = got.unwrap();
             assert_eq!(
                 (got.hash_revision, got.compact_revision),
@@ -457,15 +458,15 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 100, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_store_is_what_the_model_is(steps in proptest::collection::vec(step(), 1..80)) {
+    fn store_matches_model(steps in proptest::collection::vec(step(), 1..80)) {
         let mut world = World::new();
         for step in &steps {
             world.step(step);
         }
         let live = world.model.keys(b"\0", b"\0", i64::MAX).len();
         prop_assert_eq!(world.member().store.stats().keys, live);
-        prop_assert!(world.member().store.sound_image().is_ok());
+        prop_assert!(world.member().store.verified_image().is_ok());
         world.reopen();
-        prop_assert!(world.member().store.sound_image().is_ok());
+        prop_assert!(world.member().store.verified_image().is_ok());
     }
 }

@@ -1,6 +1,6 @@
-//! Behaviours that were bugs upstream, and rules that are easily got wrong.
+//! Regression tests for upstream bugs and subtle rules.
 
-#![allow(clippy::disallowed_methods)] // Tests are at the edge.
+#![allow(clippy::disallowed_methods)] // The determinism rules do not apply to tests.
 
 mod common;
 
@@ -19,7 +19,7 @@ fn all(member: &Member, options: &RangeOptions) -> Vec<String> {
         .collect()
 }
 
-/// Keys that change, die and come back.
+/// Writes keys that are updated, deleted and recreated.
 fn history(member: &mut Member) {
     for round in 0..6 {
         for key in ["a", "b", "c", "d", "e"] {
@@ -72,8 +72,8 @@ fn issue_18089_a_deletion_at_the_compacted_revision_is_not_lost() {
     assert_eq!(records(&member.backend).len(), 1);
 }
 
-/// Upstream issue 18667: a range at a compacted revision within a transaction was checked on some members only. The
-/// check is the same for everybody who asks.
+/// Upstream issue 18667: a range at a compacted revision within a transaction was checked on some
+/// members only. Every member must perform the same check.
 #[test]
 fn issue_18667_a_range_at_a_compacted_revision_fails_in_transactions_too() {
     let dir = tempfile::tempdir().unwrap();
@@ -101,7 +101,8 @@ fn issue_18667_a_range_at_a_compacted_revision_fails_in_transactions_too() {
     }
 }
 
-/// A compaction is cut short at every commit; after a restart it ends in the same records and hashes.
+/// Crashes a compaction at every file operation. After a restart it must reach the same records and
+/// hashes.
 #[test]
 fn a_compaction_interrupted_anywhere_ends_in_the_same_state() {
     let dir = tempfile::tempdir().unwrap();
@@ -210,9 +211,9 @@ fn compaction_hashes_are_kept_for_the_newest_ten() {
     assert_eq!(revisions, (10..20).collect::<Vec<_>>());
 }
 
-/// A batch ends after a mebibyte of values, long before it has as many records as it may have.
+/// A batch ends after 1 MiB of values, long before it reaches the record limit.
 #[test]
-fn a_compaction_of_long_values_goes_on_behind_each_batch() {
+fn compaction_of_large_values_continues_after_byte_limit() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::open(dir.path());
     let mut last = 0;
@@ -246,9 +247,10 @@ fn a_fresh_store_can_be_compacted_at_zero_once() {
     assert_eq!(member.store.hash_kv(0).unwrap().compact_revision, 0);
 }
 
-/// With an order for something else than the key, the limit applies after sorting; without one, before.
+/// With a sort target other than the key, the limit applies after sorting if there is a sort order,
+/// and before it otherwise.
 #[test]
-fn the_limit_cuts_before_sorting_only_if_no_order_was_asked_for() {
+fn limit_applies_before_sorting_only_without_sort_order() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::open(dir.path());
     for key in ["d", "c", "b", "a"] {
@@ -320,7 +322,7 @@ fn keys_only_leaves_the_lease_out_unless_sorted_by_value() {
 }
 
 #[test]
-fn a_transaction_that_is_dropped_leaves_no_trace() {
+fn dropped_transaction_has_no_side_effects() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::open(dir.path());
     member.put("a", "1");
@@ -336,7 +338,7 @@ fn a_transaction_that_is_dropped_leaves_no_trace() {
 
 /// `restore --bump-revision` leaves a record with an empty value.
 #[test]
-fn an_empty_record_moves_the_revision_and_is_seen_by_nobody() {
+fn empty_record_advances_the_revision_and_is_invisible() {
     let dir = tempfile::tempdir().unwrap();
     {
         let mut member = Member::open(dir.path());
@@ -363,8 +365,8 @@ fn an_empty_record_moves_the_revision_and_is_seen_by_nobody() {
     );
 }
 
-/// Changes the database behind the back of who has it open.
-fn change_file(dir: &std::path::Path, from: &[u8], to: &[u8]) {
+/// Replaces every occurrence of `from` with `to` in the database file, bypassing the open store.
+fn corrupt_file(dir: &std::path::Path, from: &[u8], to: &[u8]) {
     let path = dir.join("db");
     let bytes = std::fs::read(&path).unwrap();
     let file = std::fs::File::options().write(true).open(&path).unwrap();
@@ -373,8 +375,9 @@ fn change_file(dir: &std::path::Path, from: &[u8], to: &[u8]) {
     }
 }
 
-/// What may be changed of a record: its value, its key, the key of a deletion, or its revision.
-fn changes() -> [(Vec<u8>, Vec<u8>); 4] {
+/// Returns (original, replacement) bytes that corrupt a record's value, its key, a tombstone's key,
+/// and a revision.
+fn corruptions() -> [(Vec<u8>, Vec<u8>); 4] {
     let revision = |sub| mvcc::Revision::new(3, sub).key(false).as_ref().to_vec();
     [
         (b"value".to_vec(), b"v4lue".to_vec()),
@@ -385,8 +388,8 @@ fn changes() -> [(Vec<u8>, Vec<u8>); 4] {
 }
 
 #[test]
-fn a_database_with_a_changed_record_is_not_given_away() {
-    for (from, to) in changes() {
+fn image_with_corrupt_record_fails_verification() {
+    for (from, to) in corruptions() {
         let (from, to) = (&from[..], &to[..]);
         let dir = tempfile::tempdir().unwrap();
         let mut member = Member::open(dir.path());
@@ -395,20 +398,21 @@ fn a_database_with_a_changed_record_is_not_given_away() {
         member.put("key-c", "2");
         member.delete("key-c", "");
         member.compact(3).unwrap();
-        assert!(member.store.sound_image().is_ok());
+        assert!(member.store.verified_image().is_ok());
         drop(member);
         let member = Member::open(dir.path());
-        change_file(dir.path(), from, to);
-        let image = member.store.sound_image().map(drop);
-        assert!(matches!(image, Err(Error::Altered(_))), "{from:?}");
+        corrupt_file(dir.path(), from, to);
+        let image = member.store.verified_image().map(drop);
+        assert!(matches!(image, Err(Error::CorruptRecord(_))), "{from:?}");
         assert!(member.store.has_corrupt_records());
     }
 }
 
-/// Another member's store supplies the records; the corrupt one is restarted in between, with its list.
+/// The corrupt member restarts with its list of corrupt records, and a peer's store supplies the
+/// copies.
 #[test]
 fn a_corrupt_record_is_not_accepted_after_a_restart_and_is_repaired_by_a_matching_copy() {
-    for (from, to) in changes() {
+    for (from, to) in corruptions() {
         let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
         let [mut member, mut peer] = dirs.each_ref().map(|dir| Member::open(dir.path()));
         for member in [&mut member, &mut peer] {
@@ -420,8 +424,8 @@ fn a_corrupt_record_is_not_accepted_after_a_restart_and_is_repaired_by_a_matchin
         }
         drop(member);
         let member = Member::open(dirs[0].path());
-        change_file(dirs[0].path(), &from, &to);
-        assert!(member.store.sound_image().is_err());
+        corrupt_file(dirs[0].path(), &from, &to);
+        assert!(member.store.verified_image().is_err());
         let known_corrupt = member.store.review_corrupt_records().unwrap();
         drop(member);
 
@@ -430,7 +434,7 @@ fn a_corrupt_record_is_not_accepted_after_a_restart_and_is_repaired_by_a_matchin
             ..config()
         };
         let member = Member::open_with(real(), dirs[0].path(), config);
-        assert!(member.store.sound_image().is_err(), "{from:?}");
+        assert!(member.store.verified_image().is_err(), "{from:?}");
         for record in member.store.review_corrupt_records().unwrap().records {
             let Some(expected) = &record.expected else {
                 continue;
@@ -453,11 +457,11 @@ fn a_corrupt_record_is_not_accepted_after_a_restart_and_is_repaired_by_a_matchin
             parsed(&list(&peer).kvs),
             "{from:?}"
         );
-        // A record at a corrupt position has no right copy, and goes with the next compaction.
+        // A record at a corrupt position has no valid copy. The next compaction deletes it.
         let mut member = member;
         member.compact(6).unwrap();
         assert_eq!(member.store.review_corrupt_records().unwrap().records, []);
-        assert!(member.store.sound_image().is_ok(), "{from:?}");
+        assert!(member.store.verified_image().is_ok(), "{from:?}");
     }
 }
 
@@ -470,8 +474,8 @@ fn a_repair_does_not_bring_back_a_compacted_record() {
     member.delete("a", "");
     let last = member.put("b", "1");
     member.backend.flush().unwrap();
-    change_file(dir.path(), b"value", b"v4lue");
-    assert!(member.store.sound_image().is_err());
+    corrupt_file(dir.path(), b"value", b"v4lue");
+    assert!(member.store.verified_image().is_err());
     let record = member
         .store
         .review_corrupt_records()
@@ -491,21 +495,21 @@ fn scrubbers_begin_at_their_own_offsets() {
         member.put(&format!("key-{number:03}"), "v");
     }
     member.backend.flush().unwrap();
-    change_file(dir.path(), b"key-400", b"key-4x0");
+    corrupt_file(dir.path(), b"key-400", b"key-4x0");
     let first_step = |offset| {
         member
             .store
             .scrub(&mut Scrubber::starting_at(offset), &|| true)
     };
     assert!(matches!(first_step(0.1), Ok(false)));
-    assert!(matches!(first_step(0.6), Err(Error::Altered(_))));
+    assert!(matches!(first_step(0.6), Err(Error::CorruptRecord(_))));
     assert!(
         matches!(first_step(0.9), Ok(false)),
         "a partial pass is not complete"
     );
 }
 
-/// Goes through all records; how many steps that took.
+/// Runs a full scrubber pass and returns the number of steps.
 fn scrub(store: &mvcc::Store) -> Result<usize, Error> {
     let mut scrubber = Scrubber::default();
     for steps in 1.. {
@@ -513,13 +517,13 @@ fn scrub(store: &mvcc::Store) -> Result<usize, Error> {
             return Ok(steps);
         }
     }
-    unreachable!("a scrubber without an end")
+    unreachable!("the scrubber pass never finished")
 }
 
-/// The same changes, to records somewhere in the middle of many.
+/// Corrupts records that lie among many intact ones.
 #[test]
-fn a_changed_record_is_found_though_nobody_reads_it() {
-    for (from, to) in changes() {
+fn scrubber_finds_corrupt_record() {
+    for (from, to) in corruptions() {
         let (from, to) = (&from[..], &to[..]);
         let dir = tempfile::tempdir().unwrap();
         let mut member = Member::open(dir.path());
@@ -535,16 +539,16 @@ fn a_changed_record_is_found_though_nobody_reads_it() {
         assert!(scrub(&member.store).unwrap() > 2);
         drop(member);
         let member = Member::open(dir.path());
-        change_file(dir.path(), from, to);
+        corrupt_file(dir.path(), from, to);
         let found = scrub(&member.store);
-        assert!(matches!(found, Err(Error::Altered(_))), "{from:?}");
+        assert!(matches!(found, Err(Error::CorruptRecord(_))), "{from:?}");
         assert!(member.store.has_corrupt_records());
     }
 }
 
-/// As if the disk had brought back an old page.
+/// Simulates a disk that returns a stale page.
 #[test]
-fn a_record_that_is_gone_is_missed_though_nobody_reads_it() {
+fn scrubber_finds_missing_record() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::open(dir.path());
     let first = member.put("a", "1");
@@ -556,12 +560,12 @@ fn a_record_that_is_gone_is_missed_though_nobody_reads_it() {
     };
     member.backend.background(vec![lost]).wait().unwrap();
     let found = scrub(&member.store);
-    assert!(matches!(found, Err(Error::Altered(_))), "{found:?}");
+    assert!(matches!(found, Err(Error::CorruptRecord(_))), "{found:?}");
 }
 
-/// Reads of keys, of history and of events: whatever needs the record finds out.
+/// Current reads, historical reads and event reads all detect the corruption.
 #[test]
-fn a_record_that_changed_on_the_disk_is_given_to_nobody() {
+fn corrupt_record_is_never_served() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::open(dir.path());
     let first = member.put("a", "first value");
@@ -569,29 +573,29 @@ fn a_record_that_changed_on_the_disk_is_given_to_nobody() {
     member.put("b", "untouched");
     drop(member);
     let mut member = Member::open(dir.path());
-    change_file(dir.path(), b"value", b"v4lue");
+    corrupt_file(dir.path(), b"value", b"v4lue");
     for revision in [0, first] {
         let options = RangeOptions {
             revision,
             ..RangeOptions::default()
         };
         let result = member.store.range(b"a", b"", &options);
-        assert!(matches!(result, Err(Error::Altered(_))), "{result:?}");
+        assert!(matches!(result, Err(Error::CorruptRecord(_))), "{result:?}");
     }
     let events = member.store.events_since(first, 10, 1000);
-    assert!(matches!(events, Err(Error::Altered(_))), "{events:?}");
-    let sound = member.store.events_since(first + 2, 10, 1000).unwrap();
-    assert_eq!(sound.transactions.len(), 1);
+    assert!(matches!(events, Err(Error::CorruptRecord(_))), "{events:?}");
+    let intact = member.store.events_since(first + 2, 10, 1000).unwrap();
+    assert_eq!(intact.transactions.len(), 1);
     let txn = member.writer.begin(&mut member.log);
-    assert!(matches!(txn.get(b"a"), Err(Error::Altered(_))));
+    assert!(matches!(txn.get(b"a"), Err(Error::CorruptRecord(_))));
     assert_eq!(txn.get(b"b").unwrap().unwrap().value_slice(), b"untouched");
     assert!(member.store.has_corrupt_records());
 }
 
-/// History is read by revision, so that only the index can tell to which key a change belongs.
+/// History is read by revision, so only the index can detect that a record names the wrong key.
 #[test]
-fn a_change_is_never_told_of_another_key() {
-    for (what, key) in [("the put", 0), ("the deletion", 1)] {
+fn event_with_corrupt_key_is_never_delivered() {
+    for (label, key) in [("the put", 0), ("the deletion", 1)] {
         let dir = tempfile::tempdir().unwrap();
         let mut member = Member::open(dir.path());
         member.put("a-key-0", "value");
@@ -606,25 +610,25 @@ fn a_change_is_never_told_of_another_key() {
         let found = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(b"b-key-1"));
         let found: Vec<usize> = found.collect();
         assert!(found.len() > 1, "{found:?}");
-        // A leaf has its records in their order.
+        // Records are stored in revision order within a leaf.
         let at = found[found.len() - 2 + key];
         std::os::unix::fs::FileExt::write_all_at(&file, b"b-key-0", at as u64).unwrap();
-        // What comes before it can be told.
+        // Events before the corrupt record may still be delivered.
         let mut events = member.store.events_since(first, 10, 1000);
         if let Ok(batch) = &events {
-            let told = batch.transactions.iter().flat_map(|(_, told)| told.iter());
-            assert!(told.into_iter().all(|event| event.key == "b-key-1"));
+            let delivered = batch.transactions.iter().flat_map(|(_, delivered)| delivered.iter());
+            assert!(delivered.into_iter().all(|event| event.key == "b-key-1"));
             events = member.store.events_since(batch.next, 10, 1000);
         }
         assert!(
-            matches!(events, Err(Error::Altered(_))),
-            "{what}: {events:?}"
+            matches!(events, Err(Error::CorruptRecord(_))),
+            "{label}: {events:?}"
         );
     }
 }
 
 #[test]
-fn damaged_records_are_an_error_not_a_panic() {
+fn rejects_malformed_records() {
     for (key, value) in [
         (&b"short"[..], &b""[..]),
         (&[0; 17], b""),
@@ -641,12 +645,12 @@ fn damaged_records_are_an_error_not_a_panic() {
         log.end_entry(backend::Position { index: 1, term: 1 });
         assert!(matches!(
             mvcc::open(backend, config()),
-            Err(Error::Damaged(_))
+            Err(Error::Malformed(_))
         ));
     }
 }
 
-/// A large transaction becomes visible all at once, though the lock is let go in between.
+/// A large transaction becomes visible atomically, although the lock is released between chunks.
 #[test]
 fn a_large_transaction_is_visible_as_a_whole_or_not_at_all() {
     let dir = tempfile::tempdir().unwrap();
@@ -703,7 +707,7 @@ fn a_large_transaction_is_visible_as_a_whole_or_not_at_all() {
 }
 
 #[test]
-fn the_content_can_be_replaced() {
+fn restore_replaces_the_contents() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut member = Member::open(dir.path());
     history(&mut member);
@@ -728,10 +732,10 @@ fn the_content_can_be_replaced() {
     assert!(member.store.compaction_hashes().is_empty());
 }
 
-/// Between the moment a received database takes over and the moment its index is there, readers find what they found
-/// before, though the new database has compacted it.
+/// After the database is replaced and until the new index is ready, readers see the old data, even
+/// if the new database lacks it.
 #[test]
-fn reads_go_on_while_the_database_is_replaced() {
+fn reads_continue_while_the_database_is_replaced() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let config = Config {
         value_cache_bytes: 0,
@@ -739,7 +743,7 @@ fn reads_go_on_while_the_database_is_replaced() {
     };
     let mut member = Member::open_with(real(), dir.path(), config);
     history(&mut member);
-    let look = |member: &Member| {
+    let read_all = |member: &Member| {
         let options = RangeOptions::default();
         let list = member.store.range(b"\0", b"\0", &options).unwrap();
         let one = member.store.range(b"a", b"", &options).unwrap();
@@ -752,7 +756,7 @@ fn reads_go_on_while_the_database_is_replaced() {
             hash,
         )
     };
-    let before = look(&member);
+    let before = read_all(&member);
     assert!(before.0.len() > 1 && before.1.len() == 1 && before.2.len() > 10);
     {
         let mut fresh = Member::open(other.path());
@@ -760,16 +764,16 @@ fn reads_go_on_while_the_database_is_replaced() {
         fresh.backend.close().unwrap();
     }
     member.writer.suspend();
-    assert_eq!(look(&member), before);
+    assert_eq!(read_all(&member), before);
     member.backend.replace(&other.path().join("db")).unwrap();
-    assert_eq!(look(&member), before);
+    assert_eq!(read_all(&member), before);
     member.writer.restore(member.backend.clone()).unwrap();
     assert_eq!(all(&member, &RangeOptions::default()), ["new"]);
 }
 
-/// A list takes several steps; it never mixes the content before a snapshot from the leader with the one after it.
+/// A multi-step list never mixes data from before and after a snapshot is installed.
 #[test]
-fn a_list_never_mixes_two_contents() {
+fn list_never_mixes_old_and_new_database() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let mut members = dirs.each_ref().map(|dir| Member::open(dir.path()));
     for (member, letter) in members.iter_mut().zip(["a", "b"]) {
@@ -803,7 +807,7 @@ fn a_list_never_mixes_two_contents() {
 }
 
 #[test]
-fn a_compaction_whose_entry_never_ends_does_not_hold_up_the_stop() {
+fn compaction_of_unfinished_entry_does_not_block_shutdown() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::open(dir.path());
     let last = member.put("a", "1");
@@ -813,7 +817,7 @@ fn a_compaction_whose_entry_never_ends_does_not_hold_up_the_stop() {
 }
 
 #[test]
-fn values_that_nobody_wants_leave_memory_and_are_still_read() {
+fn unused_values_are_evicted_and_reloaded() {
     let dir = tempfile::tempdir().unwrap();
     let roomy = Config {
         value_cache_bytes: 4 << 20,
@@ -831,16 +835,16 @@ fn values_that_nobody_wants_leave_memory_and_are_still_read() {
         store.range(b"0000", b"0500", &plain).unwrap();
         (0..500).for_each(|_| store.age_values(0.001));
     }
-    assert!((24..=25).contains(&percent()), "the wanted ones stay");
+    assert!((24..=25).contains(&percent()), "recently used values stay cached");
     (0..2).for_each(|_| store.age_values(1.0));
-    assert!((1..=6).contains(&percent()), "a few stay anyway");
+    assert!((1..=6).contains(&percent()), "a small cache is not evicted");
     assert_eq!(all(&member, &plain), before);
     assert_eq!(percent(), 100);
 }
 
-/// Values of long lists are read from one view, which must have those that no commit has seen.
+/// A large range loads its values from one view, which must include uncommitted records.
 #[test]
-fn a_long_list_has_the_values_that_were_just_written() {
+fn large_range_sees_uncommitted_values() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::open(dir.path());
     for i in 0..600 {

@@ -169,9 +169,9 @@ impl World {
         let Some(process) = &mut self.hosts[at].process else {
             return;
         };
-        process.watching.round();
+        process.watching.run_pass();
         if reads && process.watching.read_history() {
-            process.watching.round();
+            process.watching.run_pass();
         }
         let watcher = &mut self.watchers[number];
         let Some((_, _, control, _)) = &watcher.stream else {

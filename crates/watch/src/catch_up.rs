@@ -1,7 +1,7 @@
-//! Watchers that are behind: matching a stretch of revisions against a group of them.
+//! Catch-up of unsynced watchers: matches a batch of revisions against a group of cursors.
 //!
-//! The dispatcher does this itself for revisions that are in the event log. Older ones come from
-//! the store, which may mean reading the disk, so that is the history thread's work.
+//! The dispatcher does this itself for revisions in the event log. Older revisions come from the
+//! store, which may read the disk, so the history thread handles them.
 
 use std::sync::Arc;
 
@@ -14,31 +14,31 @@ use crate::log::Revision;
 use crate::range::KeyRange;
 use crate::slab::Handle;
 
-/// How many watchers are served together.
-pub(crate) const GROUP: usize = 512;
+/// Maximum number of unsynced watchers served together.
+pub(crate) const MAX_GROUP_WATCHERS: usize = 512;
 
-/// How many revisions one answer of a watcher behind covers at most.
-pub(crate) const BATCH_REVISIONS: usize = 1000;
+/// Maximum number of revisions in one response to an unsynced watcher.
+pub(crate) const MAX_BATCH_REVISIONS: usize = 1000;
 
-/// What is needed to serve a watcher behind.
+/// The position and selection of an unsynced watcher.
 #[derive(Debug, Clone)]
 pub(crate) struct Cursor {
     pub watcher: Handle,
     pub range: KeyRange,
     pub filters: Filters,
-    /// The first revision it needs.
+    /// The next revision that the watcher needs.
     pub next: i64,
 }
 
-/// The parts of a stretch that a watcher gets.
+/// A watcher's matching events from a batch, with one part per revision.
 pub(crate) type Parts = SmallVec<[Part; 1]>;
 
-/// Which events of a stretch each cursor gets, in the order of the cursors.
-pub(crate) fn matching(cursors: &[Cursor], stretch: &[Revision]) -> Vec<Parts> {
+/// Returns the matching events of `batch` for each cursor, in cursor order.
+pub(crate) fn matching(cursors: &[Cursor], batch: &[Revision]) -> Vec<Parts> {
     let mut parts = vec![Parts::new(); cursors.len()];
     let matcher = Matcher::new(cursors);
     let mut matches = Vec::new();
-    for entry in stretch {
+    for entry in batch {
         matches.clear();
         matcher.find(entry, &mut matches);
         matches.sort_unstable();
@@ -48,86 +48,86 @@ pub(crate) fn matching(cursors: &[Cursor], stretch: &[Revision]) -> Vec<Parts> {
             if entry.revision < cursor.next {
                 continue;
             }
-            let places: SmallVec<[u32; 8]> = group.iter().map(|pair| pair.1).collect();
-            parts[number].extend(cursor.filters.part(entry, Some(&places)));
+            let indexes: SmallVec<[u32; 8]> = group.iter().map(|pair| pair.1).collect();
+            parts[number].extend(cursor.filters.part(entry, Some(&indexes)));
         }
     }
     parts
 }
 
-/// Finds (cursor, event) pairs; an index pays off from a few cursors on.
+/// Finds the matching (cursor, event) pairs. An index pays off only for more than a few cursors.
 enum Matcher<'a> {
-    Few(&'a [Cursor]),
-    Many(Index),
+    Linear(&'a [Cursor]),
+    Indexed(Index),
 }
 
 impl<'a> Matcher<'a> {
     fn new(cursors: &'a [Cursor]) -> Self {
         if cursors.len() <= 8 {
-            return Self::Few(cursors);
+            return Self::Linear(cursors);
         }
         let mut index = Index::default();
         for (number, cursor) in cursors.iter().enumerate() {
             index.insert(&cursor.range, number as u32);
         }
-        Self::Many(index)
+        Self::Indexed(index)
     }
 
     fn find(&self, entry: &Revision, matches: &mut Vec<(u32, u32)>) {
         let mut found = Vec::new();
-        for (place, event) in entry.events.iter().enumerate() {
+        for (event_index, event) in entry.events.iter().enumerate() {
             found.clear();
             match self {
-                Self::Few(cursors) => found.extend(
+                Self::Linear(cursors) => found.extend(
                     (0..cursors.len() as u32)
                         .filter(|&n| cursors[n as usize].range.contains(&event.key)),
                 ),
-                Self::Many(index) => index.search(&event.key, &mut found),
+                Self::Indexed(index) => index.search(&event.key, &mut found),
             }
-            matches.extend(found.iter().map(|&number| (number, place as u32)));
+            matches.extend(found.iter().map(|&number| (number, event_index as u32)));
         }
     }
 }
 
-/// Work for the history thread: cursors whose revisions are no longer in the log.
+/// A job for the history thread: cursors whose revisions are no longer in the event log.
 pub(crate) struct CatchUp {
     pub cursors: Vec<Cursor>,
-    /// The last revision to deliver: the dispatcher's position. Nobody gets ahead of it.
+    /// The last revision to deliver. It is the dispatcher's position, which no watcher may pass.
     pub upto: i64,
     pub history: Arc<dyn History>,
     pub max_bytes: usize,
 }
 
-/// What became of a [`CatchUp`].
+/// The result of a [`CatchUp`].
 #[derive(Debug)]
-pub(crate) struct CaughtUp {
+pub(crate) struct CatchUpResult {
     pub outcomes: Vec<(Handle, Outcome)>,
-    /// How much history was read.
+    /// The number of history bytes read.
     pub bytes: usize,
-    /// The store could not be read: wait before asking again.
+    /// The read failed or made no progress, so the history thread backs off before the next one.
     pub failed: bool,
 }
 
-/// What became of one cursor.
+/// The result for one cursor.
 #[derive(Debug)]
 pub(crate) enum Outcome {
-    /// Deliver the parts; the next revision it needs.
+    /// The parts to deliver, and the next revision that the watcher needs.
     Parts(Parts, i64),
-    /// Revisions it needs are compacted, up to this revision.
+    /// The watcher needs compacted revisions. Holds the compacted revision.
     Compacted(i64),
-    /// The next revision it needs is damaged.
-    Damaged,
-    /// Its turn comes later.
-    Later,
+    /// The next revision that the watcher needs is corrupt.
+    Corrupt,
+    /// The batch ended before the cursor, so the watcher waits for a later one.
+    Deferred,
 }
 
 impl CatchUp {
-    /// Reads one stretch of history, beginning at the cursor that is furthest behind.
-    pub(crate) fn run(mut self) -> CaughtUp {
+    /// Reads one batch of history, starting at the oldest cursor.
+    pub(crate) fn run(mut self) -> CatchUpResult {
         let mut outcomes = Vec::with_capacity(self.cursors.len());
         self.remove_compacted(&mut outcomes);
         let Some(from) = self.cursors.iter().map(|cursor| cursor.next).min() else {
-            return CaughtUp {
+            return CatchUpResult {
                 outcomes,
                 bytes: 0,
                 failed: false,
@@ -135,16 +135,16 @@ impl CatchUp {
         };
         let read = self
             .history
-            .events_since(from, BATCH_REVISIONS, self.max_bytes);
-        // A compaction that ran meanwhile may have removed any part of what was read. What is
-        // needed below its revision is lost, what was read from there on is complete.
+            .events_since(from, MAX_BATCH_REVISIONS, self.max_bytes);
+        // Check again, because a concurrent compaction may have removed any part of the batch below
+        // its revision. From that revision on, the batch is complete.
         self.remove_compacted(&mut outcomes);
         let (mut revisions, next, failed) = match read {
             Ok(chunk) => (chunk.revisions, chunk.next, false),
-            // Those it concerns were just removed.
+            // The affected cursors were removed just above.
             Err(HistoryError::Compacted) => (Vec::new(), from, false),
-            Err(HistoryError::Damaged) => {
-                self.remove_stuck(from, &mut outcomes);
+            Err(HistoryError::Corrupt) => {
+                self.remove_corrupt(from, &mut outcomes);
                 (Vec::new(), from, false)
             }
             Err(HistoryError::Repairing) => (Vec::new(), from, true),
@@ -154,7 +154,7 @@ impl CatchUp {
             }
         };
         let next = next.min(self.upto + 1);
-        // A store that does not get ahead must not be asked again at once.
+        // Back off if the read made no progress.
         let stuck = next <= from && self.cursors.iter().any(|cursor| cursor.next <= from);
         revisions.retain(|entry| entry.revision < next);
         let (now, later): (Vec<_>, Vec<_>) = self
@@ -168,33 +168,33 @@ impl CatchUp {
                 .zip(parts)
                 .map(|(cursor, parts)| (cursor.watcher, Outcome::Parts(parts, next))),
         );
-        outcomes.extend(later.iter().map(|cursor| (cursor.watcher, Outcome::Later)));
-        CaughtUp {
+        outcomes.extend(later.iter().map(|cursor| (cursor.watcher, Outcome::Deferred)));
+        CatchUpResult {
             outcomes,
             bytes,
             failed: failed || stuck,
         }
     }
 
-    /// Ends those that wait for a revision that nobody can give them.
-    fn remove_stuck(&mut self, from: i64, outcomes: &mut Vec<(Handle, Outcome)>) {
+    /// Removes the cursors that need the corrupt revision `from`.
+    fn remove_corrupt(&mut self, from: i64, outcomes: &mut Vec<(Handle, Outcome)>) {
         self.cursors.retain(|cursor| {
-            let stuck = cursor.next <= from;
-            if stuck {
-                outcomes.push((cursor.watcher, Outcome::Damaged));
+            let is_corrupt = cursor.next <= from;
+            if is_corrupt {
+                outcomes.push((cursor.watcher, Outcome::Corrupt));
             }
-            !stuck
+            !is_corrupt
         });
     }
 
     fn remove_compacted(&mut self, outcomes: &mut Vec<(Handle, Outcome)>) {
         let compacted = self.history.compact_revision();
         self.cursors.retain(|cursor| {
-            let lost = cursor.next < compacted;
-            if lost {
+            let is_compacted = cursor.next < compacted;
+            if is_compacted {
                 outcomes.push((cursor.watcher, Outcome::Compacted(compacted)));
             }
-            !lost
+            !is_compacted
         });
     }
 }

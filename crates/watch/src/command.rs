@@ -1,16 +1,16 @@
-//! What the dispatcher is asked to do.
+//! Commands for the dispatcher.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use crate::catch_up::CaughtUp;
+use crate::catch_up::CatchUpResult;
 use crate::queue::Queue;
 use crate::spec::WatchSpec;
 
-/// Names a stream in the dispatcher.
+/// Identifies a stream in the dispatcher.
 pub(crate) type StreamId = u64;
 
-/// See the module's text.
+/// A message to the dispatcher from a stream or from the history thread.
 #[derive(Debug)]
 pub(crate) enum Command {
     Open(StreamId, Arc<Queue>),
@@ -18,11 +18,11 @@ pub(crate) enum Command {
     Reject(StreamId, Cow<'static, str>),
     Cancel(StreamId, i64),
     Progress(StreamId),
-    /// A progress interval is over.
+    /// A progress interval has elapsed.
     Tick(StreamId),
-    /// The receiver took what filled the queue.
+    /// The receiver has drained its full queue.
     Drained(StreamId),
     Close(StreamId),
-    /// The history thread did its share.
-    CaughtUp(Box<CaughtUp>),
+    /// The history thread has finished a read.
+    CaughtUp(Box<CatchUpResult>),
 }

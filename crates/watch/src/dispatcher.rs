@@ -1,8 +1,8 @@
-//! The one who knows all watchers: hands each revision to those it concerns.
+//! Watch dispatcher: routes each revision's events to the matching watchers.
 //!
-//! Everything here runs on one thread and never waits: not for the disk, not for a receiver. A
-//! watcher that cannot be served at once is put aside with the revision it needs next; see
-//! `behind.rs`.
+//! It runs on one thread and never blocks on the disk or on a receiver. A watcher that cannot be
+//! served immediately becomes unsynced and keeps the next revision that it needs; see
+//! `unsynced.rs`.
 
 use std::borrow::Cow;
 use std::collections::{HashMap, VecDeque};
@@ -17,7 +17,7 @@ use crate::item::{Body, WatchItem};
 use crate::log::{Read, Revision};
 use crate::queue::{Pushed, Queue};
 use crate::range::KeyRange;
-use crate::shared::Shared;
+use crate::hub_state::HubState;
 use crate::slab::{Handle, Slab};
 use crate::spec::WatchSpec;
 use crate::stats::Stats;
@@ -27,28 +27,28 @@ const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted"
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 
-/// How many revisions are dispatched before the receivers are woken.
-const DISPATCH_REVISIONS: usize = 64;
+/// Maximum number of revisions dispatched before the receivers are woken.
+const MAX_REVISIONS_PER_WAKE: usize = 64;
 
-/// Watch id of answers that are for no watcher.
+/// The watch ID of responses that belong to no watcher.
 const NO_WATCHER: i64 = -1;
 
-/// See the module's text.
+/// The owner of all watchers and streams, which matches events against them.
 pub(crate) struct Dispatcher {
-    pub(crate) shared: Arc<Shared>,
-    /// The last revision that was handed to all synced watchers.
+    pub(crate) shared: Arc<HubState>,
+    /// The last revision delivered to all synced watchers.
     pub(crate) position: i64,
     pub(crate) watchers: Slab<Watcher>,
     streams: HashMap<StreamId, Stream>,
-    /// All watchers that are not lost.
+    /// The key ranges of all watchers that are not terminated.
     index: Index,
-    /// Watchers behind, in state `Waiting`.
+    /// Unsynced watchers in state `Waiting`.
     pub(crate) waiting: VecDeque<Handle>,
-    /// Those of them that need the history thread.
-    pub(crate) cold: VecDeque<Handle>,
-    /// The history thread works.
-    pub(crate) away: bool,
-    /// Most bytes of one answer with several revisions.
+    /// Waiting watchers that need the history thread.
+    pub(crate) needs_history: VecDeque<Handle>,
+    /// Whether the history thread is working on a job.
+    pub(crate) history_read_in_flight: bool,
+    /// Maximum size in bytes of a response with several revisions.
     pub(crate) batch_bytes: usize,
     /// Receivers to wake.
     wakers: Vec<Waker>,
@@ -57,11 +57,11 @@ pub(crate) struct Dispatcher {
     entries: Vec<Revision>,
     found: Vec<u32>,
     matches: Vec<(u32, u32)>,
-    places: Vec<u32>,
+    indexes: Vec<u32>,
 }
 
 impl Dispatcher {
-    pub(crate) fn new(shared: Arc<Shared>, batch_bytes: usize) -> Self {
+    pub(crate) fn new(shared: Arc<HubState>, batch_bytes: usize) -> Self {
         let position = shared.log().last();
         Self {
             shared,
@@ -70,22 +70,22 @@ impl Dispatcher {
             streams: HashMap::new(),
             index: Index::default(),
             waiting: VecDeque::new(),
-            cold: VecDeque::new(),
-            away: false,
+            needs_history: VecDeque::new(),
+            history_read_in_flight: false,
             batch_bytes,
             wakers: Vec::new(),
             commands: Vec::new(),
             entries: Vec::new(),
             found: Vec::new(),
             matches: Vec::new(),
-            places: Vec::new(),
+            indexes: Vec::new(),
         }
     }
 
-    /// Does a bounded amount of what there is to do; false if nothing is left to do at once.
-    pub(crate) fn round(&mut self) -> bool {
-        // Commands are taken before the log is read: whatever revision a client knew when it made
-        // a request is dispatched before the request is looked at.
+    /// Runs one dispatch pass. Returns `true` if more work can be done immediately.
+    pub(crate) fn run_pass(&mut self) -> bool {
+        // Dequeue the commands before reading the log, so that every revision that a client knew
+        // when it sent a request is dispatched before that request executes.
         let mut commands = std::mem::take(&mut self.commands);
         self.shared.take_commands(&mut commands);
         self.advance();
@@ -98,8 +98,8 @@ impl Dispatcher {
         !self.waiting.is_empty()
     }
 
-    /// Nobody will be served any more.
-    pub(crate) fn end(&mut self) {
+    /// Closes all streams, including those whose `Open` command is still queued.
+    pub(crate) fn close_all(&mut self) {
         let mut commands = Vec::new();
         self.shared.take_commands(&mut commands);
         for command in commands {
@@ -108,11 +108,11 @@ impl Dispatcher {
             }
         }
         for (_, stream) in self.streams.drain() {
-            stream.queue.end();
+            stream.queue.close();
         }
     }
 
-    /// Wakes a receiver at the end of the round.
+    /// Schedules a receiver to be woken at the end of the pass.
     pub(crate) fn wake_later(&mut self, waker: Option<Waker>) {
         self.wakers.extend(waker);
     }
@@ -130,13 +130,13 @@ impl Dispatcher {
         }
         while self.position != target {
             let mut entries = std::mem::take(&mut self.entries);
-            let bounds = (DISPATCH_REVISIONS, usize::MAX);
+            let bounds = (MAX_REVISIONS_PER_WAKE, usize::MAX);
             let read = self
                 .shared
                 .log()
                 .read(self.position + 1, target, bounds, &mut entries);
-            if let Read::Lost(last) = read {
-                self.jump(last);
+            if let Read::OutOfRange(last) = read {
+                self.skip_to(last);
             }
             for entry in entries.drain(..) {
                 self.dispatch(&entry);
@@ -144,18 +144,19 @@ impl Dispatcher {
             }
             self.entries = entries;
             self.wake();
-            if matches!(read, Read::Lost(_)) {
+            if matches!(read, Read::OutOfRange(_)) {
                 break;
             }
         }
     }
 
-    /// The log does not go on from where we are: it ran ahead of us by more than its bounds, or
-    /// the store was replaced. Watchers keep their place and catch up from there.
-    fn jump(&mut self, to: i64) {
+    /// Skips to revision `to` because the log no longer continues at the position: it overran its
+    /// bounds, or the store was replaced. Synced watchers become unsynced and catch up from the old
+    /// position.
+    fn skip_to(&mut self, to: i64) {
         let unseen = self.position + 1;
         self.position = to;
-        let mut behind = 0;
+        let mut unsynced = 0;
         for (handle, watcher) in self.watchers.iter_mut() {
             if watcher.state != State::Synced {
                 continue;
@@ -164,13 +165,13 @@ impl Dispatcher {
             if watcher.next <= to {
                 watcher.state = State::Waiting;
                 self.waiting.push_back(handle);
-                behind += 1;
+                unsynced += 1;
             }
         }
-        Stats::add(&self.shared.stats.behind, behind);
+        Stats::add(&self.shared.stats.unsynced, unsynced);
     }
 
-    /// Hands one revision to the synced watchers it concerns.
+    /// Delivers one revision to the matching synced watchers.
     fn dispatch(&mut self, entry: &Revision) {
         if let [event] = &entry.events[..] {
             let mut found = std::mem::take(&mut self.found);
@@ -182,37 +183,37 @@ impl Dispatcher {
             return;
         }
         let mut matches = std::mem::take(&mut self.matches);
-        for (place, event) in entry.events.iter().enumerate() {
+        for (event_index, event) in entry.events.iter().enumerate() {
             self.found.clear();
             self.index.search(&event.key, &mut self.found);
-            matches.extend(self.found.drain(..).map(|number| (number, place as u32)));
+            matches.extend(self.found.drain(..).map(|number| (number, event_index as u32)));
         }
         matches.sort_unstable();
-        let mut places = std::mem::take(&mut self.places);
+        let mut indexes = std::mem::take(&mut self.indexes);
         for group in matches.chunk_by(|a, b| a.0 == b.0) {
-            places.clear();
-            places.extend(group.iter().map(|pair| pair.1));
-            self.deliver(group[0].0, entry, Some(&places));
+            indexes.clear();
+            indexes.extend(group.iter().map(|pair| pair.1));
+            self.deliver(group[0].0, entry, Some(&indexes));
         }
         matches.clear();
-        (self.matches, self.places) = (matches, places);
+        (self.matches, self.indexes) = (matches, indexes);
     }
 
-    fn deliver(&mut self, number: u32, entry: &Revision, places: Option<&[u32]>) {
+    fn deliver(&mut self, number: u32, entry: &Revision, indexes: Option<&[u32]>) {
         let Some((handle, watcher)) = self.watchers.at(number) else {
             return;
         };
         if watcher.state != State::Synced || entry.revision < watcher.next {
             return;
         }
-        let Some(part) = watcher.filters.part(entry, places) else {
+        let Some(part) = watcher.filters.part(entry, indexes) else {
             return;
         };
         let count = part.len() as u64;
         let body = Body::Events(watcher.events(smallvec![part]));
-        let item = WatchItem::plain(watcher.id, entry.revision, body);
+        let item = WatchItem::new(watcher.id, entry.revision, body);
         match watcher.queue.push_events(item, entry.bytes) {
-            Pushed::Yes(waker) => {
+            Pushed::Queued(waker) => {
                 watcher.active = true;
                 self.wakers.extend(waker);
                 Stats::add(&self.shared.stats.events, count);
@@ -224,15 +225,15 @@ impl Dispatcher {
         }
     }
 
-    /// Puts a watcher aside until its receiver has taken what fills the queue.
+    /// Parks a watcher until the receiver has drained its stream's queue.
     pub(crate) fn park(&mut self, handle: Handle) {
         let Some(watcher) = self.watchers.get_mut(handle) else {
             return;
         };
         if watcher.state == State::Synced {
-            Stats::add(&self.shared.stats.behind, 1);
+            Stats::add(&self.shared.stats.unsynced, 1);
         }
-        Stats::add(&self.shared.stats.full, 1);
+        Stats::add(&self.shared.stats.queue_full, 1);
         watcher.state = State::Parked;
         if let Some(stream) = self.streams.get_mut(&watcher.stream) {
             stream.parked.push(handle);
@@ -247,13 +248,13 @@ impl Dispatcher {
             }
             Command::Create(stream, spec) => {
                 if !self.create(stream, &spec) {
-                    self.shared.watcher_gone();
+                    self.shared.release_watcher();
                 }
             }
             Command::Reject(stream, reason) => {
                 if let Some(stream) = self.streams.get(&stream) {
                     let queue = Arc::clone(&stream.queue);
-                    self.refuse(&queue, reason);
+                    self.reject(&queue, reason);
                 }
             }
             Command::Cancel(stream, id) => self.cancel(stream, id),
@@ -261,48 +262,48 @@ impl Dispatcher {
             Command::Tick(stream) => self.tick(stream),
             Command::Drained(stream) => self.drained(stream),
             Command::Close(stream) => self.close(stream),
-            Command::CaughtUp(caught_up) => self.caught_up(*caught_up),
+            Command::CaughtUp(caught_up) => self.finish_catch_up(*caught_up),
         }
     }
 
-    fn answer(&mut self, queue: &Queue, item: WatchItem) {
-        self.wakers.extend(queue.push_answer(item));
+    fn respond(&mut self, queue: &Queue, item: WatchItem) {
+        self.wakers.extend(queue.push_response(item));
     }
 
-    fn refuse(&mut self, queue: &Queue, reason: Cow<'static, str>) {
-        let item = WatchItem::plain(NO_WATCHER, self.position, Body::Refused { reason });
-        self.answer(queue, item);
+    fn reject(&mut self, queue: &Queue, reason: Cow<'static, str>) {
+        let item = WatchItem::new(NO_WATCHER, self.position, Body::Rejected { reason });
+        self.respond(queue, item);
     }
 
-    /// Makes a watcher, or says why not. The order of the checks is the one clients know.
+    /// Creates a watcher, or sends a rejection and returns `false`. The checks are in etcd's order.
     fn create(&mut self, stream_id: StreamId, spec: &WatchSpec) -> bool {
         let Some(stream) = self.streams.get_mut(&stream_id) else {
             return false;
         };
         let queue = Arc::clone(&stream.queue);
         if spec.start_revision < 0 {
-            self.refuse(&queue, COMPACTED.into());
+            self.reject(&queue, COMPACTED.into());
             return false;
         }
         let Some(range) = KeyRange::from_request(&spec.key, &spec.end) else {
-            self.refuse(&queue, EMPTY_RANGE.into());
+            self.reject(&queue, EMPTY_RANGE.into());
             return false;
         };
         let Some(id) = stream.pick_id(spec.id) else {
-            self.refuse(&queue, DUPLICATE_ID.into());
+            self.reject(&queue, DUPLICATE_ID.into());
             return false;
         };
         let position = self.position;
         let start = spec.start_revision;
         let compacted = self.shared.compacted();
-        let behind = start != 0 && start <= position;
+        let is_unsynced = start != 0 && start <= position;
         let watcher = Watcher {
             stream: stream_id,
             id,
             queue: Arc::clone(&queue),
             range: range.clone(),
             start,
-            next: if behind {
+            next: if is_unsynced {
                 start
             } else {
                 start.max(position + 1)
@@ -312,7 +313,7 @@ impl Dispatcher {
             compacted,
             fragment: spec.fragment,
             progress_notify: spec.progress_notify,
-            state: if behind {
+            state: if is_unsynced {
                 State::Waiting
             } else {
                 State::Synced
@@ -324,12 +325,12 @@ impl Dispatcher {
         self.index.insert(&range, handle.number);
         Stats::add(&self.shared.stats.watchers, 1);
         Stats::add(&self.shared.stats.with_prev_kv, spec.prev_kv.into());
-        self.answer(&queue, WatchItem::plain(id, position, Body::Created));
-        if behind {
-            Stats::add(&self.shared.stats.behind, 1);
+        self.respond(&queue, WatchItem::new(id, position, Body::Created));
+        if is_unsynced {
+            Stats::add(&self.shared.stats.unsynced, 1);
             if start < compacted {
                 let compact_revision = compacted;
-                self.lose(handle, Body::Compacted { compact_revision });
+                self.terminate(handle, Body::Compacted { compact_revision });
             } else {
                 self.waiting.push_back(handle);
             }
@@ -337,16 +338,17 @@ impl Dispatcher {
         true
     }
 
-    /// Ends a watcher that needs revisions which nobody has; `why` tells it. Its id stays until it is cancelled.
-    pub(crate) fn lose(&mut self, handle: Handle, why: Body) {
+    /// Terminates a watcher whose next revision is compacted or corrupt, and sends it `reason`. Its
+    /// ID stays in use until the client cancels it.
+    pub(crate) fn terminate(&mut self, handle: Handle, reason: Body) {
         let Some(watcher) = self.watchers.get_mut(handle) else {
             return;
         };
-        let item = WatchItem::plain(watcher.id, 0, why);
+        let item = WatchItem::new(watcher.id, 0, reason);
         match watcher.queue.push_events(item, 0) {
-            Pushed::Yes(waker) => {
+            Pushed::Queued(waker) => {
                 if watcher.state != State::Synced {
-                    Stats::sub(&self.shared.stats.behind, 1);
+                    Stats::sub(&self.shared.stats.unsynced, 1);
                 }
                 watcher.state = State::Lost;
                 self.index.remove(&watcher.range, handle.number);
@@ -364,7 +366,7 @@ impl Dispatcher {
         match stream.watchers.remove(&id) {
             Some(handle) => {
                 self.remove(handle);
-                self.answer(&queue, WatchItem::plain(id, self.position, Body::Canceled));
+                self.respond(&queue, WatchItem::new(id, self.position, Body::Canceled));
             }
             None => self.wakers.extend(queue.finish_request()),
         }
@@ -379,12 +381,12 @@ impl Dispatcher {
             State::Synced => self.index.remove(&watcher.range, handle.number),
             State::Waiting | State::Away | State::Parked => {
                 self.index.remove(&watcher.range, handle.number);
-                Stats::sub(&self.shared.stats.behind, 1);
+                Stats::sub(&self.shared.stats.unsynced, 1);
             }
         }
         Stats::sub(&self.shared.stats.watchers, 1);
         Stats::sub(&self.shared.stats.with_prev_kv, watcher.prev_kv.into());
-        self.shared.watcher_gone();
+        self.shared.release_watcher();
     }
 
     fn close(&mut self, stream: StreamId) {
@@ -397,10 +399,11 @@ impl Dispatcher {
         }
     }
 
-    /// Answers a progress request if every watcher of the stream was given everything up to our
-    /// position. Otherwise silence: the client learns from the events how far it is.
+    /// Responds to a progress request if all watchers of the stream have received everything up to
+    /// the position. Otherwise there is no response, and the client learns its progress from the
+    /// events.
     fn progress(&mut self, stream_id: StreamId) {
-        // Watchers that were just created on a revision still in the log are up to date after this.
+        // This syncs watchers that were just created at a revision that is still in the log.
         self.serve_waiting();
         let Some(stream) = self.streams.get(&stream_id) else {
             return;
@@ -415,16 +418,16 @@ impl Dispatcher {
                     .is_some_and(|watcher| watcher.is_served_up_to(position))
             });
         if served {
-            self.answer(
+            self.respond(
                 &queue,
-                WatchItem::plain(NO_WATCHER, position, Body::Progress),
+                WatchItem::new(NO_WATCHER, position, Body::Progress),
             );
         } else {
             self.wakers.extend(queue.finish_request());
         }
     }
 
-    /// Tells quiet watchers that asked for it where they are.
+    /// Sends periodic progress notifications to the idle watchers that requested them.
     fn tick(&mut self, stream_id: StreamId) {
         let Some(stream) = self.streams.get(&stream_id) else {
             return;
@@ -432,16 +435,16 @@ impl Dispatcher {
         let (position, watchers) = (self.position, &mut self.watchers);
         let items = stream.watchers.iter().filter_map(|(&id, &handle)| {
             let watcher = watchers.get_mut(handle)?;
-            let quiet = !std::mem::take(&mut watcher.active);
-            (watcher.progress_notify && quiet && watcher.is_served_up_to(position))
-                .then(|| WatchItem::plain(id, position, Body::Progress))
+            let idle = !std::mem::take(&mut watcher.active);
+            (watcher.progress_notify && idle && watcher.is_served_up_to(position))
+                .then(|| WatchItem::new(id, position, Body::Progress))
         });
         let items: Vec<_> = items.collect();
         self.wakers
             .extend(stream.queue.push_ticks(items.into_iter()));
     }
 
-    /// The receiver has room again: those that waited for it go on where they were.
+    /// Resumes a stream's parked watchers after the receiver has drained the queue.
     fn drained(&mut self, stream_id: StreamId) {
         let Some(stream) = self.streams.get_mut(&stream_id) else {
             return;

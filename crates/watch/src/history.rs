@@ -1,4 +1,4 @@
-//! What the store can tell about revisions that are no longer in the event log.
+//! Access to the store's history, for revisions that are no longer in the event log.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use crate::log::Revision;
 /// Failure of [`History::events_since`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HistoryError {
-    /// The wanted revision is compacted.
+    /// The requested revision is compacted.
     #[error("required revision has been compacted")]
     Compacted,
-    /// The wanted revision was changed by disk or memory.
-    #[error("required revision is damaged")]
-    Damaged,
+    /// A record of the requested revision is corrupt.
+    #[error("required revision is corrupt")]
+    Corrupt,
     /// A needed record is being repaired; the caller retries shortly.
     #[error("required revision is being repaired")]
     Repairing,
@@ -24,20 +24,20 @@ pub enum HistoryError {
     Store(String),
 }
 
-/// A stretch of history.
+/// A batch of consecutive revisions.
 #[derive(Debug, Clone, Default)]
 pub struct HistoryChunk {
-    /// Revisions with their events, in order, each complete.
+    /// Complete revisions with their events, in order.
     pub revisions: Vec<Revision>,
-    /// The first revision that was not looked at.
+    /// The first revision that the batch does not cover.
     pub next: i64,
 }
 
-/// The store, as far as watching needs it. All calls may come from any thread.
+/// The store operations that watchers need. Any thread may call them.
 pub trait History: Send + Sync {
-    /// All events from revision `from` on, as they were: at most `max_revisions` revisions, and no
-    /// more than about `max_bytes` bytes from the second on. Covers at least one revision unless
-    /// `from` is in the future.
+    /// Returns the events from revision `from` on, up to `max_revisions` revisions and about
+    /// `max_bytes` bytes. Covers at least one revision, whatever its size, unless `from` is in the
+    /// future.
     fn events_since(
         &self,
         from: i64,
@@ -45,18 +45,20 @@ pub trait History: Send + Sync {
         max_bytes: usize,
     ) -> Result<HistoryChunk, HistoryError>;
 
-    /// The state of a key at a revision; `None` if there was none or it is compacted.
+    /// Returns a key's pair at a revision, or `None` if the key did not exist or the revision is
+    /// compacted.
     fn kv_at(&self, key: &Bytes, revision: i64) -> Option<RawKv>;
 
-    /// Like [`History::kv_at`], but fails with [`HistoryError::Repairing`] while the state is being repaired.
+    /// Like [`History::kv_at`], but fails with [`HistoryError::Repairing`] while the record is
+    /// being repaired.
     fn try_kv_at(&self, key: &Bytes, revision: i64) -> Result<Option<RawKv>, HistoryError> {
         Ok(self.kv_at(key, revision))
     }
 
-    /// The newest revision.
+    /// Returns the current revision.
     fn current_revision(&self) -> i64;
 
-    /// The revision of the last compaction; revisions below it are gone.
+    /// Returns the compacted revision. Revisions below it cannot be read.
     fn compact_revision(&self) -> i64;
 }
 
@@ -78,7 +80,7 @@ impl History for mvcc::Store {
                 })
             }
             Err(mvcc::Error::Compacted) => Err(HistoryError::Compacted),
-            Err(mvcc::Error::Altered(_)) => Err(HistoryError::Damaged),
+            Err(mvcc::Error::CorruptRecord(_)) => Err(HistoryError::Corrupt),
             Err(error) => Err(HistoryError::Store(error.to_string())),
         }
     }

@@ -1,4 +1,4 @@
-//! The handle to everything, and the two threads behind it.
+//! The watch hub, with its dispatcher and history threads.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,20 +16,20 @@ use crate::dispatcher::Dispatcher;
 use crate::history::History;
 use crate::log::{LogLimits, Revision};
 use crate::queue::{Queue, StreamConfig};
-use crate::shared::Shared;
+use crate::hub_state::HubState;
 use crate::stats::StatsSnapshot;
 use crate::stream::{StreamControl, StreamReceiver};
 
-/// Pause after the store could not be read.
-const RETRY: Duration = Duration::from_millis(100);
+/// Delay after a failed store read, and the upper bound on the throttling delay.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Options of a [`Hub`].
 #[derive(Debug, Clone, Copy)]
 pub struct Config {
     /// Bounds of the event log.
     pub log: LogLimits,
-    /// Most bytes of events in one answer to a watcher that catches up; one revision is sent
-    /// however large it is.
+    /// Maximum bytes of events in one response to an unsynced watcher. A single revision is sent
+    /// whatever its size.
     pub batch_bytes: usize,
 }
 
@@ -42,27 +42,27 @@ impl Default for Config {
     }
 }
 
-/// All watching of a member. See `docs/internals/watch.md`.
+/// A member's watch subsystem. See `docs/internals/watch.md`.
 ///
-/// The apply thread publishes revisions; frontends open streams; one thread brings them together
-/// and another reads history for watchers that are far behind. Dropping the hub ends the threads
-/// and all streams.
+/// The apply thread publishes revisions and the frontends open streams. The dispatcher thread
+/// routes events to the streams, and the history thread reads the store for watchers that lag
+/// behind the event log. Dropping the hub stops both threads and closes all streams.
 #[derive(Debug)]
 pub struct Hub {
-    shared: Arc<Shared>,
+    shared: Arc<HubState>,
     next_stream: AtomicU64,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl Hub {
-    /// Starts watching after the store's current revision.
+    /// Starts the hub and its threads at the store's current revision.
     pub fn start(history: Arc<dyn History>, config: Config) -> io::Result<Hub> {
-        let (mut hub, Steps { dispatcher, .. }) = Self::without_threads(history, config);
+        let (mut hub, ManualDriver { dispatcher, .. }) = Self::without_threads(history, config);
         let shared = Arc::clone(&hub.shared);
-        let (work, todo) = bounded(1);
+        let (work, jobs) = bounded(1);
         let history = Builder::new().name("watch-history".into()).spawn({
             let shared = Arc::clone(&shared);
-            move || read_history(&shared, &todo)
+            move || read_history(&shared, &jobs)
         })?;
         let dispatch = Builder::new().name("watch-dispatch".into());
         let dispatch = dispatch.spawn(move || run(dispatcher, &work))?;
@@ -70,10 +70,11 @@ impl Hub {
         Ok(hub)
     }
 
-    /// A hub where nothing happens by itself, and what makes it happen: for simulations.
-    pub fn without_threads(history: Arc<dyn History>, config: Config) -> (Hub, Steps) {
-        let shared = Arc::new(Shared::new(history, config.log));
-        let steps = Steps {
+    /// Creates a hub without threads, and the driver that runs their work step by step. For
+    /// simulations.
+    pub fn without_threads(history: Arc<dyn History>, config: Config) -> (Hub, ManualDriver) {
+        let shared = Arc::new(HubState::new(history, config.log));
+        let driver = ManualDriver {
             dispatcher: Dispatcher::new(Arc::clone(&shared), config.batch_bytes),
             work: None,
         };
@@ -82,7 +83,7 @@ impl Hub {
             next_stream: AtomicU64::new(1),
             threads: Vec::new(),
         };
-        (hub, steps)
+        (hub, driver)
     }
 
     /// Opens a stream.
@@ -91,62 +92,63 @@ impl Hub {
         open_stream(&self.shared, id, config)
     }
 
-    /// Adds the events of a revision, in the order of revisions, before or when the revision
-    /// becomes visible to readers. Takes a short lock and wakes a thread at most.
+    /// Publishes the events of a revision. Must be called in revision order, no later than when the
+    /// revision becomes visible to readers. It only takes a short lock and may wake the dispatcher.
     pub fn publish(&self, revision: i64, events: Arc<[Event]>) {
         self.shared.publish(Revision::new(revision, events));
     }
 
-    /// Revisions below this one are gone.
+    /// Records that revisions below `revision` have been compacted.
     pub fn compacted(&self, revision: i64) {
         self.shared.set_compacted(revision);
     }
 
-    /// What a store needs to publish here. It does not keep the hub alive.
+    /// Returns the sink through which a store publishes to this hub. It does not keep the hub
+    /// alive.
     pub fn sink(&self) -> Arc<dyn mvcc::EventSink> {
         Arc::new(Sink(Arc::downgrade(&self.shared)))
     }
 
-    /// The store's content was replaced, by a snapshot from the leader. Watchers go on from the
-    /// revision they need next, out of the new history.
+    /// Reports that a snapshot from the leader has replaced the store's contents. Watchers catch up
+    /// from the new history, starting at the next revision that they need.
     pub fn restored(&self) {
         self.shared.restored();
     }
 
-    /// The store in use.
+    /// Returns the store's history.
     pub fn history(&self) -> Arc<dyn History> {
         self.shared.history()
     }
 
-    /// Numbers for metrics.
+    /// Returns statistics for metrics.
     pub fn stats(&self) -> StatsSnapshot {
         self.shared.stats.snapshot()
     }
 
-    /// Ends all streams: their receivers get `None` after what is in the queues.
+    /// Closes all streams. Their receivers get the queued responses and then `None`.
     pub fn shutdown(&self) {
         self.shared.stop();
     }
 }
 
-/// What the threads of a hub do, one step at a time.
-pub struct Steps {
+/// Runs the work of a hub's threads one step at a time.
+pub struct ManualDriver {
     pub(crate) dispatcher: Dispatcher,
-    /// Work for the history thread.
+    /// The pending history job.
     work: Option<CatchUp>,
 }
 
-impl Steps {
-    /// One round of the dispatcher; true if it wants another one at once.
-    pub fn round(&mut self) -> bool {
-        let more = self.dispatcher.round();
+impl ManualDriver {
+    /// Runs one dispatch pass. Returns `true` if more work can be done immediately.
+    pub fn run_pass(&mut self) -> bool {
+        let more = self.dispatcher.run_pass();
         if self.work.is_none() {
             self.work = self.dispatcher.take_catch_up();
         }
         more
     }
 
-    /// Reads history for watchers that are far behind; false if none is.
+    /// Runs the pending history read. Returns `false` if there is none.
     pub fn read_history(&mut self) -> bool {
         let Some(work) = self.work.take() else {
             return false;
@@ -161,14 +163,15 @@ impl Drop for Hub {
     fn drop(&mut self) {
         self.shared.stop();
         for thread in self.threads.drain(..) {
-            // A panic there was reported by its own thread.
+            // The thread has already reported any panic itself.
             let _ = thread.join();
         }
     }
 }
 
-/// The store holds its sink and the hub holds the store as its history; weak, lest neither ends.
-struct Sink(Weak<Shared>);
+/// The store's event sink. It holds a weak reference because the hub owns the store as its history,
+/// and a cycle would leak both.
+struct Sink(Weak<HubState>);
 
 impl mvcc::EventSink for Sink {
     fn publish(&self, revision: i64, events: Arc<[Event]>) {
@@ -184,17 +187,17 @@ impl mvcc::EventSink for Sink {
     }
 }
 
-/// Makes the two ends of a stream and tells the dispatcher.
+/// Creates both halves of a stream and registers it with the dispatcher.
 pub(crate) fn open_stream(
-    shared: &Arc<Shared>,
+    shared: &Arc<HubState>,
     id: u64,
     config: StreamConfig,
 ) -> (StreamControl, StreamReceiver) {
     let queue = Arc::new(Queue::new(config));
     shared.send(Command::Open(id, Arc::clone(&queue)));
     if shared.is_stopping() {
-        // The dispatcher may have looked at its commands for the last time.
-        queue.end();
+        // The dispatcher may already have drained its commands for the last time.
+        queue.close();
     }
     let control = StreamControl {
         shared: Arc::clone(shared),
@@ -206,52 +209,52 @@ pub(crate) fn open_stream(
         queue,
         id,
         items: VecDeque::new(),
-        asked: false,
+        waker_registered: false,
     };
     (control, receiver)
 }
 
 fn run(mut dispatcher: Dispatcher, work: &Sender<CatchUp>) {
     let shared = Arc::clone(&dispatcher.shared);
-    let mut quiet = 0;
+    let mut idle_passes = 0;
     while !shared.is_stopping() {
         let before = dispatcher.position;
-        let more = dispatcher.round();
+        let more = dispatcher.run_pass();
         if let Some(catch_up) = dispatcher.take_catch_up() {
-            // There is room: the next one is handed out after this one came back.
+            // This never blocks, since a job is issued only after the previous one has returned.
             let _ = work.send(catch_up);
         }
-        // Revisions that nobody watches are no reason to stay up.
-        let fruitful = dispatcher.position != before && dispatcher.watchers.len() > 0;
-        quiet = if fruitful { 0 } else { quiet + 1 };
+        // Revisions are no reason to keep polling while there are no watchers.
+        let dispatched = dispatcher.position != before && dispatcher.watchers.len() > 0;
+        idle_passes = if dispatched { 0 } else { idle_passes + 1 };
         if !more {
-            shared.rest(dispatcher.position, quiet);
+            shared.wait_for_work(dispatcher.position, idle_passes);
         }
     }
-    dispatcher.end();
+    dispatcher.close_all();
 }
 
-/// Bytes of history per second that watchers behind get together. What they get is encoded, sent and decoded, too,
-/// and all that competes with those who write now.
-const HISTORY_RATE: f64 = (128 << 20) as f64;
+/// Total history read rate for unsynced watchers. These bytes are also encoded, sent and decoded,
+/// all of which competes with writes for CPU.
+const MAX_HISTORY_BYTES_PER_SEC: f64 = (128 << 20) as f64;
 
-/// How long history is left alone after a stretch of it was read: it gets a fifth of a processor at most, and
-/// [`HISTORY_RATE`].
-fn rest_after(reading: Duration, bytes: usize) -> Duration {
-    let pace = Duration::from_secs_f64(bytes as f64 / HISTORY_RATE);
-    (reading * 4).max(pace).min(RETRY)
+/// Returns the delay after a history read, which limits the thread to a fifth of one core and to
+/// [`MAX_HISTORY_BYTES_PER_SEC`].
+fn throttle_delay(read_time: Duration, bytes: usize) -> Duration {
+    let rate_delay = Duration::from_secs_f64(bytes as f64 / MAX_HISTORY_BYTES_PER_SEC);
+    (read_time * 4).max(rate_delay).min(RETRY_DELAY)
 }
 
-#[allow(clippy::disallowed_methods)] // the clock only paces this thread; nothing that is replayed depends on it
-fn read_history(shared: &Shared, todo: &Receiver<CatchUp>) {
-    for catch_up in todo {
+#[allow(clippy::disallowed_methods)] // the clock only throttles this thread; no replicated state depends on it
+fn read_history(shared: &HubState, jobs: &Receiver<CatchUp>) {
+    for catch_up in jobs {
         let began = Instant::now();
         let caught_up = catch_up.run();
-        // Reading as fast as possible would take the processors from those who write now.
+        // Unthrottled reads would starve writes of CPU.
         std::thread::sleep(if caught_up.failed {
-            RETRY
+            RETRY_DELAY
         } else {
-            rest_after(began.elapsed(), caught_up.bytes)
+            throttle_delay(began.elapsed(), caught_up.bytes)
         });
         shared.send(Command::CaughtUp(Box::new(caught_up)));
     }

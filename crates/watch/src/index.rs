@@ -1,21 +1,21 @@
-//! All watchers by the keys they want: each event is matched once, whatever their number.
+//! Watcher index by key range, so that each event is matched once, regardless of the number of
+//! watchers.
 
 use std::collections::HashMap;
 
 use bytes::Bytes;
 
 use crate::range::{End, KeyRange};
-use crate::tree::Tree;
+use crate::tree::IntervalTree;
 
-/// Numbers, each with a range of keys. A number stands for a watcher in a table and should be
-/// small: there is an array as long as the largest.
+/// Maps key ranges to watcher numbers. The numbers should be small, because they index an array.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
-    /// Those that want one key.
+    /// Watchers of a single key.
     single: HashMap<Bytes, Vec<u32>>,
-    /// Those that want an interval.
-    intervals: Tree,
-    /// Where in its list a number stands, so that removing one of thousands is no search.
+    /// Watchers of an interval.
+    intervals: IntervalTree,
+    /// Each number's index within its list, so that removal takes constant time.
     position: Vec<u32>,
 }
 
@@ -28,15 +28,15 @@ impl Index {
             End::Before(end) => self.intervals.members_or_new(begin, Some(end)),
             End::Open => self.intervals.members_or_new(begin, None),
         };
-        let place = number as usize;
-        if self.position.len() <= place {
-            self.position.resize(place + 1, 0);
+        let slot = number as usize;
+        if self.position.len() <= slot {
+            self.position.resize(slot + 1, 0);
         }
-        self.position[place] = list.len() as u32;
+        self.position[slot] = list.len() as u32;
         list.push(number);
     }
 
-    /// Removes a number with the range it was added with.
+    /// Removes a number. `range` must be the one that it was added with.
     pub(crate) fn remove(&mut self, range: &KeyRange, number: u32) {
         let begin = range.begin();
         let list = match range.end() {
@@ -103,7 +103,7 @@ mod tests {
             cases: 256, failure_persistence: None, ..ProptestConfig::default()
         })]
         #[test]
-        fn a_search_finds_what_asking_every_range_finds(
+        fn search_matches_linear_scan(
             ops in prop::collection::vec(op(), 1..200)
         ) {
             let mut index = Index::default();
@@ -128,13 +128,13 @@ mod tests {
                         let mut found = Vec::new();
                         index.search(&key, &mut found);
                         found.sort_unstable();
-                        let mut wanted: Vec<u32> = model
+                        let mut expected: Vec<u32> = model
                             .iter()
                             .filter(|(range, _)| range.contains(&key))
                             .map(|(_, number)| *number)
                             .collect();
-                        wanted.sort_unstable();
-                        prop_assert_eq!(found, wanted);
+                        expected.sort_unstable();
+                        prop_assert_eq!(found, expected);
                     }
                 }
             }

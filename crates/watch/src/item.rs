@@ -1,4 +1,4 @@
-//! What a stream's receiver gets.
+//! The responses that a stream's receiver yields.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -8,120 +8,122 @@ use smallvec::SmallVec;
 use crate::log::Revision;
 use crate::{Event, EventKind};
 
-/// One answer on a watch stream.
+/// One response on a watch stream.
 #[derive(Debug, Clone)]
 pub struct WatchItem {
-    /// The watcher it is for; −1 when it is for none.
+    /// The ID of the watcher, or −1 if the response belongs to none.
     pub watch_id: i64,
     /// Revision for the response header.
     pub revision: i64,
-    /// What there is to say.
+    /// The payload.
     pub body: Body,
 }
 
-/// Kinds of answers.
+/// The payload of a watch response.
 #[derive(Debug, Clone)]
 pub enum Body {
-    /// The watcher exists from now on; precedes everything else for its id.
+    /// The watcher was created. This is the first response for its ID.
     Created,
-    /// A wish for a watcher was refused.
-    Refused {
-        /// Text for the client.
+    /// A create request was rejected.
+    Rejected {
+        /// The reason, sent to the client as `cancel_reason`.
         reason: Cow<'static, str>,
     },
-    /// Something happened to the watched keys.
+    /// Events on the watched keys.
     Events(Events),
-    /// All events up to `revision` were sent: of this watcher, or with id −1 of all watchers of
-    /// the stream.
+    /// All events up to `revision` have been sent to this watcher or, with ID −1, to all watchers
+    /// of the stream.
     Progress,
-    /// The watcher was cancelled as asked.
+    /// The watcher was cancelled at the client's request.
     Canceled,
-    /// The watcher ended because revisions it still needs are compacted. Its id stays taken until
-    /// it is cancelled.
+    /// The watcher was terminated because it needs compacted revisions. Its ID stays in use until
+    /// the client cancels it.
     Compacted {
         /// The store's compaction revision.
         compact_revision: i64,
     },
-    /// The watcher ended because a revision it still needs is damaged; else as [`Body::Compacted`].
-    Damaged,
+    /// The watcher was terminated because it needs a corrupt revision. Its ID stays in use until
+    /// the client cancels it.
+    Corrupt,
 }
 
-/// Events for one watcher: one revision when the watcher is up to date, several when it catches
-/// up. A revision is never divided.
+/// The events of one response: one revision for a synced watcher, possibly several for an unsynced
+/// one. A revision is never split.
 #[derive(Debug, Clone)]
 pub struct Events {
     pub(crate) parts: SmallVec<[Part; 1]>,
-    /// The watcher wants the state before each event.
+    /// Whether the watcher requested each event's previous pair.
     pub prev_kv: bool,
-    /// What was compacted when the watcher came: states before this revision are not shown, even if the log has them.
+    /// The compacted revision when the watcher was created. Previous pairs below it are omitted,
+    /// even if the event log has them.
     pub(crate) compacted: i64,
-    /// The watcher takes large answers in pieces.
+    /// Whether the watcher accepts fragmented responses.
     pub fragment: bool,
 }
 
 impl Events {
-    /// Whether an answer consists of nothing but these events: no state before them is wanted, and no pieces.
+    /// Returns whether the response is just these events, without `prev_kv` or fragmentation.
     pub fn are_plain(&self) -> bool {
         !self.prev_kv && !self.fragment
     }
 
-    /// The events in order.
+    /// Returns the events in order.
     pub fn iter(&self) -> impl Iterator<Item = &Event> {
         self.parts.iter().flat_map(Part::iter)
     }
 
-    /// Number of events.
+    /// Returns the number of events.
     pub fn len(&self) -> usize {
         self.parts.iter().map(Part::len).sum()
     }
 
-    /// Never true for what a receiver gets.
+    /// Returns whether there are no events, which is never the case for a received response.
     pub fn is_empty(&self) -> bool {
         self.parts.is_empty()
     }
 }
 
-/// Events of one revision, shared with the log, and which of them are meant.
+/// A selection of one revision's events, which are shared with the event log.
 #[derive(Debug, Clone)]
 pub(crate) struct Part {
     pub revision: i64,
     pub events: Arc<[Event]>,
-    /// Memory the events hold on to.
+    /// The bytes of memory that `events` retains.
     pub bytes: usize,
-    /// Places in `events`; `None` means all.
-    pub chosen: Option<Box<[u32]>>,
+    /// Indexes of the selected events; `None` selects all.
+    pub selected: Option<Box<[u32]>>,
 }
 
 impl Part {
     pub(crate) fn len(&self) -> usize {
-        self.chosen
+        self.selected
             .as_ref()
-            .map_or(self.events.len(), |chosen| chosen.len())
+            .map_or(self.events.len(), |selected| selected.len())
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Event> {
-        let all = if self.chosen.is_none() {
+        let all = if self.selected.is_none() {
             &self.events[..]
         } else {
             &[]
         };
-        let some = self.chosen.as_deref().unwrap_or_default();
+        let some = self.selected.as_deref().unwrap_or_default();
         all.iter()
-            .chain(some.iter().map(|&place| &self.events[place as usize]))
+            .chain(some.iter().map(|&index| &self.events[index as usize]))
     }
 }
 
-/// Events a watcher does not want.
+/// The event types that a watcher filters out.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Filters {
-    /// No puts.
+    /// Filter out puts.
     pub no_put: bool,
-    /// No deletions.
+    /// Filter out deletions.
     pub no_delete: bool,
 }
 
 impl Filters {
-    /// Whether an event is wanted.
+    /// Returns whether an event passes the filters.
     pub fn pass(self, event: &Event) -> bool {
         match event.kind {
             EventKind::Put => !self.no_put,
@@ -129,33 +131,34 @@ impl Filters {
         }
     }
 
-    /// The part of a revision at `places` (`None` = all) that passes, or nothing.
-    pub(crate) fn part(self, entry: &Revision, places: Option<&[u32]>) -> Option<Part> {
+    /// Selects the events at `indexes` (all for `None`) that pass the filters. Returns `None` if
+    /// there are none.
+    pub(crate) fn part(self, entry: &Revision, indexes: Option<&[u32]>) -> Option<Part> {
         let Revision {
             revision,
             events,
             bytes,
         } = entry;
-        let chosen = if self == Self::default() {
-            places
-                .filter(|places| places.len() < events.len())
+        let selected = if self == Self::default() {
+            indexes
+                .filter(|indexes| indexes.len() < events.len())
                 .map(Box::from)
         } else {
-            let passes = |place: &u32| self.pass(&events[*place as usize]);
-            let chosen: Box<[u32]> = match places {
-                Some(places) => places.iter().copied().filter(passes).collect(),
+            let passes = |index: &u32| self.pass(&events[*index as usize]);
+            let selected: Box<[u32]> = match indexes {
+                Some(indexes) => indexes.iter().copied().filter(passes).collect(),
                 None => (0..events.len() as u32).filter(passes).collect(),
             };
-            if chosen.is_empty() {
+            if selected.is_empty() {
                 return None;
             }
-            (chosen.len() < events.len()).then_some(chosen)
+            (selected.len() < events.len()).then_some(selected)
         };
         Some(Part {
             revision: *revision,
             events: Arc::clone(events),
             bytes: *bytes,
-            chosen,
+            selected,
         })
     }
 }

@@ -1,7 +1,6 @@
-//! Watching: who wants to know about which keys, and how they get to know it. The rules are in
-//! `docs/internals/watch.md`.
+//! Watch: delivers the store's events to watchers. The rules are in `docs/internals/watch.md`.
 
-mod behind;
+mod unsynced;
 mod catch_up;
 mod command;
 mod dispatcher;
@@ -13,7 +12,7 @@ mod log;
 mod queue;
 mod range;
 mod response;
-mod shared;
+mod hub_state;
 mod slab;
 mod spec;
 mod stats;
@@ -24,7 +23,7 @@ mod tree;
 mod watcher;
 
 pub use history::{History, HistoryChunk, HistoryError};
-pub use hub::{Config, Hub, Steps};
+pub use hub::{Config, Hub, ManualDriver};
 pub use item::{Body, Events, Filters, WatchItem};
 pub use log::{LogLimits, Revision};
 pub use mvcc::{Event, EventKind};

@@ -1,4 +1,4 @@
-//! The most recent events by revision, shared between the apply thread and the readers.
+//! The event log, a bounded buffer of recent revisions between the apply thread and the dispatcher.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,14 +10,14 @@ use crate::Event;
 pub struct Revision {
     /// Main revision.
     pub revision: i64,
-    /// What changed, in the order of the operations.
+    /// The events, in execution order.
     pub events: Arc<[Event]>,
-    /// Memory the events hold on to, about.
+    /// The approximate bytes of memory that the events retain.
     pub(crate) bytes: usize,
 }
 
 impl Revision {
-    /// Measures the events of a revision.
+    /// Wraps the events of a revision and computes their size.
     pub fn new(revision: i64, events: Arc<[Event]>) -> Self {
         let bytes = events.iter().map(event_bytes).sum();
         Self {
@@ -28,18 +28,18 @@ impl Revision {
     }
 }
 
-/// Memory one event holds on to, about; its key is part of the pair.
+/// Returns the approximate memory that an event retains. Its key shares the pair's allocation.
 fn event_bytes(event: &Event) -> usize {
     let prev = event.prev.as_ref().map_or(0, |prev| prev.encoded().len());
     size_of::<Event>() + event.kv.encoded().len() + prev
 }
 
-/// Bounds of the log. At least one revision stays, however large it is.
+/// Bounds of the event log. The latest revision is always kept, whatever its size.
 #[derive(Debug, Clone, Copy)]
 pub struct LogLimits {
-    /// Most revisions kept.
+    /// Maximum number of revisions.
     pub revisions: usize,
-    /// Most bytes kept.
+    /// Maximum total size in bytes.
     pub bytes: usize,
 }
 
@@ -56,17 +56,17 @@ impl Default for LogLimits {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Read {
     Done,
-    /// The wanted revision is not in the log although the log is somewhere else; the log ends at
-    /// this revision.
-    Lost(i64),
+    /// The requested revision is neither in the log nor the next one. Holds the log's last
+    /// revision.
+    OutOfRange(i64),
 }
 
-/// See the module's text. Revisions in the log have no gap.
+/// The events of the most recent revisions, without gaps.
 #[derive(Debug)]
 pub(crate) struct EventLog {
     entries: VecDeque<Revision>,
     bytes: usize,
-    /// The newest revision, in the log or before it.
+    /// The latest revision, even if the log is empty.
     last: i64,
     limits: LogLimits,
 }
@@ -85,13 +85,13 @@ impl EventLog {
         self.last
     }
 
-    /// The oldest revision that can be read, or the next one if there is none.
+    /// Returns the oldest revision in the log, or the next revision if the log is empty.
     pub(crate) fn first(&self) -> i64 {
         self.last + 1 - self.entries.len() as i64
     }
 
-    /// Adds a revision and moves what no longer fits to `removed`, so that it is freed outside
-    /// the lock. A revision that does not follow the last one starts the log anew.
+    /// Appends a revision and moves evicted ones to `removed`, so that the caller can free them
+    /// outside the lock. A revision that does not follow the last one resets the log.
     pub(crate) fn push(&mut self, entry: Revision, removed: &mut Vec<Revision>) {
         if entry.revision != self.last + 1 {
             self.restart(entry.revision - 1, removed);
@@ -109,15 +109,15 @@ impl EventLog {
         }
     }
 
-    /// Empties the log; it goes on after `last`.
+    /// Empties the log, which then continues after revision `last`.
     pub(crate) fn restart(&mut self, last: i64, removed: &mut Vec<Revision>) {
         removed.extend(self.entries.drain(..));
         self.bytes = 0;
         self.last = last;
     }
 
-    /// Copies revisions from `from` to `to`, both included, at most `max` of them and, from the
-    /// second on, no more than `max_bytes`.
+    /// Copies the revisions `from..=to`, up to `max` revisions and `max_bytes` bytes. The first
+    /// revision is copied whatever its size.
     pub(crate) fn read(
         &self,
         from: i64,
@@ -129,7 +129,7 @@ impl EventLog {
             return Read::Done;
         }
         if from < self.first() || from > self.last {
-            return Read::Lost(self.last);
+            return Read::OutOfRange(self.last);
         }
         let mut bytes = 0;
         for entry in self
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn reading_stops_at_its_bounds_and_says_when_the_log_is_elsewhere() {
+    fn read_respects_bounds_and_reports_out_of_range() {
         let (mut removed, mut into) = (Vec::new(), Vec::new());
         let mut log = EventLog::new(
             10,
@@ -207,12 +207,12 @@ mod tests {
         assert_eq!(read(&log, 12, 99, (3, 1000)), [12, 13, 14]);
         assert_eq!(read(&log, 12, 99, (3, 25)), [12, 13]);
         assert_eq!(read(&log, 12, 99, (3, 0)), [12]);
-        assert_eq!(log.read(10, 99, all, &mut into), Read::Lost(15));
-        assert_eq!(log.read(17, 99, all, &mut into), Read::Lost(15));
-        // A revision that does not follow: what came before is not what a reader expects.
+        assert_eq!(log.read(10, 99, all, &mut into), Read::OutOfRange(15));
+        assert_eq!(log.read(17, 99, all, &mut into), Read::OutOfRange(15));
+        // A gap resets the log, so the earlier revisions are out of range.
         log.push(entry(20, 10), &mut removed);
         assert_eq!((log.first(), log.last(), removed.len()), (20, 20, 5));
-        assert_eq!(log.read(16, 99, all, &mut into), Read::Lost(20));
+        assert_eq!(log.read(16, 99, all, &mut into), Read::OutOfRange(20));
         assert_eq!(read(&log, 20, 99, all), [20]);
     }
 }

@@ -8,17 +8,18 @@ use crate::item::{Body, WatchItem};
 
 /// Bounds of a stream's queue.
 ///
-/// A receiver that does not read makes its stream hold at most twice `items` answers with twice
-/// `bytes` of events (one half in the queue, one taken over by the receiver), plus `requests`
-/// answers to requests and one progress notification per watcher. One answer may be larger than
-/// `bytes`: it is let in when the queue is empty.
+/// If the client stops reading, a stream holds at most twice `items` event responses and twice
+/// `bytes` of events: one half in the queue and one half already taken by the receiver. It also
+/// holds up to `requests` responses to requests and one progress notification per watcher. A
+/// response larger than `bytes` is admitted only if no other events are queued.
 #[derive(Debug, Clone, Copy)]
 pub struct StreamConfig {
-    /// Most answers with events.
+    /// Maximum number of event responses.
     pub items: usize,
-    /// Most bytes of events.
+    /// Maximum total size of the events in bytes.
     pub bytes: usize,
-    /// Most requests (create, cancel, progress) whose answers were not received yet.
+    /// Maximum number of requests (create, cancel, progress) whose responses have not been
+    /// received.
     pub requests: usize,
 }
 
@@ -34,24 +35,26 @@ impl Default for StreamConfig {
 
 /// Outcome of [`Queue::push_events`].
 pub(crate) enum Pushed {
-    /// In the queue. Wake this when the round is over.
-    Yes(Option<Waker>),
-    /// No room; the receiver will say when it has taken what is there.
+    /// The response was queued. Holds the receiver's waker, to be woken at the end of the dispatch
+    /// pass.
+    Queued(Option<Waker>),
+    /// The queue is full. The receiver notifies the dispatcher once it has drained it.
     Full,
 }
 
-/// What a receiver takes over at once.
+/// Outcome of [`Queue::take`].
 pub(crate) enum Taken {
     Items {
-        /// There was no room for something: the dispatcher wants to know that there is now.
+        /// Whether a push failed on the full queue, so that the dispatcher must be notified.
         drained: bool,
-        /// Somebody waits to make a request.
+        /// The task that is waiting to send a request.
         requester: Option<Waker>,
-        /// The queue has ended behind them, which nobody is going to be woken for.
+        /// Whether the queue is closed and these are its last items. No further wake-up will
+        /// follow.
         are_last: bool,
     },
-    Nothing,
-    Ended,
+    Empty,
+    Closed,
 }
 
 #[derive(Debug, Default)]
@@ -59,18 +62,18 @@ struct Inner {
     items: VecDeque<WatchItem>,
     event_items: usize,
     event_bytes: usize,
-    answers: usize,
+    request_responses: usize,
     ticks: usize,
-    /// An answer did not fit since the receiver took the queue's content.
+    /// Whether a response did not fit since the receiver last drained the queue.
     blocked: bool,
-    ended: bool,
+    closed: bool,
     receiver: Option<Waker>,
-    /// Requests whose answers the receiver has not taken.
+    /// The number of requests whose responses the receiver has not taken.
     requests: usize,
     requester: Option<Waker>,
 }
 
-/// See the module's text.
+/// A stream's response queue, together with the limit on its outstanding requests.
 #[derive(Debug)]
 pub(crate) struct Queue {
     config: StreamConfig,
@@ -89,11 +92,11 @@ impl Queue {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds an answer with events if there is room.
+    /// Queues an event response if there is room.
     pub(crate) fn push_events(&self, item: WatchItem, bytes: usize) -> Pushed {
         let mut inner = self.lock();
-        if inner.ended {
-            return Pushed::Yes(None);
+        if inner.closed {
+            return Pushed::Queued(None);
         }
         let full = inner.event_items >= self.config.items
             || inner.event_bytes.saturating_add(bytes) > self.config.bytes;
@@ -104,24 +107,26 @@ impl Queue {
         inner.event_items += 1;
         inner.event_bytes = inner.event_bytes.saturating_add(bytes);
         inner.items.push_back(item);
-        Pushed::Yes(inner.receiver.take())
+        Pushed::Queued(inner.receiver.take())
     }
 
-    /// Adds the answer to a request; there is room because requests are counted.
-    pub(crate) fn push_answer(&self, item: WatchItem) -> Option<Waker> {
+    /// Queues the response to a request. There is always room, because outstanding requests are
+    /// limited.
+    pub(crate) fn push_response(&self, item: WatchItem) -> Option<Waker> {
         let mut inner = self.lock();
-        if inner.ended {
+        if inner.closed {
             return None;
         }
-        inner.answers += 1;
+        inner.request_responses += 1;
         inner.items.push_back(item);
         inner.receiver.take()
     }
 
-    /// Adds a round of progress notifications, unless the last one was not taken yet.
+    /// Queues the progress notifications of one tick, unless those of the previous tick are still
+    /// queued.
     pub(crate) fn push_ticks(&self, items: impl Iterator<Item = WatchItem>) -> Option<Waker> {
         let mut inner = self.lock();
-        if inner.ticks > 0 || inner.ended {
+        if inner.ticks > 0 || inner.closed {
             return None;
         }
         let before = inner.items.len();
@@ -133,11 +138,11 @@ impl Queue {
         inner.receiver.take()
     }
 
-    /// Moves everything to the receiver, and remembers whom to wake for what comes next.
+    /// Moves all queued items to `into` and registers the receiver's waker.
     pub(crate) fn take(&self, into: &mut VecDeque<WatchItem>, cx: Option<&Context<'_>>) -> Taken {
         let mut inner = self.lock();
-        if inner.items.is_empty() && inner.ended {
-            return Taken::Ended;
+        if inner.items.is_empty() && inner.closed {
+            return Taken::Closed;
         }
         if let Some(cx) = cx {
             match &mut inner.receiver {
@@ -146,61 +151,62 @@ impl Queue {
             }
         }
         if inner.items.is_empty() {
-            return Taken::Nothing;
+            return Taken::Empty;
         }
         std::mem::swap(&mut inner.items, into);
         (inner.event_items, inner.event_bytes, inner.ticks) = (0, 0, 0);
-        inner.requests = inner.requests.saturating_sub(inner.answers);
-        inner.answers = 0;
+        inner.requests = inner.requests.saturating_sub(inner.request_responses);
+        inner.request_responses = 0;
         Taken::Items {
             drained: std::mem::take(&mut inner.blocked),
             requester: inner.requester.take(),
-            are_last: inner.ended,
+            are_last: inner.closed,
         }
     }
 
-    /// Counts a request; false if there are too many unanswered ones or the stream has ended.
+    /// Reserves a request slot. Returns `false` if too many requests are outstanding or the stream
+    /// is closed.
     pub(crate) fn start_request(&self) -> bool {
         let mut inner = self.lock();
-        if inner.ended || inner.requests >= self.config.requests {
+        if inner.closed || inner.requests >= self.config.requests {
             return false;
         }
         inner.requests += 1;
         true
     }
 
-    /// A request gets no answer.
+    /// Releases the slot of a request that gets no response.
     pub(crate) fn finish_request(&self) -> Option<Waker> {
         let mut inner = self.lock();
         inner.requests = inner.requests.saturating_sub(1);
         inner.requester.take()
     }
 
-    /// Ready when a request may be made, or the stream has ended.
+    /// Returns `Ready` when a request may be sent or the stream is closed.
     pub(crate) fn poll_request(&self, cx: &Context<'_>) -> Poll<()> {
         let mut inner = self.lock();
-        if inner.ended || inner.requests < self.config.requests {
+        if inner.closed || inner.requests < self.config.requests {
             return Poll::Ready(());
         }
         inner.requester = Some(cx.waker().clone());
         Poll::Pending
     }
 
-    /// No more items will come.
-    pub(crate) fn end(&self) {
+    /// Closes the queue and wakes the receiver and the requester.
+    pub(crate) fn close(&self) {
         let wakers = {
             let mut inner = self.lock();
-            inner.ended = true;
+            inner.closed = true;
             [inner.receiver.take(), inner.requester.take()]
         };
         wakers.into_iter().flatten().for_each(Waker::wake);
     }
 
-    /// The receiver is gone: frees what waits for it.
+    /// Closes the queue and frees its items, after the receiver was dropped.
     pub(crate) fn abandon(&self) {
         let items = {
             let mut inner = self.lock();
-            inner.ended = true;
+            inner.closed = true;
             std::mem::take(&mut inner.items)
         };
         drop(items);
@@ -208,8 +214,8 @@ impl Queue {
 }
 
 impl WatchItem {
-    /// An answer with no events.
-    pub(crate) fn plain(watch_id: i64, revision: i64, body: Body) -> Self {
+    /// Creates a response.
+    pub(crate) fn new(watch_id: i64, revision: i64, body: Body) -> Self {
         Self {
             watch_id,
             revision,

@@ -1,4 +1,4 @@
-//! Which keys a watcher wants.
+//! The key range of a watcher.
 
 use bytes::Bytes;
 
@@ -9,23 +9,24 @@ pub struct KeyRange {
     end: End,
 }
 
-/// Where a range ends.
+/// The upper bound of a range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum End {
     /// Only the key itself.
     Single,
     /// All keys below this one.
     Before(Bytes),
-    /// No upper end.
+    /// No upper bound.
     Open,
 }
 
 impl KeyRange {
-    /// From a request's `key` and `range_end`: no end means one key, an end of one zero byte means
-    /// no upper end, an empty key the smallest one. `None` when no key can lie in the range.
+    /// Creates a range from a request's `key` and `range_end`. An empty end selects one key, a
+    /// single zero byte means no upper bound, and an empty key stands for the smallest key. Returns
+    /// `None` for an empty range.
     ///
-    /// The keys are copied: those of a request are pieces of what was received, which must not
-    /// live as long as a watcher.
+    /// The keys are copied, because slices of the request would keep its receive buffer alive as
+    /// long as the watcher.
     pub fn from_request(key: &[u8], range_end: &[u8]) -> Option<Self> {
         let begin = if key.is_empty() { b"\0" } else { key };
         let begin = Bytes::copy_from_slice(begin);
@@ -38,7 +39,7 @@ impl KeyRange {
         Some(Self { begin, end })
     }
 
-    /// The first key, or the only one.
+    /// Returns the first key of the range.
     pub fn begin(&self) -> &Bytes {
         &self.begin
     }
@@ -47,7 +48,7 @@ impl KeyRange {
         &self.end
     }
 
-    /// Whether a key lies in the range.
+    /// Returns whether the range contains `key`.
     pub fn contains(&self, key: &[u8]) -> bool {
         match &self.end {
             End::Single => self.begin == key,
@@ -77,7 +78,7 @@ mod tests {
         assert!(range("", "").unwrap().contains(b"\0"));
         assert_eq!(range("b", "b"), None);
         assert_eq!(range("b", "a"), None);
-        // One zero byte means no end; two are an ordinary key that lies below "b".
+        // One zero byte means no upper bound, but two are an ordinary key below "b".
         assert_eq!(range("b", "\0\0"), None);
     }
 }

@@ -1,4 +1,4 @@
-//! Answers as the messages clients get.
+//! Conversion of stream items to `WatchResponse` messages.
 
 use api::RawKv;
 use api::etcdserverpb::{ResponseHeader, WatchResponse};
@@ -10,12 +10,14 @@ use crate::item::{Body, Events, WatchItem};
 use crate::{Event, EventKind};
 
 impl WatchItem {
-    /// The messages for this answer, in order. `header` has the member's ids and term; the
-    /// revision is filled in here. An answer whose encoding has `fragment_bytes` or more is
-    /// divided between events if its watcher wants that, so that each piece is smaller, unless it
-    /// is a single event; pieces must not be interleaved with other messages of the stream.
+    /// Returns the messages for this item, in order. `header` provides the cluster ID, member ID
+    /// and term; the revision is set here.
     ///
-    /// Reads `history` for the states before the events, where they are wanted and not known. Fails with
+    /// If the watcher requested fragmentation, a response of `fragment_bytes` or more is split
+    /// between events, so that each fragment is below the limit unless it holds a single event.
+    /// Fragments must not be interleaved with other messages of the stream.
+    ///
+    /// Requested previous pairs that the events lack are read from `history`. Fails with
     /// [`HistoryError::Repairing`] while one of them is being repaired; the caller retries shortly.
     pub fn responses(
         &self,
@@ -33,7 +35,7 @@ impl WatchItem {
         };
         match &self.body {
             Body::Created => response.created = true,
-            Body::Refused { reason } => {
+            Body::Rejected { reason } => {
                 response.created = true;
                 response.canceled = true;
                 response.cancel_reason = reason.to_string();
@@ -44,7 +46,7 @@ impl WatchItem {
                 response.canceled = true;
                 response.compact_revision = *compact_revision;
             }
-            Body::Damaged => {
+            Body::Corrupt => {
                 response.canceled = true;
                 api::Error::Corrupt
                     .text()
@@ -53,7 +55,7 @@ impl WatchItem {
             Body::Events(events) => {
                 response.events = messages(events, history)?;
                 if events.fragment {
-                    return Ok(fragments(response, fragment_bytes));
+                    return Ok(split_into_fragments(response, fragment_bytes));
                 }
             }
         }
@@ -64,9 +66,9 @@ impl WatchItem {
 fn messages(events: &Events, history: &dyn History) -> Result<Vec<mvccpb::Event>, HistoryError> {
     let mut messages = Vec::with_capacity(events.len());
     for part in &events.parts {
-        let shown = events.prev_kv && part.revision > events.compacted;
+        let include_prev = events.prev_kv && part.revision > events.compacted;
         for event in part.iter() {
-            messages.push(message(event, part.revision, shown, history)?);
+            messages.push(message(event, part.revision, include_prev, history)?);
         }
     }
     Ok(messages)
@@ -82,9 +84,9 @@ fn message(
         EventKind::Put => mvccpb::event::EventType::Put,
         EventKind::Delete => mvccpb::event::EventType::Delete,
     };
-    let wanted = prev_kv && !event.create;
-    let prev_kv = if wanted {
-        state_before(event, revision, history)?
+    let needs_prev = prev_kv && !event.create;
+    let prev_kv = if needs_prev {
+        previous_pair(event, revision, history)?
     } else {
         None
     };
@@ -95,11 +97,13 @@ fn message(
     })
 }
 
-/// The state of the event's key at the revision before; a change of the same transaction is not it.
+/// Returns the key's pair at the previous revision, which is never the result of a change in the
+/// same transaction.
 ///
-/// The event itself knows it most of the time, also when a compaction has passed since, as on a member that makes up for
-/// a long pause. Clients like Kubernetes give up a watcher that leaves it out.
-fn state_before(
+/// The event usually carries it, even after a compaction, as on a member that catches up after a
+/// long pause. This matters because clients such as Kubernetes abort a watch if `prev_kv` is
+/// missing.
+fn previous_pair(
     event: &Event,
     revision: i64,
     history: &dyn History,
@@ -110,8 +114,8 @@ fn state_before(
     }
 }
 
-/// Divides a response into pieces below the limit; all but the last are marked.
-fn fragments(response: WatchResponse, limit: usize) -> Vec<WatchResponse> {
+/// Splits a response into fragments below the limit. All but the last have `fragment` set.
+fn split_into_fragments(response: WatchResponse, limit: usize) -> Vec<WatchResponse> {
     if response.events.len() < 2 || response.encoded_len() < limit {
         return vec![response];
     }
@@ -121,23 +125,23 @@ fn fragments(response: WatchResponse, limit: usize) -> Vec<WatchResponse> {
         ..response.clone()
     };
     let base = empty.encoded_len();
-    let mut pieces = vec![empty.clone()];
+    let mut fragments = vec![empty.clone()];
     let mut size = base;
     for event in response.events {
         let length = event.encoded_len();
-        // One byte for the field's number.
-        let more = 1 + prost::length_delimiter_len(length) + length;
-        let mut piece = pieces.len() - 1;
-        if size + more >= limit && !pieces[piece].events.is_empty() {
-            pieces.push(empty.clone());
-            piece += 1;
+        // One byte for the field tag.
+        let event_size = 1 + prost::length_delimiter_len(length) + length;
+        let mut current = fragments.len() - 1;
+        if size + event_size >= limit && !fragments[current].events.is_empty() {
+            fragments.push(empty.clone());
+            current += 1;
             size = base;
         }
-        size += more;
-        pieces[piece].events.push(event);
+        size += event_size;
+        fragments[current].events.push(event);
     }
-    if let Some(last) = pieces.last_mut() {
+    if let Some(last) = fragments.last_mut() {
         last.fragment = false;
     }
-    pieces
+    fragments
 }

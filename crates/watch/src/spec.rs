@@ -1,34 +1,35 @@
-//! A wish for a watcher.
+//! The parameters of a watch create request.
 
 use api::etcdserverpb::WatchCreateRequest;
 use bytes::Bytes;
 
 use crate::item::Filters;
 
-/// What a watcher shall watch and how.
+/// The keys that a watcher watches, and its options.
 #[derive(Debug, Clone, Default)]
 pub struct WatchSpec {
-    /// Wanted id, unique in the stream; 0 = the next free one.
+    /// The requested ID, which must be unique in the stream. 0 selects the next free one.
     pub id: i64,
     /// First key; empty means the smallest one.
     pub key: Bytes,
-    /// End of the interval as in requests: empty = only `key`, one zero byte = no end.
+    /// The range end, as in requests: empty for `key` alone, or a single zero byte for no upper
+    /// bound.
     pub end: Bytes,
-    /// First revision of interest; 0 = the one after the current one.
+    /// The first revision to deliver. 0 means the one after the current revision.
     pub start_revision: i64,
-    /// Events to leave out.
+    /// The event types to filter out.
     pub filters: Filters,
-    /// Send the state before each event, too.
+    /// Include each event's previous pair.
     pub prev_kv: bool,
-    /// Send progress now and then while nothing happens.
+    /// Send periodic progress notifications while there are no events.
     pub progress_notify: bool,
-    /// Large answers may be sent in pieces.
+    /// Allow large responses to be fragmented.
     pub fragment: bool,
 }
 
 impl From<WatchCreateRequest> for WatchSpec {
     fn from(request: WatchCreateRequest) -> Self {
-        // Numbers of the enumeration; unknown ones are ignored.
+        // Values of the protobuf `FilterType` enum. Unknown values are ignored.
         const NO_PUT: i32 = 0;
         const NO_DELETE: i32 = 1;
         Self {

@@ -1,4 +1,4 @@
-//! The two ends of a watch stream outside the dispatcher: requests in, answers out.
+//! The two halves of a watch stream: one sends requests and the other receives responses.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -9,20 +9,20 @@ use std::task::{Context, Poll, Waker};
 use crate::command::{Command, StreamId};
 use crate::item::WatchItem;
 use crate::queue::{Queue, Taken};
-use crate::shared::Shared;
+use crate::hub_state::HubState;
 use crate::spec::WatchSpec;
 
-/// A request cannot be taken now.
+/// The stream cannot accept a request: too many are outstanding, or it is closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("too many unanswered requests on the watch stream, or the stream has ended")]
+#[error("too many outstanding requests on the watch stream, or the stream is closed")]
 pub struct Busy;
 
-/// Makes requests on a stream. They are answered in order, through the stream's receiver.
+/// Sends requests on a stream. The responses arrive in order at the stream's receiver.
 ///
-/// Dropping it changes nothing: watchers live until the receiver is dropped.
+/// Dropping it has no effect: the watchers exist until the receiver is dropped.
 #[derive(Clone, Debug)]
 pub struct StreamControl {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<HubState>,
     pub(crate) queue: Arc<Queue>,
     pub(crate) id: StreamId,
 }
@@ -33,36 +33,36 @@ impl StreamControl {
         poll_fn(|cx| self.poll_ready(cx)).await;
     }
 
-    /// See [`StreamControl::ready`]. Only the last caller is woken.
+    /// Polling form of [`StreamControl::ready`]. Only the most recent caller is woken.
     pub fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
         self.queue.poll_request(cx)
     }
 
-    /// Asks for a watcher. Permissions are the caller's to check, before; a negative start
-    /// revision is refused here and needs no such check.
+    /// Requests a new watcher. The caller must check permissions first, except for a negative start
+    /// revision, which is always rejected here.
     pub fn create(&self, spec: WatchSpec) -> Result<(), Busy> {
         self.request(|id| Command::Create(id, spec))
     }
 
-    /// Answers a wish for a watcher that the caller refuses, in its place among the answers.
+    /// Queues the rejection of a create request, in order with the stream's other responses.
     pub fn reject(&self, reason: impl Into<Cow<'static, str>>) -> Result<(), Busy> {
         let reason = reason.into();
         self.request(|id| Command::Reject(id, reason))
     }
 
-    /// Cancels a watcher. An unknown id gets no answer.
+    /// Cancels a watcher. An unknown ID gets no response.
     pub fn cancel(&self, watch_id: i64) -> Result<(), Busy> {
         self.request(|id| Command::Cancel(id, watch_id))
     }
 
-    /// Asks up to which revision the stream is served. Answered only if all its watchers are up
-    /// to date, and there is one.
+    /// Requests a progress notification. There is a response only if the stream has watchers and
+    /// all of them are synced.
     pub fn progress(&self) -> Result<(), Busy> {
         self.request(Command::Progress)
     }
 
-    /// To be called once per progress interval: watchers that asked for it, are up to date and
-    /// got nothing since the last call are told the current revision.
+    /// Sends the current revision to the watchers that requested progress notifications, are
+    /// synced, and have received nothing since the last call. Call this once per progress interval.
     pub fn tick_progress(&self) {
         self.shared.send(Command::Tick(self.id));
     }
@@ -76,35 +76,36 @@ impl StreamControl {
     }
 }
 
-/// Gets a stream's answers. Dropping it closes the stream.
+/// Receives a stream's responses. Dropping it closes the stream.
 #[derive(Debug)]
 pub struct StreamReceiver {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<HubState>,
     pub(crate) queue: Arc<Queue>,
     pub(crate) id: StreamId,
     pub(crate) items: VecDeque<WatchItem>,
-    /// The last call has taken what was in the queue, and left a waker there.
-    pub(crate) asked: bool,
+    /// Whether the last call drained the queue and registered a waker.
+    pub(crate) waker_registered: bool,
 }
 
 impl StreamReceiver {
-    /// The next answer; `None` when the hub has shut down.
+    /// Returns the next response, or `None` once the hub has shut down.
     pub async fn recv(&mut self) -> Option<WatchItem> {
         poll_fn(|cx| self.poll_recv(cx)).await
     }
 
-    /// See [`StreamReceiver::recv`].
+    /// Polling form of [`StreamReceiver::recv`].
     pub fn poll_recv(&mut self, cx: &mut Context<'_>) -> Poll<Option<WatchItem>> {
         self.next(Some(&*cx))
     }
 
-    /// Whether nothing follows the last answer before the waker is woken that the last call of [`Self::poll_recv`] got. Wakers
-    /// of earlier calls do not count: they may have been woken since.
+    /// Returns whether the caller can stop polling: any further response will wake the waker passed
+    /// to the last [`Self::poll_recv`]. Wakers of earlier calls do not count, since they may
+    /// already have been woken.
     pub fn is_quiet(&self) -> bool {
-        self.asked && self.items.is_empty()
+        self.waker_registered && self.items.is_empty()
     }
 
-    /// The next answer if there is one already.
+    /// Returns the next response if one is ready.
     pub fn try_recv(&mut self) -> Option<WatchItem> {
         match self.next(None) {
             Poll::Ready(item) => item,
@@ -113,7 +114,7 @@ impl StreamReceiver {
     }
 
     fn next(&mut self, cx: Option<&Context<'_>>) -> Poll<Option<WatchItem>> {
-        self.asked = cx.is_some() && self.items.is_empty();
+        self.waker_registered = cx.is_some() && self.items.is_empty();
         if self.items.is_empty() {
             match self.queue.take(&mut self.items, cx) {
                 Taken::Items {
@@ -121,14 +122,14 @@ impl StreamReceiver {
                     requester,
                     are_last,
                 } => {
-                    self.asked &= !are_last;
+                    self.waker_registered &= !are_last;
                     if drained {
                         self.shared.send(Command::Drained(self.id));
                     }
                     requester.into_iter().for_each(Waker::wake);
                 }
-                Taken::Nothing => return Poll::Pending,
-                Taken::Ended => return Poll::Ready(None),
+                Taken::Empty => return Poll::Pending,
+                Taken::Closed => return Poll::Ready(None),
             }
         }
         Poll::Ready(self.items.pop_front())

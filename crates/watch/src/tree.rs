@@ -1,8 +1,8 @@
-//! Intervals of keys, searchable for all that contain a key.
+//! Interval tree over key ranges.
 //!
-//! A treap ordered by (begin, end); each node knows the largest end below it, so a search skips
-//! every subtree that ends too early. Equal intervals share a node. Searching costs
-//! O(log n + answers), changing O(log n).
+//! It is a treap ordered by (begin, end). Each node stores the largest end in its subtree, so a
+//! search skips subtrees that end too early. Equal intervals share a node. A search costs O(log n +
+//! matches), and an update O(log n).
 
 use std::cmp::Ordering;
 
@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 const NIL: u32 = u32::MAX;
 
-/// Upper end of an interval; `None` has no end and is larger than any.
+/// The exclusive upper bound of an interval. `None` is unbounded and compares greater than any key.
 type End = Option<Bytes>;
 
 #[derive(Debug)]
@@ -25,16 +25,16 @@ struct Node {
     members: Vec<u32>,
 }
 
-/// See the module's text.
+/// A set of intervals, each with a list of watcher numbers, searchable by contained key.
 #[derive(Debug)]
-pub(crate) struct Tree {
+pub(crate) struct IntervalTree {
     nodes: Vec<Node>,
     free: Vec<u32>,
     root: u32,
     seed: u64,
 }
 
-impl Default for Tree {
+impl Default for IntervalTree {
     fn default() -> Self {
         Self {
             nodes: Vec::new(),
@@ -58,8 +58,8 @@ fn ends_after(end: Option<&Bytes>, key: &[u8]) -> bool {
     end.is_none_or(|end| &end[..] > key)
 }
 
-impl Tree {
-    /// The members of an interval's node, which is made if it is missing.
+impl IntervalTree {
+    /// Returns the members of an interval, inserting the interval if it is missing.
     pub(crate) fn members_or_new(&mut self, begin: &Bytes, end: Option<&Bytes>) -> &mut Vec<u32> {
         let node = match self.find(begin, end) {
             NIL => {
@@ -72,7 +72,7 @@ impl Tree {
         &mut self.nodes[node as usize].members
     }
 
-    /// The members of an interval's node.
+    /// Returns the members of an interval, if it is in the tree.
     pub(crate) fn members(&mut self, begin: &Bytes, end: Option<&Bytes>) -> Option<&mut Vec<u32>> {
         match self.find(begin, end) {
             NIL => None,
@@ -109,7 +109,7 @@ impl Tree {
     }
 
     fn new_node(&mut self, begin: Bytes, end: End) -> u32 {
-        // xorshift: the shape of a treap only needs priorities that do not follow the keys.
+        // xorshift suffices, since treap priorities only need to be independent of the keys.
         self.seed ^= self.seed << 13;
         self.seed ^= self.seed >> 7;
         self.seed ^= self.seed << 17;
@@ -153,7 +153,7 @@ impl Tree {
         at
     }
 
-    /// Recomputes what a node knows about its subtree.
+    /// Recomputes a node's `max_end` from its children.
     fn update(&mut self, at: u32) {
         let node = &self.nodes[at as usize];
         let mut max = node.end.as_ref();
@@ -195,7 +195,7 @@ impl Tree {
         at
     }
 
-    /// Splits a subtree into what is smaller and what is larger than an interval not in it.
+    /// Splits a subtree into the intervals below and above a given one, which must not be in it.
     fn split(&mut self, at: u32, begin: &Bytes, end: Option<&Bytes>) -> (u32, u32) {
         if at == NIL {
             return (NIL, NIL);
@@ -213,7 +213,7 @@ impl Tree {
         }
     }
 
-    /// Joins two subtrees, all of the first before all of the second.
+    /// Joins two subtrees. All intervals in `left` must precede those in `right`.
     fn join(&mut self, left: u32, right: u32) -> u32 {
         if left == NIL {
             return right;

@@ -1,4 +1,4 @@
-//! Watchers and streams as the dispatcher keeps them.
+//! The dispatcher's state for each watcher and stream.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,18 +11,18 @@ use crate::queue::Queue;
 use crate::range::KeyRange;
 use crate::slab::Handle;
 
-/// Where a watcher stands.
+/// The sync state of a watcher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum State {
-    /// Gets revisions as they are dispatched.
+    /// Receives revisions as they are dispatched.
     Synced,
-    /// Is behind and waits for its turn.
+    /// Unsynced and ready to be served.
     Waiting,
-    /// Is behind, and the history thread works on it.
+    /// Unsynced, with a history read in flight.
     Away,
-    /// Is behind, and its stream's queue is full.
+    /// Unsynced, and its stream's queue is full.
     Parked,
-    /// What it needs is compacted; its id waits to be cancelled.
+    /// Its next revision is compacted or corrupt. The ID stays in use until the client cancels it.
     Lost,
 }
 
@@ -33,25 +33,25 @@ pub(crate) struct Watcher {
     pub id: i64,
     pub queue: Arc<Queue>,
     pub range: KeyRange,
-    /// First revision the client asked for; 0 if none.
+    /// The start revision that the client requested, or 0.
     pub start: i64,
-    /// First revision it has not been given. While it is synced, the dispatcher's position counts
-    /// too, whichever is later.
+    /// The first revision not yet delivered. It is not updated while the watcher is synced: the
+    /// effective value is then the later of this and the revision after the dispatcher's position.
     pub next: i64,
     pub filters: Filters,
     pub prev_kv: bool,
-    /// The revision of the last compaction when it was created.
+    /// The compacted revision when the watcher was created.
     pub compacted: i64,
     pub fragment: bool,
     pub progress_notify: bool,
     pub state: State,
-    /// Got events since the last progress interval.
+    /// Whether the watcher has received events since the last progress tick.
     pub active: bool,
 }
 
 impl Watcher {
-    /// Whether "all events up to `position` were sent" is true and not less than what the watcher
-    /// knows already.
+    /// Returns whether progress at `position` may be reported: all events up to it have been sent,
+    /// and it is not below the watcher's start revision or a revision that it has already received.
     pub(crate) fn is_served_up_to(&self, position: i64) -> bool {
         self.state == State::Synced && self.start <= position && self.next <= position + 1
     }
@@ -80,9 +80,9 @@ impl Watcher {
 pub(crate) struct Stream {
     pub queue: Arc<Queue>,
     pub watchers: HashMap<i64, Handle>,
-    /// Where to look for the next free id.
+    /// The ID at which the search for a free one starts.
     pub next_id: i64,
-    /// Watchers for whose events the queue had no room.
+    /// Watchers that are waiting for room in the queue.
     pub parked: Vec<Handle>,
 }
 
@@ -96,10 +96,11 @@ impl Stream {
         }
     }
 
-    /// The id for a new watcher: the wanted one or, for 0, the next free one. `None` if taken.
-    pub(crate) fn pick_id(&mut self, wanted: i64) -> Option<i64> {
-        if wanted != 0 {
-            return (!self.watchers.contains_key(&wanted)).then_some(wanted);
+    /// Returns the ID for a new watcher: `requested`, or the next free one for 0. Returns `None` if
+    /// `requested` is in use.
+    pub(crate) fn pick_id(&mut self, requested: i64) -> Option<i64> {
+        if requested != 0 {
+            return (!self.watchers.contains_key(&requested)).then_some(requested);
         }
         while self.watchers.contains_key(&self.next_id) {
             self.next_id = self.next_id.wrapping_add(1);

@@ -1,4 +1,4 @@
-//! The hub with its threads, on a real store: what a member does with it.
+//! Tests of the threaded hub on a real store, as a member uses it.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -33,7 +33,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     }
 }
 
-/// A hub on a store on a database.
+/// A hub with its store and database.
 struct Member {
     hub: Hub,
     store: Arc<mvcc::Store>,
@@ -103,7 +103,7 @@ fn next(receiver: &mut StreamReceiver) -> WatchItem {
     block_on(receiver.recv()).unwrap()
 }
 
-/// Revisions of the events of the next answer.
+/// Returns the event revisions of the next response.
 fn revisions(receiver: &mut StreamReceiver) -> Vec<i64> {
     match next(receiver).body {
         Body::Events(events) => events.iter().map(|event| event.kv.mod_revision()).collect(),
@@ -116,8 +116,8 @@ const SHORT_LOG: LogLimits = LogLimits {
     bytes: usize::MAX,
 };
 
-/// Writers, slow and fast readers, progress requests, all at once, with a log so short that most
-/// is read from the store, and with a long one.
+/// Runs a writer, slow and fast readers and progress requests concurrently: once with a log so
+/// short that most events come from the store, and once with the default log.
 #[test]
 fn many_threads_lose_nothing() {
     const REVISIONS: i64 = 3000;
@@ -142,8 +142,8 @@ fn many_threads_lose_nothing() {
     }
 }
 
-/// Watches all keys from the beginning, one key from the beginning, and all keys from now on; asks
-/// for progress all the time.
+/// Watches all keys from the start, one key from the start, and all keys from now on, while
+/// continuously requesting progress.
 fn read_all(control: &StreamControl, mut receiver: StreamReceiver, last: i64) {
     let all = WatchSpec {
         key: key("a"),
@@ -169,7 +169,7 @@ fn read_all(control: &StreamControl, mut receiver: StreamReceiver, last: i64) {
         })
         .unwrap();
     control.create(WatchSpec { id: 3, ..all }).unwrap();
-    // Per watcher the next revision it must get, and the step to the one after that.
+    // For each watcher, the next expected revision and the distance to the one after it.
     let mut expected = BTreeMap::new();
     while expected.len() < 3 || expected.values().any(|&(revision, _)| revision <= last) {
         let item = next(&mut receiver);
@@ -195,13 +195,13 @@ fn read_all(control: &StreamControl, mut receiver: StreamReceiver, last: i64) {
             }
             other => panic!("{other:?}"),
         }
-        // Refused while too many are unanswered.
+        // This fails while too many requests are outstanding.
         let _ = control.progress();
     }
 }
 
-/// 18089 and 19179 with the real store: the deletion at the compaction revision stays readable,
-/// from the file too, after the compaction has deleted what it had to.
+/// Upstream issues 18089 and 19179 with the real store: the deletion at the compacted revision is
+/// still readable from the file after the compaction has finished.
 #[test]
 fn a_deletion_at_the_compaction_revision_is_read_from_the_store() {
     let mut member = Member::start(Config {
@@ -242,7 +242,7 @@ fn a_deletion_at_the_compaction_revision_is_read_from_the_store() {
 }
 
 #[test]
-fn what_was_acknowledged_before_a_request_is_known_when_it_is_answered() {
+fn response_reflects_writes_acknowledged_before_the_request() {
     let mut member = Member::start(Config::default());
     for _ in 0..200 {
         let (control, mut receiver) = member.hub.stream(StreamConfig::default());
@@ -263,7 +263,7 @@ fn what_was_acknowledged_before_a_request_is_known_when_it_is_answered() {
     }
 }
 
-/// Revision 1 is the empty store's: it is in no log and has no events.
+/// Revision 1 belongs to the empty store. It has no events and is never in the log.
 #[test]
 fn an_empty_store_can_be_watched_from_its_first_revision() {
     let mut member = Member::start(Config::default());
@@ -279,9 +279,9 @@ fn an_empty_store_can_be_watched_from_its_first_revision() {
     assert_eq!(revisions(&mut receiver), [2]);
 }
 
-/// A snapshot of another member replaces the content under the hub.
+/// A snapshot from another member replaces the store's contents while the hub is running.
 #[test]
-fn watchers_go_on_after_the_store_was_replaced() {
+fn watchers_continue_after_the_store_was_replaced() {
     let mut member = Member::start(Config::default());
     let mut leader = Member::start(Config::default());
     let (control, mut receiver) = member.hub.stream(StreamConfig::default());
@@ -324,17 +324,17 @@ fn shutting_down_ends_streams_and_requests() {
     let (control, mut receiver) = member.hub.stream(StreamConfig::default());
     assert!(block_on(receiver.recv()).is_none());
     assert!(control.progress().is_err());
-    // Publishing goes on without anybody.
+    // Publishing still works after shutdown.
     member.put("a");
     let store = Arc::downgrade(&member.store);
     drop((receiver, control));
     drop(member);
-    assert!(store.upgrade().is_none(), "hub and store hold each other");
+    assert!(store.upgrade().is_none(), "hub and store form a reference cycle");
 }
 
-/// Who takes it for quiet sleeps, and nobody is left to wake them.
+/// A caller that saw `is_quiet` would stop polling and never be woken again.
 #[test]
-fn a_stream_that_has_ended_behind_its_last_answer_is_not_quiet() {
+fn stream_closed_after_last_response_is_not_quiet() {
     let member = Member::start(Config::default());
     let [(first, mut unread), (_second, mut read)] = [(); 2].map(|()| {
         let (control, receiver) = member.hub.stream(StreamConfig {
@@ -348,10 +348,10 @@ fn a_stream_that_has_ended_behind_its_last_answer_is_not_quiet() {
         control.create(spec).unwrap();
         (control, receiver)
     });
-    // Requests are answered in their order.
+    // Requests are processed in order, so the first stream's response is queued too.
     assert!(matches!(next(&mut read).body, Body::Created));
     member.hub.shutdown();
-    // While its one request is not answered, only the end lets this return.
+    // Its only request slot is still in use, so this returns only when the stream closes.
     block_on(first.ready());
     assert!(block_on(unread.recv()).is_some());
     assert!(!unread.is_quiet());
@@ -359,7 +359,7 @@ fn a_stream_that_has_ended_behind_its_last_answer_is_not_quiet() {
 }
 
 #[test]
-fn watchers_that_want_previous_pairs_are_counted_while_they_live() {
+fn counts_watchers_with_prev_kv() {
     let member = Member::start(Config::default());
     let (control, mut receiver) = member.hub.stream(StreamConfig::default());
     for prev_kv in [true, false, false] {

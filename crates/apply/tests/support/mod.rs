@@ -1,6 +1,6 @@
-//! A state machine on a real database, and short ways to write requests.
-#![allow(dead_code)] // Each test binary uses its own part.
-#![allow(clippy::disallowed_methods)] // Tests are at the edge.
+//! Test fixture: a state machine on a real database, and request builders.
+#![allow(dead_code)] // Each test binary uses a subset.
+#![allow(clippy::disallowed_methods)] // The determinism rules do not apply to tests.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use api::raftpb::ConfChange;
 use apply::{
-    AlarmView, Applied, ConfChangeVerdict, Effect, Fatal, Op, Parts, Quota, Request, Response,
+    AlarmView, Applied, ConfChangeOutcome, Effect, Fatal, Op, StateMachineParts, Quota, Request, Response,
     StateMachine,
 };
 use auth::{AuthOp, AuthStore, AuthView, Cost, TokenConfig, TokenProvider};
@@ -35,7 +35,7 @@ pub struct Host {
 }
 
 impl Host {
-    /// Opens the database in `dir` in the order a member does.
+    /// Opens the database in `dir` and loads its state in the same order as a member.
     pub fn open(dir: &Path, quota: i64) -> Self {
         let config = backend::Config::new(dir.join("db"));
         let (backend, mut db) = backend::open(Arc::new(disk::RealFs), config).unwrap();
@@ -66,7 +66,7 @@ impl Host {
         let view = AuthView::new(tokens);
         let cost = Cost::new(4);
         let auth = AuthStore::open(backend.as_ref(), &mut db, Arc::clone(&view), cost).unwrap();
-        let machine = StateMachine::new(Parts {
+        let machine = StateMachine::new(StateMachineParts {
             member_id: LOCAL,
             db,
             backend: Arc::clone(&backend),
@@ -98,18 +98,18 @@ impl Host {
         }
     }
 
-    /// Applies the next entry for somebody who waits.
+    /// Applies the next entry as if a client were waiting for it.
     pub fn applied(&mut self, op: Op) -> Applied {
         let at = self.next();
         self.try_apply(at, op, true).unwrap()
     }
 
-    pub fn try_apply(&mut self, at: Position, op: Op, waited: bool) -> Result<Applied, Fatal> {
+    pub fn try_apply(&mut self, at: Position, op: Op, has_waiter: bool) -> Result<Applied, Fatal> {
         let request = request_of(at.index, "", 0, op);
-        self.machine.apply(at, request, waited, NOW)
+        self.machine.apply(at, request, has_waiter, NOW)
     }
 
-    /// Applies the next entry on behalf of a user, who was known at this auth revision.
+    /// Applies the next entry on behalf of a user who was authenticated at `auth_revision`.
     pub fn run_as(
         &mut self,
         username: &str,
@@ -122,7 +122,7 @@ impl Host {
         applied.result.expect("a new entry has a result")
     }
 
-    /// Users `root` and `u`, who has a role with READWRITE on [a, b), and authentication on.
+    /// Adds the users `root` and `u`, grants `u` READWRITE on [a, b), and enables auth.
     pub fn enable_auth(&mut self) {
         let user = |name: &str| {
             AuthOp::UserAdd(pb::AuthUserAddRequest {
@@ -164,14 +164,14 @@ impl Host {
 
     pub fn put(&mut self, key: &str, value: &str) -> i64 {
         match self.run(Op::Put(put(key, value))) {
-            Ok(Response::Put(answer)) => answer.header.unwrap().revision,
+            Ok(Response::Put(response)) => response.header.unwrap().revision,
             other => panic!("{other:?}"),
         }
     }
 
     pub fn txn(&mut self, txn: pb::TxnRequest) -> Result<pb::TxnResponse, api::Error> {
         match self.run(Op::Txn(txn)) {
-            Ok(Response::Txn(answer)) => Ok(answer),
+            Ok(Response::Txn(response)) => Ok(response),
             Err(error) => Err(error),
             other => panic!("{other:?}"),
         }
@@ -193,23 +193,23 @@ impl Host {
             alarm,
         };
         match self.run(Op::Alarm(request)) {
-            Ok(Response::Alarm(answer)) => answer.alarms,
+            Ok(Response::Alarm(response)) => response.alarms,
             other => panic!("{other:?}"),
         }
     }
 
-    /// Judges and takes over a configuration change, with the members as raft would answer.
-    pub fn conf_change(&mut self, at: Position, change: &ConfChange) -> ConfChangeVerdict {
-        let verdict = self.machine.apply_conf_change(at, change).unwrap();
-        if verdict.for_raft.is_some() {
+    /// Validates and applies a conf change, deriving Raft's conf state from the membership.
+    pub fn conf_change(&mut self, at: Position, change: &ConfChange) -> ConfChangeOutcome {
+        let outcome = self.machine.apply_conf_change(at, change).unwrap();
+        if outcome.for_raft.is_some() {
             let state = self.membership.read().unwrap().conf_state();
             let json = cluster::conf_state_json(&state);
             self.machine.end_conf_change(at, Some(json.into()));
         }
-        verdict
+        outcome
     }
 
-    pub fn change(&mut self, change: &Change) -> ConfChangeVerdict {
+    pub fn change(&mut self, change: &Change) -> ConfChangeOutcome {
         let at = self.next();
         self.conf_change(at, &change.encode(at.index))
     }
@@ -226,7 +226,7 @@ impl Host {
         self.store.current_revision()
     }
 
-    /// The database as it is at this moment, under another directory.
+    /// Copies the current database into another directory.
     pub fn copy_to(&self, dir: &Path) {
         std::fs::create_dir_all(dir).unwrap();
         let image = self.backend.snapshot().unwrap();
@@ -234,9 +234,10 @@ impl Host {
         image.write_to(&mut file).unwrap();
     }
 
-    /// Everything that members given the same log must agree on.
+    /// Returns the state on which members with the same log must agree.
     pub fn state(&self) -> State {
-        // As long as no key is left, the hash counts what a compaction has not deleted yet, as in etcd.
+        // If no key is left, the hash includes records that compaction has not deleted yet, as in
+        // etcd.
         let compacted = self.store.compact_revision();
         if compacted >= 0 {
             self.store.wait_compaction(compacted).unwrap();
@@ -300,7 +301,7 @@ pub fn request_of(id: u64, username: &str, auth_revision: u64, op: Op) -> Reques
     }
 }
 
-pub fn is_no_space_wish(applied: &Applied) -> bool {
+pub fn proposes_no_space_alarm(applied: &Applied) -> bool {
     matches!(applied.effect, Some(Effect::RaiseNoSpace))
 }
 

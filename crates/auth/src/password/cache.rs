@@ -1,21 +1,22 @@
-//! Passwords that were found right a moment ago.
+//! Cache of recently verified passwords.
 
 use std::collections::{HashSet, VecDeque};
 
-/// Stands for a user, a password hash and a password that fits it, without giving any of them away.
+/// A keyed hash of a user name, password hash and password, which reveals none of them.
 pub(crate) type Fingerprint = [u8; 32];
 
-/// Passwords that were found right, as of one auth revision: any change of users, roles or permissions empties it.
+/// The passwords verified at one auth revision. Any change to users, roles or permissions clears
+/// the cache.
 #[derive(Debug)]
-pub(crate) struct Verified {
+pub(crate) struct VerifiedCache {
     capacity: usize,
     revision: u64,
     known: HashSet<Fingerprint>,
-    /// `known`, oldest first.
+    /// The entries of `known`, oldest first.
     order: VecDeque<Fingerprint>,
 }
 
-impl Verified {
+impl VerifiedCache {
     pub(crate) fn new(capacity: usize) -> Self {
         Self {
             capacity,
@@ -25,15 +26,15 @@ impl Verified {
         }
     }
 
-    pub(crate) fn contains(&mut self, revision: u64, one: &Fingerprint) -> bool {
-        self.is_current(revision) && self.known.contains(one)
+    pub(crate) fn contains(&mut self, revision: u64, fingerprint: &Fingerprint) -> bool {
+        self.is_current(revision) && self.known.contains(fingerprint)
     }
 
-    pub(crate) fn insert(&mut self, revision: u64, one: Fingerprint) {
-        if self.capacity == 0 || !self.is_current(revision) || !self.known.insert(one) {
+    pub(crate) fn insert(&mut self, revision: u64, fingerprint: Fingerprint) {
+        if self.capacity == 0 || !self.is_current(revision) || !self.known.insert(fingerprint) {
             return;
         }
-        self.order.push_back(one);
+        self.order.push_back(fingerprint);
         if self.order.len() > self.capacity
             && let Some(oldest) = self.order.pop_front()
         {
@@ -41,7 +42,8 @@ impl Verified {
         }
     }
 
-    /// Empties the cache when the caller has seen a newer revision; a check that began before a change is too late.
+    /// Returns whether `revision` is the cache's revision, clearing the cache first if it is newer.
+    /// A check that began before an auth change is therefore stale.
     fn is_current(&mut self, revision: u64) -> bool {
         if revision > self.revision {
             self.clear();
@@ -61,29 +63,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_change_empties_it() {
-        let mut cache = Verified::new(10);
+    fn newer_revision_clears_the_cache() {
+        let mut cache = VerifiedCache::new(10);
         cache.insert(3, [1; 32]);
         assert!(cache.contains(3, &[1; 32]));
         assert!(!cache.contains(3, &[2; 32]));
         assert!(!cache.contains(4, &[1; 32]));
         assert!(
             !cache.contains(3, &[1; 32]),
-            "what was seen before the change is gone"
+            "entries from before the change are cleared"
         );
         cache.insert(3, [1; 32]);
         assert!(
             !cache.contains(4, &[1; 32]),
-            "a check from before the change comes too late"
+            "a check from before the change is not cached"
         );
     }
 
     #[test]
-    fn the_oldest_goes_first() {
-        let mut cache = Verified::new(2);
-        for one in 1..=3 {
-            cache.insert(1, [one; 32]);
-            cache.insert(1, [one; 32]);
+    fn evicts_oldest_entry_first() {
+        let mut cache = VerifiedCache::new(2);
+        for byte in 1..=3 {
+            cache.insert(1, [byte; 32]);
+            cache.insert(1, [byte; 32]);
         }
         assert!(!cache.contains(1, &[1; 32]));
         assert!(cache.contains(1, &[2; 32]) && cache.contains(1, &[3; 32]));

@@ -1,22 +1,22 @@
-//! Password hashes in the form of bcrypt.
+//! bcrypt password hashes.
 
 use aws_lc_rs::{constant_time, digest};
 use base64::alphabet;
 use base64::engine::general_purpose::{self, GeneralPurpose, GeneralPurposeConfig};
 use base64::engine::{DecodePaddingMode, Engine as _};
 
-/// Longest password bcrypt takes, in bytes.
-pub const PASSWORD_MAX: usize = 72;
+/// Maximum password length that bcrypt accepts, in bytes.
+pub const MAX_PASSWORD_BYTES: usize = 72;
 
-const SALT: usize = 16;
-const SALT_TEXT: usize = 22;
-/// Bytes of the hash that are kept, for historical reasons not all.
-const HASH: usize = 23;
-/// Shortest text that can be a hash.
-const TEXT_MIN: usize = 59;
+const SALT_BYTES: usize = 16;
+const ENCODED_SALT_LEN: usize = 22;
+/// Number of digest bytes kept. For historical reasons bcrypt drops the last one.
+const DIGEST_BYTES: usize = 23;
+/// Minimum length of a hash string.
+const MIN_HASH_LEN: usize = 59;
 
-/// bcrypt has its own alphabet. What Go's decoder accepts beyond the standard is accepted here.
-const TEXT: GeneralPurpose = GeneralPurpose::new(
+/// Base64 with bcrypt's alphabet. Like Go's decoder, it accepts non-zero trailing bits.
+const BCRYPT_BASE64: GeneralPurpose = GeneralPurpose::new(
     &alphabet::BCRYPT,
     GeneralPurposeConfig::new()
         .with_encode_padding(false)
@@ -24,7 +24,7 @@ const TEXT: GeneralPurpose = GeneralPurpose::new(
         .with_decode_allow_trailing_bits(true),
 );
 
-/// How much work a hash takes: `2^cost` rounds.
+/// The bcrypt work factor: a hash takes `2^cost` rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cost(u32);
 
@@ -33,7 +33,7 @@ impl Cost {
     const MIN: u32 = 4;
     const MAX: u32 = 31;
 
-    /// `--bcrypt-cost`; what bcrypt does not know (below 4, above 31) becomes 10 with a warning.
+    /// Validates a `--bcrypt-cost` value. A value below 4 or above 31 becomes 10, with a warning.
     pub fn new(cost: u32) -> Self {
         if (Self::MIN..=Self::MAX).contains(&cost) {
             return Self(cost);
@@ -58,7 +58,7 @@ impl Default for Cost {
 /// A password that cannot be hashed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HashError {
-    /// Longer than [`PASSWORD_MAX`].
+    /// The password is longer than [`MAX_PASSWORD_BYTES`].
     #[error("bcrypt: password length exceeds 72 bytes")]
     TooLong,
 }
@@ -69,18 +69,18 @@ impl From<HashError> for api::Error {
     }
 }
 
-/// Hashes a password into bcrypt's text form with prefix `$2a$`. Takes about 70 ms of CPU at the default cost. The
-/// salt must be random.
-pub fn hash(password: &str, cost: Cost, salt: [u8; SALT]) -> Result<String, HashError> {
-    if password.len() > PASSWORD_MAX {
+/// Hashes a password into a bcrypt string with the prefix `$2a$`. This takes about 70 ms of CPU at
+/// the default cost. The salt must be random.
+pub fn hash(password: &str, cost: Cost, salt: [u8; SALT_BYTES]) -> Result<String, HashError> {
+    if password.len() > MAX_PASSWORD_BYTES {
         return Err(HashError::TooLong);
     }
     let hash = digest_of(password.as_bytes(), cost.0, salt);
-    Ok(format!("$2a${:02}${}{hash}", cost.0, TEXT.encode(salt)))
+    Ok(format!("$2a${:02}${}{hash}", cost.0, BCRYPT_BASE64.encode(salt)))
 }
 
-/// Whether a password has this hash. Only the first 72 bytes count, as in Go. A text that is no hash, such as the
-/// empty one, fits no password.
+/// Returns whether a password matches the hash. As in Go, only its first 72 bytes count. A
+/// malformed or empty hash matches no password.
 pub fn verify(password: &str, hash: &[u8]) -> bool {
     let Some((cost, salt, expected)) = parse(hash) else {
         return false;
@@ -89,18 +89,18 @@ pub fn verify(password: &str, hash: &[u8]) -> bool {
     constant_time::verify_slices_are_equal(computed.as_bytes(), expected).is_ok()
 }
 
-/// Text of bcrypt's output. The password's terminating zero byte belongs to it.
-fn digest_of(password: &[u8], cost: u32, salt: [u8; SALT]) -> String {
-    let mut key = Vec::with_capacity(PASSWORD_MAX);
-    key.extend(password.iter().copied().chain([0]).take(PASSWORD_MAX));
+/// Returns the encoded bcrypt digest. The hashed key includes the password's terminating zero byte.
+fn digest_of(password: &[u8], cost: u32, salt: [u8; SALT_BYTES]) -> String {
+    let mut key = Vec::with_capacity(MAX_PASSWORD_BYTES);
+    key.extend(password.iter().copied().chain([0]).take(MAX_PASSWORD_BYTES));
     let output = bcrypt::bcrypt(cost, salt, &key);
     key.fill(0);
-    TEXT.encode(&output[..HASH])
+    BCRYPT_BASE64.encode(&output[..DIGEST_BYTES])
 }
 
-/// Cost, salt and the rest of a text `$2` *minor version, if any* `$` *cost* `$` *salt, hash*.
-fn parse(text: &[u8]) -> Option<(u32, [u8; SALT], &[u8])> {
-    if text.len() < TEXT_MIN {
+/// Parses `$2[minor]$<cost>$<salt><digest>` into cost, salt and encoded digest.
+fn parse(text: &[u8]) -> Option<(u32, [u8; SALT_BYTES], &[u8])> {
+    if text.len() < MIN_HASH_LEN {
         return None;
     }
     let rest = text.strip_prefix(b"$2")?;
@@ -111,14 +111,14 @@ fn parse(text: &[u8]) -> Option<(u32, [u8; SALT], &[u8])> {
     };
     let (cost, rest) = rest.split_at_checked(2)?;
     let cost: u32 = std::str::from_utf8(cost).ok()?.parse().ok()?;
-    let (salt, hash) = rest.strip_prefix(b"$")?.split_at_checked(SALT_TEXT)?;
-    let salt = TEXT.decode(salt).ok()?.try_into().ok()?;
+    let (salt, hash) = rest.strip_prefix(b"$")?.split_at_checked(ENCODED_SALT_LEN)?;
+    let salt = BCRYPT_BASE64.decode(salt).ok()?.try_into().ok()?;
     (Cost::MIN..=Cost::MAX)
         .contains(&cost)
         .then_some((cost, salt, hash))
 }
 
-/// A hash as requests carry it: base64 of the text.
+/// Encodes a hash string as base64, the form that requests carry.
 pub fn wrap_hash(hash: &str) -> String {
     general_purpose::STANDARD.encode(hash)
 }
@@ -127,14 +127,15 @@ pub(crate) fn unwrap_hash(text: &str) -> Option<bytes::Bytes> {
     general_purpose::STANDARD.decode(text).ok().map(Into::into)
 }
 
-/// A salt for a password that the log carries in plain, so that all members store the same hash. Where the log is
-/// read by somebody who should not, a salt that can be guessed is the smaller problem.
-pub(crate) fn derived_salt(username: &str, index: u64) -> [u8; SALT] {
+/// Derives a salt for a plaintext password in the log, so that all members store the same hash. A
+/// predictable salt adds little risk, since an attacker who can read the log already has the
+/// password.
+pub(crate) fn derived_salt(username: &str, index: u64) -> [u8; SALT_BYTES] {
     let mut context = digest::Context::new(&digest::SHA256);
     context.update(&index.to_be_bytes());
     context.update(username.as_bytes());
-    let mut salt = [0; SALT];
-    salt.copy_from_slice(&context.finish().as_ref()[..SALT]);
+    let mut salt = [0; SALT_BYTES];
+    salt.copy_from_slice(&context.finish().as_ref()[..SALT_BYTES]);
     salt
 }
 
@@ -142,10 +143,9 @@ pub(crate) fn derived_salt(username: &str, index: u64) -> [u8; SALT] {
 mod tests {
     use super::*;
 
-    /// Texts made by other programs: from the test vectors of jBCrypt and
-    /// crypt_blowfish.
+    /// Test vectors from jBCrypt and crypt_blowfish.
     #[test]
-    fn knows_hashes_of_others() {
+    fn matches_reference_test_vectors() {
         for (password, text) in [
             (
                 "",
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_hash_fits_no_password() {
+    fn malformed_hash_matches_no_password() {
         let good = hash("x", Cost(4), [7; 16]).unwrap();
         assert!(verify("x", good.as_bytes()));
         for bad in [
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn long_passwords_are_refused_when_set_and_cut_when_checked() {
+    fn long_passwords_are_rejected_when_set_and_truncated_when_checked() {
         let longest = "x".repeat(72);
         let hash_text = hash(&longest, Cost(4), [1; 16]).unwrap();
         assert!(verify(&longest, hash_text.as_bytes()));

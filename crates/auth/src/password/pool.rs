@@ -1,4 +1,4 @@
-//! Threads that compute password hashes.
+//! Thread pool for bcrypt.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -6,35 +6,36 @@ use std::thread::JoinHandle;
 
 use aws_lc_rs::hmac;
 
-use super::cache::{Fingerprint, Verified};
+use super::cache::{Fingerprint, VerifiedCache};
 use super::hash::{self, Cost, HashError};
 use crate::permissions::PasswordCheck;
 
-/// Limits of a [`PasswordPool`]. Has no `Debug`: the key must not get into a log.
+/// Configuration of a [`PasswordPool`]. It omits `Debug` so that the key cannot end up in a log.
 #[derive(Clone)]
 pub struct PoolConfig {
-    /// Threads that compute hashes.
+    /// Number of hashing threads.
     pub threads: usize,
-    /// Computations that may wait for a thread.
+    /// Maximum number of queued jobs.
     pub queue: usize,
-    /// Callers that may wait for the result of a computation somebody else already asked for.
+    /// Maximum number of callers waiting for a check that another caller has already requested.
     pub waiters: usize,
-    /// Passwords remembered as right; 0 remembers none.
-    pub remembered: usize,
+    /// Maximum number of cached verified passwords; 0 disables the cache.
+    pub cache_capacity: usize,
     /// `--bcrypt-cost`.
     pub cost: Cost,
-    /// Random bytes, new in each process: without them nothing can be told from what is remembered.
+    /// The HMAC key for cache fingerprints, random for each process. Without it the cache reveals
+    /// nothing.
     pub key: [u8; 32],
 }
 
 impl PoolConfig {
-    /// For a machine with so many cores: half of them hash, at least one.
+    /// Returns the defaults for a machine with `cores` cores: half of them hash, and at least one.
     pub fn new(cores: usize, cost: Cost, key: [u8; 32]) -> Self {
         Self {
             threads: (cores / 2).max(1),
             queue: 256,
             waiters: 4096,
-            remembered: 1024,
+            cache_capacity: 1024,
             cost,
             key,
         }
@@ -45,7 +46,7 @@ type CheckDone = Box<dyn FnOnce(bool) + Send>;
 type HashDone = Box<dyn FnOnce(Result<String, HashError>) + Send>;
 
 enum Job {
-    /// Check a password; those who wait are in `State::checks`.
+    /// Verifies a password. The callbacks are in `State::checks`.
     Check {
         id: Fingerprint,
         check: PasswordCheck,
@@ -60,84 +61,85 @@ enum Job {
 
 struct State {
     jobs: VecDeque<Job>,
-    /// Who waits for the checks that are queued or running.
+    /// The callbacks waiting for each queued or running check.
     checks: HashMap<Fingerprint, Vec<CheckDone>>,
     waiters: usize,
-    verified: Verified,
+    verified: VerifiedCache,
     stopping: bool,
 }
 
-struct Shared {
+struct PoolInner {
     config: PoolConfig,
     key: hmac::Key,
     state: Mutex<State>,
     work: Condvar,
 }
 
-/// Computes password hashes on a few threads of its own, so that nothing else waits for them.
+/// Runs bcrypt on dedicated threads, so that it blocks no other work.
 ///
-/// A password that was right is remembered (as a keyed hash) until users, roles or permissions change; checks of the
-/// same password at the same time are computed once. More work than the pool may hold is refused at once. Dropping the
-/// pool drops what waits, without calling back.
+/// A verified password is cached, as a keyed hash, until users, roles or permissions change.
+/// Identical concurrent checks are computed once. When the pool is full, new work is rejected
+/// immediately. Dropping the pool drops queued jobs without calling their callbacks.
 pub struct PasswordPool {
-    shared: Arc<Shared>,
+    inner: Arc<PoolInner>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl PasswordPool {
     /// Starts the threads.
     pub fn start(config: PoolConfig) -> std::io::Result<Self> {
-        let shared = Arc::new(Shared {
+        let inner = Arc::new(PoolInner {
             key: hmac::Key::new(hmac::HMAC_SHA256, &config.key),
             state: Mutex::new(State {
                 jobs: VecDeque::new(),
                 checks: HashMap::new(),
                 waiters: 0,
-                verified: Verified::new(config.remembered),
+                verified: VerifiedCache::new(config.cache_capacity),
                 stopping: false,
             }),
             work: Condvar::new(),
             config,
         });
         let mut pool = Self {
-            shared,
+            inner,
             threads: Vec::new(),
         };
-        for number in 0..pool.shared.config.threads.max(1) {
-            let shared = Arc::clone(&pool.shared);
+        for number in 0..pool.inner.config.threads.max(1) {
+            let inner = Arc::clone(&pool.inner);
             let name = format!("passwords-{number}");
             pool.threads.push(
                 std::thread::Builder::new()
                     .name(name)
-                    .spawn(move || shared.work())?,
+                    .spawn(move || inner.work())?,
             );
         }
         Ok(pool)
     }
 
-    /// Checks a password. `done` gets the result: right here if the password is remembered, else on one of the
-    /// threads, where it must not wait. `TooManyRequests` when the pool is full; `done` is dropped then.
+    /// Verifies a password and passes the result to `done`: immediately if the password is cached,
+    /// and otherwise on a pool thread, where `done` must not block. If the pool is full, drops
+    /// `done` and returns `TooManyRequests`.
     pub fn check(
         &self,
         check: PasswordCheck,
         password: &str,
         done: impl FnOnce(bool) + Send + 'static,
     ) -> Result<(), api::Error> {
-        let id = self.shared.fingerprint(&check, password);
-        let mut state = self.shared.state();
+        let id = self.inner.fingerprint(&check, password);
+        let mut state = self.inner.state();
         if state.verified.contains(check.revision, &id) {
             drop(state);
             done(true);
             return Ok(());
         }
         if state.checks.contains_key(&id) {
-            if state.waiters >= self.shared.config.waiters {
+            if state.waiters >= self.inner.config.waiters {
                 return Err(api::Error::TooManyRequests);
             }
             state.waiters += 1;
         } else {
             let password = password.to_owned();
-            self.shared.push(
+            self.inner.push(
                 &mut state,
                 Job::Check {
                     id,
@@ -150,8 +152,8 @@ impl PasswordPool {
         Ok(())
     }
 
-    /// Hashes a new password; `done` gets the text on one of the threads, where it must not wait. `TooManyRequests`
-    /// when the pool is full; `done` is dropped then.
+    /// Hashes a new password and passes the hash to `done` on a pool thread, where `done` must not
+    /// block. If the pool is full, drops `done` and returns `TooManyRequests`.
     pub fn hash(
         &self,
         password: String,
@@ -159,8 +161,8 @@ impl PasswordPool {
         done: impl FnOnce(Result<String, HashError>) + Send + 'static,
     ) -> Result<(), api::Error> {
         let done = Box::new(done);
-        self.shared.push(
-            &mut self.shared.state(),
+        self.inner.push(
+            &mut self.inner.state(),
             Job::Hash {
                 password,
                 salt,
@@ -169,29 +171,30 @@ impl PasswordPool {
         )
     }
 
-    /// Forgets all passwords. Not needed after changes of users: those are noticed by the auth revision.
-    pub fn forget(&self) {
-        self.shared.state().verified.clear();
+    /// Clears the cache. This is not needed after user changes, which the auth revision already
+    /// detects.
+    pub fn clear_cache(&self) {
+        self.inner.state().verified.clear();
     }
 
-    /// Computations that wait for a thread.
+    /// Returns the number of queued jobs.
     pub fn queued(&self) -> usize {
-        self.shared.state().jobs.len()
+        self.inner.state().jobs.len()
     }
 }
 
 impl Drop for PasswordPool {
     fn drop(&mut self) {
-        self.shared.state().stopping = true;
-        self.shared.work.notify_all();
+        self.inner.state().stopping = true;
+        self.inner.work.notify_all();
         for thread in self.threads.drain(..) {
-            // It can only have panicked, which was reported then.
+            // Joining fails only after a panic, which was already reported.
             let _ = thread.join();
         }
     }
 }
 
-impl Shared {
+impl PoolInner {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -225,16 +228,16 @@ impl Shared {
                     check,
                     password,
                 } => {
-                    let right = hash::verify(&password, &check.hash);
+                    let matches = hash::verify(&password, &check.hash);
                     let mut state = self.state();
-                    if right {
+                    if matches {
                         state.verified.insert(check.revision, id);
                     }
                     let waiting = state.checks.remove(&id).unwrap_or_default();
                     state.waiters -= waiting.len().saturating_sub(1);
                     drop(state);
                     for done in waiting {
-                        done(right);
+                        done(matches);
                     }
                 }
                 Job::Hash {
@@ -248,7 +251,7 @@ impl Shared {
         }
     }
 
-    /// The next job; `None` when the pool stops.
+    /// Blocks until a job is available. Returns `None` when the pool is stopping.
     fn next(&self) -> Option<Job> {
         let mut state = self.state();
         loop {

@@ -1,4 +1,4 @@
-//! Signed tokens: JSON Web Tokens.
+//! JSON Web Tokens.
 
 use std::collections::HashMap;
 use std::io;
@@ -15,22 +15,23 @@ use super::method::Method;
 use super::options::{JwtOptions, KeyFiles, OptionsError};
 use crate::identity::AuthInfo;
 
-/// Verified tokens a member remembers, so that the same one is not verified for each request.
-const REMEMBERED: usize = 1024;
-/// Longer tokens are verified each time.
-const REMEMBERED_LENGTH: usize = 4096;
+/// Maximum number of cached verified tokens. The cache avoids a signature check per request.
+const MAX_CACHED_TOKENS: usize = 1024;
+/// Maximum length of a cached token. Longer ones are verified on every use.
+const MAX_CACHED_TOKEN_BYTES: usize = 4096;
 
-/// Signed tokens: JSON Web Tokens with the claims `username`, `revision` (of auth) and `exp`.
+/// Signs and verifies JSON Web Tokens with the claims `username`, `revision` (the auth revision)
+/// and `exp`.
 ///
-/// Which members accept a token depends on their keys and clocks alone; nothing of it is in the log.
+/// Whether a member accepts a token depends only on its keys and its clock, not on the log.
 pub struct Jwt {
     options: JwtOptions,
     method: &'static Method,
-    current: ArcSwap<Current>,
+    current: ArcSwap<LoadedKeys>,
 }
 
-/// The keys in use, and what was verified with them.
-struct Current {
+/// The current keys and the cache of tokens verified with them.
+struct LoadedKeys {
     files: KeyFiles,
     keys: Keys,
     verified: RwLock<HashMap<Box<str>, Claims>>,
@@ -39,7 +40,7 @@ struct Current {
 #[derive(Clone, Debug, PartialEq)]
 struct Claims {
     info: AuthInfo,
-    /// Seconds since 1970.
+    /// In seconds since the Unix epoch.
     expires: Option<f64>,
     not_before: Option<f64>,
 }
@@ -53,13 +54,13 @@ impl std::fmt::Debug for Jwt {
 }
 
 impl Jwt {
-    /// Reads the keys with `read_file`.
+    /// Creates the provider and loads its keys with `read_file`.
     pub fn new(
         options: JwtOptions,
         read_file: impl Fn(&str) -> io::Result<Vec<u8>>,
     ) -> Result<Self, OptionsError> {
         let method = Method::named(options.method).ok_or(OptionsError::Invalid)?;
-        let current = Current::load(method, options.read(read_file)?)?;
+        let current = LoadedKeys::load(method, options.read(read_file)?)?;
         Ok(Self {
             options,
             method,
@@ -67,8 +68,9 @@ impl Jwt {
         })
     }
 
-    /// Reads the key files again and uses what they hold now; whether that is something else. With keys that are no
-    /// good the old ones stay in use. Tokens signed by the old keys are worthless after a change.
+    /// Rereads the key files and returns whether their contents changed. If the new keys are
+    /// invalid, the old ones stay in use. After a change, tokens signed with the old keys are
+    /// rejected.
     pub fn reload(
         &self,
         read_file: impl Fn(&str) -> io::Result<Vec<u8>>,
@@ -78,18 +80,19 @@ impl Jwt {
             return Ok(false);
         }
         self.current
-            .store(Arc::new(Current::load(self.method, files)?));
+            .store(Arc::new(LoadedKeys::load(self.method, files)?));
         Ok(true)
     }
 
-    /// The files the keys come from.
+    /// Returns the paths of the key files.
     pub fn files(&self) -> impl Iterator<Item = &str> {
         [&self.options.public_file, &self.options.private_file]
             .into_iter()
             .filter_map(|file| file.as_deref())
     }
 
-    /// Signs a token for a user; takes up to some milliseconds with RSA. `now` counts from 1970.
+    /// Signs a token for a user, which takes up to a few milliseconds with RSA. `now` is the time
+    /// since the Unix epoch.
     pub fn sign(&self, info: &AuthInfo, now: Duration) -> Result<String, api::Error> {
         let current = self.current.load();
         if !current.keys.can_sign() {
@@ -118,21 +121,21 @@ impl Jwt {
         Ok(token)
     }
 
-    /// Who a token is for, if it is good. `now` counts from 1970.
+    /// Returns the token's user if the token is valid. `now` is the time since the Unix epoch.
     pub fn verify(&self, token: &str, now: Duration) -> Option<AuthInfo> {
         let current = self.current.load();
-        let known = {
+        let cached = {
             let verified = current
                 .verified
                 .read()
                 .unwrap_or_else(PoisonError::into_inner);
             verified.get(token).cloned()
         };
-        let claims = match known {
+        let claims = match cached {
             Some(claims) => claims,
             None => {
                 let claims = self.read(&current.keys, token)?;
-                current.remember(token, &claims);
+                current.cache(token, &claims);
                 claims
             }
         };
@@ -160,7 +163,7 @@ fn object(part: &str) -> Option<Map<String, Value>> {
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
 }
 
-impl Current {
+impl LoadedKeys {
     fn load(method: &Method, files: KeyFiles) -> Result<Self, OptionsError> {
         let keys = Keys::load(method, &files.0, &files.1)?;
         Ok(Self {
@@ -170,15 +173,15 @@ impl Current {
         })
     }
 
-    fn remember(&self, token: &str, claims: &Claims) {
-        if token.len() > REMEMBERED_LENGTH {
+    fn cache(&self, token: &str, claims: &Claims) {
+        if token.len() > MAX_CACHED_TOKEN_BYTES {
             return;
         }
         let mut verified = self
             .verified
             .write()
             .unwrap_or_else(PoisonError::into_inner);
-        if verified.len() >= REMEMBERED {
+        if verified.len() >= MAX_CACHED_TOKENS {
             verified.clear();
         }
         verified.insert(token.into(), claims.clone());
@@ -188,7 +191,7 @@ impl Current {
 impl Claims {
     fn read(claims: &Map<String, Value>) -> Option<Self> {
         let username = claims.get("username")?.as_str()?.into();
-        // All numbers are floating-point numbers to Go; a negative one counts as no revision.
+        // Go decodes all JSON numbers as floats. A negative revision becomes 0.
         let revision = claims.get("revision")?.as_f64()? as u64;
         Some(Self {
             info: AuthInfo { username, revision },
@@ -204,8 +207,9 @@ impl Claims {
     }
 }
 
-/// A time in whole seconds. `Some(None)` if it is not given, which 0 means too; `None` if it is not a number.
-#[allow(clippy::option_option)] // the three cases are just these
+/// Reads a time claim in whole seconds. Returns `Some(None)` if it is missing or 0, and `None` if
+/// it is not a number.
+#[allow(clippy::option_option)] // invalid, absent and present are three distinct cases
 fn time(claims: &Map<String, Value>, name: &str) -> Option<Option<f64>> {
     match claims.get(name) {
         None => Some(None),

@@ -1,4 +1,4 @@
-//! Keys that sign and verify tokens, read from files.
+//! JWT signing and verification keys.
 
 use aws_lc_rs::hmac;
 use aws_lc_rs::rand::SystemRandom;
@@ -9,19 +9,19 @@ use aws_lc_rs::signature::{
 use super::method::{Kind, Method};
 use super::pem;
 
-/// Key files that cannot be used. The texts are etcd's.
+/// An unusable key file. The messages are etcd's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// Neither key is there, or not the one the method needs.
+    /// No key is configured, or not the one that the method needs.
     #[error("auth: missing key data")]
     Missing,
-    /// The two keys do not belong together.
+    /// The public and private keys do not form a pair.
     #[error("auth: public and private keys don't match")]
     Mismatch,
-    /// No block of PEM.
+    /// The file has no PEM block.
     #[error("invalid key: Key must be a PEM encoded PKCS1 or PKCS8 key")]
     NotPem,
-    /// Not a key of the method's kind, curve or (RSA: from 2048 bits) size.
+    /// The key has the wrong type, curve or size for the method. RSA keys need at least 2048 bits.
     #[error("key is not a valid {kind} {half} key")]
     Invalid {
         /// RSA, ECDSA or Ed25519.
@@ -50,7 +50,8 @@ enum Verifier {
 }
 
 impl Keys {
-    /// Reads the content of key files; empty stands for none. Without a private key, tokens can only be verified.
+    /// Parses the contents of the key files, where empty means no key. Without a private key,
+    /// tokens can only be verified.
     pub(crate) fn load(method: &Method, public: &[u8], private: &[u8]) -> Result<Self, KeyError> {
         let kind = &method.kind;
         if let Kind::Hmac(algorithm) = kind {
@@ -82,12 +83,12 @@ impl Keys {
             signer: Some(signer),
             verifier: Verifier::Public(given.unwrap_or(own)),
         };
-        keys.test_pair()?;
+        keys.check_pair()?;
         Ok(keys)
     }
 
-    /// What the private key signs the public one must verify.
-    fn test_pair(&self) -> Result<(), KeyError> {
+    /// Checks that the public key verifies a signature made with the private key.
+    fn check_pair(&self) -> Result<(), KeyError> {
         let message = b"do these keys belong together?";
         match self.sign(message) {
             Some(signature) if self.verify(message, &signature) => Ok(()),
@@ -99,7 +100,7 @@ impl Keys {
         self.signer.is_some()
     }
 
-    /// A signature as JWS wants it; `None` without a private key.
+    /// Returns a signature in JWS format, or `None` without a private key.
     pub(crate) fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
         let random = SystemRandom::new();
         Some(match self.signer.as_ref()? {
@@ -138,7 +139,7 @@ impl Signer {
     }
 }
 
-/// A key of its own or that of a certificate.
+/// Parses a PEM public key, or the public key of a PEM certificate.
 fn read_public(kind: &Kind, text: &[u8]) -> Result<ParsedPublicKey, KeyError> {
     let blocks = pem::blocks(text);
     if blocks.is_empty() {
@@ -165,7 +166,7 @@ fn parse_public(kind: &Kind, bytes: &[u8]) -> Option<ParsedPublicKey> {
     }
 }
 
-/// PKCS#8, or the older form of the kind of key.
+/// Parses a PEM private key in PKCS#8, PKCS#1 (RSA) or SEC 1 (ECDSA) format.
 fn read_private(kind: &Kind, text: &[u8]) -> Result<Signer, KeyError> {
     let blocks = pem::blocks(text);
     if blocks.is_empty() {

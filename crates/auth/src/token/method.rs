@@ -3,9 +3,9 @@
 use aws_lc_rs::hmac;
 use aws_lc_rs::signature::{self, EcdsaSigningAlgorithm, RsaEncoding, VerificationAlgorithm};
 
-/// How tokens are signed.
+/// A JWT signing method.
 pub(crate) struct Method {
-    /// The name in options and in the header of a token.
+    /// The name used in `sign-method` and in the token's `alg` header.
     pub(crate) name: &'static str,
     pub(crate) kind: Kind,
 }
@@ -68,7 +68,7 @@ methods! {
 }
 
 impl Kind {
-    /// What keys of this kind are called.
+    /// Returns the name of the key type, for error messages.
     pub(crate) fn key_name(&self) -> &'static str {
         match self {
             Self::Rsa { .. } => "RSA",

@@ -1,4 +1,4 @@
-//! The option `--auth-token`.
+//! Parsing of `--auth-token`.
 
 use std::collections::HashMap;
 use std::io;
@@ -7,19 +7,20 @@ use std::time::Duration;
 use super::keys::KeyError;
 use super::method::Method;
 
-/// How long a signed token lives unless the options say otherwise.
-const JWT_TTL: Duration = Duration::from_mins(5);
+/// The default lifetime of a JWT.
+const DEFAULT_JWT_TTL: Duration = Duration::from_mins(5);
 
-/// An `--auth-token` that cannot be used; the texts are etcd's.
+/// An invalid `--auth-token` value. The messages are etcd's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OptionsError {
-    /// Not of the form `type,key=value,…`, an unknown type, or a value that makes no sense. The log tells which.
+    /// The value is not of the form `type,key=value,…`, or has an unknown type or an invalid
+    /// option. The log has the details.
     #[error("auth: invalid auth options")]
     Invalid,
-    /// Tokens without signature.
+    /// The signing method is `none`.
     #[error("unsupported signing method: *jwt.signingMethodNone")]
     UnsupportedMethod,
-    /// The keys are no good.
+    /// The keys are invalid.
     #[error(transparent)]
     Key(#[from] KeyError),
 }
@@ -27,23 +28,24 @@ pub enum OptionsError {
 /// A parsed `--auth-token`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenConfig {
-    /// No tokens at all: the value is empty.
+    /// Tokens are disabled, because the value is empty.
     Disabled,
-    /// `simple`: remembered by the members.
+    /// `simple`: tokens that the members keep in memory.
     Simple {
-        /// How long an unused token lives.
+        /// The lifetime of an unused token.
         ttl: Duration,
     },
-    /// `jwt,…`: signed.
+    /// `jwt,…`: signed tokens.
     Jwt(JwtOptions),
 }
 
-/// What follows `jwt,`.
+/// The options that follow `jwt,`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JwtOptions {
     /// `sign-method`.
     pub(crate) method: &'static str,
-    /// `ttl` in nanoseconds; not positive makes tokens that have expired when they are made.
+    /// `ttl` in nanoseconds. If it is not positive, tokens are already expired when they are
+    /// issued.
     pub(crate) ttl: i64,
     /// `pub-key`.
     pub(crate) public_file: Option<String>,
@@ -51,7 +53,7 @@ pub struct JwtOptions {
     pub(crate) private_file: Option<String>,
 }
 
-/// Contents of the public and the private key file; empty where there is none.
+/// The contents of the public and the private key file; empty if not configured.
 pub(crate) type KeyFiles = (Vec<u8>, Vec<u8>);
 
 impl TokenConfig {
@@ -94,15 +96,15 @@ impl JwtOptions {
     fn from_options(options: &HashMap<&str, &str>) -> Result<Self, OptionsError> {
         let option = |name: &str| options.get(name).copied().filter(|value| !value.is_empty());
         let ttl = match option("ttl").map(gotext::parse_duration) {
-            None => i64::try_from(JWT_TTL.as_nanos()).unwrap_or(i64::MAX),
+            None => i64::try_from(DEFAULT_JWT_TTL.as_nanos()).unwrap_or(i64::MAX),
             Some(Ok(ttl)) => ttl,
-            Some(Err(error)) => return Err(problem(&error)),
+            Some(Err(error)) => return Err(log_invalid(&error)),
         };
         let method = match option("sign-method") {
             Some("none") => return Err(OptionsError::UnsupportedMethod),
             name => name
                 .and_then(Method::named)
-                .ok_or_else(|| problem(&"auth: invalid auth signature method"))?,
+                .ok_or_else(|| log_invalid(&"auth: invalid auth signature method"))?,
         };
         const KNOWN: [&str; 4] = ["sign-method", "pub-key", "priv-key", "ttl"];
         let mut unknown: Vec<_> = options
@@ -130,13 +132,13 @@ impl JwtOptions {
         let read = |file: &Option<String>| match file {
             None => Ok(Vec::new()),
             Some(path) => read_file(path)
-                .map_err(|error| problem(&format!("open {path}: {}", gotext::os_error(&error)))),
+                .map_err(|error| log_invalid(&format!("open {path}: {}", gotext::os_error(&error)))),
         };
         Ok((read(&self.public_file)?, read(&self.private_file)?))
     }
 }
 
-fn problem(error: &impl std::fmt::Display) -> OptionsError {
+fn log_invalid(error: &impl std::fmt::Display) -> OptionsError {
     tracing::error!(%error, "problem loading JWT options");
     OptionsError::Invalid
 }

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 
 /// The decoded blocks of a PEM text; what is between them is left out, and blocks that do not decode.
 pub(crate) fn blocks(text: &[u8]) -> Vec<Vec<u8>> {
-    let text = gotext::unmarked(text);
+    let text = gotext::decode_bom(text);
     let Ok(text) = std::str::from_utf8(&text) else {
         return Vec::new();
     };

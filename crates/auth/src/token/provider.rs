@@ -1,4 +1,4 @@
-//! The kind of tokens a member gives out.
+//! The token provider: simple tokens, JWT or none.
 
 use std::io;
 use std::sync::Arc;
@@ -8,19 +8,19 @@ use super::jwt::Jwt;
 use super::options::{OptionsError, TokenConfig};
 use super::simple::{self, SimpleTokens};
 
-/// The kind of tokens a member uses; must be the same on all members.
+/// The token provider of a member. It must be the same on all members.
 #[derive(Debug)]
 pub enum TokenProvider {
-    /// None: logins give an empty token and no token is good.
+    /// No tokens: logins return an empty token, and every token is rejected.
     Disabled,
-    /// Tokens the members remember.
+    /// Simple tokens, which the members keep in memory.
     Simple(Box<SimpleTokens>),
-    /// Signed tokens.
+    /// JSON Web Tokens.
     Jwt(Jwt),
 }
 
 impl TokenProvider {
-    /// Key files are read with `read_file`.
+    /// Creates the provider, reading any key files with `read_file`.
     pub fn new(
         config: TokenConfig,
         read_file: impl Fn(&str) -> io::Result<Vec<u8>>,
@@ -35,8 +35,9 @@ impl TokenProvider {
         })
     }
 
-    /// What a login proposes as `simple_token`: sixteen random letters, or nothing where tokens are signed. `random`
-    /// fills a buffer with random bytes that cannot be foreseen.
+    /// Returns the `simple_token` for a login proposal: sixteen random letters for simple tokens,
+    /// and an empty string otherwise. `random` must fill the buffer with cryptographically secure
+    /// random bytes.
     pub fn token_prefix(&self, random: impl FnMut(&mut [u8])) -> String {
         match self {
             Self::Simple(_) => simple::prefix(random),
@@ -44,7 +45,7 @@ impl TokenProvider {
         }
     }
 
-    /// The signed tokens, to reload their keys.
+    /// Returns the JWT provider, if that is in use, so that its keys can be reloaded.
     pub fn jwt(&self) -> Option<&Jwt> {
         match self {
             Self::Jwt(jwt) => Some(jwt),
@@ -52,7 +53,8 @@ impl TokenProvider {
         }
     }
 
-    /// Frees what tokens that ended take; about once a second. `now` is the time [`Entry::now`](crate::Entry) has.
+    /// Frees expired and invalidated tokens. Call it about once a second, with `now` from the same
+    /// clock as [`Entry::now`](crate::Entry).
     pub fn sweep(&self, now: Duration) {
         if let Self::Simple(tokens) = self {
             tokens.sweep(now);

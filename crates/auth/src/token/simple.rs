@@ -1,33 +1,35 @@
-//! Tokens that members keep in memory.
+//! Simple tokens, which members keep in memory.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
-use crate::user_map::{BuildFnv, spread};
+use crate::user_map::{BuildFnv, shard_index};
 
-/// Letters of a token's random part.
-const PREFIX: usize = 16;
+/// Number of letters in a token's random prefix.
+const PREFIX_LEN: usize = 16;
 const LETTERS: &[u8; 52] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
 const SHARDS: usize = 16;
-/// Tokens a member keeps before it drops those that would end soonest. A client whose token is gone logs in again.
-const CAPACITY: usize = 1 << 20;
+/// Maximum number of tokens per member. Beyond it, those closest to expiry are evicted, and their
+/// clients must log in again.
+const MAX_TOKENS: usize = 1 << 20;
 
-/// A prolongation that gains less than this is not written down.
-const PRECISION_MILLIS: u64 = 500;
+/// A token's deadline is updated only if that extends it by more than this.
+const MIN_EXTENSION_MILLIS: u64 = 500;
 
-/// Tokens that mean something only because the members remember them.
+/// The simple tokens that this member knows. They are opaque strings without a signature.
 ///
-/// The log says which tokens there are, so a token that one member handed out is known to all. How long it lives is
-/// each member's own affair: from its last use there.
+/// Tokens are created through the log, so all members know a token that one of them issued. Expiry
+/// is local: each member counts from the token's last use on that member.
 #[derive(Debug)]
 pub struct SimpleTokens {
     ttl: Duration,
     shard_capacity: usize,
     shards: [RwLock<Shard>; SHARDS],
-    /// What a user's tokens have in common, so that all of them end at once.
+    /// One session per user, shared by all of that user's tokens so that they can be invalidated at
+    /// once.
     sessions: Mutex<HashMap<Arc<str>, Arc<Session>>>,
 }
 
@@ -36,18 +38,18 @@ type Shard = HashMap<Box<str>, Token, BuildFnv>;
 #[derive(Debug)]
 struct Token {
     session: Arc<Session>,
-    /// Milliseconds.
+    /// The expiry time in milliseconds.
     deadline: AtomicU64,
 }
 
 #[derive(Debug)]
 struct Session {
     username: Arc<str>,
-    ended: AtomicBool,
+    revoked: AtomicBool,
 }
 
-/// The log index in a token of the form `letters.index`; `None` if it has another form. The login that created
-/// the token is the entry after that index.
+/// Returns the log index in a token of the form `letters.index`, or `None` for any other form. The
+/// login that created the token is the entry after that index.
 pub fn simple_token_index(token: &str) -> Option<u64> {
     let (_, index) = token.split_once('.')?;
     if index.is_empty() || !index.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -56,15 +58,15 @@ pub fn simple_token_index(token: &str) -> Option<u64> {
     index.parse().ok()
 }
 
-/// The random part of a token: letters, drawn from random bytes.
+/// Generates the random letters of a token.
 pub(crate) fn prefix(mut random: impl FnMut(&mut [u8])) -> String {
-    let mut text = String::with_capacity(PREFIX);
+    let mut text = String::with_capacity(PREFIX_LEN);
     let mut bytes = [0; 32];
-    while text.len() < PREFIX {
+    while text.len() < PREFIX_LEN {
         random(&mut bytes);
         for byte in bytes {
-            // Beyond the last multiple of 52 some letters would be likelier than others.
-            if byte < 208 && text.len() < PREFIX {
+            // Reject bytes from 208 (4 × 52) on, to avoid modulo bias.
+            if byte < 208 && text.len() < PREFIX_LEN {
                 text.push(char::from(LETTERS[usize::from(byte) % LETTERS.len()]));
             }
         }
@@ -73,9 +75,10 @@ pub(crate) fn prefix(mut random: impl FnMut(&mut [u8])) -> String {
 }
 
 impl SimpleTokens {
-    /// No tokens. `ttl` (`--auth-token-ttl`, 300 s) is how long an unused token lives.
+    /// Creates an empty token store. `ttl` (`--auth-token-ttl`, 300 s by default) is the lifetime
+    /// of an unused token.
     pub fn new(ttl: Duration) -> Self {
-        Self::with_capacity(ttl, CAPACITY)
+        Self::with_capacity(ttl, MAX_TOKENS)
     }
 
     fn with_capacity(ttl: Duration, capacity: usize) -> Self {
@@ -87,7 +90,7 @@ impl SimpleTokens {
         }
     }
 
-    /// Makes the token of an applied login.
+    /// Creates the token for an applied login.
     pub(crate) fn assign(
         &self,
         prefix: &str,
@@ -103,7 +106,7 @@ impl SimpleTokens {
                 let username = Arc::clone(username);
                 Arc::new(Session {
                     username,
-                    ended: AtomicBool::new(false),
+                    revoked: AtomicBool::new(false),
                 })
             })
             .clone();
@@ -116,7 +119,7 @@ impl SimpleTokens {
         text
     }
 
-    /// Whose token this is. Prolongs its life.
+    /// Returns the user of a valid token, and extends the token's lifetime.
     pub fn lookup(&self, token: &str, now: Duration) -> Option<Arc<str>> {
         let shard = self
             .shard(token)
@@ -124,43 +127,45 @@ impl SimpleTokens {
             .unwrap_or_else(PoisonError::into_inner);
         let found = shard.get(token)?;
         let deadline = found.deadline.load(Ordering::Relaxed);
-        if deadline < millis(now) || found.session.ended.load(Ordering::Acquire) {
+        if deadline < millis(now) || found.session.revoked.load(Ordering::Acquire) {
             return None;
         }
-        let prolonged = millis(now.saturating_add(self.ttl));
-        if prolonged > deadline.saturating_add(PRECISION_MILLIS) {
-            // Of two at the same time either is good.
-            found.deadline.store(prolonged, Ordering::Relaxed);
+        let extended = millis(now.saturating_add(self.ttl));
+        if extended > deadline.saturating_add(MIN_EXTENSION_MILLIS) {
+            // If two lookups race, either deadline is acceptable.
+            found.deadline.store(extended, Ordering::Relaxed);
         }
         Some(Arc::clone(&found.session.username))
     }
 
-    /// Frees what tokens that ended still take. To be called about once a second.
+    /// Frees expired and invalidated tokens. Call it about once a second.
     pub fn sweep(&self, now: Duration) {
         let now = millis(now);
         for shard in &self.shards {
-            write(shard).retain(|_, token| token.is_good(now));
+            write(shard).retain(|_, token| token.is_valid(now));
         }
-        // A token being made holds its session twice, or makes a new one.
+        // This cannot race with `assign`, which either holds a second reference to the session or
+        // creates a new one.
         self.sessions()
             .retain(|_, session| Arc::strong_count(session) > 1);
     }
 
-    /// Ends all tokens of a user, in constant time.
+    /// Invalidates all tokens of a user in constant time.
     pub(crate) fn drop_user(&self, username: &str) {
         if let Some(session) = self.sessions().remove(username) {
-            session.ended.store(true, Ordering::Release);
+            session.revoked.store(true, Ordering::Release);
         }
     }
 
-    /// Ends all tokens.
+    /// Invalidates all tokens.
     pub(crate) fn drop_all(&self) {
         for (_, session) in self.sessions().drain() {
-            session.ended.store(true, Ordering::Release);
+            session.revoked.store(true, Ordering::Release);
         }
     }
 
-    /// Tokens in memory, those included that ended since the last sweep.
+    /// Returns the number of tokens in memory, including those that became invalid since the last
+    /// sweep.
     pub fn len(&self) -> usize {
         self.shards
             .iter()
@@ -168,13 +173,13 @@ impl SimpleTokens {
             .sum()
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no tokens in memory.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     fn shard(&self, token: &str) -> &RwLock<Shard> {
-        &self.shards[spread(token.as_bytes(), SHARDS)]
+        &self.shards[shard_index(token.as_bytes(), SHARDS)]
     }
 
     fn sessions(&self) -> std::sync::MutexGuard<'_, HashMap<Arc<str>, Arc<Session>>> {
@@ -183,15 +188,15 @@ impl SimpleTokens {
 }
 
 impl Token {
-    fn is_good(&self, now: u64) -> bool {
-        self.deadline.load(Ordering::Relaxed) >= now && !self.session.ended.load(Ordering::Acquire)
+    fn is_valid(&self, now: u64) -> bool {
+        self.deadline.load(Ordering::Relaxed) >= now && !self.session.revoked.load(Ordering::Acquire)
     }
 }
 
-/// Drops what ended and, as far as that does not give an eighth of the room, what would end soonest.
+/// Frees an eighth of the shard: first the invalidated tokens, then those closest to expiry.
 fn make_room(shard: &mut Shard) {
     let goal = shard.len() - shard.len().div_ceil(8);
-    shard.retain(|_, token| !token.session.ended.load(Ordering::Acquire));
+    shard.retain(|_, token| !token.session.revoked.load(Ordering::Acquire));
     let Some(surplus) = shard.len().checked_sub(goal).filter(|surplus| *surplus > 0) else {
         return;
     };
@@ -202,9 +207,9 @@ fn make_room(shard: &mut Shard) {
     let (_, last, _) = deadlines.select_nth_unstable(surplus - 1);
     let (last, mut left) = (*last, surplus);
     shard.retain(|_, token| {
-        let goes = left > 0 && token.deadline.load(Ordering::Relaxed) <= last;
-        left -= usize::from(goes);
-        !goes
+        let evict = left > 0 && token.deadline.load(Ordering::Relaxed) <= last;
+        left -= usize::from(evict);
+        !evict
     });
 }
 
@@ -265,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn use_prolongs_a_token_and_silence_ends_it() {
+    fn use_extends_token_and_unused_token_expires() {
         let tokens = SimpleTokens::new(TTL);
         let token = tokens.assign("abc", 122, &"ann".into(), secs(0));
         assert_eq!(token, "abc.122");
@@ -281,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_of_one_user_end_together() {
+    fn tokens_of_one_user_are_invalidated_together() {
         let tokens = SimpleTokens::new(TTL);
         let ann = [1, 2].map(|index| tokens.assign("a", index, &"ann".into(), secs(0)));
         let bob = tokens.assign("b", 3, &"bob".into(), secs(0));
@@ -303,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn when_full_those_go_that_would_end_soonest() {
+    fn evicts_tokens_closest_to_expiry_when_full() {
         let tokens = SimpleTokens::with_capacity(TTL, 16 * 32);
         let user: Arc<str> = "ann".into();
         let all: Vec<String> = (0..1000)

@@ -1,6 +1,6 @@
-//! A store on records in memory, and short names for requests.
+//! Test fixture: an auth store on an in-memory database, and request builders.
 
-#![allow(dead_code)] // each test program uses a part
+#![allow(dead_code)] // each test binary uses a subset
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -15,7 +15,7 @@ use auth::{
 use backend::{Bucket, Records, Source, SourceError};
 use bytes::Bytes;
 
-/// A database made of a map.
+/// An in-memory database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Database(pub BTreeMap<(Bucket, Vec<u8>), Bytes>);
 
@@ -47,7 +47,7 @@ impl Source for Database {
 }
 
 impl Database {
-    /// The record of a user or role, or of bucket `auth`.
+    /// Returns the record with the given key.
     pub fn record(&self, bucket: Bucket, key: &str) -> Option<&[u8]> {
         self.0
             .get(&(bucket, key.as_bytes().to_vec()))
@@ -55,14 +55,14 @@ impl Database {
     }
 }
 
-/// A clock that stands.
+/// A fixed clock.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct At {
+pub struct FixedClock {
     pub start: Duration,
     pub unix: Duration,
 }
 
-impl At {
+impl FixedClock {
     pub fn secs(seconds: u64) -> Self {
         Self {
             start: Duration::from_secs(seconds),
@@ -71,17 +71,17 @@ impl At {
     }
 }
 
-impl Clock for At {
+impl Clock for FixedClock {
     fn since_start(&self) -> Duration {
         self.start
     }
 
-    fn since_1970(&self) -> Duration {
+    fn since_unix_epoch(&self) -> Duration {
         self.unix
     }
 }
 
-/// A member's auth.
+/// A member's auth store with its database.
 pub struct Member {
     pub database: Database,
     pub store: AuthStore,
@@ -121,7 +121,7 @@ impl Member {
         }
     }
 
-    /// Root with its role, `ann` with the role `r`, auth on.
+    /// Returns a member with auth enabled, `root` with the root role, and `ann` with the role `r`.
     pub fn enabled() -> Self {
         let mut member = Self::default();
         for op in [
@@ -152,7 +152,7 @@ impl Member {
         self.store.apply(&mut self.database, op, &entry)
     }
 
-    /// Applies as root.
+    /// Applies an operation as root.
     pub fn apply(&mut self, op: AuthOp) -> Result<AuthResponse, api::Error> {
         let caller = Caller {
             username: "root",
@@ -191,7 +191,7 @@ pub fn disable() -> AuthOp {
     AuthOp::Disable(pb::AuthDisableRequest {})
 }
 
-/// A user with the password `pw`.
+/// Returns a request that adds a user with the password `pw`.
 pub fn user_add(name: &str) -> AuthOp {
     user_add_with(name, "pw")
 }
@@ -204,11 +204,11 @@ pub fn user_add_with(name: &str, password: &str) -> AuthOp {
     })
 }
 
-/// Request form of a password's hash; made once.
+/// Returns a password's hash as requests carry it. The result is memoized.
 pub fn hashed(password: &str) -> String {
-    static MADE: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
-    let mut made = MADE.lock().unwrap();
-    made.entry(password.to_owned())
+    static CACHE: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
+    let mut cache = CACHE.lock().unwrap();
+    cache.entry(password.to_owned())
         .or_insert_with(|| auth::wrap_hash(&auth::hash(password, cheap(), [3; 16]).unwrap()))
         .clone()
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
 use api::raftpb::{Entry, EntryType};
-use apply::{AlarmView, Parts, Quota, StateMachine};
+use apply::{AlarmView, StateMachineParts, Quota, StateMachine};
 use auth::{AuthStore, AuthView, Cost, TokenProvider};
 use backend::{Backend, Position};
 use cluster::{Membership, Settings, Version};
@@ -100,7 +100,7 @@ fn machine(backend: &Arc<Backend>, mut db: backend::Writer) -> Result<StateMachi
     };
     let view = AuthView::new(TokenProvider::Disabled);
     let auth = AuthStore::open(backend.as_ref(), &mut db, view, Cost::default());
-    let parts = Parts {
+    let parts = StateMachineParts {
         member_id: 0,
         db,
         backend: Arc::clone(backend),

@@ -216,7 +216,7 @@ impl<F: Frontend> Services<F> {
                     }
                 }
                 Body::Compacted { .. } => return Ok(None),
-                Body::Damaged | Body::Refused { .. } | Body::Canceled => {
+                Body::Corrupt | Body::Rejected { .. } | Body::Canceled => {
                     return Err(closed_early());
                 }
             }
@@ -256,7 +256,7 @@ impl<F: Frontend> Services<F> {
                     }
                 }
                 Body::Compacted { .. } => return Ok(last),
-                Body::Damaged | Body::Refused { .. } | Body::Canceled => {
+                Body::Corrupt | Body::Rejected { .. } | Body::Canceled => {
                     return Err(closed_early());
                 }
             }

@@ -279,8 +279,8 @@ impl<F: Frontend> Services<F> {
         loop {
             match self.next_watch_item(&mut events).await?.body {
                 Body::Created | Body::Progress => {}
-                Body::Events(_) | Body::Compacted { .. } | Body::Damaged => return Ok(()),
-                Body::Refused { .. } | Body::Canceled => {
+                Body::Events(_) | Body::Compacted { .. } | Body::Corrupt => return Ok(()),
+                Body::Rejected { .. } | Body::Canceled => {
                     return Err(lost());
                 }
             }

@@ -45,7 +45,7 @@ impl Scrubber {
                 member.metrics.own.data_compared.set(now as i64);
             }
             // The store has registered the record for repair.
-            Err(mvcc::Error::Altered(_)) => {}
+            Err(mvcc::Error::CorruptRecord(_)) => {}
             Err(error) => tracing::error!(%error, "failed to compare records with their checksums"),
         }
         let rest = member

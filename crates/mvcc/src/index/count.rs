@@ -1,7 +1,8 @@
-//! How many keys of a span live at a revision.
+//! Counting the live keys of a span at a revision.
 //!
-//! That needs no walk: a subtree inside the span that has not changed since then gives its number of living keys; only
-//! subtrees that have changed are looked into. At the present revision that is none but the two at the ends of the span.
+//! Counting does not visit every key. A subtree that lies inside the span and has not changed since
+//! the revision contributes its stored count, and only the others are descended into. At the
+//! current revision these are just the two paths to the ends of the span.
 
 use crate::index::tree::{Child, Node, child_of};
 use crate::span::Span;
@@ -9,9 +10,9 @@ use crate::span::Span;
 /// The result of a count.
 #[derive(Debug, Default)]
 pub(crate) struct Count {
-    /// Living keys.
+    /// Number of live keys.
     pub keys: usize,
-    /// Leaves that had to be looked into.
+    /// Number of leaves that were scanned.
     pub leaves: usize,
 }
 

@@ -1,4 +1,4 @@
-//! What the index knows about one key.
+//! Index entries, each holding the history of one key.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,65 +8,66 @@ use api::RawKv;
 use crate::Revision;
 use crate::index::Stamp;
 
-/// A life of a key that has ended: from its first put to its deletion.
+/// A closed generation of a key, from its creation to its deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Generation {
     create: i64,
     version: i64,
-    /// Ascending; the last is the deletion.
+    /// In ascending order. The last one is the tombstone.
     revisions: Vec<Stamp>,
 }
 
-/// Where the part of a history begins that a compaction leaves.
+/// The oldest generation of a key that survives a compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Oldest {
-    /// With this earlier generation.
-    Ended(usize),
-    /// With the present generation.
-    Present,
-    /// Nothing is left.
+    /// The closed generation with this index.
+    Closed(usize),
+    /// The current generation.
+    Current,
+    /// No generation survives.
     None,
 }
 
-/// What only keys with a past have.
+/// The earlier changes of a key. Allocated only for keys with more than one change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Past {
-    /// Changes of the present generation before the newest, ascending.
+struct History {
+    /// The changes of the current generation except the latest, in ascending order.
     revisions: Vec<Stamp>,
-    /// Earlier generations, oldest first.
+    /// Closed generations, oldest first.
     generations: Vec<Generation>,
 }
 
-/// Meta data of a key at some revision.
+/// A key's metadata at some revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyMeta {
-    /// The change that made this state.
+    /// The revision of the change that produced this state.
     pub modified: Revision,
-    /// Revision of the put that brought the key to life.
+    /// The revision of the put that created the key.
     pub create: i64,
-    /// Number of puts since then.
+    /// The number of puts since the key was created.
     pub version: i64,
     /// Checksum of the stored record.
-    pub(crate) sum: u32,
+    pub(crate) checksum: u32,
 }
 
-/// One key with its history. The common case, a living key with one version, needs no allocation but the key's.
+/// One key with its history. In the common case, a live key with one version, only the key is
+/// allocated.
 ///
-/// etcd speaks of a list of generations whose last one is empty after a deletion; here that empty one is implied by
-/// `dead`.
+/// etcd keeps a list of generations and appends an empty one after a deletion. Here `deleted`
+/// stands for that empty generation.
 #[derive(Debug)]
 pub(crate) struct Entry {
     key: Box<[u8]>,
-    /// The newest change.
+    /// The latest change.
     head: Stamp,
     create: i64,
     version: i64,
     /// Shared with copies of the entry until one of them changes.
-    past: Option<Arc<Past>>,
-    /// The newest pair, while it is in the cache.
+    history: Option<Arc<History>>,
+    /// The latest pair, if it is cached.
     value: Option<RawKv>,
-    dead: bool,
-    /// Looked up since the cache's hand last passed.
+    deleted: bool,
+    /// The CLOCK reference bit: set if the value was used since the hand last passed.
     used: AtomicBool,
 }
 
@@ -74,7 +75,7 @@ impl Clone for Entry {
     fn clone(&self) -> Self {
         Self {
             key: self.key.clone(),
-            past: self.past.clone(),
+            history: self.history.clone(),
             value: self.value.clone(),
             used: AtomicBool::new(self.used.load(Ordering::Relaxed)),
             ..*self
@@ -83,29 +84,29 @@ impl Clone for Entry {
 }
 
 impl Entry {
-    /// A key that comes to life.
+    /// Creates the entry for a new key.
     pub fn new(key: &[u8], head: Stamp) -> Self {
         Self::restored(key, head, head.revision().main, 1)
     }
 
-    /// A living key of which this is the oldest record left.
+    /// Creates the entry for a key whose oldest remaining record is a put.
     pub fn restored(key: &[u8], head: Stamp, create: i64, version: i64) -> Self {
         Self {
             key: key.into(),
             head,
             create,
             version,
-            past: None,
+            history: None,
             value: None,
-            dead: false,
+            deleted: false,
             used: AtomicBool::new(false),
         }
     }
 
-    /// A key of which the oldest record left is a deletion.
+    /// Creates the entry for a key whose oldest remaining record is a tombstone.
     pub fn restored_tombstone(key: &[u8], head: Stamp) -> Self {
         Self {
-            dead: true,
+            deleted: true,
             ..Self::restored(key, head, 0, 1)
         }
     }
@@ -115,10 +116,10 @@ impl Entry {
     }
 
     pub fn is_live(&self) -> bool {
-        !self.dead
+        !self.deleted
     }
 
-    /// The newest change.
+    /// Returns the revision of the latest change.
     pub fn head(&self) -> Revision {
         self.head.revision()
     }
@@ -127,89 +128,91 @@ impl Entry {
     pub fn put(&mut self, stamp: Stamp) {
         let revision = stamp.revision();
         debug_assert!(revision >= self.head(), "changes come in order");
-        if self.dead {
+        if self.deleted {
             self.close_generation();
             self.create = revision.main;
             self.version = 1;
-            self.dead = false;
+            self.deleted = false;
         } else {
             let head = self.head;
-            self.past_mut().revisions.push(head);
+            self.history_mut().revisions.push(head);
             self.version += 1;
         }
         self.head = stamp;
     }
 
-    /// Records a deletion; `false` if there is nothing to delete.
+    /// Records a deletion. Returns `false` if the key is already deleted.
     pub fn tombstone(&mut self, stamp: Stamp) -> bool {
         debug_assert!(stamp.revision() >= self.head(), "changes come in order");
-        if self.dead {
+        if self.deleted {
             return false;
         }
         let head = self.head;
-        self.past_mut().revisions.push(head);
+        self.history_mut().revisions.push(head);
         self.version += 1;
         self.head = stamp;
-        self.dead = true;
+        self.deleted = true;
         true
     }
 
-    /// Records a tombstone that directly follows another one. etcd's compaction can delete the put between the two, and the
-    /// index must know every record in the file, or the scrubber and watchers would take this one for corruption.
+    /// Records a tombstone that directly follows another one. etcd's compaction can delete the put
+    /// between the two. The index must contain every record in the file, or the scrubber and
+    /// watchers would report this one as corrupt.
     pub fn orphan_tombstone(&mut self, stamp: Stamp) {
-        debug_assert!(self.dead, "a living key takes an ordinary tombstone");
+        debug_assert!(self.deleted, "a live key takes an ordinary tombstone");
         self.close_generation();
         (self.create, self.version, self.head) = (0, 1, stamp);
     }
 
-    /// Moves the present generation, which has ended, into the past.
+    /// Moves the current generation, which ends in a tombstone, to the closed generations.
     fn close_generation(&mut self) {
-        let ended = Generation {
+        let closed = Generation {
             create: self.create,
             version: self.version,
             revisions: self.take_revisions(),
         };
-        self.past_mut().generations.push(ended);
+        self.history_mut().generations.push(closed);
     }
 
-    /// All revisions of the present generation, leaving none behind.
+    /// Removes and returns the earlier changes of the current generation, followed by the latest
+    /// one.
     fn take_revisions(&mut self) -> Vec<Stamp> {
         let mut revisions = self
-            .past
+            .history
             .as_mut()
-            .map(|past| std::mem::take(&mut Arc::make_mut(past).revisions))
+            .map(|history| std::mem::take(&mut Arc::make_mut(history).revisions))
             .unwrap_or_default();
         revisions.push(self.head);
         revisions
     }
 
-    fn past_mut(&mut self) -> &mut Past {
-        Arc::make_mut(self.past.get_or_insert_default())
+    fn history_mut(&mut self) -> &mut History {
+        Arc::make_mut(self.history.get_or_insert_default())
     }
 
     fn revisions(&self) -> &[Stamp] {
-        self.past.as_ref().map_or(&[], |past| &past.revisions)
+        self.history.as_ref().map_or(&[], |history| &history.revisions)
     }
 
     fn generations(&self) -> &[Generation] {
-        self.past.as_ref().map_or(&[], |past| &past.generations)
+        self.history.as_ref().map_or(&[], |history| &history.generations)
     }
 
-    /// The state of the key at revision `at`; `None` if it did not exist then.
+    /// Returns the key's metadata at revision `at`, or `None` if it did not exist then.
     pub fn at(&self, at: i64) -> Option<KeyMeta> {
         let meta = |change: Stamp, create, version| KeyMeta {
             modified: change.revision(),
             create,
             version,
-            sum: change.sum,
+            checksum: change.checksum,
         };
         if self.head().main <= at {
             let newest = || meta(self.head, self.create, self.version);
             return self.is_live().then(newest);
         }
         let revisions = self.revisions();
-        if begun(revisions, at) {
-            // The newest change is later than `at`, and so are those after the one found.
+        if starts_by(revisions, at) {
+            // Every change after the one found, including the latest, has incremented the version.
             let (i, change) = newest_until(revisions, at)?;
             let version = self.version - (revisions.len() - i) as i64;
             return Some(meta(change, self.create, version));
@@ -230,131 +233,133 @@ impl Entry {
         None
     }
 
-    /// Checksum of the record of a change, if the index still knows it.
-    pub fn sum_of(&self, revision: Revision, tombstone: bool) -> Option<u32> {
-        if self.head() == revision && self.dead == tombstone {
-            return Some(self.head.sum);
+    /// Returns the checksum of a change's record, if the change is still in the index.
+    pub fn checksum_of(&self, revision: Revision, tombstone: bool) -> Option<u32> {
+        if self.head() == revision && self.deleted == tombstone {
+            return Some(self.head.checksum);
         }
-        let ended = self.generations().iter().rev().map(|generation| {
+        let closed = self.generations().iter().rev().map(|generation| {
             let all = &generation.revisions[..];
             let (puts, last) = all.split_at(all.len().saturating_sub(1));
             if tombstone { last } else { puts }
         });
-        let present = (!tombstone).then(|| self.revisions());
-        present.into_iter().chain(ended).find_map(|changes| {
+        let current = (!tombstone).then(|| self.revisions());
+        current.into_iter().chain(closed).find_map(|changes| {
             let at = changes.binary_search_by_key(&revision, |change| change.revision());
-            at.ok().map(|i| changes[i].sum)
+            at.ok().map(|i| changes[i].checksum)
         })
     }
 
-    /// Every change that the index knows, oldest first, and whether it is a tombstone.
+    /// Returns all indexed changes, oldest first, each with a flag that is true for a tombstone.
     pub fn changes(&self) -> impl Iterator<Item = (Stamp, bool)> {
-        let ended = self.generations().iter().flat_map(|generation| {
+        let closed = self.generations().iter().flat_map(|generation| {
             let count = generation.revisions.len();
             let numbered = generation.revisions.iter().zip(1..);
             numbered.map(move |(change, number)| (*change, number == count))
         });
         let puts = self.revisions().iter().map(|change| (*change, false));
-        ended.chain(puts).chain([(self.head, self.dead)])
+        closed.chain(puts).chain([(self.head, self.deleted)])
     }
 
-    /// The generation a compaction at `at` leaves as the oldest.
+    /// Returns the oldest generation that survives a compaction at `at`.
     ///
-    /// That is the first one that had not ended before `at`; but a later one if it had begun by then. The second half
-    /// matters only if a transaction deletes a key and then puts it again: etcd forgets it, and loses the put when
-    /// compacted at exactly that revision.
+    /// This is the first generation that was not closed before `at`, unless a later one had already
+    /// started at `at`. The exception matters only if a transaction deletes a key and then puts it
+    /// again. etcd misses this case and loses the put when it compacts at exactly that revision.
     fn oldest_after(&self, at: i64) -> Oldest {
         let generations = self.generations();
-        let ended = generations.partition_point(|generation| {
+        let closed = generations.partition_point(|generation| {
             let last = generation.revisions.last();
             last.is_some_and(|last| last.revision().main < at)
         });
         let later = generations
             .iter()
-            .rposition(|generation| begun(&generation.revisions, at))
-            .filter(|later| *later > ended);
+            .rposition(|generation| starts_by(&generation.revisions, at))
+            .filter(|later| *later > closed);
         let first = self.revisions().first().unwrap_or(&self.head);
-        let present_begun = first.revision().main <= at;
-        if ended < generations.len() && !present_begun {
-            return Oldest::Ended(later.unwrap_or(ended));
+        let current_started = first.revision().main <= at;
+        if closed < generations.len() && !current_started {
+            return Oldest::Closed(later.unwrap_or(closed));
         }
-        if self.dead && self.head().main < at {
+        if self.deleted && self.head().main < at {
             Oldest::None
         } else {
-            Oldest::Present
+            Oldest::Current
         }
     }
 
-    /// The change that a compaction at `at` keeps of this key, and whether it is a deletion.
+    /// Returns the change that a compaction at `at` keeps, and whether it is a tombstone.
     fn kept(&self, at: i64) -> Option<(Revision, bool)> {
         match self.oldest_after(at) {
-            Oldest::Ended(i) => {
+            Oldest::Closed(i) => {
                 let revisions = &self.generations()[i].revisions;
                 let (i, kept) = newest_until(revisions, at)?;
                 Some((kept.revision(), i + 1 == revisions.len()))
             }
-            Oldest::Present if self.head().main <= at => Some((self.head(), self.dead)),
-            Oldest::Present => {
+            Oldest::Current if self.head().main <= at => Some((self.head(), self.deleted)),
+            Oldest::Current => {
                 newest_until(self.revisions(), at).map(|(_, kept)| (kept.revision(), false))
             }
             Oldest::None => None,
         }
     }
 
-    /// The change of this key that is part of the state at `at` in the sense of the hash: what a compaction there
-    /// would keep, but no deletion.
+    /// Returns the change that the hash includes for revision `at`: the one that a compaction at
+    /// `at` would keep, unless it is a tombstone.
     pub fn kept_for_hash(&self, at: i64) -> Option<Revision> {
         self.kept(at)
             .filter(|(_, tombstone)| !tombstone)
             .map(|(kept, _)| kept)
     }
 
-    /// Forgets what no reader at `at` or later can see. Returns the change that stays for readers at `at`, and
-    /// whether anything is left at all.
+    /// Drops the changes that are invisible at `at` and later. Returns the change kept for readers
+    /// at `at`, and whether the entry has any changes left.
     pub fn compact(&mut self, at: i64) -> (Option<Revision>, bool) {
         let kept = self.kept(at).map(|(kept, _)| kept);
         let oldest = self.oldest_after(at);
-        if let Some(past) = &mut self.past {
-            let past = Arc::make_mut(past);
+        if let Some(history) = &mut self.history {
+            let history = Arc::make_mut(history);
             let revisions = match oldest {
-                Oldest::Ended(i) => {
-                    past.generations.drain(..i);
-                    past.generations
+                Oldest::Closed(i) => {
+                    history.generations.drain(..i);
+                    history.generations
                         .first_mut()
                         .map(|generation| &mut generation.revisions)
                 }
-                Oldest::Present | Oldest::None => {
-                    past.generations = Vec::new();
-                    Some(&mut past.revisions)
+                Oldest::Current | Oldest::None => {
+                    history.generations = Vec::new();
+                    Some(&mut history.revisions)
                 }
             };
             if let (Some(kept), Some(revisions)) = (kept, revisions) {
                 revisions.retain(|change| change.revision() >= kept);
                 revisions.shrink_to_fit();
             }
-            past.generations.shrink_to_fit();
-            if past.revisions.is_empty() && past.generations.is_empty() {
-                self.past = None;
+            history.generations.shrink_to_fit();
+            if history.revisions.is_empty() && history.generations.is_empty() {
+                self.history = None;
             }
         }
         (kept, oldest != Oldest::None)
     }
 
-    /// The newest pair if it is in the cache; notes that it was wanted.
+    /// Returns the cached latest pair, if any, and sets the reference bit.
     pub fn cached(&self) -> Option<&RawKv> {
-        // Most of the time the flag is set already, and a load does not take the cache line away from other readers.
+        // The bit is usually set already. Unlike a store, a load does not invalidate the cache line
+        // for other readers.
         if !self.used.load(Ordering::Relaxed) {
             self.used.store(true, Ordering::Relaxed);
         }
         self.value.as_ref()
     }
 
-    /// Puts the newest pair into the cache or takes it out; returns what was there.
+    /// Sets or clears the cached pair. Returns the previous one.
     pub fn set_cached(&mut self, value: Option<RawKv>) -> Option<RawKv> {
         std::mem::replace(&mut self.value, value)
     }
 
-    /// For the cache's hand: takes the pair out unless it was wanted since the last time.
+    /// Performs a CLOCK step: clears the reference bit, and evicts and returns the cached pair if
+    /// the bit was not set.
     pub fn age(&mut self) -> Option<RawKv> {
         if self.value.is_some() && !self.used.swap(false, Ordering::Relaxed) {
             self.value.take()
@@ -363,42 +368,42 @@ impl Entry {
         }
     }
 
-    /// How many changes of the key the index knows.
+    /// Returns the number of indexed changes of the key.
     pub fn len(&self) -> usize {
-        let ended: usize = self
+        let closed: usize = self
             .generations()
             .iter()
             .map(|generation| generation.revisions.len())
             .sum();
-        1 + self.revisions().len() + ended
+        1 + self.revisions().len() + closed
     }
 
-    /// The sum of the digests of those that are not after `last`.
+    /// Returns the sum of the digests of the changes at or before `last`.
     pub fn digest_until(&self, last: Revision) -> u64 {
         let changes = self.changes().map(|(change, _)| change);
         let changes = changes.filter(|change| change.revision() <= last);
-        changes.fold(0, |sum, change| sum.wrapping_add(change.digest()))
+        changes.fold(0, |total, change| total.wrapping_add(change.digest()))
     }
 
-    /// How many of them are not after `last`.
+    /// Returns the number of changes at or before `last`.
     pub fn len_until(&self, last: Revision) -> usize {
         if self.head() <= last {
             return self.len();
         }
         let until = |changes: &[Stamp]| changes.partition_point(|change| change.revision() <= last);
-        let ended = self.generations().iter();
-        let ended: usize = ended.map(|generation| until(&generation.revisions)).sum();
-        until(self.revisions()) + ended
+        let closed = self.generations().iter();
+        let closed: usize = closed.map(|generation| until(&generation.revisions)).sum();
+        until(self.revisions()) + closed
     }
 }
 
-/// Whether the first of some changes is not after `at`.
-fn begun(changes: &[Stamp], at: i64) -> bool {
+/// Returns whether the first of `changes` is at or before `at`.
+fn starts_by(changes: &[Stamp], at: i64) -> bool {
     let first = changes.first();
     first.is_some_and(|first| first.revision().main <= at)
 }
 
-/// Position and value of the last change that is not after `at`.
+/// Returns the index and value of the last change at or before `at`.
 fn newest_until(changes: &[Stamp], at: i64) -> Option<(usize, Stamp)> {
     let i = changes
         .partition_point(|change| change.revision().main <= at)

@@ -1,4 +1,4 @@
-//! Parts of the index that readers take with them.
+//! Snapshots of index leaves, which readers use without the lock.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -7,22 +7,23 @@ use crate::index::Entry;
 use crate::index::sorted::Sorted;
 use crate::span::Span;
 
-/// Entries of neighbouring keys. Whoever holds one sees them as they were when it was taken.
+/// The entries of adjacent keys. A clone is an immutable snapshot, because the tree copies on
+/// write.
 pub(super) type Leaf = Arc<Sorted<Entry>>;
 
-/// Some leaves of a span, in key order.
+/// Consecutive leaves of a span, in key order.
 ///
-/// A long read holds these and not the copy of the tree that they are from, so that only changes of these keys have something
-/// to copy.
+/// A long read holds these instead of a clone of the whole tree, so that only writes to these
+/// leaves have to copy.
 #[derive(Debug, Default)]
 pub(crate) struct Leaves {
     leaves: Vec<Leaf>,
-    /// Where the leaves begin that were not taken; `None` if these were the last.
+    /// The key at which the span's remaining leaves start, or `None` if there are none.
     pub next: Option<Box<[u8]>>,
 }
 
 impl Leaves {
-    /// Takes a leaf, which begins at `low`, unless there are `max` already.
+    /// Adds a leaf that starts at key `low`, or breaks if there are already `max` leaves.
     pub(super) fn add(&mut self, leaf: &Leaf, low: &[u8], max: usize) -> ControlFlow<()> {
         if self.leaves.len() >= max {
             self.next = Some(low.into());

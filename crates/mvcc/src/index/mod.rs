@@ -1,4 +1,4 @@
-//! The index: which changes exist of each key, in memory.
+//! The in-memory index of every key's changes.
 
 mod bulk;
 mod count;

@@ -1,15 +1,17 @@
-//! Items sorted by key, searched without touching the keys.
+//! Sorted node contents with a cache-friendly key search.
 //!
-//! Keys of neighbours begin alike (`/registry/pods/…`), and each lies in memory of its own. So a node keeps the common
-//! beginning of its keys once, and of each key the eight bytes after it side by side; most searches look at one key
-//! only, to confirm.
+//! Adjacent keys share a prefix (`/registry/pods/…`), and each key is a separate allocation. A node
+//! therefore stores the common prefix once, and the next eight bytes of each key in a contiguous
+//! array. Most searches dereference only one key, to confirm the match.
 
-/// Items that a full node makes room for. Were that doubled, half of the index would be empty.
-const GROWTH: usize = 16;
+/// Number of slots added when a node's vector is full. Doubling would leave half of the index's
+/// memory unused.
+const GROWTH_SLOTS: usize = 16;
 
-/// Something with a key.
+/// An item that has a key.
 pub(crate) trait Keyed {
-    /// How many items at the front are not found by their key: they stand for everything below the next one.
+    /// Number of leading items whose keys are ignored in searches. They cover all keys below the
+    /// next item.
     const SKIP: usize;
 
     fn key(&self) -> &[u8];
@@ -18,15 +20,15 @@ pub(crate) trait Keyed {
 /// Items in ascending order of their keys.
 #[derive(Clone, Debug)]
 pub(crate) struct Sorted<T> {
-    /// All keys begin with this, skipped ones aside.
+    /// The common prefix of all keys, except those of skipped items.
     prefix: Box<[u8]>,
-    /// What follows in each key, as [`head`] has it.
+    /// The [`head`] of each key's remainder after the prefix.
     heads: Vec<u64>,
     items: Vec<T>,
 }
 
-/// The first eight bytes as a number that sorts like them. A shorter key sorts like one filled up with zeros, or
-/// before it; who finds equal heads compares the keys.
+/// Returns the first eight bytes as an integer with the same order. Shorter input is padded with
+/// zeros, so the caller must compare the full keys if two heads are equal.
 fn head(rest: &[u8]) -> u64 {
     match rest.first_chunk() {
         Some(bytes) => u64::from_be_bytes(*bytes),
@@ -38,8 +40,9 @@ fn head(rest: &[u8]) -> u64 {
     }
 }
 
-/// The items in memory of their size. An allocator that is asked to shrink a block by half leaves it as it is.
-fn fitted<T>(items: &mut Vec<T>) -> Vec<T> {
+/// Moves the items into an allocation of the exact size. `shrink_to_fit` is not enough, because the
+/// allocator keeps a block that shrinks by only half.
+fn move_to_exact_fit<T>(items: &mut Vec<T>) -> Vec<T> {
     let mut fitted = Vec::with_capacity(items.len());
     fitted.append(items);
     fitted
@@ -50,7 +53,7 @@ fn common_prefix(a: &[u8], b: &[u8]) -> usize {
 }
 
 impl<T: Keyed> Sorted<T> {
-    /// Takes items that are in order.
+    /// Creates a node from items that are already sorted.
     pub fn new(items: Vec<T>) -> Self {
         let mut sorted = Self {
             prefix: Box::default(),
@@ -62,12 +65,12 @@ impl<T: Keyed> Sorted<T> {
     }
 
     fn rebuild(&mut self) {
-        let found = self.items.get(T::SKIP..).unwrap_or_default();
-        let prefix = match (found.first(), found.last()) {
+        let keyed = self.items.get(T::SKIP..).unwrap_or_default();
+        let prefix = match (keyed.first(), keyed.last()) {
             (Some(first), Some(last)) => common_prefix(first.key(), last.key()),
             _ => 0,
         };
-        self.prefix = found
+        self.prefix = keyed
             .first()
             .map(|first| first.key()[..prefix].into())
             .unwrap_or_default();
@@ -75,7 +78,7 @@ impl<T: Keyed> Sorted<T> {
         self.heads
             .extend(self.items.iter().take(T::SKIP).map(|_| 0));
         self.heads
-            .extend(found.iter().map(|item| head(&item.key()[prefix..])));
+            .extend(keyed.iter().map(|item| head(&item.key()[prefix..])));
     }
 
     pub fn len(&self) -> usize {
@@ -90,12 +93,12 @@ impl<T: Keyed> Sorted<T> {
         self.items.get(i)
     }
 
-    /// For changes that leave keys as they are.
+    /// Returns an item for modification. The caller must not change its key.
     pub fn at_mut(&mut self, i: usize) -> &mut T {
         &mut self.items[i]
     }
 
-    /// Where the key is, or where it would have to be put.
+    /// Returns the index of the key, or the index at which to insert it.
     pub fn search(&self, key: &[u8]) -> Result<usize, usize> {
         let first = T::SKIP.min(self.items.len());
         let Some(rest) = key.strip_prefix(&*self.prefix) else {
@@ -105,12 +108,12 @@ impl<T: Keyed> Sorted<T> {
                 self.items.len()
             });
         };
-        let wanted = head(rest);
+        let target = head(rest);
         let heads = &self.heads[first..];
-        let low = first + heads.partition_point(|head| *head < wanted);
+        let low = first + heads.partition_point(|head| *head < target);
         let equal = self.heads[low..]
             .iter()
-            .take_while(|head| **head == wanted)
+            .take_while(|head| **head == target)
             .count();
         let candidates = &self.items[low..low + equal];
         match candidates.binary_search_by(|item| item.key().cmp(key)) {
@@ -119,11 +122,11 @@ impl<T: Keyed> Sorted<T> {
         }
     }
 
-    /// Puts an item where [`Sorted::search`] said.
+    /// Inserts an item at the index that [`Sorted::search`] returned.
     pub fn insert(&mut self, i: usize, item: T) {
         let head = item.key().strip_prefix(&*self.prefix).map(head);
         if self.items.len() == self.items.capacity() {
-            self.items.reserve_exact(GROWTH);
+            self.items.reserve_exact(GROWTH_SLOTS);
         }
         self.items.insert(i, item);
         match head {
@@ -141,15 +144,16 @@ impl<T: Keyed> Sorted<T> {
         item
     }
 
-    /// Cuts off the items from `i` on.
+    /// Removes and returns the items from index `i` on.
     pub fn split_off(&mut self, i: usize) -> Self {
         let right = self.items.split_off(i);
         self.rebuild();
-        (self.items, self.heads) = (fitted(&mut self.items), fitted(&mut self.heads));
+        (self.items, self.heads) = (move_to_exact_fit(&mut self.items), move_to_exact_fit(&mut self.heads));
         Self::new(right)
     }
 
-    /// Shows each item, for changes that leave keys as they are, and removes those it is not to keep.
+    /// Removes the items for which `keep` returns `false`. `keep` may modify an item, but not its
+    /// key.
     pub fn retain(&mut self, keep: &mut dyn FnMut(&mut T) -> bool) {
         let before = self.items.len();
         self.items.retain_mut(keep);
@@ -191,7 +195,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn searching_by_heads_is_searching_by_keys(keys in proptest::collection::vec(key(), 0..80), wanted in proptest::collection::vec(key(), 20), cut in 0..80_usize) {
+        fn search_matches_plain_binary_search(keys in proptest::collection::vec(key(), 0..80), wanted in proptest::collection::vec(key(), 20), cut in 0..80_usize) {
             let mut sorted = Sorted::new(Vec::new());
             let mut model: Vec<Vec<u8>> = Vec::new();
             for key in keys {

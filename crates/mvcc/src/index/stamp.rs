@@ -1,23 +1,24 @@
-//! A change of a key as the index keeps it.
+//! The index's compact representation of a change.
 
 use crate::Revision;
 
-/// Revision and checksum of a change, in the memory of a revision alone.
+/// The revision and checksum of a change, packed into the size of a [`Revision`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
     main: i64,
     sub: u32,
-    /// CRC-32C over the record, as it was when it was written or first read.
-    pub sum: u32,
+    /// CRC-32C of the record, computed when it was written or first read.
+    pub checksum: u32,
 }
 
 impl Stamp {
-    pub fn new(revision: Revision, sum: u32) -> Self {
+    pub fn new(revision: Revision, checksum: u32) -> Self {
         Self {
             main: revision.main,
-            // More changes than this fit into no transaction, and [`Revision::parse`] refuses them.
+            // No transaction can hold 2³² changes, and `Revision::parse` rejects such
+            // sub-revisions.
             sub: revision.sub as u32,
-            sum,
+            checksum,
         }
     }
 
@@ -25,14 +26,15 @@ impl Stamp {
         Revision::new(self.main, self.sub.into())
     }
 
-    /// A number whose sum over some changes tells them, and their records, from others, in whatever order they are.
+    /// Returns a hash of the revision and checksum. The sum of such hashes identifies a set of
+    /// records regardless of their order.
     pub fn digest(self) -> u64 {
-        let record = u64::from(self.sub) << 32 | u64::from(self.sum);
+        let record = u64::from(self.sub) << 32 | u64::from(self.checksum);
         mix(mix(self.main as u64) ^ record)
     }
 }
 
-/// The steps of splitmix64.
+/// The SplitMix64 mixing function.
 fn mix(number: u64) -> u64 {
     let mut z = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

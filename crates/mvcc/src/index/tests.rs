@@ -1,4 +1,4 @@
-//! The tree against a sorted map.
+//! Tests of the tree against a `BTreeMap` model.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -9,7 +9,7 @@ use super::{Entry, Stamp, Tree};
 use crate::Revision;
 use crate::span::Span;
 
-/// Keys with all their changes; `true` is a put.
+/// Maps each key to its changes as (revision, is put).
 type Model = BTreeMap<Vec<u8>, Vec<(i64, bool)>>;
 
 fn stamp(main: i64) -> Stamp {
@@ -100,7 +100,7 @@ fn check(tree: &Tree, model: &Model, at: i64) {
     }
 }
 
-/// What a compaction leaves, in both.
+/// Compacts both the tree and the model.
 fn compact(tree: &mut Tree, model: &mut Model, at: i64) {
     let mut next = Some(Box::default());
     while let Some(from) = next {
@@ -210,9 +210,9 @@ fn an_emptied_tree_can_be_filled_again() {
     check(&tree, &model, 5);
 }
 
-/// At the present revision a count touches the ends of the range only, however many keys lie between.
+/// At the current revision, a count scans only the leaves at the ends of the range.
 #[test]
-fn counting_at_the_present_revision_looks_at_few_entries() {
+fn count_at_current_revision_scans_at_most_two_leaves() {
     let (mut tree, mut model) = (Tree::default(), Model::new());
     for i in 0..50_000_u32 {
         apply(
@@ -232,9 +232,9 @@ fn counting_at_the_present_revision_looks_at_few_entries() {
     assert!(count.keys > 40_000);
 }
 
-/// What a reader has taken stays as it was, whatever is written meanwhile.
+/// A reader's snapshot is unaffected by later writes.
 #[test]
-fn copies_and_taken_leaves_do_not_change_with_the_tree() {
+fn clones_and_leaf_snapshots_are_immutable() {
     let (mut tree, mut model) = (Tree::default(), Model::new());
     for i in 0..500_u32 {
         apply(&mut tree, &mut model, &i.to_be_bytes(), 2, true);

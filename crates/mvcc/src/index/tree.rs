@@ -1,4 +1,4 @@
-//! A B+tree of entries that knows, for each subtree, how many of its keys live and when it last changed.
+//! A copy-on-write B+tree that tracks each subtree's live key count and latest revision.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use crate::index::leaves::{Leaf, Leaves};
 use crate::index::sorted::{Keyed, Sorted};
 use crate::span::Span;
 
-/// Entries of a leaf, and children of an inner node.
-pub(super) const MAX: usize = 64;
+/// Maximum number of entries in a leaf, and of children in an inner node.
+pub(super) const MAX_NODE_LEN: usize = 64;
 
-/// Shared with copies of the tree and with readers; a change copies what somebody else has.
+/// A tree node. It is shared with clones of the tree and with readers, and copied on write.
 #[derive(Clone, Debug)]
 pub(super) enum Node {
     Leaf(Leaf),
@@ -27,7 +27,7 @@ impl Keyed for Entry {
     }
 }
 
-/// The first child takes everything below the second.
+/// The first child covers all keys below the second.
 impl Keyed for Child {
     const SKIP: usize = 1;
 
@@ -39,11 +39,12 @@ impl Keyed for Child {
 /// A subtree.
 #[derive(Clone, Debug)]
 pub(super) struct Child {
-    /// No key of the subtree is lower, and all keys of the subtree before it are.
+    /// The inclusive lower bound of this subtree's keys, and the exclusive upper bound of the
+    /// previous subtree's.
     pub low: Arc<[u8]>,
-    /// How many keys of the subtree live.
+    /// The number of live keys in the subtree.
     pub live: usize,
-    /// No change in the subtree is newer. May be too high after keys have gone.
+    /// An upper bound on the revisions in the subtree. It may be too high after keys were removed.
     pub newest: i64,
     pub node: Node,
 }
@@ -56,7 +57,7 @@ impl Node {
         }
     }
 
-    /// Recomputes the two numbers from what is directly below.
+    /// Computes the live key count and the latest revision from the node's direct contents.
     pub(super) fn summary(&self) -> (usize, i64) {
         match self {
             Self::Leaf(entries) => {
@@ -97,7 +98,7 @@ impl Node {
     }
 }
 
-/// The child in whose part of the key space `key` lies.
+/// Returns the index of the child whose key range contains `key`.
 pub(super) fn child_of(children: &Sorted<Child>, key: &[u8]) -> usize {
     match children.search(key) {
         Ok(i) => i,
@@ -105,11 +106,11 @@ pub(super) fn child_of(children: &Sorted<Child>, key: &[u8]) -> usize {
     }
 }
 
-/// Changes the entry of a key, or makes it (from `None`) if there is none.
-type Change<'c> = &'c mut dyn FnMut(Option<&mut Entry>) -> Option<Entry>;
+/// Modifies a key's existing entry, or receives `None` and returns the entry to insert.
+type UpsertFn<'c> = &'c mut dyn FnMut(Option<&mut Entry>) -> Option<Entry>;
 
-/// What an insertion did to a subtree.
-struct Effect {
+/// The effect of an upsert on a subtree.
+struct UpsertEffect {
     live: isize,
     newest: i64,
     split: Option<Child>,
@@ -117,8 +118,8 @@ struct Effect {
 
 /// All keys with their histories, in key order.
 ///
-/// A copy takes no longer than to count two references, and stays as it is. As long as it lives, a change of the tree copies
-/// the nodes on its way, so it should not live long.
+/// Cloning only increments two reference counts and yields an immutable snapshot. While a clone
+/// exists, each write copies the nodes on its path, so clones should be short-lived.
 #[derive(Clone, Debug)]
 pub(crate) struct Tree {
     root: Child,
@@ -137,7 +138,7 @@ impl Tree {
         }
     }
 
-    /// How many keys live.
+    /// Returns the number of live keys.
     pub fn live(&self) -> usize {
         self.root.live
     }
@@ -154,15 +155,17 @@ impl Tree {
         }
     }
 
-    /// Changes the entry of a key in ways that leave its life and its newest change alone.
+    /// Returns a key's entry for modification. The caller must not change its liveness or its
+    /// latest revision.
     pub fn get_mut(&mut self, key: &[u8]) -> Option<&mut Entry> {
         let entries = self.leaf_mut(key);
         let i = entries.search(key).ok()?;
         Some(Arc::make_mut(entries).at_mut(i))
     }
 
-    /// Moves the leaf of a key to new memory; returns the old one. Its parts were allocated between its values, and keep their
-    /// pages from going back to the system when those have gone.
+    /// Reallocates the leaf that contains `key` and returns the old one. The old leaf's allocations
+    /// are interleaved with its values, and would keep their pages from being released after the
+    /// values are evicted.
     pub fn relocate(&mut self, key: &[u8]) -> impl Sized + use<> {
         let leaf = self.leaf_mut(key);
         std::mem::replace(leaf, Arc::new(Sorted::clone(leaf)))
@@ -181,20 +184,20 @@ impl Tree {
         }
     }
 
-    /// Changes or makes the entry of a key.
-    pub fn upsert(&mut self, key: &[u8], change: Change<'_>) {
+    /// Modifies or inserts the entry of a key.
+    pub fn upsert(&mut self, key: &[u8], change: UpsertFn<'_>) {
         let effect = upsert(&mut self.root.node, key, change);
-        note(&mut self.root, &effect);
+        update_summary(&mut self.root, &effect);
         if let Some(right) = effect.split {
             let mut left = self.root.clone();
             left.live -= right.live;
-            let mut children = Vec::with_capacity(MAX);
+            let mut children = Vec::with_capacity(MAX_NODE_LEN);
             children.extend([left, right]);
             *self = Self::from_root(Node::inner(children));
         }
     }
 
-    /// The first leaves that hold a span, at most `max`.
+    /// Returns the first `max` leaves that overlap a span.
     pub fn leaves(&self, span: Span<'_>, max: usize) -> Leaves {
         let mut leaves = Leaves::default();
         if !span.is_empty() {
@@ -203,8 +206,9 @@ impl Tree {
         leaves
     }
 
-    /// Hands the leaf in whose part of the key space `from` lies to `sweep`, entries before `from` included, and
-    /// removes the entries it does not keep. Returns where the next leaf begins.
+    /// Calls `sweep` for every entry of the leaf that covers `from`, including those before `from`,
+    /// and removes the entries for which it returns `false`. Returns the key at which the next leaf
+    /// starts.
     pub fn sweep_leaf(
         &mut self,
         from: &[u8],
@@ -219,7 +223,7 @@ impl Tree {
         next
     }
 
-    /// The keys of a span that live at revision `at`.
+    /// Counts the keys of a span that are live at revision `at`.
     pub fn count(&self, span: Span<'_>, at: i64) -> Count {
         let mut count = Count::default();
         if !span.is_empty() {
@@ -229,12 +233,12 @@ impl Tree {
     }
 }
 
-fn note(child: &mut Child, effect: &Effect) {
+fn update_summary(child: &mut Child, effect: &UpsertEffect) {
     child.live = child.live.saturating_add_signed(effect.live);
     child.newest = child.newest.max(effect.newest);
 }
 
-fn upsert(node: &mut Node, key: &[u8], change: Change<'_>) -> Effect {
+fn upsert(node: &mut Node, key: &[u8], change: UpsertFn<'_>) -> UpsertEffect {
     match node {
         Node::Leaf(entries) => upsert_leaf(entries, key, change),
         Node::Inner(children) => {
@@ -242,14 +246,14 @@ fn upsert(node: &mut Node, key: &[u8], change: Change<'_>) -> Effect {
             let children = Arc::make_mut(children);
             let child = children.at_mut(i);
             let effect = upsert(&mut child.node, key, change);
-            note(child, &effect);
-            let Effect {
+            update_summary(child, &effect);
+            let UpsertEffect {
                 live,
                 newest,
                 split,
             } = effect;
             let Some(right) = split else {
-                return Effect {
+                return UpsertEffect {
                     live,
                     newest,
                     split: None,
@@ -257,12 +261,12 @@ fn upsert(node: &mut Node, key: &[u8], change: Change<'_>) -> Effect {
             };
             child.live -= right.live;
             children.insert(i + 1, right);
-            let split = (children.len() > MAX).then(|| {
+            let split = (children.len() > MAX_NODE_LEN).then(|| {
                 let right = children.split_off(split_point(children.len(), i + 1));
                 let low = right.items()[0].low.clone();
                 Node::Inner(Arc::new(right)).into_child(low)
             });
-            Effect {
+            UpsertEffect {
                 live,
                 newest,
                 split,
@@ -271,15 +275,15 @@ fn upsert(node: &mut Node, key: &[u8], change: Change<'_>) -> Effect {
     }
 }
 
-fn upsert_leaf(leaf: &mut Leaf, key: &[u8], change: Change<'_>) -> Effect {
+fn upsert_leaf(leaf: &mut Leaf, key: &[u8], change: UpsertFn<'_>) -> UpsertEffect {
     match leaf.search(key) {
         Ok(i) => {
             let entry = Arc::make_mut(leaf).at_mut(i);
             let before = isize::from(entry.is_live());
-            let made = change(Some(entry));
-            debug_assert!(made.is_none(), "there is an entry already");
+            let created = change(Some(entry));
+            debug_assert!(created.is_none(), "there is an entry already");
             let live = isize::from(entry.is_live()) - before;
-            Effect {
+            UpsertEffect {
                 live,
                 newest: entry.head().main,
                 split: None,
@@ -287,7 +291,7 @@ fn upsert_leaf(leaf: &mut Leaf, key: &[u8], change: Change<'_>) -> Effect {
         }
         Err(i) => {
             let Some(entry) = change(None) else {
-                return Effect {
+                return UpsertEffect {
                     live: 0,
                     newest: 0,
                     split: None,
@@ -296,12 +300,12 @@ fn upsert_leaf(leaf: &mut Leaf, key: &[u8], change: Change<'_>) -> Effect {
             let (live, newest) = (isize::from(entry.is_live()), entry.head().main);
             let entries = Arc::make_mut(leaf);
             entries.insert(i, entry);
-            let split = (entries.len() > MAX).then(|| {
+            let split = (entries.len() > MAX_NODE_LEN).then(|| {
                 let right = entries.split_off(split_point(entries.len(), i));
                 let low = right.items()[0].key().into();
                 Node::Leaf(Arc::new(right)).into_child(low)
             });
-            Effect {
+            UpsertEffect {
                 live,
                 newest,
                 split,
@@ -310,7 +314,8 @@ fn upsert_leaf(leaf: &mut Leaf, key: &[u8], change: Change<'_>) -> Effect {
     }
 }
 
-/// In the middle; but keys that come in order fill the left node and go on in the right one.
+/// Returns the index at which to split a node: the middle, or the end after an append, so that
+/// ascending insertions leave full nodes.
 fn split_point(len: usize, inserted: usize) -> usize {
     if inserted + 1 == len {
         len - 1
@@ -351,7 +356,7 @@ fn sweep_leaf(
             let after = children.get(i + 1).map(|next| next.low.clone());
             let upper = after.as_deref().or(upper);
             let next = sweep_leaf(children.at_mut(i), from, upper, sweep);
-            tidy(children, i);
+            rebalance(children, i);
             next
         }
     };
@@ -360,21 +365,21 @@ fn sweep_leaf(
 }
 
 /// Removes child `i` if it is empty and merges it with a neighbour if the two are small.
-fn tidy(children: &mut Sorted<Child>, i: usize) {
-    let len = |i: usize| children.get(i).map_or(MAX, |child| child.node.len());
+fn rebalance(children: &mut Sorted<Child>, i: usize) {
+    let len = |i: usize| children.get(i).map_or(MAX_NODE_LEN, |child| child.node.len());
     if children.len() > 1 && len(i) == 0 {
         if i == 0 {
-            // What lies below the second child is now its own.
-            let gone = children.remove(0);
-            children.at_mut(0).low = gone.low;
+            // The second child takes over the first child's key range.
+            let removed = children.remove(0);
+            children.at_mut(0).low = removed.low;
         } else {
-            // Goes to the child before.
+            // The previous child takes over its key range.
             children.remove(i);
         }
         return;
     }
     for left in [i.checked_sub(1), Some(i)].into_iter().flatten() {
-        if len(left) + len(left + 1) <= MAX / 2 {
+        if len(left) + len(left + 1) <= MAX_NODE_LEN / 2 {
             let right = children.remove(left + 1);
             merge(children.at_mut(left), right);
             return;
@@ -392,6 +397,6 @@ fn merge(left: &mut Child, right: Child) {
         (Node::Inner(children), Node::Inner(more)) => {
             Arc::make_mut(children).append(Arc::unwrap_or_clone(more));
         }
-        _ => debug_assert!(false, "neighbours are of one height"),
+        _ => debug_assert!(false, "siblings have the same height"),
     }
 }

@@ -1,6 +1,6 @@
-//! A naive store to compare with, and helpers.
-#![allow(dead_code)] // Each test binary uses its own part.
-#![allow(clippy::disallowed_methods)] // Tests are at the edge.
+//! Test helpers and a naive reference model of the store.
+#![allow(dead_code)] // Each test binary uses a subset.
+#![allow(clippy::disallowed_methods)] // The determinism rules do not apply to tests.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -35,7 +35,7 @@ pub fn config() -> Config {
     }
 }
 
-/// A store with its backend and its place in the log.
+/// A store with its backend and its applied index.
 pub struct Member {
     pub backend: Arc<Backend>,
     pub log: backend::Writer,
@@ -76,7 +76,7 @@ impl Member {
         });
     }
 
-    /// One entry with one put.
+    /// Applies an entry with one put.
     pub fn put(&mut self, key: &str, value: &str) -> i64 {
         let mut txn = self.writer.begin(&mut self.log);
         txn.put(key, value, 0);
@@ -85,7 +85,7 @@ impl Member {
         revision
     }
 
-    /// One entry with one deletion.
+    /// Applies an entry with one range deletion.
     pub fn delete(&mut self, key: &str, end: &str) -> i64 {
         let mut txn = self.writer.begin(&mut self.log);
         txn.delete_range(key.as_bytes(), end.as_bytes());
@@ -94,7 +94,7 @@ impl Member {
         revision
     }
 
-    /// One entry with a compaction; waits for the deletions.
+    /// Applies an entry with a compaction and waits for its deletions.
     pub fn compact(&mut self, revision: i64) -> Result<(), Error> {
         let job = self.writer.compact(&mut self.log, revision);
         self.end_entry();
@@ -107,11 +107,11 @@ impl Member {
 pub struct Change {
     pub main: i64,
     pub sub: i64,
-    /// `None`: deleted.
+    /// `None` for a deletion.
     pub kv: Option<KeyValue>,
 }
 
-/// Remembers everything and looks through all of it.
+/// A reference store that keeps the full history and uses linear scans.
 #[derive(Clone, Debug)]
 pub struct Model {
     pub history: BTreeMap<Vec<u8>, Vec<Change>>,
@@ -130,7 +130,8 @@ impl Default for Model {
 }
 
 impl Model {
-    /// The pair after all changes up to (main, sub) of a running transaction, or of a finished state.
+    /// Returns the pair at revision `at`, including the changes of a running transaction with that
+    /// revision.
     pub fn get(&self, key: &[u8], at: i64) -> Option<&KeyValue> {
         let changes = self.history.get(key)?;
         changes
@@ -180,7 +181,7 @@ impl Model {
             .collect()
     }
 
-    /// The rules of a range read, followed literally.
+    /// A literal implementation of the range read rules.
     pub fn range(
         &self,
         key: &[u8],
@@ -249,7 +250,7 @@ impl Model {
     }
 }
 
-/// What Go's sort does with few elements; of equal ones the earlier stays first.
+/// The stable insertion sort that Go uses for short slices.
 fn insertion_sort(kvs: &mut [KeyValue], options: &RangeOptions) {
     let order = |a: &KeyValue, b: &KeyValue| match options.sort_target {
         SortTarget::Key => a.key.cmp(&b.key),
@@ -275,10 +276,10 @@ pub fn parsed(kvs: &[RawKv]) -> Vec<KeyValue> {
     kvs.iter().map(RawKv::to_kv).collect()
 }
 
-/// The hash of docs/internals/mvcc.md computed from the records of the bucket and nothing else.
+/// Computes the hash specified in docs/internals/mvcc.md from the bucket's records alone.
 pub fn naive_hash_kv(backend: &Backend, compacted: i64, until: i64) -> u32 {
     let records = records(backend);
-    // The newest record of each key's life at `until`, unless the key is dead by then.
+    // Find each key's latest record at `until`; tombstones are filtered out below.
     let mut newest: BTreeMap<Bytes, (i64, i64, bool)> = BTreeMap::new();
     for (main, sub, tombstone, _, value) in &records {
         if *main <= until {
@@ -290,7 +291,7 @@ pub fn naive_hash_kv(backend: &Backend, compacted: i64, until: i64) -> u32 {
     }
     let keep: Vec<(i64, i64)> = newest
         .values()
-        .filter(|(_, _, dead)| !dead)
+        .filter(|(_, _, is_tombstone)| !is_tombstone)
         .map(|(m, s, _)| (*m, *s))
         .collect();
     let mut crc = crc32c::crc32c(b"key");
@@ -305,7 +306,7 @@ pub fn naive_hash_kv(backend: &Backend, compacted: i64, until: i64) -> u32 {
     crc
 }
 
-/// Main, sub, tombstone, key, value of each record.
+/// Returns (main, sub, tombstone, key, value) for each record.
 pub fn records(backend: &Backend) -> Vec<(i64, i64, bool, Bytes, Bytes)> {
     let all = backend.range(backend::Bucket::Key, b"", None, 0).unwrap();
     let number = |bytes: &[u8]| i64::from_be_bytes(bytes.try_into().unwrap());

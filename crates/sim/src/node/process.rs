@@ -27,7 +27,7 @@ pub struct Process {
     pub(crate) apply: ApplyThread,
     pub(crate) scrubber: Scrubber,
     /// The threads of the watch hub.
-    pub(crate) watching: watch::Steps,
+    pub(crate) watching: watch::ManualDriver,
     pub(crate) peers: Arc<Peers>,
     pub(crate) probe: Arc<Probe>,
     /// What the member tells its main thread.

@@ -1,9 +1,10 @@
-//! Bugs of etcd that this design must make impossible, each by its number in upstream's tracker.
+//! Regression tests for etcd's watch bugs, named after their upstream issue numbers.
 
-use super::sim::{Sim, brief, drain, key, watch};
+use super::sim::{Sim, summarize, drain, key, watch};
 use crate::{LogLimits, StreamConfig, WatchSpec};
 
-/// A log that keeps only the newest revision, so that catching up always reads the store.
+/// Returns a hub whose log keeps only the latest revision, so that catching up always reads the
+/// store.
 fn short_log() -> Sim {
     Sim::with(
         LogLimits {
@@ -14,8 +15,8 @@ fn short_log() -> Sim {
     )
 }
 
-/// 15220: the answer to a progress request overtook events. Here it is put into the same queue
-/// after them, and only if every watcher of the stream has been given everything.
+/// 15220: the response to a progress request overtook events. Here it is queued after them, and
+/// only if all watchers of the stream have received everything.
 #[test]
 fn issue_15220_progress_never_overtakes_events() {
     let mut sim = short_log();
@@ -26,12 +27,12 @@ fn issue_15220_progress_never_overtakes_events() {
     control.create(watch(0, "a", 2)).unwrap();
     control.create(watch(0, "b", 0)).unwrap();
     control.progress().unwrap();
-    sim.round();
-    // The first watcher needs the store, which has not answered: no progress.
+    sim.run_pass();
+    // The first watcher's history read is still pending, so there is no progress response.
     control.progress().unwrap();
-    sim.round();
+    sim.run_pass();
     assert_eq!(
-        brief(&drain(&mut receiver)),
+        summarize(&drain(&mut receiver)),
         ["0 created @4", "1 created @4"]
     );
     sim.put("a");
@@ -40,12 +41,12 @@ fn issue_15220_progress_never_overtakes_events() {
     control.progress().unwrap();
     sim.settle();
     assert_eq!(
-        brief(&drain(&mut receiver)),
+        summarize(&drain(&mut receiver)),
         ["0 events 2 3 4 @5", "0 events 5 @5", "-1 progress @5"]
     );
 }
 
-/// 15220, the slow receiver: what does not fit into the queue counts as not sent.
+/// 15220 with a slow receiver: events that do not fit into the queue count as unsent.
 #[test]
 fn issue_15220_progress_waits_for_a_full_queue() {
     let mut sim = Sim::new();
@@ -68,20 +69,20 @@ fn issue_15220_progress_waits_for_a_full_queue() {
     control.tick_progress();
     sim.settle();
     assert_eq!(
-        brief(&drain(&mut receiver)),
+        summarize(&drain(&mut receiver)),
         ["0 created @1", "0 events 2 @2"]
     );
     sim.settle();
     control.progress().unwrap();
     sim.settle();
     assert_eq!(
-        brief(&drain(&mut receiver)),
+        summarize(&drain(&mut receiver)),
         ["0 events 3 @3", "-1 progress @3"]
     );
 }
 
-/// 17507: a new watcher on the current revision of a quiet key was never answered a progress
-/// request until something happened to the key.
+/// 17507: a new watcher at the current revision got no response to a progress request until its key
+/// changed.
 #[test]
 fn issue_17507_a_quiet_new_watcher_gets_progress() {
     let mut sim = Sim::new();
@@ -91,11 +92,11 @@ fn issue_17507_a_quiet_new_watcher_gets_progress() {
     control.progress().unwrap();
     sim.settle();
     assert_eq!(
-        brief(&drain(&mut receiver)),
+        summarize(&drain(&mut receiver)),
         ["0 created @2", "-1 progress @2"]
     );
 
-    // The same when the revision is no longer in the log: silence first, then an answer.
+    // If the revision is no longer in the log, only a request after the catch-up gets a response.
     let mut sim = short_log();
     let revision = sim.put("bar");
     sim.put("bar");
@@ -103,15 +104,16 @@ fn issue_17507_a_quiet_new_watcher_gets_progress() {
     control.create(watch(0, "foo", revision)).unwrap();
     control.progress().unwrap();
     sim.settle();
-    assert_eq!(brief(&drain(&mut receiver)), ["0 created @3"]);
+    assert_eq!(summarize(&drain(&mut receiver)), ["0 created @3"]);
     control.progress().unwrap();
     sim.settle();
-    assert_eq!(brief(&drain(&mut receiver)), ["-1 progress @3"]);
+    assert_eq!(summarize(&drain(&mut receiver)), ["-1 progress @3"]);
 }
 
-/// 15271: after a member got a snapshot from its leader, its watchers saw old events again.
+/// 15271: after a member installed a snapshot from the leader, its watchers received old events
+/// again.
 #[test]
-fn issue_15271_a_snapshot_does_not_take_watchers_back() {
+fn issue_15271_snapshot_does_not_replay_events() {
     let mut sim = Sim::new();
     let (control, mut receiver) = sim.stream();
     control.create(watch(0, "a", 0)).unwrap();
@@ -126,9 +128,9 @@ fn issue_15271_a_snapshot_does_not_take_watchers_back() {
         "0 events 3 @3",
         "0 events 4 @4",
     ];
-    assert_eq!(brief(&drain(&mut receiver)), before);
+    assert_eq!(summarize(&drain(&mut receiver)), before);
     for _ in 0..3 {
-        sim.write_unseen(&[(key("a"), Some(key("x")))]);
+        sim.write_unpublished(&[(key("a"), Some(key("x")))]);
     }
     sim.restored();
     control.progress().unwrap();
@@ -136,36 +138,36 @@ fn issue_15271_a_snapshot_does_not_take_watchers_back() {
     sim.put("a");
     sim.settle();
     assert_eq!(
-        brief(&drain(&mut receiver)),
+        summarize(&drain(&mut receiver)),
         ["0 events 5 6 7 @7", "0 events 8 @8"]
     );
 }
 
-/// The same with a snapshot that is compacted beyond what a watcher needs: it is told, the others
-/// go on.
+/// 15271 with a snapshot that is compacted past a watcher's cursor: that watcher gets the
+/// compaction response, and the others continue.
 #[test]
-fn issue_15271_a_compacted_snapshot_ends_watchers_that_miss_something() {
+fn issue_15271_compacted_snapshot_terminates_lagging_watchers() {
     let mut sim = Sim::new();
     let (control, mut receiver) = sim.stream();
     control.create(watch(0, "a", 0)).unwrap();
     control.create(watch(0, "a", 100)).unwrap();
     sim.settle();
     for _ in 0..5 {
-        sim.write_unseen(&[(key("a"), Some(key("x")))]);
+        sim.write_unpublished(&[(key("a"), Some(key("x")))]);
     }
     sim.store.compact(5);
     sim.restored();
     sim.settle();
     assert_eq!(
-        brief(&drain(&mut receiver)),
+        summarize(&drain(&mut receiver)),
         ["0 created @1", "1 created @1", "0 compacted 5 @0"]
     );
 }
 
-/// 20221: a watcher of a future revision got older events, or claims about them, after a
-/// snapshot or because it was taken for one that is merely up to date.
+/// 20221: a watcher with a future start revision received older events or progress notifications,
+/// after a snapshot or because it was treated as an ordinary synced watcher.
 #[test]
-fn issue_20221_a_future_watcher_gets_nothing_older_than_it_asked_for() {
+fn issue_20221_future_watcher_gets_nothing_before_its_start() {
     let mut sim = Sim::new();
     let (control, mut receiver) = sim.stream();
     control
@@ -177,7 +179,7 @@ fn issue_20221_a_future_watcher_gets_nothing_older_than_it_asked_for() {
     sim.settle();
     sim.put("a");
     for _ in 0..2 {
-        sim.write_unseen(&[(key("a"), Some(key("x")))]);
+        sim.write_unpublished(&[(key("a"), Some(key("x")))]);
     }
     sim.restored();
     for _ in 0..2 {
@@ -185,29 +187,29 @@ fn issue_20221_a_future_watcher_gets_nothing_older_than_it_asked_for() {
         control.progress().unwrap();
         sim.settle();
     }
-    assert_eq!(brief(&drain(&mut receiver)), ["0 created @1"]);
+    assert_eq!(summarize(&drain(&mut receiver)), ["0 created @1"]);
     sim.put("a");
     sim.put("a");
     sim.settle();
-    assert_eq!(brief(&drain(&mut receiver)), ["0 events 6 @6"]);
+    assert_eq!(summarize(&drain(&mut receiver)), ["0 events 6 @6"]);
 
-    // A snapshot that jumps over the wanted revision: from there on, nothing before.
+    // If a snapshot skips past the start revision, delivery begins exactly at that revision.
     let (control, mut receiver) = sim.stream();
     control.create(watch(0, "a", 9)).unwrap();
     sim.settle();
     for _ in 0..5 {
-        sim.write_unseen(&[(key("a"), Some(key("x")))]);
+        sim.write_unpublished(&[(key("a"), Some(key("x")))]);
     }
     sim.restored();
     sim.settle();
     assert_eq!(
-        brief(&drain(&mut receiver)),
+        summarize(&drain(&mut receiver)),
         ["0 created @6", "0 events 9 10 11 @11"]
     );
 }
 
-/// 17529: with more slow watchers on a stream than one pass serves, some starved for minutes, and
-/// a compaction then cut a hole into their events without telling them.
+/// 17529: with more slow watchers on a stream than one pass serves, some starved for minutes, and a
+/// compaction then silently dropped some of their events.
 #[test]
 fn issue_17529_many_watchers_on_a_slow_stream_lose_nothing() {
     let mut sim = Sim::with(
@@ -238,12 +240,12 @@ fn issue_17529_many_watchers_on_a_slow_stream_lose_nothing() {
         sim.put("a");
     }
     sim.settle();
-    // Slowly read: every watcher must be served within one turn of all.
+    // Read slowly. Every watcher must be served within one rotation through all of them.
     let mut seen = vec![1i64; WATCHERS as usize];
-    let mut turns = 0;
+    let mut drains = 0;
     while seen.iter().any(|&revision| revision < 21) {
-        turns += 1;
-        assert!(turns < 4 * WATCHERS / 16, "starved");
+        drains += 1;
+        assert!(drains < 4 * WATCHERS / 16, "starved");
         for item in drain(&mut receiver) {
             let crate::Body::Events(events) = &item.body else {
                 panic!("{item:?}")
@@ -258,9 +260,10 @@ fn issue_17529_many_watchers_on_a_slow_stream_lose_nothing() {
     }
 }
 
-/// 17529, the second half: whoever is overtaken by a compaction is told so, and gets nothing more.
+/// 17529, second part: a watcher that a compaction overtakes gets the compaction response and
+/// nothing after it.
 #[test]
-fn issue_17529_a_slow_watcher_overtaken_by_a_compaction_is_told() {
+fn issue_17529_slow_watcher_gets_compaction_response() {
     let mut sim = short_log();
     let (control, mut receiver) = sim.stream_with(StreamConfig {
         items: 1,
@@ -275,21 +278,20 @@ fn issue_17529_a_slow_watcher_overtaken_by_a_compaction_is_told() {
     sim.compact(8);
     sim.settle();
     assert_eq!(
-        brief(&drain(&mut receiver)),
+        summarize(&drain(&mut receiver)),
         ["0 created @1", "0 events 2 @2"]
     );
     sim.settle();
     sim.put("a");
     sim.settle();
-    assert_eq!(brief(&drain(&mut receiver)), ["0 compacted 8 @0"]);
+    assert_eq!(summarize(&drain(&mut receiver)), ["0 compacted 8 @0"]);
     sim.settle();
     assert!(drain(&mut receiver).is_empty());
 }
 
-/// A compaction runs while the store is being read for a watcher behind: what was read may have
-/// holes and must not be delivered.
+/// If a compaction runs during a history read, the result may have gaps and must not be delivered.
 #[test]
-fn a_compaction_during_a_read_ends_the_watcher_instead_of_skipping() {
+fn compaction_during_read_terminates_watcher_instead_of_skipping() {
     let mut sim = short_log();
     for _ in 0..9 {
         sim.put("a");
@@ -300,7 +302,7 @@ fn a_compaction_during_a_read_ends_the_watcher_instead_of_skipping() {
     sim.store.compact_in_next_read(8);
     sim.settle();
     assert_eq!(
-        brief(&drain(&mut receiver)),
+        summarize(&drain(&mut receiver)),
         [
             "1 created @10",
             "2 created @10",
@@ -324,7 +326,7 @@ fn issue_18089_19179_a_deletion_at_the_compaction_revision_is_delivered() {
         control.create(watch(0, "a", deleted)).unwrap();
         sim.settle();
         assert_eq!(
-            brief(&drain(&mut receiver)),
+            summarize(&drain(&mut receiver)),
             ["0 created @5", "0 events 4 @5"]
         );
         assert!(matches!(
@@ -337,10 +339,10 @@ fn issue_18089_19179_a_deletion_at_the_compaction_revision_is_delivered() {
     }
 }
 
-/// 22264, 16839: a receiver that does not read must cost writers and other streams nothing. The
-/// work per revision is counted: once the queue is full, the slow stream is not looked at again.
+/// 22264, 16839: a receiver that does not read must not slow down writers or other streams. The
+/// counters show that its watchers are parked once and cause no further work.
 #[test]
-fn issue_22264_a_stuck_receiver_is_put_aside() {
+fn issue_22264_watchers_of_stuck_receiver_are_parked() {
     let mut sim = Sim::new();
     let (stuck, _receiver) = sim.stream_with(StreamConfig {
         items: 4,
@@ -355,5 +357,5 @@ fn issue_22264_a_stuck_receiver_is_put_aside() {
     }
     sim.settle();
     let stats = sim.shared.stats.snapshot();
-    assert_eq!((stats.behind, stats.full, stats.events), (50, 50, 4));
+    assert_eq!((stats.unsynced, stats.queue_full, stats.events), (50, 50, 4));
 }

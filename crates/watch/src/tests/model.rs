@@ -1,6 +1,6 @@
-//! Random histories, watchers and slow receivers, checked against what a client may rely on: each
-//! watcher gets exactly its events, once, in the order of revisions, a revision never divided, with
-//! no gap; and whoever is told "up to here" has got everything up to there.
+//! Model test with random histories, watchers and slow receivers. Each watcher must receive exactly
+//! its events, once, in order, in whole revisions, without gaps, and before any progress
+//! notification that covers them.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -34,7 +34,7 @@ enum Op {
     Tick(usize),
     Receive(usize, usize),
     Close(usize),
-    Round,
+    Pass,
     ReadHistory,
 }
 
@@ -58,12 +58,12 @@ fn op() -> impl Strategy<Value = Op> {
         2 => stream.clone().prop_map(Op::Tick),
         10 => (stream.clone(), 1..6usize).prop_map(|(stream, n)| Op::Receive(stream, n)),
         1 => stream.prop_map(Op::Close),
-        15 => Just(Op::Round),
+        15 => Just(Op::Pass),
         6 => Just(Op::ReadHistory),
     ]
 }
 
-/// A watcher as its client knows it.
+/// The client's view of a watcher.
 struct View {
     range: KeyRange,
     filters: Filters,
@@ -72,7 +72,7 @@ struct View {
     start: i64,
     /// All matching events below this revision were received.
     next: i64,
-    lost: bool,
+    terminated: bool,
 }
 
 impl View {
@@ -80,29 +80,29 @@ impl View {
         self.range.contains(&event.key) && self.filters.pass(event)
     }
 
-    /// Matching events of the revisions from `self.next` up to `to`.
+    /// Returns the matching events from revision `self.next` up to `to`.
     fn missing(&self, store: &Store, to: i64) -> Vec<(i64, Bytes, EventKind)> {
         let mut missing = Vec::new();
         for revision in self.next.max(2)..=to.min(store.current_revision()) {
             let events = store.events(revision);
-            let wanted = events.iter().filter(|event| self.wants(event));
-            missing.extend(wanted.map(|event| (revision, event.key.clone(), event.kind)));
+            let matching = events.iter().filter(|event| self.wants(event));
+            missing.extend(matching.map(|event| (revision, event.key.clone(), event.kind)));
         }
         missing
     }
 }
 
-/// One client's end of a stream.
+/// The client side of a stream.
 struct Client {
     control: StreamControl,
     receiver: StreamReceiver,
-    /// Requests for watchers that were not answered yet.
+    /// Create requests that are waiting for a response.
     pending: VecDeque<WatchSpec>,
     cancels: usize,
     progress: usize,
     views: HashMap<i64, View>,
-    /// Largest revision this client was told.
-    told: i64,
+    /// The highest revision that this client has seen.
+    max_seen: i64,
 }
 
 impl Client {
@@ -114,10 +114,10 @@ impl Client {
         } = item;
         match body {
             Body::Created => self.created(watch_id, revision),
-            Body::Refused { reason } => {
+            Body::Rejected { reason } => {
                 let spec = self.pending.pop_front().unwrap();
                 let range = KeyRange::from_request(&spec.key, &spec.end);
-                let wanted = if spec.start_revision < 0 {
+                let expected = if spec.start_revision < 0 {
                     "etcdserver: mvcc: required revision has been compacted"
                 } else if range.is_none() {
                     "mvcc: watcher range is empty"
@@ -125,7 +125,7 @@ impl Client {
                     assert!(spec.id != 0 && self.views.contains_key(&spec.id));
                     "mvcc: duplicate watch ID provided on the WatchStream"
                 };
-                assert_eq!((watch_id, &reason[..]), (-1, wanted));
+                assert_eq!((watch_id, &reason[..]), (-1, expected));
             }
             Body::Events(events) => self.events(store, watch_id, revision, &events),
             Body::Progress => {
@@ -140,24 +140,24 @@ impl Client {
                     assert!(view.progress_notify);
                     Self::check_progress(store, view, revision);
                 }
-                assert!(revision >= self.told, "back in time");
-                self.told = revision;
+                assert!(revision >= self.max_seen, "progress revision went backwards");
+                self.max_seen = revision;
             }
             Body::Canceled => {
                 assert!(self.cancels > 0);
                 self.cancels -= 1;
                 self.views.remove(&watch_id).unwrap();
             }
-            Body::Damaged => panic!("no revision is"),
+            Body::Corrupt => panic!("the model has no corrupt revisions"),
             Body::Compacted { compact_revision } => {
                 let view = self.views.get_mut(&watch_id).unwrap();
                 assert_eq!(revision, 0);
                 assert!(compact_revision <= store.compact_revision());
                 assert!(
                     view.next < compact_revision,
-                    "nothing it needs is compacted"
+                    "the watcher needed no compacted revision"
                 );
-                view.lost = true;
+                view.terminated = true;
             }
         }
     }
@@ -174,20 +174,20 @@ impl Client {
             progress_notify: spec.progress_notify,
             start,
             next: if start == 0 { revision + 1 } else { start },
-            lost: false,
+            terminated: false,
         };
         assert!(self.views.insert(id, view).is_none());
-        self.told = self.told.max(revision);
+        self.max_seen = self.max_seen.max(revision);
     }
 
     fn check_progress(store: &Store, view: &View, revision: i64) {
-        assert!(!view.lost && view.start <= revision);
+        assert!(!view.terminated && view.start <= revision);
         assert_eq!(view.missing(store, revision), []);
     }
 
     fn events(&mut self, store: &Store, id: i64, header: i64, events: &Events) {
         let view = self.views.get_mut(&id).unwrap();
-        assert!(!view.lost && !events.is_empty());
+        assert!(!view.terminated && !events.is_empty());
         let got: Vec<_> = events
             .iter()
             .map(|event| (event.kv.mod_revision(), event.key.clone(), event.kind))
@@ -196,7 +196,7 @@ impl Client {
         assert!(header >= last && header <= store.current_revision());
         assert_eq!(got, view.missing(store, last));
         view.next = last + 1;
-        self.told = self.told.max(last);
+        self.max_seen = self.max_seen.max(last);
         assert_eq!(view.prev_kv, events.prev_kv);
         let item = WatchItem {
             watch_id: id,
@@ -215,7 +215,7 @@ impl Client {
             } else if revision > store.compact_revision() {
                 assert_eq!(prev, store.kv_at(&event.key, revision - 1).as_ref());
             } else {
-                // Whether it is still known is a matter of luck, but never is it another one.
+                // After a compaction the previous pair may be missing, but it must never be wrong.
                 assert!(prev.is_none_or(|p| p.key() == event.key && p.mod_revision() < revision));
             }
         }
@@ -253,7 +253,7 @@ impl World {
             Op::FailRead => self.sim.store.fail_next_reads(1),
             Op::Snapshot(writes, compact) => {
                 for n in 0..*writes {
-                    self.sim.write_unseen(&[change(n, true)]);
+                    self.sim.write_unpublished(&[change(n, true)]);
                 }
                 if let Some(back) = compact {
                     self.sim
@@ -271,12 +271,12 @@ impl World {
                     cancels: 0,
                     progress: 0,
                     views: HashMap::new(),
-                    told: 0,
+                    max_seen: 0,
                 });
             }
             Op::Close(at) => self.clients[*at] = None,
-            Op::Round => {
-                self.sim.round();
+            Op::Pass => {
+                self.sim.run_pass();
             }
             Op::ReadHistory => {
                 self.sim.read_history();
@@ -347,7 +347,7 @@ impl World {
         }
     }
 
-    /// Everybody reads until there is nothing left.
+    /// Drains all receivers and checks that nothing is missing.
     fn finish(&mut self) {
         loop {
             self.sim.settle();
@@ -365,7 +365,7 @@ impl World {
         let current = self.sim.store.current_revision();
         for client in self.clients.iter_mut().flatten() {
             assert!(client.pending.is_empty());
-            for view in client.views.values().filter(|view| !view.lost) {
+            for view in client.views.values().filter(|view| !view.terminated) {
                 assert_eq!(view.missing(&self.sim.store, current), []);
             }
         }
@@ -375,11 +375,11 @@ impl World {
             .iter()
             .flatten()
             .map(|client| client.views.len() as u64);
-        assert_eq!((stats.behind, stats.watchers), (0, views.sum()));
+        assert_eq!((stats.unsynced, stats.watchers), (0, views.sum()));
         self.finish_progress(current);
     }
 
-    /// Whoever may be told where it is, is told.
+    /// Checks that exactly the eligible streams get a progress response.
     fn finish_progress(&mut self, current: i64) {
         for at in 0..STREAMS {
             let Some(client) = &mut self.clients[at] else {
@@ -391,16 +391,16 @@ impl World {
             client.control.tick_progress();
             self.sim.settle();
             let client = self.clients[at].as_mut().unwrap();
-            let wanted = !client.views.is_empty()
+            let expected = !client.views.is_empty()
                 && client
                     .views
                     .values()
-                    .all(|view| !view.lost && view.start <= current);
+                    .all(|view| !view.terminated && view.start <= current);
             while let Some(item) = client.receiver.try_recv() {
                 assert!(matches!(item.body, Body::Progress));
                 client.take(&self.sim.store, item);
             }
-            assert_eq!(client.progress == 0, wanted);
+            assert_eq!(client.progress == 0, expected);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Many watchers: what is counted is work, not time.
+//! Tests with many watchers. They count operations instead of measuring time.
 
 use bytes::Bytes;
 
@@ -37,8 +37,8 @@ fn ten_thousand_watchers_of_one_key() {
     let mut receivers = open(&mut sim, |_| watch(0, "a", 0));
     sim.put("a");
     sim.put("b");
-    // One round, one answer each.
-    assert!(!sim.round());
+    // One pass delivers one response to each watcher.
+    assert!(!sim.run_pass());
     let got: usize = receivers
         .iter_mut()
         .map(|receiver| drain(receiver).len())
@@ -63,7 +63,7 @@ fn ten_thousand_watchers_of_ten_thousand_keys_and_prefixes() {
             sim.write(&[(name(n), Some(Bytes::new()))]);
         }
         sim.settle();
-        // Every hundredth watcher got its own event and nobody anything else.
+        // Only every hundredth watcher got an event.
         for receiver in &mut receivers {
             assert_eq!(drain(receiver).len(), 1);
         }
@@ -71,23 +71,23 @@ fn ten_thousand_watchers_of_ten_thousand_keys_and_prefixes() {
     }
 }
 
-/// All of them fall behind at once and come back in groups, each with one answer for all it missed.
+/// All watchers become unsynced at once and catch up in groups, with one response each.
 #[test]
-fn ten_thousand_watchers_behind() {
+fn ten_thousand_unsynced_watchers() {
     let mut sim = Sim::new();
     let mut receivers = open(&mut sim, |_| watch(0, "a", 0));
     for _ in 0..50 {
-        sim.write_unseen(&[(Bytes::from_static(b"a"), Some(Bytes::new()))]);
+        sim.write_unpublished(&[(Bytes::from_static(b"a"), Some(Bytes::new()))]);
     }
     sim.restored();
     let mut reads = 0;
-    while sim.round() || sim.read_history() {
+    while sim.run_pass() || sim.read_history() {
         reads += 1;
         assert!(reads < 200);
     }
     for receiver in &mut receivers {
         assert_eq!(drain(receiver).len(), WATCHERS / 100);
     }
-    assert_eq!(sim.shared.stats.snapshot().behind, 0);
+    assert_eq!(sim.shared.stats.snapshot().unsynced, 0);
     assert_eq!(sim.shared.stats.snapshot().events, 50 * WATCHERS as u64);
 }

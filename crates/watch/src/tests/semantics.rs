@@ -1,14 +1,14 @@
-//! The rules clients see, one by one.
+//! Client-visible watch semantics.
 
 use api::etcdserverpb::{ResponseHeader, WatchCreateRequest};
 use bytes::Bytes;
 use prost::Message;
 
-use super::sim::{Sim, brief, drain, key, watch};
+use super::sim::{Sim, summarize, drain, key, watch};
 use crate::{Filters, History, StreamConfig, WatchSpec};
 
 #[test]
-fn a_watcher_gets_what_comes_after_its_creation_one_answer_per_revision() {
+fn watcher_gets_one_response_per_revision_after_creation() {
     let mut sim = Sim::new();
     let (control, mut receiver) = sim.stream();
     sim.put("a");
@@ -20,13 +20,13 @@ fn a_watcher_gets_what_comes_after_its_creation_one_answer_per_revision() {
     sim.settle();
     let items = drain(&mut receiver);
     assert_eq!(
-        brief(&items),
+        summarize(&items),
         ["0 created @2", "0 events 3 @3", "0 events 5 @5"]
     );
 }
 
 #[test]
-fn all_changes_of_a_transaction_that_match_come_in_one_answer_in_their_order() {
+fn matching_events_of_a_transaction_share_one_ordered_response() {
     let mut sim = Sim::new();
     let (control, mut receiver) = sim.stream();
     let range = WatchSpec {
@@ -46,7 +46,7 @@ fn all_changes_of_a_transaction_that_match_come_in_one_answer_in_their_order() {
     ]);
     sim.settle();
     let items = drain(&mut receiver);
-    assert_eq!(brief(&items), ["0 created @1", "0 events 2 2 2 @2"]);
+    assert_eq!(summarize(&items), ["0 created @1", "0 events 2 2 2 @2"]);
     let crate::Body::Events(events) = &items[1].body else {
         panic!()
     };
@@ -69,7 +69,7 @@ fn history_is_replayed_from_the_start_revision_inclusive_in_one_batch() {
     sim.put("a");
     sim.settle();
     assert_eq!(
-        brief(&drain(&mut receiver)),
+        summarize(&drain(&mut receiver)),
         [
             "0 created @6",
             "1 created @6",
@@ -95,9 +95,9 @@ fn a_future_start_revision_gets_nothing_earlier() {
     control.progress().unwrap();
     sim.settle();
     let items = drain(&mut receiver);
-    // The revisions were written before the dispatcher came to look at the requests.
+    // The revisions were written before the dispatcher processed the requests.
     assert_eq!(
-        brief(&items),
+        summarize(&items),
         [
             "0 created @5",
             "0 events 4 5 @5",
@@ -117,13 +117,13 @@ fn a_future_start_revision_gets_nothing_earlier() {
         sim.settle();
     }
     assert_eq!(
-        brief(&drain(&mut receiver)),
+        summarize(&drain(&mut receiver)),
         ["0 created @5", "0 events 8 @8", "-1 progress @8"]
     );
 }
 
 #[test]
-fn ids_are_counted_up_and_skip_those_in_use_and_any_explicit_one_is_taken() {
+fn automatic_ids_skip_used_ones_and_explicit_ids_are_accepted() {
     let mut sim = Sim::new();
     let (control, mut receiver) = sim.stream();
     for id in [1, 0, 0, -1, 1, -1, i64::MAX] {
@@ -135,9 +135,9 @@ fn ids_are_counted_up_and_skip_those_in_use_and_any_explicit_one_is_taken() {
     control.cancel(1).unwrap();
     control.create(watch(1, "a", 0)).unwrap();
     sim.settle();
-    let duplicate = "-1 refused mvcc: duplicate watch ID provided on the WatchStream @1";
+    let duplicate = "-1 rejected mvcc: duplicate watch ID provided on the WatchStream @1";
     assert_eq!(
-        brief(&drain(&mut receiver)),
+        summarize(&drain(&mut receiver)),
         [
             "1 created @1",
             "0 created @1",
@@ -156,7 +156,7 @@ fn ids_are_counted_up_and_skip_those_in_use_and_any_explicit_one_is_taken() {
 }
 
 #[test]
-fn refused_watchers_are_answered_in_their_place() {
+fn rejections_keep_request_order() {
     let mut sim = Sim::new();
     sim.put("a");
     let (control, mut receiver) = sim.stream();
@@ -178,14 +178,14 @@ fn refused_watchers_are_answered_in_their_place() {
         .unwrap();
     control.create(empty("b", "c")).unwrap();
     sim.settle();
-    let range = "-1 refused mvcc: watcher range is empty @2";
+    let range = "-1 rejected mvcc: watcher range is empty @2";
     assert_eq!(
-        brief(&drain(&mut receiver)),
+        summarize(&drain(&mut receiver)),
         [
             range,
             range,
-            "-1 refused etcdserver: mvcc: required revision has been compacted @2",
-            "-1 refused rpc error: code = PermissionDenied desc = etcdserver: permission denied @2",
+            "-1 rejected etcdserver: mvcc: required revision has been compacted @2",
+            "-1 rejected rpc error: code = PermissionDenied desc = etcdserver: permission denied @2",
             "0 created @2",
         ]
     );
@@ -193,7 +193,7 @@ fn refused_watchers_are_answered_in_their_place() {
 }
 
 #[test]
-fn a_start_below_the_compaction_is_created_and_then_told_with_revision_zero() {
+fn compacted_start_gets_created_then_compacted_with_revision_zero() {
     let mut sim = Sim::new();
     for _ in 0..5 {
         sim.put("a");
@@ -204,7 +204,7 @@ fn a_start_below_the_compaction_is_created_and_then_told_with_revision_zero() {
     control.create(watch(8, "a", 4)).unwrap();
     sim.settle();
     assert_eq!(
-        brief(&drain(&mut receiver)),
+        summarize(&drain(&mut receiver)),
         [
             "7 created @6",
             "7 compacted 4 @0",
@@ -212,7 +212,7 @@ fn a_start_below_the_compaction_is_created_and_then_told_with_revision_zero() {
             "8 events 4 5 6 @6"
         ]
     );
-    // The id is taken until it is cancelled, and until then no progress is claimed.
+    // Until the watcher is cancelled, its ID stays in use and the stream reports no progress.
     control.create(watch(7, "a", 0)).unwrap();
     control.progress().unwrap();
     control.cancel(7).unwrap();
@@ -220,9 +220,9 @@ fn a_start_below_the_compaction_is_created_and_then_told_with_revision_zero() {
     control.create(watch(7, "a", 0)).unwrap();
     sim.settle();
     assert_eq!(
-        brief(&drain(&mut receiver)),
+        summarize(&drain(&mut receiver)),
         [
-            "-1 refused mvcc: duplicate watch ID provided on the WatchStream @6",
+            "-1 rejected mvcc: duplicate watch ID provided on the WatchStream @6",
             "7 canceled @6",
             "-1 progress @6",
             "7 created @6",
@@ -231,7 +231,7 @@ fn a_start_below_the_compaction_is_created_and_then_told_with_revision_zero() {
 }
 
 #[test]
-fn an_unknown_id_is_cancelled_in_silence_and_a_known_one_gets_nothing_more() {
+fn cancel_ignores_unknown_id_and_stops_known_watcher() {
     let mut sim = Sim::new();
     let (control, mut receiver) = sim.stream();
     control.create(watch(3, "a", 0)).unwrap();
@@ -243,14 +243,14 @@ fn an_unknown_id_is_cancelled_in_silence_and_a_known_one_gets_nothing_more() {
     sim.put("a");
     sim.settle();
     assert_eq!(
-        brief(&drain(&mut receiver)),
+        summarize(&drain(&mut receiver)),
         ["3 created @1", "3 events 2 @2", "3 canceled @2"]
     );
     assert_eq!(sim.shared.stats.snapshot().watchers, 0);
 }
 
 #[test]
-fn filters_leave_out_events_and_whole_answers() {
+fn filters_drop_events_and_empty_responses() {
     let mut sim = Sim::new();
     let (control, mut receiver) = sim.stream();
     let request = |filters: Vec<i32>| {
@@ -276,7 +276,7 @@ fn filters_leave_out_events_and_whole_answers() {
     sim.delete("a");
     sim.settle();
     assert_eq!(
-        brief(&drain(&mut receiver)),
+        summarize(&drain(&mut receiver)),
         [
             "1 events 2 @2",
             "3 events 2 @2",
@@ -287,7 +287,7 @@ fn filters_leave_out_events_and_whole_answers() {
 }
 
 #[test]
-fn ticks_tell_quiet_watchers_that_asked_for_it_where_they_are() {
+fn ticks_notify_idle_watchers_with_progress_notify() {
     let mut sim = Sim::new();
     let (control, mut receiver) = sim.stream();
     let quiet = WatchSpec {
@@ -311,19 +311,19 @@ fn ticks_tell_quiet_watchers_that_asked_for_it_where_they_are() {
     drain(&mut receiver);
     control.tick_progress();
     sim.settle();
-    // Not taken yet: a second tick adds nothing, so nothing piles up.
+    // The first notification is still queued, so the second tick is skipped.
     control.tick_progress();
     sim.settle();
-    assert_eq!(brief(&drain(&mut receiver)), ["1 progress @2"]);
+    assert_eq!(summarize(&drain(&mut receiver)), ["1 progress @2"]);
     control.tick_progress();
     sim.settle();
-    let mut items = brief(&drain(&mut receiver));
+    let mut items = summarize(&drain(&mut receiver));
     items.sort();
     assert_eq!(items, ["1 progress @2", "2 progress @2"]);
 }
 
 #[test]
-fn without_watchers_a_progress_request_is_not_answered() {
+fn progress_request_without_watchers_gets_no_response() {
     let mut sim = Sim::new();
     let (control, mut receiver) = sim.stream_with(StreamConfig {
         requests: 2,
@@ -337,7 +337,7 @@ fn without_watchers_a_progress_request_is_not_answered() {
 }
 
 #[test]
-fn unanswered_requests_are_bounded() {
+fn outstanding_requests_are_bounded() {
     let mut sim = Sim::new();
     let (control, mut receiver) = sim.stream_with(StreamConfig {
         requests: 2,
@@ -351,7 +351,7 @@ fn unanswered_requests_are_bounded() {
     assert_eq!(drain(&mut receiver).len(), 2);
     control.progress().unwrap();
     sim.settle();
-    assert_eq!(brief(&drain(&mut receiver)), ["-1 progress @1"]);
+    assert_eq!(summarize(&drain(&mut receiver)), ["-1 progress @1"]);
 }
 
 #[test]
@@ -369,11 +369,11 @@ fn closing_a_stream_frees_everything() {
     sim.put("a");
     sim.put("a");
     sim.settle();
-    assert_eq!(sim.shared.stats.snapshot().behind, 3);
+    assert_eq!(sim.shared.stats.snapshot().unsynced, 3);
     drop(receiver);
     sim.settle();
     let stats = sim.shared.stats.snapshot();
-    assert_eq!((stats.streams, stats.watchers, stats.behind), (0, 0, 0));
+    assert_eq!((stats.streams, stats.watchers, stats.unsynced), (0, 0, 0));
     assert!(control.create(watch(0, "a", 0)).is_err());
     sim.put("a");
     sim.settle();
@@ -381,7 +381,7 @@ fn closing_a_stream_frees_everything() {
 }
 
 #[test]
-fn a_slow_receiver_loses_nothing_and_holds_up_nobody() {
+fn slow_receiver_loses_nothing_and_blocks_no_other_stream() {
     let mut sim = Sim::new();
     let slow_config = StreamConfig {
         items: 2,
@@ -397,7 +397,7 @@ fn a_slow_receiver_loses_nothing_and_holds_up_nobody() {
         sim.put("a");
         sim.settle();
         assert_eq!(
-            brief(&drain(&mut fast_receiver)),
+            summarize(&drain(&mut fast_receiver)),
             [format!("0 events {revision} @{revision}")]
         );
     }
@@ -405,7 +405,7 @@ fn a_slow_receiver_loses_nothing_and_holds_up_nobody() {
     sim.settle();
     items.extend(drain(&mut slow_receiver));
     assert_eq!(
-        brief(&items),
+        summarize(&items),
         [
             "0 created @1",
             "0 events 2 @2",
@@ -415,11 +415,11 @@ fn a_slow_receiver_loses_nothing_and_holds_up_nobody() {
     );
     sim.put("a");
     sim.settle();
-    assert_eq!(brief(&drain(&mut slow_receiver)), ["0 events 10 @10"]);
+    assert_eq!(summarize(&drain(&mut slow_receiver)), ["0 events 10 @10"]);
 }
 
 #[test]
-fn an_answer_larger_than_the_queue_is_let_in_alone() {
+fn oversized_response_is_admitted_to_empty_queue() {
     let mut sim = Sim::new();
     let (control, mut receiver) = sim.stream_with(StreamConfig {
         bytes: 10,
@@ -431,47 +431,47 @@ fn an_answer_larger_than_the_queue_is_let_in_alone() {
     sim.put("a");
     sim.settle();
     assert_eq!(
-        brief(&drain(&mut receiver)),
+        summarize(&drain(&mut receiver)),
         ["0 created @1", "0 events 2 @2"]
     );
     sim.settle();
-    assert_eq!(brief(&drain(&mut receiver)), ["0 events 3 @3"]);
+    assert_eq!(summarize(&drain(&mut receiver)), ["0 events 3 @3"]);
 }
 
 #[test]
-fn failing_reads_of_the_store_only_delay() {
+fn failed_store_reads_are_retried() {
     let mut sim = Sim::new();
-    sim.write_unseen(&[(key("a"), Some(key("1")))]);
+    sim.write_unpublished(&[(key("a"), Some(key("1")))]);
     sim.restored();
     sim.store.fail_next_reads(3);
     let (control, mut receiver) = sim.stream();
     control.create(watch(0, "a", 1)).unwrap();
     sim.settle();
     assert_eq!(
-        brief(&drain(&mut receiver)),
+        summarize(&drain(&mut receiver)),
         ["0 created @2", "0 events 2 @2"]
     );
 }
 
 #[test]
-fn a_damaged_revision_ends_only_watchers_that_need_it() {
+fn corrupt_revision_terminates_only_watchers_that_need_it() {
     let mut sim = Sim::new();
     for name in ["a", "a", "b", "c"] {
-        sim.write_unseen(&[(key(name), Some(key("1")))]);
+        sim.write_unpublished(&[(key(name), Some(key("1")))]);
     }
     sim.restored();
-    sim.store.damage(3);
+    sim.store.corrupt_revision(3);
     let (control, mut receiver) = sim.stream();
     control.create(watch(1, "a", 2)).unwrap();
     control.create(watch(2, "c", 4)).unwrap();
     sim.settle();
-    let mut told = brief(&drain(&mut receiver));
-    told.sort();
+    let mut received = summarize(&drain(&mut receiver));
+    received.sort();
     assert_eq!(
-        told,
+        received,
         [
             "1 created @5",
-            "1 damaged @0",
+            "1 corrupt @0",
             "1 events 2 @5",
             "2 created @5",
             "2 events 5 @5"
@@ -502,7 +502,7 @@ fn responses(
 }
 
 #[test]
-fn answers_become_the_messages_clients_know() {
+fn items_convert_to_watch_responses() {
     let mut sim = Sim::new();
     sim.put("a");
     sim.compact(2);
@@ -553,13 +553,13 @@ fn answers_become_the_messages_clients_know() {
 }
 
 #[test]
-fn previous_states_are_shown_unless_compacted_and_are_read_if_unknown() {
+fn prev_kv_is_read_from_store_unless_compacted() {
     let mut sim = Sim::new();
-    sim.put("a"); // 2: creation, nothing before
+    sim.put("a"); // 2: created, no previous pair
     sim.put("a"); // 3
     sim.delete("a"); // 4
-    sim.put("a"); // 5: creation again
-    let unseen = sim.write_unseen(&[(key("a"), Some(key("x")))]);
+    sim.put("a"); // 5: created again
+    let unseen = sim.write_unpublished(&[(key("a"), Some(key("x")))]);
     sim.restored();
     let (control, mut receiver) = sim.stream();
     let spec = |start| WatchSpec {
@@ -576,10 +576,10 @@ fn previous_states_are_shown_unless_compacted_and_are_read_if_unknown() {
     };
     let item = drain(&mut receiver).pop().unwrap();
     assert_eq!(prev(&sim, item.clone()), [0, 2, 3, 0, 5]);
-    // At compaction revision 3, the state at 2 is gone, the one at 3 is not.
+    // After a compaction at 3, the pair at 2 is gone but the pair at 3 remains.
     sim.compact(3);
     assert_eq!(prev(&sim, item), [0, 0, 3, 0, 5]);
-    // The log's events know what was before, and tell it after a compaction, too.
+    // Events in the log carry their previous pair, even after a compaction.
     sim.put("a");
     sim.settle();
     let item = drain(&mut receiver).pop().unwrap();
@@ -587,7 +587,7 @@ fn previous_states_are_shown_unless_compacted_and_are_read_if_unknown() {
     let current = sim.store.current_revision();
     sim.compact(current);
     assert_eq!(prev(&sim, item), [unseen]);
-    // But not to a watcher that came after it.
+    // A watcher created after the compaction does not get it.
     control.create(spec(current)).unwrap();
     sim.settle();
     let item = drain(&mut receiver).pop().unwrap();
@@ -595,7 +595,7 @@ fn previous_states_are_shown_unless_compacted_and_are_read_if_unknown() {
 }
 
 #[test]
-fn large_answers_are_divided_between_events_if_wanted() {
+fn large_responses_are_fragmented_on_request() {
     let mut sim = Sim::new();
     let (control, mut receiver) = sim.stream();
     let spec = WatchSpec {
@@ -627,19 +627,19 @@ fn large_answers_are_divided_between_events_if_wanted() {
         (whole.len(), whole[0].fragment, whole[0].events.len()),
         (1, false, 6)
     );
-    let pieces = responses(&sim, &items[0], 300);
-    let shape: Vec<_> = pieces
+    let fragments = responses(&sim, &items[0], 300);
+    let shape: Vec<_> = fragments
         .iter()
         .map(|r| (r.events.len(), r.fragment))
         .collect();
     assert_eq!(shape, [(2, true), (1, true), (1, true), (2, false)]);
-    for piece in &pieces {
-        assert!(piece.encoded_len() < 300 || piece.events.len() == 1);
-        assert_eq!(piece.header, whole[0].header);
+    for fragment in &fragments {
+        assert!(fragment.encoded_len() < 300 || fragment.events.len() == 1);
+        assert_eq!(fragment.header, whole[0].header);
     }
-    let joined: Vec<_> = pieces.into_iter().flat_map(|r| r.events).collect();
+    let joined: Vec<_> = fragments.into_iter().flat_map(|r| r.events).collect();
     assert_eq!(joined, whole[0].events);
-    // Just below the limit, and just at it.
+    // Check a response just below the limit and one exactly at it.
     let length = responses(&sim, &items[0], usize::MAX)[0].encoded_len();
     assert_eq!(responses(&sim, &items[0], length + 1).len(), 1);
     assert_eq!(responses(&sim, &items[0], length).len(), 2);

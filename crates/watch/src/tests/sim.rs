@@ -1,4 +1,4 @@
-//! A store that is a list of revisions, and a hub without threads.
+//! Test fixture: a fake store and a hub without threads.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use api::RawKv;
 use bytes::Bytes;
 
-use crate::shared::Shared;
+use crate::hub_state::HubState;
 use crate::{
     Body, Config, Event, EventKind, History, HistoryChunk, HistoryError, Hub, LogLimits, Revision,
-    Steps, StreamConfig, StreamControl, StreamReceiver, WatchItem, WatchSpec,
+    ManualDriver, StreamConfig, StreamControl, StreamReceiver, WatchItem, WatchSpec,
 };
 
 /// One change: a key, and its new value or `None` for a deletion.
@@ -24,11 +24,11 @@ struct Data {
     /// A compaction that happens in the middle of the next read.
     compact_in_read: Option<i64>,
     fail_reads: usize,
-    /// A revision that cannot be given any more; 0 for none.
-    damaged: i64,
+    /// The corrupt revision, or 0 for none.
+    corrupt: i64,
 }
 
-/// The store. Its first revision is 1, with no events.
+/// The fake store, a list of revisions. Its first revision is 1 and has no events.
 #[derive(Default)]
 pub struct Store {
     data: Mutex<Data>,
@@ -39,7 +39,8 @@ impl Store {
         self.data.lock().unwrap()
     }
 
-    /// Writes a revision; deletions of keys that do not exist are left out. No events, no revision.
+    /// Writes a revision, skipping deletions of missing keys. Returns `None` if there are no
+    /// events.
     pub fn write(&self, changes: &[Change]) -> Option<Revision> {
         let mut data = self.data();
         let revision = data.revisions.len() as i64 + 2;
@@ -79,11 +80,11 @@ impl Store {
         self.data().fail_reads = times;
     }
 
-    pub fn damage(&self, revision: i64) {
-        self.data().damaged = revision;
+    pub fn corrupt_revision(&self, revision: i64) {
+        self.data().corrupt = revision;
     }
 
-    /// All events of a revision, compacted or not.
+    /// Returns all events of a revision, even a compacted one.
     pub fn events(&self, revision: i64) -> Arc<[Event]> {
         Arc::clone(&self.data().revisions[revision as usize - 2])
     }
@@ -116,8 +117,8 @@ fn delete(key: &Bytes, revision: i64, prev: Option<RawKv>) -> Event {
 }
 
 impl History for Store {
-    /// Like the real one, this knows no previous states, and what it read before a compaction
-    /// that runs meanwhile may have holes below that compaction's revision.
+    /// As in the real store, the events have no previous pairs, and a concurrent compaction may
+    /// leave gaps below its revision.
     fn events_since(
         &self,
         from: i64,
@@ -145,9 +146,9 @@ impl History for Store {
             .zip(2i64..)
             .skip((from - 2).max(0) as usize);
         for (events, revision) in all.take(max_revisions) {
-            if revision == data.damaged {
+            if revision == data.corrupt {
                 if revision == from {
-                    return Err(HistoryError::Damaged);
+                    return Err(HistoryError::Corrupt);
                 }
                 break;
             }
@@ -192,11 +193,11 @@ impl History for Store {
     }
 }
 
-/// A hub without threads: the test decides who runs when.
+/// A hub without threads, so that the test controls the interleaving.
 pub struct Sim {
     pub store: Arc<Store>,
-    pub shared: Arc<Shared>,
-    steps: Steps,
+    pub shared: Arc<HubState>,
+    driver: ManualDriver,
     hub: Hub,
 }
 
@@ -211,12 +212,12 @@ impl Sim {
             log: limits,
             batch_bytes,
         };
-        let (hub, steps) = Hub::without_threads(store.clone(), config);
-        let shared = Arc::clone(&steps.dispatcher.shared);
+        let (hub, driver) = Hub::without_threads(store.clone(), config);
+        let shared = Arc::clone(&driver.dispatcher.shared);
         Self {
             store,
             shared,
-            steps,
+            driver,
             hub,
         }
     }
@@ -236,8 +237,8 @@ impl Sim {
         Some(revision)
     }
 
-    /// Writes a revision that the log is not told about, as if a snapshot had brought it.
-    pub fn write_unseen(&self, changes: &[Change]) -> i64 {
+    /// Writes a revision without publishing it, as if it came from a snapshot.
+    pub fn write_unpublished(&self, changes: &[Change]) -> i64 {
         self.store.write(changes).unwrap().revision
     }
 
@@ -257,29 +258,29 @@ impl Sim {
         self.shared.set_compacted(revision);
     }
 
-    /// Tells the hub that the store was replaced.
+    /// Notifies the hub that the store was replaced.
     pub fn restored(&self) {
         self.shared.restored();
     }
 
-    /// One round of the dispatcher; true if it wants another one at once.
-    pub fn round(&mut self) -> bool {
-        self.steps.round()
+    /// Runs one dispatch pass. Returns `true` if more work can be done immediately.
+    pub fn run_pass(&mut self) -> bool {
+        self.driver.run_pass()
     }
 
-    /// Lets the history thread do its work; false if it has none.
+    /// Runs the pending history read. Returns `false` if there is none.
     pub fn read_history(&mut self) -> bool {
-        self.steps.read_history()
+        self.driver.read_history()
     }
 
-    /// Runs everybody but the receivers until nothing is left to do.
+    /// Runs the dispatcher and the history reads until both are idle.
     pub fn settle(&mut self) {
         for _ in 0..100_000 {
-            if !self.round() && !self.read_history() {
+            if !self.run_pass() && !self.read_history() {
                 return;
             }
         }
-        panic!("the dispatcher does not come to rest");
+        panic!("the dispatcher never becomes idle");
     }
 }
 
@@ -287,7 +288,7 @@ pub fn key(text: &'static str) -> Bytes {
     Bytes::from_static(text.as_bytes())
 }
 
-/// A watcher of one key from a revision on.
+/// Returns the spec for watching one key from `start_revision` on.
 pub fn watch(id: i64, name: &'static str, start_revision: i64) -> WatchSpec {
     WatchSpec {
         id,
@@ -297,23 +298,23 @@ pub fn watch(id: i64, name: &'static str, start_revision: i64) -> WatchSpec {
     }
 }
 
-/// All answers a receiver can get now.
+/// Returns all responses that are ready.
 pub fn drain(receiver: &mut StreamReceiver) -> Vec<WatchItem> {
     std::iter::from_fn(|| receiver.try_recv()).collect()
 }
 
-/// Answers in short: id, what, header revision and the revisions of the events.
-pub fn brief(items: &[WatchItem]) -> Vec<String> {
+/// Summarizes each response as watch ID, type, event revisions and header revision.
+pub fn summarize(items: &[WatchItem]) -> Vec<String> {
     items
         .iter()
         .map(|item| {
-            let what = match &item.body {
+            let body = match &item.body {
                 Body::Created => "created".to_owned(),
-                Body::Refused { reason } => format!("refused {reason}"),
+                Body::Rejected { reason } => format!("rejected {reason}"),
                 Body::Progress => "progress".to_owned(),
                 Body::Canceled => "canceled".to_owned(),
                 Body::Compacted { compact_revision } => format!("compacted {compact_revision}"),
-                Body::Damaged => "damaged".to_owned(),
+                Body::Corrupt => "corrupt".to_owned(),
                 Body::Events(events) => {
                     let revisions: Vec<String> = events
                         .iter()
@@ -322,7 +323,7 @@ pub fn brief(items: &[WatchItem]) -> Vec<String> {
                     format!("events {}", revisions.join(" "))
                 }
             };
-            format!("{} {what} @{}", item.watch_id, item.revision)
+            format!("{} {body} @{}", item.watch_id, item.revision)
         })
         .collect()
 }

@@ -1,4 +1,4 @@
-//! History for watchers that have fallen behind.
+//! Event history, read from the backend for unsynced watchers.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -9,17 +9,17 @@ use bytes::Bytes;
 use crate::record;
 use crate::{Error, Event, EventBatch, EventKind, Revision, Store};
 
-/// Events whose checksums are looked up per hold of the index lock.
-const CHECKED: usize = 64;
+/// Number of event checksums verified per acquisition of the index lock.
+const CHECKSUMS_PER_LOCK: usize = 64;
 
-/// Collects records into transactions.
+/// Groups records into transactions.
 struct Collector {
     batch: EventBatch,
     open: Vec<Event>,
     open_revision: i64,
     bytes: usize,
-    /// Checksum of the record of each event.
-    sums: Vec<u32>,
+    /// The checksum of each event's record.
+    checksums: Vec<u32>,
 }
 
 impl Collector {
@@ -30,7 +30,7 @@ impl Collector {
         }
     }
 
-    /// Takes in the next record, unless it begins a transaction beyond the limits.
+    /// Adds the next record. Breaks if it would start a transaction beyond the limits.
     fn add(
         &mut self,
         key: &[u8],
@@ -50,7 +50,7 @@ impl Collector {
         }
         self.bytes += value.len();
         self.open.push(event(revision, tombstone, value)?);
-        self.sums.push(crc32c::crc32c(value));
+        self.checksums.push(crc32c::crc32c(value));
         Ok(ControlFlow::Continue(()))
     }
 }
@@ -82,10 +82,11 @@ fn event(revision: Revision, tombstone: bool, value: &[u8]) -> Result<Event, Err
 }
 
 impl Store {
-    /// Changes from revision `from` on: whole transactions, at most `max_revisions` of them, and no further one once
-    /// `max_bytes` of records have been read. At least one if there is any.
+    /// Returns the events from revision `from` on, in complete transactions. It stops after
+    /// `max_revisions` transactions or once `max_bytes` of records have been read, but returns at
+    /// least one transaction if there is any.
     ///
-    /// Fails with [`Error::Compacted`] if `from` lies before the compacted revision.
+    /// Fails with [`Error::Compacted`] if `from` is below the compacted revision.
     pub fn events_since(
         &self,
         from: i64,
@@ -93,14 +94,14 @@ impl Store {
         max_bytes: usize,
     ) -> Result<EventBatch, Error> {
         loop {
-            // Once more if a snapshot from the leader came in between.
+            // Retry if a snapshot from the leader was installed during the read.
             if let Some(batch) = self.try_events(from, max_revisions, max_bytes)? {
                 return Ok(batch);
             }
         }
     }
 
-    /// `None` if the content was replaced while the read was under way.
+    /// Returns `None` if the database was replaced during the read.
     fn try_events(
         &self,
         from: i64,
@@ -132,7 +133,7 @@ impl Store {
             open: Vec::new(),
             open_revision: from,
             bytes: 0,
-            sums: Vec::new(),
+            checksums: Vec::new(),
         };
         let limits = (max_revisions, max_bytes);
         let mut malformed = None;
@@ -145,12 +146,12 @@ impl Store {
             })
         })?;
         drop(pin);
-        if self.overtaken(&values, epoch) {
+        if self.is_replaced(&values, epoch) {
             return Ok(None);
         }
         collector.close();
         let mut batch = collector.batch;
-        let Some(mut corrupt) = self.verify(&batch, &collector.sums, epoch) else {
+        let Some(mut corrupt) = self.verify(&batch, &collector.checksums, epoch) else {
             return Ok(None);
         };
         if let Some(position) = malformed {
@@ -167,30 +168,31 @@ impl Store {
                 batch.next = revision.main;
                 Ok(Some(batch))
             }
-            Some(revision) => Err(Error::Altered(revision)),
+            Some(revision) => Err(Error::CorruptRecord(revision)),
         }
     }
 
-    /// Compares the checksums of the events' records with the index and registers corrupt records. Returns the first one
-    /// that must not be served, or `None` if the content was replaced meanwhile.
-    #[allow(clippy::option_option)] // the outer one is `try_events`' own
-    fn verify(&self, batch: &EventBatch, sums: &[u32], epoch: u64) -> Option<Option<Revision>> {
+    /// Compares the checksums of the events' records with the index and registers corrupt records.
+    /// Returns the first one that must not be served, or the outer `None` if the database was
+    /// replaced meanwhile.
+    #[allow(clippy::option_option)] // the outer `Option` is the retry signal of `try_events`
+    fn verify(&self, batch: &EventBatch, checksums: &[u32], epoch: u64) -> Option<Option<Revision>> {
         let events = batch.transactions.iter().flat_map(|(main, events)| {
             let revision = |event: &Event| Revision::new(*main, event.sub);
             events.iter().map(move |event| (revision(event), event))
         });
-        let events: Vec<_> = events.zip(sums).collect();
+        let events: Vec<_> = events.zip(checksums).collect();
         let mut corrupt = Vec::new();
-        for part in events.chunks(CHECKED) {
+        for chunk in events.chunks(CHECKSUMS_PER_LOCK) {
             let state = self.read();
             if state.epoch != epoch {
                 return None;
             }
-            for ((revision, event), sum) in part {
+            for ((revision, event), checksum) in chunk {
                 let tombstone = event.kind == EventKind::Delete;
                 let entry = state.tree.get(&event.key);
-                let is_intact = match entry.and_then(|entry| entry.sum_of(*revision, tombstone)) {
-                    Some(expected) => expected == **sum,
+                let is_intact = match entry.and_then(|entry| entry.checksum_of(*revision, tombstone)) {
+                    Some(expected) => expected == **checksum,
                     // A compaction may have removed the change from the index; otherwise the record's key is corrupt.
                     None => revision.main <= state.compacted,
                 };

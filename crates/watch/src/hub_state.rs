@@ -1,4 +1,4 @@
-//! What the apply thread, the frontends, the dispatcher and the history thread have in common.
+//! Hub state shared by the apply thread, the frontends, the dispatcher and the history thread.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicUsize, Ordering};
@@ -11,40 +11,41 @@ use crate::history::History;
 use crate::log::{EventLog, LogLimits, Revision};
 use crate::stats::Stats;
 
-/// What the dispatcher does: works and looks for news by itself before it rests, …
+/// Dispatcher state: running. It checks for new work itself before it parks.
 const AWAKE: u8 = 0;
-/// … rests for a moment, to be disturbed by requests but not by revisions, …
-const NAPPING: u8 = 1;
-/// … or sleeps until somebody wakes it.
+/// Dispatcher state: parked for one poll interval. Commands wake it, but new revisions do not.
+const POLLING: u8 = 1;
+/// Dispatcher state: parked until a command or a revision wakes it.
 const SLEEPING: u8 = 2;
 
-/// Length of a nap. Waking a thread is the most expensive thing `publish` could do (tens of µs when
-/// it takes the waker's processor), so while revisions keep coming nobody wakes the dispatcher: it
-/// comes by itself. This is the delay that adds to a watch event then.
-const NAP: Duration = Duration::from_micros(100);
+/// How often the dispatcher polls the event log under load, and therefore the latency added to
+/// events. Polling spares `publish` a wake-up, which costs tens of microseconds if the woken thread
+/// preempts the caller.
+const POLL_INTERVAL: Duration = Duration::from_micros(100);
 
-/// How many naps without news there are before the dispatcher sleeps.
-const NAPS: u32 = 20;
+/// Number of consecutive idle polls after which the dispatcher sleeps.
+const MAX_IDLE_POLLS: u32 = 20;
 
-/// See the module's text.
-pub(crate) struct Shared {
+/// The event log, the command queue and the dispatcher's wake-up state.
+pub(crate) struct HubState {
     log: Mutex<EventLog>,
     commands: Mutex<Vec<Command>>,
     history: Arc<dyn History>,
     /// Revision of the last compaction.
     compacted: AtomicI64,
-    /// Watchers that exist or are asked for. With none the dispatcher can sleep on.
+    /// The number of existing and requested watchers. While it is 0, new revisions do not wake the
+    /// dispatcher.
     watchers: AtomicUsize,
-    /// One of the above.
-    rest: AtomicU8,
+    /// [`AWAKE`], [`POLLING`] or [`SLEEPING`].
+    dispatcher_state: AtomicU8,
     dispatcher: OnceLock<Thread>,
     stopping: AtomicBool,
     pub(crate) stats: Stats,
 }
 
-impl fmt::Debug for Shared {
+impl fmt::Debug for HubState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Shared")
+        f.debug_struct("HubState")
             .field("stats", &self.stats)
             .finish_non_exhaustive()
     }
@@ -54,7 +55,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Shared {
+impl HubState {
     pub(crate) fn new(history: Arc<dyn History>, limits: LogLimits) -> Self {
         Self {
             log: Mutex::new(EventLog::new(history.current_revision(), limits)),
@@ -62,7 +63,7 @@ impl Shared {
             compacted: AtomicI64::new(history.compact_revision()),
             history,
             watchers: AtomicUsize::new(0),
-            rest: AtomicU8::new(AWAKE),
+            dispatcher_state: AtomicU8::new(AWAKE),
             dispatcher: OnceLock::new(),
             stopping: AtomicBool::new(false),
             stats: Stats::default(),
@@ -77,18 +78,18 @@ impl Shared {
         Arc::clone(&self.history)
     }
 
-    /// Adds a revision. Called by the apply thread: one short lock, and the first revision after a
-    /// quiet time wakes the dispatcher.
+    /// Appends a revision. Called by the apply thread: it takes one short lock, and only the first
+    /// revision after an idle period wakes the dispatcher.
     pub(crate) fn publish(&self, entry: Revision) {
         let mut removed = Vec::new();
         self.log().push(entry, &mut removed);
-        if self.watchers.load(Ordering::SeqCst) > 0 && self.rest.load(Ordering::SeqCst) == SLEEPING
+        if self.watchers.load(Ordering::SeqCst) > 0 && self.dispatcher_state.load(Ordering::SeqCst) == SLEEPING
         {
             self.wake();
         }
     }
 
-    /// The store's content was replaced, by a snapshot of the leader.
+    /// Resets the event log after a snapshot from the leader has replaced the store's contents.
     pub(crate) fn restored(&self) {
         let mut removed = Vec::new();
         self.set_compacted(self.history.compact_revision());
@@ -105,7 +106,7 @@ impl Shared {
         self.compacted.load(Ordering::SeqCst)
     }
 
-    /// Gives the dispatcher something to do.
+    /// Queues a command and wakes the dispatcher.
     pub(crate) fn send(&self, command: Command) {
         if matches!(command, Command::Create(..)) {
             self.watchers.fetch_add(1, Ordering::SeqCst);
@@ -118,43 +119,43 @@ impl Shared {
         std::mem::swap(&mut *lock(&self.commands), into);
     }
 
-    /// A watcher is gone, or did not come to be.
-    pub(crate) fn watcher_gone(&self) {
+    /// Decrements the watcher count after a watcher was removed or its creation rejected.
+    pub(crate) fn release_watcher(&self) {
         self.watchers.fetch_sub(1, Ordering::SeqCst);
     }
 
     fn wake(&self) {
-        if self.rest.load(Ordering::SeqCst) != AWAKE
-            && self.rest.swap(AWAKE, Ordering::SeqCst) != AWAKE
+        if self.dispatcher_state.load(Ordering::SeqCst) != AWAKE
+            && self.dispatcher_state.swap(AWAKE, Ordering::SeqCst) != AWAKE
             && let Some(dispatcher) = self.dispatcher.get()
         {
             dispatcher.unpark();
         }
     }
 
-    /// Rests until there may be something to do after `position`. `quiet` counts the rests since
-    /// there was. Called by the dispatcher.
+    /// Parks the dispatcher until there may be a command or a revision after `position`.
+    /// `idle_passes` is the number of passes since it last dispatched a revision.
     ///
-    /// Nothing is overlooked: `rest` is set before the news are looked for, under the locks that
-    /// whoever brings news takes before it looks at `rest`.
-    pub(crate) fn rest(&self, position: i64, quiet: u32) {
+    /// No wake-up is lost: `dispatcher_state` is set before the commands and the log are checked
+    /// under their locks, and producers take the same locks before they read `dispatcher_state`.
+    pub(crate) fn wait_for_work(&self, position: i64, idle_passes: u32) {
         self.dispatcher.get_or_init(std::thread::current);
-        let nap = quiet < NAPS;
-        self.rest
-            .store(if nap { NAPPING } else { SLEEPING }, Ordering::SeqCst);
+        let poll = idle_passes < MAX_IDLE_POLLS;
+        self.dispatcher_state
+            .store(if poll { POLLING } else { SLEEPING }, Ordering::SeqCst);
         if lock(&self.commands).is_empty() && !self.is_stopping() {
-            if nap {
-                std::thread::park_timeout(NAP);
+            if poll {
+                std::thread::park_timeout(POLL_INTERVAL);
             } else if !self.has_revisions(position) {
                 std::thread::park();
             }
         }
-        self.rest.store(AWAKE, Ordering::SeqCst);
+        self.dispatcher_state.store(AWAKE, Ordering::SeqCst);
     }
 
-    /// Whether somebody waits for revisions after `position`.
+    /// Returns whether there are watchers and undispatched revisions after `position`.
     fn has_revisions(&self, position: i64) -> bool {
-        // In this order: a publisher that saw no watcher has its revision in the log already.
+        // Read the log first: a publisher that saw no watchers has already appended its revision.
         let last = self.log().last();
         last != position && self.watchers.load(Ordering::SeqCst) > 0
     }

@@ -1,24 +1,24 @@
-//! What write transactions do, counted for metrics.
+//! Operation counters of write transactions, for metrics.
 
 use std::cell::Cell;
 
-/// What all write transactions of a [`crate::Writer`] did since it was opened.
+/// The operations of all write transactions since the [`crate::Writer`] was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Work {
-    /// Puts.
+pub struct OpCounts {
+    /// Number of puts.
     pub puts: u64,
-    /// Deletions of a range, whatever it held.
+    /// Number of range deletions, regardless of how many keys they deleted.
     pub deletes: u64,
-    /// Reads: ranges, conditions and previous pairs.
+    /// Number of reads: ranges, compares and lookups of previous pairs.
     pub ranges: u64,
-    /// Transactions that did more than one thing.
+    /// Number of transactions with more than one operation.
     pub txns: u64,
     /// Bytes of keys and values that were put.
     pub put_bytes: u64,
 }
 
-impl Work {
-    /// What was done since `before`.
+impl OpCounts {
+    /// Returns the difference from the earlier counts `before`.
     #[must_use]
     pub fn since(&self, before: &Self) -> Self {
         Self {
@@ -31,19 +31,19 @@ impl Work {
     }
 }
 
-/// The counters behind [`Work`]; reads count, too, and they do not change a transaction otherwise.
+/// The counters behind [`OpCounts`]. They are cells because reads, which take `&self`, count too.
 #[derive(Debug, Default)]
-pub(crate) struct Counts {
+pub(crate) struct OpCounters {
     puts: Cell<u64>,
     deletes: Cell<u64>,
     ranges: Cell<u64>,
     txns: Cell<u64>,
     put_bytes: Cell<u64>,
-    /// Things the running transaction did.
+    /// Number of operations in the current transaction.
     running: Cell<u64>,
 }
 
-impl Counts {
+impl OpCounters {
     fn add(&self, counter: &Cell<u64>) {
         counter.set(counter.get() + 1);
         self.running.set(self.running.get() + 1);
@@ -62,16 +62,16 @@ impl Counts {
         self.add(&self.ranges);
     }
 
-    /// The transaction that ran, if any, is over.
-    pub fn end(&self) {
+    /// Closes the current transaction, if any.
+    pub fn end_txn(&self) {
         if self.running.replace(0) > 1 {
             self.txns.set(self.txns.get() + 1);
         }
     }
 
-    pub fn work(&self) -> Work {
-        self.end();
-        Work {
+    pub fn totals(&self) -> OpCounts {
+        self.end_txn();
+        OpCounts {
             puts: self.puts.get(),
             deletes: self.deletes.get(),
             ranges: self.ranges.get(),

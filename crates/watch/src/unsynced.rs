@@ -1,12 +1,13 @@
-//! The dispatcher's part of serving watchers that are behind.
+//! The dispatcher's handling of unsynced watchers.
 //!
-//! Each has the revision it needs next. If the log still has that, the dispatcher serves it, in
-//! groups and bounded steps; else the history thread reads the store. Once a watcher needs the
-//! revision after the dispatcher's position it is synced. A watcher whose next revision is
-//! compacted and no longer in the log is told so: nothing is ever skipped.
+//! Each unsynced watcher has a cursor, the next revision that it needs. If that revision is still
+//! in the event log, the dispatcher serves the watcher itself, in groups and bounded steps.
+//! Otherwise the history thread reads the store. A watcher becomes synced when its cursor reaches
+//! the revision after the dispatcher's position. If its next revision is compacted and no longer in
+//! the log, it receives the compaction response; events are never skipped.
 
 use crate::catch_up::{
-    BATCH_REVISIONS, CatchUp, CaughtUp, Cursor, GROUP, Outcome, Parts, matching,
+    MAX_BATCH_REVISIONS, CatchUp, CatchUpResult, Cursor, MAX_GROUP_WATCHERS, Outcome, Parts, matching,
 };
 use crate::dispatcher::Dispatcher;
 use crate::item::{Body, Part, WatchItem};
@@ -16,12 +17,12 @@ use crate::slab::Handle;
 use crate::stats::Stats;
 use crate::watcher::State;
 
-/// How many stretches of the log are served in one round.
-const STRETCHES: usize = 4;
+/// Maximum number of event log batches served per dispatch pass.
+const MAX_BATCHES_PER_PASS: usize = 4;
 
 impl Dispatcher {
-    /// Serves a group of waiting watchers whose next revision is in the log and sorts out those
-    /// that need the history thread.
+    /// Serves a group of waiting watchers from the event log, and queues those that need older
+    /// revisions for the history thread.
     pub(crate) fn serve_waiting(&mut self) {
         if self.waiting.is_empty() {
             return;
@@ -29,22 +30,22 @@ impl Dispatcher {
         let mut cursors = self.take_waiting();
         cursors.sort_by_key(|cursor| cursor.next);
         let mut rest = &cursors[..];
-        for _ in 0..STRETCHES {
+        for _ in 0..MAX_BATCHES_PER_PASS {
             let Some(first) = rest.first() else { break };
-            let mut stretch = Vec::new();
-            let bounds = (BATCH_REVISIONS, self.batch_bytes);
+            let mut batch = Vec::new();
+            let bounds = (MAX_BATCH_REVISIONS, self.batch_bytes);
             let read = self
                 .shared
                 .log()
-                .read(first.next, self.position, bounds, &mut stretch);
-            let Some(last) = stretch.last() else {
+                .read(first.next, self.position, bounds, &mut batch);
+            let Some(last) = batch.last() else {
                 debug_assert!(read != Read::Done, "the log is never behind the dispatcher");
                 break;
             };
             let next = last.revision + 1;
             let (now, later) = rest.split_at(rest.partition_point(|cursor| cursor.next < next));
-            for (cursor, parts) in now.iter().zip(matching(now, &stretch)) {
-                self.give(cursor.watcher, parts, next);
+            for (cursor, parts) in now.iter().zip(matching(now, &batch)) {
+                self.deliver_batch(cursor.watcher, parts, next);
             }
             rest = later;
         }
@@ -52,11 +53,12 @@ impl Dispatcher {
             .extend(rest.iter().map(|cursor| cursor.watcher));
     }
 
-    /// Takes up to a group of waiting watchers; gives those that the log can serve.
+    /// Dequeues up to one group of waiting watchers. Returns the cursors of those that the event
+    /// log can serve.
     fn take_waiting(&mut self) -> Vec<Cursor> {
         let first = self.shared.log().first();
         let mut cursors = Vec::new();
-        for _ in 0..GROUP.min(self.waiting.len()) {
+        for _ in 0..MAX_GROUP_WATCHERS.min(self.waiting.len()) {
             let Some(handle) = self.waiting.pop_front() else {
                 break;
             };
@@ -68,18 +70,19 @@ impl Dispatcher {
             }
             if watcher.next > self.position {
                 watcher.state = State::Synced;
-                Stats::sub(&self.shared.stats.behind, 1);
+                Stats::sub(&self.shared.stats.unsynced, 1);
             } else if watcher.next >= first {
                 cursors.push(watcher.cursor(handle));
             } else {
-                self.cold.push_back(handle);
+                self.needs_history.push_back(handle);
             }
         }
         cursors
     }
 
-    /// Gives a watcher behind the parts of a stretch that ends before revision `next`.
-    fn give(&mut self, handle: Handle, parts: Parts, next: i64) {
+    /// Queues the matching events of a batch for an unsynced watcher, and advances its cursor to
+    /// `next`.
+    fn deliver_batch(&mut self, handle: Handle, parts: Parts, next: i64) {
         let Some(watcher) = self.watchers.get_mut(handle) else {
             return;
         };
@@ -87,9 +90,9 @@ impl Dispatcher {
             let count: usize = parts.iter().map(Part::len).sum();
             let bytes = parts.iter().map(|part| part.bytes).sum();
             let body = Body::Events(watcher.events(parts));
-            let item = WatchItem::plain(watcher.id, self.position, body);
+            let item = WatchItem::new(watcher.id, self.position, body);
             match watcher.queue.push_events(item, bytes) {
-                Pushed::Yes(waker) => {
+                Pushed::Queued(waker) => {
                     watcher.active = true;
                     self.wake_later(waker);
                 }
@@ -103,21 +106,21 @@ impl Dispatcher {
         watcher.next = next;
         if next > self.position {
             watcher.state = State::Synced;
-            Stats::sub(&self.shared.stats.behind, 1);
+            Stats::sub(&self.shared.stats.unsynced, 1);
         } else {
             watcher.state = State::Waiting;
             self.waiting.push_back(handle);
         }
     }
 
-    /// Work for the history thread, if there is some and it has none.
+    /// Returns the next job for the history thread, unless it is busy or no watcher needs it.
     pub(crate) fn take_catch_up(&mut self) -> Option<CatchUp> {
-        if self.away {
+        if self.history_read_in_flight {
             return None;
         }
         let mut cursors = Vec::new();
-        while cursors.len() < GROUP {
-            let Some(handle) = self.cold.pop_front() else {
+        while cursors.len() < MAX_GROUP_WATCHERS {
+            let Some(handle) = self.needs_history.pop_front() else {
                 break;
             };
             if let Some(watcher) = self.watchers.get_mut(handle)
@@ -130,7 +133,7 @@ impl Dispatcher {
         if cursors.is_empty() {
             return None;
         }
-        self.away = true;
+        self.history_read_in_flight = true;
         Some(CatchUp {
             cursors,
             upto: self.position,
@@ -139,21 +142,21 @@ impl Dispatcher {
         })
     }
 
-    /// Takes what the history thread found.
-    pub(crate) fn caught_up(&mut self, caught_up: CaughtUp) {
-        self.away = false;
-        for (handle, outcome) in caught_up.outcomes {
+    /// Processes the result of a history read.
+    pub(crate) fn finish_catch_up(&mut self, finish_catch_up: CatchUpResult) {
+        self.history_read_in_flight = false;
+        for (handle, outcome) in finish_catch_up.outcomes {
             let Some(watcher) = self.watchers.get_mut(handle) else {
                 continue;
             };
             watcher.state = State::Waiting;
             match outcome {
-                Outcome::Parts(parts, next) => self.give(handle, parts, next),
+                Outcome::Parts(parts, next) => self.deliver_batch(handle, parts, next),
                 Outcome::Compacted(compact_revision) => {
-                    self.lose(handle, Body::Compacted { compact_revision });
+                    self.terminate(handle, Body::Compacted { compact_revision });
                 }
-                Outcome::Damaged => self.lose(handle, Body::Damaged),
-                Outcome::Later => self.waiting.push_back(handle),
+                Outcome::Corrupt => self.terminate(handle, Body::Corrupt),
+                Outcome::Deferred => self.waiting.push_back(handle),
             }
         }
     }

@@ -1,4 +1,4 @@
-//! One thread's share of the keys while the index is being rebuilt.
+//! Key partitions for the parallel index rebuild. Each thread builds one partition.
 
 use std::hash::BuildHasher;
 
@@ -7,7 +7,7 @@ use hashbrown::{DefaultHashBuilder, HashTable};
 use crate::index::{Entry, Stamp};
 use crate::record::Parsed;
 
-/// What the index needs of one record.
+/// The fields of a record that the index needs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Record<'v> {
     stamp: Stamp,
@@ -16,37 +16,38 @@ pub(crate) struct Record<'v> {
     parsed: Parsed<'v>,
 }
 
-/// Deals records out: all records of a key go to the same share.
+/// Assigns records to partitions by key hash, so that all records of a key go to the same
+/// partition.
 #[derive(Debug)]
-pub(crate) struct Dealer {
+pub(crate) struct Partitioner {
     hasher: DefaultHashBuilder,
-    shares: usize,
+    partitions: usize,
 }
 
-impl Dealer {
-    pub fn new(shares: usize) -> Self {
+impl Partitioner {
+    pub fn new(partitions: usize) -> Self {
         Self {
             hasher: DefaultHashBuilder::default(),
-            shares,
+            partitions,
         }
     }
 
-    pub fn shares(&self) -> usize {
-        self.shares
+    pub fn partitions(&self) -> usize {
+        self.partitions
     }
 
-    /// The record with the number of its share.
-    pub fn deal<'v>(
+    /// Returns the index of the record's partition, and the record.
+    pub fn assign<'v>(
         &self,
         stamp: Stamp,
         tombstone: bool,
         parsed: Parsed<'v>,
     ) -> (usize, Record<'v>) {
         let hash = self.hasher.hash_one(parsed.key);
-        // The share's table uses the lowest and the highest bits.
-        let share = (hash >> 24) as u32 as usize % self.shares;
+        // Use the middle bits, because the partition's hash table uses the lowest and the highest.
+        let partition = (hash >> 24) as u32 as usize % self.partitions;
         (
-            share,
+            partition,
             Record {
                 stamp,
                 tombstone,
@@ -59,29 +60,29 @@ impl Dealer {
 
 /// A key being rebuilt.
 #[derive(Debug)]
-pub(crate) struct Rebuilt {
+pub(crate) struct RebuiltKey {
     pub entry: Entry,
     hash: u64,
-    /// Lease of the newest record.
+    /// The lease of the latest record.
     pub lease: i64,
 }
 
-/// Keys and their histories so far.
+/// The keys of one partition with the histories built so far.
 #[derive(Debug, Default)]
-pub(crate) struct Share {
+pub(crate) struct Partition {
     table: HashTable<usize>,
-    keys: Vec<Rebuilt>,
+    keys: Vec<RebuiltKey>,
 }
 
-impl Share {
-    /// Takes in records, which come in order of revisions.
-    pub fn take_in(&mut self, records: &[Record<'_>]) {
+impl Partition {
+    /// Adds records, which must be in revision order.
+    pub fn add_records(&mut self, records: &[Record<'_>]) {
         for record in records {
-            self.take_in_one(record);
+            self.add_record(record);
         }
     }
 
-    fn take_in_one(&mut self, record: &Record<'_>) {
+    fn add_record(&mut self, record: &Record<'_>) {
         let Record {
             stamp,
             tombstone,
@@ -101,7 +102,7 @@ impl Share {
                 Entry::restored(parsed.key, stamp, parsed.create, parsed.version)
             };
             let i = keys.len();
-            keys.push(Rebuilt { entry, hash, lease });
+            keys.push(RebuiltKey { entry, hash, lease });
             self.table.insert_unique(hash, i, |i| keys[*i].hash);
             return;
         };
@@ -115,8 +116,8 @@ impl Share {
         }
     }
 
-    /// No more records come: the keys, sorted.
-    pub fn finish(mut self) -> Vec<Rebuilt> {
+    /// Returns the partition's keys in sorted order.
+    pub fn finish(mut self) -> Vec<RebuiltKey> {
         self.keys
             .sort_unstable_by(|a, b| a.entry.key().cmp(b.entry.key()));
         self.keys
