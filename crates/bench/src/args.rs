@@ -1,42 +1,42 @@
-//! The command line.
+//! Command-line arguments.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 
-/// Measures our server and real etcd side by side.
+/// Benchmarks Stele and etcd side by side.
 #[derive(Clone, Debug, Parser)]
 #[command(version)]
 pub struct Args {
-    /// Our server.
+    /// Path of the Stele server binary.
     #[arg(long, default_value = "target/release/etcd")]
     pub ours: PathBuf,
-    /// The server to compare with; real etcd 3.7 from `interop/` if not given.
+    /// Path of the server to compare with. Defaults to etcd 3.7 from `interop/`.
     #[arg(long)]
     pub go: Option<PathBuf>,
-    /// Flags for our server only, separated by spaces.
+    /// Extra flags for Stele, separated by spaces.
     #[arg(long, default_value = "", allow_hyphen_values = true)]
     pub ours_flags: String,
-    /// Flags for the other server only, separated by spaces.
+    /// Extra flags for the other server, separated by spaces.
     #[arg(long, default_value = "", allow_hyphen_values = true)]
     pub go_flags: String,
-    /// About ten minutes in all, for a first look: one round, short runs.
+    /// Use one repetition and short runs, about ten minutes in total.
     #[arg(long)]
     pub quick: bool,
-    /// How often each workload runs on each server.
+    /// Number of repetitions of each workload on each server.
     #[arg(long)]
     pub rounds: Option<usize>,
-    /// Seconds one run of a workload should take on the slower server.
+    /// Target duration of one run on the slower server, in seconds.
     #[arg(long)]
     pub seconds: Option<f64>,
-    /// Keys in the database of the restart and memory sections.
+    /// Number of keys in the restart and memory sections.
     #[arg(long)]
     pub restart_keys: Option<usize>,
-    /// Keys beside the puts of the tails section.
+    /// Number of preloaded keys in the tails section.
     #[arg(long, default_value_t = 300_000)]
     pub tail_keys: usize,
-    /// MiB in the snapshot of the tools section.
+    /// Snapshot size in the tools section, in MiB.
     #[arg(long)]
     pub snapshot_mib: Option<usize>,
     /// Puts per second in the tails section.
@@ -45,14 +45,14 @@ pub struct Args {
     /// Puts per second in the follower section, where three servers share the machine.
     #[arg(long, default_value_t = 1000)]
     pub cluster_rate: u32,
-    /// Which sections to run.
+    /// Sections to run.
     #[arg(long, value_enum, value_delimiter = ',', default_values = ["throughput", "light", "security", "tails", "restart", "memory", "cluster", "follower", "tools"])]
     pub only: Vec<Section>,
-    /// Runs only workloads whose name contains this, or one of several separated by `|` (in the cluster section: name of
-    /// workload or cluster).
+    /// Run only workloads whose name contains this string; separate alternatives with `|`. In the
+    /// cluster section, cluster names match too.
     #[arg(long, default_value = "")]
     pub filter: String,
-    /// Where to write everything measured.
+    /// Write all measurements to this file as JSON.
     #[arg(long)]
     pub json: Option<PathBuf>,
 }
@@ -60,61 +60,62 @@ pub struct Args {
 /// A group of measurements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Section {
-    /// Closed loop, as fast as it goes.
+    /// Maximum throughput in a closed loop, with etcd's `benchmark` tool.
     Throughput,
-    /// Closed loop with a load that costs little.
+    /// Maximum throughput in a closed loop, with a lightweight load generator.
     Light,
-    /// Open loop beside background work.
+    /// Tail latency in an open loop during background work.
     Tails,
-    /// Starting with many keys.
+    /// Startup time with many keys.
     Restart,
-    /// Memory at rest.
+    /// Memory use when idle.
     Memory,
-    /// Closed loop with users and TLS.
+    /// Closed loop with authentication and TLS.
     Security,
-    /// Closed loop on clusters of three members, ours, real and mixed.
+    /// Closed loop on three-member clusters: Stele, etcd and mixed.
     Cluster,
-    /// Open loop while a follower is stopped, started and catches up.
+    /// Open loop while a follower stops, restarts and catches up.
     Follower,
-    /// `etcdctl` from start to end; both programs lie beside the servers.
+    /// Run time of `etcdctl` and `etcdutl`, which must be in the same directory as each server.
     Tools,
 }
 
 impl Args {
-    /// How often each workload runs on each server.
+    /// Returns the number of repetitions of each workload on each server.
     pub fn rounds(&self) -> usize {
         self.rounds.unwrap_or(if self.quick { 1 } else { 3 }).max(1)
     }
 
-    /// Whether the filter lets something of this name through.
-    pub fn wants(&self, name: &str) -> bool {
+    /// Returns whether `name` matches `--filter`.
+    pub fn matches_filter(&self, name: &str) -> bool {
         self.filter.split('|').any(|part| name.contains(part))
     }
 
-    /// How long one closed-loop run should take.
+    /// Returns the target duration of a closed-loop run.
     pub fn run_time(&self) -> Duration {
         Duration::from_secs_f64(self.seconds.unwrap_or(if self.quick { 2.0 } else { 10.0 }))
     }
 
-    /// How long one open-loop run takes.
+    /// Returns the duration of an open-loop run.
     pub fn tail_time(&self) -> Duration {
         Duration::from_secs_f64(self.seconds.unwrap_or(if self.quick { 4.0 } else { 20.0 }))
     }
 
-    /// How long servers are left alone before their memory counts. Go collects garbage every two minutes at least.
-    pub fn rest_time(&self) -> Duration {
+    /// Returns how long servers idle before their memory is measured. Go runs a garbage collection
+    /// at least every two minutes.
+    pub fn idle_time(&self) -> Duration {
         Duration::from_secs_f64(
             self.seconds
                 .unwrap_or(if self.quick { 10.0 } else { 150.0 }),
         )
     }
 
-    /// MiB in the snapshot of the tools section.
+    /// Returns the snapshot size of the tools section, in MiB.
     pub fn snapshot_mib(&self) -> usize {
         self.snapshot_mib.unwrap_or(1024)
     }
 
-    /// Keys in the database of the restart and memory sections.
+    /// Returns the number of keys in the restart and memory sections.
     pub fn restart_keys(&self) -> usize {
         self.restart_keys.unwrap_or(300_000)
     }

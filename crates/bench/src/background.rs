@@ -1,4 +1,4 @@
-//! What goes on beside the puts of the tails section.
+//! Background work that runs concurrently with the puts of the tails section.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,34 +12,35 @@ use crate::database::{connect, list_discarding, revision_of};
 
 /// Prefix of the keys that are listed and watched.
 pub const PREFIX: &str = "data/";
-/// Size of their values.
-pub const VALUE: usize = 512;
-/// How many of them are listed.
-const LISTED: usize = 100_000;
-/// Clients that list at the same time.
-const LISTERS: usize = 4;
-/// Rest between two compactions, or two defragmentations.
-const PAUSE: Duration = Duration::from_secs(1);
+/// Value size of the preloaded keys.
+pub const VALUE_BYTES: usize = 512;
+/// Number of keys in one list request.
+const LISTED_KEYS: usize = 100_000;
+/// Number of clients that list concurrently.
+const LIST_CLIENTS: usize = 4;
+/// Pause between two compactions or defragmentations.
+const MAINTENANCE_PAUSE: Duration = Duration::from_secs(1);
 
-/// A kind of work.
+/// A kind of background work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Work {
-    /// Nothing but the puts.
+    /// No background work.
     Nothing,
-    /// Snapshots of the database are saved to the server's disk by its own `etcdctl`, one after the other.
+    /// The server's own `etcdctl` saves snapshots to the server's disk, back to back.
     SnapshotSave,
-    /// Four clients list the first keys, again and again.
+    /// Four clients repeatedly list the first [`LISTED_KEYS`] keys.
     Lists,
-    /// A watcher starts at revision 1; when it has caught up, the next one starts.
+    /// A watcher starts at revision 1. When it has caught up, the next one starts.
     LaggingWatcher,
     /// The history is compacted every second.
     Compaction,
-    /// The database is defragmented, with a rest of a second between.
+    /// The database is defragmented repeatedly, with one-second pauses.
     Defrag,
 }
 
 impl Work {
-    /// All kinds. Compaction comes last but one: it takes the history away from the watcher.
+    /// All kinds, in run order. Compaction must follow the lagging watcher, whose history it
+    /// deletes.
     pub const ALL: [Work; 6] = [
         Work::Nothing,
         Work::SnapshotSave,
@@ -49,7 +50,7 @@ impl Work {
         Work::Defrag,
     ];
 
-    /// Name in the report.
+    /// Returns the row name in the report.
     pub fn name(self) -> &'static str {
         match self {
             Work::Nothing => "nothing",
@@ -61,7 +62,8 @@ impl Work {
         }
     }
 
-    /// Works until it is cancelled by dropping the future; `done` counts finished pieces, or events.
+    /// Runs until the future is dropped. `done` counts completed operations, or events for the
+    /// watcher.
     pub async fn run(
         self,
         endpoint: &str,
@@ -82,36 +84,37 @@ impl Work {
             }
             done.fetch_add(1, Ordering::Relaxed);
             if self != Work::SnapshotSave {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(MAINTENANCE_PAUSE).await;
             }
         }
     }
 }
 
-/// Lists with several clients until one fails.
+/// Runs the list clients until one fails.
 async fn lists(endpoint: &str, done: &AtomicU64) -> Result<(), Error> {
     let list = async || -> Result<(), Error> {
         let client = connect(endpoint).await?;
         loop {
-            list_discarding(&client, PREFIX, 0..LISTED).await?;
+            list_discarding(&client, PREFIX, 0..LISTED_KEYS).await?;
             done.fetch_add(1, Ordering::Relaxed);
         }
     };
-    const { assert!(LISTERS == 4 && LISTED == 100_000) };
+    const { assert!(LIST_CLIENTS == 4 && LISTED_KEYS == 100_000) };
     tokio::try_join!(list(), list(), list(), list()).map(drop)
 }
 
-/// Who saves snapshots, and where to.
+/// The tool and the destination for saving snapshots.
 #[derive(Debug)]
 pub struct Backups {
-    /// The program.
+    /// Path of the `etcdctl` binary.
     pub etcdctl: PathBuf,
     /// A directory on the server's disk.
     pub dir: PathBuf,
 }
 
 impl Backups {
-    /// Saves one beside the others: to remove a long file would be another kind of work for the disk.
+    /// Saves a snapshot to a new file. Deleting a large old one would add a different kind of disk
+    /// load.
     async fn save(&self, endpoint: &str, number: u64) -> Result<(), Error> {
         let mut command = tokio::process::Command::new(&self.etcdctl);
         command.args(["--endpoints", endpoint, "snapshot", "save"]);
@@ -143,7 +146,7 @@ async fn defragment(endpoint: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Watches everything from revision 1 until it sees what was current at its start.
+/// Watches all keys from revision 1 up to the revision that was current at the start.
 async fn catch_up(endpoint: &str, done: &AtomicU64) -> Result<(), Error> {
     let client = connect(endpoint).await?;
     let target = revision_of(&client).await?;
@@ -154,12 +157,12 @@ async fn catch_up(endpoint: &str, done: &AtomicU64) -> Result<(), Error> {
         ..Default::default()
     };
     let mut watch = client.watch(create).await?;
-    while let Some(answer) = watch.next().await? {
-        done.fetch_add(answer.events.len() as u64, Ordering::Relaxed);
-        let last = answer.events.last().and_then(|event| event.kv.as_ref());
+    while let Some(response) = watch.next().await? {
+        done.fetch_add(response.events.len() as u64, Ordering::Relaxed);
+        let last = response.events.last().and_then(|event| event.kv.as_ref());
         if last.is_some_and(|kv| kv.mod_revision() >= target) {
             return Ok(());
         }
     }
-    Err(Error::Ended)
+    Err(Error::ServerExited)
 }

@@ -1,4 +1,5 @@
-//! Closed loops on three members: ours, real ones, and both together under a leader of each kind.
+//! Cluster section: closed loops on three-member clusters of Stele, etcd or both, with either one
+//! as the leader.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -7,7 +8,7 @@ use api::etcdserverpb::{MoveLeaderRequest, StatusRequest};
 use testkit::{Cluster, Server};
 
 use crate::args::Args;
-use crate::pair::{FLAGS, Programs, Side};
+use crate::pair::{FLAGS, Binaries, Side};
 use crate::report::{BASE, Column, Table};
 use crate::workload::{self, Measured, Target, Workload};
 use crate::{Error, database, light};
@@ -52,31 +53,31 @@ const COLUMNS: [Column; 9] = [
 ];
 
 const WORKLOADS: [Workload; 5] = [
-    workload::LONE_PUT,
+    workload::SEQUENTIAL_PUT,
     workload::PUT,
     workload::TXN,
     workload::LINEARIZABLE,
     workload::SERIALIZABLE,
 ];
 
-/// How long a cluster may take to agree on a leader.
-const LIMIT: Duration = Duration::from_secs(30);
+/// Timeout for a cluster to serve reads, and for a leadership transfer.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A cluster: the first member leads.
+/// The composition of a cluster. The first member is the leader.
 #[derive(Clone, Copy, Debug)]
 pub struct Mix {
-    /// Name in the report.
+    /// The name in the report.
     pub name: &'static str,
     members: [Side; 3],
 }
 
-/// Three real members, the yardstick.
+/// Three etcd members: the baseline.
 pub const GO: Mix = Mix {
     name: BASE,
     members: [Side::Go, Side::Go, Side::Go],
 };
 
-/// Three of ours.
+/// Three Stele members.
 pub const OURS: Mix = Mix {
     name: "ours",
     members: [Side::Ours, Side::Ours, Side::Ours],
@@ -104,42 +105,42 @@ const MIXES: [Mix; 6] = [
 ];
 
 /// Runs all workloads on each kind of cluster, one cluster at a time.
-pub fn run(args: &Args, programs: &Programs) -> Result<Vec<Table>, Error> {
+pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
     let note = "Three members on one machine, the load spread over all of them; the same number of requests for each \
         cluster. CPU is user and system time per operation: of all members together, of the leader, and of one \
-        follower (the mean, where there are two of a kind). In parentheses: ratio to `go`, three real members.";
+        follower (the mean, where there are two of a kind). In parentheses: ratio to `go`, three etcd members.";
     let subjects = MIXES.map(|mix| mix.name);
-    let mut table = Table::of("Clusters of three", note.to_owned(), &COLUMNS, &subjects);
+    let mut table = Table::with_subjects("Clusters of three", note.to_owned(), &COLUMNS, &subjects);
     let chosen =
-        |mix: &&Mix, workload: &&Workload| args.wants(mix.name) || args.wants(workload.name);
+        |mix: &&Mix, workload: &&Workload| args.matches_filter(mix.name) || args.matches_filter(workload.name);
     let runtime = tokio::runtime::Runtime::new()?;
-    // As many as keep the first cluster busy, and the same for the others.
+    // Size each workload on the first cluster, and use the same request count for the others.
     let mut totals = [None; WORKLOADS.len()];
-    for round in 0..args.rounds() {
+    for repetition in 0..args.rounds() {
         for mix in &MIXES {
             let wanted: Vec<&Workload> = WORKLOADS.iter().filter(|w| chosen(&mix, w)).collect();
             if wanted.is_empty() {
                 continue;
             }
-            let cluster = start(&runtime, programs, *mix, &[])?;
-            let target = target(programs, &cluster.servers);
+            let cluster = start(&runtime, binaries, *mix, &[])?;
+            let target = target(binaries, &cluster.servers);
             for (workload, total) in WORKLOADS.iter().zip(&mut totals) {
                 if !chosen(&mix, &workload) {
                     continue;
                 }
                 let result = match *total {
                     Some(total) => target
-                        .tool(workload, workload.probe)
+                        .run_tool(workload, workload.probe)
                         .map(|_warmed_up| total),
-                    None => target.size(workload, args.run_time()),
+                    None => target.calibrate(workload, args.run_time()),
                 };
                 let result = result.and_then(|of_this| {
                     *total = Some(of_this);
                     measure(&target, *mix, workload, of_this)
                 });
-                table.add(workload.name, mix.name, round, result);
+                table.add(workload.name, mix.name, repetition, result);
             }
-            // The figures are those of a cluster whose leader stayed.
+            // The figures are valid only if the leader did not change.
             let leader = runtime.block_on(cluster.leader());
             if leader != 0 {
                 table
@@ -148,40 +149,40 @@ pub fn run(args: &Args, programs: &Programs) -> Result<Vec<Table>, Error> {
             }
         }
     }
-    Ok(vec![table, light(args, &runtime, programs)?])
+    Ok(vec![table, light(args, &runtime, binaries)?])
 }
 
-/// The same with the load that costs little, on clusters of one kind.
+/// Runs the light load on the two unmixed clusters.
 fn light(
     args: &Args,
     runtime: &tokio::runtime::Runtime,
-    programs: &Programs,
+    binaries: &Binaries,
 ) -> Result<Table, Error> {
     let note = "Members and columns as in *Clusters of three*, load as in *Light load*.".to_owned();
     let mixes = [GO, OURS];
     let subjects = mixes.map(|mix| mix.name);
-    let mut table = Table::of("Clusters of three, light load", note, &COLUMNS, &subjects);
-    let workloads = &light::KEYS_ONLY;
-    let chosen = |workload: &light::Workload| args.wants(workload.name);
+    let mut table = Table::with_subjects("Clusters of three, light load", note, &COLUMNS, &subjects);
+    let workloads = &light::KV_WORKLOADS;
+    let chosen = |workload: &light::Workload| args.matches_filter(workload.name);
     if !workloads.iter().any(chosen) {
         return Ok(table);
     }
-    let mut totals = [None; light::KEYS_ONLY.len()];
-    for round in 0..args.rounds() {
+    let mut totals = [None; light::KV_WORKLOADS.len()];
+    for repetition in 0..args.rounds() {
         for mix in mixes {
-            let cluster = start(runtime, programs, mix, &[])?;
-            let target = target(programs, &cluster.servers);
+            let cluster = start(runtime, binaries, mix, &[])?;
+            let target = target(binaries, &cluster.servers);
             let endpoints: Vec<String> = cluster.servers.iter().map(Server::endpoint).collect();
-            light::play(&endpoints, &workloads[0], 100)?;
+            light::execute(&endpoints, &workloads[0], 100)?;
             for (workload, total) in workloads.iter().zip(&mut totals) {
                 if !chosen(workload) {
                     continue;
                 }
-                let size = workload.size(&endpoints, args.run_time())?;
+                let size = workload.calibrate(&endpoints, args.run_time())?;
                 let total = *total.get_or_insert(size);
-                let result = target.watch(total, || light::play(&endpoints, workload, total));
+                let result = target.measure_during(total, || light::execute(&endpoints, workload, total));
                 let row = result.map(|measured| columns(&measured, mix));
-                table.add(workload.name, mix.name, round, row);
+                table.add(workload.name, mix.name, repetition, row);
             }
         }
     }
@@ -216,38 +217,38 @@ fn columns(measured: &Measured, mix: Mix) -> Vec<Option<f64>> {
     values
 }
 
-/// The members of a cluster as one target.
-fn target<'a>(programs: &'a Programs, servers: &[Server]) -> Target<'a> {
+/// Combines the members of a cluster into one load target.
+fn target<'a>(binaries: &'a Binaries, servers: &[Server]) -> Target<'a> {
     let endpoints: Vec<String> = servers.iter().map(Server::endpoint).collect();
     Target {
-        benchmark: &programs.benchmark,
+        benchmark: &binaries.benchmark,
         endpoints: endpoints.join(","),
         pids: servers.iter().map(Server::pid).collect(),
         flags: Vec::new(),
     }
 }
 
-/// Starts a cluster and lets its first member lead.
+/// Starts a cluster and makes its first member the leader.
 pub fn start(
     runtime: &tokio::runtime::Runtime,
-    programs: &Programs,
+    binaries: &Binaries,
     mix: Mix,
     flags: &[&str],
 ) -> Result<Cluster, Error> {
-    let paths: Vec<&Path> = mix.members.iter().map(|side| programs.of(*side)).collect();
+    let paths: Vec<&Path> = mix.members.iter().map(|side| binaries.of(*side)).collect();
     let flags: Vec<&str> = FLAGS.iter().chain(flags).copied().collect();
     let cluster = Cluster::start(&paths, &flags);
     runtime.block_on(async {
         let endpoint = cluster.servers[0].endpoint();
-        database::wait_for_reads(&endpoint, LIMIT).await?;
-        lead(&cluster, 0).await?;
+        database::wait_for_reads(&endpoint, LEADER_TIMEOUT).await?;
+        transfer_leadership(&cluster, 0).await?;
         database::put(&endpoint, "one", database::value(1, 256)).await
     })?;
     Ok(cluster)
 }
 
-/// Moves leadership to a member.
-async fn lead(cluster: &Cluster, to: usize) -> Result<(), Error> {
+/// Transfers leadership to the member at index `to`.
+async fn transfer_leadership(cluster: &Cluster, to: usize) -> Result<(), Error> {
     let member = database::connect(&cluster.servers[to].endpoint()).await?;
     let header = member.status(StatusRequest {}).await?.header;
     let target_id = header.map_or(0, |header| header.member_id);
@@ -259,8 +260,8 @@ async fn lead(cluster: &Cluster, to: usize) -> Result<(), Error> {
         }
         let leader = database::connect(&cluster.servers[now].endpoint()).await?;
         let moved = leader.move_leader(MoveLeaderRequest { target_id }).await;
-        if start.elapsed() > LIMIT {
-            return Err(moved.map_or_else(Error::from, |_| Error::Ended));
+        if start.elapsed() > LEADER_TIMEOUT {
+            return Err(moved.map_or_else(Error::from, |_| Error::ServerExited));
         }
     }
 }

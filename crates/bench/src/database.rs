@@ -1,4 +1,4 @@
-//! A server's database from outside: filling it, and answers that are read but not decoded.
+//! Client helpers for filling a server's database and reading from it cheaply.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -12,31 +12,31 @@ use tokio::net::TcpStream;
 use crate::Error;
 
 /// Puts per transaction when a database is filled; etcd allows 128.
-const BATCH: usize = 100;
+const PUTS_PER_TXN: usize = 100;
 /// Transactions in flight when a database is filled.
-const WRITERS: usize = 8;
+const FILL_CONCURRENCY: usize = 8;
 
-/// A client with one connection, which is made with the first call.
+/// Creates a client with one connection, which is established on the first call.
 pub async fn connect(endpoint: &str) -> Result<Client, Error> {
     Ok(Client::new(Config::new([endpoint])).await?)
 }
 
-/// Waits until a linearizable read is answered.
-pub async fn wait_for_reads(endpoint: &str, limit: Duration) -> Result<(), Error> {
-    let end = Instant::now() + limit;
-    // A client would wait longer and longer between attempts.
+/// Waits until a linearizable read succeeds.
+pub async fn wait_for_reads(endpoint: &str, timeout: Duration) -> Result<(), Error> {
+    let deadline = Instant::now() + timeout;
+    // Poll the port directly, because the client's reconnect backoff would distort the timing.
     while let Err(error) = TcpStream::connect(endpoint).await {
-        if Instant::now() > end {
+        if Instant::now() > deadline {
             return Err(error.into());
         }
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
-    let client = connect(endpoint).await?.with_deadline(end);
+    let client = connect(endpoint).await?.with_deadline(deadline);
     client.range(client::get("a")).await?;
     Ok(())
 }
 
-/// A value of `len` bytes that does not compress and does not repeat.
+/// Returns `len` pseudo-random, incompressible bytes.
 pub fn value(seed: u64, len: usize) -> Bytes {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut out = Vec::with_capacity(len + 8);
@@ -50,7 +50,7 @@ pub fn value(seed: u64, len: usize) -> Bytes {
     out.into()
 }
 
-/// The name of a key that [`fill`] puts.
+/// Returns the name of a key that [`fill`] writes.
 pub fn key(prefix: &str, number: usize) -> String {
     format!("{prefix}{number:08}")
 }
@@ -58,13 +58,13 @@ pub fn key(prefix: &str, number: usize) -> String {
 /// Puts `count` keys, named by [`key`], with values of `len` bytes.
 pub async fn fill(endpoint: &str, prefix: &str, count: usize, len: usize) -> Result<(), Error> {
     let client = connect(endpoint).await?;
-    // A request may have a megabyte.
-    let batch = BATCH.min((1 << 20) / len.max(1)).max(1);
+    // Keep each request at about 1 MiB or less.
+    let batch = PUTS_PER_TXN.min((1 << 20) / len.max(1)).max(1);
     let mut tasks = tokio::task::JoinSet::new();
-    for writer in 0..WRITERS {
+    for writer in 0..FILL_CONCURRENCY {
         let (client, prefix) = (client.clone(), prefix.to_owned());
         tasks.spawn(async move {
-            for start in (writer * batch..count).step_by(WRITERS * batch) {
+            for start in (writer * batch..count).step_by(FILL_CONCURRENCY * batch) {
                 let success = (start..(start + batch).min(count))
                     .map(|i| put_op(key(&prefix, i), value(i as u64, len)))
                     .collect();
@@ -78,7 +78,7 @@ pub async fn fill(endpoint: &str, prefix: &str, count: usize, len: usize) -> Res
         });
     }
     while let Some(done) = tasks.join_next().await {
-        done.map_err(|_| Error::Ended)??;
+        done.map_err(|_| Error::ServerExited)??;
     }
     Ok(())
 }
@@ -90,12 +90,12 @@ pub async fn put(endpoint: &str, key: &str, value: Bytes) -> Result<(), Error> {
     Ok(())
 }
 
-/// The revision a member has got to, whatever the others have.
+/// Returns a member's local revision.
 pub async fn revision(endpoint: &str) -> Result<i64, Error> {
     revision_of(&connect(endpoint).await?).await
 }
 
-/// [`revision`] over a connection that is open.
+/// Like [`revision`], but over an existing connection.
 pub async fn revision_of(client: &Client) -> Result<i64, Error> {
     let request = RangeRequest {
         serializable: true,
@@ -117,8 +117,8 @@ fn put_op(key: String, value: Bytes) -> RequestOp {
     }
 }
 
-/// Lists keys that [`fill`] has put and throws the answer away undecoded, so that the client's work does not compete with the server's.
-/// Returns its length in bytes.
+/// Lists keys written by [`fill`] and returns the response size in bytes. The response is not
+/// decoded, so that the client does not compete with the server for CPU.
 pub async fn list_discarding(
     client: &Client,
     prefix: &str,
@@ -128,6 +128,6 @@ pub async fn list_discarding(
         range_end: key(prefix, numbers.end).into(),
         ..client::get(key(prefix, numbers.start))
     };
-    let answer = client.relay("/etcdserverpb.KV/Range", keys.encode_to_vec().into());
-    Ok(answer.await?.len())
+    let response = client.relay("/etcdserverpb.KV/Range", keys.encode_to_vec().into());
+    Ok(response.await?.len())
 }

@@ -1,4 +1,4 @@
-//! Puts at a fixed rate while a follower is stopped, started again and catches up.
+//! Follower section: puts at a fixed rate while a follower stops, restarts and catches up.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use testkit::{Cluster, Server};
 use crate::args::Args;
 use crate::cluster::{self, Mix};
 use crate::load::Outcome;
-use crate::pair::{Programs, Side, order};
+use crate::pair::{Binaries, Side, order};
 use crate::report::{Column, Table};
 use crate::{Error, background, database, load};
 
@@ -42,11 +42,11 @@ const COLUMNS: [Column; 7] = [
     },
 ];
 
-/// Where p99.9 stands among the columns.
-const P999: usize = 2;
+/// Index of the p99.9 column.
+const P999_COLUMN: usize = 2;
 
-/// What the follower gets when it is back.
-const WAYS: [(&str, &[&str]); 2] = [
+/// How the follower catches up, and the server flags that cause it.
+const CATCH_UP_MODES: [(&str, &[&str]); 2] = [
     ("the log", &[]),
     (
         "a snapshot",
@@ -54,38 +54,37 @@ const WAYS: [(&str, &[&str]); 2] = [
     ),
 ];
 
-/// Keys beside the puts.
-const KEYS: usize = 100_000;
-/// Size of their values.
-const VALUE: usize = 256;
-/// Rest after a cluster has been filled.
-const SETTLE: Duration = Duration::from_secs(2);
-/// How long a follower may need.
-const LIMIT: Duration = Duration::from_mins(2);
+/// Number of preloaded keys.
+const KEY_COUNT: usize = 100_000;
+/// Value size of the preloaded keys.
+const VALUE_BYTES: usize = 256;
+/// Pause after a cluster has been filled.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// Runs it on three of ours and on three real ones.
-pub fn run(args: &Args, programs: &Programs) -> Result<Vec<Table>, Error> {
+/// Runs the section on a Stele cluster and an etcd cluster.
+pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
     let note = format!(
-        "{} puts/s of 256 bytes in an open loop to the leader and one follower, beside {} keys of {} bytes. The other \
-         follower is stopped (SIGTERM) after a sixth of the time and started again at the half. It catches up from the log \
+        "{} puts/s of 256 bytes in an open loop to the leader and one follower, with {} keys of {} bytes. The other \
+         follower is stopped (SIGTERM) after a sixth of the time and restarted at half time. It catches up from the log \
          (default flags) or from a snapshot (`{}`). *Caught up*: from its start until it has every write that was there \
          at its start. `p99.9 / quiet` compares with the same cluster undisturbed.",
         args.cluster_rate,
-        KEYS,
-        VALUE,
-        WAYS[1].1.join(" ")
+        KEY_COUNT,
+        VALUE_BYTES,
+        CATCH_UP_MODES[1].1.join(" ")
     );
     let mut table = Table::new("A follower comes back", note, &COLUMNS);
     let runtime = tokio::runtime::Runtime::new()?;
-    for (way, flags) in WAYS {
-        for round in 0..args.rounds() {
-            for side in order(round) {
+    for (mode, flags) in CATCH_UP_MODES {
+        for repetition in 0..args.rounds() {
+            for side in order(repetition) {
                 let mix = match side {
                     Side::Ours => cluster::OURS,
                     Side::Go => cluster::GO,
                 };
-                rows(args, &mut table, &runtime, way, round, side, || {
-                    prepare(&runtime, programs, mix, flags)
+                rows(args, &mut table, &runtime, mode, repetition, side, || {
+                    prepare(&runtime, binaries, mix, flags)
                 });
             }
         }
@@ -93,45 +92,45 @@ pub fn run(args: &Args, programs: &Programs) -> Result<Vec<Table>, Error> {
     Ok(vec![table])
 }
 
-/// The quiet row and the disturbed one of one cluster.
+/// Measures one cluster, first undisturbed and then with a follower restart.
 fn rows(
     args: &Args,
     table: &mut Table,
     runtime: &tokio::runtime::Runtime,
-    way: &str,
-    round: usize,
+    mode: &str,
+    repetition: usize,
     side: Side,
     cluster: impl FnOnce() -> Result<Cluster, Error>,
 ) {
     let (quiet, disturbed) = (
-        format!("quiet (flags of: {way})"),
-        format!("a follower stops, starts, catches up from {way}"),
+        format!("quiet (flags of: {mode})"),
+        format!("a follower stops, starts, catches up from {mode}"),
     );
     let mut cluster = match cluster() {
         Ok(cluster) => cluster,
-        Err(error) => return table.add(&quiet, side.label(), round, Err(error)),
+        Err(error) => return table.add(&quiet, side.label(), repetition, Err(error)),
     };
-    let stay = [cluster.servers[0].endpoint(), cluster.servers[1].endpoint()];
-    let result = load::run(&stay, args.cluster_rate, args.tail_time());
+    let endpoints = [cluster.servers[0].endpoint(), cluster.servers[1].endpoint()];
+    let result = load::run(&endpoints, args.cluster_rate, args.tail_time());
     table.add(
         &quiet,
         side.label(),
-        round,
+        repetition,
         result.map(|outcome| values(&outcome, None, None)),
     );
-    let idle = table.median(&quiet, side.label(), P999);
+    let idle = table.median(&quiet, side.label(), P999_COLUMN);
     let time = args.tail_time() * 3;
-    let (stays, leaves) = cluster.servers.split_at_mut(2);
+    let (remaining, restarted) = cluster.servers.split_at_mut(2);
     let result = std::thread::scope(|scope| {
-        let load = scope.spawn(|| load::run(&stay, args.cluster_rate, time));
-        let back = leave_and_return(runtime, &stays[0], &mut leaves[0], time);
-        let outcome = load.join().map_err(|_| Error::Ended)??;
-        Ok(values(&outcome, idle, Some(back?)))
+        let load = scope.spawn(|| load::run(&endpoints, args.cluster_rate, time));
+        let catch_up_time = restart_follower(runtime, &remaining[0], &mut restarted[0], time);
+        let outcome = load.join().map_err(|_| Error::ServerExited)??;
+        Ok(values(&outcome, idle, Some(catch_up_time?)))
     });
-    table.add(&disturbed, side.label(), round, result);
+    table.add(&disturbed, side.label(), repetition, result);
 }
 
-fn values(outcome: &Outcome, idle: Option<f64>, back: Option<Duration>) -> Vec<Option<f64>> {
+fn values(outcome: &Outcome, idle: Option<f64>, catch_up_time: Option<Duration>) -> Vec<Option<f64>> {
     vec![
         Some(outcome.millis(50.0)),
         Some(outcome.millis(99.0)),
@@ -139,26 +138,26 @@ fn values(outcome: &Outcome, idle: Option<f64>, back: Option<Duration>) -> Vec<O
         idle.map(|idle| outcome.millis(99.9) / idle),
         Some(outcome.latency.max() as f64 / 1000.0),
         Some(outcome.failed as f64),
-        back.map(|back| back.as_secs_f64() * 1000.0),
+        catch_up_time.map(|catch_up_time| catch_up_time.as_secs_f64() * 1000.0),
     ]
 }
 
 fn prepare(
     runtime: &tokio::runtime::Runtime,
-    programs: &Programs,
+    binaries: &Binaries,
     mix: Mix,
     flags: &[&str],
 ) -> Result<Cluster, Error> {
-    let cluster = cluster::start(runtime, programs, mix, flags)?;
+    let cluster = cluster::start(runtime, binaries, mix, flags)?;
     let endpoint = cluster.servers[0].endpoint();
-    runtime.block_on(database::fill(&endpoint, background::PREFIX, KEYS, VALUE))?;
-    // What the members still write after the load is no part of this.
-    std::thread::sleep(SETTLE);
+    runtime.block_on(database::fill(&endpoint, background::PREFIX, KEY_COUNT, VALUE_BYTES))?;
+    // Keep the disk writes that follow the fill out of the measurement.
+    std::thread::sleep(SETTLE_TIME);
     Ok(cluster)
 }
 
-/// Stops a member for a third of the time; gives how long it took to have what it missed.
-fn leave_and_return(
+/// Stops a member for a third of `time`, restarts it and returns how long it took to catch up.
+fn restart_follower(
     runtime: &tokio::runtime::Runtime,
     leader: &Server,
     member: &mut Server,
@@ -171,12 +170,12 @@ fn leave_and_return(
     let start = Instant::now();
     member.restart()?;
     loop {
-        let has = runtime.block_on(database::revision(&member.endpoint()));
-        if matches!(has, Ok(revision) if revision >= missed) {
+        let current = runtime.block_on(database::revision(&member.endpoint()));
+        if matches!(current, Ok(revision) if revision >= missed) {
             return Ok(start.elapsed());
         }
-        if start.elapsed() > LIMIT {
-            return Err(has.map_or_else(|error| error, |_| Error::Ended));
+        if start.elapsed() > CATCH_UP_TIMEOUT {
+            return Err(current.map_or_else(|error| error, |_| Error::ServerExited));
         }
         std::thread::sleep(Duration::from_millis(5));
     }

@@ -1,4 +1,5 @@
-//! Closed loops with a load that costs little ([`crate::wire`]): what a server can do when it has the machine.
+//! Light section: closed loops with the low-overhead load generator of [`crate::wire`], which
+//! leaves most of the CPU to the server.
 
 use std::time::Duration;
 
@@ -9,26 +10,25 @@ use api::etcdserverpb::{
 use prost::Message as _;
 
 use crate::args::Args;
-use crate::loops::{self, Audience, Load};
-use crate::pair::{Pair, Programs, Side, order};
+use crate::loops::{self, FanOut, Load};
+use crate::pair::{Pair, Binaries, Side, order};
 use crate::report::Table;
 use crate::upstream::Summary;
 use crate::{Error, process, throughput};
 
-/// Requests of the run that finds out how long a run has to be.
-const PROBE: u64 = 2000;
-/// Keys that are written.
-const KEYS: u64 = 100_000;
-/// Bytes of their values.
-const VALUE: usize = 256;
-/// The key that is read; as long as those that are written.
+/// Number of requests in the calibration run.
+const PROBE_REQUESTS: u64 = 2000;
+/// Number of keys that are written.
+const KEY_COUNT: u64 = 100_000;
+const VALUE_BYTES: usize = 256;
+/// The key that is read. It has the same length as the written keys.
 const READ_KEY: &str = "key/00000001";
-/// The key that is watched, and nothing else is.
-const WATCHED: &str = "watched";
-/// Leases that are renewed.
-const LEASES: u64 = 200;
+/// The only watched key.
+const WATCHED_KEY: &str = "watched";
+/// Number of leases that are renewed.
+const LEASE_COUNT: u64 = 200;
 
-const KV: [&str; 3] = [
+const KV_METHODS: [&str; 3] = [
     "/etcdserverpb.KV/Put",
     "/etcdserverpb.KV/Txn",
     "/etcdserverpb.KV/Range",
@@ -36,17 +36,17 @@ const KV: [&str; 3] = [
 
 /// One kind of load.
 pub struct Workload {
-    /// Name in the report.
+    /// The row name in the report.
     pub name: &'static str,
     kind: Kind,
     connections: usize,
-    /// Calls at a time on each of them.
+    /// Number of concurrent calls per connection.
     calls: usize,
 }
 
 enum Kind {
-    /// Requests of this method; the function writes the message of one out of its number. `streams`: all on the same few
-    /// calls.
+    /// Requests to `method`. `message` encodes a request from its sequence number. With `streams`,
+    /// requests are sent on long-lived streams instead of one call each.
     Requests {
         method: &'static str,
         message: fn(u64, &mut Vec<u8>),
@@ -56,28 +56,28 @@ enum Kind {
     FanOut,
 }
 
-/// What is done with keys. The first one writes the key that others read.
-pub const KEYS_ONLY: [Workload; 5] = [
+/// The KV workloads. The first one writes the key that the others read.
+pub const KV_WORKLOADS: [Workload; 5] = [
     Workload {
         name: "put, 1 client",
-        kind: unary(KV[0], put),
+        kind: unary(KV_METHODS[0], put),
         connections: 1,
         calls: 1,
     },
-    of_many("put, 200 at a time", unary(KV[0], put)),
-    of_many("txn-put, 200 at a time", unary(KV[1], txn)),
-    of_many(
+    concurrent("put, 200 at a time", unary(KV_METHODS[0], put)),
+    concurrent("txn-put, 200 at a time", unary(KV_METHODS[1], txn)),
+    concurrent(
         "linearizable range, 200 at a time",
-        unary(KV[2], linearizable),
+        unary(KV_METHODS[2], linearizable),
     ),
-    of_many(
+    concurrent(
         "serializable range, 200 at a time",
-        unary(KV[2], serializable),
+        unary(KV_METHODS[2], serializable),
     ),
 ];
 
-const OTHERS: [Workload; 2] = [
-    of_many(
+const STREAM_WORKLOADS: [Workload; 2] = [
+    concurrent(
         "lease keepalive, 200 streams",
         Kind::Requests {
             method: "/etcdserverpb.Lease/LeaseKeepAlive",
@@ -85,7 +85,7 @@ const OTHERS: [Workload; 2] = [
             streams: true,
         },
     ),
-    of_many("watch, each put to 200 streams (events)", Kind::FanOut),
+    concurrent("watch, each put to 200 streams (events)", Kind::FanOut),
 ];
 
 const fn unary(method: &'static str, message: fn(u64, &mut Vec<u8>)) -> Kind {
@@ -96,7 +96,7 @@ const fn unary(method: &'static str, message: fn(u64, &mut Vec<u8>)) -> Kind {
     }
 }
 
-const fn of_many(name: &'static str, kind: Kind) -> Workload {
+const fn concurrent(name: &'static str, kind: Kind) -> Workload {
     Workload {
         name,
         kind,
@@ -106,10 +106,10 @@ const fn of_many(name: &'static str, kind: Kind) -> Workload {
 }
 
 fn put_request(number: u64) -> PutRequest {
-    let key = number.wrapping_mul(2_654_435_761) % KEYS;
+    let key = number.wrapping_mul(2_654_435_761) % KEY_COUNT;
     PutRequest {
         key: format!("key/{key:08}").into(),
-        value: vec![b'a' + (number % 26) as u8; VALUE].into(),
+        value: vec![b'a' + (number % 26) as u8; VALUE_BYTES].into(),
         ..PutRequest::default()
     }
 }
@@ -146,18 +146,18 @@ fn serializable(_: u64, message: &mut Vec<u8>) {
 }
 
 fn renewal(number: u64, message: &mut Vec<u8>) {
-    let id = (number % LEASES) as i64 + 1;
+    let id = (number % LEASE_COUNT) as i64 + 1;
     LeaseKeepAliveRequest { id }.encode_raw(message);
 }
 
 fn grant(number: u64, message: &mut Vec<u8>) {
-    let id = (number % LEASES) as i64 + 1;
+    let id = (number % LEASE_COUNT) as i64 + 1;
     LeaseGrantRequest { id, ttl: 3600 }.encode_raw(message);
 }
 
 fn watch(message: &mut Vec<u8>) {
     let create = WatchCreateRequest {
-        key: WATCHED.into(),
+        key: WATCHED_KEY.into(),
         ..WatchCreateRequest::default()
     };
     let request = WatchRequest {
@@ -168,40 +168,40 @@ fn watch(message: &mut Vec<u8>) {
 
 fn put_watched(message: &mut Vec<u8>) {
     let request = PutRequest {
-        key: WATCHED.into(),
+        key: WATCHED_KEY.into(),
         ..put_request(0)
     };
     request.encode_raw(message);
 }
 
 /// Runs all workloads on both servers in turn.
-pub fn run(args: &Args, programs: &Programs) -> Result<Vec<Table>, Error> {
-    let note = "Load: one thread that writes HTTP/2 by hand and leaves the machine to the server. One member, values of \
+pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
+    let note = "Load: a minimal single-threaded HTTP/2 client that leaves the CPU to the server. One member, values of \
         256 bytes. Each row of a watch is an event delivered; its latency is that of a put until all watchers have it.";
     let mut table = Table::new("Light load", note.to_owned(), throughput::columns());
-    let pair = programs.start_both()?;
+    let pair = binaries.start_both()?;
     for side in order(0) {
-        // The key that is read is there after this.
-        play(&endpoint(&pair, side), &KEYS_ONLY[0], PROBE / 10)?;
+        // Create the key that the range workloads read.
+        execute(&endpoint(&pair, side), &KV_WORKLOADS[0], PROBE_REQUESTS / 10)?;
         let leases = Workload {
             name: "grant",
             kind: unary("/etcdserverpb.Lease/LeaseGrant", grant),
             connections: 1,
             calls: 1,
         };
-        play(&endpoint(&pair, side), &leases, LEASES)?;
+        execute(&endpoint(&pair, side), &leases, LEASE_COUNT)?;
     }
-    let all = KEYS_ONLY.iter().chain(&OTHERS);
-    for workload in all.filter(|w| args.wants(w.name)) {
+    let all = KV_WORKLOADS.iter().chain(&STREAM_WORKLOADS);
+    for workload in all.filter(|w| args.matches_filter(w.name)) {
         // Both get the same work, sized by the slower one.
         let mut total = u64::MAX;
         for side in order(0) {
-            total = total.min(workload.size(&endpoint(&pair, side), args.run_time())?);
+            total = total.min(workload.calibrate(&endpoint(&pair, side), args.run_time())?);
         }
-        for round in 0..args.rounds() {
-            for side in order(round) {
-                let result = measure(&pair, side, workload, total.max(PROBE));
-                table.add(workload.name, side.label(), round, result);
+        for repetition in 0..args.rounds() {
+            for side in order(repetition) {
+                let result = measure(&pair, side, workload, total.max(PROBE_REQUESTS));
+                table.add(workload.name, side.label(), repetition, result);
             }
         }
     }
@@ -213,16 +213,16 @@ fn endpoint(pair: &Pair, side: Side) -> [String; 1] {
 }
 
 impl Workload {
-    /// How many requests keep these members busy for `time`; also warms them up.
-    pub fn size(&self, endpoints: &[String], time: Duration) -> Result<u64, Error> {
-        let probe = if self.calls == 1 { PROBE / 10 } else { PROBE };
-        let rate = play(endpoints, self, probe)?.rate;
+    /// Returns how many requests keep the members busy for `time`. This also warms them up.
+    pub fn calibrate(&self, endpoints: &[String], time: Duration) -> Result<u64, Error> {
+        let probe = if self.calls == 1 { PROBE_REQUESTS / 10 } else { PROBE_REQUESTS };
+        let rate = execute(endpoints, self, probe)?.rate;
         Ok((rate * time.as_secs_f64()) as u64)
     }
 }
 
-/// Makes `total` requests, spread over all endpoints.
-pub fn play(endpoints: &[String], workload: &Workload, total: u64) -> Result<Summary, Error> {
+/// Sends `total` requests, spread over all endpoints.
+pub fn execute(endpoints: &[String], workload: &Workload, total: u64) -> Result<Summary, Error> {
     let (connections, calls) = (workload.connections, workload.calls);
     let (method, message, streams) = match workload.kind {
         Kind::Requests {
@@ -231,7 +231,7 @@ pub fn play(endpoints: &[String], workload: &Workload, total: u64) -> Result<Sum
             streams,
         } => (method, message, streams),
         Kind::FanOut => {
-            let mut audience = Audience {
+            let mut audience = FanOut {
                 connections,
                 watchers: calls,
                 create: &mut watch,
@@ -254,7 +254,7 @@ pub fn play(endpoints: &[String], workload: &Workload, total: u64) -> Result<Sum
     loops::run(endpoints, &mut load, total)
 }
 
-/// The columns of [`throughput::columns`].
+/// Runs a workload and returns the values for [`throughput::columns`].
 fn measure(
     pair: &Pair,
     side: Side,
@@ -263,7 +263,7 @@ fn measure(
 ) -> Result<Vec<Option<f64>>, Error> {
     let pid = pair.get(side).pid();
     let before = process::sample(pid)?;
-    let summary = play(&endpoint(pair, side), workload, total)?;
+    let summary = execute(&endpoint(pair, side), workload, total)?;
     let after = process::sample(pid)?;
     let millis = |time: Option<Duration>| time.map(|time| time.as_secs_f64() * 1000.0);
     Ok(vec![

@@ -1,7 +1,8 @@
-//! Puts at a fixed rate, whatever the server does: an open loop.
+//! Open-loop load generator: puts at a fixed rate, regardless of the server's responses.
 //!
-//! A thread wakes when a put is due and hands over the moment it was due; latency counts from there. So a
-//! server that stands still for a second is charged for every put of that second, not for one.
+//! A pacer thread hands over the time at which each put is due, and latency counts from that time.
+//! This avoids coordinated omission: a server that stalls for a second is charged for every put of
+//! that second.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -15,42 +16,41 @@ use tokio::sync::mpsc;
 use crate::Error;
 use crate::database;
 
-/// Connections that share the load.
+/// Number of connections that share the load.
 const CONNECTIONS: usize = 8;
-/// Keys the puts go to.
-const KEYS: u64 = 10_000;
-/// Size of their values.
-const VALUE: usize = 256;
-/// Puts that may be due and not sent; more are counted as failed.
-const BACKLOG: usize = 65_536;
-/// Longest latency that is told apart from longer ones, in microseconds.
-const LONGEST: u64 = 120_000_000;
-/// How long to wait for the last answers.
-const GRACE: Duration = Duration::from_secs(10);
+/// Number of keys that are written.
+const KEY_COUNT: u64 = 10_000;
+const VALUE_BYTES: usize = 256;
+/// Maximum number of puts that are due but not yet sent. Any more count as failed.
+const MAX_BACKLOG: usize = 65_536;
+/// Upper bound of the latency histogram.
+const MAX_LATENCY_MICROS: u64 = 120_000_000;
+/// How long to wait for the last responses.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What became of the puts.
+/// The results of an open-loop run.
 #[derive(Debug)]
 pub struct Outcome {
-    /// Microseconds from due to answered.
+    /// Latencies from due time to response, in microseconds.
     pub latency: Histogram<u64>,
-    /// Puts that failed or were never answered.
+    /// Number of puts that failed or received no response.
     pub failed: u64,
 }
 
 impl Outcome {
-    /// A percentile in milliseconds.
+    /// Returns a latency percentile in milliseconds.
     pub fn millis(&self, percentile: f64) -> f64 {
         self.latency.value_at_percentile(percentile) as f64 / 1000.0
     }
 }
 
-/// Puts at `rate` per second for `time`, spread over the endpoints. Blocks; the load has a thread and a runtime of its
-/// own.
+/// Sends `rate` puts per second for `time`, spread over `endpoints`. Blocks the caller, and uses
+/// its own runtime and pacer thread.
 pub fn run(endpoints: &[String], rate: u32, time: Duration) -> Result<Outcome, Error> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let (due, queue) = mpsc::channel(BACKLOG);
+    let (due, queue) = mpsc::channel(MAX_BACKLOG);
     let connections = runtime.block_on(async {
         let mut all = Vec::new();
         for endpoint in endpoints.iter().cycle().take(CONNECTIONS) {
@@ -79,20 +79,20 @@ pub fn run(endpoints: &[String], rate: u32, time: Duration) -> Result<Outcome, E
     Ok(outcome)
 }
 
-/// Sends each put when it is due and collects the answers.
+/// Sends each put when it is due and records the responses.
 async fn drive(
     connections: Vec<Client>,
     mut queue: mpsc::Receiver<Instant>,
 ) -> Result<Outcome, Error> {
-    let latency = Histogram::new_with_bounds(1, LONGEST, 3)
+    let latency = Histogram::new_with_bounds(1, MAX_LATENCY_MICROS, 3)
         .map_err(|e| std::io::Error::other(e.to_string()))?;
     let outcome = Rc::new(RefCell::new(Outcome { latency, failed: 0 }));
     let mut tasks = tokio::task::JoinSet::new();
     let mut next = 0u64;
     while let Some(at) = queue.recv().await {
         let connection = connections[next as usize % connections.len()].clone();
-        let key = format!("load/{:08}", next.wrapping_mul(2_654_435_761) % KEYS);
-        let value = database::value(next, VALUE);
+        let key = format!("load/{:08}", next.wrapping_mul(2_654_435_761) % KEY_COUNT);
+        let value = database::value(next, VALUE_BYTES);
         next += 1;
         let outcome = Rc::clone(&outcome);
         tasks.spawn_local(async move {
@@ -112,11 +112,11 @@ async fn drive(
         while tasks.try_join_next().is_some() {}
     }
     let all = async { while tasks.join_next().await.is_some() {} };
-    let in_time = tokio::time::timeout(GRACE, all).await.is_ok();
-    let unanswered = if in_time { 0 } else { tasks.len() as u64 };
+    let in_time = tokio::time::timeout(DRAIN_TIMEOUT, all).await.is_ok();
+    let outstanding = if in_time { 0 } else { tasks.len() as u64 };
     tasks.shutdown().await;
-    let outcome = Rc::into_inner(outcome).ok_or(Error::Ended)?;
+    let outcome = Rc::into_inner(outcome).ok_or(Error::ServerExited)?;
     let mut outcome = outcome.into_inner();
-    outcome.failed += unanswered;
+    outcome.failed += outstanding;
     Ok(outcome)
 }

@@ -1,4 +1,4 @@
-//! Closed loops over connections written by hand ([`crate::wire`]), on one thread.
+//! Single-threaded closed loops over the minimal HTTP/2 connections of [`crate::wire`].
 
 use std::time::{Duration, Instant};
 
@@ -6,31 +6,30 @@ use hdrhistogram::Histogram;
 
 use crate::Error;
 use crate::upstream::Summary;
-use crate::wire::{Connection, Event, ready, refused};
+use crate::wire::{Connection, Event, ready, call_error};
 
-/// Room for what a server sends at once.
-const READ: usize = 256 * 1024;
+const READ_BUFFER_BYTES: usize = 256 * 1024;
 
-/// What is asked, and how much at a time.
+/// The requests and concurrency of a closed loop.
 pub struct Load<'a> {
-    /// `/package.Service/Method`.
+    /// The method path, `/package.Service/Method`.
     pub method: &'static str,
-    /// Writes the next message.
+    /// Encodes the next request message.
     pub message: &'a mut dyn FnMut(&mut Vec<u8>),
-    /// Connections to the server.
+    /// Number of connections.
     pub connections: usize,
-    /// Calls at a time on each of them.
+    /// Number of concurrent calls per connection.
     pub calls: usize,
-    /// Every call stays open, and the answer to a message is followed by the next one.
+    /// Whether calls stay open, with each response triggering the next request on the same stream.
     pub streams: bool,
 }
 
-/// Requests that were begun and answered.
+/// Counts of started and completed requests.
 struct Tally {
     total: u64,
     begun: u64,
     done: u64,
-    /// Microseconds.
+    /// Latencies in microseconds.
     latency: Histogram<u64>,
 }
 
@@ -52,10 +51,10 @@ impl Tally {
         more
     }
 
-    fn end(&mut self, took: Duration) {
+    fn complete(&mut self, latency: Duration) {
         self.done += 1;
         self.latency
-            .saturating_record((took.as_micros() as u64).max(1));
+            .saturating_record((latency.as_micros() as u64).max(1));
     }
 
     fn summary(&self, rate: f64) -> Summary {
@@ -73,7 +72,7 @@ impl Tally {
     }
 }
 
-/// Makes `total` requests as fast as they are answered. The connections go to all endpoints in turn.
+/// Sends `total` requests in a closed loop. Connections are assigned to the endpoints round-robin.
 pub fn run(endpoints: &[String], load: &mut Load<'_>, total: u64) -> Result<Summary, Error> {
     let mut connections = connect(endpoints, load.connections)?;
     let mut tally = Tally::new(total)?;
@@ -87,14 +86,14 @@ pub fn run(endpoints: &[String], load: &mut Load<'_>, total: u64) -> Result<Summ
         }
         connection.flush()?;
     }
-    let mut buffer = vec![0; READ];
+    let mut buffer = vec![0; READ_BUFFER_BYTES];
     let mut events = Vec::new();
     while tally.done < total {
         for at in ready(&connections)? {
             let connection = &mut connections[at];
             connection.receive(&mut buffer, &mut events)?;
-            for (stream, event, took) in events.drain(..) {
-                go_on(connection, load, &mut tally, stream, event, took)?;
+            for (stream, event, latency) in events.drain(..) {
+                handle_event(connection, load, &mut tally, stream, event, latency)?;
             }
             connection.flush()?;
         }
@@ -102,21 +101,21 @@ pub fn run(endpoints: &[String], load: &mut Load<'_>, total: u64) -> Result<Summ
     Ok(tally.summary(total as f64 / start.elapsed().as_secs_f64()))
 }
 
-/// Counts an answer and asks the next.
-fn go_on(
+/// Records a response and sends the next request.
+fn handle_event(
     connection: &mut Connection,
     load: &mut Load<'_>,
     tally: &mut Tally,
     stream: u32,
     event: Event,
-    took: Duration,
+    latency: Duration,
 ) -> Result<(), Error> {
     match (event, load.streams) {
         (Event::Message, false) => return Ok(()),
-        (Event::End { answered: false }, _) | (Event::End { .. }, true) => {
-            return Err(refused("a call that ended without an answer"));
+        (Event::End { has_response: false }, _) | (Event::End { .. }, true) => {
+            return Err(call_error("a call finished without a response"));
         }
-        _ => tally.end(took),
+        _ => tally.complete(latency),
     }
     if tally.begin() {
         let next = if load.streams {
@@ -129,52 +128,53 @@ fn go_on(
     Ok(())
 }
 
-/// Who hears of a put.
-pub struct Audience<'a> {
-    /// Connections to the server.
+/// The watchers and messages of a fan-out run.
+pub struct FanOut<'a> {
+    /// Number of watcher connections.
     pub connections: usize,
-    /// Watchers on each of them, a stream for each.
+    /// Number of watchers per connection, each on its own stream.
     pub watchers: usize,
-    /// Writes the message that begins a watch.
+    /// Encodes the watch creation request.
     pub create: &'a mut dyn FnMut(&mut Vec<u8>),
-    /// Writes the next put of a watched key.
+    /// Encodes the next put of the watched key.
     pub put: &'a mut dyn FnMut(&mut Vec<u8>),
 }
 
-/// Puts one after the other, each when all watchers have heard of the one before, until `total` events were delivered. The
-/// rate is that of events; latency is that of a put until the last watcher has it.
+/// Sends one put at a time, waiting until all watchers have received it, until `total` events have
+/// been delivered. The rate counts events. Latency is the time from a put until the last watcher
+/// has it.
 pub fn fan_out(
     endpoints: &[String],
-    audience: &mut Audience<'_>,
+    config: &mut FanOut<'_>,
     total: u64,
 ) -> Result<Summary, Error> {
-    let mut connections = connect(endpoints, audience.connections + 1)?;
+    let mut connections = connect(endpoints, config.connections + 1)?;
     for connection in &mut connections[1..] {
-        for _ in 0..audience.watchers {
+        for _ in 0..config.watchers {
             let stream = connection.begin("/etcdserverpb.Watch/Watch");
-            connection.send(stream, false, audience.create);
+            connection.send(stream, false, config.create);
         }
         connection.flush()?;
     }
-    let watchers = (audience.connections * audience.watchers) as u64;
-    let mut buffer = vec![0; READ];
-    // They tell that they watch.
+    let watchers = (config.connections * config.watchers) as u64;
+    let mut buffer = vec![0; READ_BUFFER_BYTES];
+    // Wait for the `created` responses.
     await_messages(&mut connections, &mut buffer, watchers)?;
     let mut tally = Tally::new(total)?;
     let start = Instant::now();
     while tally.done < total.div_ceil(watchers) {
         let put = Instant::now();
         let stream = connections[0].begin("/etcdserverpb.KV/Put");
-        connections[0].send(stream, true, audience.put);
+        connections[0].send(stream, true, config.put);
         connections[0].flush()?;
         await_messages(&mut connections, &mut buffer, watchers + 1)?;
-        tally.end(put.elapsed());
+        tally.complete(put.elapsed());
     }
     let events = tally.done * watchers;
     Ok(tally.summary(events as f64 / start.elapsed().as_secs_f64()))
 }
 
-/// Reads until so many messages have come.
+/// Reads until `count` messages have arrived.
 fn await_messages(
     connections: &mut [Connection],
     buffer: &mut [u8],
@@ -189,8 +189,8 @@ fn await_messages(
         for (_, event, _) in events.drain(..) {
             match event {
                 Event::Message => count = count.saturating_sub(1),
-                Event::End { answered: true } => {}
-                Event::End { answered: false } => return Err(refused("a refusal")),
+                Event::End { has_response: true } => {}
+                Event::End { has_response: false } => return Err(call_error("the server rejected a call")),
             }
         }
     }

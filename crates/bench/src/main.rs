@@ -1,28 +1,28 @@
-//! Measures two servers side by side: ours and real etcd, in one run, on one machine, in turn.
+//! Side-by-side benchmarks of Stele and etcd, alternating on one machine.
 //!
-//! Absolute numbers of a shared machine mean little. What counts are the ratios, and the CPU time a server
-//! spends per operation. So every workload runs on both servers one after the other, the order changes from
-//! round to round, and a ratio is the median of the ratios of the rounds.
+//! Absolute numbers from a shared machine mean little; ratios and server CPU time per operation are
+//! more reliable. Each workload therefore runs on both servers in turn, in an order that alternates
+//! between repetitions, and a reported ratio is the median of the per-repetition ratios.
 //!
 //! Sections:
 //!
-//! * `throughput`: closed loop, upstream's `benchmark` tool is the load;
-//! * `light`: the same with a load of our own that leaves the machine to the server;
-//! * `tails`: 3,000 puts a second in an open loop (latency counts from the moment a put was *due*), while
-//!   something heavy goes on beside them;
-//! * `restart`: how long a start with many keys takes, and what it costs in memory;
-//! * `memory`: what servers keep that nobody asks for anything;
-//! * `security`: closed loops with users and with TLS;
-//! * `cluster`: closed loops on three members: ours, real, and mixed with a leader of each kind;
-//! * `follower`: puts in an open loop while a follower is stopped, started again and catches up;
-//! * `tools`: `etcdctl` from start to end.
+//! * `throughput`: closed loops with etcd's `benchmark` tool;
+//! * `light`: closed loops with a lightweight load generator that leaves the CPU to the server;
+//! * `tails`: 3,000 puts per second in an open loop (latency counts from when a put was *due*)
+//!   during heavy background work;
+//! * `restart`: startup time and memory with many keys;
+//! * `memory`: memory use of idle servers;
+//! * `security`: closed loops with authentication and TLS;
+//! * `cluster`: closed loops on three members: Stele, etcd, and mixed with either as the leader;
+//! * `follower`: puts in an open loop while a follower stops, restarts and catches up;
+//! * `tools`: run time of `etcdctl` and `etcdutl`.
 //!
-//! However this program ends, the servers it started end with it (`testkit::guard`).
+//! The servers are killed however this process exits (`testkit::guard`).
 //!
-//! A Markdown report goes to standard output, progress to standard error, everything measured to the file
-//! given with `--json`.
+//! The Markdown report goes to standard output and progress to standard error. `--json` also writes
+//! all measurements to a file.
 
-// A measuring program reads the clock, starts threads and writes files that need no durability.
+// A benchmark needs real clocks, threads and files without durability.
 #![allow(clippy::disallowed_methods)]
 
 mod args;
@@ -53,32 +53,32 @@ use clap::Parser;
 use crate::args::{Args, Section};
 use crate::report::Report;
 
-/// Why a measurement could not be made.
+/// Why a measurement failed.
 #[derive(Debug, thiserror::Error)]
 enum Error {
     /// A server did not start.
     #[error("{0}")]
     Start(#[from] testkit::StartError),
-    /// A program that is needed is missing.
+    /// A required binary is missing.
     #[error("{0}")]
     Missing(#[from] testkit::Skip),
-    /// The load tool failed or said something unexpected.
+    /// A tool failed or printed unexpected output.
     #[error("benchmark {args}: {problem}")]
     Tool {
-        /// What it was asked to do.
+        /// The tool's arguments.
         args: String,
-        /// What it answered.
+        /// The description of the failure.
         problem: String,
     },
-    /// A server answered with an error, or did not answer.
+    /// A request failed or timed out.
     #[error("{0}")]
-    Answer(#[from] client::Error),
-    /// The operating system failed.
+    Client(#[from] client::Error),
+    /// An I/O operation failed.
     #[error("{0}")]
     Io(#[from] std::io::Error),
-    /// A server that is measured has ended.
-    #[error("the server has ended")]
-    Ended,
+    /// The server under measurement has exited.
+    #[error("the server has exited")]
+    ServerExited,
 }
 
 fn main() -> ExitCode {
@@ -93,20 +93,20 @@ fn main() -> ExitCode {
 }
 
 fn run(args: &Args) -> Result<(), Error> {
-    let programs = pair::Programs::find(args)?;
-    let mut report = Report::new(args, &programs);
+    let binaries = pair::Binaries::find(args)?;
+    let mut report = Report::new(args, &binaries);
     for section in &args.only {
         eprintln!("== {section:?}");
         let tables = match section {
-            Section::Throughput => throughput::run(args, &programs)?,
-            Section::Light => light::run(args, &programs)?,
-            Section::Tails => tails::run(args, &programs)?,
-            Section::Restart => restart::run(args, &programs)?,
-            Section::Memory => memory::run(args, &programs)?,
-            Section::Security => security::run(args, &programs)?,
-            Section::Cluster => cluster::run(args, &programs)?,
-            Section::Follower => follower::run(args, &programs)?,
-            Section::Tools => tools::run(args, &programs)?,
+            Section::Throughput => throughput::run(args, &binaries)?,
+            Section::Light => light::run(args, &binaries)?,
+            Section::Tails => tails::run(args, &binaries)?,
+            Section::Restart => restart::run(args, &binaries)?,
+            Section::Memory => memory::run(args, &binaries)?,
+            Section::Security => security::run(args, &binaries)?,
+            Section::Cluster => cluster::run(args, &binaries)?,
+            Section::Follower => follower::run(args, &binaries)?,
+            Section::Tools => tools::run(args, &binaries)?,
         };
         report.tables.extend(tables);
     }

@@ -1,10 +1,10 @@
-//! Memory of servers that nobody asks for anything.
+//! Memory section: memory use of idle servers.
 
 use std::time::Duration;
 
 use crate::args::Args;
-use crate::background::{PREFIX, VALUE};
-use crate::pair::{Pair, Programs, order};
+use crate::background::{PREFIX, VALUE_BYTES};
+use crate::pair::{Pair, Binaries, order};
 use crate::report::{Column, Table};
 use crate::{Error, database, process};
 
@@ -19,48 +19,49 @@ const COLUMNS: [Column; 2] = [
     },
 ];
 
-/// Keys in one answer, as Kubernetes asks for them.
-const PAGE: usize = 10_000;
+/// Number of keys per list page, as Kubernetes requests them.
+const KEYS_PER_PAGE: usize = 10_000;
 
-/// Takes both servers through the same life, with a rest before each look.
-pub fn run(args: &Args, programs: &Programs) -> Result<Vec<Table>, Error> {
-    let (keys, rest) = (args.restart_keys(), args.rest_time());
-    let note = format!("{keys} keys of {VALUE} bytes; each row after {rest:?} without a request.");
+/// Takes both servers through the same phases, and measures their memory after an idle period in
+/// each.
+pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
+    let (keys, idle_time) = (args.restart_keys(), args.idle_time());
+    let note = format!("{keys} keys of {VALUE_BYTES} bytes; each row after {idle_time:?} without a request.");
     let mut table = Table::new("Memory at rest", note, &COLUMNS);
-    let mut pair = programs.start_both()?;
+    let mut pair = binaries.start_both()?;
     let runtime = tokio::runtime::Runtime::new()?;
-    look(&mut table, "empty", &pair, rest);
+    measure_idle(&mut table, "empty", &pair, idle_time);
     for side in order(0) {
         runtime.block_on(database::fill(
             &pair.get(side).endpoint(),
             PREFIX,
             keys,
-            VALUE,
+            VALUE_BYTES,
         ))?;
     }
-    look(&mut table, "all keys written", &pair, rest);
+    measure_idle(&mut table, "all keys written", &pair, idle_time);
     for side in order(0) {
         runtime.block_on(read_all(&pair.get(side).endpoint(), keys))?;
     }
-    look(&mut table, "all keys read", &pair, rest);
+    measure_idle(&mut table, "all keys read", &pair, idle_time);
     for side in order(0) {
         pair.get_mut(side).stop();
         pair.get_mut(side).restart()?;
     }
-    look(&mut table, "started again", &pair, rest);
+    measure_idle(&mut table, "started again", &pair, idle_time);
     Ok(vec![table])
 }
 
 async fn read_all(endpoint: &str, keys: usize) -> Result<(), Error> {
     let client = database::connect(endpoint).await?;
-    for first in (0..keys).step_by(PAGE) {
-        database::list_discarding(&client, PREFIX, first..first + PAGE).await?;
+    for first in (0..keys).step_by(KEYS_PER_PAGE) {
+        database::list_discarding(&client, PREFIX, first..first + KEYS_PER_PAGE).await?;
     }
     Ok(())
 }
 
-fn look(table: &mut Table, name: &str, pair: &Pair, rest: Duration) {
-    std::thread::sleep(rest);
+fn measure_idle(table: &mut Table, name: &str, pair: &Pair, idle_time: Duration) {
+    std::thread::sleep(idle_time);
     let mib = |bytes: u64| Some(bytes as f64 / f64::from(1 << 20));
     for side in order(0) {
         let sample = process::sample(pair.get(side).pid());

@@ -8,18 +8,18 @@ use testkit::{Builder, Server, Version, interop};
 use crate::Error;
 use crate::args::Args;
 
-/// Which of the two.
+/// One side of the comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Side {
     /// The server under test.
     Ours,
-    /// Real etcd.
+    /// Upstream etcd.
     Go,
 }
 
 impl Side {
-    /// Name in reports.
+    /// Returns the name used in reports.
     pub fn label(self) -> &'static str {
         match self {
             Side::Ours => "ours",
@@ -28,33 +28,33 @@ impl Side {
     }
 }
 
-/// Both sides, in the order of a round: the one that goes first changes.
-pub fn order(round: usize) -> [Side; 2] {
-    if round.is_multiple_of(2) {
+/// Returns both sides in the order for a repetition. The first side alternates.
+pub fn order(repetition: usize) -> [Side; 2] {
+    if repetition.is_multiple_of(2) {
         [Side::Go, Side::Ours]
     } else {
         [Side::Ours, Side::Go]
     }
 }
 
-/// The programs and how they are started.
+/// The binaries under test and their extra flags.
 #[derive(Clone, Debug)]
-pub struct Programs {
-    /// Our server.
+pub struct Binaries {
+    /// The Stele server.
     pub ours: PathBuf,
-    /// The other one.
+    /// The server to compare with.
     pub go: PathBuf,
-    /// Upstream's load tool.
+    /// etcd's `benchmark` tool.
     pub benchmark: PathBuf,
     ours_flags: Vec<String>,
     go_flags: Vec<String>,
 }
 
-/// For both: enough quota, and errors only, so that logging is not what is measured.
+/// Flags for both servers: a quota that is large enough for all sections, and the same log level.
 pub const FLAGS: [&str; 2] = ["--quota-backend-bytes=8589934592", "--log-level=info"];
 
-impl Programs {
-    /// Looks for the programs, building real etcd if needed.
+impl Binaries {
+    /// Locates the binaries, building etcd if necessary.
     pub fn find(args: &Args) -> Result<Self, Error> {
         let go = match &args.go {
             Some(path) => path.clone(),
@@ -70,7 +70,7 @@ impl Programs {
         })
     }
 
-    /// The program of a side.
+    /// Returns the server binary of a side.
     pub fn of(&self, side: Side) -> &Path {
         match side {
             Side::Ours => &self.ours,
@@ -78,7 +78,7 @@ impl Programs {
         }
     }
 
-    /// One server with an empty directory, about to be started.
+    /// Returns a builder for a side's server, with an empty data directory.
     pub fn builder(&self, side: Side) -> Builder {
         let own = match side {
             Side::Ours => &self.ours_flags,
@@ -88,12 +88,12 @@ impl Programs {
         Server::builder(self.of(side)).args(&FLAGS).args(&own)
     }
 
-    /// Starts one server with an empty directory.
+    /// Starts a side's server with an empty data directory.
     pub fn start(&self, side: Side) -> Result<Server, Error> {
         Ok(self.builder(side).start()?)
     }
 
-    /// Starts both.
+    /// Starts both servers.
     pub fn start_both(&self) -> Result<Pair, Error> {
         Ok(Pair {
             ours: self.start(Side::Ours)?,
@@ -111,17 +111,17 @@ fn absolute(path: &std::path::Path) -> Result<PathBuf, Error> {
     })
 }
 
-/// Both servers, running. They end when this is dropped.
+/// Both running servers, which are killed on drop.
 #[derive(Debug)]
 pub struct Pair {
     /// The server under test.
     pub ours: Server,
-    /// Real etcd.
+    /// Upstream etcd.
     pub go: Server,
 }
 
 impl Pair {
-    /// One of them.
+    /// Returns the server of a side.
     pub fn get(&self, side: Side) -> &Server {
         match side {
             Side::Ours => &self.ours,
@@ -129,7 +129,7 @@ impl Pair {
         }
     }
 
-    /// One of them, to stop or restart it.
+    /// Returns the server of a side, for stopping or restarting it.
     pub fn get_mut(&mut self, side: Side) -> &mut Server {
         match side {
             Side::Ours => &mut self.ours,

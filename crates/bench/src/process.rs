@@ -1,4 +1,4 @@
-//! What the kernel knows about a process.
+//! Process statistics from `/proc`.
 
 use std::time::Duration;
 
@@ -7,34 +7,34 @@ use crate::Error;
 /// Counters of a process at one moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sample {
-    /// User and system time since its start.
+    /// User and system time since the process started.
     pub cpu: Duration,
-    /// Bytes it caused to be written to disks since its start.
+    /// Bytes written to storage since the process started.
     pub written: u64,
-    /// Memory it has now, in bytes.
+    /// Resident memory, in bytes.
     pub rss: u64,
-    /// The part of it that is no mapped file, which the system cannot take back.
+    /// The anonymous part of `rss`, which the kernel cannot reclaim as it can mapped files.
     pub anonymous: u64,
 }
 
 impl Sample {
-    /// CPU time spent since an earlier sample of the same process.
+    /// Returns the CPU time spent since an earlier sample of the same process.
     pub fn cpu_since(&self, earlier: &Sample) -> Duration {
         self.cpu.saturating_sub(earlier.cpu)
     }
 }
 
-/// Reads the counters of a process; [`Error::Ended`] if there is no such process.
+/// Reads the counters of a process. Returns [`Error::ServerExited`] if it does not exist.
 pub fn sample(pid: Option<u32>) -> Result<Sample, Error> {
-    let pid = pid.ok_or(Error::Ended)?;
+    let pid = pid.ok_or(Error::ServerExited)?;
     let read = |name: &str| {
-        std::fs::read_to_string(format!("/proc/{pid}/{name}")).map_err(|_| Error::Ended)
+        std::fs::read_to_string(format!("/proc/{pid}/{name}")).map_err(|_| Error::ServerExited)
     };
-    let ticks = cpu_ticks(&read("stat")?).ok_or(Error::Ended)?;
+    let ticks = cpu_ticks(&read("stat")?).ok_or(Error::ServerExited)?;
     let per_second = rustix::param::clock_ticks_per_second();
-    let written = field(&read("io")?, "write_bytes:").ok_or(Error::Ended)?;
+    let written = field(&read("io")?, "write_bytes:").ok_or(Error::ServerExited)?;
     let status = read("status")?;
-    let rss = field(&status, "VmRSS:").ok_or(Error::Ended)? * 1024;
+    let rss = field(&status, "VmRSS:").ok_or(Error::ServerExited)? * 1024;
     let anonymous = field(&status, "RssAnon:").unwrap_or(0) * 1024;
     let cpu = Duration::from_secs_f64(ticks as f64 / per_second as f64);
     Ok(Sample {
@@ -45,7 +45,7 @@ pub fn sample(pid: Option<u32>) -> Result<Sample, Error> {
     })
 }
 
-/// Whether a process has removed files open, whose space the disk has still to take back.
+/// Returns whether a process holds deleted files open, whose space has yet to be freed.
 pub fn holds_removed_files(pid: u32) -> bool {
     let open = std::fs::read_dir(format!("/proc/{pid}/fd"))
         .into_iter()
@@ -55,7 +55,8 @@ pub fn holds_removed_files(pid: u32) -> bool {
         .any(|file| file.to_string_lossy().ends_with(" (deleted)"))
 }
 
-/// utime + stime of a `stat` line. The second field is the name in parentheses and may hold anything.
+/// Returns `utime + stime` from a `stat` line. The second field is the command name in parentheses,
+/// and may contain any character.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_whitespace().skip(11);
@@ -74,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_with_parentheses_and_spaces_do_not_confuse() {
+    fn parses_stat_with_parentheses_and_spaces_in_name() {
         let stat = "42 (a) b) S 1 1 1 0 -1 4194304 1 2 3 4 100 20 0 0 20 0 9 0 5 6 7";
         assert_eq!(cpu_ticks(stat), Some(120));
     }
@@ -83,6 +84,6 @@ mod tests {
     fn this_process_has_counters() {
         let sample = sample(Some(std::process::id())).unwrap();
         assert!(sample.rss > 0);
-        assert!(matches!(super::sample(None), Err(Error::Ended)));
+        assert!(matches!(super::sample(None), Err(Error::ServerExited)));
     }
 }

@@ -1,44 +1,44 @@
-//! Tables of figures of two servers, and their ratios.
+//! Benchmark report: tables of measurements and their ratios, as Markdown or JSON.
 
 use std::fmt::Write as _;
 
 use serde::Serialize;
 
 use crate::args::Args;
-use crate::pair::Programs;
+use crate::pair::Binaries;
 
-/// One column.
+/// A table column.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Column {
     /// What is measured, with its unit.
     pub name: &'static str,
-    /// Digits after the point.
+    /// Number of decimal places.
     pub digits: usize,
 }
 
-/// What one run of one workload on one server measured: a value per column, if there is one.
+/// The measurements of one run of one workload on one server.
 #[derive(Clone, Debug, Serialize)]
 pub struct Run {
-    /// Name of the row.
+    /// The row name.
     pub workload: String,
-    /// Which server, or cluster.
+    /// The server or cluster that was measured.
     pub subject: String,
-    /// Which round.
+    /// The index of the repetition.
     pub round: usize,
-    /// A value per column.
+    /// One value per column; `None` if it was not measured.
     pub values: Vec<Option<f64>>,
 }
 
 /// The runs of one section.
 #[derive(Clone, Debug, Serialize)]
 pub struct Table {
-    /// Heading.
+    /// The heading.
     pub title: String,
-    /// Explains what was done.
+    /// A description of the method.
     pub note: String,
     /// The columns.
     pub columns: Vec<Column>,
-    /// What is compared, in the order of the rows.
+    /// The servers or clusters compared, in row order.
     pub subjects: Vec<String>,
     /// All runs.
     pub runs: Vec<Run>,
@@ -47,13 +47,13 @@ pub struct Table {
 }
 
 impl Table {
-    /// An empty table of our server and the other one.
+    /// Creates an empty table that compares Stele with the baseline.
     pub fn new(title: &str, note: String, columns: &[Column]) -> Self {
-        Self::of(title, note, columns, &[OURS, BASE])
+        Self::with_subjects(title, note, columns, &[OURS, BASE])
     }
 
-    /// An empty table of several servers or clusters, one of them [`BASE`].
-    pub fn of(title: &str, note: String, columns: &[Column], subjects: &[&str]) -> Self {
+    /// Creates an empty table for several servers or clusters, one of which must be [`BASE`].
+    pub fn with_subjects(title: &str, note: String, columns: &[Column], subjects: &[&str]) -> Self {
         Self {
             title: title.to_owned(),
             note,
@@ -64,7 +64,7 @@ impl Table {
         }
     }
 
-    /// Adds a run, or the reason why there is none.
+    /// Records a run or its failure, and prints it as progress.
     pub fn add(
         &mut self,
         workload: &str,
@@ -114,7 +114,7 @@ impl Table {
         self.runs.iter().filter(wanted).filter_map(value).collect()
     }
 
-    /// Median over the rounds.
+    /// Returns the median over all repetitions.
     pub fn median(&self, workload: &str, subject: &str, column: usize) -> Option<f64> {
         median(
             self.values(workload, subject, column)
@@ -124,7 +124,8 @@ impl Table {
         )
     }
 
-    /// A subject's figure divided by that of [`BASE`]: the median over the rounds that both have.
+    /// Returns the median ratio of a subject's value to that of [`BASE`], over the repetitions that
+    /// both have.
     pub fn ratio(&self, workload: &str, subject: &str, column: usize) -> Option<f64> {
         let go = self.values(workload, BASE, column);
         let of_round = |(round, ours): (usize, f64)| {
@@ -164,7 +165,7 @@ impl Table {
         cells.join(" | ")
     }
 
-    /// Two rows and one with the ratios.
+    /// Writes one row for each of two subjects, and one with their ratios.
     fn pair_of_rows(&self, out: &mut String, workload: &str) {
         for (at, subject) in self.subjects.iter().enumerate() {
             let cells =
@@ -176,7 +177,7 @@ impl Table {
         let _ = writeln!(out, "| | **ratio** | {cells} |");
     }
 
-    /// A row for each subject, with the ratio to [`BASE`] beside each figure.
+    /// Writes one row per subject, with the ratio to [`BASE`] next to each value.
     fn rows_with_ratios(&self, out: &mut String, workload: &str) {
         for (at, subject) in self.subjects.iter().enumerate() {
             let cells = self.cells(|i| {
@@ -192,9 +193,9 @@ impl Table {
     }
 }
 
-/// Name of our server in tables.
+/// The name of Stele in tables.
 pub const OURS: &str = "ours";
-/// Name of what all are compared with.
+/// The name of the baseline in tables.
 pub const BASE: &str = "go";
 
 fn show(value: Option<f64>, digits: usize) -> String {
@@ -215,20 +216,20 @@ fn median(mut values: Vec<f64>) -> Option<f64> {
     }
 }
 
-/// Everything that was measured.
+/// All results of a benchmark invocation.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
     machine: String,
     settings: String,
     ours: String,
     go: String,
-    /// One per section or part of it.
+    /// One or more tables per section.
     pub tables: Vec<Table>,
 }
 
 impl Report {
-    /// An empty report about these programs.
-    pub fn new(args: &Args, programs: &Programs) -> Self {
+    /// Creates an empty report.
+    pub fn new(args: &Args, binaries: &Binaries) -> Self {
         let settings = format!(
             "{} rounds, {:?} per closed-loop run, {:?} per open-loop run",
             args.rounds(),
@@ -238,13 +239,13 @@ impl Report {
         Self {
             machine: machine(),
             settings,
-            ours: programs.ours.display().to_string(),
-            go: programs.go.display().to_string(),
+            ours: binaries.ours.display().to_string(),
+            go: binaries.go.display().to_string(),
             tables: Vec::new(),
         }
     }
 
-    /// The report for people.
+    /// Renders the report as Markdown.
     pub fn markdown(&self) -> String {
         let mut out = String::new();
         let _ = writeln!(out, "Machine: {}. {}.", self.machine, self.settings);
@@ -259,13 +260,13 @@ impl Report {
         out
     }
 
-    /// The report for programs.
+    /// Renders the report as JSON.
     pub fn json(&self) -> String {
         serde_json::to_string_pretty(self).unwrap_or_default()
     }
 }
 
-/// Processor, cores, kernel.
+/// Describes the processor, core count and kernel.
 fn machine() -> String {
     let info = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = info
@@ -286,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ratios_are_taken_within_a_round() {
+    fn ratios_are_computed_per_repetition() {
         let column = Column {
             name: "x",
             digits: 0,
@@ -304,12 +305,12 @@ mod tests {
     }
 
     #[test]
-    fn more_than_two_have_their_ratios_beside_them() {
+    fn shows_inline_ratios_for_more_than_two_subjects() {
         let column = Column {
             name: "x",
             digits: 0,
         };
-        let mut table = Table::of("t", String::new(), &[column], &[BASE, "3 ours"]);
+        let mut table = Table::with_subjects("t", String::new(), &[column], &[BASE, "3 ours"]);
         table.subjects.push("mixed".to_owned());
         for (subject, value) in [(BASE, 10.0), ("3 ours", 5.0), ("mixed", 7.0)] {
             table.add("w", subject, 0, Ok(vec![Some(value)]));
@@ -335,12 +336,12 @@ mod tests {
         ];
         let mut table = Table::new("t", "n".into(), &columns);
         table.add("w", OURS, 0, Ok(vec![Some(1.25), None]));
-        table.add("w", BASE, 0, Err(crate::Error::Ended));
+        table.add("w", BASE, 0, Err(crate::Error::ServerExited));
         let mut out = String::new();
         table.markdown(&mut out);
         assert!(out.contains("| w | ours | 1.2 | – |"), "{out}");
         assert!(
-            out.contains("* w (go, round 1): the server has ended"),
+            out.contains("* w (go, round 1): the server has exited"),
             "{out}"
         );
     }

@@ -1,11 +1,11 @@
-//! Starting with many keys.
+//! Restart section: startup time and memory with many keys.
 
 use std::time::{Duration, Instant};
 
 use testkit::Server;
 
 use crate::args::Args;
-use crate::pair::{Programs, order};
+use crate::pair::{Binaries, order};
 use crate::report::{Column, Table};
 use crate::{Error, database, process};
 
@@ -28,21 +28,19 @@ const COLUMNS: [Column; 4] = [
     },
 ];
 
-/// Size of the values.
-const VALUE: usize = 512;
-/// How long a start may take.
-const LIMIT: Duration = Duration::from_mins(2);
-/// Restarts are short: a few more rounds than elsewhere.
-const EXTRA_ROUNDS: usize = 2;
+const VALUE_BYTES: usize = 512;
+const START_TIMEOUT: Duration = Duration::from_mins(2);
+/// Restarts are quick, so they get more repetitions than other sections.
+const EXTRA_REPETITIONS: usize = 2;
 
-/// Fills both servers, then stops and starts them in turn.
-pub fn run(args: &Args, programs: &Programs) -> Result<Vec<Table>, Error> {
+/// Fills both servers, then restarts them in turn.
+pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
     let keys = args.restart_keys();
     let note = format!(
-        "{keys} keys of {VALUE} bytes, files in the page cache, after a clean end and after SIGKILL."
+        "{keys} keys of {VALUE_BYTES} bytes, files in the page cache, after a clean shutdown and after SIGKILL."
     );
     let mut table = Table::new("Restart", note, &COLUMNS);
-    let mut pair = programs.start_both()?;
+    let mut pair = binaries.start_both()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
@@ -50,15 +48,15 @@ pub fn run(args: &Args, programs: &Programs) -> Result<Vec<Table>, Error> {
     let mut filled = Vec::new();
     for side in order(0) {
         let server = pair.get(side);
-        runtime.block_on(database::fill(&server.endpoint(), "restart/", keys, VALUE))?;
+        runtime.block_on(database::fill(&server.endpoint(), "restart/", keys, VALUE_BYTES))?;
         filled.push((side, process::sample(server.pid())?.rss));
     }
     for (name, clean) in [
         ("start after a clean end", true),
         ("start after SIGKILL", false),
     ] {
-        for round in 0..args.rounds() + EXTRA_ROUNDS {
-            for side in order(round) {
+        for repetition in 0..args.rounds() + EXTRA_REPETITIONS {
+            for side in order(repetition) {
                 let rss = filled
                     .iter()
                     .find(|(of, _)| *of == side)
@@ -67,7 +65,7 @@ pub fn run(args: &Args, programs: &Programs) -> Result<Vec<Table>, Error> {
                     values.push(rss.map(|rss| rss as f64 / f64::from(1 << 20)));
                     values
                 });
-                table.add(name, side.label(), round, result);
+                table.add(name, side.label(), repetition, result);
             }
         }
     }
@@ -87,11 +85,11 @@ fn measure(
     let endpoint = server.endpoint();
     let start = Instant::now();
     server.restart()?;
-    runtime.block_on(database::wait_for_reads(&endpoint, LIMIT))?;
-    let took = start.elapsed();
+    runtime.block_on(database::wait_for_reads(&endpoint, START_TIMEOUT))?;
+    let elapsed = start.elapsed();
     let sample = process::sample(server.pid())?;
     Ok(vec![
-        Some(took.as_secs_f64() * 1000.0),
+        Some(elapsed.as_secs_f64() * 1000.0),
         Some(sample.cpu.as_secs_f64() * 1000.0),
         Some(sample.rss as f64 / f64::from(1 << 20)),
     ])

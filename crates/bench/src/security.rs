@@ -1,17 +1,17 @@
-//! What users and encryption cost: closed loops on one member.
+//! Security section: the cost of authentication and TLS, in closed loops on one member.
 
-use testkit::certs::Authority;
+use testkit::certs::Ca;
 use testkit::{Etcdctl, Server, Version, interop};
 
 use crate::args::Args;
-use crate::pair::{Pair, Programs, Side};
+use crate::pair::{Pair, Binaries, Side};
 use crate::report::Table;
 use crate::workload::{self, Target, Workload};
 use crate::{Error, throughput};
 
 const WORKLOADS: [Workload; 2] = [workload::PUT, workload::LINEARIZABLE];
 
-/// A way to protect a server.
+/// A security configuration of a server.
 #[derive(Clone, Copy, Debug)]
 struct Protection {
     name: &'static str,
@@ -42,40 +42,40 @@ const PROTECTIONS: [Protection; 4] = [
     },
 ];
 
-/// The files of the encrypted servers.
+/// The certificate files of the TLS servers.
 struct Certs {
     ca: String,
-    own: testkit::certs::Pair,
+    server: testkit::certs::CertPair,
 }
 
-/// The user of the load: a role that reaches everything, so that permissions are looked up, which those of `root` are
-/// not.
+/// The user that runs the load. It has a role for all keys, because `root` would bypass the
+/// permission checks.
 const USER: &str = "load:secret";
 const ROOT: &str = "root:secret";
 
-/// Runs puts and reads on servers protected in each way.
-pub fn run(args: &Args, programs: &Programs) -> Result<Vec<Table>, Error> {
+/// Runs puts and reads under each security configuration.
+pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
     let note = "As above. *users*: auth enabled, simple tokens, the load is a user with a role for all keys \
-        (`--bcrypt-cost=4`: the passwords of 20 connections are no part of this). *TLS*: TLS 1.3, server's \
+        (`--bcrypt-cost=4`: password hashing is not what is measured). *TLS*: TLS 1.3, server's \
         certificate of ECDSA P-256, 20 connections opened per run.";
     let mut table = Table::new("Users and TLS", note.to_owned(), throughput::columns());
     let dir = tempfile::tempdir()?;
-    let authority = Authority::new("bench");
-    let ca = authority.write(dir.path(), "ca.crt");
-    let own = authority.issue(dir.path(), "server", "localhost");
-    let certs = Certs { ca, own };
+    let issuer = Ca::new("bench");
+    let ca = issuer.write(dir.path(), "ca.crt");
+    let server_cert = issuer.issue(dir.path(), "server", "localhost");
+    let certs = Certs { ca, server: server_cert };
     for protection in PROTECTIONS {
         let pair = Pair {
-            ours: start(programs, Side::Ours, protection, &certs)?,
-            go: start(programs, Side::Go, protection, &certs)?,
+            ours: start(binaries, Side::Ours, protection, &certs)?,
+            go: start(binaries, Side::Go, protection, &certs)?,
         };
         for workload in WORKLOADS {
             let name = format!("{}, {}", workload.name, protection.name);
-            if !args.wants(&name) {
+            if !args.matches_filter(&name) {
                 continue;
             }
             throughput::compare(args, &mut table, &workload, &name, &|side| Target {
-                benchmark: &programs.benchmark,
+                benchmark: &binaries.benchmark,
                 endpoints: pair.get(side).url(),
                 pids: vec![pair.get(side).pid()],
                 flags: client_flags(protection, &certs.ca, USER),
@@ -85,7 +85,7 @@ pub fn run(args: &Args, programs: &Programs) -> Result<Vec<Table>, Error> {
     Ok(vec![table])
 }
 
-/// What `benchmark` and `etcdctl` both understand.
+/// Returns connection flags that both `benchmark` and `etcdctl` accept.
 fn client_flags(protection: Protection, ca: &str, user: &str) -> Vec<String> {
     let mut flags = Vec::new();
     if protection.tls {
@@ -98,14 +98,14 @@ fn client_flags(protection: Protection, ca: &str, user: &str) -> Vec<String> {
 }
 
 fn start(
-    programs: &Programs,
+    binaries: &Binaries,
     side: Side,
     protection: Protection,
     certs: &Certs,
 ) -> Result<Server, Error> {
-    let mut builder = programs.builder(side).arg("--bcrypt-cost=4");
+    let mut builder = binaries.builder(side).arg("--bcrypt-cost=4");
     if protection.tls {
-        let files = certs.own.as_server("");
+        let files = certs.server.server_flags("");
         builder = builder
             .secure_clients()
             .args(&files.each_ref().map(String::as_str));
@@ -115,7 +115,7 @@ fn start(
     Ok(server)
 }
 
-/// The key that is read, users and roles.
+/// Creates the key that is read and, if required, the users and roles.
 fn prepare(server: &Server, protection: Protection, certs: &Certs) -> Result<(), Error> {
     let etcdctl = Etcdctl::new(interop::etcdctl(Version::V37)?, server.url());
     let insecure = Protection {
@@ -139,7 +139,7 @@ fn prepare(server: &Server, protection: Protection, certs: &Certs) -> Result<(),
         run(&format!("user add {ROOT}"))?;
         run("user grant-role root root")?;
         run("role add all")?;
-        // Ends with an empty word: the prefix of all keys.
+        // The trailing space yields an empty argument, the prefix of all keys.
         run("role grant-permission --prefix=true all readwrite ")?;
         run(&format!("user add {USER}"))?;
         run("user grant-role load all")?;

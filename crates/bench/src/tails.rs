@@ -1,4 +1,4 @@
-//! Latency of puts while something heavy goes on beside them.
+//! Tails section: tail latency of puts during heavy background work.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use testkit::Server;
 
 use crate::args::Args;
 use crate::background::{self, Backups, Work};
-use crate::pair::{Pair, Programs, Side, order};
+use crate::pair::{Pair, Binaries, Side, order};
 use crate::report::{Column, Table};
 use crate::{Error, database, load, process};
 
@@ -50,28 +50,29 @@ const COLUMNS: [Column; 9] = [
     },
 ];
 
-/// After this etcd has removed the logs of the fill, which holds up the disk for everybody.
-const PURGED: Duration = Duration::from_secs(35);
-/// How long servers have to use next to no CPU before the next measurement.
-const REST: Duration = Duration::from_secs(1);
-/// How long to wait for that.
-const REST_LIMIT: Duration = Duration::from_mins(2);
+/// Time until etcd has purged the WAL files of the fill, which stalls the disk for both servers.
+const WAL_PURGE_DELAY: Duration = Duration::from_secs(35);
+/// How long the servers must use almost no CPU before the next measurement.
+const IDLE_WINDOW: Duration = Duration::from_secs(1);
+/// Maximum time to wait for the servers to become idle.
+const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// Where p99.9 stands among the columns.
-const P999: usize = 2;
+/// Index of the p99.9 column.
+const P999_COLUMN: usize = 2;
 
-/// Puts at a fixed rate on both servers in turn, once per kind of background work and round.
-pub fn run(args: &Args, programs: &Programs) -> Result<Vec<Table>, Error> {
+/// Sends puts at a fixed rate to both servers in turn, for each kind of background work and
+/// repetition.
+pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
     let note = format!(
-        "{} puts/s of 256 bytes in an open loop beside {} keys of {} bytes; latency counts from the moment a put \
-         was due. CPU is the server's for everything, divided by the puts. `p99.9 / idle` compares with the same \
+        "{} puts/s of 256 bytes in an open loop with {} keys of {} bytes; latency counts from the moment a put \
+         was due. CPU is the server's total, divided by the puts. `p99.9 / idle` compares with the same \
          server's row *nothing*.",
         args.rate,
         args.tail_keys,
-        background::VALUE
+        background::VALUE_BYTES
     );
     let mut table = Table::new("Tails", note, &COLUMNS);
-    let pair = programs.start_both()?;
+    let pair = binaries.start_both()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
@@ -82,48 +83,48 @@ pub fn run(args: &Args, programs: &Programs) -> Result<Vec<Table>, Error> {
             &endpoint,
             background::PREFIX,
             args.tail_keys,
-            background::VALUE,
+            background::VALUE_BYTES,
         );
         runtime.block_on(filling)?;
     }
-    std::thread::sleep(PURGED);
-    for work in Work::ALL.into_iter().filter(|work| args.wants(work.name())) {
-        for round in 0..args.rounds() {
-            for side in order(round) {
-                wait_for_rest(&pair)?;
-                let idle = table.median(Work::Nothing.name(), side.label(), P999);
+    std::thread::sleep(WAL_PURGE_DELAY);
+    for work in Work::ALL.into_iter().filter(|work| args.matches_filter(work.name())) {
+        for repetition in 0..args.rounds() {
+            for side in order(repetition) {
+                wait_until_idle(&pair)?;
+                let idle = table.median(Work::Nothing.name(), side.label(), P999_COLUMN);
                 let dir = tempfile::tempdir()?;
                 let backups = Backups {
-                    etcdctl: programs.of(side).with_file_name("etcdctl"),
+                    etcdctl: binaries.of(side).with_file_name("etcdctl"),
                     dir: dir.path().to_owned(),
                 };
                 let result = measure(args, &runtime, pair.get(side), work, backups, idle);
-                table.add(work.name(), side.label(), round, result);
+                table.add(work.name(), side.label(), repetition, result);
             }
         }
     }
     Ok(vec![table])
 }
 
-/// Waits until neither server has anything left to do: what one of them was asked for goes on when nobody waits for it,
-/// and would be measured with the other.
-fn wait_for_rest(pair: &Pair) -> Result<(), Error> {
+/// Waits until both servers are idle. Work continues after its request is cancelled, and would
+/// distort the other server's measurement.
+fn wait_until_idle(pair: &Pair) -> Result<(), Error> {
     let cpu = || {
         let used = |side| Ok::<_, Error>(process::sample(pair.get(side).pid())?.cpu);
         Ok::<_, Error>(used(Side::Ours)? + used(Side::Go)?)
     };
-    let end = Instant::now() + REST_LIMIT;
+    let deadline = Instant::now() + IDLE_TIMEOUT;
     let mut before = cpu()?;
-    while Instant::now() < end {
-        std::thread::sleep(REST);
+    while Instant::now() < deadline {
+        std::thread::sleep(IDLE_WINDOW);
         let now = cpu()?;
         let mut pids = [&pair.ours, &pair.go].into_iter().filter_map(Server::pid);
-        if now.saturating_sub(before) < REST / 20 && !pids.any(process::holds_removed_files) {
+        if now.saturating_sub(before) < IDLE_WINDOW / 20 && !pids.any(process::holds_removed_files) {
             break;
         }
         before = now;
     }
-    // What they have removed costs the disk something when the file system writes its journal.
+    // Flush the journal now, so that deleted files do not cost disk time during the measurement.
     rustix::fs::sync();
     Ok(())
 }
@@ -138,37 +139,37 @@ fn measure(
 ) -> Result<Vec<Option<f64>>, Error> {
     let endpoint = server.endpoint();
     let done = std::sync::Arc::new(AtomicU64::new(0));
-    let beside = {
+    let background_task = {
         let (endpoint, done) = (endpoint.clone(), std::sync::Arc::clone(&done));
         runtime.spawn(async move { work.run(&endpoint, &backups, &done).await })
     };
     let before = process::sample(server.pid())?;
     let start = Instant::now();
     let outcome = load::run(&[endpoint], args.rate, args.tail_time());
-    let took = start.elapsed().as_secs_f64();
+    let elapsed = start.elapsed().as_secs_f64();
     let after = process::sample(server.pid())?;
-    // It works until it is stopped; if it has ended, it failed.
-    if beside.is_finished() {
-        runtime.block_on(beside).map_err(|_| Error::Ended)??;
-        return Err(Error::Ended);
+    // Background work runs until it is aborted, so finishing early means that it failed.
+    if background_task.is_finished() {
+        runtime.block_on(background_task).map_err(|_| Error::ServerExited)??;
+        return Err(Error::ServerExited);
     }
-    beside.abort();
-    // A tool that it has started ends before its files go.
-    let _ = runtime.block_on(beside);
+    background_task.abort();
+    // Wait for the task, so that any tool it started is killed before its files are deleted.
+    let _ = runtime.block_on(background_task);
     let outcome = outcome?;
     let puts = f64::from(args.rate) * args.tail_time().as_secs_f64();
-    // A server that answered nothing has no latency.
-    let answered = |value: f64| (!outcome.latency.is_empty()).then_some(value);
+    // A server that never responded has no latency.
+    let if_any_response = |value: f64| (!outcome.latency.is_empty()).then_some(value);
     Ok(vec![
-        answered(outcome.millis(50.0)),
-        answered(outcome.millis(99.0)),
-        answered(outcome.millis(99.9)),
+        if_any_response(outcome.millis(50.0)),
+        if_any_response(outcome.millis(99.0)),
+        if_any_response(outcome.millis(99.9)),
         idle.filter(|_| work != Work::Nothing)
-            .and_then(|idle| answered(outcome.millis(99.9) / idle)),
-        answered(outcome.latency.max() as f64 / 1000.0),
+            .and_then(|idle| if_any_response(outcome.millis(99.9) / idle)),
+        if_any_response(outcome.latency.max() as f64 / 1000.0),
         Some(outcome.failed as f64),
         Some(after.cpu_since(&before).as_secs_f64() * 1e6 / puts),
         Some(after.rss as f64 / f64::from(1 << 20)),
-        (work != Work::Nothing).then(|| done.load(Ordering::Relaxed) as f64 / took),
+        (work != Work::Nothing).then(|| done.load(Ordering::Relaxed) as f64 / elapsed),
     ])
 }

@@ -1,7 +1,7 @@
-//! Closed loops on one member: upstream's tool as fast as it goes.
+//! Throughput section: closed loops on one member with etcd's `benchmark` tool.
 
 use crate::args::Args;
-use crate::pair::{Pair, Programs, Side, order};
+use crate::pair::{Pair, Binaries, Side, order};
 use crate::report::{Column, Table};
 use crate::workload::{self, Target, Workload};
 use crate::{Error, database};
@@ -38,7 +38,7 @@ const COLUMNS: [Column; 7] = [
 ];
 
 const WORKLOADS: [Workload; 8] = [
-    workload::LONE_PUT,
+    workload::SEQUENTIAL_PUT,
     workload::PUT,
     workload::TXN,
     workload::LINEARIZABLE,
@@ -49,21 +49,21 @@ const WORKLOADS: [Workload; 8] = [
 ];
 
 /// Runs all workloads on both servers in turn.
-pub fn run(args: &Args, programs: &Programs) -> Result<Vec<Table>, Error> {
+pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
     let note = "Load: upstream's `benchmark` tool, one member, values of 256 bytes unless said otherwise. \
         CPU is the server's user and system time. Each row of a watch is an event delivered.";
     let mut table = Table::new("Throughput", note.to_owned(), &COLUMNS);
-    let pair = programs.start_both()?;
+    let pair = binaries.start_both()?;
     prepare(&pair)?;
-    for workload in WORKLOADS.iter().filter(|w| args.wants(w.name)) {
+    for workload in WORKLOADS.iter().filter(|w| args.matches_filter(w.name)) {
         compare(args, &mut table, workload, workload.name, &|side| {
-            target(programs, &pair, side)
+            target(binaries, &pair, side)
         });
     }
     Ok(vec![table])
 }
 
-/// Keys that the reading workloads need.
+/// Writes the keys that the read workloads need.
 fn prepare(pair: &Pair) -> Result<(), Error> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -79,16 +79,17 @@ fn prepare(pair: &Pair) -> Result<(), Error> {
     Ok(())
 }
 
-fn target<'a>(programs: &'a Programs, pair: &Pair, side: Side) -> Target<'a> {
+fn target<'a>(binaries: &'a Binaries, pair: &Pair, side: Side) -> Target<'a> {
     Target {
-        benchmark: &programs.benchmark,
+        benchmark: &binaries.benchmark,
         endpoints: pair.get(side).endpoint(),
         pids: vec![pair.get(side).pid()],
         flags: Vec::new(),
     }
 }
 
-/// Runs one workload on both sides in turn and puts the figures into a table with this section's columns.
+/// Runs one workload on both sides in turn, and adds the results to a table with this section's
+/// columns.
 pub fn compare<'a>(
     args: &Args,
     table: &mut Table,
@@ -99,13 +100,13 @@ pub fn compare<'a>(
     // Both get the same work, sized by the slower one.
     let mut total = u64::MAX;
     for side in order(0) {
-        match target(side).size(workload, args.run_time()) {
+        match target(side).calibrate(workload, args.run_time()) {
             Ok(own) => total = total.min(own),
             Err(error) => return table.add(name, side.label(), 0, Err(error)),
         }
     }
-    for round in 0..args.rounds() {
-        for side in order(round) {
+    for repetition in 0..args.rounds() {
+        for side in order(repetition) {
             let result = target(side).measure(workload, total).map(|measured| {
                 let mut values = measured.rate_and_latencies();
                 values.push(Some(measured.cpu.iter().sum()));
@@ -113,12 +114,12 @@ pub fn compare<'a>(
                 values.push(Some(measured.written));
                 values
             });
-            table.add(name, side.label(), round, result);
+            table.add(name, side.label(), repetition, result);
         }
     }
 }
 
-/// The columns of such a table.
+/// Returns the columns that [`compare`] fills.
 pub fn columns() -> &'static [Column] {
     &COLUMNS
 }

@@ -1,14 +1,15 @@
-//! The command-line tools, from start to end, on the same server and files.
+//! Tools section: run time and resource use of `etcdctl` and `etcdutl`, on the same server and
+//! files.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use testkit::Server;
-use testkit::certs::Authority;
+use testkit::certs::Ca;
 
 use crate::args::Args;
-use crate::pair::{Pair, Programs, Side, order};
+use crate::pair::{Pair, Binaries, Side, order};
 use crate::report::{Column, Table};
 use crate::{Error, database};
 
@@ -27,54 +28,55 @@ const COLUMNS: [Column; 3] = [
     },
 ];
 
-/// A short command runs this often in each round.
+/// Number of times that a short command runs in each repetition.
 const REPEATS: u32 = 50;
-/// Size of the values behind the snapshot.
-const VALUE: usize = 16 << 10;
+/// Value size of the keys in the snapshot.
+const VALUE_BYTES: usize = 16 << 10;
 
-/// Which server a tool asks.
+/// The server that a tool connects to.
 #[derive(Clone, Copy)]
-enum Asks {
-    /// Ours, so that both tools get the same.
+enum TargetServer {
+    /// Stele, so that both tools get the same responses.
     Ours,
-    /// Ours, by TLS.
+    /// Stele, over TLS.
     Encrypted,
-    /// The one it belongs to.
-    AtHome,
+    /// The server of the tool's own implementation.
+    SameSide,
 }
 
-/// A command whose time is taken.
-struct Work<'a> {
+/// A command to be timed.
+struct TimedCommand<'a> {
     name: &'static str,
-    program: &'static str,
+    binary: &'static str,
     words: &'a [&'a str],
-    asks: Asks,
+    target: TargetServer,
     repeats: u32,
 }
 
 struct Servers {
     pair: Pair,
     encrypted: Server,
-    /// Vouches for the encrypted one.
+    /// Path of the CA certificate of the TLS server.
     ca: String,
 }
 
 impl Servers {
-    /// Both with `size` MiB of values.
-    fn start(programs: &Programs, dir: &Path, size: usize) -> Result<Self, Error> {
-        let pair = programs.start_both()?;
+    /// Starts both servers and fills each with `size` MiB of values. Also starts an empty Stele
+    /// server with TLS.
+    fn start(binaries: &Binaries, dir: &Path, size: usize) -> Result<Self, Error> {
+        let pair = binaries.start_both()?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
             .build()?;
         for server in [&pair.ours, &pair.go] {
-            let keys = (size << 20) / VALUE;
-            runtime.block_on(database::fill(&server.endpoint(), "tools/", keys, VALUE))?;
+            let keys = (size << 20) / VALUE_BYTES;
+            runtime.block_on(database::fill(&server.endpoint(), "tools/", keys, VALUE_BYTES))?;
         }
-        let authority = Authority::new("bench");
-        let ca = authority.write(dir, "ca.crt");
-        let files = authority.issue(dir, "server", "localhost").as_server("");
-        let builder = programs.builder(Side::Ours).secure_clients();
+        let issuer = Ca::new("bench");
+        let ca = issuer.write(dir, "ca.crt");
+        let files = issuer.issue(dir, "server", "localhost").server_flags("");
+        let builder = binaries.builder(Side::Ours).secure_clients();
         let encrypted = builder
             .args(&files.each_ref().map(String::as_str))
             .start()?;
@@ -85,35 +87,35 @@ impl Servers {
         })
     }
 
-    fn url(&self, asks: Asks, side: Side) -> String {
-        match asks {
-            Asks::Ours => self.pair.ours.url(),
-            Asks::Encrypted => self.encrypted.url(),
-            Asks::AtHome => self.pair.get(side).url(),
+    fn url(&self, target: TargetServer, side: Side) -> String {
+        match target {
+            TargetServer::Ours => self.pair.ours.url(),
+            TargetServer::Encrypted => self.encrypted.url(),
+            TargetServer::SameSide => self.pair.get(side).url(),
         }
     }
 }
 
-/// Runs both programs in turn.
-pub fn run(args: &Args, programs: &Programs) -> Result<Vec<Table>, Error> {
+/// Runs each command with the tools of both sides in turn.
+pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
     let size = args.snapshot_mib();
     let note = format!(
-        "`etcdctl get` is the mean of {REPEATS} runs. The snapshot has {size} MiB. Both tools ask our server, but for *at \
-         home*, where each asks the server it belongs to. From the start of a program to its end; memory includes what is \
-         mapped of files."
+        "`etcdctl get` is the mean of {REPEATS} runs. The snapshot has {size} MiB. Both tools use Stele, except in *at \
+         home*, where each uses its own server. Times are from process start to exit; memory includes \
+         mapped files."
     );
     let mut table = Table::new("Command-line clients", note, &COLUMNS);
     let dir = tempfile::tempdir()?;
-    let servers = Servers::start(programs, dir.path(), size)?;
+    let servers = Servers::start(binaries, dir.path(), size)?;
     let (file, member) = (dir.path().join("snapshot.db"), dir.path().join("member"));
     let file = file.to_string_lossy();
     let data_dir = format!("--data-dir={}", member.display());
     let cacert = format!("--cacert={}", servers.ca);
-    let work = |name, program, words, asks, repeats| Work {
+    let work = |name, binary, words, target, repeats| TimedCommand {
         name,
-        program,
+        binary,
         words,
-        asks,
+        target,
         repeats,
     };
     let (get, get_by_tls) = (["get", "no such key"], ["get", "no such key", &cacert]);
@@ -121,41 +123,41 @@ pub fn run(args: &Args, programs: &Programs) -> Result<Vec<Table>, Error> {
     let status = ["snapshot", "status", &file];
     let restore = ["snapshot", "restore", &file, &data_dir];
     for work in [
-        work("etcdctl get", "etcdctl", &get, Asks::Ours, REPEATS),
+        work("etcdctl get", "etcdctl", &get, TargetServer::Ours, REPEATS),
         work(
             "etcdctl get, TLS",
             "etcdctl",
             &get_by_tls,
-            Asks::Encrypted,
+            TargetServer::Encrypted,
             REPEATS,
         ),
-        work("etcdctl snapshot save", "etcdctl", &save, Asks::Ours, 1),
-        work("etcdutl snapshot status", "etcdutl", &status, Asks::Ours, 1),
+        work("etcdctl snapshot save", "etcdctl", &save, TargetServer::Ours, 1),
+        work("etcdutl snapshot status", "etcdutl", &status, TargetServer::Ours, 1),
         work(
             "etcdutl snapshot restore",
             "etcdutl",
             &restore,
-            Asks::Ours,
+            TargetServer::Ours,
             1,
         ),
         work(
             "etcdctl snapshot save, at home",
             "etcdctl",
             &save,
-            Asks::AtHome,
+            TargetServer::SameSide,
             1,
         ),
     ] {
-        for round in 0..args.rounds() {
-            for side in order(round) {
+        for repetition in 0..args.rounds() {
+            for side in order(repetition) {
                 if work.words == save && Path::new(&*file).exists() {
                     std::fs::remove_file(&*file)?;
                 }
-                // What was written before must not keep the disk busy.
+                // Flush earlier writes, so that they do not keep the disk busy.
                 Command::new("sync").status()?;
-                let program = programs.of(side).with_file_name(work.program);
-                let result = work.measure(&program, &servers.url(work.asks, side));
-                table.add(work.name, side.label(), round, result);
+                let binary = binaries.of(side).with_file_name(work.binary);
+                let result = work.measure(&binary, &servers.url(work.target, side));
+                table.add(work.name, side.label(), repetition, result);
                 if member.exists() {
                     std::fs::remove_dir_all(&member)?;
                 }
@@ -165,19 +167,19 @@ pub fn run(args: &Args, programs: &Programs) -> Result<Vec<Table>, Error> {
     Ok(vec![table])
 }
 
-impl Work<'_> {
-    fn measure(&self, program: &Path, endpoint: &str) -> Result<Vec<Option<f64>>, Error> {
+impl TimedCommand<'_> {
+    fn measure(&self, binary: &Path, endpoint: &str) -> Result<Vec<Option<f64>>, Error> {
         let mut total = Usage::default();
         for _ in 0..self.repeats {
             let begun = Instant::now();
-            let child = Command::new(program)
+            let child = Command::new(binary)
                 .args(self.words)
                 .env("ETCDCTL_ENDPOINTS", endpoint)
                 .stdin(Stdio::null())
                 .stdout(Stdio::null())
                 .stderr(Stdio::null())
                 .spawn()?;
-            let usage = finish(&child, program, self.words)?;
+            let usage = finish(&child, binary, self.words)?;
             total.wall += begun.elapsed();
             total.cpu += usage.cpu;
             total.memory = total.memory.max(usage.memory);
@@ -188,31 +190,31 @@ impl Work<'_> {
     }
 }
 
-/// What a program took.
+/// The resource usage of a process.
 #[derive(Clone, Copy, Debug, Default)]
 struct Usage {
     wall: Duration,
     cpu: Duration,
-    /// Highest resident memory in bytes.
+    /// Peak resident memory, in bytes.
     memory: u64,
 }
 
-/// Waits for the end of a program and asks the kernel what it took.
-fn finish(child: &Child, program: &Path, words: &[&str]) -> Result<Usage, Error> {
+/// Waits for a child to exit and returns its resource usage.
+fn finish(child: &Child, binary: &Path, words: &[&str]) -> Result<Usage, Error> {
     let pid = child.id() as libc::pid_t;
     let mut status = 0;
-    // SAFETY: a struct of numbers, for which zeros are a value.
+    // SAFETY: `rusage` consists of integers, for which all zeros are valid.
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
-    // SAFETY: both pointers are to live variables of the right types. Nobody else waits for this child: `child` is
-    // borrowed here and nothing else has it.
-    let ended = unsafe { libc::wait4(pid, &raw mut status, 0, &raw mut usage) };
-    if ended != pid {
+    // SAFETY: both pointers refer to live variables of the right types. Nothing else waits for this
+    // child: `child` is borrowed here and has no other user.
+    let reaped = unsafe { libc::wait4(pid, &raw mut status, 0, &raw mut usage) };
+    if reaped != pid {
         return Err(std::io::Error::last_os_error().into());
     }
     if status != 0 {
         return Err(Error::Tool {
-            args: format!("{} {}", program.display(), words.join(" ")),
-            problem: format!("ended with status {status}"),
+            args: format!("{} {}", binary.display(), words.join(" ")),
+            problem: format!("exited with status {status}"),
         });
     }
     let time = |time: libc::timeval| {
@@ -230,9 +232,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_has_a_usage_and_a_failure_is_told() {
+    fn reports_usage_and_failure_of_a_process() {
         let run = |words: &[&str]| {
-            // `finish` waits for it.
+            // `finish` reaps the child.
             #[allow(clippy::zombie_processes)]
             let child = Command::new("sh").args(words).spawn().unwrap();
             finish(&child, Path::new("sh"), words)

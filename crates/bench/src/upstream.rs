@@ -1,4 +1,4 @@
-//! Upstream's `benchmark` tool.
+//! Runner for etcd's `benchmark` tool.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -8,27 +8,27 @@ use testkit::guard;
 
 use crate::Error;
 
-/// What the tool reports at its end.
+/// The throughput and latency of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Summary {
     /// Operations per second.
     pub rate: f64,
-    /// Latencies, if it gives them.
+    /// The median latency, if reported.
     pub p50: Option<Duration>,
-    /// Of 100, the slowest but one.
+    /// The 99th percentile latency, if reported.
     pub p99: Option<Duration>,
-    /// Of 1,000, the slowest but one.
+    /// The 99.9th percentile latency, if reported.
     pub p999: Option<Duration>,
 }
 
-/// Runs the tool against one endpoint, or several separated by commas, and reads its summary.
-pub fn run(program: &Path, endpoint: &str, args: &[String]) -> Result<Summary, Error> {
+/// Runs the tool against one endpoint, or several separated by commas, and parses its summary.
+pub fn run(binary: &Path, endpoint: &str, args: &[String]) -> Result<Summary, Error> {
     let shown = args.join(" ");
     let failed = |problem: String| Error::Tool {
         args: shown.clone(),
         problem,
     };
-    let child = Command::new(program)
+    let child = Command::new(binary)
         .arg(format!("--endpoints={endpoint}"))
         .arg("--precise")
         .args(args)
@@ -50,14 +50,14 @@ pub fn run(program: &Path, endpoint: &str, args: &[String]) -> Result<Summary, E
     parse(&text).ok_or_else(|| failed(format!("no summary in its output: {text}")))
 }
 
-/// Reads the last summary of the output: before it there can be one of the preparations.
+/// Parses the last summary in the output. An earlier one may describe the setup phase.
 fn parse(text: &str) -> Option<Summary> {
     let last = &text[text.rfind("Summary:")?..];
     let rate = last
         .lines()
         .find_map(|line| line.trim().strip_prefix("Requests/sec:"))?;
     if let Some(errors) = last.find("Error distribution:") {
-        // A run with errors measures something else.
+        // A run with errors is not a valid measurement.
         eprintln!("{}", &last[errors..]);
         return None;
     }
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_summary_counts() {
+    fn parses_last_summary() {
         let text = "\nSummary:\n  Requests/sec:\t5.0\n\nWatch events received summary:\n\nSummary:
   Total:\t1.2 secs.
   Requests/sec:\t78512.7613
@@ -100,7 +100,7 @@ Latency distribution:
     }
 
     #[test]
-    fn errors_are_not_a_measurement() {
+    fn rejects_summary_with_errors() {
         let text = "Summary:\n  Requests/sec:\t5.0\nError distribution:\n  [1] x\n";
         assert_eq!(parse(text), None);
         assert_eq!(parse("nothing"), None);

@@ -1,5 +1,5 @@
-//! HTTP/2 written by hand for load that costs little: a few system calls for many requests, so that the servers get
-//! nearly all of the machine.
+//! Minimal HTTP/2 client for low-overhead load. It batches many requests into few system calls,
+//! which leaves almost all CPU to the servers.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
@@ -9,14 +9,14 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::Error;
 
-/// Flow control: what the server may send, on the connection and on each stream.
-const WINDOW: u32 = (1 << 31) - 1;
-/// Received bytes after which the connection's window is opened again.
-const REFILL: u32 = 1 << 30;
-/// What HTTP/2 lets a client send before the server says more.
-const FIRST_WINDOW: i64 = 65_535;
-/// A server that says nothing for so long is not measured.
-const SILENCE: Duration = Duration::from_secs(20);
+/// The receive window of the connection and of each stream.
+const RECEIVE_WINDOW_BYTES: u32 = (1 << 31) - 1;
+/// A connection-level `WINDOW_UPDATE` is sent after this many bytes have been received.
+const WINDOW_UPDATE_BYTES: u32 = 1 << 30;
+/// HTTP/2's initial flow control window.
+const INITIAL_WINDOW_BYTES: i64 = 65_535;
+/// The run fails if the server sends nothing for this long.
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -29,13 +29,13 @@ const END_STREAM: u8 = 1;
 const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
 
-/// The connections that can be read.
+/// Waits until some connections are readable, and returns their indexes.
 pub fn ready(connections: &[Connection]) -> Result<Vec<usize>, Error> {
     let mut polled: Vec<PollFd<'_>> = connections
         .iter()
         .map(|connection| PollFd::new(&connection.stream, PollFlags::IN))
         .collect();
-    let limit = Timespec::try_from(SILENCE).map_err(std::io::Error::other)?;
+    let limit = Timespec::try_from(READ_TIMEOUT).map_err(std::io::Error::other)?;
     let count = poll(&mut polled, Some(&limit)).map_err(std::io::Error::from)?;
     if count == 0 {
         return Err(std::io::Error::from(ErrorKind::TimedOut).into());
@@ -47,30 +47,30 @@ pub fn ready(connections: &[Connection]) -> Result<Vec<usize>, Error> {
         .collect())
 }
 
-/// What came on a stream.
+/// An event on a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A whole message.
+    /// A complete message arrived.
     Message,
-    /// The end of the call, and whether there was a message before it; there is none in a refusal.
-    End { answered: bool },
+    /// The call finished. It has no response message if the server rejected it.
+    End { has_response: bool },
 }
 
-/// A call that goes on.
+/// An open call.
 struct Stream {
     id: u32,
     /// When the latest message was sent.
     sent: Instant,
-    /// Bytes of the length of the message that comes; each message begins with five.
+    /// The received part of the current message's five-byte prefix.
     prefix: Vec<u8>,
-    /// Bytes of it that are still to come.
-    left: usize,
-    answered: bool,
+    /// Bytes of the current message that have yet to arrive.
+    remaining: usize,
+    has_response: bool,
 }
 
 impl Stream {
-    /// Takes a piece of what the server sends; returns how many messages end in it.
-    fn take(&mut self, mut payload: &[u8]) -> usize {
+    /// Consumes a DATA payload and returns the number of messages that it completes.
+    fn consume(&mut self, mut payload: &[u8]) -> usize {
         let mut messages = 0;
         while !payload.is_empty() {
             if self.prefix.len() < 5 {
@@ -78,15 +78,15 @@ impl Stream {
                 self.prefix.extend(more);
                 payload = rest;
                 if let [_, a, b, c, d] = self.prefix[..] {
-                    self.left = u32::from_be_bytes([a, b, c, d]) as usize;
+                    self.remaining = u32::from_be_bytes([a, b, c, d]) as usize;
                 }
             }
-            let body = payload.len().min(self.left);
-            self.left -= body;
+            let body = payload.len().min(self.remaining);
+            self.remaining -= body;
             payload = &payload[body..];
-            if self.prefix.len() == 5 && self.left == 0 {
+            if self.prefix.len() == 5 && self.remaining == 0 {
                 self.prefix.clear();
-                self.answered = true;
+                self.has_response = true;
                 messages += 1;
             }
         }
@@ -94,46 +94,47 @@ impl Stream {
     }
 }
 
-/// A connection with its calls.
+/// A connection and its open calls.
 pub struct Connection {
     stream: TcpStream,
     authority: String,
-    /// The method whose headers the server remembers; further calls of it refer to them.
-    known: &'static str,
-    next: u32,
+    /// The method whose headers are in the server's HPACK table. Further calls of it refer to those
+    /// entries.
+    indexed_method: &'static str,
+    next_stream_id: u32,
     calls: Vec<Stream>,
     output: Vec<u8>,
-    /// What came and is no whole frame yet.
-    rest: Vec<u8>,
-    /// Bytes that may be sent.
+    /// Received bytes that do not form a complete frame yet.
+    partial_frame: Vec<u8>,
+    /// The remaining connection-level send window.
     window: i64,
-    /// Bytes received since the window was opened.
+    /// Bytes received since the last `WINDOW_UPDATE`.
     received: u32,
-    /// Room for a message.
+    /// Reusable buffer for encoding a message.
     message: Vec<u8>,
 }
 
 impl Connection {
-    /// Connects and says what HTTP/2 wants to hear first.
+    /// Connects and sends the HTTP/2 preface.
     pub fn open(endpoint: &str) -> Result<Self, Error> {
         let stream = TcpStream::connect(endpoint)?;
         stream.set_nodelay(true)?;
         let mut connection = Self {
             stream,
             authority: endpoint.to_owned(),
-            known: "",
-            next: 1,
+            indexed_method: "",
+            next_stream_id: 1,
             calls: Vec::new(),
             output: b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
-            rest: Vec::new(),
-            window: FIRST_WINDOW,
+            partial_frame: Vec::new(),
+            window: INITIAL_WINDOW_BYTES,
             received: 0,
             message: Vec::new(),
         };
         let mut settings = vec![0, 4];
-        settings.extend(WINDOW.to_be_bytes());
+        settings.extend(RECEIVE_WINDOW_BYTES.to_be_bytes());
         connection.frame(SETTINGS, 0, 0, &settings);
-        connection.open_window(WINDOW - FIRST_WINDOW as u32);
+        connection.open_window(RECEIVE_WINDOW_BYTES - INITIAL_WINDOW_BYTES as u32);
         connection.flush()?;
         Ok(connection)
     }
@@ -150,28 +151,28 @@ impl Connection {
         self.frame(WINDOW_UPDATE, 0, 0, &bytes.to_be_bytes());
     }
 
-    /// Puts the beginning of a call into the output; returns its number.
+    /// Queues the headers of a new call and returns its stream ID.
     pub fn begin(&mut self, method: &'static str) -> u32 {
-        let stream = self.next;
-        self.next += 2;
-        if self.known == method {
-            self.frame(HEADERS, END_HEADERS, stream, LATER_HEADERS);
+        let stream = self.next_stream_id;
+        self.next_stream_id += 2;
+        if self.indexed_method == method {
+            self.frame(HEADERS, END_HEADERS, stream, INDEXED_HEADERS);
         } else {
             let headers = first_headers(method, &self.authority);
             self.frame(HEADERS, END_HEADERS, stream, &headers);
-            self.known = method;
+            self.indexed_method = method;
         }
         self.calls.push(Stream {
             id: stream,
             sent: Instant::now(),
             prefix: Vec::with_capacity(5),
-            left: 0,
-            answered: false,
+            remaining: 0,
+            has_response: false,
         });
         stream
     }
 
-    /// Puts a message of a call into the output; `last` ends the request.
+    /// Queues a request message; `last` half-closes the stream.
     pub fn send(&mut self, stream: u32, last: bool, write: &mut dyn FnMut(&mut Vec<u8>)) {
         let mut message = std::mem::take(&mut self.message);
         message.clear();
@@ -187,7 +188,7 @@ impl Connection {
         }
     }
 
-    /// Sends what is in the output, as soon as the server's window has room for it.
+    /// Writes the queued output, if the server's window has room for it.
     pub fn flush(&mut self) -> Result<(), Error> {
         if self.window >= 0 && !self.output.is_empty() {
             self.stream.write_all(&self.output)?;
@@ -196,7 +197,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Reads once and tells what came, by the number of the call, with the time since its latest message was sent.
+    /// Reads once and appends the resulting events, each with its stream ID and the time since that
+    /// call's latest request.
     pub fn receive(
         &mut self,
         buffer: &mut [u8],
@@ -204,9 +206,9 @@ impl Connection {
     ) -> Result<(), Error> {
         let count = self.stream.read(buffer)?;
         if count == 0 {
-            return Err(Error::Ended);
+            return Err(Error::ServerExited);
         }
-        let mut bytes = std::mem::take(&mut self.rest);
+        let mut bytes = std::mem::take(&mut self.partial_frame);
         bytes.extend_from_slice(&buffer[..count]);
         let mut at = 0;
         while let Some(head) = bytes.get(at..at + 9) {
@@ -216,15 +218,15 @@ impl Connection {
             let Some(payload) = bytes.get(at + 9..at + 9 + length) else {
                 break;
             };
-            self.take(kind, flags, stream, payload, events)?;
+            self.handle_frame(kind, flags, stream, payload, events)?;
             at += 9 + length;
         }
         bytes.drain(..at);
-        self.rest = bytes;
+        self.partial_frame = bytes;
         Ok(())
     }
 
-    fn take(
+    fn handle_frame(
         &mut self,
         kind: u8,
         flags: u8,
@@ -235,13 +237,13 @@ impl Connection {
         match kind {
             DATA => {
                 self.received += payload.len() as u32;
-                if self.received > REFILL {
+                if self.received > WINDOW_UPDATE_BYTES {
                     self.open_window(self.received);
                     self.received = 0;
                 }
                 if let Some(call) = self.calls.iter_mut().find(|call| call.id == stream) {
                     let waited = call.sent.elapsed();
-                    let whole = call.take(payload);
+                    let whole = call.consume(payload);
                     events.extend((0..whole).map(|_| (stream, Event::Message, waited)));
                 }
             }
@@ -253,39 +255,40 @@ impl Connection {
                     .map_or(0, |more| u32::from_be_bytes(*more));
                 self.window += i64::from(more);
             }
-            // etcd resets a call that it has answered before it looked at the end of the request.
+            // etcd resets a stream that it has responded to before reading the end of the request.
             RST_STREAM if self.calls.iter().all(|call| call.id != stream) => {}
-            RST_STREAM | GOAWAY => return Err(refused(&format!("{kind}: {payload:?}"))),
+            RST_STREAM | GOAWAY => return Err(call_error(&format!("{kind}: {payload:?}"))),
             _ => {}
         }
-        let ends = flags & END_STREAM != 0 && matches!(kind, DATA | HEADERS);
-        let ended = self.calls.iter().position(|call| ends && call.id == stream);
-        if let Some(at) = ended {
+        let is_end = flags & END_STREAM != 0 && matches!(kind, DATA | HEADERS);
+        let finished = self.calls.iter().position(|call| is_end && call.id == stream);
+        if let Some(at) = finished {
             let call = self.calls.swap_remove(at);
-            let answered = call.answered;
-            events.push((stream, Event::End { answered }, call.sent.elapsed()));
+            let has_response = call.has_response;
+            events.push((stream, Event::End { has_response }, call.sent.elapsed()));
         }
         Ok(())
     }
 }
 
-/// An answer that is no success.
-pub fn refused(problem: &str) -> Error {
+/// Builds the error for a failed call.
+pub fn call_error(problem: &str) -> Error {
     Error::Tool {
-        args: "calls by hand".to_owned(),
+        args: "light load generator".to_owned(),
         problem: problem.to_owned(),
     }
 }
 
-/// `POST`, `http`, and the four entries that [`first_headers`] has put into the server's table.
-const LATER_HEADERS: &[u8] = &[0x83, 0x86, 0xc1, 0xc0, 0xbf, 0xbe];
+/// `POST`, `http`, and the four entries that [`first_headers`] has added to the server's HPACK
+/// table.
+const INDEXED_HEADERS: &[u8] = &[0x83, 0x86, 0xc1, 0xc0, 0xbf, 0xbe];
 
-/// The headers of a call, each to be remembered by the server.
+/// Encodes a call's headers as literals with incremental indexing.
 fn first_headers(method: &str, authority: &str) -> Vec<u8> {
     let mut block = vec![0x83, 0x86];
     let mut text = |name: &[u8], value: &str| {
         block.extend(name);
-        // Below 127 the length is one byte.
+        // Lengths below 127 fit into one byte.
         block.push(value.len() as u8);
         block.extend(value.as_bytes());
     };
@@ -303,19 +306,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reset_is_a_failure_only_before_the_end_of_the_answer() {
+    fn reset_fails_only_unfinished_calls() {
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut connection = Connection::open(&server.local_addr().unwrap().to_string()).unwrap();
-        let (answered, waiting) = (connection.begin("/a"), connection.begin("/a"));
+        let (completed, waiting) = (connection.begin("/a"), connection.begin("/a"));
         let mut events = Vec::new();
-        let mut take = |kind, flags, stream, payload: &[u8]| {
-            connection.take(kind, flags, stream, payload, &mut events)
+        let mut handle = |kind, flags, stream, payload: &[u8]| {
+            connection.handle_frame(kind, flags, stream, payload, &mut events)
         };
-        take(DATA, 0, answered, &[0; 5]).unwrap();
-        take(HEADERS, END_STREAM, answered, &[]).unwrap();
-        assert!(take(RST_STREAM, 0, answered, &[0; 4]).is_ok());
-        assert!(take(RST_STREAM, 0, waiting, &[0; 4]).is_err());
-        let told: Vec<Event> = events.iter().map(|(_, event, _)| *event).collect();
-        assert_eq!(told, [Event::Message, Event::End { answered: true }]);
+        handle(DATA, 0, completed, &[0; 5]).unwrap();
+        handle(HEADERS, END_STREAM, completed, &[]).unwrap();
+        assert!(handle(RST_STREAM, 0, completed, &[0; 4]).is_ok());
+        assert!(handle(RST_STREAM, 0, waiting, &[0; 4]).is_err());
+        let received: Vec<Event> = events.iter().map(|(_, event, _)| *event).collect();
+        assert_eq!(received, [Event::Message, Event::End { has_response: true }]);
     }
 }

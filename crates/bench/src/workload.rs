@@ -1,4 +1,4 @@
-//! Kinds of load for upstream's tool, and what a run of one costs.
+//! Workloads for etcd's `benchmark` tool, and measurement of their cost.
 
 use std::path::Path;
 use std::time::Duration;
@@ -6,36 +6,37 @@ use std::time::Duration;
 use crate::upstream::{self, Summary};
 use crate::{Error, process};
 
-/// Operations of the run that finds out how long a run has to be.
-const PROBE: u64 = 2000;
+/// Number of operations in the calibration run.
+const PROBE_OPERATIONS: u64 = 2000;
 
 /// One kind of load.
 #[derive(Clone, Copy, Debug)]
 pub struct Workload {
-    /// Name in the report.
+    /// The row name in the report.
     pub name: &'static str,
-    /// Arguments of the tool; the number of operations comes behind `total`.
+    /// The tool's arguments, without the request count.
     args: &'static str,
-    total: &'static str,
-    /// How many operations each counted request is.
+    /// The flag that takes the request count.
+    total_flag: &'static str,
+    /// Number of operations per request, such as events per put.
     pub fan_out: u64,
-    /// Operations of the first, short run.
+    /// Number of requests in the calibration run.
     pub probe: u64,
 }
 
-/// A workload whose requests are its operations.
+/// Creates a workload with one operation per request.
 const fn plain(name: &'static str, args: &'static str) -> Workload {
     Workload {
         name,
         args,
-        total: "--total",
+        total_flag: "--total",
         fan_out: 1,
-        probe: PROBE,
+        probe: PROBE_OPERATIONS,
     }
 }
 
-/// Puts, one after the other.
-pub const LONE_PUT: Workload = Workload {
+/// Sequential puts from one client.
+pub const SEQUENTIAL_PUT: Workload = Workload {
     probe: 300,
     ..plain(
         "put, 1 client",
@@ -43,7 +44,7 @@ pub const LONE_PUT: Workload = Workload {
     )
 };
 
-/// Puts.
+/// Concurrent puts.
 pub const PUT: Workload = plain(
     "put, 200 clients",
     "put --clients=200 --conns=20 --val-size=256 --key-space-size=100000",
@@ -55,13 +56,13 @@ pub const TXN: Workload = plain(
     "txn-put --clients=200 --conns=20 --val-size=256 --key-space-size=100000",
 );
 
-/// Reads of one key, behind a read index.
+/// Linearizable reads of one key.
 pub const LINEARIZABLE: Workload = plain(
     "linearizable range, 200 clients",
     "range one --consistency=l --clients=200 --conns=20",
 );
 
-/// Reads of one key from the member asked.
+/// Serializable reads of one key.
 pub const SERIALIZABLE: Workload = plain(
     "serializable range, 200 clients",
     "range one --consistency=s --clients=200 --conns=20",
@@ -86,7 +87,7 @@ pub const KEEPALIVE: Workload = plain(
 pub const WATCH: Workload = Workload {
     name: "watch, each put to 100 watchers (events)",
     args: "watch --streams=20 --watch-per-stream=50 --watched-key-total=10 --put-rate=2000 --clients=20 --conns=20",
-    total: "--put-total",
+    total_flag: "--put-total",
     fan_out: 100,
     probe: 200,
 };
@@ -94,50 +95,50 @@ pub const WATCH: Workload = Workload {
 /// A server, or the members of a cluster, to put load on.
 #[derive(Clone, Debug)]
 pub struct Target<'a> {
-    /// Upstream's tool.
+    /// Path of etcd's `benchmark` tool.
     pub benchmark: &'a Path,
     /// `host:port` of each member, separated by commas.
     pub endpoints: String,
-    /// The processes of the members.
+    /// The PIDs of the members.
     pub pids: Vec<Option<u32>>,
-    /// Arguments of the tool in front of those of the workload: user, certificates.
+    /// Connection flags for the tool, such as the user and certificates.
     pub flags: Vec<String>,
 }
 
-/// What a run did and cost.
+/// The results and cost of a run.
 #[derive(Clone, Debug)]
 pub struct Measured {
-    /// What the tool saw.
+    /// The throughput and latency that the load generator saw.
     pub summary: Summary,
     /// Microseconds of CPU per operation, for each process.
     pub cpu: Vec<f64>,
-    /// MiB of memory of all processes at the end.
+    /// Total resident memory of all processes at the end, in MiB.
     pub rss: f64,
     /// KiB written per operation by all processes.
     pub written: f64,
 }
 
 impl Target<'_> {
-    /// Runs a workload.
-    pub fn tool(&self, workload: &Workload, total: u64) -> Result<Summary, Error> {
+    /// Runs a workload with `total` requests.
+    pub fn run_tool(&self, workload: &Workload, total: u64) -> Result<Summary, Error> {
         let mut words = self.flags.clone();
         words.extend(workload.args.split_whitespace().map(str::to_owned));
-        words.push(format!("{}={total}", workload.total));
+        words.push(format!("{}={total}", workload.total_flag));
         upstream::run(self.benchmark, &self.endpoints, &words)
     }
 
-    /// How many requests keep this target busy for `time`; also warms it up.
-    pub fn size(&self, workload: &Workload, time: Duration) -> Result<u64, Error> {
-        let summary = self.tool(workload, workload.probe)?;
+    /// Returns how many requests keep this target busy for `time`. This also warms it up.
+    pub fn calibrate(&self, workload: &Workload, time: Duration) -> Result<u64, Error> {
+        let summary = self.run_tool(workload, workload.probe)?;
         let rate = summary.rate / workload.fan_out as f64;
         Ok(((rate * time.as_secs_f64()) as u64).max(workload.probe))
     }
 
-    /// Runs a workload and measures the processes meanwhile.
+    /// Runs a workload and measures the server processes during it.
     pub fn measure(&self, workload: &Workload, total: u64) -> Result<Measured, Error> {
         let tool = || {
-            let summary = self.tool(workload, total)?;
-            // Of a watch, the tool measures the time between two events, which is no latency.
+            let summary = self.run_tool(workload, total)?;
+            // For watches, the tool reports the time between two events, which is not a latency.
             Ok(if workload.fan_out == 1 {
                 summary
             } else {
@@ -147,11 +148,11 @@ impl Target<'_> {
                 }
             })
         };
-        self.watch(total * workload.fan_out, tool)
+        self.measure_during(total * workload.fan_out, tool)
     }
 
-    /// Measures the processes while something does `operations`.
-    pub fn watch(
+    /// Measures the server processes while `work` performs `operations` operations.
+    pub fn measure_during(
         &self,
         operations: u64,
         work: impl FnOnce() -> Result<Summary, Error>,
@@ -180,7 +181,8 @@ impl Target<'_> {
 }
 
 impl Measured {
-    /// Rate, p50, p99, p99.9: the first four columns of every table of closed loops.
+    /// Returns the rate, p50, p99 and p99.9, which are the first four columns of every closed-loop
+    /// table.
     pub fn rate_and_latencies(&self) -> Vec<Option<f64>> {
         let millis = |d: Option<Duration>| d.map(|d| d.as_secs_f64() * 1000.0);
         let summary = &self.summary;

@@ -1,4 +1,4 @@
-//! Clients: what they ask members, and what they are told.
+//! Simulated clients: requests to members, and the recorded responses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,130 +9,131 @@ use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request as Asked;
 use pb::response_op::Response as Told;
 use service::{Caller, Kv as _, Lease as _, State as _};
-use testkit::checked::history::{self, Answer, Ask, Got, History, LeaseLife, Pair};
+use testkit::checked::history::{self, Response, Request, ResponseBody, History, LeaseHistory, KeyState};
 
-use crate::script::Broken;
+use crate::script::InjectedBug;
 use crate::world::{Event, MS, World};
 
-/// First of the keys that all reads are about, and the end behind the last.
-const KEYS: [&str; 2] = ["k", "l"];
-/// Pause between two renewals of a lease.
-const RENEW: u64 = 250 * MS;
+/// The start and exclusive end of the key range that reads cover.
+const KEY_RANGE: [&str; 2] = ["k", "l"];
+/// Interval between two renewals of a lease, in microseconds.
+const RENEW_INTERVAL: u64 = 250 * MS;
 
 /// A successful response to a client.
 #[derive(Debug)]
 pub enum Outcome {
-    /// To the operation at this place in the history, with the revision in its header.
-    Response(usize, i64, Got),
-    /// A lease was granted with this time to live. The request was sent at the given time.
+    /// A KV response: the operation's index in the history, the header revision and the body.
+    Response(usize, i64, ResponseBody),
+    /// A lease grant: the lease ID, the TTL and the time at which the request was sent.
     Granted(i64, i64, u64),
-    /// A lease was renewed. The request was sent at the given time.
+    /// A lease renewal: the lease ID and the time at which the request was sent.
     Renewed(i64, u64),
-    /// A member that was quarantined before the request has served it.
+    /// A member served a request that arrived after it was quarantined.
     Leaked,
 }
 
-/// What all clients know together.
+/// The combined state of all clients.
 #[derive(Debug, Default)]
 pub struct Clients {
-    /// What was asked and told.
+    /// All requests and responses.
     pub history: History,
-    /// When each key was last changed, as far as anybody was told.
+    /// The latest mod revision of each key that any client has seen.
     modified: BTreeMap<String, i64>,
-    /// The highest revision anybody was told of.
+    /// The highest revision that any client has seen.
     pub revision: i64,
-    /// The highest revision that a compaction was asked for.
+    /// The highest revision at which a compaction was requested.
     compacted: i64,
     values: u64,
     leases: i64,
 }
 
 impl Clients {
-    /// Requests with an answer.
-    pub fn answered(&self) -> usize {
+    /// Returns the number of requests that received a response.
+    pub fn completed(&self) -> usize {
         let ops = self.history.ops.iter();
-        ops.filter(|op| op.answer.is_some()).count()
+        ops.filter(|op| op.response.is_some()).count()
     }
 
-    fn learn(&mut self, place: usize, answer: Answer) {
-        self.revision = self.revision.max(answer.revision);
-        let op = &mut self.history.ops[place];
-        for (key, _) in op.ask.writes() {
-            self.modified.insert(key.to_owned(), answer.revision);
+    fn record_response(&mut self, index: usize, response: Response) {
+        self.revision = self.revision.max(response.revision);
+        let op = &mut self.history.ops[index];
+        for (key, _) in op.request.writes() {
+            self.modified.insert(key.to_owned(), response.revision);
         }
-        let (Got::Read(pairs) | Got::Refused(pairs)) = &answer.got else {
-            op.answer = Some(answer);
+        let (ResponseBody::Read(pairs) | ResponseBody::CompareFailed(pairs)) = &response.body else {
+            op.response = Some(response);
             return;
         };
         for (key, pair) in pairs {
             let known = self.modified.entry(key.clone()).or_default();
-            *known = pair.modified.max(*known);
+            *known = pair.mod_revision.max(*known);
         }
-        op.answer = Some(answer);
+        op.response = Some(response);
     }
 }
 
 fn key(number: u64) -> String {
-    format!("{}{number}", KEYS[0])
+    format!("{}{number}", KEY_RANGE[0])
 }
 
 impl World {
-    /// A value that nobody else writes, ever. Longer ones fill the log.
+    /// Returns a unique value. Random padding helps to fill the log.
     fn value(&mut self) -> String {
         self.clients.values += 1;
-        let fill = ".".repeat(self.dice.below(300));
+        let fill = ".".repeat(self.rng.below(300));
         format!("v{}{fill}", self.clients.values)
     }
 
-    /// Stores something.
-    pub fn ask_put(&mut self, member: usize, key: String, lease: i64) {
+    /// Sends a put of a unique value.
+    pub fn send_put(&mut self, member: usize, key: String, lease: i64) {
         let value = self.value();
-        self.ask(member, Ask::Put { key, value, lease });
+        self.request(member, Request::Put { key, value, lease });
     }
 
-    pub fn ask_put_number(&mut self, member: usize, number: u64) {
-        self.ask_put(member, key(number), 0);
+    pub fn send_numbered_put(&mut self, member: usize, number: u64) {
+        self.send_put(member, key(number), 0);
     }
 
-    pub fn ask_delete(&mut self, member: usize, number: u64) {
+    pub fn send_delete(&mut self, member: usize, number: u64) {
         let key = key(number);
-        self.ask(member, Ask::Delete { key });
+        self.request(member, Request::Delete { key });
     }
 
-    pub fn ask_swap(&mut self, member: usize, mut numbers: Vec<u64>) {
+    pub fn send_swap(&mut self, member: usize, mut numbers: Vec<u64>) {
         numbers.dedup();
         let keys: Vec<String> = numbers.into_iter().map(key).collect();
         let known = |key: &String| self.clients.modified.get(key).copied().unwrap_or(0);
         let expects = keys.iter().map(|key| (key.clone(), known(key))).collect();
         let writes = keys.into_iter().map(|key| (key, self.value())).collect();
-        self.ask(member, Ask::Swap { expects, writes });
+        self.request(member, Request::Swap { expects, writes });
     }
 
-    /// Reads all keys; `ago` revisions ago, if that is not 0.
-    pub fn ask_read(&mut self, member: usize, serializable: bool, ago: i64) {
+    /// Sends a read of all keys, `ago` revisions in the past, or at the latest revision if that is
+    /// 0.
+    pub fn send_read(&mut self, member: usize, serializable: bool, ago: i64) {
         let revision = self.clients.revision - ago;
         if ago > 0 && revision <= self.clients.compacted.max(1) {
             return;
         }
-        let ask = Ask::Read {
-            from: KEYS[0].to_owned(),
-            end: KEYS[1].to_owned(),
+        let request = Request::Read {
+            from: KEY_RANGE[0].to_owned(),
+            end: KEY_RANGE[1].to_owned(),
             serializable,
             revision: if ago > 0 { revision } else { 0 },
         };
-        self.ask(member, ask);
+        self.request(member, request);
     }
 
-    fn ask(&mut self, member: usize, ask: Ask) {
+    fn request(&mut self, member: usize, request: Request) {
         let sent = Duration::from_micros(self.now);
-        let place = self.clients.history.ops.len();
-        let number = if self.broken == Broken::Ids { 0 } else { place };
+        let index = self.clients.history.ops.len();
+        let number = if self.injected_bug == InjectedBug::Ids { 0 } else { index };
         let Some(process) = self.serving(member) else {
             return;
         };
         let is_local = matches!(
-            ask,
-            Ask::Read {
+            request,
+            Request::Read {
                 serializable: true,
                 ..
             }
@@ -140,26 +141,26 @@ impl World {
         if process.member.is_learner() && !is_local {
             return;
         }
-        let (request, is_quarantined) = (ask.clone(), process.member.is_quarantined());
+        let (to_send, is_quarantined) = (request.clone(), process.member.is_quarantined());
         process.request(|member| async move {
-            let (revision, got) = send(&member, &request, number).await.ok()?;
+            let (revision, body) = send(&member, &to_send, number).await.ok()?;
             Some(if is_quarantined {
                 Outcome::Leaked
             } else {
-                Outcome::Response(place, revision, got)
+                Outcome::Response(index, revision, body)
             })
         });
         self.clients.history.ops.push(history::Op {
             endpoint: member,
             sent,
-            ask,
-            answer: None,
+            request,
+            response: None,
         });
         self.settle(member);
     }
 
-    /// Grants a lease that is renewed for some time, and attaches a key to it.
-    pub fn ask_lease(&mut self, member: usize, ttl: i64, renewed: u64) {
+    /// Grants a lease, attaches a key to it and renews it for `renew_millis` milliseconds.
+    pub fn send_lease_grant(&mut self, member: usize, ttl: i64, renew_millis: u64) {
         let now = self.now;
         let lease = self.clients.leases + 1;
         let Some(process) = self.serving(member) else {
@@ -171,19 +172,19 @@ impl World {
             Some(Outcome::Granted(lease, granted.ttl, now))
         });
         self.clients.leases = lease;
-        self.plan(
-            now + RENEW,
+        self.schedule(
+            now + RENEW_INTERVAL,
             Event::Renew {
                 lease,
-                until: now + renewed * MS,
+                until: now + renew_millis * MS,
             },
         );
         self.settle(member);
     }
 
-    /// Forgets what no watcher needs any more.
-    pub fn ask_compaction(&mut self, member: usize) {
-        let needed = self.watchers.iter().map(|watcher| watcher.known).min();
+    /// Compacts the revisions that no watcher needs any more.
+    pub fn send_compaction(&mut self, member: usize) {
+        let needed = self.watchers.iter().map(|watcher| watcher.delivered).min();
         let revision = needed.unwrap_or(0).min(self.clients.revision);
         if revision <= self.clients.compacted {
             return;
@@ -200,14 +201,15 @@ impl World {
         self.settle(member);
     }
 
-    /// A client renews its lease at any member, which forwards that to the member it takes for the leader.
+    /// Renews a lease through a random member, which forwards the request to the leader that it
+    /// knows.
     pub fn renew(&mut self, lease: i64, until: u64) {
         if self.now > until {
             return;
         }
-        self.plan(self.now + RENEW, Event::Renew { lease, until });
-        let (asked, now) = (self.dice.below(self.hosts.len()), self.now);
-        let Some(process) = self.serving(asked).filter(|process| process.is_healthy()) else {
+        self.schedule(self.now + RENEW_INTERVAL, Event::Renew { lease, until });
+        let (target, now) = (self.rng.below(self.hosts.len()), self.now);
+        let Some(process) = self.serving(target).filter(|process| process.is_healthy()) else {
             return;
         };
         let at = process.now();
@@ -218,47 +220,49 @@ impl World {
             };
             (ttl > 0).then_some(Outcome::Renewed(lease, now))
         });
-        self.settle(asked);
+        self.settle(target);
     }
 
-    /// A client gets a response from `member`.
+    /// Delivers a response from `member` to its client.
     pub fn respond(&mut self, member: usize, outcome: Outcome) {
         match outcome {
-            Outcome::Response(place, revision, got) => {
+            Outcome::Response(index, revision, body) => {
                 let at = Duration::from_micros(self.now);
-                self.clients.learn(place, Answer { at, revision, got });
+                self.clients.record_response(index, Response { at, revision, body });
             }
             Outcome::Granted(lease, ttl, sent) => {
                 let key = format!("lease/{lease}");
-                self.clients.history.leases.push(LeaseLife {
+                self.clients.history.leases.push(LeaseHistory {
                     id: lease,
                     key: key.clone(),
-                    // Clocks of members may go a little faster than ours.
+                    // Members' clocks may run slightly faster than simulated time.
                     ttl: Duration::from_millis(ttl as u64 * 999),
                     renewed: vec![Duration::from_micros(sent)],
                     revoked: None,
                 });
-                self.ask_put(member, key, lease);
+                self.send_put(member, key, lease);
             }
             Outcome::Renewed(lease, sent) => {
-                let mut lives = self.clients.history.leases.iter_mut();
-                if let Some(life) = lives.find(|life| life.id == lease) {
-                    life.renewed.push(Duration::from_micros(sent));
+                let mut histories = self.clients.history.leases.iter_mut();
+                if let Some(history) = histories.find(|history| history.id == lease) {
+                    history.renewed.push(Duration::from_micros(sent));
                 }
             }
-            Outcome::Leaked => self.witness.accuse(format!(
+            Outcome::Leaked => self.oracle.report_violation(format!(
                 "member {member} serves data while it is quarantined"
             )),
         }
     }
 }
 
-/// Sends a request; returns the revision and the rest of the response. With a number of its own, the request's bytes are those
-/// of no other: members that use the same ids tell requests apart by nothing else.
-async fn send(member: &Member, ask: &Ask, number: usize) -> Result<(i64, Got), api::Error> {
-    let (caller, pair) = (&Caller::Anonymous, |kv: &api::RawKv| Pair::of(kv).1);
-    let (header, got) = match ask {
-        Ask::Put { key, value, lease } => {
+/// Sends a request and returns the header revision and the response body.
+///
+/// A unique `number` makes the encoded request unique. Members that use the same request IDs can
+/// tell requests apart only by their bytes.
+async fn send(member: &Member, operation: &Request, number: usize) -> Result<(i64, ResponseBody), api::Error> {
+    let (caller, pair) = (&Caller::Anonymous, |kv: &api::RawKv| KeyState::from_kv(kv).1);
+    let (header, body) = match operation {
+        Request::Put { key, value, lease } => {
             let request = pb::PutRequest {
                 lease: *lease,
                 prev_kv: true,
@@ -267,27 +271,27 @@ async fn send(member: &Member, ask: &Ask, number: usize) -> Result<(i64, Got), a
             let response = member.put(caller, request).await?;
             (
                 response.header,
-                Got::Put(response.prev_kv.as_ref().map(pair)),
+                ResponseBody::Put(response.prev_kv.as_ref().map(pair)),
             )
         }
-        Ask::Delete { key } => {
+        Request::Delete { key } => {
             let request = pb::DeleteRangeRequest {
                 key: key.clone().into(),
-                // No other key lies in between.
+                // This range contains no other key.
                 range_end: format!("{key}\0{number}").into(),
                 prev_kv: true,
             };
             let response = member.delete_range(caller, request).await?;
             (
                 response.header,
-                Got::Deleted(response.prev_kvs.first().map(pair)),
+                ResponseBody::Deleted(response.prev_kvs.first().map(pair)),
             )
         }
-        Ask::Swap { expects, writes } => {
+        Request::Swap { expects, writes } => {
             let response = member.txn(caller, swap(expects, writes)).await?;
             (response.header, swapped(&response))
         }
-        Ask::Read {
+        Request::Read {
             from,
             end,
             serializable,
@@ -301,11 +305,11 @@ async fn send(member: &Member, ask: &Ask, number: usize) -> Result<(i64, Got), a
             let response = member.range(caller, request).await?;
             (
                 response.header,
-                Got::Read(response.kvs.iter().map(Pair::of).collect()),
+                ResponseBody::Read(response.kvs.iter().map(KeyState::from_kv).collect()),
             )
         }
     };
-    Ok((header.unwrap_or_default().revision, got))
+    Ok((header.unwrap_or_default().revision, body))
 }
 
 fn put(key: &str, value: &str) -> pb::PutRequest {
@@ -317,8 +321,8 @@ fn put(key: &str, value: &str) -> pb::PutRequest {
 }
 
 fn swap(expects: &[(String, i64)], writes: &[(String, String)]) -> pb::TxnRequest {
-    let write = |(key, value): &(String, String)| operation(Asked::RequestPut(put(key, value)));
-    let read = |(key, _): &(String, i64)| operation(Asked::RequestRange(range(key, "")));
+    let write = |(key, value): &(String, String)| request_op(Asked::RequestPut(put(key, value)));
+    let read = |(key, _): &(String, i64)| request_op(Asked::RequestRange(range(key, "")));
     let compare = |expected| [unchanged(expected), has_no_lease(expected)];
     pb::TxnRequest {
         compare: expects.iter().flat_map(compare).collect(),
@@ -327,9 +331,9 @@ fn swap(expects: &[(String, i64)], writes: &[(String, String)]) -> pb::TxnReques
     }
 }
 
-fn swapped(response: &pb::TxnResponse) -> Got {
+fn swapped(response: &pb::TxnResponse) -> ResponseBody {
     if response.succeeded {
-        return Got::Swapped;
+        return ResponseBody::Swapped;
     }
     let ranges = response
         .responses
@@ -338,7 +342,7 @@ fn swapped(response: &pb::TxnResponse) -> Got {
             Some(Told::ResponseRange(range)) => Some(&range.kvs),
             _ => None,
         });
-    Got::Refused(ranges.flatten().map(Pair::of).collect())
+    ResponseBody::CompareFailed(ranges.flatten().map(KeyState::from_kv).collect())
 }
 
 fn range(from: &str, end: &str) -> pb::RangeRequest {
@@ -349,7 +353,7 @@ fn range(from: &str, end: &str) -> pb::RangeRequest {
     }
 }
 
-fn operation(request: Asked) -> pb::RequestOp {
+fn request_op(request: Asked) -> pb::RequestOp {
     pb::RequestOp {
         request: Some(request),
     }
@@ -365,7 +369,8 @@ fn unchanged((key, modified): &(String, i64)) -> pb::Compare {
     }
 }
 
-/// Always true for the keys that are swapped, but only the record can tell: no member can apply the transaction without it.
+/// Returns a compare that always holds for swapped keys, but that needs the stored record. No
+/// member can apply the transaction without reading it.
 fn has_no_lease((key, _): &(String, i64)) -> pb::Compare {
     pb::Compare {
         result: CompareResult::Equal as i32,

@@ -1,90 +1,93 @@
-//! The end of a run: nothing goes wrong any more, and everything must come right.
+//! Final phase of a run: all faults stop, and the cluster must converge.
 
 use service::State as _;
 use testkit::checked::check;
 
 use crate::node::Process;
-use crate::script::Broken;
+use crate::script::InjectedBug;
 use crate::world::{MS, World};
 
-/// How long the members may take for each thing that has to come right.
-const PATIENCE: u64 = 15_000 * MS;
+/// Time allowed for each convergence condition, in microseconds.
+const CONVERGENCE_TIMEOUT: u64 = 15_000 * MS;
 
 impl World {
-    /// Heals everything, waits until the members agree, and compares what everybody knows.
+    /// Heals all faults, waits for the members to converge, and checks their state and the client
+    /// history.
     pub fn finish(&mut self) {
         self.heal();
         self.check_safeguards();
         if self.operators.lacks_healthy_source {
-            // No member with the cluster's data can catch up. Clients must not have been misled all the same.
-            return self.check();
+            // No member with the cluster's data can catch up. The client history must still be
+            // valid.
+            return self.check_history();
         }
-        if self.broken != Broken::Disks {
+        if self.injected_bug != InjectedBug::Disks {
             for host in &mut self.hosts {
-                host.mend().expect("the disk of a member");
+                host.restore_records().expect("the disk of a member");
             }
         }
         self.operators.removes_diverged = true;
-        self.come_right("members with corrupt data are replaced", |world| {
+        self.wait_until("members with corrupt data are replaced", |world| {
             let is_settled = |host: &crate::node::Host| {
-                host.replaced || !host.condemned && (host.gone || !host.is_diverged)
+                host.replaced || !host.marked_corrupt && (host.gone || !host.is_diverged)
             };
             world.hosts.iter().all(is_settled) || world.operators.lacks_healthy_source
         });
         if self.operators.lacks_healthy_source {
-            return self.check();
+            return self.check_history();
         }
-        self.come_right(
-            "all members serve and have applied the same",
-            Self::is_quiet,
+        self.wait_until(
+            "all members serve and have the same applied index",
+            Self::has_converged,
         );
-        self.change_something();
+        self.require_write();
         self.end_downgrade();
-        self.come_right("all leases end", |world| {
+        self.wait_until("all leases expire", |world| {
             world
                 .running()
                 .all(|(_, process)| process.member.lessor().is_empty())
         });
-        self.come_right("all have applied the same", Self::is_quiet);
-        let last = self.witness.everything().last;
-        self.come_right("all watchers have seen the last change", |world| {
-            world.watchers.iter().all(|watcher| watcher.known >= last)
+        self.wait_until("all members have the same applied index", Self::has_converged);
+        let last = self.oracle.reference_log().last;
+        self.wait_until("all watchers have seen the last change", |world| {
+            world.watchers.iter().all(|watcher| watcher.delivered >= last)
         });
-        if self.witness.is_content() {
-            self.compare();
-            self.check();
+        if self.oracle.is_clean() {
+            self.compare_members();
+            self.check_history();
         }
     }
 
-    /// Whatever was wrong before, a write must succeed now. One can still get lost while leadership moves.
-    pub fn change_something(&mut self) {
-        let answered = self.clients.answered();
+    /// Checks that a write succeeds. It retries, because a write can still be lost during a leader
+    /// change.
+    pub fn require_write(&mut self) {
+        let completed = self.clients.completed();
         for _ in 0..40 {
             if let Some(member) = self.healthy_voter() {
-                self.ask_put(member, "last".to_owned(), 0);
+                self.send_put(member, "last".to_owned(), 0);
             }
             self.run_until(self.now + 200 * MS);
-            if self.clients.answered() > answered || self.operators.lacks_healthy_source {
+            if self.clients.completed() > completed || self.operators.lacks_healthy_source {
                 return;
             }
         }
-        let text = format!("no write succeeds: {}", self.describe());
-        self.witness.accuse(text);
+        let violation = format!("no write succeeds: {}", self.describe());
+        self.oracle.report_violation(violation);
     }
 
-    /// Members agree on versions, and the cluster can always go back to what its members' release does.
+    /// Checks that the members agree on versions, and that any downgrade can be cancelled.
     fn end_downgrade(&mut self) {
-        self.come_right("all agree on versions", Self::agrees_on_versions);
+        self.wait_until("all agree on versions", Self::agrees_on_versions);
         for _ in 0..10 {
-            if self.is_at_its_release() {
+            if self.is_at_binary_version() {
                 return;
             }
             if let Some(member) = self.healthy_voter() {
-                self.ask_downgrade(member, false);
+                self.send_downgrade(member, false);
             }
             self.run_until(self.now + 1000 * MS);
         }
-        self.come_right("no downgrade", Self::is_at_its_release);
+        self.wait_until("no downgrade", Self::is_at_binary_version);
     }
 
     fn heal(&mut self) {
@@ -98,8 +101,8 @@ impl World {
         }
     }
 
-    fn is_quiet(&self) -> bool {
-        let members = self.witness.conf_state();
+    fn has_converged(&self) -> bool {
+        let members = self.oracle.conf_state();
         let is_member = |id| members.voters.contains(&id) || members.learners.contains(&id);
         let all = self
             .hosts
@@ -116,13 +119,13 @@ impl World {
                 .any(|(_, process)| process.member.is_leader())
     }
 
-    /// Lets time pass until `done`; it is a fault if that takes too long.
-    pub fn come_right(&mut self, what: &str, done: impl Fn(&Self) -> bool) {
-        let limit = self.now + PATIENCE;
-        while self.witness.is_content() && !done(self) {
-            if self.now >= limit {
-                self.witness
-                    .accuse(format!("not in time: {what}: {}", self.describe()));
+    /// Advances time until `done` holds. A timeout is a violation.
+    pub fn wait_until(&mut self, condition: &str, done: impl Fn(&Self) -> bool) {
+        let deadline = self.now + CONVERGENCE_TIMEOUT;
+        while self.oracle.is_clean() && !done(self) {
+            if self.now >= deadline {
+                self.oracle
+                    .report_violation(format!("timed out waiting until {condition}: {}", self.describe()));
                 return;
             }
             self.run_until(self.now + 20 * MS);
@@ -130,7 +133,7 @@ impl World {
     }
 
     fn describe(&self) -> String {
-        let one = |host: &crate::node::Host| {
+        let describe_host = |host: &crate::node::Host| {
             let Some(process) = &host.process else {
                 return format!("{} is down (gone: {})", host.number, host.gone);
             };
@@ -146,17 +149,17 @@ impl World {
                 member.lessor().len(),
             )
         };
-        let hosts: Vec<String> = self.hosts.iter().map(one).collect();
-        let known: Vec<i64> = self.watchers.iter().map(|watcher| watcher.known).collect();
+        let hosts: Vec<String> = self.hosts.iter().map(describe_host).collect();
+        let known: Vec<i64> = self.watchers.iter().map(|watcher| watcher.delivered).collect();
         format!(
             "{}; {:x?}; watchers at {known:?}",
             hosts.join("; "),
-            self.witness.conf_state()
+            self.oracle.conf_state()
         )
     }
 
-    /// Members that have applied the same hold the same.
-    fn compare(&mut self) {
+    /// Checks that members with the same applied index have the same state.
+    fn compare_members(&mut self) {
         let mut first = None;
         let running: Vec<usize> = self.running().map(|(at, _)| at).collect();
         for at in running {
@@ -166,28 +169,28 @@ impl World {
             let hash = match process.member.store().hash_kv(0) {
                 Ok(hash) => (hash.hash, hash.compact_revision, hash.hash_revision),
                 Err(error) => {
-                    self.witness
-                        .accuse(format!("no hash of member {at}: {error}"));
+                    self.oracle
+                        .report_violation(format!("no hash of member {at}: {error}"));
                     return;
                 }
             };
             let database = process.member.store().backend().hash().ok();
             let members = process.member.membership().conf_state();
-            // A change that raft has seen already only yields its configuration.
+            // Applying a conf change that Raft has already seen only returns its configuration.
             let raft = process
                 .member
                 .node()
                 .apply_conf_change(0, None)
                 .unwrap_or_default();
             if members != raft {
-                self.witness.accuse(format!(
+                self.oracle.report_violation(format!(
                     "raft and the state machine of member {at} disagree on the members: {raft:?}, {members:?}"
                 ));
             }
             let found = (hash, database, members);
             let expected = first.get_or_insert_with(|| (at, found.clone()));
             if expected.1 != found {
-                self.witness.accuse(format!(
+                self.oracle.report_violation(format!(
                     "members {} and {at} differ: {:?}, {found:?}",
                     expected.0, expected.1
                 ));
@@ -196,16 +199,16 @@ impl World {
         }
     }
 
-    /// What clients were told must be what the members did.
-    fn check(&mut self) {
+    /// Checks the client history against the changes that the members applied.
+    fn check_history(&mut self) {
         let mut history = std::mem::take(&mut self.clients.history);
         history.base = 1;
-        history.seen.push(self.witness.everything());
+        history.watch_logs.push(self.oracle.reference_log());
         history
-            .seen
-            .extend(self.watchers.iter().map(crate::watcher::Watcher::seen));
+            .watch_logs
+            .extend(self.watchers.iter().map(crate::watcher::Watcher::log));
         for problem in check::check(&history) {
-            self.witness.accuse(problem);
+            self.oracle.report_violation(problem);
         }
         self.clients.history = history;
     }

@@ -1,33 +1,35 @@
-//! Whole clusters in one process and one thread, from a seed: everything that can go wrong between members and below
-//! them does, and the same seed gives the same run.
+//! Deterministic cluster simulator: runs whole clusters in one thread and injects network, disk and
+//! process faults. The same seed always gives the same run.
 //!
-//! Each member is the production [`member::Member`], assembled by the same code as in the server: bootstrap, raft with its
-//! fast paths, WAL, database, state machine, leases, read index, snapshots, versions, learner promotion, and all safeguards
-//! against corruption. Messages wait in the production queues ([`peer::queues`]) and travel in etcd's encoding
-//! ([`peer::codec`]). The gRPC frontend and the sockets are left out.
+//! Each member is the production [`member::Member`], assembled by the same code as in the server:
+//! bootstrap, Raft with its fast paths, WAL, database, state machine, leases, ReadIndex, snapshots,
+//! versions, learner promotion and all corruption safeguards. Messages pass through the production
+//! queues ([`peer::queues`]) in etcd's encoding ([`peer::codec`]). The gRPC frontend and sockets
+//! are left out.
 //!
-//! The simulator provides what is around the members: time and clocks, task scheduling, the network, disks and their power,
-//! memory errors, flags, clients and operators.
+//! The simulator supplies the environment: time and clocks, task scheduling, the network, disks and
+//! power, memory errors, flags, clients and operators.
 //!
-//! * [`script`]: a run is a seed and a list of steps, things that clients or fate do to members. [`generate`] makes one
-//!   from a seed; [`shrink`] makes a short one of one that fails, which can be kept as a test.
-//! * [`world`] has the time and what is to happen when, and everything it happens to.
-//! * [`node`] is one member: a computer with a disk ([`cached::CachedFs`]), and the process on it.
-//! * `work` runs what production runs on threads; `operators` and `versions` change the cluster; `corruption` injects faults
-//!   into data and checks the members' reactions.
-//! * [`network`] has the connections between members: they break, take nothing for a while, are cut in one direction, and
-//!   what they carry is late, lost, doubled and out of order.
-//! * [`clients`] ask and watch, and remember what they are told; [`witness`] remembers what members apply, and what
-//!   they hold then.
-//!   [`testkit::checked::check`] compares: linearizability, watches, leases.
+//! * [`script`]: a run is a seed and a list of steps, which are client requests, faults and
+//!   operator actions. [`generate`] derives a script from a seed, and [`shrink`] reduces a failing
+//!   script to a regression test.
+//! * [`world`]: simulated time, the event queue and all simulated objects.
+//! * [`node`]: one member, as a host with a disk ([`cached::CachedFs`]) and the process on it.
+//! * `work` runs the loops that production runs on threads. `operators` and `versions` reconfigure
+//!   the cluster. `corruption` corrupts data and checks how members react.
+//! * [`network`]: connections break, stall or are cut in one direction. Messages are delayed, lost,
+//!   duplicated and reordered.
+//! * [`clients`] send requests and record the responses, and the [`oracle`] records what members
+//!   apply and store. [`testkit::checked::check`] then verifies linearizability, watches and
+//!   leases.
 //!
-//! Where the product has a thread, a member here has a piece of work that is done at some time after there is something
-//! to do. The backend and the store keep their threads, but are only given work while this one waits for them, so nothing
-//! happens at the same time as anything else.
+//! Each production thread becomes a work item that runs at a random time after it has something to
+//! do. The backend and the store keep their threads, but only get work while the simulator's thread
+//! waits for them, so nothing runs concurrently.
 //!
-//! `docs/internals/testing.md` says how to run it.
+//! `docs/internals/testing.md` explains how to run the simulator.
 
-// Tests live at the edge: the clock that ends a long run is the real one.
+// Test code may use the real clock, which limits the duration of long runs.
 #![allow(clippy::disallowed_methods)]
 
 pub mod cached;
@@ -35,19 +37,19 @@ pub mod clients;
 mod corruption;
 mod finish;
 pub mod generate;
-mod mail;
+mod delivery;
 pub mod network;
 pub mod node;
 mod operators;
-pub mod remains;
+pub mod crash_image;
 pub mod script;
 pub mod shrink;
 mod steps;
 mod versions;
 mod watcher;
-pub mod witness;
+pub mod oracle;
 mod work;
 pub mod world;
 
-pub use script::{Broken, Script, Step, What};
-pub use world::{Report, place, play};
+pub use script::{InjectedBug, Script, Step, Action};
+pub use world::{Report, scratch_dir, simulate};

@@ -1,33 +1,34 @@
-//! Plays new seeds until one fails, and makes a short script of that.
+//! Simulator binary: runs new seeds until one fails, then shrinks its script.
 //!
-//! `sim [seconds] [first seed] [runs] [fault]`, where so many runs may be spent on making a script shorter, and every run is
-//! about one kind of fault if that is named as scripts do; `sim --play file` plays a script.
+//! Usage: `sim [seconds] [first seed] [runs] [fault]`. `runs` limits the runs spent on shrinking.
+//! `fault` focuses every run on one kind of fault, by its name in scripts. `sim --play FILE`
+//! replays a script.
 
-// The edge: how long it runs is real time, and seeds are new each time.
+// The time limit and the default first seed come from the real clock.
 #![allow(clippy::disallowed_methods)]
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use sim::shrink::{play_caught, shrink};
-use sim::{Report, Script, What, generate};
+use sim::shrink::{simulate_catching_panics, shrink};
+use sim::{Report, Script, Action, generate};
 
-/// Runs that a script may cost to shorten.
-const SHRINK: u64 = 300;
+/// Default number of runs spent on shrinking a script.
+const DEFAULT_SHRINK_RUNS: u64 = 300;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     if let [flag, file] = &arguments[..]
         && flag == "--play"
     {
-        return play_file(file);
+        return replay_file(file);
     }
     let number = |at: usize| arguments.get(at).and_then(|text| text.parse::<u64>().ok());
     let seconds = number(0).unwrap_or(u64::MAX);
     let unix = SystemTime::now().duration_since(UNIX_EPOCH);
     let first = number(1).unwrap_or_else(|| unix.unwrap_or_default().as_nanos() as u64 >> 10);
-    let runs = number(2).unwrap_or(SHRINK) as usize;
-    let fault = arguments.get(3).map(|word| What::named(word));
+    let runs = number(2).unwrap_or(DEFAULT_SHRINK_RUNS) as usize;
+    let fault = arguments.get(3).map(|word| Action::from_name(word));
     if fault == Some(None) {
         eprintln!("no such fault");
         return ExitCode::from(2);
@@ -36,15 +37,15 @@ fn main() -> ExitCode {
 }
 
 /// Runs one script, with the members' logs on standard error.
-fn play_file(file: &str) -> ExitCode {
+fn replay_file(file: &str) -> ExitCode {
     logging::init();
     let text = std::fs::read_to_string(file).unwrap_or_default();
     match text.parse::<Script>() {
         Ok(script) => {
-            let report = play_caught(&script);
+            let report = simulate_catching_panics(&script);
             logging::flush();
             println!("{report:#?}");
-            ExitCode::from(u8::from(!report.broken.is_empty()))
+            ExitCode::from(u8::from(!report.violations.is_empty()))
         }
         Err(error) => {
             eprintln!("{file}: {error}");
@@ -53,49 +54,49 @@ fn play_file(file: &str) -> ExitCode {
     }
 }
 
-fn run(length: Duration, first: u64, runs: usize, fault: Option<What>) -> ExitCode {
-    let (start, mut told) = (Instant::now(), Instant::now());
+fn run(time_limit: Duration, first: u64, runs: usize, fault: Option<Action>) -> ExitCode {
+    let (start, mut last_progress) = (Instant::now(), Instant::now());
     let mut total = Report::default();
-    let mut rounds = 0;
+    let mut seeds_run = 0;
     for seed in first.. {
         let script = match fault {
-            Some(fault) => generate::about(fault, seed),
+            Some(fault) => generate::focused_on(fault, seed),
             None => generate::script(seed),
         };
-        let report = play_caught(&script);
-        rounds += 1;
-        total.answered += report.answered;
+        let report = simulate_catching_panics(&script);
+        seeds_run += 1;
+        total.completed += report.completed;
         total.changes += report.changes;
         total.faults += report.faults;
         total.starts += report.starts;
         total.transfers += report.transfers;
         total.elections += report.elections;
-        total.condemned += report.condemned;
+        total.corruption_shutdowns += report.corruption_shutdowns;
         total.repaired += report.repaired;
         total.old_logs += report.old_logs;
         total.downgrades += report.downgrades;
-        let over = start.elapsed() >= length;
-        if over || !report.broken.is_empty() || told.elapsed() > Duration::from_secs(10) {
-            told = Instant::now();
+        let over = start.elapsed() >= time_limit;
+        if over || !report.violations.is_empty() || last_progress.elapsed() > Duration::from_secs(10) {
+            last_progress = Instant::now();
             println!(
-                "{rounds} rounds to seed {seed}: {} operations, {} changes, {} faults, {} starts, {} snapshots sent, {} \
+                "{seeds_run} runs up to seed {seed}: {} operations, {} changes, {} faults, {} starts, {} snapshots sent, {} \
                  elections, {} records repaired, {} members stopped, {} old logs, {} downgrades",
-                total.answered,
+                total.completed,
                 total.changes,
                 total.faults,
                 total.starts,
                 total.transfers,
                 total.elections,
                 total.repaired,
-                total.condemned,
+                total.corruption_shutdowns,
                 total.old_logs,
                 total.downgrades
             );
         }
-        if !report.broken.is_empty() {
-            println!("seed {seed}: {:#?}", report.broken);
-            let short = shrink(&script, runs);
-            println!("{short}\n{:#?}", play_caught(&short).broken);
+        if !report.violations.is_empty() {
+            println!("seed {seed}: {:#?}", report.violations);
+            let shrunk = shrink(&script, runs);
+            println!("{shrunk}\n{:#?}", simulate_catching_panics(&shrunk).violations);
             return ExitCode::FAILURE;
         }
         if over {

@@ -1,35 +1,37 @@
-//! The work of operators: they add, promote, remove and replace members through the members' own API, and choose flags.
+//! Simulated operators: they add, promote, remove and replace members through the cluster API, and
+//! choose flags.
 
 use service::{Caller, Cluster as _, Maintenance as _, State as _};
 use testkit::rng::Rng;
 
 use crate::node::Host;
-use crate::script::{Step, What};
+use crate::script::{Step, Action};
 use crate::world::{Event, MS, World};
 
-/// Between two rounds of the operators.
-const ROUND_INTERVAL: u64 = 200 * MS;
+/// Interval between two reconciliation passes, in microseconds.
+const RECONCILE_INTERVAL: u64 = 200 * MS;
 /// Scripts add no members beyond this number of hosts. Replacements may.
 const MAX_HOSTS: usize = 8;
 /// The highest `--max-learners`.
 const MAX_LEARNER_LIMIT: usize = 3;
 
-/// What the operators know and intend.
+/// The operators' state.
 #[derive(Debug, Default)]
 pub(crate) struct Operators {
     /// `--max-learners` of every member that may still have to validate the addition of a learner. As in etcd, members that
     /// validate one under different limits disagree on the membership.
     learner_limit: usize,
-    /// Additions of learners that were proposed.
+    /// Number of learner additions proposed.
     additions: usize,
-    /// An addition waits until all members run with that limit.
+    /// An addition is waiting until all members run with `learner_limit`.
     wants_addition: bool,
-    /// The cluster was asked to shrink. It cannot spare members with corrupt data as well.
+    /// A member removal was requested. The cluster cannot also afford to lose members to
+    /// corruption.
     pub has_removed: bool,
-    /// Some member was given another history or an older log.
+    /// Some member was given a diverged history or an older log.
     pub has_tampered: bool,
     /// Members that got an older log and have not caught up since.
-    pub forgetful: Vec<usize>,
+    pub rolled_back: Vec<usize>,
     /// A diverged leader was the only source for a member that needs a snapshot.
     pub lacks_healthy_source: bool,
     /// The script is over, so no more faults are injected.
@@ -39,9 +41,9 @@ pub(crate) struct Operators {
 }
 
 impl Operators {
-    pub fn new(dice: &mut Rng) -> Self {
+    pub fn new(rng: &mut Rng) -> Self {
         Self {
-            learner_limit: 1 + dice.below(MAX_LEARNER_LIMIT),
+            learner_limit: 1 + rng.below(MAX_LEARNER_LIMIT),
             ..Self::default()
         }
     }
@@ -51,34 +53,35 @@ impl World {
     /// Sends an operator's request to a member.
     pub fn operate(&mut self, member: usize, other: usize, step: Step) {
         let id = self.hosts[other].id;
-        match step.what {
-            What::Transfer => self.call(member, async move |member| {
+        match step.action {
+            Action::Transfer => self.call(member, async move |member| {
                 drop(member.move_leader(id).await);
             }),
-            What::Join if self.hosts.len() < MAX_HOSTS && self.prepare_addition() => {
-                let joiner = self.buy(member);
+            Action::Join if self.hosts.len() < MAX_HOSTS && self.prepare_addition() => {
+                let joiner = self.provision_host(member);
                 self.add(member, joiner);
             }
-            What::Promote => {
-                let learners = self.witness.conf_state().learners;
+            Action::Promote => {
+                let learners = self.oracle.conf_state().learners;
                 if let Some(learner) = learners.get(step.a as usize % learners.len().max(1)) {
                     self.promote(member, *learner);
                 }
             }
-            What::Remove if !self.has_spoiled_members() => {
+            Action::Remove if !self.has_corrupted_members() => {
                 self.operators.has_removed = true;
                 self.remove(member, id);
             }
-            What::Defragment => self.call(member, async |member| {
+            Action::Defragment => self.call(member, async |member| {
                 drop(member.store().backend().defrag());
             }),
-            What::Downgrade => self.ask_downgrade(member, true),
-            What::CallOff => self.ask_downgrade(member, false),
+            Action::Downgrade => self.send_downgrade(member, true),
+            Action::CallOff => self.send_downgrade(member, false),
             _ => {}
         }
     }
 
-    /// Runs a request at a member, if it serves. Operators do not wait for responses, but look at the cluster again.
+    /// Sends a request to a member, if it is serving. Operators ignore the response, and inspect
+    /// the cluster again later.
     pub fn call<F>(
         &mut self,
         member: usize,
@@ -99,9 +102,9 @@ impl World {
         self.settle(member);
     }
 
-    /// A voter that serves the cluster's data; the leader if it is one.
+    /// Returns a voter that serves the cluster's data, preferring the leader.
     pub fn healthy_voter(&mut self) -> Option<usize> {
-        let voters = self.witness.conf_state().voters;
+        let voters = self.oracle.conf_state().voters;
         let healthy = self.running().filter(|(at, process)| {
             self.is_awake(*at)
                 && process.is_healthy()
@@ -113,19 +116,21 @@ impl World {
             .map(|(at, _)| at)
     }
 
-    /// The `--max-learners` of a start. It may be anything once the member's database has every addition behind it.
+    /// Chooses `--max-learners` for a start. Any value is safe once the member's database contains
+    /// all learner additions.
     pub fn choose_max_learners(&mut self, member: usize) -> usize {
-        let (applied, last) = self.witness.additions();
+        let (applied, last) = self.oracle.additions();
         let operators = &self.operators;
         let is_settled = !operators.wants_addition && applied == operators.additions && applied > 0;
         if is_settled && self.hosts[member].stored_index() >= last {
-            1 + self.dice.below(MAX_LEARNER_LIMIT)
+            1 + self.rng.below(MAX_LEARNER_LIMIT)
         } else {
             self.operators.learner_limit
         }
     }
 
-    /// Whether all members run with the same limit. If not, restarts one that differs.
+    /// Returns whether all members run with the same learner limit. If not, restarts one that
+    /// differs.
     fn prepare_addition(&mut self) -> bool {
         let limit = self.operators.learner_limit;
         let differs = self
@@ -139,15 +144,15 @@ impl World {
         differs.is_none()
     }
 
-    /// A new host, for a member that is added through `member`. Every other one gets an id that shares its low bits with the
-    /// founders', and so its request ids.
-    fn buy(&mut self, member: usize) -> usize {
+    /// Creates the host for a member that is added through `member`. Every second one gets an ID
+    /// with the same low bits as the initial members, so that their request IDs collide.
+    fn provision_host(&mut self, member: usize) -> usize {
         let number = self.hosts.len();
-        let time = self.hosts[member].clocks.since_1970(self.now);
-        let added = (!(number - self.founders).is_multiple_of(2)).then_some(time.as_secs() as i64);
+        let time = self.hosts[member].clocks.unix_time(self.now);
+        let added = (!(number - self.initial_members).is_multiple_of(2)).then_some(time.as_secs() as i64);
         let mut host =
             Host::joiner(&self.dir, number, added).expect("a disk for a member that joins");
-        host.break_promise(self.broken);
+        host.inject_bug(self.injected_bug);
         self.network.add(host.id);
         self.hosts.push(host);
         number
@@ -163,8 +168,8 @@ impl World {
         let host = &mut self.hosts[joiner];
         host.is_expected = true;
         if let Err(error) = host.prepare_to_join(cluster_id) {
-            self.witness
-                .accuse(format!("no log for a new member: {error}"));
+            self.oracle
+                .report_violation(format!("cannot create the log of a new member: {error}"));
         }
         let learner = host.as_learner();
         self.operators.additions += 1;
@@ -178,7 +183,7 @@ impl World {
         let is_running = self
             .hosts
             .iter()
-            .any(|host| host.id == id && !host.gone && !host.condemned);
+            .any(|host| host.id == id && !host.gone && !host.marked_corrupt);
         if is_running {
             self.call(member, async move |member| {
                 drop(member.member_promote(&Caller::Anonymous, id).await);
@@ -192,10 +197,11 @@ impl World {
         });
     }
 
-    /// One round: starts members that were added, and takes the next step to replace one with corrupt data.
-    pub fn look_after_members(&mut self) {
-        self.plan(self.now + ROUND_INTERVAL, Event::Operate);
-        let members = self.witness.conf_state();
+    /// Runs one reconciliation pass: starts added members, and takes the next step to replace a
+    /// member with corrupt data.
+    pub fn reconcile_members(&mut self) {
+        self.schedule(self.now + RECONCILE_INTERVAL, Event::Operate);
+        let members = self.oracle.conf_state();
         let is_member = |id| members.voters.contains(&id) || members.learners.contains(&id);
         for number in 0..self.hosts.len() {
             let host = &mut self.hosts[number];
@@ -207,40 +213,40 @@ impl World {
         let Some(member) = self.healthy_voter() else {
             return;
         };
-        // Members that have stopped go first: the others may be needed for the quorum until then.
+        // Remove stopped members first: until then, the others may be needed for the quorum.
         let is_unwanted = |host: &&Host| {
             is_member(host.id)
-                && (host.condemned || host.is_diverged && self.operators.removes_diverged)
+                && (host.marked_corrupt || host.is_diverged && self.operators.removes_diverged)
         };
         if let Some(host) = self
             .hosts
             .iter()
             .filter(is_unwanted)
-            .max_by_key(|host| host.condemned)
+            .max_by_key(|host| host.marked_corrupt)
         {
             return self.remove(member, host.id);
         }
         if let Some(old) = self
             .hosts
             .iter()
-            .position(|host| host.condemned && !host.replaced)
+            .position(|host| host.marked_corrupt && !host.replaced)
         {
             self.replace(member, old);
         }
     }
 
-    /// Takes the next step to give a removed member a successor with a vote.
+    /// Takes the next step to replace a removed member with a new voter.
     fn replace(&mut self, member: usize, old: usize) {
-        let members = self.witness.conf_state();
+        let members = self.oracle.conf_state();
         let successor = self.hosts[old]
             .successor
-            .unwrap_or_else(|| self.buy(member));
+            .unwrap_or_else(|| self.provision_host(member));
         self.hosts[old].successor = Some(successor);
         let host = &self.hosts[successor];
-        if members.voters.contains(&host.id) || host.life > 0 && (host.gone || host.condemned) {
+        if members.voters.contains(&host.id) || host.incarnation > 0 && (host.gone || host.marked_corrupt) {
             self.hosts[old].replaced = true;
         } else if !members.learners.is_empty() {
-            // Other learners may be in the way.
+            // Existing learners may use up the learner limit.
             for id in members.learners {
                 self.promote(member, id);
             }

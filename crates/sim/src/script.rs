@@ -1,167 +1,169 @@
-//! What happens in a run, as a list that can be read, written and shortened.
+//! Simulation scripts: the steps of a run, in a form that can be printed, parsed and shrunk.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A promise that the surroundings of the members break in a run. Members rely on all of them, so a simulator that is
-/// worth anything finds each.
+/// A deliberate violation of an assumption that members rely on. Tests verify that the simulator
+/// detects each one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Broken {
-    /// None.
+pub enum InjectedBug {
+    /// No bug.
     #[default]
     Nothing,
-    /// The disk says that it has synced, and has not.
+    /// The disk acknowledges syncs without performing them.
     Syncs,
-    /// The log forgets who got a vote.
+    /// The log does not persist votes.
     Votes,
-    /// The network delivers proposals twice that a member passes on to its leader.
+    /// The network duplicates proposals that a follower forwards to the leader.
     Once,
-    /// Members give the same request ids again and again, and to equal requests, too.
+    /// Members reuse request IDs, even for identical requests.
     Ids,
-    /// The clocks of members go much faster than time.
+    /// Members' clocks run much too fast.
     Clocks,
-    /// What the disk has changed is still so when the next process reads it.
+    /// Corruption that a member has not detected persists across its restart.
     Disks,
-    /// The storage of members does not follow the cluster version.
+    /// The storage version does not follow the cluster version.
     Storage,
     /// The database of a member loses leases.
     Leases,
-    /// Leaders answer reads of other members without asking anybody whether they still lead.
+    /// Leaders respond to followers' ReadIndex requests without confirming their leadership.
     Reads,
 }
 
-const BROKEN: [(Broken, &str); 10] = [
-    (Broken::Nothing, "nothing"),
-    (Broken::Syncs, "syncs"),
-    (Broken::Votes, "votes"),
-    (Broken::Once, "once"),
-    (Broken::Ids, "ids"),
-    (Broken::Clocks, "clocks"),
-    (Broken::Disks, "disks"),
-    (Broken::Storage, "storage"),
-    (Broken::Leases, "leases"),
-    (Broken::Reads, "reads"),
+const BUG_NAMES: [(InjectedBug, &str); 10] = [
+    (InjectedBug::Nothing, "nothing"),
+    (InjectedBug::Syncs, "syncs"),
+    (InjectedBug::Votes, "votes"),
+    (InjectedBug::Once, "once"),
+    (InjectedBug::Ids, "ids"),
+    (InjectedBug::Clocks, "clocks"),
+    (InjectedBug::Disks, "disks"),
+    (InjectedBug::Storage, "storage"),
+    (InjectedBug::Leases, "leases"),
+    (InjectedBug::Reads, "reads"),
 ];
 
-/// What a step does. `member` is where; `a` and `b` are its numbers.
+/// The action of a [`Step`]. It targets the step's `member`; `a` and `b` are the step's arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum What {
-    /// Stores something under key `a`.
+pub enum Action {
+    /// Puts key `a`.
     Put,
     /// Deletes key `a`.
     Delete,
-    /// Changes keys `a` and `b` if they are as the clients know them.
+    /// Writes keys `a` and `b` if their mod revisions are those that the clients last saw.
     Swap,
     /// Reads all keys, linearizably.
     Read,
-    /// Reads all keys as the member has them.
+    /// Reads all keys, serializably.
     Peek,
-    /// Reads all keys as they were some revisions ago.
+    /// Reads all keys at a past revision.
     Recall,
     /// Grants a lease of `a` seconds with a key, and renews it for `b` milliseconds.
     Lease,
     /// Compacts what no watcher needs any more.
     Compact,
-    /// The process stops as it is asked to.
+    /// Shuts the process down gracefully.
     Stop,
-    /// The process is killed after `a` more changes of its disk.
+    /// Kills the process after `a` more mutating disk calls.
     Kill,
-    /// The same, and the power fails: what is not synced is lost.
+    /// Like [`Action::Kill`], but with a power failure, which loses unsynced data.
     Power,
-    /// All members lose power at once.
+    /// Cuts the power of all members at once.
     Blackout,
-    /// The process stands still for `a` milliseconds. When it goes on, its clock has leapt.
+    /// Pauses the process for `a` milliseconds. Its clock keeps running.
     Pause,
-    /// The machine stands still for `a` milliseconds, and the clock of its processes with it. Nobody reaches it.
+    /// Suspends the machine for `a` milliseconds. Its monotonic clock stops, and it is unreachable.
     Suspend,
-    /// The wall clock is set `a` milliseconds forward, or back if `b` is 1.
+    /// Moves the wall clock forward by `a` milliseconds, or back if `b` is 1.
     Clock,
-    /// Messages to member `a` are lost for `b` milliseconds.
+    /// Cuts the link to member `a` for `b` milliseconds.
     Cut,
-    /// The member hears nobody and nobody hears it for `a` milliseconds.
+    /// Cuts all links to and from the member for `a` milliseconds.
     Isolate,
-    /// One in `a` messages is lost for `b` milliseconds, wherever it goes.
+    /// Loses one in `a` messages on all links for `b` milliseconds.
     Noise,
-    /// Nothing becomes durable in the log for `a` milliseconds.
+    /// Stalls log writes for `a` milliseconds.
     SlowLog,
-    /// Nothing is applied for `a` milliseconds.
+    /// Stalls apply for `a` milliseconds.
     SlowApply,
-    /// The next sync fails, after `a` good ones.
+    /// Fails one sync, after `a` successful ones.
     FailSync,
-    /// The next write fails half-way, after `a` good ones.
+    /// Fails one write halfway, after `a` successful ones.
     FailWrite,
-    /// The disk is full for `a` milliseconds.
+    /// Makes the disk full for `a` milliseconds.
     Full,
-    /// The member hands leadership to member `a`, if it has it.
+    /// Transfers leadership to member `a`, if the member is the leader.
     Transfer,
-    /// Another member is added as a learner, unless `--max-learners` forbids it.
+    /// Adds a learner, unless `--max-learners` forbids it.
     Join,
-    /// A learner gets a vote.
+    /// Promotes a learner.
     Promote,
-    /// Member `a` leaves.
+    /// Removes member `a`.
     Remove,
-    /// The database is rewritten.
+    /// Defragments the database.
     Defragment,
-    /// Memory changes byte `b` of a record of the database, one that is `a` changes old. The change outlasts a restart only if
-    /// the member has found it: a member cannot know what was there before it started.
+    /// Corrupts byte `b` of the record written `a` changes ago. The corruption outlasts a restart
+    /// only if the member has detected it, because a member cannot know what a record contained
+    /// before it started.
     Damage,
-    /// The member is stopped, and its database gets another history, as from another backup.
+    /// Stops the member and makes its database diverge, as a restore from another backup would.
     Diverge,
-    /// The log is copied. After `a` milliseconds the member is killed and gets the copy back.
+    /// Copies the log. After `a` milliseconds, kills the member and restores the copy.
     OldLog,
-    /// For `a` milliseconds, databases are sent with the snapshot of an earlier entry, as by an etcd leader that replays.
+    /// For `a` milliseconds, sends databases with the snapshot of an earlier entry, as an etcd
+    /// leader does while it replays its log.
     Ahead,
-    /// The cluster is to work as the release before does.
+    /// Enables a downgrade to the previous minor release.
     Downgrade,
-    /// That is called off.
+    /// Cancels the downgrade.
     CallOff,
 }
 
-const WORDS: [(What, &str); 34] = [
-    (What::Put, "put"),
-    (What::Delete, "delete"),
-    (What::Swap, "swap"),
-    (What::Read, "read"),
-    (What::Peek, "peek"),
-    (What::Recall, "recall"),
-    (What::Lease, "lease"),
-    (What::Compact, "compact"),
-    (What::Stop, "stop"),
-    (What::Kill, "kill"),
-    (What::Power, "power"),
-    (What::Blackout, "blackout"),
-    (What::Pause, "pause"),
-    (What::Suspend, "suspend"),
-    (What::Clock, "clock"),
-    (What::Cut, "cut"),
-    (What::Isolate, "isolate"),
-    (What::Noise, "noise"),
-    (What::SlowLog, "slow-log"),
-    (What::SlowApply, "slow-apply"),
-    (What::FailSync, "fail-sync"),
-    (What::FailWrite, "fail-write"),
-    (What::Full, "full"),
-    (What::Transfer, "transfer"),
-    (What::Join, "join"),
-    (What::Promote, "promote"),
-    (What::Remove, "remove"),
-    (What::Defragment, "defragment"),
-    (What::Damage, "damage"),
-    (What::Diverge, "diverge"),
-    (What::OldLog, "old-log"),
-    (What::Ahead, "ahead"),
-    (What::Downgrade, "downgrade"),
-    (What::CallOff, "call-off"),
+const ACTION_NAMES: [(Action, &str); 34] = [
+    (Action::Put, "put"),
+    (Action::Delete, "delete"),
+    (Action::Swap, "swap"),
+    (Action::Read, "read"),
+    (Action::Peek, "peek"),
+    (Action::Recall, "recall"),
+    (Action::Lease, "lease"),
+    (Action::Compact, "compact"),
+    (Action::Stop, "stop"),
+    (Action::Kill, "kill"),
+    (Action::Power, "power"),
+    (Action::Blackout, "blackout"),
+    (Action::Pause, "pause"),
+    (Action::Suspend, "suspend"),
+    (Action::Clock, "clock"),
+    (Action::Cut, "cut"),
+    (Action::Isolate, "isolate"),
+    (Action::Noise, "noise"),
+    (Action::SlowLog, "slow-log"),
+    (Action::SlowApply, "slow-apply"),
+    (Action::FailSync, "fail-sync"),
+    (Action::FailWrite, "fail-write"),
+    (Action::Full, "full"),
+    (Action::Transfer, "transfer"),
+    (Action::Join, "join"),
+    (Action::Promote, "promote"),
+    (Action::Remove, "remove"),
+    (Action::Defragment, "defragment"),
+    (Action::Damage, "damage"),
+    (Action::Diverge, "diverge"),
+    (Action::OldLog, "old-log"),
+    (Action::Ahead, "ahead"),
+    (Action::Downgrade, "downgrade"),
+    (Action::CallOff, "call-off"),
 ];
 
-impl What {
-    /// What scripts call by this word.
-    pub fn named(word: &str) -> Option<Self> {
-        let known = WORDS.iter().find(|(_, known)| *known == word);
-        known.map(|(what, _)| *what)
+impl Action {
+    /// Returns the action with this name in scripts.
+    pub fn from_name(word: &str) -> Option<Self> {
+        let known = ACTION_NAMES.iter().find(|(_, known)| *known == word);
+        known.map(|(action, _)| *action)
     }
 
-    /// Whether a client asks for it; the others are faults and the work of operators.
+    /// Returns whether this is a client request, rather than a fault or an operator action.
     pub fn is_request(self) -> bool {
         matches!(
             self,
@@ -177,45 +179,46 @@ impl What {
     }
 }
 
-/// Something that happens to a member at some time.
+/// An action on one member at a given time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// Milliseconds since the beginning.
+    /// Milliseconds since the start of the run.
     pub time: u64,
-    /// What.
-    pub what: What,
-    /// To which member, by number.
+    /// The action to perform.
+    pub action: Action,
+    /// The number of the target member.
     pub member: usize,
-    /// See [`What`].
+    /// The first argument; see [`Action`].
     pub a: u64,
-    /// See [`What`].
+    /// The second argument; see [`Action`].
     pub b: u64,
 }
 
-/// A whole run.
+/// The complete description of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Script {
-    /// Decides whatever the steps leave open: delays, what a power failure leaves, timeouts.
+    /// Determines everything that the steps leave open: delays, timeouts and what survives a power
+    /// failure.
     pub seed: u64,
-    /// Members that found the cluster.
-    pub founders: usize,
-    /// What cannot be relied on.
-    pub broken: Broken,
-    /// In the order of their times.
+    /// Number of initial members.
+    pub initial_members: usize,
+    /// The bug to inject, if any.
+    pub injected_bug: InjectedBug,
+    /// The steps, ordered by time.
     pub steps: Vec<Step>,
 }
 
 impl fmt::Display for Script {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let broken = BROKEN.iter().find(|(broken, _)| *broken == self.broken);
+        let broken = BUG_NAMES.iter().find(|(broken, _)| *broken == self.injected_bug);
         let broken = broken.map_or("", |(_, word)| word);
         writeln!(
             f,
             "seed {} founders {} broken {broken}",
-            self.seed, self.founders
+            self.seed, self.initial_members
         )?;
         for step in &self.steps {
-            let word = WORDS.iter().find(|(what, _)| *what == step.what);
+            let word = ACTION_NAMES.iter().find(|(action, _)| *action == step.action);
             let word = word.map_or("", |(_, word)| word);
             writeln!(
                 f,
@@ -236,11 +239,11 @@ impl FromStr for Script {
         let ["seed", seed, "founders", founders, "broken", broken] = first[..] else {
             return Err(format!("not the first line of a script: {first:?}"));
         };
-        let broken = BROKEN.iter().find(|(_, word)| *word == broken);
+        let broken = BUG_NAMES.iter().find(|(_, word)| *word == broken);
         Ok(Self {
             seed: number(seed)?,
-            founders: number(founders)? as usize,
-            broken: broken.ok_or("an unknown promise")?.0,
+            initial_members: number(founders)? as usize,
+            injected_bug: broken.ok_or("unknown injected bug")?.0,
             steps: lines.map(step).collect::<Result<_, _>>()?,
         })
     }
@@ -251,10 +254,10 @@ fn step(line: &str) -> Result<Step, String> {
     let [time, word, member, a, b] = parts[..] else {
         return Err(format!("not a step: {line}"));
     };
-    let what = What::named(word).ok_or_else(|| format!("an unknown word: {word}"))?;
+    let action = Action::from_name(word).ok_or_else(|| format!("unknown action: {word}"))?;
     Ok(Step {
         time: number(time)?,
-        what,
+        action,
         member: number(member)? as usize,
         a: number(a)?,
         b: number(b)?,
@@ -270,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_script_is_read_as_it_was_written() {
+    fn round_trips_scripts_and_rejects_unknown_names() {
         for seed in 0..20 {
             let script = crate::generate::script(seed);
             assert_eq!(script.to_string().parse(), Ok(script));

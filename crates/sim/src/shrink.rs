@@ -1,47 +1,47 @@
-//! From a run that fails to a short one that fails.
+//! Shrinking of failing scripts.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::script::Script;
-use crate::world::{Report, play};
+use crate::world::{Report, simulate};
 
-/// Plays a script; a panic counts as something that is wrong.
-pub fn play_caught(script: &Script) -> Report {
-    catch_unwind(AssertUnwindSafe(|| play(script))).unwrap_or_else(|panic| {
-        let text = panic
+/// Runs a script, and reports a panic as a violation.
+pub fn simulate_catching_panics(script: &Script) -> Report {
+    catch_unwind(AssertUnwindSafe(|| simulate(script))).unwrap_or_else(|panic| {
+        let message = panic
             .downcast_ref::<String>()
             .map(String::as_str)
             .or_else(|| panic.downcast_ref::<&str>().copied());
         Report {
-            broken: vec![format!("panic: {}", text.unwrap_or("?"))],
+            violations: vec![format!("panic: {}", message.unwrap_or("?"))],
             ..Report::default()
         }
     })
 }
 
-/// Leaves out steps as long as something is still wrong, and at most `runs` runs. What is wrong may be something else in
-/// the end.
+/// Removes steps as long as the script still fails, using at most `runs` runs. The result may fail
+/// with a different violation.
 pub fn shrink(script: &Script, mut runs: usize) -> Script {
-    let mut short = script.clone();
-    let mut piece = short.steps.len().div_ceil(2).max(1);
+    let mut shrunk = script.clone();
+    let mut chunk_len = shrunk.steps.len().div_ceil(2).max(1);
     loop {
         let mut at = 0;
-        let mut shorter = false;
-        while at < short.steps.len() && runs > 0 {
-            let mut candidate = short.clone();
-            let end = (at + piece).min(candidate.steps.len());
+        let mut made_progress = false;
+        while at < shrunk.steps.len() && runs > 0 {
+            let mut candidate = shrunk.clone();
+            let end = (at + chunk_len).min(candidate.steps.len());
             candidate.steps.drain(at..end);
             runs -= 1;
-            if play_caught(&candidate).broken.is_empty() {
+            if simulate_catching_panics(&candidate).violations.is_empty() {
                 at = end;
             } else {
-                short = candidate;
-                shorter = true;
+                shrunk = candidate;
+                made_progress = true;
             }
         }
-        if runs == 0 || (piece == 1 && !shorter) {
-            return short;
+        if runs == 0 || (chunk_len == 1 && !made_progress) {
+            return shrunk;
         }
-        piece = piece.div_ceil(2);
+        chunk_len = chunk_len.div_ceil(2);
     }
 }

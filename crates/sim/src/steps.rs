@@ -1,26 +1,26 @@
-//! What the steps of a script do.
+//! Execution of script steps.
 
 use disk::testing::{Fault, OpKind};
 
-use crate::script::{Step, What};
+use crate::script::{Step, Action};
 use crate::world::{Event, MS, World};
 
-/// How long connections need at most after a machine stood still, in microseconds.
-const LATE: usize = 50_000;
+/// Maximum time to reconnect after a suspension, in microseconds.
+const MAX_RECONNECT_MICROS: usize = 50_000;
 
 impl World {
-    /// Does a step. One that makes no sense at the moment does nothing.
+    /// Executes a step. A step that is not applicable at the moment does nothing.
     pub fn step(&mut self, step: Step) {
-        let (member, other) = (self.named(step.member), self.named(step.a as usize));
-        match step.what {
-            What::Put => self.ask_put_number(member, step.a),
-            What::Delete => self.ask_delete(member, step.a),
-            What::Swap => self.ask_swap(member, vec![step.a, step.b]),
-            What::Read => self.ask_read(member, false, 0),
-            What::Peek => self.ask_read(member, true, 0),
-            What::Recall => self.ask_read(member, step.b.is_multiple_of(2), 1 + 3 * step.a as i64),
-            What::Lease => self.ask_lease(member, step.a as i64, step.b),
-            What::Compact => self.ask_compaction(member),
+        let (member, other) = (self.resolve_host(step.member), self.resolve_host(step.a as usize));
+        match step.action {
+            Action::Put => self.send_numbered_put(member, step.a),
+            Action::Delete => self.send_delete(member, step.a),
+            Action::Swap => self.send_swap(member, vec![step.a, step.b]),
+            Action::Read => self.send_read(member, false, 0),
+            Action::Peek => self.send_read(member, true, 0),
+            Action::Recall => self.send_read(member, step.b.is_multiple_of(2), 1 + 3 * step.a as i64),
+            Action::Lease => self.send_lease_grant(member, step.a as i64, step.b),
+            Action::Compact => self.send_compaction(member),
             _ if self.hosts[member].process.is_none() => {}
             _ => {
                 self.report.faults += 1;
@@ -29,14 +29,15 @@ impl World {
         }
     }
 
-    /// The host that a script names by a number. A number beyond the founders stands for the newest member that has started.
-    fn named(&self, number: usize) -> usize {
-        if number < self.founders {
+    /// Maps a member number in a script to a host. A number beyond the initial members selects the
+    /// newest host that has started.
+    fn resolve_host(&self, number: usize) -> usize {
+        if number < self.initial_members {
             return number;
         }
         self.hosts
             .iter()
-            .rposition(|host| host.life > 0)
+            .rposition(|host| host.incarnation > 0)
             .unwrap_or(0)
     }
 
@@ -44,34 +45,34 @@ impl World {
         let (now, a, b) = (self.now, step.a, step.b);
         let later = now + a * MS;
         let host = &mut self.hosts[member];
-        match step.what {
-            What::Stop => self.stop(member),
-            What::Kill => host.disk.kill_after(a),
-            What::Power => {
+        match step.action {
+            Action::Stop => self.stop(member),
+            Action::Kill => host.disk.kill_after(a),
+            Action::Power => {
                 host.loses_power = true;
                 host.disk.kill_after(a);
             }
-            What::Blackout => {
+            Action::Blackout => {
                 for member in 0..self.hosts.len() {
                     self.hosts[member].loses_power = true;
                     if self.hosts[member].process.is_some() {
-                        self.end(member);
+                        self.terminate(member);
                     }
                 }
             }
-            What::Pause => host.paused_until = later.max(host.paused_until),
-            What::Suspend => self.suspend(member, later),
-            What::Clock => host
+            Action::Pause => host.paused_until = later.max(host.paused_until),
+            Action::Suspend => self.suspend(member, later),
+            Action::Clock => host
                 .clocks
-                .set((a * MS) as i64 * if b == 1 { -1 } else { 1 }),
-            What::Damage => self.damage(member, a as usize, b as usize),
-            What::Diverge => self.diverge(member),
-            What::OldLog => self.copy_log(member, later),
-            What::Ahead => self.ahead_until = later,
-            What::SlowLog => host.log_until = later,
-            What::SlowApply => host.apply_until = later,
-            What::FailSync | What::FailWrite => host.disk.fail(Fault {
-                kind: if step.what == What::FailSync {
+                .shift_wall_clock((a * MS) as i64 * if b == 1 { -1 } else { 1 }),
+            Action::Damage => self.damage(member, a as usize, b as usize),
+            Action::Diverge => self.diverge(member),
+            Action::OldLog => self.copy_log(member, later),
+            Action::Ahead => self.ahead_until = later,
+            Action::SlowLog => host.log_until = later,
+            Action::SlowApply => host.apply_until = later,
+            Action::FailSync | Action::FailWrite => host.disk.fail(Fault {
+                kind: if step.action == Action::FailSync {
                     OpKind::Sync
                 } else {
                     OpKind::Write
@@ -80,29 +81,29 @@ impl World {
                 errno: libc::EIO,
                 forever: false,
             }),
-            What::Full => {
+            Action::Full => {
                 host.disk.fill();
-                self.plan(later, Event::Room(member));
+                self.schedule(later, Event::FreeSpace(member));
             }
-            What::Cut => self.cut(member, other, now + b * MS),
-            What::Isolate => self.isolate(member, later),
-            What::Noise => self.network.disturb(a, now + b * MS),
+            Action::Cut => self.cut(member, other, now + b * MS),
+            Action::Isolate => self.isolate(member, later),
+            Action::Noise => self.network.disturb(a, now + b * MS),
             _ => self.operate(member, other, step),
         }
     }
 
-    /// When a machine wakes up, its clients may reach it before the other members do.
+    /// Suspends a machine. When it resumes, clients may reach it before its peers do.
     fn suspend(&mut self, member: usize, until: u64) {
-        let reconnected = until + self.dice.below(LATE) as u64;
+        let reconnected = until + self.rng.below(MAX_RECONNECT_MICROS) as u64;
         let host = &mut self.hosts[member];
         host.paused_until = until.max(host.paused_until);
-        host.clocks.stop(self.now, until);
+        host.clocks.suspend(self.now, until);
         self.isolate(member, reconnected);
     }
 
     fn cut(&mut self, from: usize, to: usize, until: u64) {
         self.network.cut(self.now, from, to, until);
-        self.plan_network();
+        self.schedule_network_events();
     }
 
     fn isolate(&mut self, member: usize, until: u64) {
@@ -112,14 +113,14 @@ impl World {
         }
     }
 
-    /// The process ends as it is asked to: everything is written, and what there is to say is said.
+    /// Shuts a process down gracefully: it flushes its data before it exits.
     pub fn stop(&mut self, member: usize) {
         let Some(process) = self.hosts[member].enter(self.now) else {
             return;
         };
         let stopped = process.stop().map_err(|error| error.to_string());
         if self.survives(member, stopped) {
-            self.end(member);
+            self.terminate(member);
         }
     }
 }

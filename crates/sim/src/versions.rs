@@ -1,4 +1,4 @@
-//! Downgrades: operators take the cluster one release down and up again, and members' storage must follow.
+//! Downgrades: operators enable and cancel them, and each member's storage version must follow.
 
 use api::etcdserverpb::DowngradeRequest;
 use api::etcdserverpb::downgrade_request::DowngradeAction;
@@ -7,19 +7,19 @@ use service::Downgrade as _;
 
 use crate::world::World;
 
-/// What a cluster has agreed on.
+/// One member's view of the cluster version, downgrade state and storage version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Agreed {
+struct VersionState {
     cluster: Option<Version>,
     downgrade: Downgrade,
     storage: Option<Version>,
 }
 
 impl World {
-    /// An operator enables a downgrade to the previous release, or cancels it.
-    pub fn ask_downgrade(&mut self, member: usize, begin: bool) {
+    /// Enables a downgrade to the previous release if `enable` is set, and cancels it otherwise.
+    pub fn send_downgrade(&mut self, member: usize, enable: bool) {
         let target = process::server_version().cluster().previous_minor();
-        let action = if begin {
+        let action = if enable {
             DowngradeAction::Enable
         } else {
             DowngradeAction::Cancel
@@ -39,34 +39,36 @@ impl World {
         });
     }
 
-    fn agreed(&self) -> Vec<Agreed> {
-        let agreed = self.running().map(|(_, process)| {
+    fn version_states(&self) -> Vec<VersionState> {
+        let states = self.running().map(|(_, process)| {
             let storage = process.member.storage_version().parse().ok();
             let membership = process.member.membership();
-            Agreed {
+            VersionState {
                 cluster: membership.version(),
                 downgrade: membership.downgrade(),
                 storage,
             }
         });
-        agreed.collect()
+        states.collect()
     }
 
-    /// Whether all running members agree on the versions, storage has followed, and nothing is left to decide.
+    /// Returns whether all running members agree on the versions, their storage has followed, and
+    /// no version change is pending.
     pub fn agrees_on_versions(&self) -> bool {
-        let (agreed, own) = (self.agreed(), Some(process::server_version()));
-        agreed.iter().all(|one| {
-            let next = cluster::decide_cluster_version(one.cluster, own, &one.downgrade);
-            *one == agreed[0]
-                && one.storage == one.cluster
+        let (states, own) = (self.version_states(), Some(process::server_version()));
+        states.iter().all(|state| {
+            let next = cluster::decide_cluster_version(state.cluster, own, &state.downgrade);
+            *state == states[0]
+                && state.storage == state.cluster
                 && !matches!(next, VersionDecision::Set(_))
         })
     }
 
-    /// Whether the cluster works at its members' release, and no downgrade is enabled.
-    pub fn is_at_its_release(&self) -> bool {
+    /// Returns whether the cluster version is that of the members' release, and no downgrade is
+    /// enabled.
+    pub fn is_at_binary_version(&self) -> bool {
         let own = Some(process::server_version().cluster());
-        let is_settled = |one: &Agreed| one.cluster == own && !one.downgrade.is_enabled();
-        self.agrees_on_versions() && self.agreed().iter().all(is_settled)
+        let is_settled = |state: &VersionState| state.cluster == own && !state.downgrade.is_enabled();
+        self.agrees_on_versions() && self.version_states().iter().all(is_settled)
     }
 }

@@ -1,4 +1,5 @@
-//! A client that watches: it goes on from where it was whenever its member ends or falls silent, at any other one.
+//! Simulated watch client. If its member exits or goes silent, it resumes from its last revision on
+//! a random member.
 
 use std::time::Duration;
 
@@ -7,31 +8,32 @@ use api::etcdserverpb::{ResponseHeader, WatchResponse};
 use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
 use service::State as _;
-use testkit::checked::history::{Change, Pair, Seen, Sight};
+use testkit::checked::history::{Change, KeyState, WatchLog, Observation};
 use watch::{StreamConfig, StreamControl, StreamReceiver, WatchItem, WatchSpec};
 
 use crate::world::{self, MS, World};
 
-/// A member that says nothing new for so long, though there is news, is left. The next one is given more time: it may have to
-/// read much that the watcher does not want.
-const SILENT: u64 = 600 * MS;
+/// The watcher switches members after this many microseconds without progress while it is lagging.
+/// Each switch extends the timeout, because the next member may have to scan many unrelated
+/// revisions.
+const SILENCE_TIMEOUT: u64 = 600 * MS;
 
 /// A client that watches a range of keys from the first revision on.
 pub(crate) struct Watcher {
-    /// Everything up to here was delivered.
-    pub known: i64,
-    seen: Seen,
-    /// The member, its life, and the stream.
+    /// All events up to this revision have been delivered.
+    pub delivered: i64,
+    log: WatchLog,
+    /// The member, its incarnation, and both halves of the stream.
     stream: Option<(usize, u64, StreamControl, StreamReceiver)>,
-    /// An item whose previous values wait for a repair.
+    /// An item that is held back until its previous values have been repaired.
     held: Option<WatchItem>,
-    heard: u64,
-    /// Members that were left since there was news.
-    left: u64,
+    last_progress: u64,
+    /// Number of members abandoned for silence since the last progress.
+    silent_switches: u64,
 }
 
 impl Watcher {
-    /// The first one watches everything, others a part.
+    /// Creates a watcher. Number 0 watches all keys, and the others a subrange.
     pub fn new(number: usize) -> Self {
         let (from, end) = if number == 0 {
             ("\0", "\u{7f}")
@@ -39,30 +41,30 @@ impl Watcher {
             ("k1", "k4")
         };
         Self {
-            known: 1,
-            seen: Seen {
+            delivered: 1,
+            log: WatchLog {
                 name: format!("watcher {number}"),
                 from: from.to_owned(),
                 end: end.to_owned(),
                 first: 2,
-                ..Seen::default()
+                ..WatchLog::default()
             },
             stream: None,
             held: None,
-            heard: 0,
-            left: 0,
+            last_progress: 0,
+            silent_switches: 0,
         }
     }
 
-    /// What it saw.
-    pub fn seen(&self) -> Seen {
-        Seen {
-            last: self.known,
-            ..self.seen.clone()
+    /// Returns everything that the watcher has received.
+    pub fn log(&self) -> WatchLog {
+        WatchLog {
+            last: self.delivered,
+            ..self.log.clone()
         }
     }
 
-    /// The process of this member ends.
+    /// Drops the stream if it is on `member`, whose process is exiting.
     pub fn leave(&mut self, member: usize) {
         if self.stream.as_ref().is_some_and(|(at, ..)| *at == member) {
             self.stream = None;
@@ -71,52 +73,52 @@ impl Watcher {
 
     fn spec(&self) -> WatchSpec {
         WatchSpec {
-            key: self.seen.from.clone().into(),
-            end: self.seen.end.clone().into(),
-            start_revision: self.known + 1,
+            key: self.log.from.clone().into(),
+            end: self.log.end.clone().into(),
+            start_revision: self.delivered + 1,
             prev_kv: true,
             ..WatchSpec::default()
         }
     }
 
-    /// Takes an answer in; what is wrong with it.
-    fn take(&mut self, member: usize, now: u64, answer: &WatchResponse) -> Result<(), String> {
-        if answer.canceled {
+    /// Records a response, or returns the violation that it contains.
+    fn record_response(&mut self, member: usize, now: u64, response: &WatchResponse) -> Result<(), String> {
+        if response.canceled {
             return Err(format!(
                 "{} at {} is cancelled by member {member}: {} compacted {}",
-                self.seen.name, self.known, answer.cancel_reason, answer.compact_revision
+                self.log.name, self.delivered, response.cancel_reason, response.compact_revision
             ));
         }
-        if answer.created {
+        if response.created {
             return Ok(());
         }
-        let before = self.known;
-        let mut reached = answer.header.as_ref().map_or(0, |header| header.revision);
-        for event in &answer.events {
+        let before = self.delivered;
+        let mut reached = response.header.as_ref().map_or(0, |header| header.revision);
+        for event in &response.events {
             let Some(kv) = &event.kv else {
                 return Err("an event without a key".to_owned());
             };
-            let (key, pair) = Pair::of(kv);
-            reached = pair.modified;
-            let last = self.seen.changes.last().map_or(0, |last| last.revision);
+            let (key, pair) = KeyState::from_kv(kv);
+            reached = pair.mod_revision;
+            let last = self.log.changes.last().map_or(0, |last| last.revision);
             if reached <= before || reached < last {
                 return Err(format!(
                     "{} gets {key} at {reached} from member {member} after {before} and {last}",
-                    self.seen.name
+                    self.log.name
                 ));
             }
             let deleted = event.r#type == EventType::Delete as i32;
-            self.seen.changes.push(Change {
+            self.log.changes.push(Change {
                 revision: reached,
                 key,
-                now: (!deleted).then_some(pair),
-                before: event.prev_kv.as_ref().map(|kv| Pair::of(kv).1),
+                after: (!deleted).then_some(pair),
+                before: event.prev_kv.as_ref().map(|kv| KeyState::from_kv(kv).1),
             });
         }
-        if reached > self.known {
-            (self.known, self.heard, self.left) = (reached, now, 0);
+        if reached > self.delivered {
+            (self.delivered, self.last_progress, self.silent_switches) = (reached, now, 0);
         }
-        self.seen.sights.push(Sight {
+        self.log.observations.push(Observation {
             endpoint: member,
             at: Duration::from_micros(now),
             revision: reached,
@@ -125,11 +127,11 @@ impl Watcher {
     }
 }
 
-/// A member whose data were changed tells events without the pair before if it cannot read that. Leaves those out, and what
-/// comes after them; whether there are any.
-fn leave_out_unknown(answer: &mut WatchResponse) -> bool {
+/// Drops the first event that lacks its previous value, and all events from that revision on.
+/// Returns whether it dropped any. A member omits the previous value if that record is corrupt.
+fn truncate_at_missing_prev_kv(response: &mut WatchResponse) -> bool {
     let modified = |event: &Event| event.kv.as_ref().map_or(0, RawKv::mod_revision);
-    let first = answer.events.iter().find(|event| {
+    let first = response.events.iter().find(|event| {
         let created = event
             .kv
             .as_ref()
@@ -139,32 +141,32 @@ fn leave_out_unknown(answer: &mut WatchResponse) -> bool {
     let Some(first) = first.map(modified) else {
         return false;
     };
-    answer.events.retain(|event| modified(event) < first);
+    response.events.retain(|event| modified(event) < first);
     true
 }
 
 impl World {
-    /// A watcher looks for news, and the hub of its member gets some time.
+    /// Polls a watcher, and lets its member's watch hub run.
     pub fn watch(&mut self, number: usize) {
-        let pause = 1 + self.dice.below(30) as u64;
-        self.plan(self.now + pause * MS, world::Event::Watch(number));
-        let (at, life) = match &self.watchers[number].stream {
-            Some((member, life, ..)) => (*member, *life),
-            None => return self.watch_elsewhere(number),
+        let pause = 1 + self.rng.below(30) as u64;
+        self.schedule(self.now + pause * MS, world::Event::Watch(number));
+        let (at, incarnation) = match &self.watchers[number].stream {
+            Some((member, incarnation, ..)) => (*member, *incarnation),
+            None => return self.reconnect_watcher(number),
         };
         let watcher = &self.watchers[number];
-        let patience = SILENT * (1 + watcher.left);
-        let silent = watcher.known < self.clients.revision && self.now > watcher.heard + patience;
-        let lives = self.hosts[at].life == life
+        let timeout = SILENCE_TIMEOUT * (1 + watcher.silent_switches);
+        let silent = watcher.delivered < self.clients.revision && self.now > watcher.last_progress + timeout;
+        let is_usable = self.hosts[at].incarnation == incarnation
             && self.serving(at).is_some_and(|process| process.is_healthy());
-        self.watchers[number].left += u64::from(silent);
-        if !lives || silent || self.dice.below(150) == 0 {
-            return self.watch_elsewhere(number);
+        self.watchers[number].silent_switches += u64::from(silent);
+        if !is_usable || silent || self.rng.below(150) == 0 {
+            return self.reconnect_watcher(number);
         }
-        let (reads, asks, takes) = (
-            self.dice.below(3) == 0,
-            self.dice.below(5) == 0,
-            self.dice.below(6),
+        let (reads, requests_progress, max_items) = (
+            self.rng.below(3) == 0,
+            self.rng.below(5) == 0,
+            self.rng.below(6),
         );
         let Some(process) = &mut self.hosts[at].process else {
             return;
@@ -177,12 +179,12 @@ impl World {
         let Some((_, _, control, _)) = &watcher.stream else {
             return;
         };
-        if asks {
-            // Too many requests wait: it will be asked again.
+        if requests_progress {
+            // If the request queue is full, a later poll tries again.
             let _ = control.progress();
         }
         let store = process.member.store();
-        for _ in 0..takes {
+        for _ in 0..max_items {
             let next = watcher
                 .held
                 .take()
@@ -198,26 +200,26 @@ impl World {
                 .probe
                 .is_damaged
                 .load(std::sync::atomic::Ordering::Relaxed);
-            for mut answer in responses {
-                if answer.canceled && was_damaged {
-                    return self.watch_elsewhere(number);
+            for mut response in responses {
+                if response.canceled && was_damaged {
+                    return self.reconnect_watcher(number);
                 }
-                let short = store.has_corrupt_records() && leave_out_unknown(&mut answer);
-                if !(short && answer.events.is_empty())
-                    && let Err(error) = watcher.take(at, self.now, &answer)
+                let truncated = store.has_corrupt_records() && truncate_at_missing_prev_kv(&mut response);
+                if !(truncated && response.events.is_empty())
+                    && let Err(error) = watcher.record_response(at, self.now, &response)
                 {
-                    self.witness.accuse(error);
+                    self.oracle.report_violation(error);
                 }
-                if short {
-                    return self.watch_elsewhere(number);
+                if truncated {
+                    return self.reconnect_watcher(number);
                 }
             }
         }
     }
 
-    fn watch_elsewhere(&mut self, number: usize) {
-        let member = self.dice.below(self.hosts.len());
-        let life = self.hosts[member].life;
+    fn reconnect_watcher(&mut self, number: usize) {
+        let member = self.rng.below(self.hosts.len());
+        let incarnation = self.hosts[member].incarnation;
         self.watchers[number].stream = None;
         self.watchers[number].held = None;
         let spec = self.watchers[number].spec();
@@ -232,8 +234,8 @@ impl World {
         });
         if control.create(spec).is_ok() {
             let watcher = &mut self.watchers[number];
-            watcher.stream = Some((member, life, control, receiver));
-            watcher.heard = now;
+            watcher.stream = Some((member, incarnation, control, receiver));
+            watcher.last_progress = now;
         }
     }
 }

@@ -7,13 +7,13 @@ use consensus::Role;
 use process::StartError;
 
 use crate::node::lock;
-use crate::script::Broken;
+use crate::script::InjectedBug;
 use crate::world::{Event, MS, World};
 
 /// One kind of work of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Work {
-    /// A timer of a task, or raft's tick, is due.
+    /// A task's timer or the Raft tick is due.
     Timer,
     /// The consensus thread was woken.
     Consensus,
@@ -21,7 +21,7 @@ pub(crate) enum Work {
     Log,
     /// The apply thread takes the next batch, or retries a paused entry.
     Apply,
-    /// A thread for one blocking job runs.
+    /// One blocking job runs.
     Job,
     /// The backend commits.
     Commit,
@@ -34,23 +34,23 @@ pub(crate) enum Work {
 }
 
 impl World {
-    pub fn work(&mut self, member: usize, life: u64, work: Work) {
+    pub fn work(&mut self, member: usize, incarnation: u64, work: Work) {
         let host = &mut self.hosts[member];
-        let Some(process) = host.process.as_ref().filter(|_| host.life == life) else {
+        let Some(process) = host.process.as_ref().filter(|_| host.incarnation == incarnation) else {
             return;
         };
-        // The consensus thread of a single member writes the log itself.
+        // In a single-member cluster, the consensus thread writes the log itself.
         let writes =
             work == Work::Log || work == Work::Consensus && process.member.node().is_alone();
-        let held = match work {
+        let stalled_until = match work {
             _ if writes => host.paused_until.max(host.log_until),
             Work::Apply => host.paused_until.max(host.apply_until),
             _ => host.paused_until,
         };
-        if held > self.now {
-            return self.plan(held, Event::Work { member, life, work });
+        if stalled_until > self.now {
+            return self.schedule(stalled_until, Event::Work { member, incarnation, work });
         }
-        self.note((member as u64) << 8 | work as u64);
+        self.add_to_trace((member as u64) << 8 | work as u64);
         let result = self.perform(member, work);
         if self.hosts[member].process.is_some() && self.survives(member, result) {
             self.settle(member);
@@ -58,11 +58,11 @@ impl World {
     }
 
     fn perform(&mut self, member: usize, work: Work) -> Result<(), String> {
-        let (now, choice) = (self.now, self.dice.below(100));
+        let (now, choice) = (self.now, self.rng.below(100));
         let Some(process) = self.hosts[member].enter(now) else {
             return Ok(());
         };
-        process.planned.retain(|planned| *planned != work);
+        process.scheduled.retain(|scheduled| *scheduled != work);
         match work {
             Work::Timer if process.timer_at <= now => process.timer_at = u64::MAX,
             Work::Timer => {}
@@ -70,23 +70,23 @@ impl World {
             Work::Log => process.raft.write(),
             Work::Apply => process.apply.step(),
             Work::Job => match process.executor.take_job(choice) {
-                Some(("storage-version", _)) if self.broken == Broken::Storage => {}
+                Some(("storage-version", _)) if self.injected_bug == InjectedBug::Storage => {}
                 Some((_, job)) => job(),
                 None => {}
             },
             Work::Commit => {
                 let committed = process.member.store().backend().flush();
-                self.plan_work(member, work, (5 + choice as u64) * MS);
+                self.schedule_work(member, work, (5 + choice as u64) * MS);
                 return committed.map_err(|error| error.to_string());
             }
             Work::Scrub => {
                 process.scrubber.step();
                 let pause = process.scrubber.pause().as_micros() as u64;
-                self.plan_work(member, work, pause);
+                self.schedule_work(member, work, pause);
             }
             Work::Connect => {
                 self.connect(member);
-                self.plan_work(member, work, (5 + choice as u64 / 4) * MS);
+                self.schedule_work(member, work, (5 + choice as u64 / 4) * MS);
             }
             Work::Leave => self.leave(member),
         }
@@ -106,15 +106,15 @@ impl World {
         let outgoing = mem::take(&mut *lock(&process.peers.outbox));
         let outcomes = mem::take(&mut *lock(&process.outcomes));
         self.check_process(member);
-        // What a process produces after its last access to the disk has failed does not leave it.
+        // The process was killed at its last disk access, so discard what it produced after that.
         if self.hosts[member].disk.killed() {
             drop(outgoing);
-            return self.end(member);
+            return self.terminate(member);
         }
-        for one in outgoing {
-            self.dispatch(member, one);
+        for item in outgoing {
+            self.dispatch(member, item);
         }
-        self.schedule(member);
+        self.schedule_ready_work(member);
         for event in events {
             self.handle_event(member, event);
         }
@@ -123,7 +123,7 @@ impl World {
         }
     }
 
-    fn schedule(&mut self, member: usize) {
+    fn schedule_ready_work(&mut self, member: usize) {
         let Some(process) = &mut self.hosts[member].process else {
             return;
         };
@@ -136,11 +136,11 @@ impl World {
             (Work::Apply, process.apply.is_paused(), 1000, 10_000),
             (Work::Job, process.executor.jobs() > 0, 50, 8000),
         ];
-        let mut plans = Vec::new();
+        let mut to_schedule = Vec::new();
         for (work, is_wanted, least, spread) in wanted {
-            if is_wanted && !process.planned.contains(&work) {
-                process.planned.push(work);
-                plans.push((work, least + self.dice.below(spread) as u64));
+            if is_wanted && !process.scheduled.contains(&work) {
+                process.scheduled.push(work);
+                to_schedule.push((work, least + self.rng.below(spread) as u64));
             }
         }
         let timers = process
@@ -149,19 +149,19 @@ impl World {
             .into_iter()
             .chain(tick.filter(|_| !is_due));
         if let Some(next) = timers.min() {
-            // A little late, so that a slow clock has reached it too.
+            // Fire slightly late, so that a slow clock has reached the deadline too.
             let delay = next.saturating_duration_since(now).as_micros() as u64 * 1001 / 1000 + 2;
             if self.now + delay < process.timer_at {
                 process.timer_at = self.now + delay;
-                plans.push((Work::Timer, delay));
+                to_schedule.push((Work::Timer, delay));
             }
         }
-        for (work, delay) in plans {
-            self.plan_work(member, work, delay);
+        for (work, delay) in to_schedule {
+            self.schedule_work(member, work, delay);
         }
     }
 
-    /// Invariants that hold after every piece of work.
+    /// Checks the invariants that must hold after every work item.
     fn check_process(&mut self, member: usize) {
         let host = &mut self.hosts[member];
         let Some(process) = &host.process else {
@@ -171,29 +171,29 @@ impl World {
         let node = process.member.node();
         let status = node.status();
         if status.role == Role::Leader {
-            self.witness.leads(status.term, status.id);
+            self.oracle.record_leader(status.term, status.id);
         }
         if let Some(excess) = process.excess() {
-            self.witness
-                .accuse(format!("member {member} keeps too much: {excess}"));
+            self.oracle
+                .report_violation(format!("member {member} exceeds a queue bound: {excess}"));
         }
         if node.malformed_messages() > 0 {
-            self.witness
-                .accuse(format!("member {member} rejects a message as malformed"));
+            self.oracle
+                .report_violation(format!("member {member} rejects a message as malformed"));
         }
         self.check_reactions(member);
     }
 
-    /// Does what the server's main thread does.
+    /// Handles an event as the server's main thread does.
     fn handle_event(&mut self, member: usize, event: process::Event) {
         let Some(process) = &mut self.hosts[member].process else {
             return;
         };
         match event {
             process::Event::Published => process.serves = true,
-            process::Event::Removed if !process.planned.contains(&Work::Leave) => {
-                process.planned.push(Work::Leave);
-                self.plan_work(member, Work::Leave, MS);
+            process::Event::Removed if !process.scheduled.contains(&Work::Leave) => {
+                process.scheduled.push(Work::Leave);
+                self.schedule_work(member, Work::Leave, MS);
             }
             process::Event::Fatal(StartError::Fatal { message, .. })
                 if message == bootstrap::DATA_DIVERGED =>
@@ -205,10 +205,11 @@ impl World {
         }
     }
 
-    /// A removed member exits once no other member counts on it. In etcd too, one that exits earlier can cost the quorum.
+    /// Lets a removed member exit once no other member counts on it. As in etcd, exiting earlier
+    /// can cost the quorum.
     fn leave(&mut self, member: usize) {
         let id = self.hosts[member].id;
-        // Another removed member has no say, and may never learn of this removal.
+        // Ignore other removed members: they have no vote, and may never learn of this removal.
         let is_removed = |id| {
             self.running()
                 .any(|(_, process)| process.member.membership().is_removed(id))
@@ -228,10 +229,10 @@ impl World {
         });
         if !is_counted_on {
             self.hosts[member].gone = true;
-            self.end(member);
+            self.terminate(member);
         } else if let Some(process) = &mut self.hosts[member].process {
-            process.planned.push(Work::Leave);
-            self.plan_work(member, Work::Leave, 100 * MS);
+            process.scheduled.push(Work::Leave);
+            self.schedule_work(member, Work::Leave, 100 * MS);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Time, and what is to happen when.
+//! Simulation core: virtual time, the event queue and the lifecycle of member processes.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,35 +8,36 @@ use tempfile::TempDir;
 use testkit::rng::Rng;
 
 use crate::clients::Clients;
-use crate::mail::Transfer;
-use crate::network::{Network, Parcel, Turn};
-use crate::node::{Flags, Host, LogCopy, Process, Refused, Request, Respond};
+use crate::delivery::Transfer;
+use crate::network::{Network, Packet, TransportEvent};
+use crate::node::{Flags, Host, LogCopy, Process, StartFailure, Request, Respond};
 use crate::operators::Operators;
-use crate::script::{Broken, Script, Step};
+use crate::script::{InjectedBug, Script, Step};
 use crate::watcher::Watcher;
-use crate::witness::Witness;
+use crate::oracle::Oracle;
 pub(crate) use crate::work::Work;
 
-/// A millisecond in the unit of all times here.
+/// One millisecond in simulated time, whose unit is the microsecond.
 pub(crate) const MS: u64 = 1000;
-/// How long a member that has ended stays down at most, in milliseconds. It may be back within the same election.
-const DOWN: [usize; 4] = [3, 40, 400, 400];
-/// How much wall clocks differ at most, in microseconds.
-const DIFFERENCE: usize = 1_000_000;
+/// Choices for the maximum downtime of a member, in milliseconds. The shortest restarts it within
+/// one election.
+const MAX_DOWNTIMES_MILLIS: [usize; 4] = [3, 40, 400, 400];
+/// Maximum initial offset between wall clocks, in microseconds.
+const MAX_CLOCK_SKEW_MICROS: usize = 1_000_000;
 
-/// Something that is to happen.
+/// A scheduled event.
 pub(crate) enum Event {
     Step(Step),
     Start(usize),
     Work {
         member: usize,
-        life: u64,
+        incarnation: u64,
         work: Work,
     },
-    Arrive(Parcel),
-    /// Connections do something.
-    Network(Turn),
-    /// A member hears that what it had for another one is lost.
+    Arrive(Packet),
+    /// A member's transport acts.
+    Network(TransportEvent),
+    /// Member `from` learns that its messages to member `to` were lost.
     Unreachable {
         from: usize,
         to: usize,
@@ -51,135 +52,136 @@ pub(crate) enum Event {
     },
     /// A response arrives at this member.
     Response(usize, Respond),
-    /// A member gets an older copy of its log back.
+    /// A member's log is replaced with an older copy.
     OldLog(usize, LogCopy),
     Renew {
         lease: i64,
         until: u64,
     },
     Watch(usize),
-    /// A full disk has room again.
-    Room(usize),
-    /// A process that stood still goes on.
+    /// A full disk has free space again.
+    FreeSpace(usize),
+    /// A paused process resumes.
     Wake(usize),
     /// Operators start new members and replace those that have stopped.
     Operate,
 }
 
-/// What a run was like.
+/// Violations and statistics of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// What is wrong; empty if nothing is.
-    pub broken: Vec<String>,
-    /// Requests with an answer.
-    pub answered: usize,
-    /// Changes of keys.
+    /// The violations found; empty if the run passed.
+    pub violations: Vec<String>,
+    /// Number of requests that received a response.
+    pub completed: usize,
+    /// Number of key changes.
     pub changes: usize,
-    /// Faults that happened, and work of operators.
+    /// Number of faults and operator actions.
     pub faults: usize,
-    /// Processes that were started.
+    /// Number of process starts.
     pub starts: usize,
-    /// Databases that were sent.
+    /// Number of database snapshots sent.
     pub transfers: usize,
-    /// Elections that were won.
+    /// Number of elections won.
     pub elections: usize,
-    /// Members that shut down because their data is corrupt.
-    pub condemned: usize,
-    /// Corrupt records that were repaired.
+    /// Number of members that shut down because their data is corrupt.
+    pub corruption_shutdowns: usize,
+    /// Number of corrupt records repaired.
     pub repaired: usize,
-    /// Members that got an older log back.
+    /// Number of times that an older log was restored.
     pub old_logs: usize,
-    /// Runs in which the cluster went to the release before.
+    /// Number of runs in which the cluster was downgraded.
     pub downgrades: usize,
-    /// The same for two runs exactly if they were the same.
+    /// A hash of the run's events, used to check determinism.
     pub trace: u64,
 }
 
-/// A cluster and everything that happens to it.
+/// A cluster and its simulated environment.
 pub(crate) struct World {
     pub now: u64,
     events: BTreeMap<(u64, u64), Event>,
-    planned: u64,
-    pub dice: Rng,
-    pub broken: Broken,
+    event_count: u64,
+    pub rng: Rng,
+    pub injected_bug: InjectedBug,
     pub hosts: Vec<Host>,
     /// The number of initial members.
-    pub founders: usize,
+    pub initial_members: usize,
     pub operators: Operators,
-    /// Until then databases are sent with the snapshot of an earlier entry.
+    /// Until this time, databases are sent with the snapshot of an earlier entry.
     pub ahead_until: u64,
-    /// Lost requests and responses. Their senders notice nothing before their timeouts.
+    /// Lost requests and responses, kept alive so that their senders notice nothing before they
+    /// time out.
     pub lost: Vec<Event>,
-    /// Where disks are.
+    /// The directory that contains the hosts' disks.
     pub dir: PathBuf,
     pub network: Network,
     pub clients: Clients,
     pub watchers: Vec<Watcher>,
-    /// What the system keeps for processes that stand still, in the order in which it came.
-    pub held: BTreeMap<usize, Vec<Parcel>>,
-    pub witness: Arc<Witness>,
+    /// Packets buffered for paused processes, in order of arrival.
+    pub held: BTreeMap<usize, Vec<Packet>>,
+    pub oracle: Arc<Oracle>,
     pub report: Report,
 }
 
-/// Plays a script. All files of the run are in a directory of its own that is gone afterwards.
+/// Runs a script in a temporary directory.
 ///
 /// # Panics
-/// When that directory cannot be made or used.
-pub fn play(script: &Script) -> Report {
-    let dir = place();
+/// If the directory cannot be created or used.
+pub fn simulate(script: &Script) -> Report {
+    let dir = scratch_dir();
     let mut world = World::new(script, dir.path());
     world.run(script);
-    if world.witness.is_content() {
+    if world.oracle.is_clean() {
         world.finish();
     }
     world.report()
 }
 
-/// A new directory for a run, in memory if that is possible.
+/// Creates a temporary directory for a run, in memory if possible.
 ///
 /// # Panics
-/// When it cannot be made.
-pub fn place() -> TempDir {
+/// If the directory cannot be created.
+pub fn scratch_dir() -> TempDir {
     let memory = Path::new("/dev/shm");
-    let place = if memory.is_dir() {
+    let parent = if memory.is_dir() {
         memory
     } else {
         Path::new("/tmp")
     };
-    let dir = tempfile::Builder::new().prefix("sim").tempdir_in(place);
+    let dir = tempfile::Builder::new().prefix("sim").tempdir_in(parent);
     dir.expect("a directory for the run")
 }
 
 impl World {
     pub fn new(script: &Script, dir: &Path) -> Self {
-        let mut dice = Rng::new(script.seed);
-        let mut hosts = Host::founders(dir, script.founders).expect("disks for the members");
-        let mut network = Network::new(dice.bits());
-        network.twice = script.broken == Broken::Once;
+        let mut rng = Rng::new(script.seed);
+        let mut hosts = Host::initial_members(dir, script.initial_members).expect("disks for the members");
+        let mut network = Network::new(rng.bits());
+        network.duplicates_proposals = script.injected_bug == InjectedBug::Once;
         for host in &mut hosts {
             network.add(host.id);
-            host.break_promise(script.broken);
-            host.clocks.set(dice.below(DIFFERENCE) as i64);
+            host.inject_bug(script.injected_bug);
+            host.clocks.shift_wall_clock(rng.below(MAX_CLOCK_SKEW_MICROS) as i64);
         }
         // Some clusters have etcd members, which neither report digests nor supply records.
-        if dice.below(5) == 0 {
+        if rng.below(5) == 0 {
             for host in hosts.iter_mut().skip(1) {
-                host.is_etcd = dice.below(3) > 0;
+                host.is_etcd = rng.below(3) > 0;
             }
         }
         if !tracing::dispatcher::has_been_set() {
-            // Members write a few lines past `tracing`, such as rejected membership changes.
+            // Members log a few lines without `tracing`, such as rejected membership changes.
             logging::set_level(logging::Level::Fatal);
         }
         Self {
             now: 0,
             events: BTreeMap::new(),
-            planned: 0,
-            operators: Operators::new(&mut dice),
-            dice,
-            broken: script.broken,
+            event_count: 0,
+            operators: Operators::new(&mut rng),
+            rng,
+            injected_bug: script.injected_bug,
             hosts,
-            founders: script.founders,
+            initial_members: script.initial_members,
             ahead_until: 0,
             lost: Vec::new(),
             dir: dir.to_path_buf(),
@@ -187,99 +189,100 @@ impl World {
             clients: Clients::default(),
             watchers: (0..2).map(Watcher::new).collect(),
             held: BTreeMap::new(),
-            witness: Arc::default(),
+            oracle: Arc::default(),
             report: Report::default(),
         }
     }
 
-    /// Plays all steps.
+    /// Runs all steps of `script`.
     pub fn run(&mut self, script: &Script) {
-        for member in 0..script.founders {
+        for member in 0..script.initial_members {
             self.start(member);
         }
         for step in &script.steps {
-            self.plan(step.time * MS, Event::Step(*step));
+            self.schedule(step.time * MS, Event::Step(*step));
         }
-        self.plan(0, Event::Operate);
+        self.schedule(0, Event::Operate);
         for watcher in 0..self.watchers.len() {
-            self.plan(200 * MS, Event::Watch(watcher));
+            self.schedule(200 * MS, Event::Watch(watcher));
         }
         let last = script.steps.last().map_or(0, |step| step.time * MS);
         self.run_until(last + 100 * MS);
     }
 
-    /// Lets everything happen up to then, unless something is wrong.
+    /// Processes events up to `time`, or until the first violation.
     pub fn run_until(&mut self, time: u64) {
-        while self.witness.is_content()
+        while self.oracle.is_clean()
             && let Some(entry) = self.events.first_entry()
             && entry.key().0 <= time
         {
             let ((now, _), event) = entry.remove_entry();
             self.now = self.now.max(now);
-            self.happen(event);
+            self.process_event(event);
         }
         self.now = self.now.max(time);
     }
 
-    pub fn plan(&mut self, time: u64, event: Event) {
-        self.planned += 1;
+    pub fn schedule(&mut self, time: u64, event: Event) {
+        self.event_count += 1;
         self.events
-            .insert((time.max(self.now), self.planned), event);
+            .insert((time.max(self.now), self.event_count), event);
     }
 
-    pub fn plan_work(&mut self, member: usize, work: Work, delay: u64) {
-        let life = self.hosts[member].life;
-        let event = Event::Work { member, life, work };
-        self.plan(self.now + delay, event);
+    pub fn schedule_work(&mut self, member: usize, work: Work, delay: u64) {
+        let incarnation = self.hosts[member].incarnation;
+        let event = Event::Work { member, incarnation, work };
+        self.schedule(self.now + delay, event);
     }
 
-    pub fn note(&mut self, what: u64) {
-        let mixed = self.report.trace ^ what.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ self.now;
+    pub fn add_to_trace(&mut self, value: u64) {
+        let mixed = self.report.trace ^ value.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ self.now;
         self.report.trace = mixed.rotate_left(17).wrapping_mul(0x0100_0000_01b3);
     }
 
-    fn happen(&mut self, event: Event) {
+    fn process_event(&mut self, event: Event) {
         match event {
             Event::Step(step) => {
-                self.note(step.what as u64);
+                self.add_to_trace(step.action as u64);
                 self.step(step);
             }
             Event::Start(member) => self.start(member),
-            Event::Work { member, life, work } => self.work(member, life, work),
-            Event::Arrive(parcel) => self.arrive(parcel),
-            Event::Network(turn) => self.turn(turn),
+            Event::Work { member, incarnation, work } => self.work(member, incarnation, work),
+            Event::Arrive(packet) => self.arrive(packet),
+            Event::Network(turn) => self.transport_event(turn),
             Event::Unreachable { from, to } => self.unreachable(from, to),
-            Event::Database(transfer) => self.database(*transfer),
+            Event::Database(transfer) => self.finish_transfer(*transfer),
             Event::Request { from, to, request } => self.serve(from, to, request),
             Event::Response(member, respond) => self.take_response(member, respond),
             Event::OldLog(member, copy) => self.restore_log(member, &copy),
             Event::Renew { lease, until } => self.renew(lease, until),
             Event::Watch(watcher) => self.watch(watcher),
             Event::Wake(member) => self.wake(member),
-            Event::Room(member) => self.hosts[member].disk.clear_faults(),
-            Event::Operate => self.look_after_members(),
+            Event::FreeSpace(member) => self.hosts[member].disk.clear_faults(),
+            Event::Operate => self.reconcile_members(),
         }
     }
 
-    /// Whether a process lives on after some work. It ends by itself only where faults were injected.
+    /// Returns whether a process survives work that returned `result`. An error without an injected
+    /// fault is a violation.
     pub fn survives(&mut self, member: usize, result: Result<(), String>) -> bool {
         let host = &self.hosts[member];
         if host.disk.killed() {
-            self.end(member);
+            self.terminate(member);
             return false;
         }
         let Err(error) = result else {
             return true;
         };
-        if !host.has_met_faults() {
-            let text = format!("member {member} ended by itself: {error}");
-            self.witness.accuse(text);
+        if !host.has_hit_faults() {
+            let violation = format!("member {member} exited unexpectedly: {error}");
+            self.oracle.report_violation(violation);
         }
-        self.end(member);
+        self.terminate(member);
         false
     }
 
-    /// Starts a member's process, or plans to try again.
+    /// Starts a member's process, or schedules another attempt.
     pub fn start(&mut self, member: usize) {
         let host = &self.hosts[member];
         if host.process.is_some() || host.gone {
@@ -288,71 +291,71 @@ impl World {
         host.disk.restart();
         host.disk.clear_faults();
         let max_learners = self.choose_max_learners(member);
-        let flags = Flags::draw(&mut self.dice, max_learners);
+        let flags = Flags::draw(&mut self.rng, max_learners);
         let host = &mut self.hosts[member];
         host.max_learners = max_learners;
         self.report.starts += 1;
-        match host.start(self.now, &flags, self.broken, &self.witness) {
-            Ok(()) if host.condemned => {
-                let text = format!("member {member} starts with data that it has given up");
-                self.witness.accuse(text);
+        match host.start(self.now, &flags, self.injected_bug, &self.oracle) {
+            Ok(()) if host.marked_corrupt => {
+                let violation = format!("member {member} starts with data that it had marked as corrupt");
+                self.oracle.report_violation(violation);
             }
             Ok(()) => {}
-            Err(Refused::Condemned) => {
-                (host.condemned, host.gone) = (true, true);
+            Err(StartFailure::MarkedCorrupt) => {
+                (host.marked_corrupt, host.gone) = (true, true);
                 return;
             }
-            Err(Refused::Fault) => {
-                self.end(member);
+            Err(StartFailure::Fault) => {
+                self.terminate(member);
                 return;
             }
-            Err(Refused::Files(error)) => {
-                let text = format!("member {member} does not start: {error}");
-                self.witness.accuse(text);
+            Err(StartFailure::BadFiles(error)) => {
+                let violation = format!("member {member} does not start: {error}");
+                self.oracle.report_violation(violation);
                 return;
             }
         }
         for work in [Work::Connect, Work::Commit, Work::Scrub] {
-            let delay = self.dice.below(10) as u64;
-            self.plan_work(member, work, delay * MS);
+            let delay = self.rng.below(10) as u64;
+            self.schedule_work(member, work, delay * MS);
         }
         self.settle(member);
     }
 
-    /// A process is over. Somebody starts it again.
-    pub fn end(&mut self, member: usize) {
-        let seed = self.dice.bits();
+    /// Terminates a member's process and schedules its restart, unless the member is gone.
+    pub fn terminate(&mut self, member: usize) {
+        let seed = self.rng.bits();
         for watcher in &mut self.watchers {
             watcher.leave(member);
         }
         let host = &mut self.hosts[member];
         if host.process.is_some() {
-            (host.ended_at, host.stopping_since) = (self.now, None);
+            (host.exited_at, host.stopping_since) = (self.now, None);
         }
         host.kill();
         if std::mem::take(&mut host.loses_power) {
             host.disk.cut_power(seed).expect("the disk of a member");
         }
-        if self.broken != Broken::Disks {
-            host.mend_unlisted().expect("the disk of a member");
+        if self.injected_bug != InjectedBug::Disks {
+            host.restore_unlisted_records().expect("the disk of a member");
         }
         self.network.disconnect(self.now, member);
-        self.plan_network();
+        self.schedule_network_events();
         if !self.hosts[member].gone {
-            let longest = self.dice.pick(&DOWN);
-            let delay = 1 + self.dice.below(longest) as u64;
-            self.plan(self.now + delay * MS, Event::Start(member));
+            let longest = self.rng.pick(&MAX_DOWNTIMES_MILLIS);
+            let delay = 1 + self.rng.below(longest) as u64;
+            self.schedule(self.now + delay * MS, Event::Start(member));
         }
     }
 
-    /// Whether a member's process runs and does not stand still.
+    /// Returns whether a member's process is running and not paused.
     pub fn is_awake(&self, member: usize) -> bool {
         let host = &self.hosts[member];
         host.process.is_some() && host.paused_until <= self.now
     }
 
-    /// A process that clients can use. They keep away from a diverged member until it has found out: it serves wrong data
-    /// before that, as etcd would.
+    /// Returns the member's process if clients can use it. They avoid a diverged member until it
+    /// has detected the divergence, because until then it serves wrong data, as etcd would.
     pub fn serving(&mut self, member: usize) -> Option<&mut Process> {
         let host = self
             .hosts
@@ -365,7 +368,7 @@ impl World {
         host.enter(self.now).filter(is_usable)
     }
 
-    /// The members whose process runs.
+    /// Returns the members that have a process.
     pub fn running(&self) -> impl Iterator<Item = (usize, &Process)> {
         self.hosts
             .iter()
@@ -374,10 +377,10 @@ impl World {
 
     fn report(mut self) -> Report {
         let mut report = std::mem::take(&mut self.report);
-        report.broken = self.witness.broken();
-        report.answered = self.clients.answered();
-        report.changes = self.witness.everything().changes.len();
-        report.elections = self.witness.elections();
+        report.violations = self.oracle.violations();
+        report.completed = self.clients.completed();
+        report.changes = self.oracle.reference_log().changes.len();
+        report.elections = self.oracle.elections();
         let repaired = self
             .hosts
             .iter()

@@ -1,78 +1,80 @@
-//! Promises that members rely on, broken by what is around them: seeds must find each, or they would not find a member
-//! that breaks its own either.
+//! Tests of the simulator itself: it must detect each injected bug, or it would miss similar bugs
+//! in the member.
 
-use sim::shrink::play_caught;
-use sim::{Broken, Script, Step, What, generate};
+use sim::shrink::simulate_catching_panics;
+use sim::{InjectedBug, Script, Step, Action, generate};
 
-/// Seeds that may be needed.
-const SEEDS: u64 = 2000;
+/// Maximum number of seeds to try.
+const MAX_SEEDS: u64 = 2000;
 
-fn is_found(broken: Broken) -> u64 {
-    is_found_in(broken, generate::script)
+fn detecting_seed(bug: InjectedBug) -> u64 {
+    detecting_seed_in(bug, generate::script)
 }
 
-/// Which seed finds it.
-fn is_found_in(broken: Broken, script: fn(u64) -> Script) -> u64 {
-    let found = (0..SEEDS).find(|seed| {
+/// Returns the first seed whose script detects `bug`.
+fn detecting_seed_in(bug: InjectedBug, script: fn(u64) -> Script) -> u64 {
+    let found = (0..MAX_SEEDS).find(|seed| {
         let mut script = script(*seed);
-        script.broken = broken;
-        !play_caught(&script).broken.is_empty()
+        script.injected_bug = bug;
+        !simulate_catching_panics(&script).violations.is_empty()
     });
-    println!("{broken:?}: found by seed {found:?}");
-    let seed = found.unwrap_or_else(|| panic!("{broken:?} is not found by {SEEDS} seeds"));
-    // Nothing else is wrong with that seed.
-    let otherwise = play_caught(&script(seed)).broken;
+    println!("{bug:?}: found by seed {found:?}");
+    let seed = found.unwrap_or_else(|| panic!("{bug:?} is not found by {MAX_SEEDS} seeds"));
+    // Without the bug, the same seed must pass.
+    let otherwise = simulate_catching_panics(&script(seed)).violations;
     assert!(otherwise.is_empty(), "seed {seed}: {otherwise:#?}");
     seed
 }
 
 #[test]
-fn a_disk_that_lies_about_syncs_is_found() {
-    is_found(Broken::Syncs);
+fn detects_ignored_syncs() {
+    detecting_seed(InjectedBug::Syncs);
 }
 
 #[test]
-fn a_log_that_forgets_votes_is_found() {
-    // Two elections have to meet, with the end of a process between them.
-    let elections = |seed| generate::full_of(&[What::Kill, What::Transfer], seed);
-    is_found_in(Broken::Votes, elections);
+fn detects_lost_votes() {
+    // This needs two competing elections with a process exit between them.
+    let elections = |seed| generate::with_many_faults(&[Action::Kill, Action::Transfer], seed);
+    detecting_seed_in(InjectedBug::Votes, elections);
 }
 
-/// Whenever a key is deleted, other clients delete it through all members, too, and logs are slow, so that many requests are
-/// under way at once.
-fn rivals(seed: u64) -> Script {
-    let mut script = generate::about(What::SlowLog, seed);
-    let deletes = script.steps.iter().filter(|step| step.what == What::Delete);
-    let rivals =
-        deletes.flat_map(|step| (0..script.founders).map(|member| Step { member, ..*step }));
-    let rivals: Vec<Step> = rivals.collect();
-    script.steps.extend(rivals);
+/// Returns a script that sends each delete through all members at once, with slow logs so that many
+/// requests are in flight.
+fn concurrent_deletes(seed: u64) -> Script {
+    let mut script = generate::focused_on(Action::SlowLog, seed);
+    let deletes = script.steps.iter().filter(|step| step.action == Action::Delete);
+    let duplicates =
+        deletes.flat_map(|step| (0..script.initial_members).map(|member| Step { member, ..*step }));
+    let duplicates: Vec<Step> = duplicates.collect();
+    script.steps.extend(duplicates);
     script.steps.sort_by_key(|step| step.time);
     script
 }
 
-/// That is why members begin to count their request ids at a random number, not at the time as etcd does.
+/// This is why members start their request IDs at a random number, and not at the time as etcd
+/// does.
 #[test]
-fn equal_requests_with_equal_ids_are_found() {
-    is_found_in(Broken::Ids, rivals);
+fn detects_identical_requests_with_equal_ids() {
+    detecting_seed_in(InjectedBug::Ids, concurrent_deletes);
 }
 
 #[test]
-fn a_network_that_proposes_twice_is_found() {
-    is_found(Broken::Once);
+fn detects_duplicated_proposals() {
+    detecting_seed(InjectedBug::Once);
 }
 
-/// Leases end when the leader's clock says so.
+/// Leases expire by the leader's clock.
 #[test]
-fn clocks_that_run_ahead_are_found() {
-    is_found(Broken::Clocks);
+fn detects_fast_clocks() {
+    detecting_seed(InjectedBug::Clocks);
 }
 
-/// Two of five members are cut off from the others, several times: a leader among them with a follower that still asks it.
+/// Returns a script that repeatedly partitions two of five members from the rest, so that a leader
+/// may be cut off with a follower that still sends it reads.
 fn minorities(seed: u64) -> Script {
     const MEMBERS: usize = 5;
-    let mut script = generate::full_of(&[What::Transfer], seed);
-    script.founders = MEMBERS;
+    let mut script = generate::with_many_faults(&[Action::Transfer], seed);
+    script.initial_members = MEMBERS;
     let end = script.steps.last().map_or(0, |step| step.time);
     for turn in 0..4 {
         let pair = [turn, turn + 1];
@@ -81,7 +83,7 @@ fn minorities(seed: u64) -> Script {
         for (member, other) in cut.flat_map(|(one, two)| [(one, two), (two, one)]) {
             script.steps.push(Step {
                 time: end / 5 * (turn as u64 + 1),
-                what: What::Cut,
+                action: Action::Cut,
                 member,
                 a: other as u64,
                 b: 2500,
@@ -92,31 +94,33 @@ fn minorities(seed: u64) -> Script {
     script
 }
 
-/// In clusters of three, whose followers are a quorum with the leader, such an answer is right.
+/// This needs five members: in a cluster of three, the leader and the requesting follower already
+/// form a quorum.
 #[test]
-fn leaders_that_answer_reads_without_a_quorum_are_found() {
-    is_found_in(Broken::Reads, minorities);
+fn detects_reads_without_quorum_confirmation() {
+    detecting_seed_in(InjectedBug::Reads, minorities);
 }
 
-/// Members know what they stored only as long as they run.
+/// A member knows the expected content of its records only while it runs.
 #[test]
-fn a_disk_that_changes_records_between_two_processes_is_found() {
-    is_found_in(Broken::Disks, |seed| generate::about(What::Damage, seed));
+fn detects_corruption_that_outlasts_a_restart() {
+    detecting_seed_in(InjectedBug::Disks, |seed| generate::focused_on(Action::Damage, seed));
 }
 
-/// A member without a lease that others have does nothing wrong while it runs, and the lease has ended when the run has.
+/// Only the comparison of databases during the run can find this: the member behaves correctly
+/// while it runs, and the lease has expired by the end.
 #[test]
-fn a_database_that_loses_leases_is_found_while_members_run() {
+fn detects_lost_leases_by_comparing_databases() {
     let is_found_by_comparison = |seed| {
         let mut script = generate::script(seed);
-        script.broken = Broken::Leases;
-        let broken = play_caught(&script).broken;
-        broken.iter().any(|why| why.contains("differ after entry"))
+        script.injected_bug = InjectedBug::Leases;
+        let violations = simulate_catching_panics(&script).violations;
+        violations.iter().any(|violation| violation.contains("differ after entry"))
     };
-    assert!((is_found(Broken::Leases)..SEEDS).any(is_found_by_comparison));
+    assert!((detecting_seed(InjectedBug::Leases)..MAX_SEEDS).any(is_found_by_comparison));
 }
 
 #[test]
-fn storage_that_does_not_follow_the_cluster_version_is_found() {
-    is_found(Broken::Storage);
+fn detects_stale_storage_version() {
+    detecting_seed(InjectedBug::Storage);
 }

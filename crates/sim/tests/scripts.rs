@@ -1,19 +1,19 @@
-//! Scripts of runs that failed once, made short.
+//! Regression tests: shrunk scripts of runs that once failed.
 
 use sim::Script;
-use sim::shrink::play_caught;
+use sim::shrink::simulate_catching_panics;
 
-fn goes_well(script: &str) {
+fn assert_passes(script: &str) {
     let script: Script = script.parse().unwrap();
-    let broken = play_caught(&script).broken;
-    assert!(broken.is_empty(), "{broken:#?}");
+    let violations = simulate_catching_panics(&script).violations;
+    assert!(violations.is_empty(), "{violations:#?}");
 }
 
-/// A leader comes back after its machine stood still. To its clock it was asked a moment ago whether it leads; if it renewed
-/// leases because of that, the present leader would end them before their time.
+/// A leader resumes after its machine was suspended. By its own clock, its leadership was confirmed
+/// a moment ago. If it renewed leases on that basis, the current leader would expire them early.
 #[test]
-fn a_leader_that_stood_still_renews_no_leases() {
-    goes_well(
+fn suspended_leader_does_not_renew_leases() {
+    assert_passes(
         "seed 1 founders 3 broken nothing
         616 lease 2 1 1300
         695 lease 0 1 1300
@@ -28,8 +28,8 @@ fn a_leader_that_stood_still_renews_no_leases() {
 /// A put needs the previous value, which is corrupt on one member. The others apply the put; if this one failed it and
 /// continued, all its later revisions would be wrong.
 #[test]
-fn a_member_does_not_refuse_alone_what_all_have_agreed_on() {
-    goes_well(
+fn corrupt_member_does_not_fail_an_entry_that_its_peers_apply() {
+    assert_passes(
         "seed 107 founders 3 broken nothing
         369 stop 2 306 0
         1064 put 2 0 0
@@ -40,10 +40,10 @@ fn a_member_does_not_refuse_alone_what_all_have_agreed_on() {
     );
 }
 
-/// A watcher that has fallen behind gets what is read from the database, where the key of a change is another one now.
+/// An unsynced watcher reads events from the database, where the key of one change is now corrupt.
 #[test]
-fn a_watcher_is_not_told_of_a_key_that_memory_made_up() {
-    goes_well(
+fn watcher_never_receives_a_corrupt_key() {
+    assert_passes(
         "seed 94 founders 1 broken nothing
         2362 put 1 3 2
         2367 fail-write 0 6 0
@@ -67,10 +67,11 @@ fn a_watcher_is_not_told_of_a_key_that_memory_made_up() {
     );
 }
 
-/// A lone member does refuse it. After a crash the same entry comes again, and memory is sound by then.
+/// A single member does fail a put whose previous value is corrupt. After a crash, the entry is
+/// replayed while the record is intact again.
 #[test]
-fn what_a_lone_member_has_refused_stays_refused() {
-    goes_well(
+fn entry_rejected_by_single_member_stays_rejected_on_replay() {
+    assert_passes(
         "seed 1 founders 1 broken nothing
         500 put 0 0 0
         600 put 0 1 0
@@ -83,10 +84,10 @@ fn what_a_lone_member_has_refused_stays_refused() {
     );
 }
 
-/// Two members that were removed one after the other: neither hears of the other one's removal.
+/// Two members are removed in quick succession, and neither learns of the other's removal.
 #[test]
 fn removed_members_do_not_wait_for_each_other() {
-    goes_well(
+    assert_passes(
         "seed 1896 founders 5 broken nothing
         638 fail-write 3 10 0
         652 put 4 4 0
@@ -97,10 +98,10 @@ fn removed_members_do_not_wait_for_each_other() {
     );
 }
 
-/// A write to the log fails half-way, and the process is killed before it can cut that off.
+/// A log write fails halfway, and the process is killed before it can truncate the partial record.
 #[test]
-fn half_a_write_does_not_keep_a_member_from_starting() {
-    goes_well(
+fn member_starts_after_torn_log_write() {
+    assert_passes(
         "seed 701591 founders 1 broken nothing
         3072 fail-write 0 0 0
         3144 kill 0 1 0

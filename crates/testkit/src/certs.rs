@@ -1,4 +1,4 @@
-//! Certificates for tests: an authority, and what it signs.
+//! Test CA and the certificates that it issues.
 
 use std::path::Path;
 
@@ -8,30 +8,30 @@ use rcgen::{
     KeyUsagePurpose, RevokedCertParams, SanType, SerialNumber,
 };
 
-/// An authority that signs certificates.
-pub struct Authority(CertifiedIssuer<'static, KeyPair>);
+/// A self-signed CA.
+pub struct Ca(CertifiedIssuer<'static, KeyPair>);
 
-/// The files of a certificate and its key.
+/// Paths of a certificate and its private key.
 #[derive(Clone, Debug)]
-pub struct Pair {
-    /// The certificate.
+pub struct CertPair {
+    /// Path of the certificate.
     pub cert: String,
-    /// Its key.
+    /// Path of the private key.
     pub key: String,
     serial: Vec<u8>,
 }
 
-impl Pair {
-    /// As flags of etcdctl.
-    pub fn as_client(&self) -> [String; 2] {
+impl CertPair {
+    /// Returns the `--cert` and `--key` flags for etcdctl.
+    pub fn client_flags(&self) -> [String; 2] {
         [
             format!("--cert={}", self.cert),
             format!("--key={}", self.key),
         ]
     }
 
-    /// As `--cert-file` and `--key-file`; `prefix` is empty or `peer-`.
-    pub fn as_server(&self, prefix: &str) -> [String; 2] {
+    /// Returns the `--cert-file` and `--key-file` flags; `prefix` is empty or `peer-`.
+    pub fn server_flags(&self, prefix: &str) -> [String; 2] {
         [
             format!("--{prefix}cert-file={}", self.cert),
             format!("--{prefix}key-file={}", self.key),
@@ -39,9 +39,9 @@ impl Pair {
     }
 }
 
-const MADE: &str = "a certificate can be made";
+const GENERATION_SUCCEEDS: &str = "certificate generation succeeds";
 
-fn named(name: &str) -> CertificateParams {
+fn params_with_common_name(name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     if !name.is_empty() {
@@ -50,46 +50,47 @@ fn named(name: &str) -> CertificateParams {
     params
 }
 
-impl Authority {
-    /// A new authority.
+impl Ca {
+    /// Creates a CA with `name` as its common name.
     ///
     /// # Panics
     /// Never in practice: its parameters are valid.
     pub fn new(name: &str) -> Self {
-        let mut params = named(name);
+        let mut params = params_with_common_name(name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().expect(MADE);
-        Self(CertifiedIssuer::self_signed(params, key).expect(MADE))
+        let key = KeyPair::generate().expect(GENERATION_SUCCEEDS);
+        Self(CertifiedIssuer::self_signed(params, key).expect(GENERATION_SUCCEEDS))
     }
 
-    /// Writes the authority's certificate to a file in `dir`; returns its path.
+    /// Writes the CA certificate to a file in `dir` and returns its path.
     pub fn write(&self, dir: &Path, file: &str) -> String {
-        put(&dir.join(file), self.0.pem().as_bytes())
+        write_atomically(&dir.join(file), self.0.pem().as_bytes())
     }
 
-    /// The authority's certificate.
+    /// Returns the CA certificate in PEM format.
     pub fn pem(&self) -> String {
         self.0.pem()
     }
 
-    /// Signs a certificate for `localhost` and 127.0.0.1 with this common name, into files `<file>.crt` and `<file>.key`.
-    pub fn issue(&self, dir: &Path, file: &str, common_name: &str) -> Pair {
-        self.issue_as(dir, file, common_name, |_| {})
+    /// Issues a certificate for `localhost` and 127.0.0.1, and writes it to `<file>.crt` and
+    /// `<file>.key` in `dir`.
+    pub fn issue(&self, dir: &Path, file: &str, common_name: &str) -> CertPair {
+        self.issue_with(dir, file, common_name, |_| {})
     }
 
-    /// [`Authority::issue`] with changed parameters.
+    /// Like [`Ca::issue`], but `change` adjusts the parameters before signing.
     ///
     /// # Panics
-    /// When the parameters are no good.
-    pub fn issue_as(
+    /// If the parameters are invalid.
+    pub fn issue_with(
         &self,
         dir: &Path,
         file: &str,
         common_name: &str,
         change: impl FnOnce(&mut CertificateParams),
-    ) -> Pair {
-        let mut params = named(common_name);
+    ) -> CertPair {
+        let mut params = params_with_common_name(common_name);
         let mut serial = vec![0x0b];
         serial.extend(file.bytes().take(15));
         params.serial_number = Some(SerialNumber::from(serial.clone()));
@@ -99,11 +100,11 @@ impl Authority {
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
         change(&mut params);
-        let key = KeyPair::generate().expect(MADE);
-        let cert = params.signed_by(&key, &self.0).expect(MADE).pem();
-        Pair {
-            cert: put(&dir.join(format!("{file}.crt")), cert.as_bytes()),
-            key: put(
+        let key = KeyPair::generate().expect(GENERATION_SUCCEEDS);
+        let cert = params.signed_by(&key, &self.0).expect(GENERATION_SUCCEEDS).pem();
+        CertPair {
+            cert: write_atomically(&dir.join(format!("{file}.crt")), cert.as_bytes()),
+            key: write_atomically(
                 &dir.join(format!("{file}.key")),
                 key.serialize_pem().as_bytes(),
             ),
@@ -111,12 +112,12 @@ impl Authority {
         }
     }
 
-    /// Writes a revocation list, in DER, that names these certificates; returns its path.
+    /// Writes a DER-encoded CRL that revokes `pairs`, and returns its path.
     ///
     /// # Panics
     /// Never in practice: its parameters are valid.
-    pub fn revoke(&self, dir: &Path, file: &str, pairs: &[&Pair]) -> String {
-        let revoked = |pair: &&Pair| RevokedCertParams {
+    pub fn revoke(&self, dir: &Path, file: &str, pairs: &[&CertPair]) -> String {
+        let revoked = |pair: &&CertPair| RevokedCertParams {
             serial_number: SerialNumber::from(pair.serial.clone()),
             revocation_time: rcgen::date_time_ymd(2024, 1, 1),
             reason_code: None,
@@ -130,34 +131,34 @@ impl Authority {
             revoked_certs: pairs.iter().map(revoked).collect(),
             key_identifier_method: KeyIdMethod::Sha256,
         };
-        let list = list.signed_by(&self.0).expect(MADE);
-        put(&dir.join(file), list.der())
+        let list = list.signed_by(&self.0).expect(GENERATION_SUCCEEDS);
+        write_atomically(&dir.join(file), list.der())
     }
 }
 
-/// A host name of a certificate.
+/// Returns a DNS subject alternative name.
 ///
 /// # Panics
-/// When it is none.
+/// If `name` is not a valid DNS name.
 pub fn dns(name: &str) -> SanType {
     SanType::DnsName(name.try_into().expect("a host name"))
 }
 
-/// An address of a certificate.
+/// Returns an IP address subject alternative name.
 ///
 /// # Panics
-/// When it is none.
+/// If `address` is not an IP address.
 pub fn ip(address: &str) -> SanType {
     SanType::IpAddress(address.parse().expect("an address"))
 }
 
-/// Puts a file in place, as a whole; returns its path.
+/// Creates or replaces a file atomically and returns its path.
 ///
 /// # Panics
-/// When it cannot be written.
-pub fn put(path: &Path, content: &[u8]) -> String {
+/// If the file cannot be written.
+pub fn write_atomically(path: &Path, content: &[u8]) -> String {
     let new = path.with_extension("new");
     std::fs::write(&new, content).expect("a test's directory is writable");
     std::fs::rename(&new, path).expect("a test's directory is writable");
-    path.to_str().expect("a test's path is text").to_owned()
+    path.to_str().expect("test paths are UTF-8").to_owned()
 }

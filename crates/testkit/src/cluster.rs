@@ -1,4 +1,4 @@
-//! Several servers that form a cluster.
+//! Test cluster of server processes.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -12,114 +12,117 @@ use crate::ports::Port;
 use crate::server::Builder;
 use crate::wait;
 
-/// Pause between two looks.
-const LOOK: Duration = Duration::from_millis(50);
-/// How long a member may take for an answer: far longer than its own limit for requests.
-const ANSWER: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Timeout of one request, much longer than the server's own request timeout.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// An answer, or an error that says who did not give one: a call has no limit of its own.
-async fn answer<T>(
-    asked: impl Future<Output = Result<T, Status>>,
-    what: &str,
-    at: usize,
+/// Adds a timeout to a gRPC call, which has none by default. The timeout error names the member and
+/// the method.
+async fn with_timeout<T>(
+    call: impl Future<Output = Result<T, Status>>,
+    method: &str,
+    index: usize,
 ) -> Result<T, Status> {
-    let Ok(answer) = tokio::time::timeout(ANSWER, asked).await else {
-        let error = format!("member {at} does not answer to {what} within {ANSWER:?}");
+    let Ok(response) = tokio::time::timeout(RESPONSE_TIMEOUT, call).await else {
+        let error = format!("member {index} did not respond to {method} within {RESPONSE_TIMEOUT:?}");
         println!("{error}");
         return Err(Status::deadline_exceeded(error));
     };
-    answer
+    response
 }
 
-/// Client and peer ports for members.
+/// Reserves a client port and a peer port for each of `count` members.
 fn ports(count: usize) -> Vec<(Port, Port)> {
     (0..count)
         .map(|_| (Port::reserve(), Port::reserve()))
         .collect()
 }
 
-/// Members of one cluster, each with its own program.
+/// The members of one cluster, which may run different binaries.
 #[derive(Debug)]
 pub struct Cluster {
     /// The members, in the order they were given.
     pub servers: Vec<Server>,
-    /// `--initial-cluster`.
+    /// The entries of `--initial-cluster`.
     members: Vec<String>,
     args: Vec<String>,
     links: Option<Links>,
-    /// Members speak TLS to each other.
+    /// Whether peer connections use TLS.
     secure: bool,
-    /// What is special about each member.
-    shape: fn(Builder) -> Builder,
+    /// Adjusts the builder of each member.
+    customize: fn(Builder) -> Builder,
 }
 
 impl Cluster {
-    /// Founds a cluster with a member for each of the programs and waits until all serve.
+    /// Bootstraps a cluster with one member per binary, and waits until all of them serve.
     ///
     /// # Panics
-    /// When one of them does not come up.
-    pub fn start<P: AsRef<Path>>(programs: &[P], args: &[&str]) -> Self {
-        Self::start_as(programs, args, |builder| builder)
+    /// If a member fails to start.
+    pub fn start<P: AsRef<Path>>(binaries: &[P], args: &[&str]) -> Self {
+        Self::start_with(binaries, args, |builder| builder)
     }
 
-    /// [`Cluster::start`] of members that differ from others in the way `shape` says.
+    /// Like [`Cluster::start`], but `customize` adjusts the builder of each member.
     ///
     /// # Panics
-    /// When one of them does not come up.
-    pub fn start_as<P: AsRef<Path>>(
-        programs: &[P],
+    /// If a member fails to start.
+    pub fn start_with<P: AsRef<Path>>(
+        binaries: &[P],
         args: &[&str],
-        shape: fn(Builder) -> Builder,
+        customize: fn(Builder) -> Builder,
     ) -> Self {
-        Self::found(programs, args, ports(programs.len()), false, None, shape)
+        Self::bootstrap(binaries, args, ports(binaries.len()), false, None, customize)
     }
 
-    /// [`Cluster::start`] of members that speak TLS to each other; `args` have the certificates. Clients do not.
+    /// Like [`Cluster::start`], but with peer TLS; `args` must name the certificates. Client
+    /// connections stay in plaintext.
     ///
     /// # Panics
-    /// When one of them does not come up.
-    pub fn start_secure<P: AsRef<Path>>(programs: &[P], args: &[&str]) -> Self {
-        Self::start_secure_as(programs, args, |builder| builder)
+    /// If a member fails to start.
+    pub fn start_secure<P: AsRef<Path>>(binaries: &[P], args: &[&str]) -> Self {
+        Self::start_secure_with(binaries, args, |builder| builder)
     }
 
-    /// [`Cluster::start_secure`] of members that differ from others in the way `shape` says.
+    /// Like [`Cluster::start_secure`], but `customize` adjusts the builder of each member.
     ///
     /// # Panics
-    /// When one of them does not come up.
-    pub fn start_secure_as<P: AsRef<Path>>(
-        programs: &[P],
+    /// If a member fails to start.
+    pub fn start_secure_with<P: AsRef<Path>>(
+        binaries: &[P],
         args: &[&str],
-        shape: fn(Builder) -> Builder,
+        customize: fn(Builder) -> Builder,
     ) -> Self {
-        Self::found(programs, args, ports(programs.len()), true, None, shape)
+        Self::bootstrap(binaries, args, ports(binaries.len()), true, None, customize)
     }
 
-    /// A cluster whose members reach each other through [`Cluster::links`] only.
+    /// Like [`Cluster::start`], but all peer traffic passes through the proxies of
+    /// [`Cluster::links`].
     ///
     /// # Panics
-    /// When one of them does not come up.
-    pub async fn start_linked<P: AsRef<Path>>(programs: &[P], args: &[&str]) -> Self {
-        let ports = ports(programs.len());
+    /// If a member fails to start.
+    pub async fn start_linked<P: AsRef<Path>>(binaries: &[P], args: &[&str]) -> Self {
+        let ports = ports(binaries.len());
         let targets: Vec<u16> = ports.iter().map(|(_, peer)| peer.number()).collect();
-        let links = Links::to(&targets).await;
-        // Members that start dial through the proxies of this runtime, so waiting must not hold it up.
+        let links = Links::start(&targets).await;
+        // The proxies run on this runtime and starting members dial through them, so waiting must
+        // not block it.
         tokio::task::block_in_place(|| {
-            Self::found(programs, args, ports, false, Some(links), |builder| builder)
+            Self::bootstrap(binaries, args, ports, false, Some(links), |builder| builder)
         })
     }
 
-    fn found<P: AsRef<Path>>(
-        programs: &[P],
+    fn bootstrap<P: AsRef<Path>>(
+        binaries: &[P],
         args: &[&str],
         ports: Vec<(Port, Port)>,
         secure: bool,
         links: Option<Links>,
-        shape: fn(Builder) -> Builder,
+        customize: fn(Builder) -> Builder,
     ) -> Self {
         let scheme = if secure { "https" } else { "http" };
-        let advertised = ports.iter().enumerate().map(|(at, (_, peer))| {
-            let port = links.as_ref().map_or(peer.number(), |links| links.port(at));
-            format!("m{}={scheme}://127.0.0.1:{port}", at + 1)
+        let advertised = ports.iter().enumerate().map(|(index, (_, peer))| {
+            let port = links.as_ref().map_or(peer.number(), |links| links.port(index));
+            format!("m{}={scheme}://127.0.0.1:{port}", index + 1)
         });
         let mut cluster = Self {
             servers: Vec::new(),
@@ -127,10 +130,10 @@ impl Cluster {
             args: args.iter().map(ToString::to_string).collect(),
             links,
             secure,
-            shape,
+            customize,
         };
-        for (at, (program, (client, peer))) in programs.iter().zip(ports).enumerate() {
-            let server = cluster.spawn(program.as_ref(), at, client, peer, "new");
+        for (index, (binary, (client, peer))) in binaries.iter().zip(ports).enumerate() {
+            let server = cluster.spawn(binary.as_ref(), index, client, peer, "new");
             cluster.servers.push(server);
         }
         for server in &mut cluster.servers {
@@ -141,10 +144,10 @@ impl Cluster {
         cluster
     }
 
-    /// The wires between the members, if they were made with [`Cluster::start_linked`].
+    /// Returns the proxies between the members.
     ///
     /// # Panics
-    /// When they were not.
+    /// If the cluster was not started with [`Cluster::start_linked`].
     pub fn links(&self) -> &Links {
         self.links.as_ref().expect("a cluster with links")
     }
@@ -153,17 +156,17 @@ impl Cluster {
         if self.secure { "https" } else { "http" }
     }
 
-    fn spawn(&self, program: &Path, at: usize, client: Port, peer: Port, state: &str) -> Server {
-        let advertised = self.members[at].split_once('=').map_or("", |(_, url)| url);
+    fn spawn(&self, binary: &Path, index: usize, client: Port, peer: Port, state: &str) -> Server {
+        let advertised = self.members[index].split_once('=').map_or("", |(_, url)| url);
         let client_url = format!("http://127.0.0.1:{}", client.number());
-        let builder = (self.shape)(Server::builder(program));
+        let builder = (self.customize)(Server::builder(binary));
         let builder = if self.secure {
             builder.secure_peers()
         } else {
             builder
         };
         builder
-            .arg(format!("--name=m{}", at + 1))
+            .arg(format!("--name=m{}", index + 1))
             .arg(format!("--initial-cluster={}", self.members.join(",")))
             .arg(format!("--initial-cluster-state={state}"))
             .arg(format!("--initial-advertise-peer-urls={advertised}"))
@@ -172,12 +175,12 @@ impl Cluster {
             .spawn_at(client, peer)
     }
 
-    /// Adds a member through the one at `through` and starts it; returns its id. It serves when this returns, unless
-    /// it is a learner, which may still be catching up.
+    /// Adds a member through the member at index `through`, starts it and returns its ID. A voter
+    /// is serving on return; a learner may still be catching up.
     ///
     /// # Panics
-    /// When it is refused or does not come up.
-    pub async fn join(&mut self, through: usize, program: &Path, learner: bool) -> u64 {
+    /// If the request is rejected or the member fails to start.
+    pub async fn join(&mut self, through: usize, binary: &Path, learner: bool) -> u64 {
         let (client, peer) = (Port::reserve(), Port::reserve());
         let url = format!("{}://127.0.0.1:{}", self.scheme(), peer.number());
         let request = api::etcdserverpb::MemberAddRequest {
@@ -188,16 +191,16 @@ impl Cluster {
         let start = Instant::now();
         let id = loop {
             let added = clients.cluster.member_add(request.clone());
-            match answer(added, "MemberAdd", through).await {
-                Ok(answer) => break answer.into_inner().member.map_or(0, |member| member.id),
-                // Not before all members have been connected for a while.
-                Err(error) => assert!(start.elapsed() < wait::PATIENCE, "{error}"),
+            match with_timeout(added, "MemberAdd", through).await {
+                Ok(response) => break response.into_inner().member.map_or(0, |member| member.id),
+                // The request is rejected until all members have been connected for a while.
+                Err(error) => assert!(start.elapsed() < wait::TIMEOUT, "{error}"),
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         };
-        let at = self.servers.len();
-        self.members.push(format!("m{}={url}", at + 1));
-        let mut server = self.spawn(program, at, client, peer, "existing");
+        let index = self.servers.len();
+        self.members.push(format!("m{}={url}", index + 1));
+        let mut server = self.spawn(binary, index, client, peer, "existing");
         server
             .wait_ready()
             .unwrap_or_else(|error| panic!("{error}"));
@@ -205,88 +208,89 @@ impl Cluster {
         id
     }
 
-    /// Clients of the running members, in their order.
+    /// Returns clients for the running members, in order.
     pub fn clients(&self) -> Vec<Clients> {
         let running = self.servers.iter().filter(|server| server.pid().is_some());
         running.map(|server| Clients::new(&server.url())).collect()
     }
 
-    /// Waits for a leader that a running member knows and that runs, and returns its place in the list.
+    /// Waits until a running member reports itself as the leader, and returns its index.
     ///
     /// # Panics
-    /// When there is none in time.
+    /// On timeout.
     pub async fn leader(&self) -> usize {
         let start = Instant::now();
-        while start.elapsed() < wait::PATIENCE {
-            for (at, server) in self.servers.iter().enumerate() {
+        while start.elapsed() < wait::TIMEOUT {
+            for (index, server) in self.servers.iter().enumerate() {
                 if server.pid().is_none() {
                     continue;
                 }
                 let mut clients = Clients::new(&server.url());
                 let request = api::etcdserverpb::StatusRequest {};
                 let status = clients.maintenance.status(request);
-                if let Ok(status) = answer(status, "Status", at).await {
+                if let Ok(status) = with_timeout(status, "Status", index).await {
                     let status = status.into_inner();
                     let own = status.header.as_ref().map_or(0, |header| header.member_id);
                     if own == status.leader && own != 0 {
-                        return at;
+                        return index;
                     }
                 }
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        panic!("no leader within {:?}", wait::PATIENCE);
+        panic!("no leader within {:?}", wait::TIMEOUT);
     }
 
-    /// Waits until all running members are at the same revision and returns the hash that each has of its history.
+    /// Waits until all running members have reached a common revision, and returns their `HashKV`
+    /// results for it.
     ///
     /// # Panics
-    /// When they do not get there in time.
+    /// On timeout.
     pub async fn hashes(&self) -> Vec<KvHash> {
         let mut clients = self.clients();
         let start = Instant::now();
         loop {
             let mut hashes: Vec<Result<KvHash, Status>> = Vec::new();
-            let last = answer(clients[0].revision(), "Range", 0).await;
-            for (at, one) in clients.iter_mut().enumerate() {
+            let last = with_timeout(clients[0].revision(), "Range", 0).await;
+            for (index, one) in clients.iter_mut().enumerate() {
                 hashes.push(match &last {
-                    Ok(revision) => answer(one.hash_kv(*revision), "HashKV", at).await,
+                    Ok(revision) => with_timeout(one.hash_kv(*revision), "HashKV", index).await,
                     Err(error) => Err(error.clone()),
                 });
             }
-            let late = start.elapsed() > wait::PATIENCE;
+            let late = start.elapsed() > wait::TIMEOUT;
             if let Ok(hashes) = hashes.iter().cloned().collect::<Result<Vec<_>, _>>() {
                 return hashes;
             }
-            assert!(!late, "members do not come together: {hashes:?}");
-            tokio::time::sleep(LOOK).await;
+            assert!(!late, "members do not converge: {hashes:?}");
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// The member's id, as it says itself.
+    /// Returns the ID that the member at `index` reports.
     ///
     /// # Panics
-    /// When it does not answer in time.
-    pub async fn member_id(&self, at: usize) -> u64 {
-        let mut clients = Clients::new(&self.servers[at].url());
+    /// On timeout.
+    pub async fn member_id(&self, index: usize) -> u64 {
+        let mut clients = Clients::new(&self.servers[index].url());
         let start = Instant::now();
         loop {
             let request = api::etcdserverpb::StatusRequest {};
-            match answer(clients.maintenance.status(request), "Status", at).await {
+            match with_timeout(clients.maintenance.status(request), "Status", index).await {
                 Ok(status) => {
                     let header = status.into_inner().header;
                     return header.map_or(0, |header| header.member_id);
                 }
-                Err(error) => assert!(start.elapsed() < wait::PATIENCE, "{error}"),
+                Err(error) => assert!(start.elapsed() < wait::TIMEOUT, "{error}"),
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Makes this member the leader.
+    /// Transfers leadership to the member at index `to`.
     ///
     /// # Panics
-    /// When it does not become it in time.
+    /// On timeout.
     pub async fn move_leader(&self, to: usize) {
         let target_id = self.member_id(to).await;
         let start = Instant::now();
@@ -296,27 +300,27 @@ impl Cluster {
                 return;
             }
             assert!(
-                start.elapsed() < wait::PATIENCE,
-                "member {leader} keeps leading"
+                start.elapsed() < wait::TIMEOUT,
+                "member {leader} is still the leader"
             );
             let mut clients = Clients::new(&self.servers[leader].url());
             let request = api::etcdserverpb::MoveLeaderRequest { target_id };
-            // Leadership may move by itself meanwhile.
+            // The request may fail because leadership changes concurrently.
             let moved = clients.maintenance.move_leader(request);
-            let moved = answer(moved, "MoveLeader", leader).await;
+            let moved = with_timeout(moved, "MoveLeader", leader).await;
             assert!(
-                moved.is_ok() || start.elapsed() < wait::PATIENCE,
+                moved.is_ok() || start.elapsed() < wait::TIMEOUT,
                 "{moved:?}"
             );
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// All running members have the same history. Also under load: hashes are compared at one revision, once all have
-    /// compacted the same.
+    /// Asserts that all running members have the same history. This also works under load: hashes
+    /// are compared at one revision, once all members have the same compact revision.
     ///
     /// # Panics
-    /// When one differs, or they do not come together in time.
+    /// If a hash differs, or the members do not converge in time.
     pub async fn assert_same_history(&self) {
         let start = Instant::now();
         loop {
@@ -325,16 +329,16 @@ impl Cluster {
             if hashes.iter().all(|hash| *hash == first) {
                 return;
             }
-            // The hash covers what is not compacted.
+            // The hash covers only uncompacted revisions.
             let comparable = hashes.iter().all(|hash| {
                 (hash.compact_revision, hash.revision) == (first.compact_revision, first.revision)
             });
             assert!(!comparable, "members differ: {hashes:?}");
             assert!(
-                start.elapsed() < wait::PATIENCE,
+                start.elapsed() < wait::TIMEOUT,
                 "compactions differ: {hashes:?}"
             );
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

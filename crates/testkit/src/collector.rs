@@ -1,4 +1,4 @@
-//! A collector of spans that speaks OTLP over gRPC, for tests.
+//! Test collector that receives spans over OTLP/gRPC.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -15,40 +15,40 @@ use otlp::message::{Attribute, ExportRequest, Span, Value};
 use prost::Message as _;
 use tokio_util::sync::CancellationToken;
 
-/// Messages that were taken, in their order.
-type Taken = Arc<Mutex<Vec<ExportRequest>>>;
+/// Export requests in order of arrival.
+type Received = Arc<Mutex<Vec<ExportRequest>>>;
 
-/// Flag and length of a message of gRPC.
-const HEAD: usize = 5;
+/// Size of the gRPC message prefix: compression flag and length.
+const GRPC_PREFIX_BYTES: usize = 5;
 
-/// A running collector; it ends when it is dropped.
+/// A running collector, which stops when dropped.
 #[derive(Debug)]
 pub struct Collector {
     address: SocketAddr,
-    taken: Taken,
+    received: Received,
     stop: CancellationToken,
 }
 
 impl Collector {
-    /// Starts one on a free port.
+    /// Starts a collector on a free port.
     ///
     /// # Panics
-    /// When there is none.
+    /// If no port is available.
     pub fn start() -> Self {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
-        listener.set_nonblocking(true).expect("a socket has modes");
+        listener.set_nonblocking(true).expect("the socket can be made non-blocking");
         let address = listener.local_addr().expect("a listener has an address");
-        let taken = Taken::default();
+        let received = Received::default();
         let stop = CancellationToken::new();
-        let (all, stopped) = (Arc::clone(&taken), stop.clone());
+        let (all, stopped) = (Arc::clone(&received), stop.clone());
         std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()
-                .expect("a runtime can be made");
+                .expect("the runtime starts");
             runtime.block_on(async move {
                 let listener =
-                    tokio::net::TcpListener::from_std(listener).expect("a listener is one");
+                    tokio::net::TcpListener::from_std(listener).expect("the listener registers with tokio");
                 tokio::select! {
                     () = serve(listener, all) => {}
                     () = stopped.cancelled() => {}
@@ -57,36 +57,36 @@ impl Collector {
         });
         Self {
             address,
-            taken,
+            received,
             stop,
         }
     }
 
-    /// `host:port`.
+    /// Returns the address as `host:port`.
     pub fn address(&self) -> String {
         self.address.to_string()
     }
 
-    fn taken(&self) -> Vec<ExportRequest> {
-        let taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
-        taken.clone()
+    fn received(&self) -> Vec<ExportRequest> {
+        let received = self.received.lock().unwrap_or_else(PoisonError::into_inner);
+        received.clone()
     }
 
-    /// All spans so far.
+    /// Returns all spans received so far.
     pub fn spans(&self) -> Vec<Span> {
-        let resources = self.taken().into_iter().flat_map(|taken| taken.resources);
+        let resources = self.received().into_iter().flat_map(|received| received.resources);
         let scopes = resources.flat_map(|resource| resource.scopes);
         scopes.flat_map(|scope| scope.spans).collect()
     }
 
-    /// What is told about who sends them, as `name=value`.
+    /// Returns the distinct resource attributes received so far, as sorted `name=value` strings.
     pub fn resource(&self) -> Vec<String> {
-        let taken = self.taken();
-        let resources = taken.iter().flat_map(|taken| &taken.resources);
+        let received = self.received();
+        let resources = received.iter().flat_map(|received| &received.resources);
         let mut attributes: Vec<String> = resources
             .filter_map(|resource| resource.resource.as_ref())
             .flat_map(|resource| &resource.attributes)
-            .map(named)
+            .map(format_attribute)
             .collect();
         attributes.sort();
         attributes.dedup();
@@ -94,7 +94,7 @@ impl Collector {
     }
 }
 
-fn named(attribute: &Attribute) -> String {
+fn format_attribute(attribute: &Attribute) -> String {
     let value = attribute.value.as_ref().and_then(|any| any.value.as_ref());
     match value {
         Some(Value::Text(text)) => format!("{}={text}", attribute.key),
@@ -108,34 +108,34 @@ impl Drop for Collector {
     }
 }
 
-async fn serve(listener: tokio::net::TcpListener, taken: Taken) {
+async fn serve(listener: tokio::net::TcpListener, received: Received) {
     while let Ok((stream, _)) = listener.accept().await {
-        let taken = Arc::clone(&taken);
-        let service = service_fn(move |request| export(request, Arc::clone(&taken)));
+        let received = Arc::clone(&received);
+        let service = service_fn(move |request| export(request, Arc::clone(&received)));
         let serving = http2::Builder::new(TokioExecutor::new())
             .serve_connection(TokioIo::new(stream), service);
-        // Whoever goes away is served.
+        // Connection errors are expected when the exporter exits.
         tokio::spawn(async { drop(serving.await) });
     }
 }
 
-/// Takes one message and answers with an empty one.
+/// Stores one export request and sends an empty response.
 async fn export(
     request: Request<Incoming>,
-    taken: Taken,
+    received: Received,
 ) -> Result<Response<impl Body<Data = Bytes, Error = Infallible>>, Infallible> {
     let path = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
     assert_eq!(request.uri().path(), path);
-    // A message that was given up halfway is sent again.
+    // Ignore a request that was aborted midway: the exporter retries it.
     if let Ok(body) = request.into_body().collect().await {
-        let message = body.to_bytes().slice(HEAD..);
-        let message = ExportRequest::decode(message).expect("what is sent is one");
-        let mut taken = taken.lock().unwrap_or_else(PoisonError::into_inner);
-        taken.push(message);
+        let message = body.to_bytes().slice(GRPC_PREFIX_BYTES..);
+        let message = ExportRequest::decode(message).expect("a valid export request");
+        let mut received = received.lock().unwrap_or_else(PoisonError::into_inner);
+        received.push(message);
     }
     let status = HeaderName::from_static("grpc-status");
     let trailers = HeaderMap::from_iter([(status, HeaderValue::from_static("0"))]);
-    let body = Full::new(Bytes::from_static(&[0; HEAD]));
+    let body = Full::new(Bytes::from_static(&[0; GRPC_PREFIX_BYTES]));
     let mut response = Response::new(body.with_trailers(async { Some(Ok(trailers)) }));
     let kind = HeaderValue::from_static("application/grpc");
     response.headers_mut().insert(header::CONTENT_TYPE, kind);

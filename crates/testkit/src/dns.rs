@@ -1,4 +1,4 @@
-//! A DNS server for tests, with the records a test gives it.
+//! Test DNS server with configurable records.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read as _, Write as _};
@@ -16,28 +16,28 @@ use tempfile::TempDir;
 use crate::rng::Rng;
 use crate::skip::Skip;
 
-/// Longer answers go over TCP only.
-const MAX_DATAGRAM: usize = 512;
-const LOOK: Duration = Duration::from_millis(20);
+/// Maximum size of a UDP response; a longer one is truncated and needs TCP.
+const MAX_DATAGRAM_BYTES: usize = 512;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The records of a server, by name (lower case, no final dot). Everything else does not exist.
+/// DNS records by name (lower case, no trailing dot). Any other name yields NXDOMAIN.
 #[derive(Clone, Debug, Default)]
 pub struct Zone {
     hosts: BTreeMap<String, Ipv4Addr>,
     services: BTreeMap<String, Vec<(u16, String)>>,
-    /// Lines of the hosts file of programs that ask this server.
+    /// Extra `/etc/hosts` lines for processes that use this server.
     hosts_file: String,
 }
 
 impl Zone {
-    /// Adds an address.
+    /// Adds an A record.
     pub fn host(mut self, name: &str, address: Ipv4Addr) -> Self {
         self.hosts.insert(name.to_owned(), address);
         self
     }
 
-    /// Adds an address that no server knows, only the hosts file of the programs started through
-    /// [`DnsServer::wrapper`].
+    /// Adds an address only to the hosts file of processes started through [`DnsServer::wrapper`],
+    /// not to DNS.
     pub fn host_in_file(mut self, name: &str, address: Ipv4Addr) -> Self {
         let line = format!("{address} {name}\n");
         self.hosts_file.push_str(&line);
@@ -51,18 +51,18 @@ impl Zone {
         self
     }
 
-    /// The answer to a question; too long ones are cut for a datagram.
-    fn answer(&self, question: &[u8], datagram: bool) -> Option<Vec<u8>> {
-        let query = Packet::parse(question).ok()?;
-        let asked = query.questions.first()?.clone();
-        let name = asked.qname.to_string().to_lowercase();
+    /// Returns the response to a query. With `datagram`, an oversized response is truncated.
+    fn respond(&self, packet: &[u8], datagram: bool) -> Option<Vec<u8>> {
+        let query = Packet::parse(packet).ok()?;
+        let question = query.questions.first()?.clone();
+        let name = question.qname.to_string().to_lowercase();
         let mut reply = Packet::new_reply(query.id());
-        reply.questions.push(asked.clone());
+        reply.questions.push(question.clone());
         let mut add = |data: RData<'static>| {
-            let record = ResourceRecord::new(asked.qname.clone().into_owned(), CLASS::IN, 60, data);
+            let record = ResourceRecord::new(question.qname.clone().into_owned(), CLASS::IN, 60, data);
             reply.answers.push(record);
         };
-        let kind: u16 = asked.qtype.into();
+        let kind: u16 = question.qtype.into();
         let (address, services) = (self.hosts.get(&name), self.services.get(&name));
         match kind {
             1 => address.iter().for_each(|ip| add(RData::A(A::from(**ip)))),
@@ -80,7 +80,7 @@ impl Zone {
             *reply.rcode_mut() = RCODE::NameError;
         }
         let whole = reply.build_bytes_vec().ok()?;
-        if !datagram || whole.len() <= MAX_DATAGRAM {
+        if !datagram || whole.len() <= MAX_DATAGRAM_BYTES {
             return Some(whole);
         }
         reply.answers.clear();
@@ -99,24 +99,24 @@ pub struct DnsServer {
 }
 
 impl DnsServer {
-    /// A server at a free port of 127.0.0.1.
+    /// Starts a server on a free port of 127.0.0.1.
     ///
     /// # Panics
-    /// When there is none.
+    /// If no port is available.
     pub fn start(zone: &Zone) -> Self {
-        Self::at(zone, SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).expect("there is a free port")
+        Self::bind(zone, SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).expect("there is a free port")
     }
 
-    /// A server that programs ask which are started through [`DnsServer::wrapper`]. It has a loopback address of its own,
-    /// because such servers can only be at port 53.
-    pub fn for_programs(zone: &Zone) -> Result<Self, Skip> {
+    /// Starts a server for processes launched through [`DnsServer::wrapper`]. `resolv.conf` cannot
+    /// specify a port, so the server listens on port 53 of a random loopback address.
+    pub fn for_child_processes(zone: &Zone) -> Result<Self, Skip> {
         let seed = std::time::UNIX_EPOCH
             .elapsed()
             .map_or(0, |time| time.as_nanos() as u64);
         let mut rng = Rng::new(seed ^ u64::from(std::process::id()));
         let mut part = || rng.between(1, 250) as u8;
         let ip = Ipv4Addr::new(127, part(), part(), part());
-        let server = Self::at(zone, SocketAddr::from((ip, 53)))
+        let server = Self::bind(zone, SocketAddr::from((ip, 53)))
             .map_err(|error| Skip::new(format!("no DNS server at {ip}: {error}")))?;
         let wrapper = server.wrapper();
         let status = Command::new(&wrapper[0])
@@ -126,15 +126,15 @@ impl DnsServer {
             .status();
         match status {
             Ok(status) if status.success() => Ok(server),
-            _ => Err(Skip::new("a resolv.conf of our own cannot be mounted")),
+            _ => Err(Skip::new("cannot bind-mount resolv.conf")),
         }
     }
 
-    fn at(zone: &Zone, address: SocketAddr) -> std::io::Result<Self> {
+    fn bind(zone: &Zone, address: SocketAddr) -> std::io::Result<Self> {
         let udp = UdpSocket::bind(address)?;
         let address = udp.local_addr()?;
         let tcp = TcpListener::bind(address)?;
-        udp.set_read_timeout(Some(LOOK))?;
+        udp.set_read_timeout(Some(POLL_INTERVAL))?;
         tcp.set_nonblocking(true)?;
         let home = TempDir::with_prefix("stele-dns-")?;
         let conf = format!("nameserver {}\n", address.ip());
@@ -158,18 +158,18 @@ impl DnsServer {
         })
     }
 
-    /// Where it listens.
+    /// Returns the listen address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The address alone.
+    /// Returns the listen address without the port.
     pub fn ip(&self) -> IpAddr {
         self.address.ip()
     }
 
-    /// The words before a command that runs it with an `/etc/resolv.conf` that names this server, and the zone's hosts
-    /// file.
+    /// Returns a command prefix that runs a command in a mount namespace where `/etc/resolv.conf`
+    /// points to this server and `/etc/hosts` includes the zone's entries.
     pub fn wrapper(&self) -> Vec<String> {
         let script = "mount --bind \"$0/resolv.conf\" /etc/resolv.conf \
             && mount --bind \"$0/hosts\" /etc/hosts && exec \"$@\"";
@@ -184,7 +184,7 @@ impl Drop for DnsServer {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
-            // A thread that panicked has said so.
+            // A panic in the thread has already been printed.
             let _ = thread.join();
         }
     }
@@ -194,10 +194,10 @@ fn serve_datagrams(zone: &Zone, socket: &UdpSocket, stop: &AtomicBool) {
     let mut buffer = [0; 4096];
     while !stop.load(Ordering::Relaxed) {
         if let Ok((length, from)) = socket.recv_from(&mut buffer)
-            && let Some(answer) = zone.answer(&buffer[..length], true)
+            && let Some(response) = zone.respond(&buffer[..length], true)
         {
-            // Who asked may be gone.
-            let _ = socket.send_to(&answer, from);
+            // The client may be gone.
+            let _ = socket.send_to(&response, from);
         }
     }
 }
@@ -206,23 +206,23 @@ fn serve_streams(zone: &Zone, listener: &TcpListener, stop: &AtomicBool) {
     while !stop.load(Ordering::Relaxed) {
         match listener.accept() {
             Ok((stream, _)) => {
-                // Who asked may be gone.
-                let _ = answer_stream(zone, stream);
+                // The client may be gone.
+                let _ = serve_connection(zone, stream);
             }
-            Err(error) if error.kind() == ErrorKind::WouldBlock => std::thread::sleep(LOOK),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => std::thread::sleep(POLL_INTERVAL),
             Err(_) => return,
         }
     }
 }
 
-fn answer_stream(zone: &Zone, mut stream: TcpStream) -> std::io::Result<()> {
+fn serve_connection(zone: &Zone, mut stream: TcpStream) -> std::io::Result<()> {
     stream.set_nonblocking(false)?;
     stream.set_read_timeout(Some(Duration::from_secs(2)))?;
     let mut length = [0; 2];
     stream.read_exact(&mut length)?;
-    let mut question = vec![0; u16::from_be_bytes(length).into()];
-    stream.read_exact(&mut question)?;
-    let answer = zone.answer(&question, false).unwrap_or_default();
-    stream.write_all(&(answer.len() as u16).to_be_bytes())?;
-    stream.write_all(&answer)
+    let mut query = vec![0; u16::from_be_bytes(length).into()];
+    stream.read_exact(&mut query)?;
+    let response = zone.respond(&query, false).unwrap_or_default();
+    stream.write_all(&(response.len() as u16).to_be_bytes())?;
+    stream.write_all(&response)
 }

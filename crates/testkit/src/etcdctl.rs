@@ -1,14 +1,14 @@
-//! Running the command line client.
+//! Runner for `etcdctl` and `etcdutl` commands.
 
 use std::ffi::OsString;
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-/// What a finished program left behind.
+/// The exit code and output of a finished process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Output {
-    /// Exit code; `128 + n` when signal n ended it.
+    /// The exit code; `128 + n` if signal `n` killed the process.
     pub code: i32,
     /// Standard output.
     pub stdout: Vec<u8>,
@@ -17,64 +17,65 @@ pub struct Output {
 }
 
 impl Output {
-    /// Standard output as text, invalid bytes replaced.
+    /// Returns standard output as a string, replacing invalid UTF-8.
     pub fn out(&self) -> String {
         String::from_utf8_lossy(&self.stdout).into_owned()
     }
 
-    /// Standard error as text, invalid bytes replaced.
+    /// Returns standard error as a string, replacing invalid UTF-8.
     pub fn err(&self) -> String {
         String::from_utf8_lossy(&self.stderr).into_owned()
     }
 
-    /// Standard output, when the program succeeded.
+    /// Asserts success and returns standard output.
     ///
     /// # Panics
-    /// When it did not, with everything it said.
+    /// If the exit code is not 0. The message includes all output.
     pub fn ok(self) -> String {
         assert_eq!(self.code, 0, "{}{}", self.out(), self.err());
         self.out()
     }
 }
 
-/// An `etcdctl` (or `etcdutl`) program with the endpoint it talks to.
+/// An `etcdctl` or `etcdutl` binary and the settings to run it with.
 #[derive(Clone, Debug)]
 pub struct Etcdctl {
-    /// The program.
-    pub program: PathBuf,
-    /// `host:port` given as `--endpoints`; none for offline tools.
+    /// Path of the binary.
+    pub binary: PathBuf,
+    /// The `host:port` passed as `--endpoints`; `None` for offline tools.
     pub endpoint: Option<String>,
-    /// Where it runs.
+    /// The working directory.
     pub dir: Option<PathBuf>,
-    /// Added to its environment.
+    /// Additional environment variables.
     pub env: Vec<(String, String)>,
 }
 
 impl Etcdctl {
-    /// A client of one endpoint.
-    pub fn new(program: impl Into<PathBuf>, endpoint: impl Into<String>) -> Self {
+    /// Creates a runner that connects to `endpoint`.
+    pub fn new(binary: impl Into<PathBuf>, endpoint: impl Into<String>) -> Self {
         Self {
-            program: program.into(),
+            binary: binary.into(),
             endpoint: Some(endpoint.into()),
             dir: None,
             env: Vec::new(),
         }
     }
 
-    /// A tool that works on files.
-    pub fn offline(program: impl Into<PathBuf>) -> Self {
+    /// Creates a runner without an endpoint, for tools that work on files.
+    pub fn offline(binary: impl Into<PathBuf>) -> Self {
         Self {
-            program: program.into(),
+            binary: binary.into(),
             endpoint: None,
             dir: None,
             env: Vec::new(),
         }
     }
 
-    /// The command, ready to be started: closed standard input, captured output.
+    /// Builds a command with empty standard input and captured output. Inherited `ETCD*` variables
+    /// are removed.
     pub fn command<A: Into<OsString>>(&self, args: impl IntoIterator<Item = A>) -> Command {
         crate::signals::reset_for_children();
-        let mut command = Command::new(&self.program);
+        let mut command = Command::new(&self.binary);
         if let Some(endpoint) = &self.endpoint {
             command.arg(format!("--endpoints={endpoint}"));
         }
@@ -95,18 +96,18 @@ impl Etcdctl {
         command
     }
 
-    /// Runs to the end.
+    /// Runs a command to completion.
     ///
     /// # Panics
-    /// When the program cannot be started.
+    /// If the process cannot be started.
     pub fn run<A: Into<OsString>>(&self, args: impl IntoIterator<Item = A>) -> Output {
         finish(self.command(args), &[])
     }
 
-    /// Runs to the end with the given standard input.
+    /// Runs a command to completion with the given standard input.
     ///
     /// # Panics
-    /// When the program cannot be started.
+    /// If the process cannot be started.
     pub fn run_with_input<A: Into<OsString>>(
         &self,
         args: impl IntoIterator<Item = A>,
@@ -117,25 +118,25 @@ impl Etcdctl {
         finish(command, input)
     }
 
-    /// Runs and gives standard output; anything but success is a failed test.
+    /// Runs a command, asserts success and returns standard output.
     ///
     /// # Panics
-    /// When the program fails.
+    /// If the command fails.
     pub fn ok(&self, args: &[&str]) -> String {
         self.run(args.iter().copied()).ok()
     }
 }
 
-/// Runs a prepared command to its end.
+/// Runs a prepared command to completion, writing `input` to its standard input if that is piped.
 ///
 /// # Panics
-/// When the program cannot be started.
+/// If the process cannot be started.
 pub fn finish(mut command: Command, input: &[u8]) -> Output {
     let mut child = command
         .spawn()
         .unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
     if let Some(mut stdin) = child.stdin.take() {
-        // A program that ends without reading its input is no fault of the test.
+        // The process may exit without reading its input.
         let _ = stdin.write_all(input);
     }
     let output = child
@@ -148,7 +149,7 @@ pub fn finish(mut command: Command, input: &[u8]) -> Output {
     }
 }
 
-/// The exit code as a shell would show it.
+/// Returns the exit code as a shell reports it.
 pub fn code(status: std::process::ExitStatus) -> i32 {
     use std::os::unix::process::ExitStatusExt as _;
     status

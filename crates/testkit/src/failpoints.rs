@@ -1,4 +1,4 @@
-//! Failpoints of a running server, through its control endpoint.
+//! Client for the failpoint control API of a running server.
 
 use crate::raw_http::{self, Until};
 
@@ -9,54 +9,54 @@ pub struct Failpoints {
 }
 
 impl Failpoints {
-    /// On this port of loopback.
+    /// Creates a client for the given loopback port.
     pub fn at(port: u16) -> Self {
         Self {
             endpoint: format!("127.0.0.1:{port}"),
         }
     }
 
-    /// Status and text of the answer to a request.
+    /// Sends a request and returns the response's status and body.
     ///
     /// # Panics
-    /// When nobody answers.
-    pub fn ask(&self, method: &str, path: &str, body: &str) -> (u16, String) {
+    /// If the server does not respond.
+    pub fn send(&self, method: &str, path: &str, body: &str) -> (u16, String) {
         let request = raw_http::request(method, path, "", body.as_bytes());
-        let answer = raw_http::exchange(&self.endpoint, &request, Until::End);
-        (answer.status, answer.text())
+        let response = raw_http::exchange(&self.endpoint, &request, Until::End);
+        (response.status, response.text())
     }
 
-    /// Makes a failpoint do something.
+    /// Activates a failpoint with the given gofail terms.
     ///
     /// # Panics
-    /// When that is refused.
+    /// If the server rejects the request.
     pub fn set(&self, name: &str, terms: &str) {
-        let answer = self.ask("PUT", &format!("/{name}"), terms);
-        assert_eq!(answer, (204, String::new()), "{name}={terms}");
+        let response = self.send("PUT", &format!("/{name}"), terms);
+        assert_eq!(response, (204, String::new()), "{name}={terms}");
     }
 
-    /// Makes it do nothing any more.
+    /// Deactivates a failpoint.
     ///
     /// # Panics
-    /// When it did nothing.
+    /// If the failpoint is not active.
     pub fn clear(&self, name: &str) {
-        let answer = self.ask("DELETE", &format!("/{name}"), "");
-        assert_eq!(answer, (204, String::new()), "{name}");
+        let response = self.send("DELETE", &format!("/{name}"), "");
+        assert_eq!(response, (204, String::new()), "{name}");
     }
 
-    /// How often it did something.
+    /// Returns how often a failpoint has triggered.
     ///
     /// # Panics
-    /// When there is no such failpoint.
+    /// If the failpoint is unknown or inactive.
     pub fn count(&self, name: &str) -> u64 {
-        let (status, text) = self.ask("GET", &format!("/{name}/count"), "");
+        let (status, text) = self.send("GET", &format!("/{name}/count"), "");
         assert_eq!(status, 200, "{name}: {text}");
         text.parse().expect("a number")
     }
 
-    /// The names of all failpoints.
+    /// Returns the names of all failpoints.
     pub fn names(&self) -> Vec<String> {
-        let (_, list) = self.ask("GET", "/", "");
+        let (_, list) = self.send("GET", "/", "");
         let names = list.lines().filter_map(|line| line.split_once('='));
         names.map(|(name, _)| name.to_owned()).collect()
     }

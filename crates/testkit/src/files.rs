@@ -1,14 +1,14 @@
-//! Copies and comparisons of data directories.
+//! Helpers for copying and comparing data directories.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-/// Copies a directory with everything in it.
+/// Copies a directory recursively.
 ///
 /// # Panics
-/// When a file cannot be copied.
+/// If a file cannot be copied.
 pub fn copy_dir(from: &Path, to: &Path) {
     let copy = || -> io::Result<()> {
         std::fs::create_dir_all(to)?;
@@ -27,7 +27,7 @@ pub fn copy_dir(from: &Path, to: &Path) {
     copy().unwrap_or_else(|error| panic!("{} → {}: {error}", from.display(), to.display()));
 }
 
-/// What a file is, for comparing directories before and after.
+/// A fingerprint of a file, used to detect changes to a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileState {
     /// Length in bytes; 0 for a directory.
@@ -35,31 +35,31 @@ pub struct FileState {
     /// Permission bits.
     pub mode: u32,
     /// A checksum of the content.
-    pub sum: u64,
+    pub checksum: u64,
 }
 
-/// Every file and directory below `dir` by its relative path.
+/// Returns the state of every file and directory under `dir`, by relative path.
 ///
 /// # Panics
-/// When one cannot be read.
+/// If one cannot be read.
 pub fn state(dir: &Path) -> BTreeMap<PathBuf, FileState> {
     let mut found = BTreeMap::new();
-    let mut open = vec![dir.to_path_buf()];
-    while let Some(path) = open.pop() {
+    let mut pending = vec![dir.to_path_buf()];
+    while let Some(path) = pending.pop() {
         let meta = std::fs::symlink_metadata(&path)
             .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         let mut state = FileState {
             length: 0,
             mode: meta.permissions().mode(),
-            sum: 0,
+            checksum: 0,
         };
         if meta.is_dir() {
             let entries = std::fs::read_dir(&path).expect("a readable directory");
-            open.extend(entries.flatten().map(|entry| entry.path()));
+            pending.extend(entries.flatten().map(|entry| entry.path()));
         } else {
             let bytes = std::fs::read(&path).expect("a readable file");
             state.length = bytes.len() as u64;
-            state.sum = fnv(&bytes);
+            state.checksum = fnv(&bytes);
         }
         let name = path
             .strip_prefix(dir)
@@ -70,7 +70,7 @@ pub fn state(dir: &Path) -> BTreeMap<PathBuf, FileState> {
     found
 }
 
-/// The differences between two states, one line each.
+/// Returns the differences between two states, one line each.
 pub fn changes(
     before: &BTreeMap<PathBuf, FileState>,
     after: &BTreeMap<PathBuf, FileState>,
@@ -92,15 +92,15 @@ pub fn changes(
         .collect()
 }
 
-/// The newest WAL segment of a data directory.
+/// Returns the newest WAL segment of a data directory.
 ///
 /// # Panics
-/// When there is none.
+/// If there is none.
 pub fn last_wal(data_dir: &Path) -> PathBuf {
     newest(&data_dir.join("member/wal"), "wal").expect("a WAL segment")
 }
 
-/// The file with the highest name and this extension.
+/// Returns the file in `dir` with the given extension whose name sorts last.
 pub fn newest(dir: &Path, extension: &str) -> Option<PathBuf> {
     std::fs::read_dir(dir)
         .ok()?

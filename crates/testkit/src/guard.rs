@@ -1,19 +1,21 @@
-//! Ends child processes when the program that started them ends without doing so itself.
+//! Guard process that kills leftover children when the test process exits.
 //!
-//! `Drop` kills a server when a test or a measurement ends in order. After SIGKILL, a time-out of the harness, Ctrl-C or
-//! `process::exit` nobody drops anything, and the servers would go on for ever. So the first child started brings a
-//! guard with it: a shell that reads the ids of the running children from a pipe. The kernel closes that pipe with its
-//! only writer, this process, however it ended; then the guard kills what is left.
+//! `Drop` kills a server when a test or benchmark finishes normally. It does not run after SIGKILL,
+//! a harness timeout, Ctrl-C or `process::exit`, which would leak the servers. The first registered
+//! child therefore also starts a guard: a shell that reads the PIDs of running children from a
+//! pipe. This process is the pipe's only writer, so the kernel closes the pipe however the process
+//! exits. The guard then kills the remaining children.
 //!
-//! (The kernel can do this by itself, with PR_SET_PDEATHSIG. That has to be set between `fork` and `exec`, which
-//! takes `unsafe`, and it looks at the thread that started the child, which in a test ends early.)
+//! `PR_SET_PDEATHSIG` is not an alternative. It must be set between `fork` and `exec`, which needs
+//! `unsafe`, and it fires when the spawning thread exits, which happens early in tests.
 
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
-/// Lines `+ <pid>` and `- <pid>`; what is left at the end is killed. Ctrl-C and a closed terminal are no reason to go.
+/// Reads `+ <pid>` and `- <pid>` lines, and kills the remaining PIDs at EOF. It survives Ctrl-C and
+/// a closed terminal.
 const SCRIPT: &str = r#"
 trap '' HUP INT TERM
 all=' '
@@ -26,27 +28,27 @@ done
 for pid in $all; do kill -9 "$pid"; done
 "#;
 
-/// The guard; the writing end is kept open for as long as this process lives.
+/// The guard process. The write end of its pipe stays open for the lifetime of this process.
 static GUARD: Mutex<Option<Child>> = Mutex::new(None);
 
-/// Has this process killed, should this program end before [`release`] is called.
+/// Registers `child` to be killed if this process exits before calling [`release`].
 ///
 /// # Panics
-/// When no shell can be started.
+/// If the shell cannot be started.
 pub fn watch(child: &Child) {
-    tell('+', child.id());
+    notify_guard('+', child.id());
 }
 
-/// Forgets a process that has ended: its id may soon be another's.
+/// Unregisters a process that has exited, since its PID may be reused.
 pub fn release(pid: u32) {
-    tell('-', pid);
+    notify_guard('-', pid);
 }
 
-fn tell(what: char, pid: u32) {
+fn notify_guard(operation: char, pid: u32) {
     let mut guard = GUARD.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(pipe) = &mut guard.get_or_insert_with(start).stdin {
-        // A guard that somebody killed guards nothing; that is no reason to fail.
-        let _ = writeln!(pipe, "{what} {pid}");
+        // A killed guard is no reason to fail the test.
+        let _ = writeln!(pipe, "{operation} {pid}");
     }
 }
 
@@ -54,10 +56,10 @@ fn start() -> Child {
     Command::new("sh")
         .args(["-c", SCRIPT])
         .stdin(Stdio::piped())
-        // Not those of this program: who reads them waits for all that hold them.
+        // Do not inherit the output pipes: their reader waits until every holder has closed them.
         .stdout(Stdio::null())
         .stderr(Stdio::null())
-        // A signal to the group of this program does not reach it.
+        // Keep signals sent to this process group from reaching the guard.
         .process_group(0)
         .spawn()
         .expect("a shell can be started")

@@ -1,4 +1,4 @@
-//! The real etcd programs, built on demand by `interop/build.sh` and cached in `interop/bin`.
+//! Upstream etcd binaries, built on demand by `interop/build.sh` and cached in `interop/bin`.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -15,12 +15,12 @@ pub enum Version {
     V35,
     /// 3.6.17
     V36,
-    /// 3.7.4, the release whose behaviour is ours.
+    /// 3.7.4, the release whose behaviour Stele matches.
     V37,
 }
 
 impl Version {
-    /// The full release number.
+    /// Returns the full version, such as `3.7.4`.
     pub fn release(self) -> &'static str {
         match self {
             Self::V35 => "3.5.36",
@@ -29,7 +29,7 @@ impl Version {
         }
     }
 
-    /// Major and minor number, as `build.sh` and cluster versions name it.
+    /// Returns the major and minor version, as used by `build.sh` and in cluster versions.
     pub fn minor(self) -> &'static str {
         match self {
             Self::V35 => "3.5",
@@ -39,40 +39,40 @@ impl Version {
     }
 }
 
-/// What was already built or found impossible in this process: a failing build is not tried once per test.
+/// Build results of this process, so that a failing build is not retried by every test.
 static BUILT: Mutex<Option<HashMap<&'static str, Result<(), Skip>>>> = Mutex::new(None);
 
-fn build(set: &'static str) -> Result<(), Skip> {
+fn build(target: &'static str) -> Result<(), Skip> {
     let mut guard = BUILT
         .lock()
         .unwrap_or_else(std::sync::PoisonError::into_inner);
     guard
         .get_or_insert_default()
-        .entry(set)
-        .or_insert_with(|| run_build(set))
+        .entry(target)
+        .or_insert_with(|| run_build(target))
         .clone()
 }
 
-fn run_build(set: &str) -> Result<(), Skip> {
+fn run_build(target: &str) -> Result<(), Skip> {
     let script = cache::workspace().join("interop/build.sh");
     let output = Command::new("bash")
         .arg(script)
-        .arg(set)
+        .arg(target)
         .output()
         .map_err(|error| Skip::new(format!("interop/build.sh cannot run: {error}")))?;
     if output.status.success() {
         return Ok(());
     }
-    let text = String::from_utf8_lossy(&output.stderr);
-    let tail: Vec<&str> = text.lines().rev().take(4).collect();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let tail: Vec<&str> = stderr.lines().rev().take(4).collect();
     let tail: Vec<&str> = tail.into_iter().rev().collect();
     Err(Skip::new(format!(
-        "real etcd {set} cannot be built: {}",
+        "real etcd {target} cannot be built: {}",
         tail.join(" / ")
     )))
 }
 
-fn program(version: Version, name: &str) -> Result<PathBuf, Skip> {
+fn binary(version: Version, name: &str) -> Result<PathBuf, Skip> {
     build(version.minor())?;
     Ok(cache::workspace()
         .join("interop/bin")
@@ -80,68 +80,68 @@ fn program(version: Version, name: &str) -> Result<PathBuf, Skip> {
         .join(name))
 }
 
-/// The server of a release.
+/// Returns the path of a release's `etcd`, building it if necessary.
 pub fn etcd(version: Version) -> Result<PathBuf, Skip> {
-    program(version, "etcd")
+    binary(version, "etcd")
 }
 
-/// The command line client of a release.
+/// Returns the path of a release's `etcdctl`, building it if necessary.
 pub fn etcdctl(version: Version) -> Result<PathBuf, Skip> {
-    program(version, "etcdctl")
+    binary(version, "etcdctl")
 }
 
-/// The offline tool of a release.
+/// Returns the path of a release's `etcdutl`, building it if necessary.
 pub fn etcdutl(version: Version) -> Result<PathBuf, Skip> {
-    program(version, "etcdutl")
+    binary(version, "etcdutl")
 }
 
-/// Upstream's load tool.
+/// Returns the path of etcd's `benchmark` tool, building it if necessary.
 pub fn benchmark() -> Result<PathBuf, Skip> {
     build("benchmark")?;
     Ok(cache::workspace().join("interop/bin/benchmark"))
 }
 
-/// The conformance tests of HTTP/2.
+/// Returns the path of `h2spec`, the HTTP/2 conformance tester, building it if necessary.
 pub fn h2spec() -> Result<PathBuf, Skip> {
     build("h2spec")?;
     Ok(cache::workspace().join("interop/bin/h2spec/h2spec"))
 }
 
-/// A program of our own in Go, `interop/<name>`, built when its sources have changed.
+/// Builds this repository's Go program in `interop/<name>` and returns the path of the binary.
 ///
 /// # Panics
-/// When it does not compile though all it needs is there.
-pub fn own_program(name: &str) -> Result<PathBuf, Skip> {
-    // One at a time in this process; others have their own name for the new file.
-    static ONE: Mutex<()> = Mutex::new(());
-    let _one = ONE
+/// If compilation fails for a reason other than missing network access.
+pub fn build_go_binary(name: &str) -> Result<PathBuf, Skip> {
+    // Serialize builds within this process. Other processes use a different temporary file name.
+    static BUILD_LOCK: Mutex<()> = Mutex::new(());
+    let _guard = BUILD_LOCK
         .lock()
         .unwrap_or_else(std::sync::PoisonError::into_inner);
     let interop = cache::workspace().join("interop");
     let bin = interop.join("bin");
     std::fs::create_dir_all(&bin).expect("the interop directory is writable");
-    let fresh = bin.join(format!(".{name}.{}", std::process::id()));
-    // Go knows itself what is up to date.
+    let temp_path = bin.join(format!(".{name}.{}", std::process::id()));
+    // Go's build cache avoids recompiling unchanged sources.
     let output = Command::new("go")
         .args(["build", "-trimpath", "-mod=readonly", "-o"])
-        .arg(&fresh)
+        .arg(&temp_path)
         .arg(".")
         .env("CGO_ENABLED", "0")
         .current_dir(interop.join(name))
         .output()
         .map_err(|error| Skip::new(format!("no Go toolchain: {error}")))?;
     if !output.status.success() {
-        let text = String::from_utf8_lossy(&output.stderr).into_owned();
-        // Only a missing network is an excuse.
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        // Only missing network access justifies skipping the test.
         let offline = ["dial tcp", "no such host", "i/o timeout", "module lookup"];
         assert!(
-            offline.iter().any(|sign| text.contains(sign)),
-            "interop/{name} does not compile:\n{text}"
+            offline.iter().any(|sign| stderr.contains(sign)),
+            "interop/{name} does not compile:\n{stderr}"
         );
         return Err(Skip::new(format!("modules of interop/{name} are missing")));
     }
-    // Renamed into place, so that parallel tests do not see half a file.
+    // Rename into place, so that parallel tests never see a partial file.
     let path = bin.join(name);
-    std::fs::rename(&fresh, &path).expect("the interop directory is writable");
+    std::fs::rename(&temp_path, &path).expect("the interop directory is writable");
     Ok(path)
 }

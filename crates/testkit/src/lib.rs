@@ -1,12 +1,15 @@
-//! What the integration tests are made of: real etcd programs, our own server as a child process, command
-//! line and gRPC clients, and the runner that plays the same requests to two servers and compares every answer.
+//! End-to-end test harness: etcd binaries, Stele as a child process, command-line and gRPC clients,
+//! and a differential runner that sends the same requests to two servers and compares the
+//! responses.
 //!
-//! `docs/internals/testing.md` says how to run and extend the tests. Nothing here is linked into a program.
+//! `docs/internals/testing.md` explains how to run and extend the tests. No released binary links
+//! this crate.
 //!
-//! A test that needs something the machine lacks (Go, the network, root) asks for it through [`need!`]: it then
-//! passes after printing `skipped: …`, or fails when `CI=true`, so that a pipeline cannot lose its tests silently.
+//! A test with a prerequisite (Go, network access, root) obtains it through [`need!`]. If it is
+//! missing, the test prints `skipped: …` and passes. With `CI=true` it fails instead, so that CI
+//! cannot skip tests silently.
 
-// Tests live at the edge: they measure time, write files that need no durability and start threads.
+// Test code needs real clocks, threads and files without durability.
 #![allow(clippy::disallowed_methods)]
 
 pub mod cache;
@@ -20,8 +23,8 @@ pub mod dns;
 pub mod etcdctl;
 pub mod failpoints;
 pub mod files;
-pub mod foreign;
-pub mod good;
+pub mod third_party;
+pub mod well_behaved;
 pub mod grpc;
 pub mod guard;
 pub mod interop;
@@ -35,7 +38,7 @@ pub mod raw;
 pub mod raw_call;
 pub mod raw_http;
 pub mod rng;
-pub mod scene;
+pub mod isolation_fixture;
 pub mod scrape;
 pub mod server;
 pub mod signals;

@@ -1,11 +1,13 @@
-//! The wires between members: a proxy before each member's peer port, which a test can cut.
+//! Network fault injection between members, through a proxy in front of each peer port.
 //!
-//! Members advertise the proxy's address. Who dials is told by the header that raft's requests carry, so that a cut
-//! can be one between two members, or in one direction only. A silent cut holds bytes back and lets them go on when
-//! it ends, as a network does that loses packets for a while; a loud one closes connections.
+//! Members advertise the proxy's address. The proxy identifies the dialing member by the
+//! `X-Server-From` header of Raft requests, so a cut can apply to one pair of members or to one
+//! direction. [`Cut::Stall`] holds bytes back and delivers them once healed, like temporary packet
+//! loss. [`Cut::Reset`] closes connections.
 //!
-//! [`Weather`] is for all wires at once: what passes comes late, and connections break in the middle of a message. That is all
-//! that TCP lets members see of a network that delays and loses packets.
+//! An [`Impairment`] applies to all links at once: it delays data and breaks connections in the
+//! middle of a message. Over TCP, these are the only effects of packet delay and loss that members
+//! can observe.
 
 use std::collections::HashMap;
 use std::io;
@@ -22,41 +24,41 @@ use tokio::time::Instant;
 use crate::ports::Port;
 use crate::rng::Rng;
 
-/// How a cut shows.
+/// The behaviour of a cut link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
-    /// Nothing arrives any more, until it ends: then everything that was on its way.
-    Silent,
-    /// Connections break and new ones are closed at once.
-    Loud,
+    /// Holds all data back, and delivers it when the cut is healed.
+    Stall,
+    /// Breaks existing connections and closes new ones immediately.
+    Reset,
 }
 
-/// What happens to all that passes. The default is a good network.
+/// Delays and connection failures on all links. The default has neither.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Weather {
-    /// The longest time for which a piece is held up. Each piece has its own, and none overtakes another.
-    pub delay: Duration,
-    /// One of so many pieces breaks its connection: half of it arrives, and nothing that is behind it. 0 for none.
-    pub breaks: usize,
+pub struct Impairment {
+    /// Maximum delay of a chunk. Each chunk gets a random delay, but order is preserved.
+    pub max_delay: Duration,
+    /// One in this many chunks breaks its connection after half of it was delivered; 0 for never.
+    pub break_one_in: usize,
 }
 
-/// How often a connection that is cut looks whether it still is.
-const LOOK: Duration = Duration::from_millis(10);
+/// How often a connection checks whether it is cut or healed.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The most that is read to find out who dials.
-const HEAD: usize = 8 << 10;
+/// Limit on the bytes read to identify the dialing member.
+const MAX_HEAD_BYTES: usize = 8 << 10;
 
-/// Pieces of up to 64 KiB that are on their way in one direction of a connection.
-const ON_THE_WAY: usize = 64;
+/// Maximum number of chunks, of up to 64 KiB each, in flight in one direction of a connection.
+const MAX_CHUNKS_IN_FLIGHT: usize = 64;
 
-/// What is cut, and the weather for the rest.
+/// The active cuts and the impairment.
 #[derive(Debug)]
-struct Cuts {
-    /// By the dialling member's id (none: everybody) and the place of the dialled one.
+struct Faults {
+    /// Keyed by the dialing member's ID (`None` for any) and the target member's index.
     cut: HashMap<(Option<u64>, usize), Cut>,
-    weather: Weather,
-    /// Connections that it broke.
-    broken: usize,
+    impairment: Impairment,
+    /// Number of connections that the impairment has broken.
+    broken_connections: usize,
     rng: Rng,
 }
 
@@ -64,7 +66,7 @@ struct Cuts {
 #[derive(Debug)]
 pub struct Links {
     ports: Vec<Port>,
-    cuts: Arc<Mutex<Cuts>>,
+    cuts: Arc<Mutex<Faults>>,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -77,26 +79,26 @@ impl Drop for Links {
 }
 
 impl Links {
-    /// Proxies to these ports on loopback. They live in the present tokio runtime.
+    /// Starts a proxy for each of the loopback ports `targets`, on the current tokio runtime.
     ///
     /// # Panics
-    /// When a port cannot be listened on, or outside of a runtime.
-    pub async fn to(targets: &[u16]) -> Self {
-        let cuts = Arc::new(Mutex::new(Cuts {
+    /// If a port cannot be bound, or there is no runtime.
+    pub async fn start(targets: &[u16]) -> Self {
+        let cuts = Arc::new(Mutex::new(Faults {
             cut: HashMap::new(),
-            weather: Weather::default(),
-            broken: 0,
+            impairment: Impairment::default(),
+            broken_connections: 0,
             rng: Rng::new(u64::from(std::process::id())),
         }));
         let (mut ports, mut tasks) = (Vec::new(), Vec::new());
-        for (at, target) in targets.iter().copied().enumerate() {
+        for (index, target) in targets.iter().copied().enumerate() {
             let port = Port::reserve();
             let listener = TcpListener::bind(("127.0.0.1", port.number())).await;
             let listener = listener.expect("a reserved port can be listened on");
             ports.push(port);
             tasks.push(tokio::spawn(listen(
                 listener,
-                at,
+                index,
                 target,
                 Arc::clone(&cuts),
             )));
@@ -104,76 +106,76 @@ impl Links {
         Self { ports, cuts, tasks }
     }
 
-    /// The port before the member at this place.
-    pub fn port(&self, at: usize) -> u16 {
-        self.ports[at].number()
+    /// Returns the proxy port of the member at `index`.
+    pub fn port(&self, index: usize) -> u16 {
+        self.ports[index].number()
     }
 
-    /// Cuts what the member with this id (none: any) sends in requests of its own to the member at this place, and
-    /// the answers.
-    pub fn cut(&self, from: Option<u64>, to: usize, how: Cut) {
+    /// Cuts, in both directions, the connections that the member with ID `from` (`None` for any)
+    /// opens to the member at index `to`.
+    pub fn cut(&self, from: Option<u64>, to: usize, kind: Cut) {
         let mut cuts = self.cuts.lock().unwrap_or_else(PoisonError::into_inner);
-        cuts.cut.insert((from, to), how);
+        cuts.cut.insert((from, to), kind);
     }
 
-    /// Cuts a member off from all others.
-    pub fn isolate(&self, at: usize, id: u64, how: Cut) {
-        self.cut(None, at, how);
-        for other in 0..self.ports.len() {
-            self.cut(Some(id), other, how);
+    /// Cuts off the member with this index and ID from all others.
+    pub fn isolate(&self, index: usize, id: u64, kind: Cut) {
+        self.cut(None, index, kind);
+        for upstream in 0..self.ports.len() {
+            self.cut(Some(id), upstream, kind);
         }
     }
 
-    /// Changes the weather, which stays until the next change.
-    pub fn set_weather(&self, weather: Weather) {
+    /// Sets the impairment of all links, until the next call.
+    pub fn set_impairment(&self, impairment: Impairment) {
         let mut cuts = self.cuts.lock().unwrap_or_else(PoisonError::into_inner);
-        cuts.weather = weather;
+        cuts.impairment = impairment;
     }
 
-    /// How many connections the weather has broken so far.
-    pub fn broken(&self) -> usize {
+    /// Returns how many connections the impairment has broken so far.
+    pub fn broken_connections(&self) -> usize {
         let cuts = self.cuts.lock().unwrap_or_else(PoisonError::into_inner);
-        cuts.broken
+        cuts.broken_connections
     }
 
-    /// Ends all cuts.
+    /// Removes all cuts.
     pub fn heal(&self) {
         let mut cuts = self.cuts.lock().unwrap_or_else(PoisonError::into_inner);
         cuts.cut.clear();
     }
 }
 
-impl Cuts {
+impl Faults {
     fn get(&self, from: Option<u64>, to: usize) -> Option<Cut> {
-        let everybody = self.cut.get(&(None, to));
-        let one = from.and_then(|from| self.cut.get(&(Some(from), to)));
-        everybody.or(one).copied()
+        let from_any = self.cut.get(&(None, to));
+        let from_member = from.and_then(|from| self.cut.get(&(Some(from), to)));
+        from_any.or(from_member).copied()
     }
 
-    /// For how long the next piece is held up.
+    /// Draws the delay of the next chunk.
     fn delay(&mut self) -> Duration {
-        let longest = self.weather.delay.as_micros() as usize;
+        let longest = self.impairment.max_delay.as_micros() as usize;
         Duration::from_micros(self.rng.below(longest + 1) as u64)
     }
 
-    /// Whether the next piece breaks its connection.
-    fn breaks(&mut self) -> bool {
-        let breaks = self.weather.breaks > 0 && self.rng.below(self.weather.breaks) == 0;
-        self.broken += usize::from(breaks);
+    /// Draws whether the next chunk breaks its connection.
+    fn should_break(&mut self) -> bool {
+        let breaks = self.impairment.break_one_in > 0 && self.rng.below(self.impairment.break_one_in) == 0;
+        self.broken_connections += usize::from(breaks);
         breaks
     }
 }
 
-/// One connection and its cuts.
+/// The endpoints of one proxied connection, with access to the active faults.
 #[derive(Clone)]
-struct Wire {
-    cuts: Arc<Mutex<Cuts>>,
+struct Link {
+    cuts: Arc<Mutex<Faults>>,
     from: Option<u64>,
     to: usize,
 }
 
-impl Wire {
-    fn cuts(&self) -> MutexGuard<'_, Cuts> {
+impl Link {
+    fn cuts(&self) -> MutexGuard<'_, Faults> {
         self.cuts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -181,115 +183,115 @@ impl Wire {
         self.cuts().get(self.from, self.to)
     }
 
-    /// Waits while it is cut in silence; an error when it broke.
-    async fn pass(&self) -> io::Result<()> {
+    /// Waits while the link is stalled; fails if it is reset.
+    async fn wait_until_open(&self) -> io::Result<()> {
         loop {
             match self.cut() {
                 None => return Ok(()),
-                Some(Cut::Loud) => return Err(io::ErrorKind::ConnectionReset.into()),
-                Some(Cut::Silent) => tokio::time::sleep(LOOK).await,
+                Some(Cut::Reset) => return Err(io::ErrorKind::ConnectionReset.into()),
+                Some(Cut::Stall) => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
     }
 }
 
-async fn listen(listener: TcpListener, to: usize, target: u16, cuts: Arc<Mutex<Cuts>>) {
+async fn listen(listener: TcpListener, to: usize, target: u16, cuts: Arc<Mutex<Faults>>) {
     while let Ok((stream, _)) = listener.accept().await {
-        let wire = Wire {
+        let link = Link {
             cuts: Arc::clone(&cuts),
             from: None,
             to,
         };
         tokio::spawn(async move {
-            // A connection that breaks is what it is for.
-            let _ = serve(stream, target, wire).await;
+            // Broken connections are expected.
+            let _ = serve(stream, target, link).await;
         });
     }
 }
 
-async fn serve(mut stream: TcpStream, target: u16, mut wire: Wire) -> io::Result<()> {
+async fn serve(mut stream: TcpStream, target: u16, mut link: Link) -> io::Result<()> {
     let mut head = Vec::new();
-    while !head.windows(4).any(|end| end == b"\r\n\r\n") && head.len() < HEAD {
+    while !head.windows(4).any(|end| end == b"\r\n\r\n") && head.len() < MAX_HEAD_BYTES {
         if stream.read_buf(&mut head).await? == 0 {
             return Ok(());
         }
     }
-    wire.from = sender(&head);
-    wire.pass().await?;
-    let mut other = TcpStream::connect(("127.0.0.1", target)).await?;
+    link.from = sender(&head);
+    link.wait_until_open().await?;
+    let mut upstream = TcpStream::connect(("127.0.0.1", target)).await?;
     stream.set_nodelay(true)?;
-    other.set_nodelay(true)?;
-    other.write_all(&head).await?;
+    upstream.set_nodelay(true)?;
+    upstream.write_all(&head).await?;
     let (read, write) = stream.into_split();
-    let (back, forth) = other.into_split();
+    let (upstream_read, upstream_write) = upstream.into_split();
     tokio::select! {
-        result = copy(read, forth, &wire) => result,
-        result = copy(back, write, &wire) => result,
-        result = broken(&wire) => result,
+        result = copy(read, upstream_write, &link) => result,
+        result = copy(upstream_read, write, &link) => result,
+        result = wait_for_reset(&link) => result,
     }
 }
 
-/// Bytes that are under way.
-struct Piece {
+/// A chunk of bytes in flight.
+struct Chunk {
     bytes: Vec<u8>,
     due: Instant,
 }
 
-async fn copy(from: OwnedReadHalf, to: OwnedWriteHalf, wire: &Wire) -> io::Result<()> {
-    let (sender, pieces) = mpsc::channel(ON_THE_WAY);
-    tokio::try_join!(take(from, sender, wire), give(pieces, to, wire)).map(drop)
+async fn copy(from: OwnedReadHalf, to: OwnedWriteHalf, link: &Link) -> io::Result<()> {
+    let (sender, chunks) = mpsc::channel(MAX_CHUNKS_IN_FLIGHT);
+    tokio::try_join!(read_chunks(from, sender, link), write_chunks(chunks, to, link)).map(drop)
 }
 
-/// Takes in what one side sends, until it has said everything.
-async fn take(mut from: OwnedReadHalf, way: mpsc::Sender<Piece>, wire: &Wire) -> io::Result<()> {
+/// Reads chunks until EOF and queues each with its delivery time.
+async fn read_chunks(mut from: OwnedReadHalf, queue: mpsc::Sender<Chunk>, link: &Link) -> io::Result<()> {
     let mut buffer = vec![0; 64 << 10];
     loop {
         let count = from.read(&mut buffer).await?;
-        let due = Instant::now() + wire.cuts().delay();
+        let due = Instant::now() + link.cuts().delay();
         let bytes = buffer[..count].to_vec();
-        if count == 0 || way.send(Piece { bytes, due }).await.is_err() {
+        if count == 0 || queue.send(Chunk { bytes, due }).await.is_err() {
             return Ok(());
         }
     }
 }
 
-/// Gives it to the other side when it is due.
-async fn give(
-    mut pieces: mpsc::Receiver<Piece>,
+/// Writes each chunk when it is due.
+async fn write_chunks(
+    mut chunks: mpsc::Receiver<Chunk>,
     mut to: OwnedWriteHalf,
-    wire: &Wire,
+    link: &Link,
 ) -> io::Result<()> {
-    while let Some(Piece { bytes, due }) = pieces.recv().await {
-        // A timer takes a millisecond at least.
+    while let Some(Chunk { bytes, due }) = chunks.recv().await {
+        // Skip the timer if possible: it takes at least a millisecond.
         if due > Instant::now() {
             tokio::time::sleep_until(due).await;
         }
-        wire.pass().await?;
-        if wire.cuts().breaks() {
+        link.wait_until_open().await?;
+        if link.cuts().should_break() {
             to.write_all(&bytes[..bytes.len() / 2]).await?;
             return Err(io::ErrorKind::ConnectionReset.into());
         }
         to.write_all(&bytes).await?;
     }
-    wire.pass().await?;
+    link.wait_until_open().await?;
     to.shutdown().await
 }
 
-/// Ends when the connection is cut loudly.
-async fn broken(wire: &Wire) -> io::Result<()> {
-    while wire.cut() != Some(Cut::Loud) {
-        tokio::time::sleep(LOOK).await;
+/// Returns an error as soon as the link has a [`Cut::Reset`].
+async fn wait_for_reset(link: &Link) -> io::Result<()> {
+    while link.cut() != Some(Cut::Reset) {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Err(io::ErrorKind::ConnectionReset.into())
 }
 
-/// The member that sends a request, if its head says so.
+/// Returns the member ID in the request's `X-Server-From` header.
 fn sender(head: &[u8]) -> Option<u64> {
     let head = String::from_utf8_lossy(head);
     head.lines().find_map(|line| {
         let (name, value) = line.split_once(':')?;
-        let ours = name.trim().eq_ignore_ascii_case("x-server-from");
-        ours.then(|| u64::from_str_radix(value.trim(), 16).ok())?
+        let is_sender = name.trim().eq_ignore_ascii_case("x-server-from");
+        is_sender.then(|| u64::from_str_radix(value.trim(), 16).ok())?
     })
 }
 
@@ -299,10 +301,10 @@ mod tests {
 
     const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nX-Server-From: 1f\r\n\r\n";
 
-    /// A server that answers every byte with itself, and a connection to it through a proxy.
+    /// Starts an echo server and connects to it through a proxy.
     async fn echo() -> (Links, TcpStream) {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
-        let links = Links::to(&[listener.local_addr().unwrap().port()]).await;
+        let links = Links::start(&[listener.local_addr().unwrap().port()]).await;
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
                 tokio::spawn(async move {
@@ -315,62 +317,62 @@ mod tests {
             .await
             .unwrap();
         stream.write_all(REQUEST).await.unwrap();
-        let mut answer = vec![0; REQUEST.len()];
-        stream.read_exact(&mut answer).await.unwrap();
-        assert_eq!(answer, REQUEST);
+        let mut echoed = vec![0; REQUEST.len()];
+        stream.read_exact(&mut echoed).await.unwrap();
+        assert_eq!(echoed, REQUEST);
         (links, stream)
     }
 
     #[tokio::test]
-    async fn a_silent_cut_holds_bytes_back_and_a_loud_one_breaks() {
+    async fn stall_delays_bytes_and_reset_breaks_connection() {
         let (links, mut stream) = echo().await;
-        links.cut(Some(0x1f), 0, Cut::Silent);
+        links.cut(Some(0x1f), 0, Cut::Stall);
         stream.write_all(b"late").await.unwrap();
-        let mut answer = [0; 4];
+        let mut echoed = [0; 4];
         let quiet = Duration::from_millis(300);
-        let read = tokio::time::timeout(quiet, stream.read_exact(&mut answer)).await;
+        let read = tokio::time::timeout(quiet, stream.read_exact(&mut echoed)).await;
         assert!(read.is_err(), "nothing comes through");
         links.heal();
-        stream.read_exact(&mut answer).await.unwrap();
-        assert_eq!(&answer, b"late");
-        links.cut(Some(0x1f), 0, Cut::Loud);
-        assert!(!matches!(stream.read(&mut answer).await, Ok(1..)));
+        stream.read_exact(&mut echoed).await.unwrap();
+        assert_eq!(&echoed, b"late");
+        links.cut(Some(0x1f), 0, Cut::Reset);
+        assert!(!matches!(stream.read(&mut echoed).await, Ok(1..)));
     }
 
     #[tokio::test]
-    async fn a_cut_concerns_only_whom_it_names() {
+    async fn cut_affects_only_the_named_member() {
         let (links, mut stream) = echo().await;
-        links.cut(Some(0x2f), 0, Cut::Silent);
+        links.cut(Some(0x2f), 0, Cut::Stall);
         stream.write_all(b"next").await.unwrap();
-        let mut answer = [0; 4];
-        stream.read_exact(&mut answer).await.unwrap();
-        links.isolate(0, 0x3f, Cut::Loud);
-        assert!(!matches!(stream.read(&mut answer).await, Ok(1..)));
+        let mut echoed = [0; 4];
+        stream.read_exact(&mut echoed).await.unwrap();
+        links.isolate(0, 0x3f, Cut::Reset);
+        assert!(!matches!(stream.read(&mut echoed).await, Ok(1..)));
     }
     #[tokio::test]
-    async fn in_bad_weather_everything_comes_in_order_until_a_connection_breaks_within_a_piece() {
+    async fn impairment_preserves_order_and_breaks_mid_chunk() {
         let (links, mut stream) = echo().await;
-        links.set_weather(Weather {
-            delay: Duration::from_millis(20),
-            breaks: 0,
+        links.set_impairment(Impairment {
+            max_delay: Duration::from_millis(20),
+            break_one_in: 0,
         });
         let sent: Vec<u8> = (0..100).collect();
         for byte in &sent {
             stream.write_all(&[*byte]).await.unwrap();
             tokio::task::yield_now().await;
         }
-        let mut answer = vec![0; sent.len()];
-        stream.read_exact(&mut answer).await.unwrap();
-        assert_eq!(answer, sent);
-        links.set_weather(Weather {
-            breaks: 1,
-            ..Weather::default()
+        let mut echoed = vec![0; sent.len()];
+        stream.read_exact(&mut echoed).await.unwrap();
+        assert_eq!(echoed, sent);
+        links.set_impairment(Impairment {
+            break_one_in: 1,
+            ..Impairment::default()
         });
         stream.write_all(&sent).await.unwrap();
-        // The server has half of it at most, and its answer may be lost.
-        let mut answer = Vec::new();
-        let _ = stream.read_to_end(&mut answer).await;
-        assert!(answer.len() <= sent.len() / 2, "{answer:?}");
-        assert!(links.broken() > 0);
+        // The server receives at most half of the bytes, and its echo may be lost.
+        let mut echoed = Vec::new();
+        let _ = stream.read_to_end(&mut echoed).await;
+        assert!(echoed.len() <= sent.len() / 2, "{echoed:?}");
+        assert!(links.broken_connections() > 0);
     }
 }

@@ -1,9 +1,11 @@
-//! Load with a memory of what was acknowledged, and the check that none of it was lost.
+//! Durability load: records acknowledged writes and checks that none is lost.
 //!
-//! Every writer owns its keys, so the history of a key is one sequence: value n was written after n − 1 was
-//! answered or given up. After a crash a key must hold the last acknowledged value, or a later one whose answer
-//! was lost; a pair of keys that is only ever written together must agree; and no revision may go back, neither
-//! one that a write returned nor one that a read has shown.
+//! Each writer owns its keys, so the history of a key is sequential: value n is written only after
+//! write n − 1 was acknowledged or failed. After a crash:
+//!
+//! * each key must hold the last acknowledged value, or a later one whose response was lost;
+//! * two keys that are only ever written together must agree;
+//! * the revision must not be lower than any that a write or read returned.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,28 +23,28 @@ use crate::grpc::Clients;
 /// One key's history as its writer knows it.
 #[derive(Clone, Debug, Default)]
 pub struct KeyHistory {
-    /// The number of the last acknowledged write and its revision.
+    /// The sequence number and revision of the last acknowledged write.
     acknowledged: Option<(u64, i64)>,
-    /// Whether that write was a deletion.
+    /// Whether the last acknowledged write was a delete.
     deleted: bool,
-    /// The number of the last write that was sent.
+    /// The sequence number of the last write sent.
     sent: u64,
-    /// Whether the last sent write is a deletion.
+    /// Whether the last write sent was a delete.
     sent_delete: bool,
 }
 
-/// What all writers know.
+/// The combined record of all writers.
 #[derive(Debug, Default)]
 pub struct Ledger {
     keys: BTreeMap<String, KeyHistory>,
     pairs: BTreeMap<String, KeyHistory>,
-    /// The highest revision any answer has shown.
+    /// The highest revision seen in any response.
     highest: i64,
-    /// How many writes were acknowledged.
+    /// Number of acknowledged writes.
     pub writes: u64,
 }
 
-/// Load on one server until told to stop.
+/// A running load on one server.
 #[derive(Debug)]
 pub struct Load {
     stop: Arc<AtomicBool>,
@@ -50,18 +52,18 @@ pub struct Load {
     tasks: JoinSet<WriterLedger>,
 }
 
-/// Numbers of writers of each kind and of keys per writer.
+/// Client counts and data sizes of a load.
 #[derive(Clone, Copy, Debug)]
 pub struct LoadConfig {
-    /// Clients that put and delete single keys.
+    /// Number of clients that put and delete single keys.
     pub writers: usize,
-    /// Clients that write pairs of keys in transactions.
+    /// Number of clients that write pairs of keys in transactions.
     pub pair_writers: usize,
-    /// Clients that read all and watch revisions grow.
+    /// Number of clients that read and check that the revision never goes back.
     pub readers: usize,
-    /// Keys of each writer.
+    /// Number of keys per writer.
     pub keys: usize,
-    /// Bytes of a value beyond its number.
+    /// Bytes of padding after the sequence number in each value.
     pub value_size: usize,
 }
 
@@ -83,18 +85,18 @@ struct WriterLedger {
     pairs: BTreeMap<String, KeyHistory>,
     highest: i64,
     writes: u64,
-    broken: Vec<String>,
+    violations: Vec<String>,
 }
 
 impl Load {
-    /// Starts load on the server at this URL, going on from what the ledger knows. Ends by itself only at
-    /// [`Load::stop`]; failing requests are repeated as new ones.
+    /// Starts a load on the server at `url`, continuing from `ledger`. It runs until
+    /// [`Load::stop`]. A failed request is not retried; the writer continues with a new one.
     pub fn start(url: &str, config: LoadConfig, ledger: &Ledger) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let acknowledged = Arc::new(AtomicU64::new(0));
         let highest = Arc::new(AtomicI64::new(ledger.highest));
         let mut tasks = JoinSet::new();
-        let shared = |url: &str| Shared {
+        let shared = |url: &str| ClientContext {
             clients: Clients::new(url),
             stop: Arc::clone(&stop),
             acknowledged: Arc::clone(&acknowledged),
@@ -119,37 +121,37 @@ impl Load {
         }
     }
 
-    /// Writes acknowledged so far in this run.
+    /// Returns the number of writes acknowledged so far in this run.
     pub fn acknowledged(&self) -> u64 {
         self.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Ends the load and enters what it knows into the ledger. Call it after the server was killed, or the
-    /// last writes simply finish.
+    /// Stops the load and merges its records into `ledger`. To test a crash, kill the server first;
+    /// otherwise the in-flight writes simply complete.
     ///
     /// # Panics
-    /// When a rule was broken that needs no crash to be checked.
+    /// If a client detected a violation while running.
     pub async fn stop(mut self, ledger: &mut Ledger) {
         self.stop.store(true, Ordering::Relaxed);
         while let Some(result) = self.tasks.join_next().await {
-            let one = result.expect("a load task does not panic");
-            assert!(one.broken.is_empty(), "{:#?}", one.broken);
-            ledger.keys.extend(one.keys);
-            ledger.pairs.extend(one.pairs);
-            ledger.highest = ledger.highest.max(one.highest);
-            ledger.writes += one.writes;
+            let writer = result.expect("a load task does not panic");
+            assert!(writer.violations.is_empty(), "{:#?}", writer.violations);
+            ledger.keys.extend(writer.keys);
+            ledger.pairs.extend(writer.pairs);
+            ledger.highest = ledger.highest.max(writer.highest);
+            ledger.writes += writer.writes;
         }
     }
 }
 
 impl Ledger {
-    /// The highest revision any answer has shown.
+    /// Returns the highest revision seen in any response.
     pub fn highest(&self) -> i64 {
         self.highest
     }
 
-    /// Reads everything back and gives every broken promise. Writes that turn out to have happened though
-    /// their answer was lost are noted as acknowledged.
+    /// Reads all keys back and returns the violations. Unacknowledged writes that turn out to have
+    /// been applied count as acknowledged from then on.
     pub async fn check(&mut self, url: &str) -> Vec<String> {
         let mut kv = Clients::new(url).kv;
         let request = RangeRequest {
@@ -161,10 +163,10 @@ impl Ledger {
             Ok(response) => response.into_inner(),
             Err(status) => return vec![format!("cannot read back: {status:?}")],
         };
-        let mut broken = Vec::new();
+        let mut violations = Vec::new();
         let revision = response.header.map_or(0, |header| header.revision);
         if revision < self.highest {
-            broken.push(format!("revision {revision} after {}", self.highest));
+            violations.push(format!("revision {revision} after {}", self.highest));
         }
         self.highest = self.highest.max(revision);
         let found: BTreeMap<String, (u64, i64)> = response
@@ -176,7 +178,7 @@ impl Ledger {
             })
             .collect();
         for (key, history) in &mut self.keys {
-            broken.extend(settle(key, history, found.get(key).copied()));
+            violations.extend(reconcile(key, history, found.get(key).copied()));
         }
         for (key, history) in &mut self.pairs {
             let (a, b) = (
@@ -184,16 +186,16 @@ impl Ledger {
                 found.get(&format!("{key}/b")),
             );
             if a != b {
-                broken.push(format!("{key}: one transaction in halves: {a:?} and {b:?}"));
+                violations.push(format!("{key}: transaction applied partially: {a:?} and {b:?}"));
             }
-            broken.extend(settle(key, history, a.copied()));
+            violations.extend(reconcile(key, history, a.copied()));
         }
-        broken
+        violations
     }
 }
 
-/// Compares what is stored under a key with what its writer knows, and brings the history up to date.
-fn settle(key: &str, history: &mut KeyHistory, stored: Option<(u64, i64)>) -> Option<String> {
+/// Checks the stored value of a key against its writer's history, and updates the history.
+fn reconcile(key: &str, history: &mut KeyHistory, stored: Option<(u64, i64)>) -> Option<String> {
     let problem = match (stored, history.acknowledged) {
         (None, Some(known)) => {
             let may_be_gone = history.sent_delete && history.sent > known.0;
@@ -222,11 +224,12 @@ fn settle(key: &str, history: &mut KeyHistory, stored: Option<(u64, i64)>) -> Op
             }
         }
     }
-    // What was sent and is not there now will not come any more: the server that knew of it is dead.
+    // A write that was sent but is not stored cannot appear later: the server that received it is
+    // dead.
     problem
 }
 
-struct Shared {
+struct ClientContext {
     clients: Clients,
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
@@ -234,17 +237,17 @@ struct Shared {
     value_size: usize,
 }
 
-impl Shared {
+impl ClientContext {
     fn stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
 
-    /// The value with this number.
+    /// Returns the value for a sequence number.
     fn value(&self, number: u64) -> String {
         format!("{number:020}{}", "x".repeat(self.value_size))
     }
 
-    fn show(&self, revision: i64) {
+    fn observe_revision(&self, revision: i64) {
         self.highest.fetch_max(revision, Ordering::SeqCst);
     }
 }
@@ -272,10 +275,10 @@ fn own_keys(
         .collect()
 }
 
-/// The pause after a failed request, so that a dead server is not hammered.
-const PAUSE: Duration = Duration::from_millis(5);
+/// Pause after a failed request, to avoid spinning while the server is down.
+const ERROR_BACKOFF: Duration = Duration::from_millis(5);
 
-async fn write(shared: Shared, mut keys: BTreeMap<String, KeyHistory>) -> WriterLedger {
+async fn write(shared: ClientContext, mut keys: BTreeMap<String, KeyHistory>) -> WriterLedger {
     let mut ledger = WriterLedger::default();
     let mut kv = shared.clients.kv.clone();
     'load: loop {
@@ -301,14 +304,14 @@ async fn write(shared: Shared, mut keys: BTreeMap<String, KeyHistory>) -> Writer
                 };
                 kv.put(request).await.map(|r| r.into_inner().header)
             };
-            note(&shared, &mut ledger, history, result.ok().flatten()).await;
+            record_write(&shared, &mut ledger, history, result.ok().flatten()).await;
         }
     }
     ledger.keys = keys;
     ledger
 }
 
-async fn write_pairs(shared: Shared, mut keys: BTreeMap<String, KeyHistory>) -> WriterLedger {
+async fn write_pairs(shared: ClientContext, mut keys: BTreeMap<String, KeyHistory>) -> WriterLedger {
     let mut ledger = WriterLedger::default();
     let mut kv = shared.clients.kv.clone();
     'load: loop {
@@ -330,41 +333,42 @@ async fn write_pairs(shared: Shared, mut keys: BTreeMap<String, KeyHistory>) -> 
                 ..Default::default()
             };
             let result = kv.txn(request).await.map(|r| r.into_inner().header);
-            note(&shared, &mut ledger, history, result.ok().flatten()).await;
+            record_write(&shared, &mut ledger, history, result.ok().flatten()).await;
         }
     }
     ledger.pairs = keys;
     ledger
 }
 
-/// Enters an answer, or the lack of one, into a key's history.
-async fn note(
-    shared: &Shared,
+/// Records an acknowledged write in the key's history, or backs off if the write failed.
+async fn record_write(
+    shared: &ClientContext,
     ledger: &mut WriterLedger,
     history: &mut KeyHistory,
     header: Option<api::etcdserverpb::ResponseHeader>,
 ) {
     let Some(header) = header else {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(ERROR_BACKOFF).await;
         return;
     };
     if history.sent_delete {
         history.deleted = true;
-        // A delete keeps the number it was sent with, so that an older value that comes back is seen.
+        // Record the delete's sequence number too, so that an older value that reappears is
+        // detected.
         history.acknowledged = Some((history.sent, header.revision));
     } else {
         history.deleted = false;
         history.acknowledged = Some((history.sent, header.revision));
     }
-    shared.show(header.revision);
+    shared.observe_revision(header.revision);
     shared.acknowledged.fetch_add(1, Ordering::Relaxed);
     ledger.writes += 1;
     ledger.highest = ledger.highest.max(header.revision);
 }
 
-/// Reads, linearizable and serializable in turn. A linearizable read may not show less than what was
-/// known when it was sent.
-async fn read(shared: Shared) -> WriterLedger {
+/// Alternates linearizable and serializable reads. A linearizable read must not return a revision
+/// below one that was known when it was sent.
+async fn read(shared: ClientContext) -> WriterLedger {
     let mut ledger = WriterLedger::default();
     let mut kv = shared.clients.kv.clone();
     let mut serializable = false;
@@ -378,7 +382,7 @@ async fn read(shared: Shared) -> WriterLedger {
             ..Default::default()
         };
         let Ok(response) = kv.range(request).await else {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(ERROR_BACKOFF).await;
             continue;
         };
         let revision = response
@@ -386,12 +390,12 @@ async fn read(shared: Shared) -> WriterLedger {
             .header
             .map_or(0, |header| header.revision);
         if !serializable && revision < before {
-            ledger.broken.push(format!(
+            ledger.violations.push(format!(
                 "a read at revision {revision} after {before} was known"
             ));
         }
         ledger.highest = ledger.highest.max(revision);
-        shared.show(revision);
+        shared.observe_revision(revision);
     }
     ledger
 }
@@ -409,33 +413,33 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_or_older_or_moved_value_is_noticed() {
+    fn detects_lost_stale_and_moved_values() {
         let mut known = history(Some((5, 50)), 5);
-        assert!(settle("k", &mut known.clone(), None).is_some());
-        assert!(settle("k", &mut known.clone(), Some((4, 40))).is_some());
-        assert!(settle("k", &mut known.clone(), Some((5, 51))).is_some());
-        assert!(settle("k", &mut known.clone(), Some((6, 60))).is_some());
-        assert!(settle("k", &mut known, Some((5, 50))).is_none());
+        assert!(reconcile("k", &mut known.clone(), None).is_some());
+        assert!(reconcile("k", &mut known.clone(), Some((4, 40))).is_some());
+        assert!(reconcile("k", &mut known.clone(), Some((5, 51))).is_some());
+        assert!(reconcile("k", &mut known.clone(), Some((6, 60))).is_some());
+        assert!(reconcile("k", &mut known, Some((5, 50))).is_none());
     }
 
     #[test]
-    fn a_write_without_an_answer_may_or_may_not_have_happened() {
+    fn unacknowledged_write_may_or_may_not_be_applied() {
         let mut known = history(Some((5, 50)), 6);
-        assert!(settle("k", &mut known.clone(), Some((5, 50))).is_none());
-        assert!(settle("k", &mut known, Some((6, 60))).is_none());
+        assert!(reconcile("k", &mut known.clone(), Some((5, 50))).is_none());
+        assert!(reconcile("k", &mut known, Some((6, 60))).is_none());
         assert_eq!(known.acknowledged, Some((6, 60)));
-        assert!(settle("k", &mut known, Some((5, 50))).is_some());
+        assert!(reconcile("k", &mut known, Some((5, 50))).is_some());
     }
 
     #[test]
-    fn an_acknowledged_delete_must_not_come_back() {
+    fn detects_value_reappearing_after_delete() {
         let mut known = KeyHistory {
             acknowledged: Some((7, 70)),
             deleted: true,
             sent: 7,
             sent_delete: true,
         };
-        assert!(settle("k", &mut known.clone(), Some((6, 60))).is_some());
-        assert!(settle("k", &mut known, None).is_none());
+        assert!(reconcile("k", &mut known.clone(), Some((6, 60))).is_some());
+        assert!(reconcile("k", &mut known, None).is_none());
     }
 }

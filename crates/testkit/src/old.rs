@@ -1,31 +1,32 @@
-//! Data directories that real etcd 2.3 to 3.5 left behind; `data/old-directories/README.md` says what is in each.
+//! Archived data directories of etcd 2.3 to 3.5. `data/old-directories/README.md` describes their
+//! contents.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tempfile::TempDir;
 
-/// An unpacked archive; removed with the value.
+/// An unpacked archive, deleted on drop.
 #[derive(Debug)]
 pub struct OldDirectory {
     root: TempDir,
 }
 
 impl OldDirectory {
-    /// The data directory of a member, `m1` or, where there are two, `m2`.
+    /// Returns the data directory of a member: `m1`, or `m2` in archives with two members.
     ///
     /// # Panics
-    /// When the archive has no such member.
+    /// If the archive has no such member.
     pub fn member(&self, name: &str) -> PathBuf {
         let path = self.root.path().join(format!("{name}.etcd"));
         assert!(path.is_dir(), "{}: no such directory", path.display());
         path
     }
 
-    /// The data directories of all members.
+    /// Returns the data directories of all members.
     ///
     /// # Panics
-    /// When they cannot be listed.
+    /// If they cannot be listed.
     pub fn members(&self) -> Vec<PathBuf> {
         let entries = std::fs::read_dir(self.root.path()).expect("the unpacked archive");
         let mut members: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
@@ -33,24 +34,24 @@ impl OldDirectory {
         members
     }
 
-    /// Where the members' directories lie; there is room for others beside them.
+    /// Returns the parent of the data directories. Tests may create other files in it.
     pub fn root(&self) -> &Path {
         self.root.path()
     }
 }
 
-/// Unpacks an archive by its name without `.tar.gz`, such as `3.4.15-mixed`, into a temporary directory. Needs the
-/// program `tar` of GNU or BSD: log segments are 64 MB of holes.
+/// Unpacks the archive `<name>.tar.gz`, such as `3.4.15-mixed`, into a temporary directory.
+/// Requires GNU or BSD `tar`, because WAL segments are 64 MB sparse files.
 ///
 /// # Panics
-/// When there is no such archive or it cannot be unpacked.
+/// If the archive does not exist or cannot be unpacked.
 pub fn unpack(name: &str) -> OldDirectory {
     let archive = archives().join(format!("{name}.tar.gz"));
     let root = tempfile::Builder::new()
         .prefix("old-etcd-")
         .tempdir()
         .expect("a temporary directory");
-    let done = Command::new("tar")
+    let output = Command::new("tar")
         .args(["--no-same-owner", "-xzf"])
         .arg(&archive)
         .arg("-C")
@@ -58,18 +59,18 @@ pub fn unpack(name: &str) -> OldDirectory {
         .output()
         .unwrap_or_else(|error| panic!("tar: {error}"));
     assert!(
-        done.status.success(),
+        output.status.success(),
         "{}: {}",
         archive.display(),
-        String::from_utf8_lossy(&done.stderr)
+        String::from_utf8_lossy(&output.stderr)
     );
     OldDirectory { root }
 }
 
-/// Names of all archives, in order.
+/// Returns the names of all archives, sorted.
 ///
 /// # Panics
-/// When the folder cannot be read.
+/// If the archive directory cannot be read.
 pub fn names() -> Vec<String> {
     let mut names: Vec<String> = std::fs::read_dir(archives())
         .expect("the folder of archives")
@@ -95,7 +96,7 @@ mod tests {
         assert!(names.len() >= 15, "{names:?}");
         for name in names {
             let member = super::unpack(&name).member("m1").join("member");
-            assert!(!member.exists(), "{name}: outlives its value");
+            assert!(!member.exists(), "{name}: not deleted on drop");
         }
         assert!(
             super::unpack("3.4.15-two-members")

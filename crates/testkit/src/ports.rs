@@ -1,7 +1,8 @@
-//! Loopback ports that no other test uses.
+//! Loopback port reservation across test processes.
 //!
-//! Asking the kernel for a free port and closing it again races with every other test of the machine. Here a port
-//! is reserved by a lock file, which all test processes respect and which the kernel drops with its holder.
+//! Binding port 0 and closing the socket would race with every other test on the machine. Instead,
+//! a port is reserved with a lock file, which all test processes respect and which the kernel
+//! unlocks when its holder exits.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -12,16 +13,17 @@ use socket2::{Domain, Socket, Type};
 
 use crate::wait;
 
-/// Below the range Linux takes ephemeral ports from, so that outgoing connections never collide.
-const FIRST: u16 = 20_000;
-const COUNT: u16 = 12_000;
+/// Reserved ports lie below Linux's ephemeral range, so that outgoing connections never collide
+/// with them.
+const FIRST_PORT: u16 = 20_000;
+const PORT_COUNT: u16 = 12_000;
 
-/// Lock files. One place for all runs on this machine, whatever their `TMPDIR` is.
-const LOCKS: &str = "/tmp/stele-test-ports";
+/// Directory of the lock files. It is the same for all runs on a machine, regardless of `TMPDIR`.
+const LOCK_DIR: &str = "/tmp/stele-test-ports";
 
-static NEXT: AtomicU16 = AtomicU16::new(0);
+static NEXT_OFFSET: AtomicU16 = AtomicU16::new(0);
 
-/// A reserved port; free again when dropped.
+/// A reserved port, released on drop.
 #[derive(Debug)]
 pub struct Port {
     number: u16,
@@ -29,17 +31,17 @@ pub struct Port {
 }
 
 impl Port {
-    /// Reserves a port nobody listens on at 127.0.0.1.
+    /// Reserves a port that is unused on 127.0.0.1.
     ///
     /// # Panics
-    /// When none is left, or the lock directory cannot be made.
+    /// If no port is left, or the lock directory cannot be created.
     pub fn reserve() -> Self {
-        let dir = Path::new(LOCKS);
+        let dir = Path::new(LOCK_DIR);
         std::fs::create_dir_all(dir).expect("/tmp is writable");
-        let start = (std::process::id() as u16).wrapping_mul(37) % COUNT;
-        for _ in 0..COUNT {
-            let step = NEXT.fetch_add(1, Ordering::Relaxed) % COUNT;
-            let number = FIRST + (start + step) % COUNT;
+        let start = (std::process::id() as u16).wrapping_mul(37) % PORT_COUNT;
+        for _ in 0..PORT_COUNT {
+            let step = NEXT_OFFSET.fetch_add(1, Ordering::Relaxed) % PORT_COUNT;
+            let number = FIRST_PORT + (start + step) % PORT_COUNT;
             let Ok(lock) = File::create(dir.join(number.to_string())) else {
                 continue;
             };
@@ -50,18 +52,19 @@ impl Port {
                 };
             }
         }
-        panic!("no free port between {FIRST} and {}", FIRST + COUNT);
+        panic!("no free port between {FIRST_PORT} and {}", FIRST_PORT + PORT_COUNT);
     }
 
-    /// Reserves a certain port, which data on disk name. Another test may have it for a while.
+    /// Reserves a specific port, such as one stored in a data directory. Waits if another test
+    /// holds it.
     ///
     /// # Panics
-    /// When it does not become free.
+    /// If the port does not become free in time.
     pub fn exactly(number: u16) -> Self {
-        let dir = Path::new(LOCKS);
+        let dir = Path::new(LOCK_DIR);
         std::fs::create_dir_all(dir).expect("/tmp is writable");
         let lock = File::create(dir.join(number.to_string())).expect("a lock file can be made");
-        wait::until(3 * wait::PATIENCE, || {
+        wait::until(3 * wait::TIMEOUT, || {
             (lock.try_lock().is_ok() && is_free(number)).then_some(())
         })
         .unwrap_or_else(|| panic!("port {number} is not free"));
@@ -71,14 +74,16 @@ impl Port {
         }
     }
 
-    /// The number.
+    /// Returns the port number.
     pub fn number(&self) -> u16 {
         self.number
     }
 }
 
-/// Whether nobody listens on a port. Does not listen itself: a program that another test starts right now has the
-/// socket, too, for a moment, and the server that gets the port could not open it.
+/// Returns whether nothing is listening on a port.
+///
+/// Binds without listening. A process that another test is spawning briefly inherits the socket,
+/// and a listening one would keep the server from binding the port.
 fn is_free(number: u16) -> bool {
     let bind = || {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
@@ -96,13 +101,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_is_free_while_nobody_listens_there() {
+    fn port_is_free_unless_a_listener_holds_it() {
         let port = Port::reserve();
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port.number())).unwrap();
         assert!(!is_free(port.number()));
         drop(listener);
-        // A program that another test starts may have it for a moment.
+        // A process that another test is spawning may briefly hold the socket.
         let free = || is_free(port.number()).then_some(());
-        wait::until(wait::PATIENCE, free).expect("it is free again");
+        wait::until(wait::TIMEOUT, free).expect("it is free again");
     }
 }

@@ -12,12 +12,12 @@ use crate::guard;
 use crate::ports::Port;
 use crate::wait;
 
-/// Which of the two.
+/// The kind of proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Hands on connections.
+    /// `etcd gateway`, which forwards TCP connections.
     Gateway,
-    /// Answers calls.
+    /// `etcd grpc-proxy`, which forwards gRPC calls.
     Grpc,
 }
 
@@ -29,7 +29,7 @@ impl Kind {
         }
     }
 
-    fn ready(self) -> &'static str {
+    fn ready_message(self) -> &'static str {
         match self {
             Self::Gateway => "ready to proxy client requests",
             Self::Grpc => "started gRPC proxy",
@@ -37,7 +37,7 @@ impl Kind {
     }
 }
 
-/// A proxy that serves; killed when dropped.
+/// A running proxy, killed on drop.
 #[derive(Debug)]
 pub struct Proxy {
     child: Child,
@@ -46,30 +46,30 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Starts a proxy of these members and waits until it serves.
+    /// Starts a proxy for `endpoints` and waits until it serves.
     ///
     /// # Panics
-    /// When it does not.
-    pub fn start(program: &Path, kind: Kind, endpoints: &[String], args: &[&str]) -> Self {
-        Self::start_behind(&[], program, kind, endpoints, args)
+    /// If the proxy fails to start.
+    pub fn start(binary: &Path, kind: Kind, endpoints: &[String], args: &[&str]) -> Self {
+        Self::start_wrapped(&[], binary, kind, endpoints, args)
     }
 
-    /// As [`Proxy::start`], with words before the command that run it.
+    /// Like [`Proxy::start`], but prefixes the command line with `wrapper`.
     ///
     /// # Panics
-    /// When it does not serve.
-    pub fn start_behind(
+    /// If the proxy fails to start.
+    pub fn start_wrapped(
         wrapper: &[String],
-        program: &Path,
+        binary: &Path,
         kind: Kind,
         endpoints: &[String],
         args: &[&str],
     ) -> Self {
         let home = tempfile::tempdir().expect("the temporary directory is writable");
-        let log = File::create(home.path().join("log")).expect("it can be written to");
+        let log = File::create(home.path().join("log")).expect("the log file can be created");
         let port = Port::reserve();
         let address = format!("127.0.0.1:{}", port.number());
-        let mut words = wrapper.iter().map(Into::into).chain([program.into()]);
+        let mut words = wrapper.iter().map(Into::into).chain([binary.into()]);
         let first: PathBuf = words.next().unwrap_or_default();
         let mut command = Command::new(first);
         command
@@ -84,51 +84,51 @@ impl Proxy {
         if kind == Kind::Grpc && !args.contains(&"--advertise-client-url") {
             command.args(["--advertise-client-url", &address]);
         }
-        let child = command.spawn().expect("the program can be started");
+        let child = command.spawn().expect("the proxy can be started");
         guard::watch(&child);
         let proxy = Self { child, port, home };
-        let ready = || proxy.log().contains(kind.ready()).then_some(());
+        let ready = || proxy.log().contains(kind.ready_message()).then_some(());
         assert!(
-            wait::until(wait::PATIENCE, ready).is_some(),
+            wait::until(wait::TIMEOUT, ready).is_some(),
             "the proxy does not serve:\n{}",
             proxy.log()
         );
         proxy
     }
 
-    /// `host:port` of its port.
+    /// Returns the listen address as `host:port`.
     pub fn endpoint(&self) -> String {
         format!("127.0.0.1:{}", self.port.number())
     }
 
-    /// Clients of the proxy.
+    /// Returns gRPC clients connected to the proxy.
     pub fn clients(&self) -> Clients {
         Clients::new(&format!("http://{}", self.endpoint()))
     }
 
-    /// A command line client of the proxy.
-    pub fn etcdctl(&self, program: &Path) -> Etcdctl {
-        Etcdctl::new(program, self.endpoint())
+    /// Returns an `etcdctl` runner that connects to the proxy.
+    pub fn etcdctl(&self, binary: &Path) -> Etcdctl {
+        Etcdctl::new(binary, self.endpoint())
     }
 
-    /// What it logged.
+    /// Returns the proxy's log.
     pub fn log(&self) -> String {
         let log = std::fs::read(self.home.path().join("log"));
         String::from_utf8_lossy(&log.unwrap_or_default()).into_owned()
     }
 
-    /// The log as soon as it holds `words`.
+    /// Waits until the log contains `needle`, and returns the log.
     ///
     /// # Panics
-    /// When they do not come.
-    pub fn log_with(&self, words: &str) -> String {
-        wait::log_with(|| self.log(), words)
+    /// On timeout.
+    pub fn wait_for_log(&self, needle: &str) -> String {
+        wait::for_log(|| self.log(), needle)
     }
 }
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
         guard::release(self.child.id());

@@ -1,4 +1,4 @@
-//! A client of HTTP/2 that sends whatever a test wants, frame by frame, right or wrong.
+//! Frame-level HTTP/2 client that can send arbitrary input, valid or not.
 
 use std::io;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 /// Frame types (RFC 9113, section 6).
-#[allow(missing_docs)] // under their own names
+#[allow(missing_docs)] // named as in the RFC
 pub mod kind {
     pub const DATA: u8 = 0;
     pub const HEADERS: u8 = 1;
@@ -19,46 +19,46 @@ pub mod kind {
     pub const CONTINUATION: u8 = 9;
 }
 
-/// Flags of frames: the stream ends here.
+/// The `END_STREAM` flag of DATA and HEADERS frames.
 pub const END_STREAM: u8 = 1;
-/// The frame answers a PING or SETTINGS.
+/// The `ACK` flag of PING and SETTINGS frames.
 pub const ACK: u8 = 1;
-/// The headers end here.
+/// The `END_HEADERS` flag of HEADERS and CONTINUATION frames.
 pub const END_HEADERS: u8 = 4;
 
-/// A frame.
+/// An HTTP/2 frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// See [`kind`].
+    /// The frame type; see [`kind`].
     pub kind: u8,
     /// Flags, whose meaning depends on the kind.
     pub flags: u8,
-    /// The stream; 0 for the connection.
+    /// The stream ID; 0 for the connection.
     pub stream: u32,
-    /// What it carries.
+    /// The frame payload.
     pub payload: Vec<u8>,
 }
 
-/// What came from the server.
+/// The result of waiting for a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Got {
-    /// A frame.
+pub enum Received {
+    /// A frame arrived.
     Frame(Frame),
     /// The connection was closed or broken.
     Closed,
-    /// Nothing in the time given.
-    Nothing,
+    /// No frame arrived in time.
+    TimedOut,
 }
 
-/// A connection.
+/// A raw HTTP/2 client connection.
 #[derive(Debug)]
-pub struct Raw<S = TcpStream> {
+pub struct RawConnection<S = TcpStream> {
     stream: S,
     buffer: Vec<u8>,
 }
 
-impl Raw {
-    /// Connects and sends nothing.
+impl RawConnection {
+    /// Connects without sending anything.
     pub async fn connect(endpoint: &str) -> io::Result<Self> {
         let stream = TcpStream::connect(endpoint).await?;
         stream.set_nodelay(true)?;
@@ -68,29 +68,29 @@ impl Raw {
         })
     }
 
-    /// Connects and begins to speak HTTP/2.
+    /// Connects and sends the HTTP/2 preface.
     pub async fn http2(endpoint: &str) -> io::Result<Self> {
         let mut raw = Self::connect(endpoint).await?;
-        raw.greet().await?;
+        raw.send_preface().await?;
         Ok(raw)
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
-    /// Begins to speak HTTP/2 over a connection that is there, as with TLS.
+impl<S: AsyncRead + AsyncWrite + Unpin> RawConnection<S> {
+    /// Sends the HTTP/2 preface on an established connection, such as a TLS stream.
     pub async fn over(stream: S) -> io::Result<Self> {
         let buffer = Vec::new();
         let mut raw = Self { stream, buffer };
-        raw.greet().await?;
+        raw.send_preface().await?;
         Ok(raw)
     }
 
-    async fn greet(&mut self) -> io::Result<()> {
+    async fn send_preface(&mut self) -> io::Result<()> {
         self.send(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await?;
         self.frame(kind::SETTINGS, 0, 0, &[]).await
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes.
     pub async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stream.write_all(bytes).await
     }
@@ -106,7 +106,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
         self.send(&frame(kind, flags, stream, payload)).await
     }
 
-    /// Begins a gRPC call; with a message it is sent, and with `end` nothing else will be.
+    /// Starts a gRPC call. If there is a `message`, sends it too, with `END_STREAM` if `end` is
+    /// set.
     pub async fn call(
         &mut self,
         stream: u32,
@@ -126,34 +127,34 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
         self.send(&bytes).await
     }
 
-    /// The next frame. What the library of a server sends on its own account is answered: SETTINGS are.
-    pub async fn next(&mut self, limit: Duration) -> Got {
-        match tokio::time::timeout(limit, self.read()).await {
-            Err(_) => Got::Nothing,
-            Ok(Err(_)) => Got::Closed,
+    /// Returns the next frame. SETTINGS frames are also acknowledged.
+    pub async fn next(&mut self, timeout: Duration) -> Received {
+        match tokio::time::timeout(timeout, self.read()).await {
+            Err(_) => Received::TimedOut,
+            Ok(Err(_)) => Received::Closed,
             Ok(Ok(frame)) => {
                 if frame.kind == kind::SETTINGS && frame.flags & ACK == 0 {
-                    // A server that is gone shows at the next read.
+                    // The next read reports a closed connection.
                     let _ = self.frame(kind::SETTINGS, ACK, 0, &[]).await;
                 }
-                Got::Frame(frame)
+                Received::Frame(frame)
             }
         }
     }
 
-    /// The next frame of this kind (other ones are passed over), or that there is none.
-    pub async fn next_of(&mut self, wanted: u8, limit: Duration) -> Got {
-        let end = tokio::time::Instant::now() + limit;
+    /// Returns the next frame of type `wanted`, skipping all others.
+    pub async fn next_of(&mut self, wanted: u8, timeout: Duration) -> Received {
+        let deadline = tokio::time::Instant::now() + timeout;
         loop {
-            let left = end.saturating_duration_since(tokio::time::Instant::now());
+            let left = deadline.saturating_duration_since(tokio::time::Instant::now());
             match self.next(left).await {
-                Got::Frame(frame) if frame.kind != wanted => {}
-                got => return got,
+                Received::Frame(frame) if frame.kind != wanted => {}
+                received => return received,
             }
         }
     }
 
-    /// Cancel-safe: what was read of a frame stays.
+    /// Cancel-safe: a partial frame stays in the buffer.
     async fn read(&mut self) -> io::Result<Frame> {
         loop {
             if let Some(head) = self.buffer.first_chunk::<9>() {
@@ -177,7 +178,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
     }
 }
 
-/// The bytes of a frame.
+/// Encodes a frame.
 pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let mut bytes = (payload.len() as u32).to_be_bytes()[1..].to_vec();
     bytes.extend([kind, flags]);
@@ -186,15 +187,15 @@ pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The header block of a gRPC call, with more fields.
-pub fn call_headers(path: &str, more: &[(&str, &str)]) -> Vec<u8> {
-    call_headers_to("localhost", path, more)
+/// Encodes the header block of a gRPC call, followed by the `extra` fields.
+pub fn call_headers(path: &str, extra: &[(&str, &str)]) -> Vec<u8> {
+    call_headers_to("localhost", path, extra)
 }
 
-/// The same for a client that calls the server by this name.
-pub fn call_headers_to(authority: &str, path: &str, more: &[(&str, &str)]) -> Vec<u8> {
+/// Like [`call_headers`], but with the given `:authority`.
+pub fn call_headers_to(authority: &str, path: &str, extra: &[(&str, &str)]) -> Vec<u8> {
     let mut block = Vec::new();
-    let usual = [
+    let standard = [
         (":method", "POST"),
         (":scheme", "http"),
         (":path", path),
@@ -202,8 +203,8 @@ pub fn call_headers_to(authority: &str, path: &str, more: &[(&str, &str)]) -> Ve
         ("content-type", "application/grpc"),
         ("te", "trailers"),
     ];
-    for (name, value) in usual.iter().chain(more) {
-        // A literal field that is not remembered.
+    for (name, value) in standard.iter().chain(extra) {
+        // A literal field without indexing.
         block.push(0);
         text(&mut block, name);
         text(&mut block, value);
@@ -211,7 +212,7 @@ pub fn call_headers_to(authority: &str, path: &str, more: &[(&str, &str)]) -> Ve
     block
 }
 
-/// A string of a header block (RFC 7541, section 5), without Huffman code.
+/// Appends an HPACK string literal (RFC 7541, section 5) without Huffman coding.
 fn text(block: &mut Vec<u8>, text: &str) {
     let mut length = text.len();
     if length < 127 {

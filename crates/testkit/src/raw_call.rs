@@ -1,4 +1,4 @@
-//! A gRPC call whose headers and bytes a test chooses, right or wrong.
+//! Raw gRPC calls with arbitrary headers and body, valid or not.
 
 use std::time::Duration;
 
@@ -6,23 +6,22 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, Request};
 use tokio::net::TcpStream;
 
-/// How long an answer may take.
-const LIMIT: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A call.
+/// A gRPC call to be sent.
 #[derive(Clone, Debug)]
 pub struct RawCall {
     /// The HTTP method.
     pub method: Method,
     /// The path.
     pub path: String,
-    /// More headers; those every call has are replaced by these.
+    /// Additional headers, which override the default ones.
     pub headers: Vec<(&'static str, String)>,
-    /// The body, frame headers of gRPC included.
+    /// The body, including the gRPC message prefixes.
     pub body: Vec<u8>,
 }
 
-/// A message as gRPC sends it.
+/// Prepends the gRPC message prefix, with `flag` as the compression flag.
 pub fn message(flag: u8, bytes: &[u8]) -> Vec<u8> {
     let mut body = vec![flag];
     body.extend((bytes.len() as u32).to_be_bytes());
@@ -30,10 +29,10 @@ pub fn message(flag: u8, bytes: &[u8]) -> Vec<u8> {
     body
 }
 
-/// The bytes compressed by gzip.
+/// Compresses `bytes` with gzip.
 ///
 /// # Panics
-/// Never: memory can be written to.
+/// Never: writing to memory cannot fail.
 pub fn gzip(bytes: &[u8]) -> Vec<u8> {
     use std::io::Write as _;
     let level = flate2::Compression::best();
@@ -43,7 +42,7 @@ pub fn gzip(bytes: &[u8]) -> Vec<u8> {
 }
 
 impl RawCall {
-    /// A call with these messages' bytes.
+    /// Creates a POST call to `path` with the given body.
     pub fn new(path: &str, body: Vec<u8>) -> Self {
         Self {
             method: Method::POST,
@@ -60,17 +59,18 @@ impl RawCall {
         self
     }
 
-    /// Sends it over a connection of its own: status and text of the answer, and how many bytes came before them.
+    /// Sends the call on a new connection. Returns a summary with the HTTP status, the body length,
+    /// and the gRPC status and message.
     ///
     /// # Panics
-    /// When nobody listens there.
+    /// If the connection is refused.
     pub async fn send(&self, endpoint: &str) -> String {
         let io = TcpStream::connect(endpoint)
             .await
             .expect("a server listens");
-        match tokio::time::timeout(LIMIT, self.exchange(io, endpoint)).await {
+        match tokio::time::timeout(RESPONSE_TIMEOUT, self.exchange(io, endpoint)).await {
             Err(_) => "no answer".to_owned(),
-            Ok(Ok(answer)) => answer,
+            Ok(Ok(summary)) => summary,
             Ok(Err(error)) => match error.reason() {
                 Some(reason) => format!("broken off: {reason:?}"),
                 None => "broken off".to_owned(),
@@ -92,35 +92,35 @@ impl RawCall {
         headers.insert("content-type", "application/grpc".parse().expect("a value"));
         headers.insert("te", "trailers".parse().expect("a value"));
         for (name, value) in &self.headers {
-            headers.insert(*name, value.parse().expect("a header's value"));
+            headers.insert(*name, value.parse().expect("a valid header value"));
         }
         let (response, mut stream) = client.send_request(request, self.body.is_empty())?;
         if !self.body.is_empty() {
-            // Fails when the answer is there already, which is what counts.
+            // This fails if the server has already responded, which is fine.
             let _ = stream.send_data(Bytes::from(self.body.clone()), true);
         }
         let response = response.await?;
         let code = response.status();
-        let head = told(response.headers());
+        let header_status = grpc_status(response.headers());
         let mut body = response.into_body();
         let mut bytes = 0;
         while let Some(data) = body.data().await {
             let data = data?;
             bytes += data.len();
-            // A stream that is gone needs no window.
+            // A closed stream needs no window update.
             let _ = body.flow_control().release_capacity(data.len());
         }
         let trailers = body.trailers().await?;
         driver.abort();
-        let told = head.or(trailers.as_ref().and_then(told));
+        let status = header_status.or(trailers.as_ref().and_then(grpc_status));
         Ok(format!(
             "{code}, {bytes} bytes, {}",
-            told.unwrap_or_else(|| "no status".to_owned())
+            status.unwrap_or_else(|| "no status".to_owned())
         ))
     }
 }
 
-fn told(headers: &HeaderMap) -> Option<String> {
+fn grpc_status(headers: &HeaderMap) -> Option<String> {
     let text = |name: &str| {
         let value = headers.get(name).map(http::HeaderValue::as_bytes);
         value.map(|value| String::from_utf8_lossy(value).into_owned())
@@ -132,32 +132,33 @@ fn told(headers: &HeaderMap) -> Option<String> {
     ))
 }
 
-/// Calls of one connection whose messages never end.
+/// Calls on one connection whose request messages are never completed.
 #[derive(Debug)]
-pub struct Unfinished {
-    /// Dropping one would take the call back.
+pub struct UnfinishedCalls {
+    /// Kept because dropping a stream would cancel its call.
     streams: Vec<h2::SendStream<Bytes>>,
-    answers: Vec<h2::client::ResponseFuture>,
+    responses: Vec<h2::client::ResponseFuture>,
     driver: tokio::task::JoinHandle<()>,
 }
 
-impl Unfinished {
-    /// Begins so many calls, each with so many bytes of a message that is one byte longer.
+impl UnfinishedCalls {
+    /// Starts `calls` calls. Each announces a message of `bytes + 1` bytes and sends only `bytes`
+    /// of it.
     ///
     /// # Panics
-    /// When nobody listens there.
+    /// If the connection is refused.
     pub async fn begin(endpoint: &str, path: &str, calls: usize, bytes: usize) -> Self {
         let io = TcpStream::connect(endpoint)
             .await
             .expect("a server listens");
         let (client, connection) = h2::client::handshake(io).await.expect("HTTP/2");
         let driver = tokio::spawn(async move {
-            // However it ends.
+            // Connection errors are expected.
             let _ = connection.await;
         });
         let mut this = Self {
             streams: Vec::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             driver,
         };
         let mut message = vec![0];
@@ -174,31 +175,32 @@ impl Unfinished {
                 .header("te", "trailers")
                 .body(())
                 .expect("a request");
-            let Ok((answer, mut stream)) = ready.send_request(request, false) else {
+            let Ok((response, mut stream)) = ready.send_request(request, false) else {
                 break;
             };
-            // Fails when the answer is there already.
+            // This fails if the server has already responded.
             let _ = stream.send_data(message.clone(), false);
             this.streams.push(stream);
-            this.answers.push(answer);
+            this.responses.push(response);
             client = ready;
         }
         this
     }
 
-    /// How many of them are answered within the time, which can only be refusals.
-    pub async fn refused(&mut self, limit: Duration) -> usize {
-        let mut refused = 0;
-        let end = tokio::time::Instant::now() + limit;
-        for answer in self.answers.drain(..) {
-            let answered = tokio::time::timeout_at(end, answer).await;
-            refused += usize::from(matches!(answered, Ok(Ok(_))));
+    /// Returns how many calls receive a response within `timeout`. Any response to an incomplete
+    /// request is a rejection.
+    pub async fn count_rejected(&mut self, timeout: Duration) -> usize {
+        let mut rejected = 0;
+        let deadline = tokio::time::Instant::now() + timeout;
+        for response in self.responses.drain(..) {
+            let result = tokio::time::timeout_at(deadline, response).await;
+            rejected += usize::from(matches!(result, Ok(Ok(_))));
         }
-        refused
+        rejected
     }
 }
 
-impl Drop for Unfinished {
+impl Drop for UnfinishedCalls {
     fn drop(&mut self) {
         self.driver.abort();
     }

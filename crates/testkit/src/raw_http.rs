@@ -1,4 +1,4 @@
-//! HTTP/1.1 as bytes: requests no library would send, and answers with everything in them.
+//! Byte-level HTTP/1.1 client, for malformed requests and unprocessed responses.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -6,44 +6,45 @@ use std::time::{Duration, Instant};
 
 use crate::wait;
 
-/// When enough of an answer has been read.
+/// When to stop reading a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Until {
-    /// At its end.
+    /// At the end of the response.
     End,
-    /// When its body has so many lines, or at its end.
+    /// When the body has this many lines, or at the end of the response.
     Lines(usize),
-    /// When nothing came for this long, or at its end.
+    /// When nothing has arrived for this long, or at the end of the response.
     Quiet(Duration),
 }
 
-/// What came back.
+/// An HTTP response, possibly incomplete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Answer {
-    /// Status; 0 if there was no answer.
+pub struct Response {
+    /// The status code; 0 if no response arrived.
     pub status: u16,
-    /// Names in lower case, in the order of arrival.
+    /// The headers in order of arrival, with lower-case names.
     pub headers: Vec<(String, String)>,
-    /// Without the framing of chunks.
+    /// The body, with chunked encoding removed.
     pub body: Vec<u8>,
-    /// Whether the end was read.
-    pub ended: bool,
+    /// Whether the whole response was read.
+    pub is_complete: bool,
 }
 
-impl Answer {
-    /// The first value of a header.
+impl Response {
+    /// Returns the first value of a header.
     pub fn header(&self, name: &str) -> Option<&str> {
         let found = self.headers.iter().find(|(known, _)| known == name);
         found.map(|(_, value)| &**value)
     }
 
-    /// The body as text.
+    /// Returns the body as a string, replacing invalid UTF-8.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 }
 
-/// A request with `Host`, `Connection: close` and the length of its body; `headers` are complete lines.
+/// Encodes a request with `Host`, `Connection: close` and `Content-Length`. `headers` must consist
+/// of complete lines.
 pub fn request(method: &str, path: &str, headers: &str, body: &[u8]) -> Vec<u8> {
     let mut bytes = format!(
         "{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}Content-Length: {}\r\n\r\n",
@@ -54,7 +55,7 @@ pub fn request(method: &str, path: &str, headers: &str, body: &[u8]) -> Vec<u8> 
     bytes
 }
 
-/// A connection on which things are sent and read by hand.
+/// A TCP connection with explicit sends and reads.
 #[derive(Debug)]
 pub struct Connection {
     stream: TcpStream,
@@ -63,10 +64,10 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects.
+    /// Connects to `endpoint`.
     ///
     /// # Panics
-    /// When nobody listens.
+    /// If the connection is refused.
     pub fn open(endpoint: &str) -> Self {
         let stream = TcpStream::connect(endpoint).expect("the server listens");
         Self {
@@ -76,23 +77,24 @@ impl Connection {
         }
     }
 
-    /// Tells that nothing more will be sent.
+    /// Shuts down the write half of the connection.
     pub fn close_sending(&mut self) {
-        // A server that is gone shows at the next read.
+        // The next read reports a closed connection.
         let _ = self.stream.shutdown(std::net::Shutdown::Write);
     }
 
-    /// Sends bytes. A server that does not want them any more has answered already.
+    /// Sends bytes. Errors are ignored, because the server may respond and close before it has read
+    /// everything.
     pub fn send(&mut self, bytes: &[u8]) {
         let _ = self.stream.write_all(bytes);
     }
 
-    /// Waits for more bytes, at most so long; false when none came.
-    pub fn receive(&mut self, limit: Duration) -> bool {
+    /// Waits up to `timeout` for more bytes, and returns whether any arrived.
+    pub fn receive(&mut self, timeout: Duration) -> bool {
         let mut buffer = vec![0; 64 * 1024];
         let _ = self
             .stream
-            .set_read_timeout(Some(limit.max(Duration::from_millis(1))));
+            .set_read_timeout(Some(timeout.max(Duration::from_millis(1))));
         match self.stream.read(&mut buffer) {
             Ok(0) => self.closed = true,
             Ok(count) => {
@@ -107,60 +109,60 @@ impl Connection {
         false
     }
 
-    /// What was received and not taken.
+    /// Returns the bytes received and not yet taken.
     pub fn received(&self) -> &[u8] {
         &self.received
     }
 
-    /// Takes bytes off the front.
+    /// Removes and returns the first `count` received bytes.
     pub fn take(&mut self, count: usize) -> Vec<u8> {
         self.received.drain(..count).collect()
     }
 
-    /// Whether the server has closed.
+    /// Returns whether the server has closed the connection.
     pub fn is_closed(&self) -> bool {
         self.closed
     }
 
-    /// Reads an answer.
+    /// Reads a response.
     ///
     /// # Panics
-    /// When an answer that was to be read to its end does not end.
-    pub fn answer(&mut self, until: Until) -> Answer {
+    /// If the `until` condition is not reached in time.
+    pub fn read_response(&mut self, until: Until) -> Response {
         let start = Instant::now();
         loop {
-            let answer = parse(&self.received, self.closed);
-            let lines = answer.body.split(|byte| *byte == b'\n').count() - 1;
-            if answer.ended || self.closed || until == Until::Lines(lines) {
-                return answer;
+            let response = parse(&self.received, self.closed);
+            let lines = response.body.split(|byte| *byte == b'\n').count() - 1;
+            if response.is_complete || self.closed || until == Until::Lines(lines) {
+                return response;
             }
-            assert!(start.elapsed() < wait::PATIENCE, "no end after {answer:?}");
-            let limit = match until {
-                Until::Quiet(limit) => limit,
+            assert!(start.elapsed() < wait::TIMEOUT, "incomplete response: {response:?}");
+            let timeout = match until {
+                Until::Quiet(timeout) => timeout,
                 _ => Duration::from_secs(1),
             };
-            if !self.receive(limit) && matches!(until, Until::Quiet(_)) {
+            if !self.receive(timeout) && matches!(until, Until::Quiet(_)) {
                 return parse(&self.received, self.closed);
             }
         }
     }
 }
 
-/// Sends a request on a connection of its own.
+/// Sends a request on a new connection and reads the response.
 ///
 /// # Panics
-/// When nobody listens, or no answer ends in time.
-pub fn exchange(endpoint: &str, request: &[u8], until: Until) -> Answer {
+/// If the connection is refused, or the response times out.
+pub fn exchange(endpoint: &str, request: &[u8], until: Until) -> Response {
     let mut connection = Connection::open(endpoint);
     connection.send(request);
-    connection.answer(until)
+    connection.read_response(until)
 }
 
-/// What there is of an answer in these bytes; `closed` if no more will come.
-pub fn parse(bytes: &[u8], closed: bool) -> Answer {
-    let mut answer = Answer::default();
+/// Parses a possibly incomplete response. `closed` means that no more bytes will arrive.
+pub fn parse(bytes: &[u8], closed: bool) -> Response {
+    let mut response = Response::default();
     let Some(end) = find(bytes, b"\r\n\r\n") else {
-        return answer;
+        return response;
     };
     let head = String::from_utf8_lossy(&bytes[..end]).into_owned();
     let rest = &bytes[end + 4..];
@@ -169,25 +171,25 @@ pub fn parse(bytes: &[u8], closed: bool) -> Answer {
     }
     let mut lines = head.split("\r\n");
     let status = lines.next().and_then(|line| line.split(' ').nth(1));
-    answer.status = status.and_then(|status| status.parse().ok()).unwrap_or(0);
-    answer.headers = lines
+    response.status = status.and_then(|status| status.parse().ok()).unwrap_or(0);
+    response.headers = lines
         .filter_map(|line| line.split_once(':'))
         .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
         .collect();
-    if answer.header("transfer-encoding") == Some("chunked") {
-        (answer.body, answer.ended) = dechunk(rest);
-    } else if let Some(length) = answer.header("content-length") {
+    if response.header("transfer-encoding") == Some("chunked") {
+        (response.body, response.is_complete) = dechunk(rest);
+    } else if let Some(length) = response.header("content-length") {
         let length: usize = length.parse().unwrap_or(0);
-        answer.ended = rest.len() >= length || closed;
-        answer.body = rest[..length.min(rest.len())].to_vec();
+        response.is_complete = rest.len() >= length || closed;
+        response.body = rest[..length.min(rest.len())].to_vec();
     } else {
-        answer.ended = closed || answer.status == 101;
-        answer.body = rest.to_vec();
+        response.is_complete = closed || response.status == 101;
+        response.body = rest.to_vec();
     }
-    answer
+    response
 }
 
-/// The body behind chunks, as far as it is here, and whether that is all.
+/// Decodes as much of a chunked body as is available, and returns whether it is complete.
 fn dechunk(mut bytes: &[u8]) -> (Vec<u8>, bool) {
     let mut body = Vec::new();
     loop {
@@ -219,20 +221,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_are_taken_apart() {
+    fn parses_complete_and_partial_responses() {
         let plain = b"HTTP/1.1 404 Not Found\r\nContent-Length: 3\r\nX-A: b\r\n\r\nabcd";
-        let answer = parse(plain, false);
+        let response = parse(plain, false);
         assert_eq!(
-            (answer.status, answer.text(), answer.ended),
+            (response.status, response.text(), response.is_complete),
             (404, "abc".into(), true)
         );
-        assert_eq!(answer.header("x-a"), Some("b"));
+        assert_eq!(response.header("x-a"), Some("b"));
         let chunked =
             b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n1\r\nd\r\n0\r\n\r\n";
         assert_eq!(parse(chunked, false).text(), "abcd");
-        assert!(parse(chunked, false).ended);
+        assert!(parse(chunked, false).is_complete);
         let cut = parse(&chunked[..chunked.len() - 7], false);
-        assert_eq!((cut.text(), cut.ended), ("abcd".into(), false));
+        assert_eq!((cut.text(), cut.is_complete), ("abcd".into(), false));
         assert_eq!(parse(b"HTTP/1.1 200 OK\r\n", true).status, 0);
     }
 }

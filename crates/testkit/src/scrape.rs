@@ -1,25 +1,26 @@
-//! Metrics as a scraper reads them.
+//! Scraper and parser for the Prometheus text format.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::web;
 
-/// Labels and their values, by name.
+/// Label values by name.
 pub type Labels = BTreeMap<String, String>;
 
-/// One family.
+/// A metric family.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Family {
-    /// Text behind `# HELP`.
+    /// The `# HELP` text.
     pub help: String,
-    /// Text behind `# TYPE`.
+    /// The `# TYPE` value.
     pub kind: String,
     /// Values by the full name of the sample (with `_bucket`, `_sum`, `_count`) and its labels.
     pub samples: BTreeMap<(String, Labels), f64>,
 }
 
 impl Family {
-    /// The label sets of the family without `le`, each value replaced by `mask` of its name and itself.
+    /// Returns the family's label sets without `le`, with each value replaced by
+    /// `mask(name, value)`.
     pub fn labels(&self, mask: impl Fn(&str, &str) -> String) -> BTreeSet<Labels> {
         let series = self.samples.keys().map(|(_, labels)| {
             let named = labels.iter().filter(|(name, _)| *name != "le");
@@ -30,7 +31,7 @@ impl Family {
         series.collect()
     }
 
-    /// Upper bounds of the buckets as they are written.
+    /// Returns the upper bounds of the histogram buckets, as written.
     pub fn bounds(&self) -> BTreeSet<String> {
         let bounds = self
             .samples
@@ -40,20 +41,20 @@ impl Family {
     }
 }
 
-/// All families of a server by name.
+/// Fetches `/metrics` and returns the families by name.
 ///
 /// # Panics
-/// When the server does not tell them, or not in the text format.
+/// If the request fails or the response is malformed.
 pub fn scrape(endpoint: &str) -> BTreeMap<String, Family> {
-    let answer = web::get(endpoint, "/metrics");
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    parse(&answer.text())
+    let response = web::get(endpoint, "/metrics");
+    assert_eq!(response.status, 200, "{}", response.text());
+    parse(&response.text())
 }
 
-/// Reads the text format.
+/// Parses the Prometheus text format.
 ///
 /// # Panics
-/// When it is not that.
+/// If `text` is malformed.
 pub fn parse(text: &str) -> BTreeMap<String, Family> {
     let mut families: BTreeMap<String, Family> = BTreeMap::new();
     let mut current = String::new();
@@ -73,7 +74,7 @@ pub fn parse(text: &str) -> BTreeMap<String, Family> {
                 Some((name, rest)) => (name, labels(rest.trim_end_matches('}'))),
                 None => (series, Labels::new()),
             };
-            assert!(name.starts_with(&current), "{line} is not of {current}");
+            assert!(name.starts_with(&current), "{line} does not belong to {current}");
             let family = families.entry(current.clone()).or_default();
             family.samples.insert((name.to_owned(), labels), value);
         }
@@ -81,7 +82,7 @@ pub fn parse(text: &str) -> BTreeMap<String, Family> {
     families
 }
 
-/// `a="x",b="y"`; nothing that tests look at has quotes inside.
+/// Parses `a="x",b="y"`. Escaped quotes are not supported; no label that the tests check has any.
 fn labels(text: &str) -> Labels {
     let pairs = text.split("\",").filter_map(|pair| pair.split_once("=\""));
     pairs

@@ -1,4 +1,4 @@
-//! A server as a child process: own ports, own directory, killed when dropped.
+//! Test server: a child process with its own ports and directory, killed on drop.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read as _, Seek as _, SeekFrom};
@@ -16,31 +16,32 @@ use crate::grpc::Clients;
 use crate::guard;
 use crate::ports::Port;
 use crate::raw_http;
-use crate::syncs::Syncs;
+use crate::syncs::SyncFaults;
 use crate::wait;
 
-/// The line every etcd logs once its member is published and a client listener serves.
-const READY: &str = "ready to serve client requests";
+/// The message that every etcd release logs once the member is published and a client listener is
+/// serving.
+const READY_MESSAGE: &str = "ready to serve client requests";
 
-/// Advertised by every server of a test. Equal on all of them, so that two servers that get the same requests
-/// have the same member and cluster ids; a single member never dials itself.
+/// The peer address that standalone test servers advertise. It is the same for all, so that they
+/// get the same member and cluster IDs. A single member never dials itself.
 const PEER_ADDRESS: &str = "127.0.0.1:2380";
 const CLIENT_ADDRESS: &str = "127.0.0.1:2379";
 
-/// Why a server did not come up.
+/// Why a server failed to start.
 #[derive(thiserror::Error)]
 pub enum StartError {
-    /// It ended instead of serving.
-    #[error("the server ended with {status} instead of serving:\n{}", tail(log))]
+    /// The server exited before it was ready.
+    #[error("the server exited with {status} instead of serving:\n{}", tail(log))]
     Exited {
-        /// How.
+        /// The exit status.
         status: ExitStatus,
-        /// What it logged in this run.
+        /// The log of this run.
         log: String,
     },
-    /// It neither served nor ended in time.
+    /// The server was not ready within the timeout; holds the timeout and the log.
     #[error("the server was not ready within {0:?}:\n{log}", log = tail(.1))]
-    TooLate(Duration, String),
+    TimedOut(Duration, String),
 }
 
 impl std::fmt::Debug for StartError {
@@ -49,14 +50,14 @@ impl std::fmt::Debug for StartError {
     }
 }
 
-/// The last lines of a log.
+/// Returns the last lines of a log.
 fn tail(log: &str) -> String {
     let lines: Vec<&str> = log.lines().collect();
     lines[lines.len().saturating_sub(15)..].join("\n")
 }
 
-/// The last lines of a log, without their ends: several members together must not push what a test has to say out of
-/// sight.
+/// Returns the last few lines of a log, truncated, so that the logs of several members do not bury
+/// the test's own output.
 fn short_tail(log: &str) -> String {
     let lines: Vec<&str> = log.lines().rev().take(8).collect();
     let short = lines
@@ -69,38 +70,38 @@ fn short_tail(log: &str) -> String {
     short.collect::<Vec<_>>().join("\n")
 }
 
-/// How to start a server.
+/// The configuration of a test server.
 #[derive(Clone, Debug)]
 pub struct Builder {
-    program: PathBuf,
+    binary: PathBuf,
     wrapper: Vec<String>,
     dir: Option<PathBuf>,
     args: Vec<String>,
     env: Vec<(String, String)>,
-    limit: Duration,
-    discovers: bool,
+    start_timeout: Duration,
+    uses_discovery: bool,
     secure_clients: bool,
     secure_peers: bool,
     failpoints: bool,
     syncs: bool,
 }
 
-/// The scheme of a URL.
+/// Returns the URL scheme with or without TLS.
 fn scheme(secure: bool) -> &'static str {
     if secure { "https" } else { "http" }
 }
 
 impl Builder {
-    /// A single member `m1` run by this program.
-    pub fn new(program: impl Into<PathBuf>) -> Self {
+    /// Configures a single member, `m1`, that runs `binary`.
+    pub fn new(binary: impl Into<PathBuf>) -> Self {
         Self {
-            program: program.into(),
+            binary: binary.into(),
             wrapper: Vec::new(),
             dir: None,
             args: Vec::new(),
             env: Vec::new(),
-            limit: wait::PATIENCE,
-            discovers: false,
+            start_timeout: wait::TIMEOUT,
+            uses_discovery: false,
             secure_clients: false,
             secure_peers: false,
             failpoints: false,
@@ -108,32 +109,32 @@ impl Builder {
         }
     }
 
-    /// Gives no `--initial-cluster`: the member finds the others some other way.
-    pub fn discovers(mut self) -> Self {
-        self.discovers = true;
+    /// Omits `--initial-cluster`, so that the member has to discover its peers.
+    pub fn uses_discovery(mut self) -> Self {
+        self.uses_discovery = true;
         self
     }
 
-    /// Client URLs are `https`; the certificates are given as flags.
+    /// Uses `https` client URLs. The caller passes the certificate flags.
     pub fn secure_clients(mut self) -> Self {
         self.secure_clients = true;
         self
     }
 
-    /// Peer URLs are `https`; the certificates are given as flags.
+    /// Uses `https` peer URLs. The caller passes the certificate flags.
     pub fn secure_peers(mut self) -> Self {
         self.secure_peers = true;
         self
     }
 
-    /// The server has a control endpoint for its failpoints; see [`crate::own::etcd_with_failpoints`].
+    /// Enables the failpoint control endpoint; see [`crate::own::etcd_with_failpoints`].
     pub fn failpoints(mut self) -> Self {
         self.failpoints = true;
         self
     }
 
-    /// Syncs of the server's files can be made slow, or fail; see [`Server::syncs`]. Not those of real etcd, which asks the
-    /// system itself.
+    /// Enables sync fault injection; see [`Server::syncs`]. It has no effect on etcd, whose system
+    /// calls bypass libc.
     pub fn syncs(mut self) -> Self {
         self.syncs = true;
         self
@@ -145,7 +146,7 @@ impl Builder {
         self
     }
 
-    /// Adds a flag; given twice, the later one counts for etcd.
+    /// Adds a flag. If a flag is repeated, the last value wins.
     pub fn arg(mut self, arg: impl Into<String>) -> Self {
         self.args.push(arg.into());
         self
@@ -163,37 +164,38 @@ impl Builder {
         self
     }
 
-    /// Runs the server as the last argument of another program (`prlimit --nofile=64`, …) that replaces itself.
+    /// Prefixes the command line with a wrapper that `exec`s the server, such as
+    /// `prlimit --nofile=64`.
     pub fn wrapper(mut self, words: &[&str]) -> Self {
         self.wrapper = words.iter().map(ToString::to_string).collect();
         self
     }
 
-    /// How long [`Builder::start`] waits.
-    pub fn limit(mut self, limit: Duration) -> Self {
-        self.limit = limit;
+    /// Sets how long [`Builder::start`] waits for the server to become ready.
+    pub fn start_timeout(mut self, start_timeout: Duration) -> Self {
+        self.start_timeout = start_timeout;
         self
     }
 
-    /// Starts and waits until it serves clients.
+    /// Starts the server and waits until it serves clients.
     pub fn start(self) -> Result<Server, StartError> {
         let mut server = self.spawn();
         server.wait_ready()?;
         Ok(server)
     }
 
-    /// Starts without waiting.
+    /// Starts the server without waiting.
     ///
     /// # Panics
-    /// When the program cannot be started at all.
+    /// If the process cannot be spawned.
     pub fn spawn(self) -> Server {
         self.spawn_at(Port::reserve(), Port::reserve())
     }
 
-    /// [`Builder::spawn`] at ports that others have to know before: the members of a cluster know each other's.
+    /// Like [`Builder::spawn`], but on ports reserved in advance, as cluster members need.
     ///
     /// # Panics
-    /// When the program cannot be started at all.
+    /// If the process cannot be spawned.
     pub fn spawn_at(self, client: Port, peer: Port) -> Server {
         let home =
             TempDir::with_prefix("stele-test-").expect("the temporary directory is writable");
@@ -205,7 +207,7 @@ impl Builder {
             client,
             peer,
             control: self.failpoints.then(Port::reserve),
-            front: None,
+            proxy_url: None,
             child: None,
             log_start: 0,
             config: Arc::new(self),
@@ -215,7 +217,7 @@ impl Builder {
     }
 }
 
-/// A running (or stopped) server.
+/// A server process, running or stopped, with its directory and ports.
 #[derive(Debug)]
 pub struct Server {
     config: Arc<Builder>,
@@ -226,39 +228,39 @@ pub struct Server {
     client: Port,
     peer: Port,
     control: Option<Port>,
-    front: Option<String>,
+    proxy_url: Option<String>,
     child: Option<Child>,
 }
 
 impl Server {
-    /// A builder for this program.
-    pub fn builder(program: impl Into<PathBuf>) -> Builder {
-        Builder::new(program)
+    /// Returns a builder for `binary`.
+    pub fn builder(binary: impl Into<PathBuf>) -> Builder {
+        Builder::new(binary)
     }
 
     /// Starts a fresh single member.
     ///
     /// # Panics
-    /// When it does not come up.
-    pub fn fresh(program: impl Into<PathBuf>) -> Self {
-        Builder::new(program)
+    /// If the server fails to start.
+    pub fn fresh(binary: impl Into<PathBuf>) -> Self {
+        Builder::new(binary)
             .start()
             .unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// `host:port` of the client listener.
+    /// Returns the `host:port` of the client listener.
     pub fn endpoint(&self) -> String {
         format!("127.0.0.1:{}", self.client.number())
     }
 
-    /// Where clients of the test reach it.
+    /// Returns the URL that test clients connect to.
     pub fn url(&self) -> String {
-        self.front.clone().unwrap_or_else(|| self.listen_url())
+        self.proxy_url.clone().unwrap_or_else(|| self.listen_url())
     }
 
-    /// From now on clients of the test go through something before it, such as [`crate::tunnel`].
-    pub fn set_front(&mut self, url: String) {
-        self.front = Some(url);
+    /// Makes [`Server::url`] return the URL of an intermediary, such as a [`crate::tunnel`].
+    pub fn set_proxy_url(&mut self, url: String) {
+        self.proxy_url = Some(url);
     }
 
     fn listen_url(&self) -> String {
@@ -269,53 +271,53 @@ impl Server {
         )
     }
 
-    /// `host:port` of the peer listener.
+    /// Returns the `host:port` of the peer listener.
     pub fn peer_endpoint(&self) -> String {
         format!("127.0.0.1:{}", self.peer.number())
     }
 
-    /// Its syncs, if it was started with [`Builder::syncs`].
-    pub fn syncs(&self) -> Syncs {
-        Syncs::of(self.home.path())
+    /// Returns the control for sync faults. It is effective only with [`Builder::syncs`].
+    pub fn syncs(&self) -> SyncFaults {
+        SyncFaults::new(self.home.path())
     }
 
-    /// Its failpoints.
+    /// Returns a client for the server's failpoints.
     ///
     /// # Panics
-    /// When it was started without them.
+    /// If the server was started without [`Builder::failpoints`].
     pub fn failpoints(&self) -> Failpoints {
         let control = self.control.as_ref().expect("a server with failpoints");
         Failpoints::at(control.number())
     }
 
-    /// The data directory.
+    /// Returns the data directory.
     pub fn data_dir(&self) -> &Path {
         &self.dir
     }
 
-    /// A directory for files of the test; removed with the server.
+    /// Returns a scratch directory, which is deleted with the server.
     pub fn home(&self) -> &Path {
         self.home.path()
     }
 
-    /// The program that runs or ran last.
-    pub fn program(&self) -> &Path {
-        &self.config.program
+    /// Returns the binary that is running or ran last.
+    pub fn binary(&self) -> &Path {
+        &self.config.binary
     }
 
-    /// A command line client of this server.
-    pub fn etcdctl(&self, program: impl Into<PathBuf>) -> Etcdctl {
+    /// Returns an `etcdctl` runner that connects to this server.
+    pub fn etcdctl(&self, binary: impl Into<PathBuf>) -> Etcdctl {
         let endpoint = if self.config.secure_clients {
             self.listen_url()
         } else {
             self.endpoint()
         };
-        let mut etcdctl = Etcdctl::new(program, endpoint);
+        let mut etcdctl = Etcdctl::new(binary, endpoint);
         etcdctl.dir = Some(self.home.path().to_path_buf());
         etcdctl
     }
 
-    /// What was logged since the last start.
+    /// Returns the log since the last start.
     pub fn log(&self) -> String {
         let mut bytes = Vec::new();
         if let Ok(mut file) = File::open(&self.log) {
@@ -325,43 +327,45 @@ impl Server {
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    /// The log as soon as it holds `words`: a server serves before the last lines about its start are written.
+    /// Waits until the log contains `needle`, and returns the log. A server may serve before its
+    /// last startup lines are written.
     ///
     /// # Panics
-    /// When they do not come.
-    pub fn log_with(&self, words: &str) -> String {
-        wait::log_with(|| self.log(), words)
+    /// On timeout.
+    pub fn wait_for_log(&self, needle: &str) -> String {
+        wait::for_log(|| self.log(), needle)
     }
 
-    /// Waits until a new server has brought its storage to its own release, which answers tell; it serves before. Does not
-    /// wait for one that tells no storage version at `/version`, as those before 3.6.
+    /// Waits until the storage version matches the server's release. A new server starts serving
+    /// before that, and the version shows in responses. Returns at once if `/version` has no
+    /// storage version, as before 3.6.
     ///
     /// # Panics
-    /// When the storage stays behind.
+    /// On timeout.
     pub fn wait_storage_version(&self) {
         let request = raw_http::request("GET", "/version", "", b"");
-        let is_behind = || {
-            let answer = raw_http::exchange(&self.endpoint(), &request, raw_http::Until::End);
-            let told: serde_json::Value = serde_json::from_str(&answer.text()).ok()?;
-            let (release, _) = told["etcdserver"].as_str()?.rsplit_once('.')?;
-            Some(told["storage"].as_str()? != format!("{release}.0"))
+        let is_outdated = || {
+            let response = raw_http::exchange(&self.endpoint(), &request, raw_http::Until::End);
+            let versions: serde_json::Value = serde_json::from_str(&response.text()).ok()?;
+            let (release, _) = versions["etcdserver"].as_str()?.rsplit_once('.')?;
+            Some(versions["storage"].as_str()? != format!("{release}.0"))
         };
-        let reached = wait::until(wait::PATIENCE, || (is_behind() != Some(true)).then_some(()));
-        assert!(reached.is_some(), "the storage version stays behind");
+        let reached = wait::until(wait::TIMEOUT, || (is_outdated() != Some(true)).then_some(()));
+        assert!(reached.is_some(), "the storage version was not updated");
     }
 
-    /// Process id of the running server.
+    /// Returns the PID of the running server.
     pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
-    /// Waits until clients are served.
+    /// Waits until the server serves clients.
     pub fn wait_ready(&mut self) -> Result<(), StartError> {
-        let limit = self.config.limit;
+        let timeout = self.config.start_timeout;
         let start = Instant::now();
         loop {
             let log = self.log();
-            if log.contains(READY) || !self.config.secure_clients && self.answers() {
+            if log.contains(READY_MESSAGE) || !self.config.secure_clients && self.serves_reads() {
                 return Ok(());
             }
             if let Some(status) = self.exited() {
@@ -371,25 +375,25 @@ impl Server {
                     log: self.log(),
                 });
             }
-            if start.elapsed() > limit {
-                return Err(StartError::TooLate(limit, log));
+            if start.elapsed() > timeout {
+                return Err(StartError::TimedOut(timeout, log));
             }
             std::thread::sleep(Duration::from_millis(5));
         }
     }
 
-    /// Whether a linearizable read is answered. A server that logs to a file or in another level is found ready
-    /// by this.
-    fn answers(&self) -> bool {
+    /// Returns whether a linearizable read succeeds. This detects readiness if the server logs
+    /// elsewhere or at another level.
+    fn serves_reads(&self) -> bool {
         if std::net::TcpStream::connect(self.endpoint()).is_err() {
             return false;
         }
         let url = self.url();
-        let ask = move || -> bool {
+        let probe = move || -> bool {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()
-                .expect("a runtime can be made");
+                .expect("the runtime starts");
             runtime.block_on(async {
                 let mut clients = Clients::new(&url);
                 let read = clients.get("\0", 0);
@@ -399,25 +403,25 @@ impl Server {
                 )
             })
         };
-        // On a thread of its own: the caller may be inside a runtime.
-        std::thread::spawn(ask).join().unwrap_or(false)
+        // Use a separate thread, because the caller may be inside a runtime.
+        std::thread::spawn(probe).join().unwrap_or(false)
     }
 
-    /// How the process ended, when it has.
+    /// Returns the exit status if the process has exited.
     pub fn exited(&mut self) -> Option<ExitStatus> {
         self.child.as_mut()?.try_wait().ok().flatten()
     }
 
-    /// Waits for the process to end by itself; `None` after `limit`.
-    pub fn wait_exit(&mut self, limit: Duration) -> Option<ExitStatus> {
-        let status = wait::until(limit, || self.exited());
+    /// Waits for the process to exit by itself. Returns `None` after `timeout`.
+    pub fn wait_exit(&mut self, timeout: Duration) -> Option<ExitStatus> {
+        let status = wait::until(timeout, || self.exited());
         if status.is_some() {
             self.forget();
         }
         status
     }
 
-    /// The process has ended and been waited for.
+    /// Releases a child that has exited and been reaped.
     fn forget(&mut self) {
         if let Some(child) = self.child.take() {
             guard::release(child.id());
@@ -427,12 +431,13 @@ impl Server {
     /// Sends a signal.
     pub fn signal(&self, signal: Signal) {
         if let Some(pid) = self.pid().and_then(|pid| Pid::from_raw(pid as i32)) {
-            // Fails only when it has ended, which the caller notices next.
+            // This fails only if the process has exited, which the caller will notice.
             let _ = rustix::process::kill_process(pid, signal);
         }
     }
 
-    /// SIGKILL, and waits for the end: everything the process had not handed to the kernel is lost.
+    /// Sends SIGKILL and waits for the exit. Anything that the process had not passed to the kernel
+    /// is lost.
     pub fn kill(&mut self) {
         if let Some(child) = &mut self.child {
             let _ = child.kill();
@@ -441,52 +446,53 @@ impl Server {
         }
     }
 
-    /// SIGTERM, and waits for the end.
+    /// Sends SIGTERM and waits for the exit.
     ///
     /// # Panics
-    /// When it does not end in time.
+    /// If the process does not exit in time.
     pub fn stop(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
-        self.wait_exit(wait::PATIENCE)
-            .unwrap_or_else(|| panic!("no end after SIGTERM:\n{}", self.log()))
+        self.wait_exit(wait::TIMEOUT)
+            .unwrap_or_else(|| panic!("no exit after SIGTERM:\n{}", self.log()))
     }
 
-    /// SIGSTOP: the process is there, but does nothing any more when this returns.
+    /// Sends SIGSTOP and waits until all threads have stopped.
     ///
     /// # Panics
-    /// When it goes on for too long.
+    /// If the process does not stop in time.
     pub fn pause(&self) {
         self.signal(Signal::STOP);
-        // On a busy machine its threads go on until one of them has seen the signal.
-        let stands = || self.pid().is_none_or(stands_still).then_some(());
-        wait::until(wait::PATIENCE, stands).expect("a paused server stands still");
+        // On a busy machine, threads keep running until one of them has taken the signal.
+        let stopped = || self.pid().is_none_or(is_stopped).then_some(());
+        wait::until(wait::TIMEOUT, stopped).expect("the server stops after SIGSTOP");
     }
 
-    /// SIGCONT.
+    /// Sends SIGCONT.
     pub fn resume(&self) {
         self.signal(Signal::CONT);
     }
 
-    /// Starts again on the same directory and ports.
+    /// Kills the server if it is running, restarts it on the same directory and ports, and waits
+    /// until it serves.
     pub fn restart(&mut self) -> Result<(), StartError> {
         self.kill();
         self.launch();
         self.wait_ready()
     }
 
-    /// Starts again without waiting for it.
-    pub fn start_again(&mut self) {
+    /// Like [`Server::restart`], but does not wait until the server is ready.
+    pub fn respawn(&mut self) {
         self.kill();
         self.launch();
     }
 
-    /// Starts another program on the same directory and ports.
-    pub fn restart_as(&mut self, program: impl Into<PathBuf>) -> Result<(), StartError> {
-        Arc::make_mut(&mut self.config).program = program.into();
+    /// Like [`Server::restart`], but runs a different binary.
+    pub fn restart_as(&mut self, binary: impl Into<PathBuf>) -> Result<(), StartError> {
+        Arc::make_mut(&mut self.config).binary = binary.into();
         self.restart()
     }
 
-    /// Changes the flags of later starts.
+    /// Replaces the flags for later starts.
     pub fn set_args(&mut self, args: &[&str]) {
         Arc::make_mut(&mut self.config).args = args.iter().map(ToString::to_string).collect();
     }
@@ -498,12 +504,12 @@ impl Server {
         env.push((name.to_owned(), value.to_owned()));
     }
 
-    /// Adds a flag to later starts.
+    /// Adds a flag for later starts.
     pub fn add_arg(&mut self, arg: &str) {
         Arc::make_mut(&mut self.config).args.push(arg.to_owned());
     }
 
-    /// Leaves a flag out of later starts.
+    /// Removes a flag for later starts.
     pub fn remove_arg(&mut self, arg: &str) {
         Arc::make_mut(&mut self.config).args.retain(|a| a != arg);
     }
@@ -519,7 +525,7 @@ impl Server {
         self.log_start = log.metadata().map_or(0, |meta| meta.len());
         let mut words: Vec<std::ffi::OsString> =
             self.config.wrapper.iter().map(Into::into).collect();
-        words.push(self.config.program.clone().into());
+        words.push(self.config.binary.clone().into());
         crate::signals::reset_for_children();
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]);
@@ -546,7 +552,7 @@ impl Server {
         if self.config.syncs {
             command.envs(self.syncs().environment());
         }
-        if !self.config.discovers {
+        if !self.config.uses_discovery {
             command.arg(format!("--initial-cluster=m1={peers}://{PEER_ADDRESS}"));
         }
         command
@@ -569,7 +575,7 @@ impl Drop for Server {
         if std::thread::panicking() {
             eprintln!(
                 "--- last lines of {} ---\n{}",
-                self.config.program.display(),
+                self.config.binary.display(),
                 short_tail(&self.log())
             );
         }
@@ -577,14 +583,14 @@ impl Drop for Server {
     }
 }
 
-/// Whether no thread of a process runs: each is stopped, or the process has ended.
-fn stands_still(pid: u32) -> bool {
+/// Returns whether every thread of a process is stopped, or the process has exited.
+fn is_stopped(pid: u32) -> bool {
     let Ok(threads) = std::fs::read_dir(format!("/proc/{pid}/task")) else {
         return true;
     };
     threads.flatten().all(|thread| {
         let stat = std::fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
-        // The name before the state may have anything in it.
+        // The command name before the state may contain any character.
         let state = stat.rsplit_once(") ").map(|(_, rest)| rest);
         state.is_none_or(|state| state.starts_with(['T', 'Z', 'X']))
     })

@@ -1,6 +1,6 @@
-/* Put before the system's library by the loader (LD_PRELOAD), this makes syncs of files slow or has them fail. What is wrong
- * stands in the file that STELE_SYNCS names: "sleep <milliseconds> <part>" or "fail 0 <part>" for files and directories whose
- * path has that part. Nothing is wrong while that file is empty or missing. */
+/* Sync fault injection, loaded with LD_PRELOAD. The file named by STELE_SYNCS holds the fault:
+ * "sleep <milliseconds> <part>" or "fail 0 <part>" for files and directories whose
+ * path contains <part>. Syncs are normal while that file is empty or missing. */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
@@ -11,7 +11,7 @@
 #include <time.h>
 #include <unistd.h>
 
-/* -1 if the sync is to fail. */
+/* Applies the configured fault. Returns -1 if the sync must fail. */
 static int trouble(int file) {
     char text[128] = "", what[16], part[64], link[64], path[4096] = "";
     long milliseconds;

@@ -1,5 +1,7 @@
-//! Disks that are slow or broken, under the ordinary server: a small library between it and the system's decides what its
-//! syncs come to. It needs a C compiler, as the workspace does, and no other build of the server.
+//! Sync fault injection: a preloaded library delays or fails the server's syncs.
+//!
+//! It works with the normal server binary, and needs only the C compiler that the workspace already
+//! requires.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,21 +10,21 @@ use std::time::Duration;
 
 use crate::cache;
 
-/// The syncs of one server that was started with [`crate::Builder::syncs`].
+/// Controls the syncs of a server that was started with [`crate::Builder::syncs`].
 #[derive(Clone, Debug)]
-pub struct Syncs {
+pub struct SyncFaults {
     control: PathBuf,
 }
 
-impl Syncs {
-    /// What a server with this directory of its own is told by.
-    pub(crate) fn of(home: &Path) -> Self {
+impl SyncFaults {
+    /// Creates the control for the server whose scratch directory is `home`.
+    pub(crate) fn new(home: &Path) -> Self {
         Self {
             control: home.join("syncs"),
         }
     }
 
-    /// The environment that puts the library in place.
+    /// Returns the environment variables that preload and configure the library.
     pub(crate) fn environment(&self) -> [(&'static str, PathBuf); 2] {
         [
             ("LD_PRELOAD", library()),
@@ -30,55 +32,55 @@ impl Syncs {
         ]
     }
 
-    /// From now on syncs of everything whose path has this part take so much longer.
+    /// Adds `time` to every later sync of a file whose path contains `part`.
     ///
     /// # Panics
-    /// When the server cannot be told.
+    /// If the control file cannot be written.
     pub fn delay(&self, part: &str, time: Duration) {
-        self.tell(&format!("sleep {} {part}", time.as_millis()));
+        self.write_control(&format!("sleep {} {part}", time.as_millis()));
     }
 
-    /// From now on they fail.
+    /// Fails every later sync of a file whose path contains `part`.
     ///
     /// # Panics
-    /// When the server cannot be told.
+    /// If the control file cannot be written.
     pub fn fail(&self, part: &str) {
-        self.tell(&format!("fail 0 {part}"));
+        self.write_control(&format!("fail 0 {part}"));
     }
 
-    /// All is well again.
+    /// Restores normal syncs.
     ///
     /// # Panics
-    /// When the server cannot be told.
-    pub fn mend(&self) {
-        self.tell("");
+    /// If the control file cannot be written.
+    pub fn clear(&self) {
+        self.write_control("");
     }
 
-    /// All at once, since the server looks at any time.
-    fn tell(&self, what: &str) {
+    /// Replaces the control file atomically, because the server may read it at any time.
+    fn write_control(&self, command: &str) {
         let new = self.control.with_extension("new");
-        std::fs::write(&new, what).expect("the server's directory is writable");
+        std::fs::write(&new, command).expect("the server's directory is writable");
         std::fs::rename(&new, &self.control).expect("the server's directory is writable");
     }
 }
 
-/// The library, compiled once per test program.
+/// Returns the path of the library, which is compiled once per test process.
 fn library() -> PathBuf {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
     let compile = || {
         let dir = cache::dir("syncs");
         let source = cache::workspace().join("crates/testkit/src/syncs.c");
-        let (path, own) = (dir.join("syncs.so"), std::process::id().to_string());
+        let (path, temp_name) = (dir.join("syncs.so"), std::process::id().to_string());
         let compiler = std::env::var_os("CC").unwrap_or_else(|| "cc".into());
         let output = Command::new(compiler)
             .args(["-shared", "-fPIC", "-O1", "-Wall", "-Werror", "-o"])
-            .args([&dir.join(&own), &source])
+            .args([&dir.join(&temp_name), &source])
             .output()
             .expect("there is a C compiler");
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.success(), "{said}");
-        // Other test programs may do the same now.
-        std::fs::rename(dir.join(own), &path).expect("the target directory is writable");
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success(), "{stderr}");
+        // Other test processes may be compiling it concurrently.
+        std::fs::rename(dir.join(temp_name), &path).expect("the target directory is writable");
         path
     };
     PATH.get_or_init(compile).clone()

@@ -1,4 +1,4 @@
-//! Small file systems, to fill up.
+//! Small tmpfs mounts for disk-full tests.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,17 +8,17 @@ use tempfile::TempDir;
 
 use crate::{Skip, wait};
 
-/// A file system in memory; unmounted when dropped.
+/// A mounted tmpfs, unmounted on drop.
 #[derive(Debug)]
 pub struct Tmpfs {
     dir: TempDir,
 }
 
 impl Tmpfs {
-    /// Mounts one of this size.
+    /// Mounts a tmpfs of the given size.
     ///
     /// # Panics
-    /// When there is no directory for it.
+    /// If the mount point cannot be created.
     pub fn mount(megabytes: u32) -> Result<Self, Skip> {
         let dir = TempDir::with_prefix("stele-tmpfs-").expect("a temporary directory");
         let output = Command::new("mount")
@@ -32,22 +32,22 @@ impl Tmpfs {
         Err(Skip::new("a tmpfs cannot be mounted (needs root)"))
     }
 
-    /// Where it is.
+    /// Returns the mount point.
     pub fn path(&self) -> &Path {
         self.dir.path()
     }
 
-    /// Makes it larger, or as small as what is in it.
+    /// Changes the size, which cannot be less than the space in use.
     ///
     /// # Panics
-    /// When that is refused.
+    /// If the remount fails.
     pub fn resize(&self, megabytes: u32) {
         let status = Command::new("mount")
             .args(["-o", &format!("remount,size={megabytes}m")])
             .arg(self.dir.path())
             .status()
             .expect("mount has run before");
-        assert!(status.success(), "a tmpfs of {megabytes} MiB");
+        assert!(status.success(), "cannot resize the tmpfs to {megabytes} MiB");
     }
 }
 

@@ -1,4 +1,4 @@
-//! A port of loopback in the clear before a port that speaks TLS, for clients that do not.
+//! TLS tunnels: plaintext loopback ports in front of TLS listeners, for clients without TLS.
 
 use tls::{ClientOptions, ClientTls, Protocol, TlsFiles};
 use tokio::net::{TcpListener, TcpStream};
@@ -7,7 +7,7 @@ use tokio::task::JoinHandle;
 use crate::Cluster;
 use crate::ports::Port;
 
-/// The tunnels to the members of a cluster; they end with this.
+/// The tunnels to the members of a cluster. They stop accepting connections on drop.
 #[derive(Debug)]
 pub struct Tunnels {
     tasks: Vec<JoinHandle<()>>,
@@ -23,12 +23,12 @@ impl Drop for Tunnels {
 }
 
 impl Tunnels {
-    /// From now on the clients of the test reach the members through TLS, and show the certificate that `files` names.
-    /// The tunnels live in the present tokio runtime.
+    /// Routes the test's clients to the members through TLS, with the client certificate in
+    /// `files`. The tunnels run on the current tokio runtime.
     ///
     /// # Panics
-    /// When the files are no good.
-    pub async fn before(cluster: &mut Cluster, files: &TlsFiles) -> Self {
+    /// If the files are invalid.
+    pub async fn start(cluster: &mut Cluster, files: &TlsFiles) -> Self {
         let options = ClientOptions {
             http2: true,
             ..ClientOptions::default()
@@ -40,7 +40,7 @@ impl Tunnels {
             let listener = TcpListener::bind(("127.0.0.1", port.number())).await;
             let listener = listener.expect("a reserved port can be listened on");
             let to = server.endpoint();
-            server.set_front(format!("http://127.0.0.1:{}", port.number()));
+            server.set_proxy_url(format!("http://127.0.0.1:{}", port.number()));
             tasks.push(tokio::spawn(listen(listener, to, tls.clone())));
             ports.push(port);
         }
@@ -55,13 +55,13 @@ async fn listen(listener: TcpListener, to: String, tls: ClientTls) {
     while let Ok((client, _)) = listener.accept().await {
         let (to, tls) = (to.clone(), tls.clone());
         tokio::spawn(async move {
-            // A server that is gone shows as a connection that ends.
-            let _ = carry(client, &to, &tls).await;
+            // The client sees a failure as a closed connection.
+            let _ = forward(client, &to, &tls).await;
         });
     }
 }
 
-async fn carry(mut client: TcpStream, to: &str, tls: &ClientTls) -> std::io::Result<()> {
+async fn forward(mut client: TcpStream, to: &str, tls: &ClientTls) -> std::io::Result<()> {
     let server = TcpStream::connect(to).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;

@@ -1,4 +1,4 @@
-//! The smallest HTTP client that can ask the endpoints of a server.
+//! Minimal HTTP client for a server's endpoints.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -6,56 +6,56 @@ use std::time::Duration;
 
 use crate::wait;
 
-/// An answer.
+/// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct Response {
     /// Status code.
     pub status: u16,
-    /// Names in lower case, with their values, in the order they came.
+    /// The headers in order of arrival, with lower-case names.
     pub headers: Vec<(String, String)>,
-    /// The body, put together if it came in chunks.
+    /// The body, with chunked encoding removed.
     pub body: Vec<u8>,
 }
 
-impl Answer {
-    /// The body as text.
+impl Response {
+    /// Returns the body as a string, replacing invalid UTF-8.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// The value of a header.
+    /// Returns the first value of a header.
     pub fn header(&self, name: &str) -> Option<&str> {
         let found = self.headers.iter().find(|(known, _)| known == name);
         found.map(|(_, value)| value.as_str())
     }
 }
 
-/// Asks with GET.
+/// Sends a GET request.
 ///
 /// # Panics
-/// When the server cannot be reached or does not speak HTTP.
-pub fn get(endpoint: &str, path: &str) -> Answer {
-    ask(endpoint, "GET", path, &[])
+/// If the server is unreachable or does not speak HTTP.
+pub fn get(endpoint: &str, path: &str) -> Response {
+    send(endpoint, "GET", path, &[])
 }
 
-/// Asks with any method and further headers.
+/// Sends a request with the given method and additional headers.
 ///
 /// # Panics
-/// When the server cannot be reached or does not speak HTTP.
-pub fn ask(endpoint: &str, method: &str, path: &str, headers: &[(&str, &str)]) -> Answer {
-    try_ask(endpoint, method, path, headers)
+/// If the server is unreachable or does not speak HTTP.
+pub fn send(endpoint: &str, method: &str, path: &str, headers: &[(&str, &str)]) -> Response {
+    try_send(endpoint, method, path, headers)
         .unwrap_or_else(|error| panic!("{method} {path} of {endpoint}: {error}"))
 }
 
-/// As [`ask`], for servers that may not be there.
-pub fn try_ask(
+/// Like [`send`], but returns an error instead of panicking.
+pub fn try_send(
     endpoint: &str,
     method: &str,
     path: &str,
     headers: &[(&str, &str)],
-) -> std::io::Result<Answer> {
+) -> std::io::Result<Response> {
     let mut stream = TcpStream::connect(endpoint)?;
-    stream.set_read_timeout(Some(wait::PATIENCE + Duration::from_secs(30)))?;
+    stream.set_read_timeout(Some(wait::TIMEOUT + Duration::from_secs(30)))?;
     let mut request =
         format!("{method} {path} HTTP/1.1\r\nHost: {endpoint}\r\nConnection: close\r\n");
     for (name, value) in headers {
@@ -70,7 +70,7 @@ pub fn try_ask(
     parse(&bytes).ok_or_else(|| std::io::Error::other(String::from_utf8_lossy(&bytes)))
 }
 
-fn parse(bytes: &[u8]) -> Option<Answer> {
+fn parse(bytes: &[u8]) -> Option<Response> {
     let end = bytes.windows(4).position(|four| four == b"\r\n\r\n")?;
     let head = std::str::from_utf8(&bytes[..end]).ok()?;
     let mut lines = head.split("\r\n");
@@ -79,18 +79,18 @@ fn parse(bytes: &[u8]) -> Option<Answer> {
         .filter_map(|line| line.split_once(':'))
         .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
         .collect();
-    let mut answer = Answer {
+    let mut response = Response {
         status,
         headers,
         body: bytes[end + 4..].to_vec(),
     };
-    if answer.header("transfer-encoding") == Some("chunked") {
-        answer.body = join(&answer.body)?;
+    if response.header("transfer-encoding") == Some("chunked") {
+        response.body = dechunk(&response.body)?;
     }
-    Some(answer)
+    Some(response)
 }
 
-fn join(mut chunks: &[u8]) -> Option<Vec<u8>> {
+fn dechunk(mut chunks: &[u8]) -> Option<Vec<u8>> {
     let mut body = Vec::new();
     loop {
         let end = chunks.windows(2).position(|two| two == b"\r\n")?;

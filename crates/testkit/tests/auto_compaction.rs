@@ -95,7 +95,7 @@ async fn idle_store_is_not_compacted_repeatedly() {
         tokio::time::timeout(Duration::from_secs(30), compacted)
             .await
             .expect("a compaction of everything");
-        server.log_with("starting auto periodic compaction\",\"revision\":21,");
+        server.wait_for_log("starting auto periodic compaction\",\"revision\":21,");
         let started = || {
             let log = server.log();
             log.matches("starting auto periodic compaction").count()

@@ -87,7 +87,7 @@ fn try_start(binary: &Path, dir: &Path, change: impl FnOnce(Builder) -> Builder)
     let before = files::state(home.path());
     let builder = Builder::new(binary)
         .data_dir(&copy)
-        .limit(Duration::from_secs(30));
+        .start_timeout(Duration::from_secs(30));
     let mut server = change(builder).spawn();
     match server.wait_ready() {
         Ok(()) => {

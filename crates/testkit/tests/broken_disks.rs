@@ -5,31 +5,31 @@
 
 use std::time::{Duration, Instant};
 
-use testkit::checked::{Checked, Config};
+use testkit::checked::{CheckedLoad, Config};
 use testkit::{Builder, Cluster, own, wait};
 
 fn start(members: usize) -> Cluster {
-    Cluster::start_as(&vec![own::etcd(); members], &[], Builder::syncs)
+    Cluster::start_with(&vec![own::etcd(); members], &[], Builder::syncs)
 }
 
 /// A leader with a very slow disk transfers leadership, and the load continues.
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_with_slow_disk_transfers_leadership() {
     let cluster = start(3);
-    let load = Checked::start(&cluster, Config::default()).await;
-    load.go_on(200).await;
+    let load = CheckedLoad::start(&cluster, Config::default()).await;
+    load.wait_for_responses(200).await;
     let slow = cluster.leader().await;
     let syncs = cluster.servers[slow].syncs();
     syncs.delay("/member/", Duration::from_secs(3));
     let begin = Instant::now();
     while cluster.leader().await == slow {
-        assert!(begin.elapsed() < wait::PATIENCE, "the slow member is still the leader");
+        assert!(begin.elapsed() < wait::TIMEOUT, "the slow member is still the leader");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     println!("new leader after {:?}", begin.elapsed());
-    load.go_on(500).await;
-    syncs.mend();
-    load.stop().await.assert_right();
+    load.wait_for_responses(500).await;
+    syncs.clear();
+    load.stop().await.assert_valid();
     cluster.assert_same_history().await;
 }
 
@@ -37,7 +37,7 @@ async fn leader_with_slow_disk_transfers_leadership() {
 /// acknowledged write.
 async fn check_failed_sync(members: usize) {
     let mut cluster = start(members);
-    let load = Checked::start(&cluster, Config::default()).await;
+    let load = CheckedLoad::start(&cluster, Config::default()).await;
     for (iteration, path) in [
         "member/wal",
         "member/snap/db",
@@ -47,7 +47,7 @@ async fn check_failed_sync(members: usize) {
     .into_iter()
     .enumerate()
     {
-        load.go_on(100).await;
+        load.wait_for_responses(100).await;
         let at = if iteration < 2 {
             cluster.leader().await
         } else {
@@ -55,13 +55,13 @@ async fn check_failed_sync(members: usize) {
         };
         let server = &mut cluster.servers[at];
         server.syncs().fail(path);
-        let status = tokio::task::block_in_place(|| server.wait_exit(wait::PATIENCE));
+        let status = tokio::task::block_in_place(|| server.wait_exit(wait::TIMEOUT));
         assert!(!status.expect("the member exits").success());
         assert!(server.log().contains("Input/output error"), "{path}");
-        server.syncs().mend();
+        server.syncs().clear();
         server.restart().unwrap();
     }
-    load.stop().await.assert_right();
+    load.stop().await.assert_valid();
     cluster.assert_same_history().await;
 }
 

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
-use testkit::checked::{Checked, Config};
+use testkit::checked::{CheckedLoad, Config};
 use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
-use testkit::links::{Cut, Weather};
+use testkit::links::{Cut, Impairment};
 use testkit::{Cluster, Server, need, own, wait};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -25,16 +25,16 @@ fn repetitions(long: usize) -> usize {
 }
 
 /// Stops a member and restarts it as the binary `next`, on the same data directory.
-async fn replace(cluster: &mut Cluster, load: &Checked, at: usize, next: &Path) {
+async fn replace(cluster: &mut Cluster, load: &CheckedLoad, at: usize, next: &Path) {
     cluster.servers[at].stop();
-    load.go_on(100).await;
+    load.wait_for_responses(100).await;
     cluster.servers[at].restart_as(next).unwrap();
-    load.go_on(200).await;
+    load.wait_for_responses(200).await;
     cluster.assert_same_history().await;
 }
 
 /// Replaces each member in turn.
-async fn replace_all(cluster: &mut Cluster, load: &Checked, next: &Path) {
+async fn replace_all(cluster: &mut Cluster, load: &CheckedLoad, next: &Path) {
     for at in 0..cluster.servers.len() {
         replace(cluster, load, at, next).await;
     }
@@ -44,28 +44,28 @@ async fn replace_all(cluster: &mut Cluster, load: &Checked, next: &Path) {
 async fn etcd_members_are_replaced_by_stele_and_back() {
     let real = need!(interop::etcd(Version::V37));
     let mut cluster = Cluster::start(&[&real, &real, &real], &["--snapshot-count=500"]);
-    let load = Checked::start(&cluster, Config::default()).await;
-    load.go_on(200).await;
+    let load = CheckedLoad::start(&cluster, Config::default()).await;
+    load.wait_for_responses(200).await;
     for _ in 0..repetitions(3) {
         replace_all(&mut cluster, &load, &own::etcd()).await;
         replace_all(&mut cluster, &load, &real).await;
     }
-    load.stop().await.assert_right();
+    load.stop().await.assert_valid();
     cluster.assert_same_history().await;
 }
 
 /// Transfers leadership to each member in turn with `MoveLeader`.
 async fn rotate_leadership(binaries: &[PathBuf]) {
     let cluster = Cluster::start(binaries, &["--snapshot-count=500"]);
-    let load = Checked::start(&cluster, Config::default()).await;
+    let load = CheckedLoad::start(&cluster, Config::default()).await;
     for _ in 0..repetitions(10) {
         for at in 0..binaries.len() {
             cluster.move_leader(at).await;
-            load.go_on(300).await;
+            load.wait_for_responses(300).await;
         }
         cluster.assert_same_history().await;
     }
-    load.stop().await.assert_right();
+    load.stop().await.assert_valid();
     cluster.assert_same_history().await;
 }
 
@@ -87,8 +87,8 @@ async fn leadership_rotates_among_stele_3_6_and_3_7() {
 /// Kills and restarts members. Every second kill hits the leader.
 async fn kill_members(binaries: &[PathBuf], long: usize) {
     let mut cluster = Cluster::start(binaries, &["--snapshot-count=500"]);
-    let load = Checked::start(&cluster, Config::default()).await;
-    load.go_on(200).await;
+    let load = CheckedLoad::start(&cluster, Config::default()).await;
+    load.wait_for_responses(200).await;
     for iteration in 0..repetitions(long) * 4 {
         let at = if iteration % 2 == 0 {
             cluster.leader().await
@@ -96,11 +96,11 @@ async fn kill_members(binaries: &[PathBuf], long: usize) {
             iteration / 2 % binaries.len()
         };
         cluster.servers[at].kill();
-        load.go_on(200).await;
+        load.wait_for_responses(200).await;
         cluster.servers[at].restart().unwrap();
-        load.go_on(200).await;
+        load.wait_for_responses(200).await;
     }
-    load.stop().await.assert_right();
+    load.stop().await.assert_valid();
     cluster.assert_same_history().await;
 }
 
@@ -127,17 +127,17 @@ fn fault_config(binaries: &[PathBuf]) -> Config {
 /// stale data when they resume (etcd issue 20418).
 async fn pause_members(binaries: &[PathBuf], long: usize) {
     let cluster = Cluster::start(binaries, &["--snapshot-count=500"]);
-    let load = Checked::start(&cluster, fault_config(binaries)).await;
-    load.go_on(200).await;
+    let load = CheckedLoad::start(&cluster, fault_config(binaries)).await;
+    load.wait_for_responses(200).await;
     for iteration in 0..repetitions(long) * 3 {
         let leader = cluster.leader().await;
         let at = (leader + iteration % 3) % binaries.len();
         cluster.servers[at].pause();
         tokio::time::sleep(Duration::from_secs(3)).await;
         cluster.servers[at].resume();
-        load.go_on(200).await;
+        load.wait_for_responses(200).await;
     }
-    load.stop().await.assert_right();
+    load.stop().await.assert_valid();
     cluster.assert_same_history().await;
 }
 
@@ -154,9 +154,9 @@ async fn paused_members_of_mixed_cluster_serve_no_stale_reads() {
 
 /// Link conditions with delays below the election timeout, and enough connection breaks that some
 /// occur mid-message within a few seconds.
-const UNRELIABLE_LINKS: Weather = Weather {
-    delay: Duration::from_millis(20),
-    breaks: 300,
+const UNRELIABLE_LINKS: Impairment = Impairment {
+    max_delay: Duration::from_millis(20),
+    break_one_in: 300,
 };
 
 /// Partitions the leader, a follower, or one direction between two members, by stalling or by
@@ -167,17 +167,17 @@ async fn partition_members(binaries: &[PathBuf], long: usize) {
     for at in 0..binaries.len() {
         ids.push(cluster.member_id(at).await);
     }
-    let load = Checked::start(&cluster, fault_config(binaries)).await;
-    load.go_on(200).await;
+    let load = CheckedLoad::start(&cluster, fault_config(binaries)).await;
+    load.wait_for_responses(200).await;
     for iteration in 0..repetitions(long) * 4 {
         let leader = cluster.leader().await;
         let other = (leader + 1 + iteration % 2) % binaries.len();
         let cut = if iteration % 2 == 0 {
-            Cut::Silent
+            Cut::Stall
         } else {
-            Cut::Loud
+            Cut::Reset
         };
-        cluster.links().set_weather(UNRELIABLE_LINKS);
+        cluster.links().set_impairment(UNRELIABLE_LINKS);
         match iteration % 4 {
             0 | 1 => cluster.links().isolate(leader, ids[leader], cut),
             2 => cluster.links().isolate(other, ids[other], cut),
@@ -185,11 +185,11 @@ async fn partition_members(binaries: &[PathBuf], long: usize) {
         }
         tokio::time::sleep(Duration::from_millis(2500)).await;
         cluster.links().heal();
-        cluster.links().set_weather(Weather::default());
-        load.go_on(200).await;
+        cluster.links().set_impairment(Impairment::default());
+        load.wait_for_responses(200).await;
     }
-    println!("{} connections broke", cluster.links().broken());
-    load.stop().await.assert_right();
+    println!("{} connections broke", cluster.links().broken_connections());
+    load.stop().await.assert_valid();
     cluster.assert_same_history().await;
 }
 
@@ -213,7 +213,7 @@ async fn wait_for_cluster_version(cluster: &Cluster, version: &str) {
             if text.contains(&format!("\"etcdcluster\":\"{version}.0\"")) {
                 break;
             }
-            assert!(start.elapsed() < wait::PATIENCE, "not {version}: {text}");
+            assert!(start.elapsed() < wait::TIMEOUT, "not {version}: {text}");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
@@ -246,7 +246,7 @@ async fn downgrade(cluster: &Cluster) {
             if status.is_ok_and(|status| status.into_inner().storage_version == "3.6.0") {
                 break;
             }
-            assert!(start.elapsed() < wait::PATIENCE, "member {at} stays at 3.7");
+            assert!(start.elapsed() < wait::TIMEOUT, "member {at} stays at 3.7");
             // Retry until done: leadership may move, and the request is rejected once the downgrade
             // is in progress.
             let _ = clients.maintenance.downgrade(request.clone()).await;
@@ -261,8 +261,8 @@ async fn upgrade(old: &Path, version: &str, downgrade_binary: &Path) {
     let ours = own::etcd();
     let mut cluster = Cluster::start(&[old, old, old], &["--snapshot-count=500"]);
     wait_for_cluster_version(&cluster, version).await;
-    let load = Checked::start(&cluster, Config::default()).await;
-    load.go_on(200).await;
+    let load = CheckedLoad::start(&cluster, Config::default()).await;
+    load.wait_for_responses(200).await;
     for _ in 0..repetitions(5) {
         // Two members in long mode, otherwise only the first.
         for next in [&*ours, old] {
@@ -276,12 +276,12 @@ async fn upgrade(old: &Path, version: &str, downgrade_binary: &Path) {
         replace(&mut cluster, &load, at, &ours).await;
     }
     wait_for_cluster_version(&cluster, "3.7").await;
-    load.go_on(200).await;
+    load.wait_for_responses(200).await;
     downgrade(&cluster).await;
     replace_all(&mut cluster, &load, downgrade_binary).await;
     wait_for_cluster_version(&cluster, "3.6").await;
-    load.go_on(200).await;
-    load.stop().await.assert_right();
+    load.wait_for_responses(200).await;
+    load.stop().await.assert_valid();
     cluster.assert_same_history().await;
 }
 
@@ -306,27 +306,27 @@ async fn five_members_survive_rolling_restart() {
     let (real, ours) = (need!(interop::etcd(Version::V37)), own::etcd());
     let binaries = [&ours, &real, &ours, &real, &ours];
     let mut cluster = Cluster::start(&binaries, &["--snapshot-count=500"]);
-    let load = Checked::start(&cluster, Config::default()).await;
-    load.go_on(200).await;
+    let load = CheckedLoad::start(&cluster, Config::default()).await;
+    load.wait_for_responses(200).await;
     for _ in 0..repetitions(5) {
         for at in 0..5 {
             cluster.servers[at].stop();
-            load.go_on(50).await;
+            load.wait_for_responses(50).await;
             cluster.servers[at].restart().unwrap();
         }
         let leader = cluster.leader().await;
         for at in [(leader + 1) % 5, (leader + 2) % 5] {
             cluster.servers[at].pause();
         }
-        load.go_on(200).await;
+        load.wait_for_responses(200).await;
         for server in &cluster.servers {
             server.resume();
         }
         cluster.servers[leader].kill();
-        load.go_on(200).await;
+        load.wait_for_responses(200).await;
         cluster.servers[leader].restart().unwrap();
     }
-    load.stop().await.assert_right();
+    load.stop().await.assert_valid();
     cluster.assert_same_history().await;
 }
 
@@ -334,19 +334,19 @@ async fn five_members_survive_rolling_restart() {
 async fn learner(members: &Path, learner: &Path) {
     let args = ["--snapshot-count=50", "--snapshot-catchup-entries=5"];
     let mut cluster = Cluster::start(&[members, members, members], &args);
-    let load = Checked::start(&cluster, Config::default()).await;
-    load.go_on(400).await;
+    let load = CheckedLoad::start(&cluster, Config::default()).await;
+    load.wait_for_responses(400).await;
     let id = cluster.join(0, learner, true).await;
     println!("the learner has joined");
-    load.go_on(200).await;
-    cluster.servers[3].log_with("applied snapshot");
+    load.wait_for_responses(200).await;
+    cluster.servers[3].wait_for_log("applied snapshot");
     let mut clients = cluster.clients();
     let start = Instant::now();
     let request = pb::MemberPromoteRequest { id };
     let promoted = loop {
         match clients[1].cluster.member_promote(request).await {
             Ok(response) => break response.into_inner().members,
-            Err(error) => assert!(start.elapsed() < wait::PATIENCE, "{error}"),
+            Err(error) => assert!(start.elapsed() < wait::TIMEOUT, "{error}"),
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     };
@@ -354,8 +354,8 @@ async fn learner(members: &Path, learner: &Path) {
     println!("the learner is promoted");
     cluster.move_leader(3).await;
     println!("the former learner is the leader");
-    load.go_on(200).await;
-    load.stop().await.assert_right();
+    load.wait_for_responses(200).await;
+    load.stop().await.assert_valid();
     cluster.assert_same_history().await;
 }
 
@@ -390,7 +390,7 @@ async fn big_snapshot(members: &Path, third: &Path, size_mib: usize) {
                 let start = Instant::now();
                 // The killed member may have been the leader.
                 while let Err(error) = clients.put(&key, &value).await {
-                    assert!(start.elapsed() < wait::PATIENCE, "{error}");
+                    assert!(start.elapsed() < wait::TIMEOUT, "{error}");
                 }
             }
         }));
@@ -402,7 +402,7 @@ async fn big_snapshot(members: &Path, third: &Path, size_mib: usize) {
     cluster.servers[2].restart().unwrap();
     cluster.assert_same_history().await;
     println!("{size_mib} MiB transferred in {:.1} s", start.elapsed().as_secs_f64());
-    cluster.servers[2].log_with("applied snapshot");
+    cluster.servers[2].wait_for_log("applied snapshot");
 }
 
 /// Returns the size of the large database in MiB.

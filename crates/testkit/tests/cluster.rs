@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use testkit::certs::Authority;
+use testkit::certs::Ca;
 use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
 use testkit::{Cluster, need, own, wait};
@@ -16,7 +16,7 @@ async fn put(clients: &mut Clients, key: &str, value: &str) {
     loop {
         match clients.put(key, value).await {
             Ok(_) => return,
-            Err(error) => assert!(start.elapsed() < wait::PATIENCE, "put of {key}: {error}"),
+            Err(error) => assert!(start.elapsed() < wait::TIMEOUT, "put of {key}: {error}"),
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -31,7 +31,7 @@ async fn get(clients: &mut Clients, key: &str) -> String {
                 let value = kv.unwrap_or_else(|| panic!("{key} is missing")).value;
                 return String::from_utf8(value.to_vec()).unwrap();
             }
-            Err(error) => assert!(start.elapsed() < wait::PATIENCE, "get of {key}: {error}"),
+            Err(error) => assert!(start.elapsed() < wait::TIMEOUT, "get of {key}: {error}"),
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -67,7 +67,7 @@ async fn check_leases(cluster: &Cluster, id: i64) {
         let (ttl, granted, _) = loop {
             match clients.time_to_live(id).await {
                 Ok(response) => break response,
-                Err(error) => assert!(start.elapsed() < wait::PATIENCE, "{error}"),
+                Err(error) => assert!(start.elapsed() < wait::TIMEOUT, "{error}"),
             }
         };
         assert!(
@@ -167,7 +167,7 @@ async fn catches_up_by_snapshot(binaries: &[PathBuf], lagging: usize) {
     all[0].grant(55, 600).await.unwrap();
     cluster.servers[lagging].restart().unwrap();
     write_and_read(&cluster, 1).await;
-    cluster.servers[lagging].log_with("applied snapshot");
+    cluster.servers[lagging].wait_for_log("applied snapshot");
     assert_same_history(&cluster).await;
     check_leases(&cluster, 56).await;
     // The snapshot survives a restart.
@@ -208,7 +208,7 @@ async fn grows_and_shrinks(first: &Path, second: &Path, third: &Path) {
     loop {
         match clients.cluster.member_promote(request).await {
             Ok(_) => break,
-            Err(error) => assert!(start.elapsed() < wait::PATIENCE, "{error}"),
+            Err(error) => assert!(start.elapsed() < wait::TIMEOUT, "{error}"),
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -236,10 +236,10 @@ async fn grows_and_shrinks(first: &Path, second: &Path, third: &Path) {
     let start = Instant::now();
     let request = api::etcdserverpb::MemberRemoveRequest { id };
     while let Err(error) = clients.cluster.member_remove(request).await {
-        assert!(start.elapsed() < wait::PATIENCE, "{error}");
+        assert!(start.elapsed() < wait::TIMEOUT, "{error}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let exit_status = cluster.servers[0].wait_exit(wait::PATIENCE);
+    let exit_status = cluster.servers[0].wait_exit(wait::TIMEOUT);
     assert_eq!(exit_status.and_then(|status| status.code()), Some(0));
     write_and_read(&cluster, 3).await;
     assert_same_history(&cluster).await;
@@ -260,9 +260,9 @@ async fn stele_and_etcd_join_each_other() {
 /// Runs the failover scenario with mutual TLS between peers.
 async fn check_failover_over_tls(binaries: &[PathBuf], extra_args: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
-    let ca = Authority::new("peers");
+    let ca = Ca::new("peers");
     let pair = ca.issue(dir.path(), "member", "member");
-    let mut args: Vec<String> = pair.as_server("peer-").to_vec();
+    let mut args: Vec<String> = pair.server_flags("peer-").to_vec();
     args.push(format!(
         "--peer-trusted-ca-file={}",
         ca.write(dir.path(), "ca.crt")
@@ -286,7 +286,7 @@ async fn check_snapshot_after_failover(mut cluster: Cluster) {
     }
     cluster.servers[leader].restart().unwrap();
     write_and_read(&cluster, 1).await;
-    cluster.servers[leader].log_with("applied snapshot");
+    cluster.servers[leader].wait_for_log("applied snapshot");
     assert_same_history(&cluster).await;
     for server in &cluster.servers {
         // Only members connect, so no connection may be rejected.

@@ -162,7 +162,7 @@ impl Side {
     async fn wait_for_key(&mut self, key: &str, exists: bool) {
         let start = std::time::Instant::now();
         while self.clients.get(key, 0).await.unwrap().0.is_some() != exists {
-            assert!(start.elapsed() < wait::PATIENCE, "{key}: not {exists}");
+            assert!(start.elapsed() < wait::TIMEOUT, "{key}: not {exists}");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
@@ -181,7 +181,7 @@ impl Side {
     }
 
     async fn record_response(&mut self, label: &str, waiter: Waiter) {
-        let response = tokio::time::timeout(wait::PATIENCE, waiter).await;
+        let response = tokio::time::timeout(wait::TIMEOUT, waiter).await;
         let response = response.expect("no response").unwrap();
         self.record(label, &response);
     }
@@ -444,7 +444,7 @@ fn observe(side: &Side, name: &str) -> mpsc::UnboundedReceiver<String> {
 
 /// Records the observer's next message.
 async fn record_next(side: &mut Side, observer: &mut mpsc::UnboundedReceiver<String>) {
-    let next = tokio::time::timeout(wait::PATIENCE, observer.recv()).await;
+    let next = tokio::time::timeout(wait::TIMEOUT, observer.recv()).await;
     let response = format!("{:?}", next.expect("nothing to observe"));
     side.record("observer", &response);
 }

@@ -212,7 +212,7 @@ async fn compacted_space_is_reusable_without_defragmentation() {
             }
             assert!(written < 100, "the quota is never reached");
             // Saving a snapshot commits the write to the file.
-            clients.save().await.unwrap();
+            clients.flush_to_disk().await.unwrap();
         };
         assert!(rejected.message().contains("database space exceeded"));
         written
@@ -237,7 +237,7 @@ async fn compacted_space_is_reusable_without_defragmentation() {
         if clients.put("k", &value).await.is_ok() {
             break;
         }
-        assert!(start.elapsed() < wait::PATIENCE, "writes are still rejected");
+        assert!(start.elapsed() < wait::TIMEOUT, "writes are still rejected");
     }
     let status = clients.maintenance.status(pb::StatusRequest {});
     let before = status.await.unwrap().into_inner().db_size;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use serde_json::{Map, Value as Json};
-use testkit::certs::Authority;
+use testkit::certs::Ca;
 use testkit::dns::{DnsServer, Zone};
 use testkit::interop::{self, Version};
 use testkit::need;
@@ -92,7 +92,7 @@ impl Start<'_> {
         let is_done = |text: &String| {
             text.contains(self.until) || BOOTSTRAPPED_MESSAGES.iter().any(|message| text.contains(message))
         };
-        let status = wait::until(wait::PATIENCE, || {
+        let status = wait::until(wait::TIMEOUT, || {
             let status = child.try_wait().unwrap();
             if status.is_some() {
                 return Some(status);
@@ -411,7 +411,7 @@ fn discovery_service_with_auth_matches_etcd() {
 /// Returns a builder for a member that registers with a discovery service.
 fn discovering(binary: &Path, at: usize, service: &Server) -> Builder {
     Server::builder(binary)
-        .discovers()
+        .uses_discovery()
         .arg(format!("--name=m{at}"))
         .arg("--discovery-token=T")
         .arg(format!("--discovery-endpoints={}", service.endpoint()))
@@ -462,7 +462,7 @@ fn bootstraps_through_discovery_service() {
 
         let mut late = spawn_at(discovering(&ours, 4, &service));
         assert_eq!(
-            late.wait_exit(wait::PATIENCE)
+            late.wait_exit(wait::TIMEOUT)
                 .and_then(|status| status.code()),
             Some(1)
         );
@@ -477,7 +477,7 @@ fn bootstraps_through_discovery_service() {
         members[1]
             .restart()
             .unwrap_or_else(|error| panic!("{error}"));
-        members[1].log_with("discovery token is ignored since cluster already initialized");
+        members[1].wait_for_log("discovery token is ignored since cluster already initialized");
     }
 }
 
@@ -490,7 +490,7 @@ fn waiting_member_survives_discovery_service_restart() {
     ctl.run(["put", "/_etcd/registry/T/_config/size", "2"]).ok();
     let first = spawn_at(discovering(&ours, 1, &service).arg("--discovery-request-timeout=1s"));
     let waits = || first.log().contains("waiting for peers").then_some(());
-    wait::until(wait::PATIENCE, waits).expect("the first member waits for its peer");
+    wait::until(wait::TIMEOUT, waits).expect("the first member waits for its peer");
     service.restart().unwrap_or_else(|error| panic!("{error}"));
     let second = spawn_at(discovering(&ours, 2, &service));
     assert_one_cluster(&mut [first, second], &etcdctl);
@@ -512,7 +512,7 @@ fn rejects_duplicate_member_name() {
     let mut member = spawn_at(discovering(&ours, 1, &service));
     assert_eq!(
         member
-            .wait_exit(wait::PATIENCE)
+            .wait_exit(wait::TIMEOUT)
             .and_then(|status| status.code()),
         Some(1)
     );
@@ -534,7 +534,7 @@ fn dns_discovery_matches_etcd() {
         .service("_etcd-server._tcp.half.test", 1, "nowhere.test")
         .service("_etcd-server._tcp.half.test", peer.number(), "m1.a.test")
         .service("_etcd-server-x._tcp.a.test", peer.number(), "m1.a.test");
-    let dns = need!(DnsServer::for_programs(&zone));
+    let dns = need!(DnsServer::for_child_processes(&zone));
     let wrapper = dns.wrapper();
     let address = format!("http://127.0.0.1:{}", peer.number());
     let name = format!("http://m1.a.test:{}", peer.number());
@@ -607,7 +607,7 @@ fn bootstraps_through_dns() {
     zone = zone
         .host_in_file(&host, "127.0.0.1".parse().unwrap())
         .service(&format!("_etcd-server._tcp.{domain}"), port, &host);
-    let dns = need!(DnsServer::for_programs(&zone));
+    let dns = need!(DnsServer::for_child_processes(&zone));
     let wrapper = dns.wrapper();
     let wrapper_args: Vec<&str> = wrapper.iter().map(String::as_str).collect();
     let mut servers: Vec<Server> = [&ours, &ours, &go]
@@ -616,7 +616,7 @@ fn bootstraps_through_dns() {
         .zip(ports)
         .map(|((binary, name), (client, peer))| {
             Server::builder(binary)
-                .discovers()
+                .uses_discovery()
                 .wrapper(&wrapper_args)
                 .arg(format!("--name={name}"))
                 .arg("--discovery-srv=cluster.test")
@@ -648,19 +648,19 @@ fn discovery_service_with_tls_matches_etcd() {
     let etcd = need!(interop::etcd(Version::V37));
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let dir = tempfile::tempdir().unwrap();
-    let issuer = Authority::new("authority");
+    let issuer = Ca::new("authority");
     let ca = issuer.write(dir.path(), "ca.crt");
-    let other = Authority::new("other").write(dir.path(), "other.crt");
+    let other = Ca::new("other").write(dir.path(), "other.crt");
     let server = issuer.issue(dir.path(), "server", "server");
     let client = issuer.issue(dir.path(), "client", "");
     let service = Server::builder(&etcd)
         .secure_clients()
-        .args(&server.as_server("").each_ref().map(String::as_str))
+        .args(&server.server_flags("").each_ref().map(String::as_str))
         .args(&[&format!("--trusted-ca-file={ca}"), "--client-cert-auth"])
         .start()
         .unwrap_or_else(|error| panic!("{error}"));
     let ctl = service.etcdctl(etcdctl);
-    let mut put: Vec<String> = client.as_client().to_vec();
+    let mut put: Vec<String> = client.client_flags().to_vec();
     put.push(format!("--cacert={ca}"));
     let key = "/_etcd/registry/T/_config/size".to_owned();
     put.extend(["put".to_owned(), key, "1".to_owned()]);

@@ -161,7 +161,7 @@ async fn compare(cluster: &Cluster, seed: u64) -> usize {
         }
         // Retry, because a lease may have expired between the reads.
         assert!(
-            start.elapsed() < wait::PATIENCE / 3,
+            start.elapsed() < wait::TIMEOUT / 3,
             "seed {seed}: {found:#?}"
         );
         tokio::time::sleep(Duration::from_millis(100)).await;

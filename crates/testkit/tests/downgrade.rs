@@ -13,7 +13,7 @@ use testkit::{Cluster, Etcdctl, Server, need, own, wait};
 async fn put(clients: &mut Clients, key: &str) {
     let start = Instant::now();
     while let Err(error) = clients.put(key, "value").await {
-        assert!(start.elapsed() < wait::PATIENCE, "put of {key}: {error}");
+        assert!(start.elapsed() < wait::TIMEOUT, "put of {key}: {error}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -44,7 +44,7 @@ async fn wait_for_status<F: Fn(&pb::StatusResponse) -> bool>(servers: &[Server],
                 break;
             }
             assert!(
-                start.elapsed() < wait::PATIENCE,
+                start.elapsed() < wait::TIMEOUT,
                 "{label}: {status:?}\n{}",
                 server.log()
             );
@@ -66,7 +66,7 @@ fn is_downgrade_finished(status: &pb::StatusResponse) -> bool {
 
 /// Retries a command until it succeeds, because leadership may move at any time.
 fn retry(tool: &Etcdctl, args: &[&str]) {
-    let done = wait::until(wait::PATIENCE, || {
+    let done = wait::until(wait::TIMEOUT, || {
         let output = tool.run(args.iter().copied());
         if output.code != 0 {
             println!("{args:?}: {}", output.err());
@@ -100,7 +100,7 @@ async fn mixed_cluster_downgrades_to_3_6_and_upgrades_again() {
     retry(&tool, &["downgrade", "enable", "3.6"]);
     wait_for_storage_version(&cluster.servers, "3.6.0").await;
     for server in &cluster.servers {
-        server.log_with("The server is ready to downgrade");
+        server.wait_for_log("The server is ready to downgrade");
     }
     replace_all(&mut cluster, &old, 1).await;
     wait_for_status(&cluster.servers, "job", is_downgrade_finished).await;
@@ -127,14 +127,14 @@ fn downgrade_snapshot_follows_snapshot_in_progress() {
         tool.ok(&["put", key, "value"]);
     }
     tool.ok(&["downgrade", "enable", "3.6"]);
-    server.log_with("forcing snapshot");
-    server.syncs().mend();
+    server.wait_for_log("forcing snapshot");
+    server.syncs().clear();
     let forced = "\"snapshot-forced\":true}";
-    let log = server.log_with(forced);
+    let log = server.wait_for_log(forced);
     let line = log.lines().find(|line| line.contains(forced)).unwrap();
     let line: serde_json::Value = serde_json::from_str(line).unwrap();
     let index = &line["local-member-applied-index"];
-    server.log_with(&format!(
+    server.wait_for_log(&format!(
         "saved snapshot to disk\",\"snapshot-index\":{index}}}"
     ));
 }
@@ -189,7 +189,7 @@ async fn acts_as_3_6_after_downgrade() {
     })
     .await;
     wait_for_status(servers, "job", is_downgrade_finished).await;
-    server.log_with("the cluster has been downgraded");
+    server.wait_for_log("the cluster has been downgraded");
     wait_for_storage_version(servers, "3.6.0").await;
     let mut clients = Clients::new(&server.url());
     assert!(clients.get("before", 0).await.unwrap().0.is_some());

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
-use testkit::checked::{Checked, Config};
+use testkit::checked::{CheckedLoad, Config};
 use testkit::grpc::{Clients, WatchStream, watch_key};
 use testkit::ports::Port;
 use testkit::rng::Rng;
@@ -197,31 +197,31 @@ async fn remove_learners(clients: &mut Clients) -> Option<usize> {
 /// Waits until a member has panicked at the failpoint `name`, and restarts it.
 fn restart_after_panic(cluster: &mut Cluster, at: usize, name: &str) {
     let server = &mut cluster.servers[at];
-    let status = server.wait_exit(wait::PATIENCE);
+    let status = server.wait_exit(wait::TIMEOUT);
     let status = status.unwrap_or_else(|| panic!("member {at} never reached {name}"));
     assert_eq!(status.code(), Some(2), "{name}: {status}");
     let last = format!("panic: failpoint panic: {name}");
     assert!(server.log().lines().any(|line| line == last), "{name}");
     server.set_env("GOFAIL_FAILPOINTS", "");
-    server.start_again();
+    server.respawn();
 }
 
 /// Restarts a member with the failpoint `name` set to panic.
 fn start_with(cluster: &mut Cluster, at: usize, name: &str) {
     cluster.servers[at].kill();
     cluster.servers[at].set_env("GOFAIL_FAILPOINTS", &format!("{name}=panic"));
-    cluster.servers[at].start_again();
+    cluster.servers[at].respawn();
 }
 
 /// Like `start_with`, but after the member has lagged enough to need a snapshot. Retries, because a
 /// leader retains its log for 30 seconds after sending a snapshot, and members catch up from the
 /// log meanwhile.
-async fn get_snapshot(cluster: &mut Cluster, load: &Checked, at: usize, name: &str) {
+async fn get_snapshot(cluster: &mut Cluster, load: &CheckedLoad, at: usize, name: &str) {
     const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
     let start = Instant::now();
-    while start.elapsed() < wait::PATIENCE {
+    while start.elapsed() < wait::TIMEOUT {
         cluster.servers[at].kill();
-        load.go_on(600).await;
+        load.wait_for_responses(600).await;
         start_with(cluster, at, name);
         let server = &mut cluster.servers[at];
         let exited = || wait::until(EXIT_TIMEOUT, || server.exited());
@@ -232,7 +232,7 @@ async fn get_snapshot(cluster: &mut Cluster, load: &Checked, at: usize, name: &s
 }
 
 /// Crashes a member at a failpoint and waits until it has recovered.
-async fn crash_and_recover(cluster: &mut Cluster, load: &Checked, at: usize, (name, trigger): (&str, Trigger)) {
+async fn crash_and_recover(cluster: &mut Cluster, load: &CheckedLoad, at: usize, (name, trigger): (&str, Trigger)) {
     let start = Instant::now();
     match trigger {
         Start => start_with(cluster, at, name),
@@ -241,7 +241,7 @@ async fn crash_and_recover(cluster: &mut Cluster, load: &Checked, at: usize, (na
     }
     let other = (at + 1) % cluster.servers.len();
     if trigger == PeerRestart {
-        cluster.servers[other].start_again();
+        cluster.servers[other].respawn();
     }
     let provoking = provoke(cluster, at, trigger);
     tokio::task::block_in_place(|| {
@@ -252,14 +252,14 @@ async fn crash_and_recover(cluster: &mut Cluster, load: &Checked, at: usize, (na
         }
     });
     provoking.abort();
-    load.go_on(50).await;
+    load.wait_for_responses(50).await;
     let took = start.elapsed().as_secs_f64();
     println!("member {at} panicked at {name} and recovered after {took:.1} s");
 }
 
 fn start(members: usize) -> Cluster {
     let binary = own::etcd_with_failpoints();
-    Cluster::start_as(&vec![binary; members], &ARGS, testkit::Builder::failpoints)
+    Cluster::start_with(&vec![binary; members], &ARGS, testkit::Builder::failpoints)
 }
 
 /// Removes any learner that the last membership change left behind.
@@ -267,7 +267,7 @@ async fn wait_for_only_voters(cluster: &Cluster) {
     let start = Instant::now();
     let mut clients = Clients::new(&cluster.servers[0].url());
     while remove_learners(&mut clients).await != Some(cluster.servers.len()) {
-        assert!(start.elapsed() < wait::PATIENCE, "a learner remains");
+        assert!(start.elapsed() < wait::TIMEOUT, "a learner remains");
     }
 }
 
@@ -289,12 +289,12 @@ fn plan(single_member: bool) -> Vec<(&'static str, Trigger, Role)> {
 #[ignore = "needs the failpoint build: just failpoints"]
 async fn single_member_recovers_from_panic_at_each_failpoint() {
     let mut cluster = start(1);
-    let load = Checked::start(&cluster, Config::default()).await;
-    load.go_on(200).await;
+    let load = CheckedLoad::start(&cluster, Config::default()).await;
+    load.wait_for_responses(200).await;
     for (name, trigger, _) in plan(true) {
         crash_and_recover(&mut cluster, &load, 0, (name, trigger)).await;
     }
-    load.stop().await.assert_right();
+    load.stop().await.assert_valid();
     wait_for_only_voters(&cluster).await;
     let before = cluster.hashes().await;
     cluster.servers[0].restart().unwrap();
@@ -305,8 +305,8 @@ async fn single_member_recovers_from_panic_at_each_failpoint() {
 #[ignore = "needs the failpoint build: just failpoints"]
 async fn three_members_recover_from_panic_at_each_failpoint() {
     let mut cluster = start(3);
-    let load = Checked::start(&cluster, Config::default()).await;
-    load.go_on(200).await;
+    let load = CheckedLoad::start(&cluster, Config::default()).await;
+    load.wait_for_responses(200).await;
     for (index, (name, trigger, role)) in plan(false).into_iter().enumerate() {
         let leader = cluster.leader().await;
         let at = match role {
@@ -316,7 +316,7 @@ async fn three_members_recover_from_panic_at_each_failpoint() {
         };
         crash_and_recover(&mut cluster, &load, at, (name, trigger)).await;
     }
-    load.stop().await.assert_right();
+    load.stop().await.assert_valid();
     wait_for_only_voters(&cluster).await;
     cluster.assert_same_history().await;
 }
@@ -370,7 +370,7 @@ async fn write_until_exit(server: &mut Server) -> Option<usize> {
         if server.wait_exit(Duration::from_millis(20)).is_some() {
             return last;
         }
-        assert!(start.elapsed() < wait::PATIENCE, "the server did not exit");
+        assert!(start.elapsed() < wait::TIMEOUT, "the server did not exit");
     }
     last
 }
@@ -423,7 +423,7 @@ async fn sleeping_failpoint_does_not_block_other_clients() {
     let failpoints = server.failpoints();
     failpoints.set("beforeSendWatchResponse", "sleep(\"1h\")");
     clients.put("a", "1").await.unwrap();
-    let timeout = wait::PATIENCE;
+    let timeout = wait::TIMEOUT;
     wait::until(timeout, || {
         (failpoints.count("beforeSendWatchResponse") == 8).then_some(())
     })
@@ -444,8 +444,8 @@ async fn sleeping_failpoint_does_not_block_other_clients() {
 async fn issue_18055_second_snapshot_arrives_before_first_is_applied() {
     let args = ["--snapshot-count=5", "--snapshot-catchup-entries=1"];
     let binary = own::etcd_with_failpoints();
-    let mut cluster = Cluster::start_as(&vec![binary; 3], &args, testkit::Builder::failpoints);
-    let load = Checked::start(&cluster, Config::default()).await;
+    let mut cluster = Cluster::start_with(&vec![binary; 3], &args, testkit::Builder::failpoints);
+    let load = CheckedLoad::start(&cluster, Config::default()).await;
     let late = (cluster.leader().await + 1) % 3;
     let received = |server: &Server| server.log().matches("received and saved database").count();
     let terms = "applyBeforeOpenSnapshot=1*sleep(\"50s\")";
@@ -456,36 +456,36 @@ async fn issue_18055_second_snapshot_arrives_before_first_is_applied() {
     let start = loop {
         let server = &mut cluster.servers[late];
         server.kill();
-        load.go_on(300).await;
-        server.start_again();
+        load.wait_for_responses(300).await;
+        server.respawn();
         let start = Instant::now();
         while received(server) == 0 && !server.log().contains("ready to serve client requests") {
-            assert!(start.elapsed() < wait::PATIENCE, "the member does not catch up");
+            assert!(start.elapsed() < wait::TIMEOUT, "the member does not catch up");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         if received(server) > 0 {
             break start;
         }
-        let is_in_time = first_attempt.elapsed() < wait::PATIENCE;
+        let is_in_time = first_attempt.elapsed() < wait::TIMEOUT;
         assert!(is_in_time, "no snapshot arrived");
     };
-    load.go_on(200).await;
+    load.wait_for_responses(200).await;
     // Pause the member until the leader has compacted its log, which it retains for 30 seconds
     // after a snapshot.
     cluster.servers[late].pause();
     tokio::time::sleep(Duration::from_secs(32)).await;
-    load.go_on(200).await;
+    load.wait_for_responses(200).await;
     cluster.servers[late].resume();
     while received(&cluster.servers[late]) < 2 {
-        assert!(start.elapsed() < wait::PATIENCE, "no second snapshot arrived");
+        assert!(start.elapsed() < wait::TIMEOUT, "no second snapshot arrived");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     cluster.servers[late].wait_ready().unwrap();
-    let log = cluster.servers[late].log_with("applied snapshot");
+    let log = cluster.servers[late].wait_for_log("applied snapshot");
     let first = log.find("applied snapshot").unwrap();
     let before = log[..first].matches("received and saved database").count();
     assert!(before > 1, "the second snapshot arrived too late");
-    load.go_on(200).await;
-    load.stop().await.assert_right();
+    load.wait_for_responses(200).await;
+    load.stop().await.assert_valid();
     cluster.assert_same_history().await;
 }

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use tempfile::TempDir;
-use testkit::certs::Authority;
-use testkit::checked::{Checked, Config};
+use testkit::certs::Ca;
+use testkit::checked::{CheckedLoad, Config};
 use testkit::grpc::Clients;
 use testkit::tmpfs::Tmpfs;
 use testkit::tunnel::Tunnels;
@@ -53,21 +53,21 @@ async fn full_disk_stops_one_member_without_data_loss() {
     let binary = own::etcd();
     let mut cluster = Cluster::start(&[&binary, &binary, &binary], &["--snapshot-count=500"]);
     move_to(&mut cluster.servers[0], &mount);
-    let load = Checked::start(&cluster, Config::default()).await;
+    let load = CheckedLoad::start(&cluster, Config::default()).await;
     for iteration in 0..repetitions(30) {
         // Test the member as both leader and follower.
         cluster.move_leader(iteration % 2).await;
-        load.go_on(200).await;
+        load.wait_for_responses(200).await;
         fill(&mount);
         let server = &mut cluster.servers[0];
-        let status = tokio::task::block_in_place(|| server.wait_exit(wait::PATIENCE));
+        let status = tokio::task::block_in_place(|| server.wait_exit(wait::TIMEOUT));
         assert!(!status.expect("the member exits").success());
-        load.go_on(200).await;
+        load.wait_for_responses(200).await;
         fs::remove_file(mount.path().join("filler")).unwrap();
         cluster.servers[0].restart().unwrap();
     }
-    load.go_on(100).await;
-    load.stop().await.assert_right();
+    load.wait_for_responses(100).await;
+    load.stop().await.assert_valid();
     cluster.assert_same_history().await;
 }
 
@@ -81,7 +81,7 @@ struct Secured {
 
 async fn secured() -> Secured {
     let files = TempDir::new().unwrap();
-    let issuer = Authority::new("authority");
+    let issuer = Ca::new("authority");
     let ca = issuer.write(files.path(), "ca.crt");
     let server = issuer.issue(files.path(), "server", "server");
     let root = issuer.issue(files.path(), "root", "root");
@@ -90,20 +90,20 @@ async fn secured() -> Secured {
         "--snapshot-catchup-entries=20".to_owned(),
     ];
     for prefix in ["", "peer-"] {
-        args.extend(server.as_server(prefix));
+        args.extend(server.server_flags(prefix));
         args.push(format!("--{prefix}trusted-ca-file={ca}"));
         args.push(format!("--{prefix}client-cert-auth"));
     }
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let binaries = vec![own::etcd(); 3];
-    let mut cluster = Cluster::start_secure_as(&binaries, &args, Builder::secure_clients);
+    let mut cluster = Cluster::start_secure_with(&binaries, &args, Builder::secure_clients);
     let certificates = TlsFiles {
         cert: root.cert,
         key: root.key,
         trusted_ca: ca,
         ..TlsFiles::default()
     };
-    let tunnels = Tunnels::before(&mut cluster, &certificates).await;
+    let tunnels = Tunnels::start(&mut cluster, &certificates).await;
     enable_auth(&cluster).await;
     Secured {
         cluster,
@@ -173,7 +173,7 @@ async fn replace(cluster: &mut Cluster, at: usize) {
                 let response = clients.cluster.member_list(list).await.unwrap();
                 break response.into_inner().members;
             }
-            Err(error) => assert!(start.elapsed() < wait::PATIENCE, "{error}"),
+            Err(error) => assert!(start.elapsed() < wait::TIMEOUT, "{error}"),
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     };
@@ -188,7 +188,7 @@ async fn replace(cluster: &mut Cluster, at: usize) {
             Ok(_) => break,
             // An earlier attempt succeeded, but its response was lost.
             Err(error) if error.message() == "etcdserver: Peer URLs already exists" => break,
-            Err(error) => assert!(start.elapsed() < wait::PATIENCE, "{error}"),
+            Err(error) => assert!(start.elapsed() < wait::TIMEOUT, "{error}"),
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -202,26 +202,26 @@ async fn replace(cluster: &mut Cluster, at: usize) {
 async fn secured_cluster_survives_kills_during_maintenance_and_replacement() {
     let mut secured = secured().await;
     let cluster = &mut secured.cluster;
-    let load = Checked::start(cluster, Config::default()).await;
+    let load = CheckedLoad::start(cluster, Config::default()).await;
     for iteration in 0..repetitions(30) * 3 {
-        load.go_on(150).await;
+        load.wait_for_responses(150).await;
         let at = if iteration % 2 == 0 {
             cluster.leader().await
         } else {
             iteration % 3
         };
         let busy = maintain(cluster, at);
-        load.go_on(100).await;
+        load.wait_for_responses(100).await;
         cluster.servers[at].kill();
         busy.abort();
-        load.go_on(100).await;
+        load.wait_for_responses(100).await;
         cluster.servers[at].restart().unwrap();
         if iteration % 3 == 2 {
             cluster.assert_same_history().await;
             replace(cluster, at).await;
         }
     }
-    load.go_on(200).await;
-    load.stop().await.assert_right();
+    load.wait_for_responses(200).await;
+    load.stop().await.assert_valid();
     cluster.assert_same_history().await;
 }

@@ -10,7 +10,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use testkit::foreign::{self, Setting};
+use testkit::third_party::{self, Fixture};
 use testkit::{Server, Skip, cache, need, own};
 
 /// The import path of clientv3 since 3.5, as written in the scenario.
@@ -27,16 +27,16 @@ fn scenario(release: &str, library: &str) -> Result<PathBuf, Skip> {
     fs::write(home.join("main.go"), text.replace(LIBRARY, library)).unwrap();
     let mut build = Command::new("go");
     build.args(["build", "-trimpath", "-buildvcs=false", "-o", "scenario"]);
-    foreign::prepare(build.env("CGO_ENABLED", "0").current_dir(&home))?;
+    third_party::prepare(build.env("CGO_ENABLED", "0").current_dir(&home))?;
     Ok(home.join("scenario"))
 }
 
 fn run_scenario(release: &str, library: &str) {
     println!("client {release}");
     let binary = need!(scenario(release, library));
-    for setting in [Setting::open, Setting::encrypted] {
+    for setting in [Fixture::plaintext, Fixture::mutual_tls] {
         let parts = ["keys", "watches", "leases", "maintenance"];
-        setting(Server::builder(own::etcd())).play(Command::new(&binary), &parts);
+        setting(Server::builder(own::etcd())).run(Command::new(&binary), &parts);
     }
 }
 
@@ -48,7 +48,7 @@ fn client_of_kubernetes_1_22_passes_scenario() {
 
 #[test]
 fn clients_from_3_3_to_3_7_pass_scenario() {
-    if !foreign::insist() {
+    if !third_party::all_clients_required() {
         return println!("skipped: run by `just clients`");
     }
     run_scenario("3.3.27", "github.com/coreos/etcd/clientv3");

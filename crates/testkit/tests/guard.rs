@@ -61,7 +61,7 @@ fn children_exit_when_parent_is_killed() {
     parent.kill().unwrap();
     parent.wait().unwrap();
     for pid in ids {
-        wait::until(wait::PATIENCE, || (!running(pid)).then_some(()))
+        wait::until(wait::TIMEOUT, || (!running(pid)).then_some(()))
             .unwrap_or_else(|| panic!("{pid} is still running"));
     }
 }

@@ -17,7 +17,7 @@ use testkit::{Cluster, Server, need, own, wait, web};
 /// Sends a request and returns what monitoring tools use: status, some headers and the body. The
 /// body lines are sorted, because checks run in any order.
 fn probe(server: &Server, method: &str, path: &str) -> String {
-    let response = web::ask(&server.endpoint(), method, path, &[]);
+    let response = web::send(&server.endpoint(), method, path, &[]);
     let headers = ["content-type", "x-content-type-options", "allow"];
     let headers = headers.map(|name| response.header(name).unwrap_or_default().to_owned());
     let text = response.text();
@@ -141,8 +141,8 @@ fn learner_matches_etcd() {
         let mut cluster = Cluster::start(&[binary], &[]);
         runtime().block_on(cluster.join(0, binary, true));
         let learner = &cluster.servers[1];
-        wait::until(wait::PATIENCE, || {
-            let response = web::try_ask(&learner.endpoint(), "GET", "/health", &[]);
+        wait::until(wait::TIMEOUT, || {
+            let response = web::try_send(&learner.endpoint(), "GET", "/health", &[]);
             response
                 .is_ok_and(|response| response.status == 200)
                 .then_some(())
@@ -157,7 +157,7 @@ fn learner_matches_etcd() {
 fn member_without_leader_matches_etcd() {
     assert_same(|binary| {
         let mut cluster = Cluster::start(&[binary, binary], &[]);
-        wait::until(wait::PATIENCE, || {
+        wait::until(wait::TIMEOUT, || {
             let response = web::get(&cluster.servers[0].endpoint(), "/version");
             let text = response.text();
             text.contains(r#""storage":"3.7.0""#).then_some(())
@@ -165,7 +165,7 @@ fn member_without_leader_matches_etcd() {
         .expect("the cluster has a version");
         cluster.servers[1].kill();
         let survivor = &cluster.servers[0];
-        wait::until(wait::PATIENCE, || {
+        wait::until(wait::TIMEOUT, || {
             std::thread::sleep(Duration::from_millis(100));
             let response = web::get(&survivor.endpoint(), "/health");
             response.text().contains("RAFT NO LEADER").then_some(())
@@ -194,7 +194,7 @@ fn member_started_without_leader_serves_local_requests() {
     let put = async |url: &str, key: &str| {
         let start = std::time::Instant::now();
         while let Err(error) = Clients::new(url).put(key, "v").await {
-            assert!(start.elapsed() < wait::PATIENCE, "{error}");
+            assert!(start.elapsed() < wait::TIMEOUT, "{error}");
         }
     };
     let url = cluster.servers[0].url();
@@ -203,13 +203,13 @@ fn member_started_without_leader_serves_local_requests() {
     cluster.servers[0].stop();
     cluster.servers[1].kill();
     let survivor = &mut cluster.servers[0];
-    survivor.start_again();
+    survivor.respawn();
     let endpoint = survivor.endpoint();
     let reports_no_leader = || {
-        let response = web::try_ask(&endpoint, "GET", "/health", &[]).ok()?;
+        let response = web::try_send(&endpoint, "GET", "/health", &[]).ok()?;
         response.text().contains("RAFT NO LEADER").then_some(())
     };
-    wait::until(wait::PATIENCE, reports_no_leader).expect("the missing leader is reported");
+    wait::until(wait::TIMEOUT, reports_no_leader).expect("the missing leader is reported");
     assert_eq!(web::get(&endpoint, "/health?serializable=true").status, 200);
     let metrics = web::get(&endpoint, "/metrics").text();
     assert!(metrics.contains("\netcd_server_has_leader 0"));
@@ -235,10 +235,10 @@ fn member_started_without_leader_serves_local_requests() {
     // A request sent before the election completes once there is a leader.
     std::thread::scope(|scope| {
         scope.spawn(|| runtime().block_on(put(&url, "early")));
-        cluster.servers[1].start_again();
+        cluster.servers[1].respawn();
     });
     let ready = || cluster.servers[0].log().contains(READY).then_some(());
-    wait::until(wait::PATIENCE, ready).expect("the member is ready");
+    wait::until(wait::TIMEOUT, ready).expect("the member is ready");
 }
 
 #[test]
@@ -262,10 +262,10 @@ fn restarted_follower_is_ready_from_first_response() {
     let follower = &mut cluster.servers[(leader + 1) % 3];
     for _ in 0..3 {
         follower.stop();
-        follower.start_again();
+        follower.respawn();
         let endpoint = follower.endpoint();
-        let first = wait::until(wait::PATIENCE, || {
-            web::try_ask(&endpoint, "GET", "/readyz?verbose", &[]).ok()
+        let first = wait::until(wait::TIMEOUT, || {
+            web::try_send(&endpoint, "GET", "/readyz?verbose", &[]).ok()
         })
         .expect("its port opens");
         assert_eq!(first.status, 200, "{}", first.text());

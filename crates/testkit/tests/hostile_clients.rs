@@ -11,11 +11,11 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use testkit::grpc::{Clients, WatchStream, watch_key, watch_prefix};
 use testkit::raw::{
-    ACK, END_HEADERS, END_STREAM, Got, Raw, call_headers, call_headers_to, frame, kind,
+    ACK, END_HEADERS, END_STREAM, Received, RawConnection, call_headers, call_headers_to, frame, kind,
 };
-use testkit::raw_call::{RawCall, Unfinished, gzip, message};
+use testkit::raw_call::{RawCall, UnfinishedCalls, gzip, message};
 use testkit::rng::Rng;
-use testkit::scene::{Scene, crowd};
+use testkit::isolation_fixture::{IsolationFixture, scaled};
 use testkit::{Server, own};
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -29,8 +29,8 @@ const WATCH_ALL: &[u8] = &[0x0a, 6, 0x0a, 1, 0, 0x12, 1, 0];
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Opens a connection with maximal HTTP/2 flow-control windows.
-async fn connect_with_max_windows(endpoint: &str) -> Raw {
-    let mut raw = Raw::http2(endpoint).await.unwrap();
+async fn connect_with_max_windows(endpoint: &str) -> RawConnection {
+    let mut raw = RawConnection::http2(endpoint).await.unwrap();
     // Raise `SETTINGS_INITIAL_WINDOW_SIZE` and the connection window to their maximum.
     raw.frame(kind::SETTINGS, 0, 0, &[0, 4, 0x7f, 0xff, 0xff, 0xff])
         .await
@@ -42,15 +42,15 @@ async fn connect_with_max_windows(endpoint: &str) -> Raw {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_bytes() {
-    let scene = Scene::start().await;
+    let scene = IsolationFixture::start().await;
     let mut rng = Rng::new(7);
     let mut open = Vec::new();
-    for iteration in 0..crowd(300, 3000) {
+    for iteration in 0..scaled(300, 3000) {
         let mut bytes: Vec<u8> = (0..rng.below(3000)).map(|_| rng.bits() as u8).collect();
         let mut raw = match iteration % 3 {
             // Noise from the first byte, noise after the preface, or noise inside a frame.
-            0 => Raw::connect(&scene.endpoint()).await.unwrap(),
-            1 => Raw::http2(&scene.endpoint()).await.unwrap(),
+            0 => RawConnection::connect(&scene.endpoint()).await.unwrap(),
+            1 => RawConnection::http2(&scene.endpoint()).await.unwrap(),
             _ => {
                 bytes = frame(
                     rng.below(12) as u8,
@@ -58,7 +58,7 @@ async fn random_bytes() {
                     rng.below(4) as u32,
                     &bytes,
                 );
-                Raw::http2(&scene.endpoint()).await.unwrap()
+                RawConnection::http2(&scene.endpoint()).await.unwrap()
             }
         };
         // The server may have closed already.
@@ -68,24 +68,24 @@ async fn random_bytes() {
             open.push(raw);
         }
     }
-    scene.end("random bytes", 100.0).await;
+    scene.finish("random bytes", 100.0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_sent_byte_by_byte() {
-    let scene = Scene::start().await;
+    let scene = IsolationFixture::start().await;
     let headers = frame(kind::HEADERS, END_HEADERS, 1, &call_headers(RANGE, &[]));
     let http1 = b"GET /version HTTP/1.1\r\nHost: x\r\nX-Slow: ".to_vec();
     let mut slow = Vec::new();
-    for number in 0..crowd(300, 3000) {
+    for number in 0..scaled(300, 3000) {
         slow.push(if number % 2 == 0 {
             (
-                Raw::http2(&scene.endpoint()).await.unwrap(),
+                RawConnection::http2(&scene.endpoint()).await.unwrap(),
                 headers.clone(),
             )
         } else {
             (
-                Raw::connect(&scene.endpoint()).await.unwrap(),
+                RawConnection::connect(&scene.endpoint()).await.unwrap(),
                 http1.clone(),
             )
         });
@@ -96,30 +96,30 @@ async fn requests_sent_byte_by_byte() {
         }
         tokio::time::sleep(SECOND / 10).await;
     }
-    scene.end("slow requests", 100.0).await;
+    scene.finish("slow requests", 100.0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_connections() {
-    let scene = Scene::start().await;
-    let count = crowd(1500, 9000);
+    let scene = IsolationFixture::start().await;
+    let count = scaled(1500, 9000);
     let mut idle = Vec::new();
     for number in 0..count {
         idle.push(if number % 2 == 0 {
-            Raw::connect(&scene.endpoint()).await.unwrap()
+            RawConnection::connect(&scene.endpoint()).await.unwrap()
         } else {
-            Raw::http2(&scene.endpoint()).await.unwrap()
+            RawConnection::http2(&scene.endpoint()).await.unwrap()
         });
     }
     tokio::time::sleep(SECOND).await;
-    scene.end(&format!("{count} idle connections"), 250.0).await;
+    scene.finish(&format!("{count} idle connections"), 250.0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_watchers_on_one_stream() {
-    let scene = Scene::start().await;
+    let scene = IsolationFixture::start().await;
     let clients = Clients::new(&scene.server().url());
-    let count = crowd(10_000, 100_000);
+    let count = scaled(10_000, 100_000);
     let mut stream = WatchStream::open(&clients, watch_key("w0", 0))
         .await
         .unwrap();
@@ -136,14 +136,14 @@ async fn many_watchers_on_one_stream() {
         assert_eq!(stream.expect().await.events.len(), 1);
     }
     scene
-        .end(&format!("{count} watchers on a stream"), 150.0)
+        .finish(&format!("{count} watchers on a stream"), 150.0)
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_watch_streams() {
-    let scene = Scene::start().await;
-    let count = crowd(1000, 10_000);
+    let scene = IsolationFixture::start().await;
+    let count = scaled(1000, 10_000);
     let mut streams = Vec::new();
     let mut clients = Vec::new();
     for number in 0..count {
@@ -161,15 +161,15 @@ async fn many_watch_streams() {
     for stream in &mut streams {
         assert_eq!(stream.expect().await.events.len(), 1);
     }
-    scene.end(&format!("{count} watch streams"), 200.0).await;
+    scene.finish(&format!("{count} watch streams"), 200.0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_range_responses() {
-    let scene = Scene::start().await;
+    let scene = IsolationFixture::start().await;
     scene.fill(1000, 20_000).await;
     let mut open = Vec::new();
-    for _ in 0..crowd(30, 200) {
+    for _ in 0..scaled(30, 200) {
         let mut raw = connect_with_max_windows(&scene.endpoint()).await;
         for stream in [1, 3, 5, 7] {
             raw.call(stream, RANGE, Some(RANGE_ALL), true)
@@ -179,47 +179,47 @@ async fn unread_range_responses() {
         open.push(raw);
     }
     tokio::time::sleep(SECOND * 2).await;
-    scene.end("unread ranges of 20 MB", 250.0).await;
+    scene.finish("unread ranges of 20 MB", 250.0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_watch_streams() {
-    let scene = Scene::start().await;
+    let scene = IsolationFixture::start().await;
     let mut open = Vec::new();
-    for _ in 0..crowd(30, 200) {
+    for _ in 0..scaled(30, 200) {
         let mut raw = connect_with_max_windows(&scene.endpoint()).await;
         raw.call(1, WATCH, Some(WATCH_ALL), false).await.unwrap();
         open.push(raw);
     }
     scene.fill(2000, 20_000).await;
-    scene.end("unread watches of 40 MB", 350.0).await;
+    scene.finish("unread watches of 40 MB", 350.0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_snapshots() {
-    let scene = Scene::start().await;
+    let scene = IsolationFixture::start().await;
     scene.fill(1000, 20_000).await;
     let mut open = Vec::new();
-    for _ in 0..crowd(30, 200) {
+    for _ in 0..scaled(30, 200) {
         let mut raw = connect_with_max_windows(&scene.endpoint()).await;
         raw.call(1, SNAPSHOT, Some(&[]), true).await.unwrap();
         open.push(raw);
     }
     tokio::time::sleep(SECOND).await;
     scene
-        .end("unread snapshots of 20 MB", 250.0)
+        .finish("unread snapshots of 20 MB", 250.0)
         .await;
 }
 
 /// Header blocks that never end, with one field per CONTINUATION frame.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn endless_header_blocks() {
-    let scene = Scene::start().await;
+    let scene = IsolationFixture::start().await;
     let mut attackers = Vec::new();
-    for _ in 0..crowd(10, 50) {
+    for _ in 0..scaled(10, 50) {
         let endpoint = scene.endpoint();
         attackers.push(tokio::spawn(async move {
-            let mut raw = Raw::http2(&endpoint).await.unwrap();
+            let mut raw = RawConnection::http2(&endpoint).await.unwrap();
             let first = call_headers(RANGE, &[]);
             let _ = raw.frame(kind::HEADERS, 0, 1, &first).await;
             // A new literal field of 16,000 bytes.
@@ -237,17 +237,17 @@ async fn endless_header_blocks() {
     for attacker in attackers {
         open.push(attacker.await.unwrap());
     }
-    scene.end("headers of 48 MB", 400.0).await;
+    scene.finish("headers of 48 MB", 400.0).await;
 }
 
 /// HPACK bomb: one large field and thousands of references to it, small on the wire but huge when
 /// decoded.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hpack_bombs() {
-    let scene = Scene::start().await;
+    let scene = IsolationFixture::start().await;
     let mut open = Vec::new();
-    for _ in 0..crowd(10, 100) {
-        let mut raw = Raw::http2(&scene.endpoint()).await.unwrap();
+    for _ in 0..scaled(10, 100) {
+        let mut raw = RawConnection::http2(&scene.endpoint()).await.unwrap();
         // A 4,000-byte field that is added to the dynamic table.
         let mut headers = call_headers(WATCH, &[]);
         headers.extend([0x40, 1, b'x', 0x7f, 0xa1, 0x1e]);
@@ -267,18 +267,18 @@ async fn hpack_bombs() {
         open.push(raw);
     }
     tokio::time::sleep(SECOND).await;
-    scene.end("headers of 16 MB in 4 KB", 150.0).await;
+    scene.finish("headers of 16 MB in 4 KB", 150.0).await;
 }
 
 /// Messages that decompress to a huge size, and messages that only declare a large size.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn decompression_bombs() {
-    let scene = Scene::start().await;
+    let scene = IsolationFixture::start().await;
     let bomb = RawCall::new(RANGE, message(1, &gzip(&vec![0; 100_000_000])))
         .header("grpc-encoding", "gzip");
     let truncated = RawCall::new(RANGE, vec![0, 0, 31, 255, 255, 1]);
     let mut calls = tokio::task::JoinSet::new();
-    for number in 0..crowd(200, 2000) {
+    for number in 0..scaled(200, 2000) {
         let call = if number % 2 == 0 { &bomb } else { &truncated };
         let (call, endpoint) = (call.clone(), scene.endpoint());
         calls.spawn(async move { call.send(&endpoint).await });
@@ -292,13 +292,13 @@ async fn decompression_bombs() {
             "{number}: {response}"
         );
     }
-    scene.end("bombs of 100 MB", 250.0).await;
+    scene.finish("bombs of 100 MB", 250.0).await;
 }
 
 /// A 1 MB transaction that consists only of nested transactions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deeply_nested_transactions() {
-    let scene = Scene::start().await;
+    let scene = IsolationFixture::start().await;
     let mut reversed: Vec<u8> = Vec::new();
     while reversed.len() < 1_000_000 {
         for key in [0x22, 0x12] {
@@ -314,23 +314,23 @@ async fn deeply_nested_transactions() {
     }
     reversed.reverse();
     let call = RawCall::new(TXN, message(0, &reversed));
-    for _ in 0..crowd(50, 500) {
+    for _ in 0..scaled(50, 500) {
         let response = call.send(&scene.endpoint()).await;
         assert!(
             response.contains("too%20many%20operations") || response.contains("too many operations"),
             "{response}"
         );
     }
-    scene.end("deep transactions", 150.0).await;
+    scene.finish("deep transactions", 150.0).await;
 }
 
 /// Calls that are reset immediately (CVE-2023-44487).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rapid_resets() {
-    let scene = Scene::start().await;
+    let scene = IsolationFixture::start().await;
     let mut resets = 0;
-    for _ in 0..crowd(20, 200) {
-        let mut raw = Raw::http2(&scene.endpoint()).await.unwrap();
+    for _ in 0..scaled(20, 200) {
+        let mut raw = RawConnection::http2(&scene.endpoint()).await.unwrap();
         let headers = call_headers(RANGE, &[]);
         let mut bytes = Vec::new();
         for number in 0..5000_u32 {
@@ -356,21 +356,21 @@ async fn rapid_resets() {
         }
     }
     assert!(resets > 0);
-    scene.end("rapid resets", 150.0).await;
+    scene.finish("rapid resets", 150.0).await;
 }
 
 /// A header map holds at most 24,576 names, and the server adds its own entries for the host and
 /// the timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn header_names_at_map_capacity() {
-    let scene = Scene::start().await;
+    let scene = IsolationFixture::start().await;
     let names: Vec<String> = (0..24_576).map(|number| format!("x{number}")).collect();
     let mut fields = vec![("grpc-timeout", "9S")];
     fields.extend(names.iter().map(|name| (name.as_str(), "")));
     for (host, path) in [("/x.sock", RANGE), ("localhost", "/unknown")] {
         let full = (24_570..=24_576).map(|count| (count, kind::RST_STREAM));
         for (count, frame_kind) in full.chain([(4000, kind::HEADERS)]) {
-            let mut raw = Raw::http2(&scene.endpoint()).await.unwrap();
+            let mut raw = RawConnection::http2(&scene.endpoint()).await.unwrap();
             let mut bytes = frame(kind::HEADERS, END_STREAM, 1, &[]);
             for chunk in call_headers_to(host, path, &fields[..count]).chunks(16_384) {
                 bytes.extend(frame(kind::CONTINUATION, 0, 1, chunk));
@@ -378,16 +378,16 @@ async fn header_names_at_map_capacity() {
             bytes.extend(frame(kind::CONTINUATION, END_HEADERS, 1, &[]));
             raw.send(&bytes).await.unwrap();
             let got = raw.next_of(frame_kind, 30 * SECOND).await;
-            assert!(matches!(got, Got::Frame(_)), "{count} names: {got:?}");
+            assert!(matches!(got, Received::Frame(_)), "{count} names: {got:?}");
         }
     }
-    scene.end("headers of 24576 names", 100.0).await;
+    scene.finish("headers of 24576 names", 100.0).await;
 }
 
 /// Floods of small frames, from a client that never reads the responses to them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn floods_of_small_frames() {
-    let scene = Scene::start().await;
+    let scene = IsolationFixture::start().await;
     let floods = [
         frame(kind::SETTINGS, 0, 0, &[]),
         frame(kind::SETTINGS, 0, 0, &[0, 4, 0, 0, 255, 255]),
@@ -404,10 +404,10 @@ async fn floods_of_small_frames() {
     ];
     let mut open = Vec::new();
     for flood in floods {
-        let mut raw = Raw::http2(&scene.endpoint()).await.unwrap();
+        let mut raw = RawConnection::http2(&scene.endpoint()).await.unwrap();
         raw.call(1, WATCH, Some(WATCH_ALL), false).await.unwrap();
         let bytes = flood.repeat(1000);
-        for _ in 0..crowd(100, 1000) {
+        for _ in 0..scaled(100, 1000) {
             // The server either closes the connection or stops reading.
             let sent = tokio::time::timeout(SECOND / 4, raw.send(&bytes)).await;
             if !matches!(sent, Ok(Ok(()))) {
@@ -416,17 +416,17 @@ async fn floods_of_small_frames() {
         }
         open.push(raw);
     }
-    scene.end("floods of small frames", 150.0).await;
+    scene.finish("floods of small frames", 150.0).await;
 }
 
 /// Flow-control windows that toggle between zero and one byte while many responses are blocked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn zero_size_windows() {
-    let scene = Scene::start().await;
+    let scene = IsolationFixture::start().await;
     scene.fill(200, 20_000).await;
     let mut open = Vec::new();
-    for _ in 0..crowd(20, 100) {
-        let mut raw = Raw::http2(&scene.endpoint()).await.unwrap();
+    for _ in 0..scaled(20, 100) {
+        let mut raw = RawConnection::http2(&scene.endpoint()).await.unwrap();
         let window = |size: u8| frame(kind::SETTINGS, 0, 0, &[0, 4, 0, 0, 0, size]);
         raw.send(&window(0)).await.unwrap();
         for number in 0..50 {
@@ -438,17 +438,17 @@ async fn zero_size_windows() {
         let _ = tokio::time::timeout(SECOND, raw.send(&toggles)).await;
         open.push(raw);
     }
-    scene.end("zero-size windows", 250.0).await;
+    scene.finish("zero-size windows", 250.0).await;
 }
 
 /// Flow-control windows that are tiny, or that overflow.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tiny_and_overflowing_windows() {
-    let scene = Scene::start().await;
+    let scene = IsolationFixture::start().await;
     scene.fill(200, 20_000).await;
     let mut open = Vec::new();
-    for _ in 0..crowd(20, 100) {
-        let mut raw = Raw::http2(&scene.endpoint()).await.unwrap();
+    for _ in 0..scaled(20, 100) {
+        let mut raw = RawConnection::http2(&scene.endpoint()).await.unwrap();
         // Each stream may send one byte.
         raw.frame(kind::SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 1])
             .await
@@ -465,7 +465,7 @@ async fn tiny_and_overflowing_windows() {
     }
     // Overflow one stream's window. The server resets the stream or sends GOAWAY; other clients are
     // unaffected.
-    let mut raw = Raw::http2(&scene.endpoint()).await.unwrap();
+    let mut raw = RawConnection::http2(&scene.endpoint()).await.unwrap();
     raw.call(1, WATCH, Some(WATCH_ALL), false).await.unwrap();
     for _ in 0..3 {
         let _ = raw
@@ -474,10 +474,10 @@ async fn tiny_and_overflowing_windows() {
     }
     let end = loop {
         match raw.next(SECOND * 10).await {
-            Got::Frame(frame) if matches!(frame.kind, kind::RST_STREAM | kind::GOAWAY) => {
+            Received::Frame(frame) if matches!(frame.kind, kind::RST_STREAM | kind::GOAWAY) => {
                 break frame;
             }
-            Got::Frame(_) => {}
+            Received::Frame(_) => {}
             other => panic!("{other:?}"),
         }
     };
@@ -487,13 +487,13 @@ async fn tiny_and_overflowing_windows() {
         Some(3),
         "{end:?}"
     );
-    scene.end("windows of one byte", 250.0).await;
+    scene.finish("windows of one byte", 250.0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_of_leases() {
-    let scene = Scene::start().await;
-    let count = crowd(10_000, 200_000);
+    let scene = IsolationFixture::start().await;
+    let count = scaled(10_000, 200_000);
     let mut tasks = tokio::task::JoinSet::new();
     for part in 0..50 {
         let mut clients = Clients::new(&scene.server().url());
@@ -526,7 +526,7 @@ async fn thousands_of_leases() {
         });
     }
     tasks.join_all().await;
-    scene.end(&format!("{count} leases"), 150.0).await;
+    scene.finish(&format!("{count} leases"), 150.0).await;
 }
 
 /// Client connections cannot use the reserved file descriptors. Files, peers and existing clients
@@ -534,10 +534,10 @@ async fn thousands_of_leases() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn more_connections_than_descriptors() {
     let builder = Server::builder(own::etcd()).wrapper(&["prlimit", "--nofile=190:190"]);
-    let scene = Scene::on(builder).await;
+    let scene = IsolationFixture::start_with(builder).await;
     let mut idle = Vec::new();
     for _ in 0..300 {
-        idle.push(Raw::http2(&scene.endpoint()).await.unwrap());
+        idle.push(RawConnection::http2(&scene.endpoint()).await.unwrap());
     }
     // The member can still open its files.
     let mut waiting = Clients::new(&scene.server().url());
@@ -546,20 +546,20 @@ async fn more_connections_than_descriptors() {
     assert!(!late.is_finished());
     drop(idle);
     late.await.unwrap().unwrap();
-    scene.end("more connections than descriptors", 100.0).await;
+    scene.finish("more connections than descriptors", 100.0).await;
 }
 
 /// A WebSocket counts as a connection for as long as it is open, even after the HTTP upgrade.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn more_web_sockets_than_descriptors() {
     let builder = Server::builder(own::etcd()).wrapper(&["prlimit", "--nofile=190:190"]);
-    let scene = Scene::on(builder).await;
+    let scene = IsolationFixture::start_with(builder).await;
     let handshake =
         b"GET /v3/watch HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
         Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
     let mut open = Vec::new();
     for _ in 0..60 {
-        let mut raw = Raw::connect(&scene.endpoint()).await.unwrap();
+        let mut raw = RawConnection::connect(&scene.endpoint()).await.unwrap();
         raw.send(handshake).await.unwrap();
         open.push(raw);
     }
@@ -569,7 +569,7 @@ async fn more_web_sockets_than_descriptors() {
     assert!(!late.is_finished());
     drop(open);
     late.await.unwrap().unwrap();
-    scene.end("more WebSockets than descriptors", 100.0).await;
+    scene.finish("more WebSockets than descriptors", 100.0).await;
 }
 
 #[test]
@@ -594,16 +594,16 @@ fn too_few_descriptors_to_start() {
 /// Messages of 1 MB whose last byte is never sent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unfinished_messages() {
-    let scene = Scene::start().await;
+    let scene = IsolationFixture::start().await;
     let mut open = Vec::new();
-    for _ in 0..crowd(8, 40) {
+    for _ in 0..scaled(8, 40) {
         let endpoint = scene.endpoint();
-        open.push(Unfinished::begin(&endpoint, RANGE, 80, 1_000_000).await);
+        open.push(UnfinishedCalls::begin(&endpoint, RANGE, 80, 1_000_000).await);
     }
     let mut rejected = 0;
     for unfinished in &mut open {
-        rejected += unfinished.refused(SECOND).await;
+        rejected += unfinished.count_rejected(SECOND).await;
     }
     assert!(rejected > 0, "the server buffered all 640 MB");
-    scene.end("unfinished messages of 640 MB", 500.0).await;
+    scene.finish("unfinished messages of 640 MB", 500.0).await;
 }

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use testkit::raw::Raw;
+use testkit::raw::RawConnection;
 use testkit::rng::Rng;
-use testkit::scene::{Scene, crowd};
+use testkit::isolation_fixture::{IsolationFixture, scaled};
 
 const PATHS: [&str; 18] = [
     "/raft",
@@ -80,12 +80,12 @@ fn request(rng: &mut Rng) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn garbage_at_the_peer_port() {
-    let scene = Scene::start().await;
+    let scene = IsolationFixture::start().await;
     let endpoint = scene.server().peer_endpoint();
     let mut rng = Rng::new(11);
     let mut open = Vec::new();
-    for iteration in 0..crowd(600, 6000) {
-        let mut raw = Raw::connect(&endpoint).await.unwrap();
+    for iteration in 0..scaled(600, 6000) {
+        let mut raw = RawConnection::connect(&endpoint).await.unwrap();
         let bytes = if iteration % 5 == 0 {
             (0..rng.below(3000)).map(|_| rng.bits() as u8).collect()
         } else {
@@ -100,5 +100,5 @@ async fn garbage_at_the_peer_port() {
             let _ = raw.next(Duration::from_millis(5)).await;
         }
     }
-    scene.end("garbage at the peer port", 100.0).await;
+    scene.finish("garbage at the peer port", 100.0).await;
 }

@@ -7,12 +7,12 @@ use std::process::Command;
 
 use api::etcdserverpb as pb;
 use prost::Message as _;
-use testkit::foreign::{self, Setting};
+use testkit::third_party::{self, Fixture};
 use testkit::raw_call::message;
 use testkit::{Server, own};
 
 /// Requests `path` with a tool, using the setting's certificates, and returns the tool's stdout.
-fn run_tool(setting: &Setting, tool: &[&str], extra_args: &[&str], path: &str) -> Vec<u8> {
+fn run_tool(setting: &Fixture, tool: &[&str], extra_args: &[&str], path: &str) -> Vec<u8> {
     let mut command = Command::new(tool[0]);
     command.args(&tool[1..]).args(extra_args);
     for flag in &setting.flags {
@@ -27,12 +27,12 @@ fn run_tool(setting: &Setting, tool: &[&str], extra_args: &[&str], path: &str) -
     command
         .env("no_proxy", "*")
         .current_dir(setting.server.home());
-    foreign::prepare(&mut command).unwrap().stdout
+    third_party::prepare(&mut command).unwrap().stdout
 }
 
 /// Sends the same gRPC put twice, with a value larger than the default flow-control window, and
 /// checks `prev_kv` in the second response. `tool` must send the file `request`.
-fn put_by_grpc(setting: &Setting, tool: &[&str]) {
+fn put_by_grpc(setting: &Fixture, tool: &[&str]) {
     let put = pb::PutRequest {
         key: "k".into(),
         value: tool.concat().repeat(5000).into(),
@@ -48,13 +48,13 @@ fn put_by_grpc(setting: &Setting, tool: &[&str]) {
     assert!(before.unwrap().value_slice() == put.value, "{tool:?}");
 }
 
-fn settings() -> [Setting; 2] {
-    [Setting::open, Setting::encrypted].map(|start| start(Server::builder(own::etcd())))
+fn settings() -> [Fixture; 2] {
+    [Fixture::plaintext, Fixture::mutual_tls].map(|start| start(Server::builder(own::etcd())))
 }
 
 #[test]
 fn curl_uses_http1_and_http2_on_one_port() {
-    if foreign::lacks(&["curl"]) {
+    if third_party::skip_if_missing(&["curl"]) {
         return;
     }
     let [open, encrypted] = settings();
@@ -80,7 +80,7 @@ fn curl_uses_http1_and_http2_on_one_port() {
 
 #[test]
 fn nghttp_works_with_unusual_options() {
-    if foreign::lacks(&["nghttp"]) {
+    if third_party::skip_if_missing(&["nghttp"]) {
         return;
     }
     for setting in settings() {

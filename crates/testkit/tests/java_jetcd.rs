@@ -8,7 +8,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use testkit::foreign::{self, Setting};
+use testkit::third_party::{self, Fixture};
 use testkit::{Server, Skip, cache, need, own};
 
 /// Compiles the scenario into `target` if it has changed, and returns the command that runs it.
@@ -33,7 +33,7 @@ fn scenario() -> Result<Command, Skip> {
             .args(["--quiet", "--batch-mode", "--no-transfer-progress"])
             .args(["compile", "dependency:build-classpath"])
             .arg(format!("-Dmdep.outputFile={}", classpath.display()));
-        foreign::prepare(maven.current_dir(&home))?;
+        third_party::prepare(maven.current_dir(&home))?;
         std::fs::write(stamp, wanted).expect("a writable target directory");
     }
     let packages = std::fs::read_to_string(classpath).expect("Maven has written it");
@@ -57,20 +57,20 @@ const PARTS: [&str; 8] = [
     "auth",
 ];
 
-fn run(setting: fn(testkit::Builder) -> Setting) {
-    if foreign::lacks(&["java", "mvn"]) {
+fn run(setting: fn(testkit::Builder) -> Fixture) {
+    if third_party::skip_if_missing(&["java", "mvn"]) {
         return;
     }
     let command = need!(scenario());
-    setting(Server::builder(own::etcd())).play(command, &PARTS);
+    setting(Server::builder(own::etcd())).run(command, &PARTS);
 }
 
 #[test]
 fn jetcd_passes_scenario() {
-    run(Setting::open);
+    run(Fixture::plaintext);
 }
 
 #[test]
 fn jetcd_passes_scenario_over_tls() {
-    run(Setting::encrypted);
+    run(Fixture::mutual_tls);
 }

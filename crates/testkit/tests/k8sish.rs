@@ -7,7 +7,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use testkit::foreign::Setting;
+use testkit::third_party::Fixture;
 use testkit::interop::{self, Version};
 use testkit::{Cluster, Server, guard, need, own};
 
@@ -51,7 +51,7 @@ fn assert_same(ours: &[String], theirs: &[String]) {
 
 #[test]
 fn an_api_server_sees_no_difference() {
-    let binary = need!(interop::own_program("k8sish"));
+    let binary = need!(interop::build_go_binary("k8sish"));
     let real = need!(interop::etcd(Version::V37));
     let run_against = |etcd: &Path| {
         let server = Server::fresh(etcd);
@@ -66,12 +66,12 @@ fn an_api_server_sees_no_difference() {
 
 #[test]
 fn an_api_server_sees_no_difference_through_a_proxy() {
-    let binary = need!(interop::own_program("k8sish"));
+    let binary = need!(interop::build_go_binary("k8sish"));
     let real = need!(interop::etcd(Version::V37));
-    let run_against = |setting: &Setting| run(&binary, &[setting.endpoint()], |action| panic!("{action}"));
+    let run_against = |setting: &Fixture| run(&binary, &[setting.endpoint()], |action| panic!("{action}"));
     let (ours, theirs) = std::thread::scope(|scope| {
-        let theirs = scope.spawn(|| run_against(&Setting::open(Server::builder(&real))));
-        let ours = run_against(&Setting::proxied(Server::builder(own::etcd())));
+        let theirs = scope.spawn(|| run_against(&Fixture::plaintext(Server::builder(&real))));
+        let ours = run_against(&Fixture::proxied(Server::builder(own::etcd())));
         (ours, theirs.join().unwrap())
     });
     assert_same(&ours, &theirs);
@@ -104,7 +104,7 @@ fn run_with_cluster(binary: &Path, members: &[&Path; 3]) -> Vec<String> {
 
 #[test]
 fn api_server_keeps_working_while_members_are_killed() {
-    let binary = need!(interop::own_program("k8sish"));
+    let binary = need!(interop::build_go_binary("k8sish"));
     let real = need!(interop::etcd(Version::V37));
     let own = own::etcd();
     let (ours, theirs) = std::thread::scope(|scope| {

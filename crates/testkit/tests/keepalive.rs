@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use testkit::interop::{self, Version};
-use testkit::raw::{ACK, Frame, Got, Raw, kind};
+use testkit::raw::{ACK, Frame, Received, RawConnection, kind};
 use testkit::{Server, need, own};
 use tokio::time::Instant;
 
@@ -37,7 +37,7 @@ enum Between {
 
 /// Sends up to `count` pings and returns a description of the outcome.
 async fn ping(endpoint: &str, between: Between, count: u32) -> String {
-    let mut raw = Raw::http2(endpoint).await.unwrap();
+    let mut raw = RawConnection::http2(endpoint).await.unwrap();
     let mut stream = 1;
     if matches!(between, Between::Watching | Between::Waiting(_)) {
         raw.call(stream, WATCH, Some(WATCH_K), false).await.unwrap();
@@ -59,16 +59,16 @@ async fn ping(endpoint: &str, between: Between, count: u32) -> String {
         let _ = raw.frame(kind::PING, 0, 0, &payload).await;
         let response = loop {
             match raw.next(RESPONSE_TIMEOUT).await {
-                Got::Frame(frame) if frame.kind == kind::PING && frame.flags & ACK == 0 => {
+                Received::Frame(frame) if frame.kind == kind::PING && frame.flags & ACK == 0 => {
                     // Servers send their own pings to estimate the bandwidth-delay product.
                     let _ = raw.frame(kind::PING, ACK, 0, &frame.payload).await;
                 }
-                Got::Frame(frame) if matches!(frame.kind, kind::PING | kind::GOAWAY) => {
+                Received::Frame(frame) if matches!(frame.kind, kind::PING | kind::GOAWAY) => {
                     break Some(frame);
                 }
-                Got::Frame(_) => {}
-                Got::Closed => break None,
-                Got::Nothing => panic!("a ping was not acknowledged"),
+                Received::Frame(_) => {}
+                Received::Closed => break None,
+                Received::TimedOut => panic!("a ping was not acknowledged"),
             }
         };
         let mut goaway = response;
@@ -78,9 +78,9 @@ async fn ping(endpoint: &str, between: Between, count: u32) -> String {
         {
             // The server may acknowledge the offending ping before it sends GOAWAY.
             goaway = match raw.next_of(kind::GOAWAY, GOAWAY_WAIT).await {
-                Got::Frame(frame) => Some(frame),
-                Got::Nothing => continue,
-                Got::Closed => None,
+                Received::Frame(frame) => Some(frame),
+                Received::TimedOut => continue,
+                Received::Closed => None,
             };
         }
         let Some(frame) = goaway else {
@@ -151,26 +151,26 @@ async fn minimum_ping_interval_is_configurable() {
 
 /// Acknowledges only the first two server pings. Returns the observed events and the elapsed time.
 async fn observe_pings(endpoint: &str, time: Duration) -> (Vec<String>, Duration) {
-    let mut raw = Raw::http2(endpoint).await.unwrap();
+    let mut raw = RawConnection::http2(endpoint).await.unwrap();
     let start = Instant::now();
     let mut events = Vec::new();
     let mut pings = 0;
     loop {
         let left = (start + time).saturating_duration_since(Instant::now());
         match raw.next(left).await {
-            Got::Frame(frame) if frame.kind == kind::PING => {
+            Received::Frame(frame) if frame.kind == kind::PING => {
                 pings += 1;
                 events.push("ping".to_owned());
                 if pings <= 2 {
                     raw.frame(kind::PING, ACK, 0, &frame.payload).await.unwrap();
                 }
             }
-            Got::Frame(_) => {}
-            Got::Closed => {
+            Received::Frame(_) => {}
+            Received::Closed => {
                 events.push("closed".to_owned());
                 return (events, start.elapsed());
             }
-            Got::Nothing => return (events, start.elapsed()),
+            Received::TimedOut => return (events, start.elapsed()),
         }
     }
 }

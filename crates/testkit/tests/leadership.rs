@@ -29,7 +29,7 @@ async fn caught_up_learner_is_promoted_automatically() {
         if member.is_some_and(|member| !member.is_learner) {
             break;
         }
-        assert!(start.elapsed() < wait::PATIENCE, "the member is still a learner");
+        assert!(start.elapsed() < wait::TIMEOUT, "the member is still a learner");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -54,7 +54,7 @@ async fn an_old_leader_neither_renews_nor_revokes_leases() {
     let request = api::etcdserverpb::LeaseRevokeRequest { id: REVOKED };
     // Proposals forwarded to the old leader are lost, so this may need retries.
     while let Err(error) = through_other.lease.lease_revoke(request).await {
-        assert!(start.elapsed() < wait::PATIENCE, "{error}");
+        assert!(start.elapsed() < wait::TIMEOUT, "{error}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     // Longer than the lease's TTL, so that it has expired by the old leader's clock.
@@ -95,7 +95,7 @@ async fn lease_request_without_leader_is_served_by_next_leader() {
         .leader
         != 0
     {
-        assert!(start.elapsed() < wait::PATIENCE, "it still has a leader");
+        assert!(start.elapsed() < wait::TIMEOUT, "it still has a leader");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let mut caller = clients.clone();
@@ -128,7 +128,7 @@ async fn keep_alive(clients: Clients, id: i64) {
 async fn lost_write(clients: &Clients) -> tonic::Status {
     let mut clients = clients.clone();
     let put = async move { clients.put("lost", "value").await };
-    let response = tokio::time::timeout(wait::PATIENCE, put).await;
+    let response = tokio::time::timeout(wait::TIMEOUT, put).await;
     let error = response.expect("a response").expect_err("the write was lost");
     assert_eq!(error.code(), tonic::Code::Unavailable);
     error
@@ -176,7 +176,7 @@ async fn a_write_lost_with_a_connection_is_blamed_on_the_connection() {
         clients.clone().revision().await.is_ok(),
         "it knows the leader"
     );
-    cluster.links().isolate(follower, id, Cut::Loud);
+    cluster.links().isolate(follower, id, Cut::Reset);
     let response = tokio::spawn(async move { lost_write(&clients).await });
     // Long enough for the follower to campaign, and short enough that it rejoins the old leader
     // before the request times out.

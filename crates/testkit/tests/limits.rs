@@ -10,7 +10,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
-use testkit::raw::{Got, Raw, kind};
+use testkit::raw::{Received, RawConnection, kind};
 use testkit::raw_call::{RawCall, gzip, message};
 use testkit::{Server, Skip, need, own};
 use tonic::{Response, Status};
@@ -189,17 +189,17 @@ async fn stream_limit_matches_etcd() {
         let server = start(&binary, &["--max-concurrent-streams=3"]);
         let mut lines = Vec::new();
         for _ in 0..2 {
-            let mut raw = Raw::http2(&server.endpoint()).await.unwrap();
+            let mut raw = RawConnection::http2(&server.endpoint()).await.unwrap();
             for stream in [1, 3, 5] {
                 raw.call(stream, WATCH, Some(&create), false).await.unwrap();
-                let Got::Frame(frame) = raw.next_of(kind::DATA, timeout).await else {
+                let Received::Frame(frame) = raw.next_of(kind::DATA, timeout).await else {
                     panic!("no response on stream {stream}");
                 };
                 lines.push(format!("{} answers", frame.stream));
             }
             raw.call(7, WATCH, Some(&create), false).await.unwrap();
             match raw.next_of(kind::RST_STREAM, timeout).await {
-                Got::Frame(frame) => {
+                Received::Frame(frame) => {
                     lines.push(format!("{} is refused: {:?}", frame.stream, frame.payload));
                 }
                 other => lines.push(format!("{other:?}")),

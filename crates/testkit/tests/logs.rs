@@ -107,13 +107,13 @@ const STORAGE_RETRY_MESSAGES: [&str; 2] = [
 fn run(binary: &Path, restart: bool) -> (Vec<Line>, Vec<Line>) {
     let mut server = Server::fresh(binary);
     // The last step of a first start; readiness does not wait for it.
-    server.log_with("\"new-storage-version\":\"3.7.0\"");
+    server.wait_for_log("\"new-storage-version\":\"3.7.0\"");
     if restart {
         server.stop();
         server.restart().unwrap();
     }
     // A few lines follow shortly after readiness.
-    testkit::wait::until(testkit::wait::PATIENCE, || {
+    testkit::wait::until(testkit::wait::TIMEOUT, || {
         let log = server.log();
         let done = log.contains("successfully notified init daemon")
             && log.contains("serving client traffic insecurely");
@@ -149,7 +149,7 @@ fn restart() {
 fn start_is_logged_before_first_election() {
     let real = need!(interop::etcd(Version::V37));
     for binary in [real, own::etcd()] {
-        let log = Server::fresh(binary).log_with("started as single-node");
+        let log = Server::fresh(binary).wait_for_log("started as single-node");
         let (before, _) = log.split_once("started as single-node").unwrap();
         let found = lines(before).into_iter().any(|line| {
             message(&line) == "starting etcd server" && line["cluster-version"] == "to_be_decided"
@@ -289,7 +289,7 @@ fn passwords_and_tokens_are_not_logged() {
     ] {
         ctl.ok(&line.split(' ').collect::<Vec<_>>());
     }
-    let log = server.log_with("authenticate:<name:root>");
+    let log = server.wait_for_log("authenticate:<name:root>");
     for secret in ["topsecret", "hiddenvalue", "simple_token"] {
         assert!(!log.contains(secret), "{secret} is in the log");
     }
@@ -301,7 +301,7 @@ fn console_lines_have_columns() {
         .arg("--log-format=console")
         .start()
         .unwrap();
-    let log = server.log_with("serving client traffic insecurely");
+    let log = server.wait_for_log("serving client traffic insecurely");
     let line = log
         .lines()
         .find(|line| line.contains("\tserving client traffic insecurely"))

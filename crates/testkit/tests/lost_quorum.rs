@@ -13,7 +13,7 @@ use testkit::{Cluster, Etcdctl, Server, need, own, wait};
 async fn put(clients: &mut Clients, key: &str) {
     let start = Instant::now();
     while let Err(error) = clients.put(key, "value").await {
-        assert!(start.elapsed() < wait::PATIENCE, "put of {key}: {error}");
+        assert!(start.elapsed() < wait::TIMEOUT, "put of {key}: {error}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -127,13 +127,13 @@ async fn lost_and_removed(binaries: &[PathBuf], target: usize) {
     let request = pb::MemberRemoveRequest { id };
     let start = Instant::now();
     while let Err(error) = clients.cluster.member_remove(request).await {
-        assert!(start.elapsed() < wait::PATIENCE, "{error}");
+        assert!(start.elapsed() < wait::TIMEOUT, "{error}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let server = &mut cluster.servers[target];
     for start in 0..2 {
         let exit_code = server
-            .wait_exit(wait::PATIENCE)
+            .wait_exit(wait::TIMEOUT)
             .and_then(|status| status.code());
         let log = server.log();
         // An etcd member that stops during startup may report a failed listener.
@@ -143,7 +143,7 @@ async fn lost_and_removed(binaries: &[PathBuf], target: usize) {
         assert!(log.contains("the member has been permanently removed from the cluster"));
         assert!(log.contains("data-dir used by this member must be removed"));
         // After a restart, it learns of its removal from its own data or from its peers.
-        server.start_again();
+        server.respawn();
     }
     server.kill();
 }
@@ -222,17 +222,17 @@ async fn rejoin_with_empty_data_dir(binaries: &[PathBuf], wiped: usize) {
     server.kill();
     std::fs::remove_dir_all(server.data_dir()).unwrap();
     server.add_arg("--initial-cluster-state=existing");
-    server.start_again();
-    let logged = wait::until(wait::PATIENCE, || server.log().contains(LOST_LOG_MESSAGE).then_some(()));
+    server.respawn();
+    let logged = wait::until(wait::TIMEOUT, || server.log().contains(LOST_LOG_MESSAGE).then_some(()));
     assert!(logged.is_some(), "{}", server.log());
     put(&mut clients, "without it").await;
     if is_etcd {
-        let exit_status = server.wait_exit(wait::PATIENCE);
+        let exit_status = server.wait_exit(wait::TIMEOUT);
         assert_eq!(exit_status.and_then(|status| status.code()), Some(2));
     }
     cluster.move_leader(next).await;
     if is_etcd {
-        cluster.servers[wiped].start_again();
+        cluster.servers[wiped].respawn();
     }
     cluster.servers[wiped].wait_ready().unwrap();
     let mut clients = Clients::new(&cluster.servers[wiped].url());
@@ -282,7 +282,7 @@ async fn cluster_with_raised_learner_limit() -> (Cluster, u64) {
         {
             break;
         }
-        assert!(start.elapsed() < wait::PATIENCE, "{error}");
+        assert!(start.elapsed() < wait::TIMEOUT, "{error}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     put(&mut clients, "before").await;

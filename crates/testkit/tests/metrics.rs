@@ -157,7 +157,7 @@ fn run_workload(server: &Server, etcdctl: &Path) {
     ctl.ok(&["lease", "revoke", lease]);
     let mut watch = ctl.command(["watch", "a", "--rev=5"]).spawn().unwrap();
     let events = "etcd_debugging_mvcc_events_total";
-    let seen = wait::until(wait::PATIENCE, || {
+    let seen = wait::until(wait::TIMEOUT, || {
         let seen = total(&scrape(&server.endpoint()), events) > 0.0;
         seen.then_some(())
     });
@@ -249,7 +249,7 @@ fn scrape_when_settled(server: &Server) -> Families {
         // Both the apply and the request are counted.
         (set.count() == 2).then_some(families)
     };
-    wait::until(wait::PATIENCE, try_scrape).expect("the cluster has a version")
+    wait::until(wait::TIMEOUT, try_scrape).expect("the cluster has a version")
 }
 
 #[test]
@@ -308,14 +308,14 @@ fn metrics_after_snapshot(binary: &Path) -> Vec<Families> {
     });
     cluster.servers[lagging].restart().unwrap();
     // The first round-trip times are reported after five seconds.
-    wait::until(wait::PATIENCE, || {
+    wait::until(wait::TIMEOUT, || {
         let families = scrape(&cluster.servers[leader].endpoint());
         let sent = total(&families, "etcd_network_snapshot_send_success") > 0.0;
         let has_round_trips = families.contains_key("etcd_network_peer_round_trip_time_seconds");
         (sent && has_round_trips).then_some(())
     })
     .expect("a snapshot is sent and round trips are reported");
-    wait::until(wait::PATIENCE, || {
+    wait::until(wait::TIMEOUT, || {
         let families = scrape(&cluster.servers[lagging].endpoint());
         let index = |name: &str| total(&families, &format!("etcd_server_proposals_{name}_total"));
         let has_round_trips = families.contains_key("etcd_network_peer_round_trip_time_seconds");

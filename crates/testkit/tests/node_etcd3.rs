@@ -7,7 +7,7 @@
 
 use std::process::Command;
 
-use testkit::foreign::{self, Setting};
+use testkit::third_party::{self, Fixture};
 use testkit::{Server, Skip, cache, need, own};
 
 /// Installs the scenario's packages into `target` once, and returns the command that runs it.
@@ -24,7 +24,7 @@ fn scenario() -> Result<Command, Skip> {
             std::fs::write(home.join(file), read(file)).expect("a writable target directory");
         }
         let install = ["ci", "--no-audit", "--no-fund", "--ignore-scripts"];
-        foreign::prepare(Command::new("npm").args(install).current_dir(&home))?;
+        third_party::prepare(Command::new("npm").args(install).current_dir(&home))?;
         std::fs::write(stamp, wanted).expect("a writable target directory");
     }
     // Node resolves packages relative to the script.
@@ -46,25 +46,25 @@ const PARTS: [&str; 8] = [
     "auth",
 ];
 
-fn run(setting: fn(testkit::Builder) -> Setting) {
-    if foreign::lacks(&["node", "npm"]) {
+fn run(setting: fn(testkit::Builder) -> Fixture) {
+    if third_party::skip_if_missing(&["node", "npm"]) {
         return;
     }
     let command = need!(scenario());
-    setting(Server::builder(own::etcd())).play(command, &PARTS);
+    setting(Server::builder(own::etcd())).run(command, &PARTS);
 }
 
 #[test]
 fn node_etcd3_passes_scenario() {
-    run(Setting::open);
+    run(Fixture::plaintext);
 }
 
 #[test]
 fn node_etcd3_passes_scenario_over_tls() {
-    run(Setting::encrypted);
+    run(Fixture::mutual_tls);
 }
 
 #[test]
 fn node_etcd3_passes_scenario_through_proxy() {
-    run(Setting::proxied);
+    run(Fixture::proxied);
 }

@@ -8,7 +8,7 @@ use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use prost::Message as _;
 use testkit::grpc::Clients;
 use testkit::raw::{
-    END_HEADERS, END_STREAM, Frame, Got, Raw, call_headers, call_headers_to, frame, kind,
+    END_HEADERS, END_STREAM, Frame, Received, RawConnection, call_headers, call_headers_to, frame, kind,
 };
 use testkit::raw_call::message;
 use testkit::raw_http::{Connection, Until, exchange, request};
@@ -35,21 +35,21 @@ fn range(stream: u32, headers: &[u8], end: bool) -> Vec<u8> {
 
 /// Waits for the outcome of a call: `done` for a response, otherwise a description of the
 /// rejection.
-async fn outcome_of(raw: &mut Raw, stream: u32) -> String {
+async fn outcome_of(raw: &mut RawConnection, stream: u32) -> String {
     loop {
         match raw.next(TIMEOUT).await {
-            Got::Frame(Frame {
+            Received::Frame(Frame {
                 kind: kind::GOAWAY,
                 payload,
                 ..
             }) => return format!("sent away: {}", String::from_utf8_lossy(&payload[8..])),
-            Got::Frame(frame) if frame.stream != stream => {}
-            Got::Frame(Frame {
+            Received::Frame(frame) if frame.stream != stream => {}
+            Received::Frame(Frame {
                 kind: kind::RST_STREAM,
                 ..
             }) => return "broken off".to_owned(),
-            Got::Frame(frame) if frame.kind == kind::DATA => return "done".to_owned(),
-            Got::Frame(_) => {}
+            Received::Frame(frame) if frame.kind == kind::DATA => return "done".to_owned(),
+            Received::Frame(_) => {}
             other => return format!("{other:?}"),
         }
     }
@@ -69,7 +69,7 @@ async fn accepts_any_authority() {
         "a,b:2379",
         "a b",
     ] {
-        let mut raw = Raw::http2(&server.endpoint()).await.unwrap();
+        let mut raw = RawConnection::http2(&server.endpoint()).await.unwrap();
         let headers = call_headers_to(name, RANGE, &[]);
         raw.send(&range(1, &headers, true)).await.unwrap();
         assert_eq!(outcome_of(&mut raw, 1).await, "done", "{name}");
@@ -88,7 +88,7 @@ async fn invalid_header_resets_only_its_stream() {
         (":foo", "a"),
         ("connection", "close"),
     ] {
-        let mut raw = Raw::http2(&server.endpoint()).await.unwrap();
+        let mut raw = RawConnection::http2(&server.endpoint()).await.unwrap();
         let headers = call_headers(RANGE, &[bad]);
         raw.send(&range(1, &headers, true)).await.unwrap();
         assert_eq!(outcome_of(&mut raw, 1).await, "broken off", "{bad:?}");
@@ -113,7 +113,7 @@ async fn tolerates_hop_by_hop_and_stale_headers() {
         ("content-length", "long"),
         ("x", "é"),
     ] {
-        let mut raw = Raw::http2(&server.endpoint()).await.unwrap();
+        let mut raw = RawConnection::http2(&server.endpoint()).await.unwrap();
         let headers = call_headers(RANGE, &[odd]);
         raw.send(&range(1, &headers, true)).await.unwrap();
         assert_eq!(outcome_of(&mut raw, 1).await, "done", "{odd:?}");
@@ -124,7 +124,7 @@ async fn tolerates_hop_by_hop_and_stale_headers() {
 async fn accepts_headers_of_several_megabytes() {
     let server = server();
     for megabytes in [1, 4, 15] {
-        let mut raw = Raw::http2(&server.endpoint()).await.unwrap();
+        let mut raw = RawConnection::http2(&server.endpoint()).await.unwrap();
         let long = "y".repeat(1 << 20);
         let headers = call_headers(RANGE, &vec![("x", &*long); megabytes]);
         let mut chunks = headers.chunks(16_384);
@@ -146,7 +146,7 @@ async fn tolerates_burst_of_cancellations() {
     let server = server();
     let headers = call_headers(RANGE, &[]);
     for end in [true, false] {
-        let mut raw = Raw::http2(&server.endpoint()).await.unwrap();
+        let mut raw = RawConnection::http2(&server.endpoint()).await.unwrap();
         server.pause();
         let mut bytes = Vec::new();
         for call in 0..1000 {
@@ -166,7 +166,7 @@ async fn tolerates_end_stream_after_response() {
     const CALLS_PER_BATCH: u32 = 1500;
     let server = server();
     let headers = call_headers(RANGE, &[]);
-    let mut raw = Raw::http2(&server.endpoint()).await.unwrap();
+    let mut raw = RawConnection::http2(&server.endpoint()).await.unwrap();
     let window = (1_u32 << 30).to_be_bytes();
     raw.frame(kind::WINDOW_UPDATE, 0, 0, &window).await.unwrap();
     for batch in 0..3 {
@@ -194,7 +194,7 @@ struct Windows {
 async fn thousands_of_leases_may_be_renewed_together() {
     const LEASES: usize = 20_000;
     let server = server();
-    let mut raw = Raw::http2(&server.endpoint()).await.unwrap();
+    let mut raw = RawConnection::http2(&server.endpoint()).await.unwrap();
     let headers = call_headers("/etcdserverpb.Lease/LeaseKeepAlive", &[]);
     let begin = frame(kind::HEADERS, END_HEADERS, 1, &headers);
     raw.send(&begin).await.unwrap();
@@ -237,7 +237,7 @@ async fn thousands_of_leases_may_be_renewed_together() {
         // do.
         loop {
             match raw.next(TIMEOUT).await {
-                Got::Frame(frame) if frame.kind == kind::WINDOW_UPDATE => {
+                Received::Frame(frame) if frame.kind == kind::WINDOW_UPDATE => {
                     let more = u32::from_be_bytes(*frame.payload.first_chunk().unwrap()) as usize;
                     match frame.stream {
                         0 => windows.connection += more,
@@ -245,13 +245,13 @@ async fn thousands_of_leases_may_be_renewed_together() {
                     }
                     break;
                 }
-                Got::Frame(frame) if frame.kind == kind::DATA => {
+                Received::Frame(frame) if frame.kind == kind::DATA => {
                     responses.extend(frame.payload);
                     if sent == LEASES && count_messages(&responses) == LEASES {
                         break;
                     }
                 }
-                Got::Frame(frame) if frame.kind == kind::SETTINGS => {
+                Received::Frame(frame) if frame.kind == kind::SETTINGS => {
                     // Setting 4 is `SETTINGS_INITIAL_WINDOW_SIZE`.
                     let window = frame
                         .payload
@@ -263,7 +263,7 @@ async fn thousands_of_leases_may_be_renewed_together() {
                         break;
                     }
                 }
-                Got::Frame(frame) if frame.kind != kind::GOAWAY => {}
+                Received::Frame(frame) if frame.kind != kind::GOAWAY => {}
                 other => panic!("{other:?} after {sent} renewals"),
             }
         }
@@ -290,7 +290,7 @@ async fn client_with_small_window_receives_all_events() {
     const PUTS: usize = 40;
     let server = server();
     let mut clients = Clients::new(&server.url());
-    let mut raw = Raw::http2(&server.endpoint()).await.unwrap();
+    let mut raw = RawConnection::http2(&server.endpoint()).await.unwrap();
     let window = [&[0, 4][..], &300_u32.to_be_bytes()].concat();
     raw.frame(kind::SETTINGS, 0, 0, &window).await.unwrap();
     let headers = call_headers("/etcdserverpb.Watch/Watch", &[]);
@@ -310,7 +310,7 @@ async fn client_with_small_window_receives_all_events() {
     let (mut bytes, mut messages) = (Vec::new(), Vec::new());
     while messages.len() < WATCHERS {
         match raw.next_of(kind::DATA, TIMEOUT).await {
-            Got::Frame(frame) => bytes.extend(frame.payload),
+            Received::Frame(frame) => bytes.extend(frame.payload),
             other => panic!("{other:?}"),
         }
         take_messages(&mut bytes, &mut messages);
@@ -333,7 +333,7 @@ async fn client_with_small_window_receives_all_events() {
     }
     while messages.len() < WATCHERS + WATCHERS * PUTS {
         match raw.next_of(kind::DATA, TIMEOUT).await {
-            Got::Frame(frame) => bytes.extend(frame.payload),
+            Received::Frame(frame) => bytes.extend(frame.payload),
             other => panic!("{other:?} after {} answers", messages.len()),
         }
         take_messages(&mut bytes, &mut messages);
@@ -353,7 +353,7 @@ fn half_closed(server: &Server, request: &str) -> String {
     let mut connection = Connection::open(&server.endpoint());
     connection.send(request.as_bytes());
     connection.close_sending();
-    let response = connection.answer(Until::End);
+    let response = connection.read_response(Until::End);
     format!("{} {}", response.status, response.text())
 }
 
@@ -437,7 +437,7 @@ async fn zero_max_concurrent_streams_means_unlimited() {
         .arg("--max-concurrent-streams=0")
         .start()
         .unwrap_or_else(|error| panic!("{error}"));
-    let mut raw = Raw::http2(&server.endpoint()).await.unwrap();
+    let mut raw = RawConnection::http2(&server.endpoint()).await.unwrap();
     let headers = call_headers(RANGE, &[]);
     raw.send(&range(1, &headers, true)).await.unwrap();
     assert_eq!(outcome_of(&mut raw, 1).await, "done");

@@ -43,7 +43,7 @@ async fn members(clients: &mut Clients) -> Vec<(String, bool)> {
 async fn put(clients: &mut Clients, key: &str) {
     let start = Instant::now();
     while let Err(error) = clients.put(key, "value").await {
-        assert!(start.elapsed() < wait::PATIENCE, "put of {key}: {error}");
+        assert!(start.elapsed() < wait::TIMEOUT, "put of {key}: {error}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -63,7 +63,7 @@ async fn assert_same_history(servers: &[Server; 2]) {
             assert!(first.revision >= 30);
             return;
         }
-        assert!(start.elapsed() < wait::PATIENCE, "{hashes:?}");
+        assert!(start.elapsed() < wait::TIMEOUT, "{hashes:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

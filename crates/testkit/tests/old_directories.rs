@@ -209,7 +209,7 @@ async fn join_second_member(server: &Server, clients: &mut Clients) {
             break;
         }
         let log = joined.log();
-        assert!(start.elapsed() < wait::PATIENCE, "{found:?}: {log}");
+        assert!(start.elapsed() < wait::TIMEOUT, "{found:?}: {log}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let request = pb::MemberRemoveRequest { id };
@@ -225,7 +225,7 @@ async fn exercise_member(mut server: Server, before: State, real: &Path) {
     }
     let after = state(&mut clients).await;
     assert_eq!(after.hash.revision, before.hash.revision + 12);
-    server.log_with("saved snapshot to disk");
+    server.wait_for_log("saved snapshot to disk");
     server.kill();
     server.restart().unwrap();
     let mut clients = login(&server, name, password).await;
@@ -320,7 +320,7 @@ fn assert_start_rejected(directory: &OldDirectory) {
     let before = files(&dir);
     for _ in 0..2 {
         let mut server = Server::builder(own::etcd()).data_dir(&dir).spawn();
-        let status = server.wait_exit(wait::PATIENCE).expect("the start is rejected");
+        let status = server.wait_exit(wait::TIMEOUT).expect("the start is rejected");
         assert_eq!(status.code(), Some(1));
         let log = server.log();
         // One of the keys expires a few days after the archives were created.
@@ -349,14 +349,14 @@ async fn v2_keys_are_dropped_on_request(archive: &str) {
     let directory = old::unpack(archive);
     assert_start_rejected(&directory);
     let mut server = start(&directory, &[ARGS[0], DROP_V2_FLAG]);
-    server.log_with("dropped the keys of the v2 store");
+    server.wait_for_log("dropped the keys of the v2 store");
     let state = state(&mut Clients::new(&server.url())).await;
     if archive.ends_with("-mixed") {
         check_keys(archive, &state);
     } else {
         assert_eq!((state.keys.len(), state.hash.revision), (0, 1));
     }
-    server.log_with("saved snapshot to disk");
+    server.wait_for_log("saved snapshot to disk");
     // The flag is needed only once.
     server.set_args(&ARGS);
     server.stop();
@@ -379,7 +379,7 @@ async fn directory_migrated_to_3_6_starts_despite_v2_keys() {
     let server = start(&directory, &ARGS);
     let state = state(&mut Clients::new(&server.url())).await;
     check_keys("3.5.35-mixed", &state);
-    server.log_with("still holds keys of the v2 store");
+    server.wait_for_log("still holds keys of the v2 store");
 }
 
 #[tokio::test]
@@ -419,7 +419,7 @@ async fn restored_member_ignores_stale_members_in_database() {
     let real = need!(interop::etcd(Version::V37));
     let directory = old::unpack("3.3.27-zombie");
     let server = start(&directory, &ARGS);
-    let log = server.log_with("repaired the members in the database");
+    let log = server.wait_for_log("repaired the members in the database");
     let repairs = log.matches("repaired the members in the database").count();
     assert_eq!(repairs, 1, "{log}");
     let state = state(&mut Clients::new(&server.url())).await;

@@ -50,7 +50,7 @@ async fn v2_requests_are_skipped_with_one_log_line() {
     let mut clients = Clients::new(&server.url());
     assert!(clients.get("a", 0).await.unwrap().0.is_some());
     clients.put("b", "2").await.unwrap();
-    let log = server.log_with("v2 store");
+    let log = server.wait_for_log("v2 store");
     let mentions = log.lines().filter(|line| line.contains("v2 store")).count();
     assert_eq!(mentions, 1, "{log}");
     assert!(log.contains(&REQUESTS.to_string()));

@@ -204,7 +204,7 @@ async fn overload(binary: &Path) -> Vec<String> {
     let rejected: usize = flood.join_all().await.into_iter().map(rejected).sum();
     assert!(rejected < FLOOD_PUTS - 5000 + 1, "{rejected} were rejected");
     let recovered = async { while clients.kv.put(put("late")).await.is_err() {} };
-    tokio::time::timeout(wait::PATIENCE, recovered)
+    tokio::time::timeout(wait::TIMEOUT, recovered)
         .await
         .expect("the member accepts requests again");
     results.push(describe("put", clients.kv.put(put("late")).await));

@@ -232,7 +232,7 @@ fn check_container(image: &Path, layer: &Path) {
     }
     let endpoints = format!("--endpoints={client}");
     let put = || container.succeeds(&["etcdctl", &endpoints, "put", "a", "1"]);
-    wait::until(wait::PATIENCE, || put().then_some(())).expect("the container serves");
+    wait::until(wait::TIMEOUT, || put().then_some(())).expect("the container serves");
     assert!(container.succeeds(&["etcdctl", &endpoints, "snapshot", "save", "copy.db"]));
     assert!(container.succeeds(&["etcdutl", "snapshot", "status", "copy.db"]));
     println!("{} has built and started the image", container.tool);

@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use testkit::foreign::{self, Setting};
+use testkit::third_party::{self, Fixture};
 use testkit::{Server, Skip, cache, need, own};
 
 /// Packages with pinned versions, so that the test is reproducible.
@@ -29,7 +29,7 @@ fn python() -> Result<PathBuf, Skip> {
         return Ok(python);
     }
     let venv = home.join("venv").display().to_string();
-    foreign::prepare(Command::new("python3").args(["-m", "venv", "--clear", &venv]))?;
+    third_party::prepare(Command::new("python3").args(["-m", "venv", "--clear", &venv]))?;
     let install = [
         "-m",
         "pip",
@@ -37,7 +37,7 @@ fn python() -> Result<PathBuf, Skip> {
         "--quiet",
         "--disable-pip-version-check",
     ];
-    foreign::prepare(Command::new(&python).args(install).args(PACKAGES))?;
+    third_party::prepare(Command::new(&python).args(install).args(PACKAGES))?;
     std::fs::write(stamp, wanted).expect("a writable target directory");
     Ok(python)
 }
@@ -64,17 +64,17 @@ const PARTS: [&str; 7] = [
 #[test]
 fn python_etcd3_passes_scenario() {
     let command = need!(scenario());
-    Setting::open(Server::builder(own::etcd())).play(command, &PARTS);
+    Fixture::plaintext(Server::builder(own::etcd())).run(command, &PARTS);
 }
 
 #[test]
 fn python_etcd3_passes_scenario_over_tls() {
     let command = need!(scenario());
-    Setting::encrypted(Server::builder(own::etcd())).play(command, &PARTS);
+    Fixture::mutual_tls(Server::builder(own::etcd())).run(command, &PARTS);
 }
 
 #[test]
 fn python_etcd3_passes_scenario_through_proxy() {
     let command = need!(scenario());
-    Setting::proxied(Server::builder(own::etcd())).play(command, &PARTS);
+    Fixture::proxied(Server::builder(own::etcd())).run(command, &PARTS);
 }

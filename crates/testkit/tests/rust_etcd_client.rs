@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use testkit::foreign::Setting;
+use testkit::third_party::Fixture;
 use testkit::{Server, Skip, cache, etcdctl, need, own};
 
 /// Builds the scenario binary. Cargo caches the build.
@@ -39,10 +39,10 @@ fn build_scenario() -> Result<PathBuf, Skip> {
 }
 
 fn run(parts: &[&str]) {
-    run_in(&Setting::open(Server::builder(own::etcd())), parts);
+    run_in(&Fixture::plaintext(Server::builder(own::etcd())), parts);
 }
 
-fn run_in(setting: &Setting, parts: &[&str]) {
+fn run_in(setting: &Fixture, parts: &[&str]) {
     let binary = need!(build_scenario());
     let mut command = Command::new(binary);
     command
@@ -72,7 +72,7 @@ fn rust_client_uses_auth() {
 
 #[test]
 fn rust_client_passes_scenario_through_proxy() {
-    let setting = Setting::proxied(Server::builder(own::etcd()));
+    let setting = Fixture::proxied(Server::builder(own::etcd()));
     run_in(
         &setting,
         &["keys", "transactions", "leases", "watches", "locks"],

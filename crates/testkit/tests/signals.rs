@@ -14,7 +14,7 @@ use testkit::{Server, need, own, wait};
 fn exit_status_after(binary: &Path, signal: Signal) -> ExitStatus {
     let mut server = Server::fresh(binary);
     server.signal(signal);
-    let status = server.wait_exit(wait::PATIENCE);
+    let status = server.wait_exit(wait::TIMEOUT);
     status.unwrap_or_else(|| panic!("the server is still running after {signal:?}:\n{}", server.log()))
 }
 
@@ -49,7 +49,7 @@ fn stray_signals_do_nothing() {
     }
     // The signals above are delivered before this one.
     server.signal(Signal::TERM);
-    let status = server.wait_exit(wait::PATIENCE);
+    let status = server.wait_exit(wait::TIMEOUT);
     assert!(
         server.log().contains("closed etcd server"),
         "{status:?}:\n{}",
@@ -61,7 +61,7 @@ fn stray_signals_do_nothing() {
 fn sigquit_prints_thread_dump() {
     let mut server = Server::fresh(own::etcd());
     server.signal(Signal::QUIT);
-    server.wait_exit(wait::PATIENCE).expect("the server exits");
+    server.wait_exit(wait::TIMEOUT).expect("the server exits");
     let log = server.log();
     let threads = ["SIGQUIT: quit", " consensus [", " apply [", " backend ["];
     assert!(threads.iter().all(|part| log.contains(part)), "{log}");

@@ -278,7 +278,7 @@ async fn wait_for_storage_version(clients: &mut Clients, wanted: &str) {
             return;
         }
         assert!(
-            start.elapsed() < wait::PATIENCE,
+            start.elapsed() < wait::TIMEOUT,
             "storage version is {}, not {wanted}",
             status.storage_version
         );

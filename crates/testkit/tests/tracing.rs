@@ -87,7 +87,7 @@ fn collect_span_shapes(binary: &Path, etcdctl: &Path) -> BTreeSet<String> {
         .stdout(File::create(&events).unwrap())
         .spawn()
         .unwrap();
-    let received = wait::until(wait::PATIENCE, || std::fs::read(&events).unwrap().pop());
+    let received = wait::until(wait::TIMEOUT, || std::fs::read(&events).unwrap().pop());
     watch.kill().unwrap();
     watch.wait().unwrap();
     assert!(received.is_some(), "the watch has no event");
@@ -145,7 +145,7 @@ async fn continues_callers_trace() {
     let sampled = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
     clients.kv.put(put(Some(sampled))).await.unwrap();
     let spans = tokio::task::spawn_blocking(move || {
-        wait::until(wait::PATIENCE, || {
+        wait::until(wait::TIMEOUT, || {
             let spans = collector.spans();
             (spans.len() >= 2).then_some(spans)
         })

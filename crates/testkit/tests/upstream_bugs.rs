@@ -166,7 +166,7 @@ async fn issue_14571_users_received_in_a_snapshot_can_write() {
     write(&mut alice, 0).await;
     cluster.servers[absent].restart().unwrap();
     let log = &cluster.servers[absent];
-    let applied = wait::until(wait::PATIENCE, || {
+    let applied = wait::until(wait::TIMEOUT, || {
         log.log().contains("applied snapshot").then_some(())
     });
     applied.expect("the member caught up from a snapshot");
@@ -687,7 +687,7 @@ async fn issue_20418_a_paused_leader_does_not_read_stale() {
         let value = format!("new {iteration}");
         let start = Instant::now();
         while let Err(error) = writer.put("key", &value).await {
-            assert!(start.elapsed() < wait::PATIENCE, "{error}");
+            assert!(start.elapsed() < wait::TIMEOUT, "{error}");
         }
         // These reads start after the write was acknowledged, and are queued at the old leader when
         // it resumes.

@@ -1,4 +1,4 @@
-//! A file system whose computer can lose its power, in place and as often as a run wants.
+//! File system with a simulated page cache, which supports repeated power failures in place.
 
 mod names;
 mod pages;
@@ -16,53 +16,54 @@ use disk::{DirEntry, File, FileId, Fs, LockKind, Map, OpenOptions, RealFs};
 use testkit::rng::Rng;
 
 use names::Names;
-use pages::{Luck, Pages, SECTOR};
+use pages::{Survival, Pages, SECTOR_BYTES};
 
-/// What a killed process gets for whatever it tries: "no such process".
-const KILLED: i32 = libc::ESRCH;
+/// The error (`ESRCH`) that every call returns once the process has been killed.
+const KILLED_ERRNO: i32 = libc::ESRCH;
 
-/// A file system over a real directory that knows what of it is durable.
+/// A file system over a real directory that tracks which changes are durable.
 ///
-/// Where [`disk::testing::RecordingFs`] keeps everything that was ever done, to build many images of one run, this keeps only
-/// what has not been synced yet. That makes it cheap enough for long runs with many ends: after
-/// [`CachedFs::cut_power`] the directory itself is what a power failure leaves, and the next process begins in it.
+/// [`disk::testing::RecordingFs`] records every operation, to build many crash images of one run.
+/// This one keeps only unsynced changes, which makes it cheap enough for long runs with many
+/// crashes. After [`CachedFs::cut_power`], the directory itself is the crash image, and the next
+/// process starts in it.
 ///
-/// Nothing is really synced, and space is never really reserved.
+/// It never really syncs or preallocates.
 #[derive(Clone, Debug)]
 pub struct CachedFs {
-    shared: Arc<Shared>,
+    shared: Arc<FsInner>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct FsInner {
     root: PathBuf,
     state: Mutex<State>,
 }
 
 #[derive(Debug)]
 struct State {
-    /// Content by number, in the order in which files were first seen.
+    /// File contents by number. Files are numbered in the order in which they were first opened.
     files: BTreeMap<usize, Pages>,
-    /// Numbers by inode. Each file in the list is held open, so that its inode is given to no other.
+    /// File numbers by inode. Each tracked file is held open, so that its inode is not reused.
     numbers: HashMap<u64, usize>,
-    next: usize,
+    next_number: usize,
     names: Names,
     faults: Vec<Fault>,
-    /// Calls that changed something or made it durable.
+    /// Number of mutating or syncing calls so far.
     changes: u64,
     killed_at: Option<u64>,
-    /// A call came after that.
+    /// Whether a call was attempted after the kill point.
     killed: bool,
-    /// Calls that were made to fail.
+    /// Number of injected failures so far.
     failures: u64,
-    /// Syncs are answered and do nothing.
-    lying: bool,
+    /// Whether syncs report success without doing anything.
+    ignores_syncs: bool,
     full: bool,
 }
 
 impl CachedFs {
-    /// Watches over the directory `root`, which must exist; what is in it counts as durable. Beside it, a directory of
-    /// its name with `.removed` behind keeps what is removed until that is durable.
+    /// Tracks the existing directory `root`, whose current contents count as durable. Removed files
+    /// are kept in the sibling directory `<root>.removed` until their removal is durable.
     pub fn new(root: &Path) -> io::Result<Self> {
         let mut removed = root.as_os_str().to_owned();
         removed.push(".removed");
@@ -70,104 +71,107 @@ impl CachedFs {
         let state = State {
             files: BTreeMap::new(),
             numbers: HashMap::new(),
-            next: 0,
+            next_number: 0,
             names: Names::new(removed.into()),
             faults: Vec::new(),
             changes: 0,
             killed_at: None,
             killed: false,
             failures: 0,
-            lying: false,
+            ignores_syncs: false,
             full: false,
         };
         Ok(Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(FsInner {
                 root: root.to_path_buf(),
                 state: Mutex::new(state),
             }),
         })
     }
 
-    /// The process is killed after so many more calls that change something: whatever it tries then fails and does
-    /// nothing.
+    /// Kills the process after `changes` more mutating calls. From then on, every call fails
+    /// without effect.
     pub fn kill_after(&self, changes: u64) {
         let mut state = self.shared.lock();
         state.killed_at = Some(state.changes + changes);
     }
 
-    /// Whether the process tried anything after it was killed. One that did not may still live on, after
-    /// [`CachedFs::restart`].
+    /// Returns whether the process attempted a call after its kill point. If it did not, it can
+    /// keep running after [`CachedFs::restart`].
     pub fn killed(&self) -> bool {
         self.shared.lock().killed
     }
 
-    /// The next process begins, and finds what the killed one did, durable or not. Nothing is killed any more.
+    /// Clears the kill point. The next process sees everything that the killed one wrote, durable
+    /// or not.
     pub fn restart(&self) {
         let mut state = self.shared.lock();
         (state.killed_at, state.killed) = (None, false);
     }
 
-    /// The power fails. Of what was not synced, some is there afterwards, chosen by the seed: each sector has what it
-    /// held after the last sync or after some write since; sizes of a file and names in a directory are those after
-    /// some change since. No file may be open or mapped by then.
+    /// Simulates a power failure; `seed` decides which unsynced changes survive.
+    ///
+    /// Each sector keeps its content as of the last sync or of some later write. File sizes and
+    /// directory entries are those after some prefix of the unsynced changes. No file may be open
+    /// or mapped during the call.
     pub fn cut_power(&self, seed: u64) -> io::Result<()> {
-        let mut chooser = Rng::new(seed);
-        let luck = Luck::draw(&mut chooser);
+        let mut rng = Rng::new(seed);
+        let survival = Survival::draw(&mut rng);
         let mut state = self.shared.lock();
         for pages in state.files.values_mut() {
-            pages.lose(luck, &mut chooser)?;
+            pages.lose(survival, &mut rng)?;
         }
-        let gone = state.names.lose(luck, &mut chooser)?;
+        let gone = state.names.lose(survival, &mut rng)?;
         state.forget(&gone);
         Ok(())
     }
 
-    /// Arms a failure, see [`disk::testing::RecordingFs::fail`].
+    /// Arms a fault; see [`disk::testing::RecordingFs::fail`].
     pub fn fail(&self, fault: Fault) {
         self.shared.lock().faults.push(fault);
     }
 
-    /// Disarms all failures, and there is room again.
+    /// Disarms all faults and ends the disk-full condition.
     pub fn clear_faults(&self) {
         let mut state = self.shared.lock();
         state.faults.clear();
         state.full = false;
     }
 
-    /// How many calls were made to fail so far.
+    /// Returns the number of injected failures so far.
     pub fn failures(&self) -> u64 {
         self.shared.lock().failures
     }
 
-    /// The disk is full: writes beyond what a file has reserved fail.
+    /// Makes the disk full: writes beyond a file's allocated space fail.
     pub fn fill(&self) {
         self.shared.lock().full = true;
     }
 
-    /// From now on a sync says that it is done and does nothing. For tests of tests: whoever relies on syncs must come
-    /// to harm.
-    pub fn lie(&self) {
-        self.shared.lock().lying = true;
+    /// Makes syncs report success without doing anything. Used to verify that the simulator detects
+    /// the resulting data loss.
+    pub fn ignore_syncs(&self) {
+        self.shared.lock().ignores_syncs = true;
     }
 
-    /// The directory.
+    /// Returns the tracked directory.
     pub fn root(&self) -> &Path {
         &self.shared.root
     }
 }
 
-impl Shared {
+impl FsInner {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl State {
-    /// Counts a call and says whether it has to fail.
+    /// Counts a call, and returns an error if it must fail.
     fn hit(&mut self, kind: OpKind) -> io::Result<()> {
         if self.killed_at.is_some_and(|n| self.changes >= n) {
             self.killed = true;
-            return Err(io::Error::from_raw_os_error(KILLED));
+            return Err(io::Error::from_raw_os_error(KILLED_ERRNO));
         }
         if !matches!(
             kind,
@@ -191,15 +195,15 @@ impl State {
         errno.map_or(Ok(()), |errno| Err(io::Error::from_raw_os_error(errno)))
     }
 
-    /// The number of a file that was just opened.
+    /// Returns the number of a newly opened file, and starts tracking it if necessary.
     fn number(&mut self, path: &Path, file: &Arc<dyn File>) -> io::Result<usize> {
         let inode = file.id()?.inode;
         if let Some(number) = self.numbers.get(&inode) {
             return Ok(*number);
         }
         let own = RealFs.open(path, OpenOptions::write())?;
-        let number = self.next;
-        self.next += 1;
+        let number = self.next_number;
+        self.next_number += 1;
         self.numbers.insert(inode, number);
         self.files.insert(number, Pages::new(own)?);
         Ok(number)
@@ -223,7 +227,7 @@ impl Fs for CachedFs {
         if creates {
             state.hit(OpKind::Create)?;
         }
-        // Cut below, where it is noted what was there.
+        // Truncate below instead, where the old content is recorded.
         let kept = OpenOptions {
             truncate: false,
             ..options
@@ -287,13 +291,13 @@ impl Fs for CachedFs {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        // What lies outside counts as durable.
+        // Directories outside the root count as durable.
         if !path.starts_with(&self.shared.root) {
             return Ok(());
         }
         let mut state = self.shared.lock();
         state.hit(OpKind::SyncDir)?;
-        if !state.lying {
+        if !state.ignores_syncs {
             let gone = state.names.sync(path)?;
             state.forget(&gone);
         }
@@ -318,48 +322,49 @@ impl Fs for CachedFs {
 
 #[derive(Debug)]
 struct CachedFile {
-    shared: Arc<Shared>,
+    shared: Arc<FsInner>,
     number: usize,
     file: Arc<dyn File>,
 }
 
 impl CachedFile {
-    /// Changes the size as `change` says, unless the call has to fail. A file that is removed for good has no pages any
-    /// more, and nobody can see what becomes of it.
-    fn resize(&self, kind: OpKind, len: u64, only_longer: bool) -> io::Result<()> {
+    /// Changes the file size, unless the call must fail. A file whose removal is durable is no
+    /// longer tracked, because its content cannot be observed after a crash.
+    fn resize(&self, kind: OpKind, len: u64, grow_only: bool) -> io::Result<()> {
         let mut state = self.shared.lock();
         state.hit(kind)?;
         let Some(pages) = state.files.get_mut(&self.number) else {
             return self.file.set_len(len);
         };
-        if only_longer {
+        if grow_only {
             pages.reserve(len)
         } else {
             pages.set_len(len)
         }
     }
 
-    /// Sends what was written to the disk; it is durable only if `flushes`.
+    /// Writes dirty data to the disk. It becomes durable only if `flushes` is set.
     fn write_out(&self, flushes: bool) -> io::Result<()> {
         let mut state = self.shared.lock();
         let synced = state.hit(OpKind::Sync);
-        let durable = flushes && !state.lying;
+        let durable = flushes && !state.ignores_syncs;
         let Some(pages) = state.files.get_mut(&self.number) else {
             return synced;
         };
         match &synced {
             Ok(()) if durable => pages.sync(),
-            Err(e) if e.raw_os_error() != Some(KILLED) => pages.give_up(),
+            Err(e) if e.raw_os_error() != Some(KILLED_ERRNO) => pages.abandon_dirty(),
             _ => {}
         }
         synced
     }
 }
 
-/// How much of a write is there that fails half-way. Systems take writes by pages, so it ends with a sector.
-fn half(len: usize, offset: u64) -> usize {
+/// Returns how many bytes a write that fails halfway stores. Kernels write whole pages, so the
+/// length is rounded down to a sector boundary.
+fn torn_write_len(len: usize, offset: u64) -> usize {
     let end = offset + len as u64 / 2;
-    (end / SECTOR * SECTOR).saturating_sub(offset) as usize
+    (end / SECTOR_BYTES * SECTOR_BYTES).saturating_sub(offset) as usize
 }
 
 impl File for CachedFile {
@@ -386,8 +391,8 @@ impl File for CachedFile {
         }
         let data = match &failed {
             Ok(()) => buf,
-            Err(e) if e.raw_os_error() == Some(KILLED) => return failed,
-            Err(_) => &buf[..half(buf.len(), offset)],
+            Err(e) if e.raw_os_error() == Some(KILLED_ERRNO) => return failed,
+            Err(_) => &buf[..torn_write_len(buf.len(), offset)],
         };
         pages.write(data, offset)?;
         failed

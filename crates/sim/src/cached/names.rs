@@ -1,4 +1,4 @@
-//! Which names in directories are durable.
+//! Durability of directory entries.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,16 +9,16 @@ use std::path::{Path, PathBuf};
 use disk::parent;
 use testkit::rng::Rng;
 
-use super::pages::Luck;
+use super::pages::Survival;
 
-/// How a change is taken back.
+/// How to roll back a directory change.
 #[derive(Debug)]
 enum Undo {
-    /// Something was created.
+    /// Removes an entry that was created.
     Remove(PathBuf),
-    /// Something was removed, and lies here until that is durable.
-    Return { kept: PathBuf, to: PathBuf },
-    /// Something was renamed, and took the place of something that is kept.
+    /// Restores a removed entry, which is parked at `kept` until the removal is durable.
+    Restore { kept: PathBuf, to: PathBuf },
+    /// Reverts a rename, and restores the entry that it replaced, if any.
     Rename {
         from: PathBuf,
         to: PathBuf,
@@ -26,13 +26,13 @@ enum Undo {
     },
 }
 
-/// Changes of names that are not durable, in their order.
+/// The directory changes that are not durable yet, in order.
 #[derive(Debug)]
 pub(super) struct Names {
-    /// Where removed files are kept.
+    /// The directory in which removed files are parked.
     removed: PathBuf,
     next: u64,
-    /// With the directory whose sync makes it durable.
+    /// Each change with the directory whose sync makes it durable.
     changes: Vec<(PathBuf, Undo)>,
 }
 
@@ -51,22 +51,22 @@ impl Names {
     }
 
     pub(super) fn remove(&mut self, path: &Path) -> io::Result<()> {
-        let kept = self.keep(path)?;
+        let kept = self.park(path)?;
         let to = path.to_path_buf();
-        self.changes.push((parent(path), Undo::Return { kept, to }));
+        self.changes.push((parent(path), Undo::Restore { kept, to }));
         Ok(())
     }
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        // The error of a name that is missing, before anything is done.
+        // Fail on a missing source before changing anything.
         fs::symlink_metadata(from)?;
         let replaced = if to.exists() {
-            Some(self.keep(to)?)
+            Some(self.park(to)?)
         } else {
             None
         };
         move_to(from, to)?;
-        self.follow(from, to);
+        self.rebase(from, to);
         let undo = Undo::Rename {
             from: from.to_path_buf(),
             to: to.to_path_buf(),
@@ -76,32 +76,33 @@ impl Names {
         Ok(())
     }
 
-    /// A name has changed: what is known of things below it goes on under the new one.
-    fn follow(&mut self, old: &Path, new: &Path) {
+    /// Updates the recorded paths after `old` was renamed to `new`.
+    fn rebase(&mut self, old: &Path, new: &Path) {
         for (dir, undo) in &mut self.changes {
             if dir.as_path() == old {
                 *dir = new.to_path_buf();
             }
-            follow(dir, old, new);
-            undo.follow(old, new);
+            rebase(dir, old, new);
+            undo.rebase(old, new);
         }
     }
 
-    fn keep(&mut self, path: &Path) -> io::Result<PathBuf> {
+    fn park(&mut self, path: &Path) -> io::Result<PathBuf> {
         let kept = self.removed.join(self.next.to_string());
         self.next += 1;
         move_to(path, &kept)?;
         Ok(kept)
     }
 
-    /// Names in a directory are durable. Gives the inodes of the files that are gone with that.
+    /// Makes the changes to `dir` durable. Returns the inodes of the files that are now permanently
+    /// deleted.
     pub(super) fn sync(&mut self, dir: &Path) -> io::Result<Vec<u64>> {
         let mut gone = Vec::new();
         let settled = |(changed, _): &mut (PathBuf, Undo)| changed.as_path() == dir;
         for (_, undo) in self.changes.extract_if(.., settled) {
             let kept = match undo {
                 Undo::Remove(_) => None,
-                Undo::Return { kept, .. } => Some(kept),
+                Undo::Restore { kept, .. } => Some(kept),
                 Undo::Rename { replaced, .. } => replaced,
             };
             if let Some(kept) = kept {
@@ -111,16 +112,16 @@ impl Names {
         Ok(gone)
     }
 
-    /// The power fails: in each directory the changes up to some point are there. Gives the inodes of the files that
-    /// are gone.
-    pub(super) fn lose(&mut self, luck: Luck, chooser: &mut Rng) -> io::Result<Vec<u64>> {
+    /// Simulates a power failure: each directory keeps a prefix of its unsynced changes. Returns
+    /// the inodes of the deleted files.
+    pub(super) fn lose(&mut self, survival: Survival, rng: &mut Rng) -> io::Result<Vec<u64>> {
         let mut counts: BTreeMap<PathBuf, usize> = BTreeMap::new();
         for (dir, _) in &self.changes {
             *counts.entry(dir.clone()).or_default() += 1;
         }
         let mut lost: BTreeMap<PathBuf, usize> = counts
             .into_iter()
-            .map(|(dir, count)| (dir, count - luck.prefix(count, chooser)))
+            .map(|(dir, count)| (dir, count - survival.prefix(count, rng)))
             .collect();
         let mut gone = Vec::new();
         while let Some((dir, undo)) = self.changes.pop() {
@@ -141,12 +142,12 @@ impl Names {
     fn undo(&mut self, undo: Undo, gone: &mut Vec<u64>) -> io::Result<()> {
         match undo {
             Undo::Remove(path) => delete(&path, gone),
-            Undo::Return { kept, to } => move_to(&kept, &to),
+            Undo::Restore { kept, to } => move_to(&kept, &to),
             Undo::Rename { from, to, replaced } => {
-                // Its directory may have lost it already.
+                // The entry may already have been lost with its directory.
                 if to.exists() && parent(&from).exists() {
                     move_to(&to, &from)?;
-                    self.follow(&to, &from);
+                    self.rebase(&to, &from);
                 }
                 replaced.map_or(Ok(()), |replaced| move_to(&replaced, &to))
             }
@@ -155,20 +156,21 @@ impl Names {
 }
 
 impl Undo {
-    /// A directory above was renamed.
-    fn follow(&mut self, old: &Path, new: &Path) {
+    /// Updates the paths after an ancestor directory was renamed.
+    fn rebase(&mut self, old: &Path, new: &Path) {
         match self {
-            Self::Remove(path) | Self::Return { to: path, .. } => follow(path, old, new),
+            Self::Remove(path) | Self::Restore { to: path, .. } => rebase(path, old, new),
             Self::Rename { from, to, .. } => {
-                follow(from, old, new);
-                follow(to, old, new);
+                rebase(from, old, new);
+                rebase(to, old, new);
             }
         }
     }
 }
 
-/// The path of something below a directory that was renamed. Not of that itself: earlier changes are about its name.
-fn follow(path: &mut PathBuf, old: &Path, new: &Path) {
+/// Rewrites `path` if it lies strictly below the renamed directory `old`. `old` itself is kept,
+/// because earlier changes refer to that name.
+fn rebase(path: &mut PathBuf, old: &Path, new: &Path) {
     if path.as_path() != old
         && let Ok(rest) = path.strip_prefix(old)
     {
@@ -180,7 +182,7 @@ fn move_to(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)
 }
 
-/// Deletes a file or a whole directory, if it is there.
+/// Deletes a file or directory tree if it exists, and appends the files' inodes to `gone`.
 fn delete(path: &Path, gone: &mut Vec<u64>) -> io::Result<()> {
     let Ok(metadata) = fs::symlink_metadata(path) else {
         return Ok(());

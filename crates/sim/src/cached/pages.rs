@@ -1,4 +1,4 @@
-//! What of one file's content is durable.
+//! Durability of one file's content.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,47 +7,47 @@ use std::sync::Arc;
 use disk::File;
 use testkit::rng::Rng;
 
-/// Disks write sectors of this size atomically, and nothing bigger.
-pub(super) const SECTOR: u64 = 512;
-/// The system keeps track of what it has to write by pages of this size.
-const PAGE: u64 = 4096;
+/// The largest unit that a disk writes atomically.
+pub(super) const SECTOR_BYTES: u64 = 512;
+/// The granularity at which the kernel tracks dirty data.
+const PAGE_BYTES: u64 = 4096;
 
-/// What survives a power failure.
+/// How much unsynced data survives a power failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Luck {
-    /// Only what was synced.
+pub(super) enum Survival {
+    /// Only synced data survives.
     None,
-    /// Everything.
+    /// All data survives.
     All,
-    /// Some of what was not synced.
+    /// A random part of the unsynced data survives.
     Some,
 }
 
-impl Luck {
-    pub(super) fn draw(chooser: &mut Rng) -> Self {
-        match chooser.below(8) {
+impl Survival {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        match rng.below(8) {
             0 | 1 => Self::None,
             2 => Self::All,
             _ => Self::Some,
         }
     }
 
-    /// How many of `count` changes that reach the disk in order did reach it.
-    pub(super) fn prefix(self, count: usize, chooser: &mut Rng) -> usize {
+    /// Returns how many of `count` ordered changes reached the disk.
+    pub(super) fn prefix(self, count: usize, rng: &mut Rng) -> usize {
         match self {
             Self::None => 0,
             Self::All => count,
-            Self::Some => chooser.below(count + 1),
+            Self::Some => rng.below(count + 1),
         }
     }
 }
 
-/// A sector as it was before a write; shorter at the end of the file.
+/// The content of a sector before a write; shorter at the end of the file.
 type Sector = Box<[u8]>;
-/// For sectors by their number: what they held before each write since they were durable, oldest first.
-type Older = BTreeMap<u64, Vec<Sector>>;
+/// By sector number, the content before each write since the sector was last durable, oldest first.
+type SectorHistory = BTreeMap<u64, Vec<Sector>>;
 
-/// A change of the length, and what it cut off.
+/// A change of the file length, and the data that it truncated.
 #[derive(Debug)]
 struct Resize {
     from: u64,
@@ -55,28 +55,29 @@ struct Resize {
     cut_at: u64,
 }
 
-/// The file as the system has it, and what it would be without the changes that are not durable.
+/// A file's current content, and the undo information for its unsynced changes.
 #[derive(Debug)]
 pub(super) struct Pages {
     file: Arc<dyn File>,
-    dirty: Older,
-    /// Sectors that a failed sync has left unwritten; only another write to their page brings them back.
-    given_up: Older,
+    dirty: SectorHistory,
+    /// Sectors that a failed sync left unwritten. Only another write to their page makes them dirty
+    /// again.
+    abandoned: SectorHistory,
     resized: Vec<Resize>,
-    /// Behind this are only zeros.
+    /// The file contains only zeros after this offset.
     end: u64,
-    /// Up to here there is room even on a full disk.
+    /// Writes up to this offset succeed even on a full disk.
     reserved: u64,
 }
 
 impl Pages {
-    /// All of the file is durable now.
+    /// Starts tracking a file whose current content is durable.
     pub(super) fn new(file: Arc<dyn File>) -> io::Result<Self> {
         let len = file.len()?;
         Ok(Self {
             file,
-            dirty: Older::new(),
-            given_up: Older::new(),
+            dirty: SectorHistory::new(),
+            abandoned: SectorHistory::new(),
             resized: Vec::new(),
             end: len,
             reserved: len,
@@ -96,13 +97,13 @@ impl Pages {
         if end > len {
             self.note_length(len);
         }
-        self.take_back(
-            offset / PAGE * PAGE / SECTOR,
-            end.div_ceil(PAGE) * PAGE / SECTOR,
+        self.redirty(
+            offset / PAGE_BYTES * PAGE_BYTES / SECTOR_BYTES,
+            end.div_ceil(PAGE_BYTES) * PAGE_BYTES / SECTOR_BYTES,
         );
-        let first = offset / SECTOR;
-        let old = self.read(first * SECTOR, end.div_ceil(SECTOR) * SECTOR)?;
-        for (sector, old) in (first..).zip(old.chunks(SECTOR as usize)) {
+        let first = offset / SECTOR_BYTES;
+        let old = self.read(first * SECTOR_BYTES, end.div_ceil(SECTOR_BYTES) * SECTOR_BYTES)?;
+        for (sector, old) in (first..).zip(old.chunks(SECTOR_BYTES as usize)) {
             self.dirty.entry(sector).or_default().push(old.into());
         }
         self.file.write_all_at(data, offset)?;
@@ -111,11 +112,11 @@ impl Pages {
         Ok(())
     }
 
-    /// Pages that are written to are dirty again as a whole.
-    fn take_back(&mut self, from: u64, to: u64) {
-        let found: Vec<u64> = self.given_up.range(from..to).map(|(at, _)| *at).collect();
+    /// Marks the abandoned sectors in `from..to` dirty again. A write dirties its whole page.
+    fn redirty(&mut self, from: u64, to: u64) {
+        let found: Vec<u64> = self.abandoned.range(from..to).map(|(at, _)| *at).collect();
         for sector in found {
-            if let Some(mut older) = self.given_up.remove(&sector) {
+            if let Some(mut older) = self.abandoned.remove(&sector) {
                 let newer = self.dirty.entry(sector).or_default();
                 older.append(newer);
                 *newer = older;
@@ -123,7 +124,7 @@ impl Pages {
         }
     }
 
-    /// Bytes of a range; zeros behind the end.
+    /// Reads a byte range, padded with zeros beyond the end of the file.
     fn read(&self, from: u64, to: u64) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; (to - from) as usize];
         let mut at = 0;
@@ -173,39 +174,39 @@ impl Pages {
         Ok(())
     }
 
-    /// Everything is durable but what an earlier sync gave up.
+    /// Makes all changes durable, except those that an earlier failed sync abandoned.
     pub(super) fn sync(&mut self) {
         self.dirty.clear();
         self.resized.clear();
     }
 
-    /// The system could not write what is dirty, and takes it for written from now on.
-    pub(super) fn give_up(&mut self) {
+    /// Models a failed sync: the kernel marks the dirty pages clean without writing them.
+    pub(super) fn abandon_dirty(&mut self) {
         for (sector, mut older) in std::mem::take(&mut self.dirty) {
-            self.given_up.entry(sector).or_default().append(&mut older);
+            self.abandoned.entry(sector).or_default().append(&mut older);
         }
     }
 
-    /// The power fails.
-    pub(super) fn lose(&mut self, luck: Luck, chooser: &mut Rng) -> io::Result<()> {
-        let (dirty, given_up) = (
+    /// Simulates a power failure.
+    pub(super) fn lose(&mut self, survival: Survival, rng: &mut Rng) -> io::Result<()> {
+        let (dirty, abandoned) = (
             std::mem::take(&mut self.dirty),
-            std::mem::take(&mut self.given_up),
+            std::mem::take(&mut self.abandoned),
         );
         let len = self.file.len()?;
-        for (sector, older) in dirty.into_iter().chain(given_up) {
-            let kept = match luck {
-                Luck::All => continue,
-                Luck::None => 0,
-                Luck::Some => chooser.below(older.len() + 1),
+        for (sector, older) in dirty.into_iter().chain(abandoned) {
+            let kept = match survival {
+                Survival::All => continue,
+                Survival::None => 0,
+                Survival::Some => rng.below(older.len() + 1),
             };
             if let Some(old) = older.get(kept) {
                 // The file may end within the sector.
-                let inside = len.saturating_sub(sector * SECTOR).min(SECTOR) as usize;
-                self.file.write_all_at(&old[..inside], sector * SECTOR)?;
+                let inside = len.saturating_sub(sector * SECTOR_BYTES).min(SECTOR_BYTES) as usize;
+                self.file.write_all_at(&old[..inside], sector * SECTOR_BYTES)?;
             }
         }
-        let kept = luck.prefix(self.resized.len(), chooser);
+        let kept = survival.prefix(self.resized.len(), rng);
         for change in self.resized.drain(kept..).rev() {
             self.file.set_len(change.from)?;
             self.file.write_all_at(&change.cut, change.cut_at)?;

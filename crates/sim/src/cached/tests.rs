@@ -1,34 +1,34 @@
-//! What is left on a disk after a kill and after a power cut.
+//! Tests of the disk state after a kill and after a power failure.
 
 use tempfile::TempDir;
 
 use super::*;
 
-struct Scene {
+struct Fixture {
     _temp: TempDir,
     fs: CachedFs,
     dir: PathBuf,
 }
 
-fn scene() -> Scene {
+fn fixture() -> Fixture {
     let temp = tempfile::tempdir().unwrap();
     let dir = temp.path().join("disk");
     fs::create_dir(&dir).unwrap();
     let fs = CachedFs::new(&dir).unwrap();
-    Scene {
+    Fixture {
         _temp: temp,
         fs,
         dir,
     }
 }
 
-impl Scene {
+impl Fixture {
     fn file(&self, name: &str) -> Arc<dyn File> {
         let path = self.dir.join(name);
         self.fs.open(&path, OpenOptions::create()).unwrap()
     }
 
-    /// A file of one letter that is durable.
+    /// Creates a durable file filled with `letter`.
     fn durable(&self, name: &str, letter: u8, len: usize) -> Arc<dyn File> {
         let file = self.file(name);
         file.write_all_at(&vec![letter; len], 0).unwrap();
@@ -42,14 +42,14 @@ impl Scene {
     }
 }
 
-/// What different power failures leave of the same thing.
-fn outcomes(prepare: impl Fn(&Scene), name: &str) -> Vec<Option<Vec<u8>>> {
+/// Returns the distinct contents of file `name` over many power failures.
+fn outcomes(prepare: impl Fn(&Fixture), name: &str) -> Vec<Option<Vec<u8>>> {
     let mut found: Vec<_> = (0..60)
         .map(|seed| {
-            let scene = scene();
-            prepare(&scene);
-            scene.fs.cut_power(seed).unwrap();
-            scene.content(name)
+            let fixture = fixture();
+            prepare(&fixture);
+            fixture.fs.cut_power(seed).unwrap();
+            fixture.content(name)
         })
         .collect();
     found.sort();
@@ -58,10 +58,10 @@ fn outcomes(prepare: impl Fn(&Scene), name: &str) -> Vec<Option<Vec<u8>>> {
 }
 
 #[test]
-fn what_is_synced_stays_and_the_rest_may_go_by_sectors() {
+fn unsynced_sectors_survive_independently() {
     let found = outcomes(
-        |scene| {
-            let file = scene.durable("a", b'o', 1024);
+        |fixture| {
+            let file = fixture.durable("a", b'o', 1024);
             file.write_all_at(&[b'n'; 1024], 0).unwrap();
         },
         "a",
@@ -72,32 +72,32 @@ fn what_is_synced_stays_and_the_rest_may_go_by_sectors() {
 }
 
 #[test]
-fn a_killed_process_leaves_everything_to_the_next_one() {
-    let scene = scene();
-    let file = scene.file("a");
-    scene.fs.kill_after(1);
+fn unsynced_writes_survive_a_kill() {
+    let fixture = fixture();
+    let file = fixture.file("a");
+    fixture.fs.kill_after(1);
     file.write_all_at(b"done", 0).unwrap();
-    assert!(!scene.fs.killed());
+    assert!(!fixture.fs.killed());
     assert!(file.write_all_at(b"lost", 0).is_err());
-    assert!(scene.fs.killed());
+    assert!(fixture.fs.killed());
     assert!(file.sync_data().is_err());
-    scene.fs.restart();
-    assert_eq!(scene.content("a").unwrap(), b"done");
-    // It was never synced, and neither was its name.
-    let seeds = (0..60).find(|seed| Luck::draw(&mut Rng::new(*seed)) == Luck::None);
-    scene.fs.cut_power(seeds.unwrap()).unwrap();
-    assert_eq!(scene.content("a"), None);
+    fixture.fs.restart();
+    assert_eq!(fixture.content("a").unwrap(), b"done");
+    // Neither the content nor the directory entry was synced.
+    let seeds = (0..60).find(|seed| Survival::draw(&mut Rng::new(*seed)) == Survival::None);
+    fixture.fs.cut_power(seeds.unwrap()).unwrap();
+    assert_eq!(fixture.content("a"), None);
 }
 
 #[test]
-fn names_go_back_in_their_order() {
+fn directory_changes_roll_back_in_order() {
     let found = outcomes(
-        |scene| {
-            scene.durable("a", b'a', 1);
-            scene.durable("b", b'b', 1);
-            let path = |name| scene.dir.join(name);
-            scene.fs.rename(&path("a"), &path("b")).unwrap();
-            scene.fs.remove_file(&path("b")).unwrap();
+        |fixture| {
+            fixture.durable("a", b'a', 1);
+            fixture.durable("b", b'b', 1);
+            let path = |name| fixture.dir.join(name);
+            fixture.fs.rename(&path("a"), &path("b")).unwrap();
+            fixture.fs.remove_file(&path("b")).unwrap();
         },
         "b",
     );
@@ -105,20 +105,20 @@ fn names_go_back_in_their_order() {
 }
 
 #[test]
-fn a_renamed_directory_takes_along_what_is_in_it() {
+fn renamed_directory_keeps_its_files() {
     for seed in 0..60 {
-        let scene = scene();
-        let (new, old) = (scene.dir.join("new"), scene.dir.join("old"));
-        scene.fs.create_dir_all(&new, 0o700).unwrap();
-        let file = scene
+        let fixture = fixture();
+        let (new, old) = (fixture.dir.join("new"), fixture.dir.join("old"));
+        fixture.fs.create_dir_all(&new, 0o700).unwrap();
+        let file = fixture
             .fs
             .open(&new.join("f"), OpenOptions::create())
             .unwrap();
         file.write_all_at(b"x", 0).unwrap();
         file.sync_data().unwrap();
-        scene.fs.rename(&new, &old).unwrap();
-        scene.fs.sync_dir(&old).unwrap();
-        scene.fs.cut_power(seed).unwrap();
+        fixture.fs.rename(&new, &old).unwrap();
+        fixture.fs.sync_dir(&old).unwrap();
+        fixture.fs.cut_power(seed).unwrap();
         let places = [new.join("f"), old.join("f")];
         let there = places.iter().filter(|place| place.exists()).count();
         assert_eq!(there, usize::from(new.exists() || old.exists()));
@@ -126,13 +126,13 @@ fn a_renamed_directory_takes_along_what_is_in_it() {
 }
 
 #[test]
-fn what_a_failed_sync_gave_up_is_not_written_by_the_next_one() {
+fn sync_does_not_retry_pages_of_a_failed_sync() {
     let found = outcomes(
-        |scene| {
-            let file = scene.durable("a", b'o', 8192);
+        |fixture| {
+            let file = fixture.durable("a", b'o', 8192);
             file.write_all_at(b"n", 0).unwrap();
             file.write_all_at(b"n", 4096).unwrap();
-            scene.fs.fail(Fault {
+            fixture.fs.fail(Fault {
                 kind: OpKind::Sync,
                 skip: 0,
                 errno: libc::EIO,
@@ -154,10 +154,10 @@ fn what_a_failed_sync_gave_up_is_not_written_by_the_next_one() {
 }
 
 #[test]
-fn a_length_that_is_taken_back_brings_its_content_along() {
+fn rolled_back_truncation_restores_content() {
     let found = outcomes(
-        |scene| {
-            let file = scene.durable("a", b'o', 1000);
+        |fixture| {
+            let file = fixture.durable("a", b'o', 1000);
             file.set_len(100).unwrap();
             file.allocate(3000).unwrap();
         },
@@ -170,14 +170,14 @@ fn a_length_that_is_taken_back_brings_its_content_along() {
 }
 
 #[test]
-fn a_full_disk_takes_what_is_reserved() {
-    let scene = scene();
-    let file = scene.file("a");
+fn full_disk_accepts_writes_to_allocated_space() {
+    let fixture = fixture();
+    let file = fixture.file("a");
     file.allocate(100).unwrap();
-    scene.fs.fill();
+    fixture.fs.fill();
     file.write_all_at(&[1; 100], 0).unwrap();
     assert!(file.write_all_at(&[1; 10], 95).is_err());
-    assert_eq!(scene.fs.free_space(&scene.dir).unwrap(), 0);
-    scene.fs.clear_faults();
+    assert_eq!(fixture.fs.free_space(&fixture.dir).unwrap(), 0);
+    fixture.fs.clear_faults();
     file.write_all_at(&[1; 10], 95).unwrap();
 }

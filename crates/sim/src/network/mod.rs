@@ -1,9 +1,11 @@
-//! The ways between members. What is sent waits in the queues of [`peer::queues`], which decide which way it takes, what is
-//! left out and what there is no room for. Connections take it from there, as bytes that members really send: streams, on
-//! which everything arrives in order until they break, and messages that go each its own way where there is no stream.
+//! Simulated peer network.
+//!
+//! Outgoing messages wait in the production queues of [`peer::queues`], which route, coalesce and
+//! drop them. Connections carry them in the real wire encoding. A stream delivers in order until it
+//! breaks. Without a stream, each message travels in its own `POST` request.
 
-mod turn;
-mod way;
+mod events;
+mod link;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,112 +15,112 @@ use peer::codec::{StreamDecoder, decode_message};
 use peer::queues::{Posted, Sent, StreamKind};
 use testkit::rng::Rng;
 
-pub use turn::Turn;
-use way::Way;
+pub use events::TransportEvent;
+use link::Link;
 
-use crate::node::ELECTION;
+use crate::node::ELECTION_TIMEOUT;
 use crate::world::Event;
 
-/// Something on its way.
+/// Bytes in flight between two members.
 #[derive(Debug)]
-pub struct Parcel {
+pub struct Packet {
     /// The sender.
     pub from: usize,
     /// The receiver.
     pub to: usize,
-    /// On which connection it was sent, if on a stream.
+    /// The number of the stream that carries the bytes; `None` for a `POST`.
     connection: Option<u64>,
     bytes: Vec<u8>,
 }
 
-/// All ways, and the general noise.
+/// All links between members, and the active network faults.
 pub struct Network {
     ids: Vec<u64>,
-    ways: Vec<Way>,
-    /// The receivers' ends of streams, by number. What is sent on others never arrives.
+    links: Vec<Link>,
+    /// The receiving ends of open streams, by number. Bytes sent on any other stream are dropped.
     readers: BTreeMap<u64, StreamDecoder>,
-    /// Until when nothing gets from one member to another.
+    /// For each link, the time until which it is cut.
     cuts: Vec<u64>,
-    /// Until when a member is not reached at one of its addresses.
+    /// For each member and address, the time until which the address is unreachable.
     closed: Vec<[u64; 2]>,
-    /// One in so many messages is lost; 0 for none.
+    /// One in this many messages is lost; 0 for none.
     loss: usize,
     loss_until: u64,
-    /// Nothing goes wrong any more.
-    is_calm: bool,
-    dice: Rng,
-    /// Counts processes and connections.
+    /// Set once all faults have stopped.
+    is_healed: bool,
+    rng: Rng,
+    /// The last number given to a link incarnation or a connection.
     number: u64,
-    /// The beginning, for clocks that only tell differences.
+    /// The `Instant` that corresponds to simulated time 0.
     epoch: Instant,
-    /// What is to happen because of what has happened.
-    planned: Vec<(u64, Event)>,
-    /// Proposals that are passed on arrive twice, which no network of etcd's does.
-    pub twice: bool,
+    /// Events that the world has yet to schedule, with their times.
+    pending_events: Vec<(u64, Event)>,
+    /// Injected bug: forwarded proposals are delivered twice, which etcd's transport never does.
+    pub duplicates_proposals: bool,
 }
 
-/// Most members there can ever be.
-const MOST: usize = 16;
+/// Maximum number of members in a run.
+const MAX_MEMBERS: usize = 16;
 
-/// Where a member is reached: at two places, of which one may fail.
+/// Returns a member's two peer URLs, one of which may be unreachable.
 fn addresses(member: usize) -> [String; 2] {
-    ["a", "b"].map(|place| format!("http://{place}{member}:2380"))
+    ["a", "b"].map(|address| format!("http://{address}{member}:2380"))
 }
 
 impl Network {
-    /// Without any member.
+    /// Creates a network without members.
     pub fn new(seed: u64) -> Self {
-        let way = |at: usize| Way::new(0, &addresses(at % MOST));
+        let link = |at: usize| Link::new(0, &addresses(at % MAX_MEMBERS));
         Self {
             ids: Vec::new(),
-            ways: (0..MOST * MOST).map(way).collect(),
+            links: (0..MAX_MEMBERS * MAX_MEMBERS).map(link).collect(),
             readers: BTreeMap::new(),
-            cuts: vec![0; MOST * MOST],
-            closed: vec![[0; 2]; MOST],
+            cuts: vec![0; MAX_MEMBERS * MAX_MEMBERS],
+            closed: vec![[0; 2]; MAX_MEMBERS],
             loss: 0,
             loss_until: 0,
-            is_calm: false,
-            dice: Rng::new(seed),
+            is_healed: false,
+            rng: Rng::new(seed),
             number: 0,
             epoch: Instant::now(),
-            planned: Vec::new(),
-            twice: false,
+            pending_events: Vec::new(),
+            duplicates_proposals: false,
         }
     }
 
-    /// A member that can be reached from now on.
+    /// Adds a member.
     pub fn add(&mut self, id: u64) {
         self.ids.push(id);
     }
 
-    /// The number of the member with this id.
+    /// Returns the number of the member with this ID.
     pub fn find(&self, id: u64) -> Option<usize> {
         self.ids.iter().position(|known| *known == id)
     }
 
-    /// The id of a member.
+    /// Returns the ID of a member.
     pub fn id(&self, member: usize) -> u64 {
         self.ids[member]
     }
 
-    /// What is to happen because of the last calls, and when.
-    pub(crate) fn take_planned(&mut self) -> Vec<(u64, Event)> {
-        std::mem::take(&mut self.planned)
+    /// Takes the events that recent calls have produced, with their times.
+    pub(crate) fn take_events(&mut self) -> Vec<(u64, Event)> {
+        std::mem::take(&mut self.pending_events)
     }
 
     fn instant(&self, now: u64) -> Instant {
         self.epoch + Duration::from_micros(now)
     }
 
-    /// A member's process has ended: what it had to say is lost, and nobody reads its connections any more.
+    /// Handles the exit of a member's process: its queued messages are lost, and its streams break.
     pub fn disconnect(&mut self, now: u64, member: usize) {
         for other in 0..self.ids.len() {
             self.number += 1;
-            let way = Way::new(self.number, &addresses(other));
-            let ended = std::mem::replace(&mut self.ways[member * MOST + other], way);
-            for connection in ended.connections.into_iter().flatten() {
-                // What the system has already may still arrive.
-                if self.dice.chance(50) {
+            let link = Link::new(self.number, &addresses(other));
+            let old_link = std::mem::replace(&mut self.links[member * MAX_MEMBERS + other], link);
+            for connection in old_link.connections.into_iter().flatten() {
+                // Data that has reached the kernel may still arrive.
+                if self.rng.chance(50) {
                     self.readers.remove(&connection.number);
                 }
             }
@@ -128,27 +130,29 @@ impl Network {
         }
     }
 
-    /// Nothing gets from one member to another until then. Connections break, or what is sent on them arrives late.
+    /// Cuts one direction of a link until `until`. Each stream either breaks or delivers its data
+    /// late.
     pub fn cut(&mut self, now: u64, from: usize, to: usize, until: u64) {
-        self.cuts[from * MOST + to] = until;
+        self.cuts[from * MAX_MEMBERS + to] = until;
         for kind in StreamKind::ALL {
-            if self.dice.chance(50) {
+            if self.rng.chance(50) {
                 self.break_stream(now, (from, to), kind, false);
             }
         }
     }
 
-    /// One in `loss` messages is lost until then, and somebody is not reached at one of the places.
+    /// Loses one in `loss` messages until `until`, and makes one address of a random member
+    /// unreachable.
     pub fn disturb(&mut self, loss: u64, until: u64) {
         (self.loss, self.loss_until) = (loss as usize, until);
-        let (member, place) = (self.dice.below(self.ids.len()), self.dice.below(2));
-        self.closed[member][place] = until;
+        let (member, address) = (self.rng.below(self.ids.len()), self.rng.below(2));
+        self.closed[member][address] = until;
     }
 
-    /// From now on everything arrives.
+    /// Stops all network faults.
     pub fn heal(&mut self) {
         self.loss = 0;
-        self.is_calm = true;
+        self.is_healed = true;
         self.cuts.fill(0);
         self.closed.fill([0; 2]);
     }
@@ -157,69 +161,70 @@ impl Network {
         self.loss > 0 && now < self.loss_until
     }
 
-    /// Whether a message sent now gets there.
+    /// Returns whether a message sent now is delivered.
     pub fn passes(&mut self, now: u64, from: usize, to: usize) -> bool {
-        let lost = self.is_noisy(now) && self.dice.below(self.loss) == 0;
-        self.cuts[from * MOST + to] <= now && !lost
+        let lost = self.is_noisy(now) && self.rng.below(self.loss) == 0;
+        self.cuts[from * MAX_MEMBERS + to] <= now && !lost
     }
 
-    /// How long something takes, in microseconds: mostly less than a millisecond, and now and then very long.
+    /// Draws a latency in microseconds: usually below a millisecond, occasionally several election
+    /// timeouts.
     pub fn delay(&mut self, now: u64) -> u64 {
         let rare = if self.is_noisy(now) { 50 } else { 4000 };
-        let most = if !self.is_calm && self.dice.below(rare) == 0 {
-            4 * ELECTION.as_micros() as usize
-        } else if self.dice.below(30) == 0 {
+        let max_delay = if !self.is_healed && self.rng.below(rare) == 0 {
+            4 * ELECTION_TIMEOUT.as_micros() as usize
+        } else if self.rng.below(30) == 0 {
             60_000
         } else {
-            self.dice.pick(&[300, 300, 300, 900, 900, 5_000])
+            self.rng.pick(&[300, 300, 300, 900, 900, 5_000])
         };
-        40 + self.dice.below(most) as u64
+        40 + self.rng.below(max_delay) as u64
     }
 
-    /// A member has something to say to another one.
+    /// Queues a Raft message.
     pub fn send(&mut self, now: u64, from: usize, to: usize, message: Message) {
         let instant = self.instant(now);
-        let way = &mut self.ways[from * MOST + to];
-        match way.streams.send(message.clone(), || instant) {
+        let link = &mut self.links[from * MAX_MEMBERS + to];
+        match link.streams.send(message.clone(), || instant) {
             Sent::Waits(kind) => {
-                if let Some(connection) = &mut way.connections[kind as usize] {
+                if let Some(connection) = &mut link.connections[kind as usize] {
                     connection.accepted.push_back(message);
                 }
-                self.plan_writing(now, (from, to), kind);
+                self.schedule_write(now, (from, to), kind);
             }
             Sent::Full(..) => self.report_unreachable(now, from, to),
-            Sent::Alone(message) => match way.posts.push(message) {
+            Sent::Alone(message) => match link.posts.push(message) {
                 Posted::Waits | Posted::Closed => {}
                 Posted::Starts => {
-                    let life = way.life;
-                    self.plan(now + 20, Turn::Post { from, to, life });
+                    let incarnation = link.incarnation;
+                    self.schedule(now + 20, TransportEvent::Post { from, to, incarnation });
                 }
                 Posted::Full(_) => self.report_unreachable(now, from, to),
             },
         }
     }
 
-    fn plan(&mut self, time: u64, turn: Turn) {
-        self.planned.push((time, Event::Network(turn)));
+    fn schedule(&mut self, time: u64, event: TransportEvent) {
+        self.pending_events.push((time, Event::Network(event)));
     }
 
     fn report_unreachable(&mut self, now: u64, from: usize, to: usize) {
-        self.planned.push((now, Event::Unreachable { from, to }));
+        self.pending_events.push((now, Event::Unreachable { from, to }));
     }
 
-    /// What the receiver reads.
+    /// Decodes the messages in a packet.
     ///
     /// # Panics
-    /// When members do not understand each other.
-    pub fn receive(&mut self, parcel: &Parcel) -> Vec<Message> {
-        let Some(number) = parcel.connection else {
-            return vec![decode_message(&parcel.bytes).expect("a member's own bytes")];
+    /// If the bytes cannot be decoded.
+    pub fn receive(&mut self, packet: &Packet) -> Vec<Message> {
+        let Some(number) = packet.connection else {
+            return vec![decode_message(&packet.bytes).expect("a member's own bytes")];
         };
         let Some(decoder) = self.readers.get_mut(&number) else {
             return Vec::new();
         };
         let mut messages = Vec::new();
-        decoder.push(&parcel.bytes);
+        decoder.push(&packet.bytes);
         while let Some(frame) = decoder.decode().expect("a member's own bytes") {
             messages.extend(frame.message);
         }
@@ -227,7 +232,7 @@ impl Network {
     }
 }
 
-/// Whether the network of [`Network::twice`] delivers it twice.
+/// Returns whether `message` is a proposal; see [`Network::duplicates_proposals`].
 fn is_proposal(message: &Message) -> bool {
     message.r#type == MessageType::MsgProp as i32
 }

@@ -1,82 +1,86 @@
-//! The clocks of a computer. None of them shows the true time.
+//! Host clocks, with drift, jumps and suspension.
 
 use std::time::Duration;
 
-/// What the wall clock shows when a run begins, more or less: some day in 2026.
-const TODAY: u64 = 1_780_000_000;
+/// The approximate wall-clock time at the start of a run, in Unix seconds (a day in 2026).
+const START_UNIX_SECS: u64 = 1_780_000_000;
 
-/// See the module's text. All times are microseconds since the run began, and true; they are asked about in order.
+/// The monotonic clock and wall clock of a host.
+///
+/// All `now` arguments are true simulated time, in microseconds since the start of the run, and
+/// must not decrease.
 #[derive(Debug)]
 pub struct Clocks {
-    /// How much faster than time they go, in millionths.
-    drift: i64,
-    /// When the process started: it counts from there.
+    /// How much faster than true time the clocks run, in parts per million.
+    drift_ppm: i64,
+    /// The monotonic time at which the process started.
     epoch: Duration,
-    /// The last time in which the machine stood still.
-    still: (u64, u64),
-    /// How long it did before that.
-    stood: u64,
-    /// How far the wall clock is ahead.
-    set: i64,
+    /// The start and end of the latest suspension.
+    suspension: (u64, u64),
+    /// The total length of earlier suspensions.
+    suspended_before: u64,
+    /// The offset of the wall clock, in microseconds.
+    wall_offset: i64,
 }
 
 impl Clocks {
-    /// For a computer that has been running since the beginning.
-    pub fn new(drift: i64) -> Self {
+    /// Creates the clocks of a host that has been up since the start of the run.
+    pub fn new(drift_ppm: i64) -> Self {
         Self {
-            drift,
+            drift_ppm,
             epoch: Duration::ZERO,
-            still: (0, 0),
-            stood: 0,
-            set: 0,
+            suspension: (0, 0),
+            suspended_before: 0,
+            wall_offset: 0,
         }
     }
 
-    /// They go faster by so many millionths.
-    pub fn hurry(&mut self, millionths: i64) {
-        self.drift += millionths;
+    /// Speeds the clocks up by `ppm` parts per million.
+    pub fn add_drift(&mut self, ppm: i64) {
+        self.drift_ppm += ppm;
     }
 
-    /// The wall clock is set forward, or back.
-    pub fn set(&mut self, by: i64) {
-        self.set += by;
+    /// Moves the wall clock forward, or back if `micros` is negative.
+    pub fn shift_wall_clock(&mut self, micros: i64) {
+        self.wall_offset += micros;
     }
 
-    /// The machine stands still until then. Its processes' clock does, too, as in a virtual machine or a laptop.
-    pub fn stop(&mut self, now: u64, until: u64) {
-        let (from, end) = self.still;
+    /// Suspends the host until `until`. The monotonic clock stops too, as in a virtual machine or
+    /// laptop.
+    pub fn suspend(&mut self, now: u64, until: u64) {
+        let (from, end) = self.suspension;
         if now < end {
-            self.still.1 = end.max(until);
+            self.suspension.1 = end.max(until);
         } else {
-            self.stood += end - from;
-            self.still = (now, until);
+            self.suspended_before += end - from;
+            self.suspension = (now, until);
         }
     }
 
-    /// A process starts.
+    /// Records the start of a process.
     pub fn start(&mut self, now: u64) {
         self.epoch = self.monotonic(now);
     }
 
-    /// How long the process has been running, as it measures that.
+    /// Returns the process's uptime by its own monotonic clock.
     pub fn since_start(&self, now: u64) -> Duration {
         self.monotonic(now).saturating_sub(self.epoch)
     }
 
-    /// What the wall clock shows, since 1970.
-    pub fn since_1970(&self, now: u64) -> Duration {
-        let shown = TODAY * 1_000_000 + self.drifted(now);
-        Duration::from_micros(shown.saturating_add_signed(self.set))
+    /// Returns the wall-clock time since the Unix epoch.
+    pub fn unix_time(&self, now: u64) -> Duration {
+        let shown = START_UNIX_SECS * 1_000_000 + self.drifted(now);
+        Duration::from_micros(shown.saturating_add_signed(self.wall_offset))
     }
 
     fn monotonic(&self, now: u64) -> Duration {
-        let (from, until) = self.still;
-        let stood = self.stood + now.min(until).saturating_sub(from);
-        Duration::from_micros(self.drifted(now - stood))
+        let (from, until) = self.suspension;
+        let suspended = self.suspended_before + now.min(until).saturating_sub(from);
+        Duration::from_micros(self.drifted(now - suspended))
     }
 
     fn drifted(&self, time: u64) -> u64 {
-        time.saturating_add_signed(time as i64 * self.drift / 1_000_000)
+        time.saturating_add_signed(time as i64 * self.drift_ppm / 1_000_000)
     }
 }
 
@@ -85,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_stands_still_with_the_machine_and_never_goes_back() {
+    fn monotonic_clock_stops_during_suspension() {
         let mut clocks = Clocks::new(0);
         clocks.start(100);
         let shows = |clocks: &Clocks, now, shown| {
@@ -96,21 +100,21 @@ mod tests {
             );
         };
         shows(&clocks, 150, 50);
-        clocks.stop(200, 500);
+        clocks.suspend(200, 500);
         shows(&clocks, 250, 100);
-        clocks.stop(300, 700);
+        clocks.suspend(300, 700);
         shows(&clocks, 650, 100);
         shows(&clocks, 750, 150);
-        clocks.stop(800, 900);
+        clocks.suspend(800, 900);
         shows(&clocks, 1000, 300);
     }
 
     #[test]
     fn only_the_wall_clock_can_be_set() {
         let mut clocks = Clocks::new(0);
-        clocks.set(-5_000_000);
+        clocks.shift_wall_clock(-5_000_000);
         let now = 3_000_000;
         assert_eq!(clocks.since_start(now), Duration::from_secs(3));
-        assert_eq!(clocks.since_1970(now), Duration::from_secs(TODAY - 2));
+        assert_eq!(clocks.unix_time(now), Duration::from_secs(START_UNIX_SECS - 2));
     }
 }

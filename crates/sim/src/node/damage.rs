@@ -1,4 +1,4 @@
-//! Records of the database file that change though nobody writes them.
+//! Record corruption in a member's database file.
 
 use std::fs::File;
 use std::io;
@@ -7,25 +7,26 @@ use std::path::Path;
 
 use api::RawKv;
 
-/// A page with nothing in it.
-const EMPTY: [u8; 4096] = [0; 4096];
+const ZERO_PAGE: [u8; 4096] = [0; 4096];
 
-/// A record as it was stored, and what became of it.
+/// The original and corrupted bytes of a record.
 #[derive(Debug)]
-struct Spot {
+struct CorruptedRecord {
     revision: i64,
-    right: Vec<u8>,
-    wrong: Vec<u8>,
+    original: Vec<u8>,
+    corrupted: Vec<u8>,
 }
 
-/// What was changed on a computer. What it was remains known: a power failure can bring back pages as they were in between.
+/// The records corrupted on one host. They are remembered even after a repair, because a power
+/// failure can bring back corrupted pages.
 #[derive(Debug, Default)]
 pub struct Damage {
-    spots: Vec<Spot>,
+    corruptions: Vec<CorruptedRecord>,
 }
 
 impl Damage {
-    /// Changes a byte of a record's key or value, wherever the record stands in the file. `false` if it does not.
+    /// Flips a bit in the key or value of every copy of `record` in the file. Returns `false` if
+    /// the file has none.
     pub fn inflict(&mut self, file: &Path, record: &RawKv, byte: usize) -> io::Result<bool> {
         let (mut key, mut value) = (record.key().to_vec(), record.value().to_vec());
         let byte = byte % (key.len() + value.len()).max(1);
@@ -35,67 +36,68 @@ impl Damage {
         *changed ^= 1;
         let pair = record.to_kv();
         let (create, modified) = (pair.create_revision, pair.mod_revision);
-        let wrong = RawKv::encode(&key, create, modified, pair.version, &value, pair.lease);
-        let spot = Spot {
+        let corrupted = RawKv::encode(&key, create, modified, pair.version, &value, pair.lease);
+        let corruption = CorruptedRecord {
             revision: modified,
-            right: record.encoded().to_vec(),
-            wrong: wrong.encoded().to_vec(),
+            original: record.encoded().to_vec(),
+            corrupted: corrupted.encoded().to_vec(),
         };
-        let found = replace(file, [(&spot.right[..], &spot.wrong[..])])?;
+        let found = replace(file, [(&corruption.original[..], &corruption.corrupted[..])])?;
         if found {
-            self.spots.push(spot);
+            self.corruptions.push(corruption);
         }
         Ok(found)
     }
 
-    /// Restores every record but those of the revisions to `keep`.
-    pub fn mend(&self, file: &Path, keep: &[i64]) -> io::Result<()> {
+    /// Restores every record except those at the revisions in `keep`.
+    pub fn restore(&self, file: &Path, keep: &[i64]) -> io::Result<()> {
         if !self.has_happened() || !file.exists() {
             return Ok(());
         }
-        let spots = self
-            .spots
+        let corruptions = self
+            .corruptions
             .iter()
-            .filter(|spot| !keep.contains(&spot.revision));
-        replace(file, spots.map(|spot| (&spot.wrong[..], &spot.right[..])))?;
+            .filter(|corruption| !keep.contains(&corruption.revision));
+        replace(file, corruptions.map(|corruption| (&corruption.corrupted[..], &corruption.original[..])))?;
         Ok(())
     }
 
-    /// Whether a record of this revision was ever changed.
+    /// Returns whether a record of this revision was ever corrupted.
     pub fn has_hit(&self, revision: i64) -> bool {
-        self.spots.iter().any(|spot| spot.revision == revision)
+        self.corruptions.iter().any(|corruption| corruption.revision == revision)
     }
 
-    /// Whether there was ever any.
+    /// Returns whether any record was ever corrupted.
     pub fn has_happened(&self) -> bool {
-        !self.spots.is_empty()
+        !self.corruptions.is_empty()
     }
 }
 
-/// Where some bytes stand.
-fn find<'a>(text: &'a [u8], wanted: &'a [u8]) -> impl Iterator<Item = usize> + 'a {
-    let windows = text.windows(wanted.len()).enumerate();
-    windows.filter_map(move |(at, window)| (window == wanted).then_some(at))
+/// Returns the offsets at which `needle` occurs.
+fn find<'a>(bytes: &'a [u8], needle: &'a [u8]) -> impl Iterator<Item = usize> + 'a {
+    let windows = bytes.windows(needle.len()).enumerate();
+    windows.filter_map(move |(at, window)| (window == needle).then_some(at))
 }
 
-/// A database without the room that it has at its end, which is most of it.
-fn used(text: &[u8]) -> &[u8] {
-    let mut pages = text.chunks(EMPTY.len());
-    let last = pages.rposition(|page| page != &EMPTY[..page.len()]);
-    let end = last.map_or(0, |last| (last + 1) * EMPTY.len());
-    &text[..end.min(text.len())]
+/// Strips the trailing zero pages, which make up most of a database file.
+fn used(bytes: &[u8]) -> &[u8] {
+    let mut pages = bytes.chunks(ZERO_PAGE.len());
+    let last = pages.rposition(|page| page != &ZERO_PAGE[..page.len()]);
+    let end = last.map_or(0, |last| (last + 1) * ZERO_PAGE.len());
+    &bytes[..end.min(bytes.len())]
 }
 
-/// Replaces bytes by others in a file, behind the back of who has it open; whether any were found.
+/// Replaces byte strings in a file, even while it is open elsewhere. Returns whether any were
+/// found.
 fn replace<'a>(
     path: &Path,
     pairs: impl IntoIterator<Item = (&'a [u8], &'a [u8])>,
 ) -> io::Result<bool> {
-    let text = std::fs::read(path)?;
+    let bytes = std::fs::read(path)?;
     let file = File::options().write(true).open(path)?;
     let mut found = false;
     for (from, to) in pairs {
-        for at in find(used(&text), from) {
+        for at in find(used(&bytes), from) {
             file.write_all_at(to, at as u64)?;
             found = true;
         }

@@ -1,4 +1,5 @@
-//! A deterministic [`Runtime`]: time advances only when the world sets it, and ready tasks run in the order of their creation.
+//! Deterministic [`Runtime`]: time advances only when the world sets it, and ready tasks run in
+//! creation order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,7 +14,7 @@ use peer::BoxFuture;
 
 use super::lock;
 
-/// Work for a thread of its own, and that thread's name.
+/// A blocking job, and the name of the thread that production would run it on.
 pub type Job = (&'static str, Box<dyn FnOnce() + Send>);
 
 #[derive(Default)]
@@ -28,10 +29,10 @@ struct State {
     jobs: Vec<Job>,
 }
 
-/// What the member sees of the executor.
+/// The member's handle to the executor.
 #[derive(Clone)]
 pub struct Handle {
-    /// The instant that stands for the start of the process.
+    /// The `Instant` that corresponds to the start of the process.
     epoch: Instant,
     state: Arc<Mutex<State>>,
 }
@@ -103,7 +104,7 @@ impl Wake for TaskWaker {
 
 /// The tasks of one process. Dropping it drops them.
 pub struct Executor {
-    /// For the member.
+    /// The [`Runtime`] handle for the member.
     pub handle: Handle,
     tasks: BTreeMap<u64, (BoxFuture<'static, ()>, Waker)>,
     next_id: u64,
@@ -170,19 +171,19 @@ impl Executor {
         }
     }
 
-    /// When the next timer expires.
+    /// Returns the deadline of the next timer.
     pub fn next_timer(&self) -> Option<Instant> {
         let state = lock(&self.handle.state);
         let ((deadline, _), _) = state.timers.first_key_value()?;
         Some(self.handle.epoch + *deadline)
     }
 
-    /// The number of blocking jobs that wait.
+    /// Returns the number of pending blocking jobs.
     pub fn jobs(&self) -> usize {
         lock(&self.handle.state).jobs.len()
     }
 
-    /// Takes one of them. Their threads would run in any order.
+    /// Takes the pending job selected by `choice`. Real threads could run in any order.
     pub fn take_job(&self, choice: usize) -> Option<Job> {
         let jobs = &mut lock(&self.handle.state).jobs;
         (!jobs.is_empty()).then(|| jobs.remove(choice % jobs.len()))

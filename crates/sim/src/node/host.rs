@@ -1,4 +1,4 @@
-//! The computer that a member runs on: its disk, its clocks, and what goes wrong with them.
+//! Simulated host: a member's disk, clocks and injected faults.
 
 use std::io;
 use std::path::Path;
@@ -15,99 +15,100 @@ use super::clocks::Clocks;
 use super::damage::Damage;
 use super::probe::Probe;
 use super::process::Process;
-use super::start::{self, Flags, Start};
+use super::start::{self, Flags, StartParams};
 use crate::cached::CachedFs;
-use crate::script::Broken;
-use crate::witness::Witness;
+use crate::script::InjectedBug;
+use crate::oracle::Oracle;
 
 /// `--initial-cluster-token` of all members.
 pub(super) const TOKEN: &str = "sim";
-/// Ports of founding members whose ids share their lowest 16 bits, which request ids begin with. Nobody ever connects to
-/// them.
+/// Peer ports of the initial members, chosen so that the member IDs share their lowest 16 bits,
+/// which form the prefix of request IDs. Nothing connects to these ports.
 const PORTS: [u16; 5] = [1190, 5649, 10676, 26584, 31913];
-/// Those bits.
-const SHARED: u64 = 0xe5bf;
+/// The lowest 16 bits that member IDs share.
+const SHARED_ID_BITS: u64 = 0xe5bf;
 
-/// How much faster than time the clocks of members go, in millionths.
-const DRIFTS: [i64; 5] = [0, 200, -200, 90, -40];
-/// The same where nobody can rely on them.
-const HURRY: i64 = 300_000;
+/// Clock drift of each host, in parts per million.
+const DRIFTS_PPM: [i64; 5] = [0, 200, -200, 90, -40];
+/// Additional drift under [`InjectedBug::Clocks`], in parts per million.
+const EXCESSIVE_DRIFT_PPM: i64 = 300_000;
 
 /// Why a process did not start.
 #[derive(Debug)]
-pub enum Refused {
-    /// It was killed, or a fault that was injected kept it from that.
+pub enum StartFailure {
+    /// The process was killed or hit an injected fault.
     Fault,
-    /// An earlier process has found out that the data are not what was stored.
-    Condemned,
-    /// It found something in its files that it does not go on from.
-    Files(String),
+    /// An earlier process found the data corrupt and marked the directory.
+    MarkedCorrupt,
+    /// The process rejected its files with this error.
+    BadFiles(String),
 }
 
-/// A simulated computer with one member's data directory.
+/// A simulated machine with one member's data directory.
 pub struct Host {
-    /// By this the script names it.
+    /// The number by which scripts refer to the host.
     pub number: usize,
-    /// The member's id.
+    /// The member ID.
     pub id: u64,
-    /// Its disk.
+    /// The host's disk.
     pub disk: CachedFs,
-    /// The process, if it runs.
+    /// The running process, if any.
     pub process: Option<Process>,
-    /// Counts processes: work that was planned for an earlier one is not done.
-    pub life: u64,
-    /// Until then the process stands still.
+    /// Number of process starts. Work scheduled for an earlier incarnation is dropped.
+    pub incarnation: u64,
+    /// The process is paused until this time.
     pub paused_until: u64,
-    /// Until then nothing is written to the log.
+    /// Log writes are stalled until this time.
     pub log_until: u64,
-    /// Until then nothing is applied.
+    /// Apply is stalled until this time.
     pub apply_until: u64,
-    /// It was told to go, or is not wanted yet.
+    /// The member must not be started: it has left the cluster, or has not joined yet.
     pub gone: bool,
-    /// When its process ends, that is because the power fails.
+    /// The next process exit is a power failure.
     pub loses_power: bool,
-    /// What has ever been wrong with the database file,
+    /// All corruption ever injected into the database file.
     pub damage: Damage,
-    /// and whether something is now.
+    /// Whether the database file currently has a corrupt record.
     pub is_damaged: bool,
     /// Revisions whose corrupt records the member has listed in its marker file. These stay corrupt across restarts.
     listed: Vec<i64>,
-    /// Its database has another history than the cluster.
+    /// Whether the database's history has diverged from the cluster's.
     pub is_diverged: bool,
-    /// It stands for an etcd member: it runs no safeguards, and supplies neither digests nor records.
+    /// Whether the member stands in for etcd: it runs no safeguards, and supplies neither digests
+    /// nor records.
     pub is_etcd: bool,
     /// `--max-learners` of its last start.
     pub max_learners: usize,
-    /// It was proposed as a member and has not been started yet.
+    /// The member's addition was proposed, and it has not been started yet.
     pub is_expected: bool,
-    /// What all of its processes have counted.
+    /// Metrics, accumulated over all incarnations.
     pub metrics: Arc<Metrics>,
-    /// Its data must never be used again.
-    pub condemned: bool,
-    /// When its last process ended.
-    pub ended_at: u64,
-    /// Since when its process has announced a shutdown.
+    /// The member shut down on corruption, and its data must never be used again.
+    pub marked_corrupt: bool,
+    /// When the last process exited.
+    pub exited_at: u64,
+    /// When the running process announced its shutdown.
     pub stopping_since: Option<u64>,
-    /// The member that takes its place, once there is one,
+    /// The host that replaces this member, once there is one.
     pub successor: Option<usize>,
-    /// and has a vote.
+    /// Whether the replacement is complete.
     pub replaced: bool,
-    /// Its clocks.
+    /// The host's clocks.
     pub clocks: Clocks,
     pub(super) dirs: DataDir,
-    /// Its peer URL.
+    /// The member's peer URL.
     pub url: String,
     initial_cluster: String,
     existing: bool,
-    /// It has the log that a member joins with.
+    /// Whether the initial WAL of a joining member has been created.
     prepared: bool,
-    /// Injected failures that its disk had seen when the process started.
+    /// The disk's count of injected failures when the process started.
     faults: u64,
 }
 
 impl Host {
-    /// The founding members of a cluster, with their disks below `dir`.
-    pub fn founders(dir: &Path, count: usize) -> io::Result<Vec<Self>> {
+    /// Creates the hosts of a new cluster, with their disks under `dir`.
+    pub fn initial_members(dir: &Path, count: usize) -> io::Result<Vec<Self>> {
         let url = |number: usize| format!("http://127.0.0.1:{}", PORTS[number]);
         let names = (0..count).map(|number| format!("m{number}={}", url(number)));
         let initial_cluster = names.collect::<Vec<_>>().join(",");
@@ -122,13 +123,13 @@ impl Host {
             .collect()
     }
 
-    /// A computer for a member that joins. One that is `added` at a time, in seconds since 1970, gets its id from that, as
-    /// etcd's members do.
+    /// Creates the host of a joining member. If `added` gives the Unix time of the addition, the
+    /// member ID is derived from it, as in etcd.
     pub fn joiner(dir: &Path, number: usize, added: Option<i64>) -> io::Result<Self> {
         let url = format!("http://127.0.0.1:{}", 60_000 + number);
         let id = match added {
             Some(_) => cluster::member_id(std::slice::from_ref(&url), "", added),
-            None => ((number as u64) << 32) | SHARED,
+            None => ((number as u64) << 32) | SHARED_ID_BITS,
         };
         let mut host = Self::new(dir, number, id, url)?;
         host.initial_cluster = format!("m{number}={}", host.url);
@@ -144,7 +145,7 @@ impl Host {
             id,
             disk: CachedFs::new(&root)?,
             process: None,
-            life: 0,
+            incarnation: 0,
             paused_until: 0,
             log_until: 0,
             apply_until: 0,
@@ -158,12 +159,12 @@ impl Host {
             max_learners: 0,
             is_expected: false,
             metrics: Arc::new(Metrics::new(process::SERVER_VERSION, id)),
-            condemned: false,
-            ended_at: 0,
+            marked_corrupt: false,
+            exited_at: 0,
             stopping_since: None,
             successor: None,
             replaced: false,
-            clocks: Clocks::new(DRIFTS[number % DRIFTS.len()]),
+            clocks: Clocks::new(DRIFTS_PPM[number % DRIFTS_PPM.len()]),
             dirs: DataDir::new(&root.join("data"), None),
             url,
             initial_cluster: String::new(),
@@ -173,12 +174,12 @@ impl Host {
         })
     }
 
-    /// The member's data directory.
+    /// Returns the member's data directory.
     pub fn data_dir(&self) -> &Path {
         &self.dirs.root
     }
 
-    /// The member as it is added to a cluster.
+    /// Returns the member's record for adding it as a learner.
     pub fn as_learner(&self) -> cluster::Member {
         cluster::Member {
             id: self.id,
@@ -188,7 +189,7 @@ impl Host {
         }
     }
 
-    /// Its directory is ready for a member that joins.
+    /// Creates the initial WAL of a joining member, unless that is done already.
     pub fn prepare_to_join(&mut self, cluster_id: u64) -> Result<(), wal::Error> {
         if std::mem::replace(&mut self.prepared, true) {
             return Ok(());
@@ -197,30 +198,31 @@ impl Host {
         start::prepare_to_join(&fs, &self.dirs.root, self.id, cluster_id)
     }
 
-    /// The process, with its clocks set to what they show at true time `now`.
+    /// Returns the process, after setting its clocks for true time `now`.
     pub fn enter(&mut self, now: u64) -> Option<&mut Process> {
         let process = self.process.as_mut()?;
         process
             .executor
-            .set_time(self.clocks.since_start(now), self.clocks.since_1970(now));
+            .set_time(self.clocks.since_start(now), self.clocks.unix_time(now));
         Some(process)
     }
 
-    /// Whether the member's log may have lost entries, so that it does not vote.
+    /// Returns whether the member's log may have lost entries, so that it does not vote.
     pub fn has_incomplete_log(&self) -> bool {
         self.disk.exists(&self.dirs.marker(Marker::IncompleteLog))
     }
 
-    /// The promise is broken that this is about, if it is one that the computer gives.
-    pub fn break_promise(&mut self, broken: Broken) {
-        match broken {
-            Broken::Syncs => self.disk.lie(),
-            Broken::Clocks => self.clocks.hurry(HURRY),
+    /// Injects `bug` if it concerns the host's disk or clocks.
+    pub fn inject_bug(&mut self, bug: InjectedBug) {
+        match bug {
+            InjectedBug::Syncs => self.disk.ignore_syncs(),
+            InjectedBug::Clocks => self.clocks.add_drift(EXCESSIVE_DRIFT_PPM),
             _ => {}
         }
     }
 
-    /// Memory changes a byte of a record that the database has; `false` if it does not have it.
+    /// Corrupts one byte of a record in the database. Returns `false` if the file does not contain
+    /// the record.
     pub fn damage(&mut self, record: &RawKv, byte: usize) -> io::Result<bool> {
         let found = self.damage.inflict(&self.dirs.db(), record, byte)?;
         self.is_damaged |= found;
@@ -230,16 +232,17 @@ impl Host {
         Ok(found)
     }
 
-    /// Restores the corrupt records that the member could not know of after a restart. Those in its marker file stay.
-    pub fn mend_unlisted(&mut self) -> io::Result<()> {
+    /// Restores the corrupt records that the member could not detect after a restart. Those in its
+    /// marker file stay corrupt.
+    pub fn restore_unlisted_records(&mut self) -> io::Result<()> {
         self.is_damaged = !self.listed.is_empty();
-        self.damage.mend(&self.dirs.db(), &self.listed)
+        self.damage.restore(&self.dirs.db(), &self.listed)
     }
 
     /// Restores all corrupt records.
-    pub fn mend(&mut self) -> io::Result<()> {
+    pub fn restore_records(&mut self) -> io::Result<()> {
         self.listed.clear();
-        self.mend_unlisted()
+        self.restore_unlisted_records()
     }
 
     /// Starts the process.
@@ -247,28 +250,28 @@ impl Host {
         &mut self,
         now: u64,
         flags: &Flags,
-        broken: Broken,
-        witness: &Arc<Witness>,
-    ) -> Result<(), Refused> {
-        self.life += 1;
+        bug: InjectedBug,
+        oracle: &Arc<Oracle>,
+    ) -> Result<(), StartFailure> {
+        self.incarnation += 1;
         self.clocks.start(now);
         let probe = Probe {
             number: self.number,
-            witness: Arc::clone(witness),
+            oracle: Arc::clone(oracle),
             is_damaged: self.is_damaged.into(),
             is_diverged: false.into(),
-            forgets_leases: broken == Broken::Leases && self.number == 1,
+            forgets_leases: bug == InjectedBug::Leases && self.number == 1,
         };
-        let start = Start {
+        let start = StartParams {
             initial_cluster: &self.initial_cluster,
             url: &self.url,
             existing: self.existing,
             is_etcd: self.is_etcd,
             dir: &self.dirs.root,
-            life: self.life,
-            unix_time: self.clocks.since_1970(now),
+            incarnation: self.incarnation,
+            unix_time: self.clocks.unix_time(now),
             flags,
-            broken,
+            bug,
             probe: Arc::new(probe),
             metrics: &self.metrics,
         };
@@ -279,22 +282,22 @@ impl Host {
                 self.process = Some(process);
                 Ok(())
             }
-            Err(_) if self.disk.killed() || self.has_met_faults() => Err(Refused::Fault),
+            Err(_) if self.disk.killed() || self.has_hit_faults() => Err(StartFailure::Fault),
             Err(StartError::Fatal { message, .. }) if message == bootstrap::DATA_DIVERGED => {
-                Err(Refused::Condemned)
+                Err(StartFailure::MarkedCorrupt)
             }
-            Err(error) => Err(Refused::Files(error.to_string())),
+            Err(error) => Err(StartFailure::BadFiles(error.to_string())),
         }
     }
 
-    /// Whether a call of the process that runs, or of the start that failed, was made to fail.
-    pub fn has_met_faults(&self) -> bool {
+    /// Returns whether the current process, or the last failed start, hit an injected disk fault.
+    pub fn has_hit_faults(&self) -> bool {
         self.disk.failures() > self.faults
     }
 
-    /// The process is killed at once.
+    /// Kills the process immediately.
     pub fn kill(&mut self) {
-        let is_intact = !self.disk.killed() && !self.has_met_faults();
+        let is_intact = !self.disk.killed() && !self.has_hit_faults();
         self.disk.kill_after(0);
         if let Some(process) = self.process.take() {
             // A record is in the marker file before it counts as unrepaired, unless the disk has failed.

@@ -1,4 +1,4 @@
-//! One member: a host with a disk and clocks, and the production member that runs on it.
+//! Simulated node: a host with a disk and clocks, and the production member that runs on it.
 
 mod clocks;
 mod damage;
@@ -10,7 +10,7 @@ mod process;
 mod start;
 mod tampering;
 
-pub use host::{Host, Refused};
+pub use host::{Host, StartFailure};
 pub use peers::{Outgoing, Request, Respond};
 pub use process::Process;
 pub use start::Flags;
@@ -19,8 +19,8 @@ pub use tampering::LogCopy;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The usual election timeout.
-pub const ELECTION: Duration = Duration::from_millis(100);
+/// The typical election timeout.
+pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Locks a mutex. The simulator has one thread; the locks only satisfy the member's `Send` bounds.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

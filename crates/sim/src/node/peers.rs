@@ -1,5 +1,5 @@
-//! The simulated [`Network`]: whatever the member sends goes into an outbox, which the world delivers, delays or loses. A
-//! request is served by the addressee's production [`PeerApi`].
+//! Simulated [`Network`]: everything that the member sends goes into an outbox, which the world
+//! delivers, delays or loses. The target's production [`PeerApi`] serves each request.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -26,17 +26,18 @@ type Serve = Box<dyn FnOnce(Arc<dyn PeerApi>, bool) -> BoxFuture<'static, Respon
 pub struct Request {
     /// The peer's URL.
     pub url: String,
-    /// Computes the response on the peer. The flag says that the peer stands for etcd, and lacks Stele's own routes.
+    /// Computes the response on the peer. The flag is set if the peer stands in for etcd and lacks
+    /// Stele's own routes.
     pub serve: Serve,
 }
 
-/// What a process has sent.
+/// An item in a process's outbox.
 pub enum Outgoing {
-    /// A raft message.
+    /// A Raft message.
     Message(Message),
-    /// A database.
+    /// A snapshot with its database.
     Snapshot(SnapshotToSend),
-    /// A request.
+    /// A request to a peer.
     Request(Request),
     /// The response to a request of the member with this number.
     Response(usize, Respond),
@@ -49,7 +50,7 @@ pub struct Peers {
     pub outbox: Mutex<Vec<Outgoing>>,
     /// Since when each peer has been reachable.
     pub active: Mutex<BTreeMap<u64, Instant>>,
-    /// Where arriving messages go.
+    /// The receiver of incoming messages.
     pub sink: Mutex<Option<Arc<dyn Sink>>>,
 }
 
@@ -92,7 +93,7 @@ impl Peers {
     }
 }
 
-/// A call whose response can itself be an error.
+/// Adapts a call whose response can itself be an error.
 fn forwarded<'a, T: 'a, E: 'a>(call: PeerFuture<'a, Result<T, E>>) -> PeerFuture<'a, T, ForwardError<E>> {
     Box::pin(async move { call.await?.map_err(ForwardError::Answer) })
 }
@@ -114,7 +115,7 @@ impl Network for Peers {
         lock(&self.outbox).push(Outgoing::Snapshot(snapshot));
     }
 
-    // The simulated network routes by id, and connects every pair of hosts.
+    // The simulated network routes by ID, and connects every pair of hosts.
     fn add_peer(&self, _: u64, _: &[String]) {}
     fn update_peer(&self, _: u64, _: &[String]) {}
     fn remove_peer(&self, _: u64) {}
@@ -208,7 +209,7 @@ impl Network for Peers {
     ) -> PeerFuture<'a, Option<Bytes>> {
         let position = position.to_vec();
         self.call(first(urls), timeout, async move |api, is_etcd| {
-            assert!(!is_etcd, "a member asks etcd for a record");
+            assert!(!is_etcd, "a member requested a record from etcd");
             api.record(position, checksum).await
         })
     }

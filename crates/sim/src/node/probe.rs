@@ -1,4 +1,5 @@
-//! Reports to the witness what a member applies and holds, so that it can be compared with the other members.
+//! Apply observer that reports a member's entries and state to the oracle, for comparison with
+//! other members.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -10,32 +11,32 @@ use member::{ApplyObserver, Member};
 use mvcc::{Event, EventSink};
 
 use super::tampering;
-use crate::witness::Witness;
+use crate::oracle::Oracle;
 
 /// A member reports its content after every entry whose index is a multiple of this.
 const CONTENT_INTERVAL: u64 = 8;
-/// A member that forgets leases loses one at every multiple of this index.
+/// With the injected lease bug, a member loses a lease at every multiple of this index.
 const FORGET_INTERVAL: u64 = 37;
 
 /// The observer of one process.
 pub struct Probe {
     pub number: usize,
-    pub witness: Arc<Witness>,
-    /// The database file has a corrupt record, so its content says nothing.
+    pub oracle: Arc<Oracle>,
+    /// The database file has a corrupt record, so its content cannot be compared.
     pub is_damaged: AtomicBool,
-    /// The store has another history than the cluster.
+    /// The store's history has diverged from the cluster's.
     pub is_diverged: AtomicBool,
-    /// The injected bug that the database loses leases.
+    /// Injected bug: the database loses leases.
     pub forgets_leases: bool,
 }
 
 impl Probe {
-    /// Whether the store has another history than the cluster.
+    /// Returns whether the store's history has diverged from the cluster's.
     pub fn is_diverged(&self) -> bool {
         self.is_diverged.load(Ordering::Relaxed)
     }
 
-    /// The store has opened a database.
+    /// Updates the probe after the store has opened a database.
     pub fn opened(&self, store: &mvcc::Store) {
         finish_compaction(store);
         self.is_diverged
@@ -48,19 +49,19 @@ impl Probe {
         let Some(position) = backend.position() else {
             return;
         };
-        self.witness
-            .lists(self.number, position, &member.membership());
+        self.oracle
+            .record_membership(self.number, position, &member.membership());
         if with_content
             && finish_compaction(member.store())
             && !self.is_damaged.load(Ordering::Relaxed)
             && !self.is_diverged()
             && let Ok(content) = content(&backend.view())
         {
-            self.witness.holds(self.number, position.index, &content);
+            self.oracle.record_content(self.number, position.index, &content);
         }
     }
 
-    /// A sink for the store that reports each change and passes it on to the watchers.
+    /// Returns an event sink that reports each change to the oracle and forwards it to `next`.
     pub fn sink(self: &Arc<Self>, next: Arc<dyn EventSink>) -> Arc<dyn EventSink> {
         Arc::new(Sink(Arc::clone(self), next))
     }
@@ -68,12 +69,12 @@ impl Probe {
 
 impl ApplyObserver for Probe {
     fn applied(&self, member: &Member, entry: &Entry) {
-        self.witness.applies(self.number, entry);
+        self.oracle.record_entry(self.number, entry);
         finish_compaction(member.store());
         if self.forgets_leases && entry.index.is_multiple_of(FORGET_INTERVAL) {
             forget_lease(&member.store().backend());
         }
-        // After a start, entries that the database has already are replayed.
+        // Skip replayed entries that the database already contains.
         if member
             .store()
             .backend()
@@ -95,7 +96,7 @@ struct Sink(Arc<Probe>, Arc<dyn EventSink>);
 impl EventSink for Sink {
     fn publish(&self, revision: i64, events: Arc<[Event]>) {
         if !self.0.is_diverged() {
-            self.0.witness.changes(self.0.number, revision, &events);
+            self.0.oracle.record_changes(self.0.number, revision, &events);
         }
         self.1.publish(revision, events);
     }
@@ -105,12 +106,13 @@ impl EventSink for Sink {
     }
 }
 
-/// The store deletes on a thread of its own. Waiting for it keeps the run deterministic. Fails if the disk does.
+/// Waits for the store's compaction thread, which keeps the run deterministic. Returns `false` on a
+/// disk failure.
 fn finish_compaction(store: &mvcc::Store) -> bool {
     store.wait_compaction(store.compact_revision()).is_ok()
 }
 
-/// Loses the record of a lease, which is not read again before the next start.
+/// Deletes the stored record of a lease. The member notices only at its next start.
 fn forget_lease(backend: &backend::Backend) {
     let leases = backend.range(Bucket::Lease, b"", None, 1);
     for (key, _) in leases.unwrap_or_default() {
@@ -120,7 +122,8 @@ fn forget_lease(backend: &backend::Backend) {
     }
 }
 
-/// A checksum of each bucket but `meta`, whose storage version each member updates on its own schedule.
+/// Returns a checksum of each bucket except `meta`, whose storage version each member updates on
+/// its own schedule.
 fn content(view: &View) -> Result<Vec<(Bucket, u32)>, backend::Error> {
     let buckets = Bucket::ALL.into_iter();
     let buckets = buckets.filter(|bucket| *bucket != Bucket::Meta);

@@ -1,4 +1,4 @@
-//! A running member: the production [`Member`], and the loops that production runs on threads.
+//! Member process: the production [`Member`], and the loops that production runs on threads.
 
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex};
@@ -16,11 +16,11 @@ use super::start::{MAX_APPLYING_ENTRIES, MAX_LOG_BYTES};
 use crate::clients::Outcome;
 use crate::world::Work;
 
-/// One life of a member. Dropping it is a kill.
+/// One incarnation of a member. Dropping it simulates a kill.
 pub struct Process {
-    /// The member.
+    /// The production member.
     pub member: Arc<Member>,
-    /// Its tasks, timers and blocking jobs.
+    /// The member's tasks, timers and blocking jobs.
     pub(crate) executor: Executor,
     /// The consensus thread and the log thread.
     pub(crate) raft: consensus::Steps,
@@ -30,20 +30,20 @@ pub struct Process {
     pub(crate) watching: watch::ManualDriver,
     pub(crate) peers: Arc<Peers>,
     pub(crate) probe: Arc<Probe>,
-    /// What the member tells its main thread.
+    /// Events for the server's main thread.
     pub(crate) events: Receiver<process::Event>,
     /// Responses to clients that the world has not collected yet.
     pub(crate) outcomes: Arc<Mutex<Vec<Outcome>>>,
-    /// The member has published itself, so it has applied everything from before its start.
+    /// The member has published its attributes, so it has applied everything from before its start.
     pub(crate) serves: bool,
-    /// Work that is scheduled already.
-    pub(crate) planned: Vec<Work>,
+    /// Work that is already scheduled.
+    pub(crate) scheduled: Vec<Work>,
     /// The earliest time for which [`Work::Timer`] is scheduled.
     pub(crate) timer_at: u64,
 }
 
 impl Process {
-    /// Where messages from peers go.
+    /// Returns the receiver of incoming peer messages.
     pub(crate) fn sink(&self) -> Arc<dyn Sink> {
         lock(&self.peers.sink)
             .clone()
@@ -65,22 +65,23 @@ impl Process {
         }));
     }
 
-    /// The process's monotonic clock.
+    /// Returns the time on the process's monotonic clock.
     pub(crate) fn now(&self) -> Instant {
         self.executor.handle.now()
     }
 
-    /// Whether the store has another history than the cluster.
+    /// Returns whether the store's history has diverged from the cluster's.
     pub(crate) fn is_diverged(&self) -> bool {
         self.probe.is_diverged()
     }
 
-    /// Whether clients can expect right responses from this member.
+    /// Returns whether clients can expect correct responses from this member.
     pub(crate) fn is_healthy(&self) -> bool {
         self.serves && !self.is_diverged() && !self.member.is_quarantined()
     }
 
-    /// Stops as [`member::Running::stop`] does, with the loops' last iterations in place of joining their threads.
+    /// Stops as [`member::Running::stop`] does, but runs the loops' last iterations instead of
+    /// joining threads.
     pub(crate) fn stop(&mut self) -> Result<(), backend::Error> {
         self.member.stop();
         self.raft.turn();
@@ -91,14 +92,14 @@ impl Process {
         self.member.close()
     }
 
-    /// Describes a queue that has outgrown its bound.
+    /// Returns a description of the queue sizes if one exceeds its bound.
     pub(crate) fn excess(&self) -> Option<String> {
         let log = self.member.node().status().log_bytes;
         let (batches, pending) = (
             self.apply.waiting(),
             self.member.store().backend().pending_bytes(),
         );
-        // Raft cannot discard what is not applied, and each request for a snapshot is a batch too.
+        // Raft cannot discard unapplied entries, and each snapshot request also counts as a batch.
         let is_excess = log > MAX_LOG_BYTES && !self.apply.is_paused()
             || batches > MAX_APPLYING_ENTRIES + 8
             || pending > 1 << 20;
@@ -110,7 +111,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Both hold parts of the member, which holds the network.
+        // Break the reference cycle: both hold parts of the member, which holds the network.
         let held = (
             std::mem::take(&mut *lock(&self.peers.outbox)),
             lock(&self.peers.sink).take(),

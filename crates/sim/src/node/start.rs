@@ -1,5 +1,6 @@
-//! Starts a member as production does: [`bootstrap::Bootstrap`] reads the files and [`member::Loaded`] assembles the parts.
-//! Only flags, bounds and intervals differ, so that a short run reaches them.
+//! Member startup, as in production: [`bootstrap::Bootstrap`] reads the files and
+//! [`member::Loaded`] assembles the parts. Only flags, limits and intervals differ, so that a short
+//! run reaches them.
 
 use std::io;
 use std::sync::Arc;
@@ -23,15 +24,17 @@ use super::executor::Executor;
 use super::peers::Peers;
 use super::probe::Probe;
 use super::process::Process;
-use crate::script::Broken;
+use crate::script::InjectedBug;
 
-/// Size of the database at which it counts as full. Also what is mapped of it.
-const QUOTA: i64 = 64 << 20;
+/// The backend quota, which is also the size of the database mapping.
+const QUOTA_BYTES: i64 = 64 << 20;
 /// Entries per digest.
 const DIGEST_SPAN: u64 = 8;
-/// Batches that may wait for the state machine at once, each of one entry at least.
+/// Maximum number of entries waiting for apply. It also bounds the batches, which have at least one
+/// entry each.
 pub(super) const MAX_APPLYING_ENTRIES: usize = 12;
-/// More than a log in memory may ever take: four times what is kept for followers, and what is not written yet.
+/// Upper bound on the in-memory log: four times the catch-up window for followers, plus unwritten
+/// entries.
 pub(super) const MAX_LOG_BYTES: usize = 4 * CATCHUP_BYTES + 64 * 1024;
 const CATCHUP_BYTES: usize = 16 * 1024;
 
@@ -45,47 +48,47 @@ pub struct Flags {
 
 impl Flags {
     /// Draws flags that an operator may change at any restart. The world chooses `max_learners`.
-    pub fn draw(dice: &mut Rng, max_learners: usize) -> Self {
-        /// Request ids begin below this, so that members often use the same ones.
+    pub fn draw(rng: &mut Rng, max_learners: usize) -> Self {
+        /// Request IDs start below this value, so that members often use the same ones.
         const MAX_FIRST_ID: u64 = 40;
         let arguments = vec![
             format!("--max-learners={max_learners}"),
-            format!("--snapshot-count={}", dice.pick(&[15, 40, 40, 10_000])),
-            format!("--snapshot-catchup-entries={}", dice.pick(&[3, 10, 10, 30])),
-            format!("--election-timeout={}", dice.pick(&[100, 100, 130])),
-            format!("--pre-vote={}", dice.below(8) > 0),
-            format!("--strict-reconfig-check={}", dice.below(3) == 0),
-            format!("--auto-promote-learners={}", dice.below(4) == 0),
-            format!("--initial-election-tick-advance={}", dice.below(2) == 0),
-            format!("--compaction-batch-limit={}", dice.pick(&[20, 1000])),
-            format!("--max-wals={}", dice.pick(&[1, 2, 5])),
+            format!("--snapshot-count={}", rng.pick(&[15, 40, 40, 10_000])),
+            format!("--snapshot-catchup-entries={}", rng.pick(&[3, 10, 10, 30])),
+            format!("--election-timeout={}", rng.pick(&[100, 100, 130])),
+            format!("--pre-vote={}", rng.below(8) > 0),
+            format!("--strict-reconfig-check={}", rng.below(3) == 0),
+            format!("--auto-promote-learners={}", rng.below(4) == 0),
+            format!("--initial-election-tick-advance={}", rng.below(2) == 0),
+            format!("--compaction-batch-limit={}", rng.pick(&[20, 1000])),
+            format!("--max-wals={}", rng.pick(&[1, 2, 5])),
         ];
-        let random = [dice.bits(), dice.bits() % MAX_FIRST_ID, dice.bits()];
+        let random = [rng.bits(), rng.bits() % MAX_FIRST_ID, rng.bits()];
         Self { arguments, random }
     }
 }
 
-/// What a start needs apart from the disk.
-pub(super) struct Start<'a> {
-    /// Initial members as `--initial-cluster` names them.
+/// The inputs of a start, other than the disk.
+pub(super) struct StartParams<'a> {
+    /// The value of `--initial-cluster`.
     pub initial_cluster: &'a str,
     pub url: &'a str,
     pub existing: bool,
-    /// The member stands for etcd, which has none of Stele's safeguards.
+    /// The member stands in for etcd, which has none of Stele's safeguards.
     pub is_etcd: bool,
     pub dir: &'a std::path::Path,
-    pub life: u64,
+    pub incarnation: u64,
     pub unix_time: Duration,
     pub flags: &'a Flags,
-    pub broken: Broken,
+    pub bug: InjectedBug,
     pub probe: Arc<Probe>,
     pub metrics: &'a Arc<Metrics>,
 }
 
-/// Nobody answers before there is a log: no other member runs yet that could.
-struct Nobody;
+/// A dialer that refuses every connection. During bootstrap, no other member is running yet.
+struct RefusingDialer;
 
-impl Dialer for Nobody {
+impl Dialer for RefusingDialer {
     fn dial<'a>(&'a self, _: &'a PeerUrl) -> BoxFuture<'a, io::Result<BoxIo>> {
         let refused = io::ErrorKind::ConnectionRefused.into();
         Box::pin(std::future::ready(Err(refused)))
@@ -96,7 +99,8 @@ struct NoObserver;
 
 impl backend::Observer for NoObserver {}
 
-/// Segments are short, so that there are many, and nothing is prepared by a thread.
+/// Returns WAL options with small segments, so that there are many, and without the preallocation
+/// thread.
 fn log_options() -> wal::Options {
     wal::Options {
         segment_size: 16 * 1024,
@@ -104,7 +108,7 @@ fn log_options() -> wal::Options {
     }
 }
 
-fn config(start: &Start<'_>) -> Result<Config, StartError> {
+fn config(start: &StartParams<'_>) -> Result<Config, StartError> {
     let mut args = vec![
         "etcd".to_owned(),
         format!("--name=m{}", start.probe.number),
@@ -112,11 +116,12 @@ fn config(start: &Start<'_>) -> Result<Config, StartError> {
         format!("--initial-cluster={}", start.initial_cluster),
         format!("--initial-cluster-token={}", super::host::TOKEN),
         format!("--initial-advertise-peer-urls={}", start.url),
-        format!("--quota-backend-bytes={QUOTA}"),
-        // Request ids repeat here, so only this tells the attributes of one life from those of another.
+        format!("--quota-backend-bytes={QUOTA_BYTES}"),
+        // Request IDs repeat here, so only this URL distinguishes the attributes of one incarnation
+        // from those of another.
         format!(
             "--advertise-client-urls=http://127.0.0.1:{}",
-            1000 + start.life
+            1000 + start.incarnation
         ),
         format!("--integrity-report-only={}", start.is_etcd),
         "--heartbeat-interval=10".to_owned(),
@@ -140,13 +145,14 @@ fn config(start: &Start<'_>) -> Result<Config, StartError> {
     if start.existing {
         config.initial_cluster_state = ClusterState::Existing;
     }
-    // The backend commits when it is asked to, and never by itself.
+    // Make the backend commit only on request.
     config.backend.batch_limit = usize::MAX;
     config.backend.batch_interval = Duration::from_hours(1000);
     Ok(config)
 }
 
-/// Makes the log that a new member of an existing cluster begins with; its start finds it and goes on from there.
+/// Creates the initial WAL of a member that joins an existing cluster. Its first start resumes from
+/// that WAL.
 pub(super) fn prepare_to_join(
     fs: &Arc<dyn Fs>,
     dir: &std::path::Path,
@@ -172,7 +178,7 @@ fn failed(error: impl std::fmt::Display) -> StartError {
 }
 
 /// Starts the process.
-pub(super) fn start(fs: &Arc<dyn Fs>, start: &Start<'_>) -> Result<Process, StartError> {
+pub(super) fn start(fs: &Arc<dyn Fs>, start: &StartParams<'_>) -> Result<Process, StartError> {
     let config = config(start)?;
     let boot = boot(fs, &config)?;
     let settings = settings(&config, boot.member_id, start.flags);
@@ -196,8 +202,8 @@ pub(super) fn start(fs: &Arc<dyn Fs>, start: &Start<'_>) -> Result<Process, Star
         Ok(hub)
     })?;
     let started = loaded.start(|config, log, mut wiring| {
-        if start.broken == Broken::Votes {
-            wiring.log = Box::new(Forgetful(wiring.log));
+        if start.bug == InjectedBug::Votes {
+            wiring.log = Box::new(VoteLosingLog(wiring.log));
         }
         let (node, steps) =
             Node::without_threads(config, log, wiring, Arc::new(move || runtime.now()))?;
@@ -217,12 +223,12 @@ pub(super) fn start(fs: &Arc<dyn Fs>, start: &Start<'_>) -> Result<Process, Star
         events,
         outcomes: Arc::default(),
         serves: false,
-        planned: Vec::new(),
+        scheduled: Vec::new(),
         timer_at: u64::MAX,
     })
 }
 
-/// Reads the files, as the product does.
+/// Loads the data directory as the server does.
 fn boot(fs: &Arc<dyn Fs>, config: &Config) -> Result<Boot, StartError> {
     let observers = Observers {
         backend: Arc::new(NoObserver),
@@ -232,14 +238,15 @@ fn boot(fs: &Arc<dyn Fs>, config: &Config) -> Result<Boot, StartError> {
         fs,
         config,
         log: log_options(),
-        dialer: &(Arc::new(Nobody) as Arc<dyn Dialer>),
+        dialer: &(Arc::new(RefusingDialer) as Arc<dyn Dialer>),
         observers: &observers,
         initial_members: &|| configured_initial_members(config),
     };
     bootstrap.run()
 }
 
-/// Production's settings, with bounds and intervals so small that a run of a few seconds reaches them.
+/// Returns production's settings, with limits and intervals small enough that a run of a few
+/// seconds reaches them.
 fn settings(config: &Config, id: u64, flags: &Flags) -> Settings {
     let ms = Duration::from_millis;
     let mut settings = Settings::new(config, id, flags.random);
@@ -277,7 +284,7 @@ fn settings(config: &Config, id: u64, flags: &Flags) -> Settings {
     settings
 }
 
-/// Small bounds, so that they are met.
+/// Returns watch limits small enough to be reached.
 fn watch_config() -> watch::Config {
     watch::Config {
         log: watch::LogLimits {
@@ -288,10 +295,10 @@ fn watch_config() -> watch::Config {
     }
 }
 
-/// A log that does not remember votes.
-struct Forgetful(Box<dyn LogStore>);
+/// Injected bug: a log store that does not persist votes.
+struct VoteLosingLog(Box<dyn LogStore>);
 
-impl LogStore for Forgetful {
+impl LogStore for VoteLosingLog {
     fn append(
         &mut self,
         hard_state: Option<&HardState>,

@@ -1,4 +1,4 @@
-//! Changes to the files of a stopped member that operators make by mistake: a database from another backup, an older log.
+//! Operator mistakes on a stopped member's files: a database from another backup, or an older log.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ const FOREIGN_KEY: &[u8] = b"diverged";
 /// Diverged members are this many revisions apart, so that they never agree by chance.
 const REVISION_GAP: i64 = 100_000;
 
-/// Whether a store has another history than the cluster.
+/// Returns whether a store's history has diverged from the cluster's.
 pub(super) fn is_diverged(store: &mvcc::Store) -> bool {
     store
         .meta_at(FOREIGN_KEY, 0)
@@ -32,7 +32,7 @@ pub struct LogCopy {
 }
 
 impl Host {
-    /// The last entry in the database file of a stopped member.
+    /// Returns the consistent index in the database file of a stopped member.
     pub fn stored_index(&self) -> u64 {
         let image = SnapshotImage::open(Arc::new(self.disk.clone()), &self.dirs.db());
         let view = image.and_then(|image| image.view()).ok();
@@ -57,7 +57,7 @@ impl Host {
         backend.close()
     }
 
-    /// Copies the log as it is now.
+    /// Copies the current WAL.
     pub fn copy_log(&self) -> Option<LogCopy> {
         let (fs, dir) = (&disk::RealFs, &self.dirs.wal);
         let snapshot = wal::valid_snapshots(fs, dir).ok()?.pop()?;
@@ -79,7 +79,8 @@ impl Host {
         })
     }
 
-    /// Puts an older log back, if the stopped member can tell that it is older. Returns whether it did.
+    /// Restores an older log, but only if the stopped member can detect that it is older. Returns
+    /// whether it did.
     pub fn restore_log(&self, copy: &LogCopy) -> io::Result<bool> {
         let (fs, dir, index) = (&self.disk, &self.dirs.wal, self.stored_index());
         if copy.last >= index

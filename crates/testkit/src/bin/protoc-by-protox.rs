@@ -1,5 +1,7 @@
-//! A stand-in for `protoc`, for crates whose build scripts insist on one: compiles the named files into a
-//! descriptor set, as `protoc -o <file> -I <dir>… <proto>…` does. Other options are ignored.
+//! Minimal `protoc` replacement for crates whose build scripts require one.
+//!
+//! Compiles the given files into a descriptor set, like `protoc -o <file> -I <dir>… <proto>…`.
+//! Other options are ignored.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -32,7 +34,7 @@ fn main() -> ExitCode {
     }
 }
 
-#[allow(clippy::disallowed_methods)] // a build product, not data
+#[allow(clippy::disallowed_methods)] // a build artifact needs no durability
 fn compile(files: &[PathBuf], includes: &[PathBuf], output: &PathBuf) -> Result<(), String> {
     let mut compiler = protox::Compiler::new(includes).map_err(|error| format!("{error:?}"))?;
     compiler.include_imports(true).include_source_info(true);

@@ -1,363 +1,366 @@
-//! Finds everything in a history that a linearizable store cannot have answered.
+//! Linearizability checker for recorded histories.
 //!
-//! etcd numbers its changes, so no search for an order is needed: the revisions are the order. What is left to show is
-//! that each answer is what the store held at its revision, that each change was asked for and happened once, and
-//! that the order agrees with time (what had ended before another request was sent comes before it).
+//! Revisions give a total order of changes, so the checker does not have to search for one. It
+//! verifies that each response matches the state at its revision, that each change was requested
+//! and applied once, and that the order respects real time: an operation that completed before
+//! another was sent precedes it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use super::history::{Answer, Ask, Change, Got, History, Op, Seen};
-use super::timeline::{Timeline, within};
+use super::history::{Response, Request, Change, ResponseBody, History, Op, WatchLog};
+use super::timeline::{Timeline, in_range};
 
-/// How many broken rules are worth reporting.
-const ENOUGH: usize = 40;
+/// Maximum number of violations in a report.
+const MAX_REPORTED_VIOLATIONS: usize = 40;
 
-/// Every broken rule; empty for a history that is right.
+/// Returns the violations in `history`; empty if the history is valid.
 pub fn check(history: &History) -> Vec<String> {
-    let mut broken = Vec::new();
-    let Some(scribe) = history.seen.first() else {
-        return vec!["nobody watched".to_owned()];
+    let mut violations = Vec::new();
+    let Some(reference) = history.watch_logs.first() else {
+        return vec!["the history has no watcher".to_owned()];
     };
-    let timeline = Timeline::replay(&scribe.changes, &mut broken);
-    for seen in &history.seen {
-        watcher(seen, &timeline, &mut broken);
+    let timeline = Timeline::replay(&reference.changes, &mut violations);
+    for log in &history.watch_logs {
+        check_watcher(log, &timeline, &mut violations);
     }
-    let places = owners(history, &timeline, &mut broken);
+    let applied = attribute_changes(history, &timeline, &mut violations);
     for op in &history.ops {
-        if let Some(answer) = &op.answer
-            && let Err(problem) = answered(op, answer, &timeline)
+        if let Some(response) = &op.response
+            && let Err(problem) = check_response(op, response, &timeline)
         {
-            broken.push(format!("{problem}: {op:?}"));
+            violations.push(format!("{problem}: {op:?}"));
         }
     }
-    in_time(history, &places, &mut broken);
-    per_member(history, &mut broken);
+    check_real_time_order(history, &applied, &mut violations);
+    check_member_monotonicity(history, &mut violations);
     if !history.old_leaders_renew {
-        leases(history, &timeline, &mut broken);
+        check_leases(history, &timeline, &mut violations);
     }
-    if broken.len() > ENOUGH {
-        let more = broken.len() - ENOUGH;
-        broken.truncate(ENOUGH);
-        broken.push(format!("… and {more} more"));
+    if violations.len() > MAX_REPORTED_VIOLATIONS {
+        let more = violations.len() - MAX_REPORTED_VIOLATIONS;
+        violations.truncate(MAX_REPORTED_VIOLATIONS);
+        violations.push(format!("… and {more} more"));
     }
-    broken
+    violations
 }
 
-/// A watcher sees every change it asked for, once, in order, with the right pairs.
-fn watcher(seen: &Seen, timeline: &Timeline, broken: &mut Vec<String>) {
+/// Checks that a watcher received every change in its range once, in order and with the correct
+/// values.
+fn check_watcher(log: &WatchLog, timeline: &Timeline, violations: &mut Vec<String>) {
     let expected: Vec<&Change> = timeline
         .changes()
         .iter()
-        .filter(|change| change.revision >= seen.first && change.revision <= seen.last)
-        .filter(|change| within(&change.key, &seen.from, &seen.end))
+        .filter(|change| change.revision >= log.first && change.revision <= log.last)
+        .filter(|change| in_range(&change.key, &log.from, &log.end))
         .collect();
-    let found: Vec<&Change> = seen
+    let actual: Vec<&Change> = log
         .changes
         .iter()
-        .filter(|change| change.revision <= seen.last)
+        .filter(|change| change.revision <= log.last)
         .collect();
     let equal = expected
         .iter()
-        .zip(&found)
+        .zip(&actual)
         .take_while(|(left, right)| left == right)
         .count();
-    if equal < expected.len().max(found.len()) {
-        broken.push(format!(
+    if equal < expected.len().max(actual.len()) {
+        violations.push(format!(
             "{}: change {equal} of {} is {:?}, should be {:?}",
-            seen.name,
+            log.name,
             expected.len(),
-            found.get(equal),
+            actual.get(equal),
             expected.get(equal)
         ));
     }
 }
 
-/// Finds the request behind every change. Gives the revision of each request that is known to have changed
-/// something, by its place in the list.
-fn owners(
+/// Attributes every change to a request. Returns the revision of each request that is known to have
+/// changed something, keyed by its index in `history.ops`.
+fn attribute_changes(
     history: &History,
     timeline: &Timeline,
-    broken: &mut Vec<String>,
+    violations: &mut Vec<String>,
 ) -> BTreeMap<usize, i64> {
     let mut by_value: HashMap<(&str, &str), usize> = HashMap::new();
-    let mut lost_deletes: HashMap<&str, usize> = HashMap::new();
+    let mut unacknowledged_deletes: HashMap<&str, usize> = HashMap::new();
     let mut deletes: HashMap<(&str, i64), usize> = HashMap::new();
-    for (place, op) in history.ops.iter().enumerate() {
-        for written in op.ask.writes() {
-            by_value.insert(written, place);
+    for (index, op) in history.ops.iter().enumerate() {
+        for written in op.request.writes() {
+            by_value.insert(written, index);
         }
-        if let Ask::Delete { key } = &op.ask {
-            match &op.answer {
-                None => *lost_deletes.entry(key).or_default() += 1,
-                Some(answer) if answer.got != Got::Deleted(None) => {
-                    deletes.insert((key, answer.revision), place);
+        if let Request::Delete { key } = &op.request {
+            match &op.response {
+                None => *unacknowledged_deletes.entry(key).or_default() += 1,
+                Some(response) if response.body != ResponseBody::Deleted(None) => {
+                    deletes.insert((key, response.revision), index);
                 }
                 Some(_) => {}
             }
         }
     }
-    let mut places = BTreeMap::new();
+    let mut applied = BTreeMap::new();
     for change in timeline.changes() {
-        let Some(now) = &change.now else {
+        let Some(kv) = &change.after else {
             let by_lease = change.before.as_ref().is_some_and(|pair| pair.lease != 0);
             let key = change.key.as_str();
-            if let Some(place) = deletes.get(&(key, change.revision)) {
-                places.insert(*place, change.revision);
-            } else if let Some(left) = lost_deletes.get_mut(key).filter(|left| **left > 0) {
+            if let Some(index) = deletes.get(&(key, change.revision)) {
+                applied.insert(*index, change.revision);
+            } else if let Some(left) = unacknowledged_deletes.get_mut(key).filter(|left| **left > 0) {
                 *left -= 1;
             } else if !by_lease {
-                broken.push(format!("nobody deleted: {change:?}"));
+                violations.push(format!("unrequested delete: {change:?}"));
             }
             continue;
         };
-        match by_value.get(&(change.key.as_str(), now.value.as_str())) {
-            None => broken.push(format!("nobody wrote: {change:?}")),
-            Some(place) => {
-                let known = places.insert(*place, change.revision);
+        match by_value.get(&(change.key.as_str(), kv.value.as_str())) {
+            None => violations.push(format!("unrequested write: {change:?}")),
+            Some(index) => {
+                let known = applied.insert(*index, change.revision);
                 if known.is_some_and(|known| known != change.revision) {
-                    let op = &history.ops[*place];
-                    broken.push(format!(
-                        "executed twice, at {known:?}, too: {op:?}, {change:?}"
+                    let op = &history.ops[*index];
+                    violations.push(format!(
+                        "executed twice, also at {known:?}: {op:?}, {change:?}"
                     ));
                 }
             }
         }
     }
-    for (place, revision) in &places {
-        executed(&history.ops[*place], *revision, timeline, broken);
+    for (index, revision) in &applied {
+        check_applied(&history.ops[*index], *revision, timeline, violations);
     }
-    places
+    applied
 }
 
-/// A request that changed something did all of it, at one revision, alone, and when it was allowed to.
-fn executed(op: &Op, revision: i64, timeline: &Timeline, broken: &mut Vec<String>) {
-    let mut found: Vec<(&str, &str)> = timeline
-        .of(revision)
+/// Checks that `revision` contains exactly the writes of `op`, and that its compares held.
+fn check_applied(op: &Op, revision: i64, timeline: &Timeline, violations: &mut Vec<String>) {
+    let mut actual: Vec<(&str, &str)> = timeline
+        .changes_at(revision)
         .iter()
-        .filter_map(|change| Some((change.key.as_str(), change.now.as_ref()?.value.as_str())))
+        .filter_map(|change| Some((change.key.as_str(), change.after.as_ref()?.value.as_str())))
         .collect();
-    let mut asked = op.ask.writes();
-    found.sort_unstable();
-    asked.sort_unstable();
-    if found != asked {
-        broken.push(format!("at revision {revision} is {found:?}: {op:?}"));
+    let mut requested = op.request.writes();
+    actual.sort_unstable();
+    requested.sort_unstable();
+    if actual != requested {
+        violations.push(format!("revision {revision} contains {actual:?}: {op:?}"));
     }
-    if let Some(answer) = &op.answer
-        && answer.revision != revision
+    if let Some(response) = &op.response
+        && response.revision != revision
     {
-        broken.push(format!("happened at {revision}: {op:?}"));
+        violations.push(format!("applied at {revision}: {op:?}"));
     }
-    match &op.ask {
-        Ask::Swap { expects, .. } if !held(expects, revision - 1, timeline) => {
-            broken.push(format!("its conditions did not hold at {revision}: {op:?}"));
+    match &op.request {
+        Request::Swap { expects, .. } if !compares_hold(expects, revision - 1, timeline) => {
+            violations.push(format!("its conditions did not hold at {revision}: {op:?}"));
         }
-        Ask::Put { key, lease, .. } => {
+        Request::Put { key, lease, .. } => {
             let stored = timeline.at(key, revision).map(|pair| pair.lease);
             if stored != Some(*lease) {
-                broken.push(format!("stored with lease {stored:?}: {op:?}"));
+                violations.push(format!("stored with lease {stored:?}: {op:?}"));
             }
         }
         _ => {}
     }
 }
 
-/// Whether the keys had these revisions once `revision` was done.
-fn held(expects: &[(String, i64)], revision: i64, timeline: &Timeline) -> bool {
+/// Returns whether the keys had the expected mod revisions at `revision`.
+fn compares_hold(expects: &[(String, i64)], revision: i64, timeline: &Timeline) -> bool {
     expects.iter().all(|(key, expected)| {
-        let modified = timeline.at(key, revision).map_or(0, |pair| pair.modified);
+        let modified = timeline.at(key, revision).map_or(0, |pair| pair.mod_revision);
         modified == *expected
     })
 }
 
-/// An answer tells what the timeline holds at its revision.
-fn answered(op: &Op, answer: &Answer, timeline: &Timeline) -> Result<(), String> {
-    let revision = answer.revision;
-    let same = |told: Option<_>, held: Option<_>| {
-        if told == held {
+/// Checks that a response matches the timeline at its revision.
+fn check_response(op: &Op, response: &Response, timeline: &Timeline) -> Result<(), String> {
+    let revision = response.revision;
+    let same = |returned: Option<_>, stored: Option<_>| {
+        if returned == stored {
             Ok(())
         } else {
-            Err(format!("the previous pair is {held:?}"))
+            Err(format!("the previous pair is {stored:?}"))
         }
     };
-    match (&op.ask, &answer.got) {
-        (Ask::Put { key, .. }, Got::Put(before)) => {
-            changed(op, revision, timeline)?;
+    match (&op.request, &response.body) {
+        (Request::Put { key, .. }, ResponseBody::Put(before)) => {
+            check_acknowledged(op, revision, timeline)?;
             same(before.as_ref(), timeline.at(key, revision - 1))
         }
-        (Ask::Delete { key }, Got::Deleted(Some(before))) => {
-            let changes = timeline.of(revision);
-            if !matches!(changes, [change] if change.key == *key && change.now.is_none()) {
-                return Err(format!("at its revision is {changes:?}"));
+        (Request::Delete { key }, ResponseBody::Deleted(Some(before))) => {
+            let changes = timeline.changes_at(revision);
+            if !matches!(changes, [change] if change.key == *key && change.after.is_none()) {
+                return Err(format!("its revision contains {changes:?}"));
             }
             same(Some(before), timeline.at(key, revision - 1))
         }
-        (Ask::Delete { key }, Got::Deleted(None)) => same(None, timeline.at(key, revision)),
-        (Ask::Swap { .. }, Got::Swapped) => changed(op, revision, timeline),
-        (Ask::Swap { expects, .. }, Got::Refused(told)) => {
-            if held(expects, revision, timeline) {
+        (Request::Delete { key }, ResponseBody::Deleted(None)) => same(None, timeline.at(key, revision)),
+        (Request::Swap { .. }, ResponseBody::Swapped) => check_acknowledged(op, revision, timeline),
+        (Request::Swap { expects, .. }, ResponseBody::CompareFailed(returned)) => {
+            if compares_hold(expects, revision, timeline) {
                 return Err("its conditions held".to_owned());
             }
             let keys = expects.iter().map(|(key, _)| key);
             let stored: BTreeMap<_, _> = keys
                 .filter_map(|key| Some((key.clone(), timeline.at(key, revision)?.clone())))
                 .collect();
-            compare(told, &stored)
+            compare(returned, &stored)
         }
         (
-            Ask::Read {
+            Request::Read {
                 from,
                 end,
-                revision: asked,
+                revision: requested,
                 ..
             },
-            Got::Read(told),
+            ResponseBody::Read(returned),
         ) => {
-            let at = if *asked > 0 { *asked } else { revision };
-            compare(told, &timeline.range(from, end, at))
+            let at = if *requested > 0 { *requested } else { revision };
+            compare(returned, &timeline.range(from, end, at))
         }
-        _ => Err("an answer to something else".to_owned()),
+        _ => Err("the response does not match the request type".to_owned()),
     }
 }
 
-/// An acknowledged write is in the timeline; [`executed`] says whether it is right there.
-fn changed(op: &Op, revision: i64, timeline: &Timeline) -> Result<(), String> {
-    let changes = timeline.of(revision);
-    let all = op.ask.writes().iter().all(|(key, value)| {
+/// Checks that an acknowledged write is in the timeline. [`check_applied`] verifies the details.
+fn check_acknowledged(op: &Op, revision: i64, timeline: &Timeline) -> Result<(), String> {
+    let changes = timeline.changes_at(revision);
+    let all = op.request.writes().iter().all(|(key, value)| {
         changes.iter().any(|change| {
-            change.key == *key && change.now.as_ref().is_some_and(|now| now.value == *value)
+            change.key == *key && change.after.as_ref().is_some_and(|now| now.value == *value)
         })
     });
     if all {
         Ok(())
     } else {
-        Err(format!("acknowledged, but at its revision is {changes:?}"))
+        Err(format!("acknowledged, but its revision contains {changes:?}"))
     }
 }
 
 fn compare<T: PartialEq + std::fmt::Debug>(
-    told: &BTreeMap<String, T>,
+    returned: &BTreeMap<String, T>,
     stored: &BTreeMap<String, T>,
 ) -> Result<(), String> {
-    if told == stored {
+    if returned == stored {
         return Ok(());
     }
-    let keys = told.keys().chain(stored.keys());
-    let mut pairs = keys.map(|key| (key, told.get(key), stored.get(key)));
-    let first = pairs.find(|(_, told, stored)| told != stored);
-    Err(first.map_or_else(String::new, |(key, told, stored)| {
-        format!("told {key}: {told:?}, stored {stored:?}")
+    let keys = returned.keys().chain(stored.keys());
+    let mut pairs = keys.map(|key| (key, returned.get(key), stored.get(key)));
+    let first = pairs.find(|(_, returned, stored)| returned != stored);
+    Err(first.map_or_else(String::new, |(key, returned, stored)| {
+        format!("returned {key}: {returned:?}, stored {stored:?}")
     }))
 }
 
-/// The highest revision that was known at each time.
-struct Known(Vec<(Duration, i64)>);
+/// The highest revision that any client had observed, as a function of time.
+struct ObservedRevisions(Vec<(Duration, i64)>);
 
-impl Known {
-    fn new(mut sights: Vec<(Duration, i64)>) -> Self {
-        sights.sort_unstable();
+impl ObservedRevisions {
+    fn new(mut observations: Vec<(Duration, i64)>) -> Self {
+        observations.sort_unstable();
         let mut highest = 0;
-        for (_, revision) in &mut sights {
+        for (_, revision) in &mut observations {
             highest = highest.max(*revision);
             *revision = highest;
         }
-        Self(sights)
+        Self(observations)
     }
 
-    /// What was known before this time.
+    /// Returns the highest revision observed before `time`.
     fn before(&self, time: Duration) -> i64 {
         let end = self.0.partition_point(|(at, _)| *at < time);
         self.0[..end].last().map_or(0, |(_, revision)| *revision)
     }
 
-    /// When this revision, or a later one, was known first.
+    /// Returns when `revision` or a later one was first observed.
     fn since(&self, revision: i64) -> Option<Duration> {
-        let place = self.0.partition_point(|(_, known)| *known < revision);
-        self.0.get(place).map(|(at, _)| *at)
+        let index = self.0.partition_point(|(_, known)| *known < revision);
+        self.0.get(index).map(|(at, _)| *at)
     }
 }
 
-/// Everything that told a client of a revision.
-fn known(history: &History) -> Known {
-    let answers = history.ops.iter().filter_map(|op| op.answer.as_ref());
-    let answers = answers.map(|answer| (answer.at, answer.revision));
-    let sights = history.seen.iter().flat_map(|seen| &seen.sights);
-    let sights = sights.map(|sight| (sight.at, sight.revision));
-    Known::new(answers.chain(sights).collect())
+/// Collects the revisions that clients observed in responses and on watch streams.
+fn observed_revisions(history: &History) -> ObservedRevisions {
+    let responses = history.ops.iter().filter_map(|op| op.response.as_ref());
+    let responses = responses.map(|response| (response.at, response.revision));
+    let observations = history.watch_logs.iter().flat_map(|log| &log.observations);
+    let observations = observations.map(|observation| (observation.at, observation.revision));
+    ObservedRevisions::new(responses.chain(observations).collect())
 }
 
-/// What was known when a linearizable request was sent comes before it: a read shows it, a change has a higher
-/// revision. (That a read shows nothing from the future is the same rule for the change it would show.)
-fn in_time(history: &History, places: &BTreeMap<usize, i64>, broken: &mut Vec<String>) {
-    let known = known(history);
-    for (place, op) in history.ops.iter().enumerate() {
+/// Checks real-time order: a linearizable read is no older than any revision observed before it was
+/// sent, and a write is newer. The rule for writes also detects a read that returns a change before
+/// it was requested.
+fn check_real_time_order(history: &History, applied: &BTreeMap<usize, i64>, violations: &mut Vec<String>) {
+    let known = observed_revisions(history);
+    for (index, op) in history.ops.iter().enumerate() {
         let before = known.before(op.sent);
-        if let Some(revision) = places.get(&place) {
+        if let Some(revision) = applied.get(&index) {
             if *revision <= before {
-                broken.push(format!(
+                violations.push(format!(
                     "changed revision {revision} after {before} was known: {op:?}"
                 ));
             }
             continue;
         }
         let serializable = matches!(
-            op.ask,
-            Ask::Read {
+            op.request,
+            Request::Read {
                 serializable: true,
                 ..
             }
         );
-        if let Some(answer) = &op.answer
+        if let Some(response) = &op.response
             && !serializable
-            && answer.revision < before
+            && response.revision < before
         {
-            broken.push(format!(
+            violations.push(format!(
                 "stale: {before} was known when this was sent: {op:?}"
             ));
         }
     }
 }
 
-/// One member never shows an older revision than it has shown before.
-fn per_member(history: &History, broken: &mut Vec<String>) {
+/// Checks that the responses of one member never go back in revision.
+fn check_member_monotonicity(history: &History, violations: &mut Vec<String>) {
     let mut endpoints: BTreeMap<usize, Vec<&Op>> = BTreeMap::new();
-    for op in history.ops.iter().filter(|op| op.answer.is_some()) {
+    for op in history.ops.iter().filter(|op| op.response.is_some()) {
         endpoints.entry(op.endpoint).or_default().push(op);
     }
     for (endpoint, ops) in endpoints {
-        let answers = ops.iter().filter_map(|op| op.answer.as_ref());
-        let known = Known::new(answers.map(|a| (a.at, a.revision)).collect());
+        let responses = ops.iter().filter_map(|op| op.response.as_ref());
+        let known = ObservedRevisions::new(responses.map(|a| (a.at, a.revision)).collect());
         for op in ops {
             let before = known.before(op.sent);
-            if op.answer.as_ref().is_some_and(|a| a.revision < before) {
-                broken.push(format!("member {endpoint} went back from {before}: {op:?}"));
+            if op.response.as_ref().is_some_and(|a| a.revision < before) {
+                violations.push(format!("member {endpoint} went back from {before}: {op:?}"));
             }
         }
     }
 }
 
-/// No lease ends before its time, unless it was revoked.
-fn leases(history: &History, timeline: &Timeline, broken: &mut Vec<String>) {
-    let known = known(history);
-    for life in &history.leases {
-        let end = timeline.changes().iter().find(|change| {
-            change.key == life.key
-                && change.now.is_none()
+/// Checks that no lease expires early, unless it was revoked.
+fn check_leases(history: &History, timeline: &Timeline, violations: &mut Vec<String>) {
+    let known = observed_revisions(history);
+    for lease in &history.leases {
+        let deletion = timeline.changes().iter().find(|change| {
+            change.key == lease.key
+                && change.after.is_none()
                 && change
                     .before
                     .as_ref()
-                    .is_some_and(|pair| pair.lease == life.id)
+                    .is_some_and(|pair| pair.lease == lease.id)
         });
-        let Some(end) = end else { continue };
-        // Not later than this was the key deleted.
-        let Some(at) = known.since(end.revision) else {
+        let Some(deletion) = deletion else { continue };
+        // The key was deleted no later than this.
+        let Some(at) = known.since(deletion.revision) else {
             continue;
         };
-        let due = life.renewed.iter().max().map(|sent| *sent + life.ttl);
-        let revoked = life.revoked.is_some_and(|sent| sent <= at);
+        let due = lease.renewed.iter().max().map(|sent| *sent + lease.ttl);
+        let revoked = lease.revoked.is_some_and(|sent| sent <= at);
         if !revoked && due.is_some_and(|due| at < due) {
-            broken.push(format!(
-                "lease ended at {at:?}, due {due:?}: {life:?}, {end:?}"
+            violations.push(format!(
+                "lease expired at {at:?}, due {due:?}: {lease:?}, {deletion:?}"
             ));
         }
     }

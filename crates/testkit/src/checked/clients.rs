@@ -1,4 +1,4 @@
-//! What the clients of a checked load do.
+//! Client workloads of a checked load.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -7,71 +7,73 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use tonic::{Code, Status};
 
-use super::history::{Ask, Got, LeaseLife, Pair};
+use super::history::{Request, ResponseBody, LeaseHistory, KeyState};
 use super::worker::{Record, Worker};
 
-/// Keys that are written by many clients at once.
-const REGISTERS: usize = 12;
+/// Number of keys that all register clients write concurrently.
+const REGISTER_COUNT: usize = 12;
 
-/// Accounts of the bank, and what is in all of them together.
-const ACCOUNTS: usize = 6;
-const MONEY: i64 = 600;
+/// Number of bank accounts.
+const ACCOUNT_COUNT: usize = 6;
+/// Sum of all account balances, which transfers must preserve.
+const TOTAL_BALANCE: i64 = 600;
 
-/// The end of the interval of all keys with this prefix.
-pub(super) fn end_of(prefix: &str) -> String {
+/// Returns the range end that selects all keys with `prefix`.
+pub(super) fn prefix_end(prefix: &str) -> String {
     let mut end = prefix.to_owned();
     let last = end.pop().unwrap_or('/');
     end.push((last as u8 + 1) as char);
     end
 }
 
-/// Puts, deletes, compares and swaps, reads single keys.
+/// Runs puts, deletes, compare-and-swaps and reads on single keys.
 pub(super) async fn registers(mut worker: Worker) -> Record {
-    // What this client believes is there; often outdated, so that swaps fail, too.
+    // The last mod revision that this client saw for each key. It is often stale, so some swaps
+    // fail.
     let mut known: BTreeMap<String, i64> = BTreeMap::new();
     while !worker.shared.stopped() {
-        let rest = format!("reg/{:02}", worker.rng.below(REGISTERS));
-        let key = worker.shared.key(&rest);
-        let believed = known.get(&key).copied().unwrap_or(0);
+        let suffix = format!("reg/{:02}", worker.rng.below(REGISTER_COUNT));
+        let key = worker.shared.key(&suffix);
+        let last_seen = known.get(&key).copied().unwrap_or(0);
         match worker.rng.below(100) {
             0..30 => {
                 let value = worker.value("");
-                let ask = Ask::Put {
+                let request = Request::Put {
                     key: key.clone(),
                     value,
                     lease: 0,
                 };
-                if let Some(answer) = worker.ask(ask).await {
-                    known.insert(key, answer.revision);
+                if let Some(response) = worker.request(request).await {
+                    known.insert(key, response.revision);
                 }
             }
             30..40 => {
-                if worker.ask(Ask::Delete { key: key.clone() }).await.is_some() {
+                if worker.request(Request::Delete { key: key.clone() }).await.is_some() {
                     known.insert(key, 0);
                 }
             }
             40..65 => {
                 let value = worker.value("");
-                let ask = Ask::Swap {
-                    expects: vec![(key.clone(), believed)],
+                let request = Request::Swap {
+                    expects: vec![(key.clone(), last_seen)],
                     writes: vec![(key.clone(), value)],
                 };
-                let answer = worker.ask(ask).await;
-                if let Some(answer) = answer {
-                    let modified = match answer.got {
-                        Got::Refused(told) => told.get(&key).map_or(0, |pair| pair.modified),
-                        _ => answer.revision,
+                let response = worker.request(request).await;
+                if let Some(response) = response {
+                    let modified = match response.body {
+                        ResponseBody::CompareFailed(current) => current.get(&key).map_or(0, |pair| pair.mod_revision),
+                        _ => response.revision,
                     };
                     known.insert(key, modified);
                 }
             }
             _ => {
                 if let Some(pair) = worker.get(&key).await {
-                    known.insert(key, pair.map_or(0, |pair| pair.modified));
+                    known.insert(key, pair.map_or(0, |pair| pair.mod_revision));
                 }
             }
         }
-        worker.rest().await;
+        worker.pause().await;
     }
     worker.record
 }
@@ -80,114 +82,114 @@ fn account(worker: &Worker, number: usize) -> String {
     worker.shared.key(&format!("bank/{number}"))
 }
 
-fn money(pair: &Pair) -> i64 {
+fn balance_of(pair: &KeyState) -> i64 {
     let text = pair.value.split(' ').next();
     text.and_then(|text| text.parse().ok())
         .unwrap_or(i64::MIN / 100)
 }
 
-/// Opens the accounts, in one transaction.
+/// Creates the accounts in one transaction. Returns whether that succeeded.
 pub(super) async fn open_bank(worker: &mut Worker) -> bool {
-    let expects = (0..ACCOUNTS).map(|number| (account(worker, number), 0));
+    let expects = (0..ACCOUNT_COUNT).map(|number| (account(worker, number), 0));
     let expects: Vec<_> = expects.collect();
     let mut writes = Vec::new();
-    for number in 0..ACCOUNTS {
-        let value = worker.value(&format!("{} ", MONEY / ACCOUNTS as i64));
+    for number in 0..ACCOUNT_COUNT {
+        let value = worker.value(&format!("{} ", TOTAL_BALANCE / ACCOUNT_COUNT as i64));
         writes.push((account(worker, number), value));
     }
-    let answer = worker.ask(Ask::Swap { expects, writes }).await;
-    answer.is_some_and(|answer| answer.got == Got::Swapped)
+    let response = worker.request(Request::Swap { expects, writes }).await;
+    response.is_some_and(|response| response.body == ResponseBody::Swapped)
 }
 
-/// Reads the whole bank and complains if money is missing.
-async fn balance(worker: &mut Worker, serializable: bool) -> Option<BTreeMap<String, Pair>> {
+/// Reads all accounts and records a violation if the total balance is wrong.
+async fn read_accounts(worker: &mut Worker, serializable: bool) -> Option<BTreeMap<String, KeyState>> {
     let from = worker.shared.key("bank/");
-    let ask = Ask::Read {
-        end: end_of(&from),
+    let request = Request::Read {
+        end: prefix_end(&from),
         from,
         serializable,
         revision: 0,
     };
-    let answer = worker.ask(ask).await?;
-    let Got::Read(pairs) = answer.got else {
+    let response = worker.request(request).await?;
+    let ResponseBody::Read(pairs) = response.body else {
         return None;
     };
-    // A member that is behind may not know of the bank yet.
-    let early = serializable && pairs.is_empty() && answer.revision <= worker.shared.base;
-    let sum: i64 = pairs.values().map(money).sum();
-    if sum != MONEY && !early {
-        let text = format!("{sum} in the bank at {}: {pairs:?}", answer.revision);
-        worker.record.broken.push(text);
+    // A lagging member may not have applied the creation of the accounts yet.
+    let early = serializable && pairs.is_empty() && response.revision <= worker.shared.base;
+    let sum: i64 = pairs.values().map(balance_of).sum();
+    if sum != TOTAL_BALANCE && !early {
+        let violation = format!("{sum} in the bank at {}: {pairs:?}", response.revision);
+        worker.record.violations.push(violation);
     }
     Some(pairs)
 }
 
-/// Moves money between accounts, if nobody else touched them meanwhile.
+/// Transfers amounts between accounts with compare-and-swap transactions.
 pub(super) async fn bank(mut worker: Worker) -> Record {
     while !worker.shared.stopped() {
-        let Some(pairs) = balance(&mut worker, false).await else {
+        let Some(pairs) = read_accounts(&mut worker, false).await else {
             continue;
         };
-        let (from, to) = (worker.rng.below(ACCOUNTS), worker.rng.below(ACCOUNTS));
+        let (from, to) = (worker.rng.below(ACCOUNT_COUNT), worker.rng.below(ACCOUNT_COUNT));
         let (from, to) = (account(&worker, from), account(&worker, to));
         if let (Some(left), Some(right)) = (pairs.get(&from), pairs.get(&to))
             && from != to
         {
             let amount = worker.rng.between(1, 20);
-            let less = worker.value(&format!("{} ", money(left) - amount));
-            let more = worker.value(&format!("{} ", money(right) + amount));
-            let ask = Ask::Swap {
-                expects: vec![(from.clone(), left.modified), (to.clone(), right.modified)],
+            let less = worker.value(&format!("{} ", balance_of(left) - amount));
+            let more = worker.value(&format!("{} ", balance_of(right) + amount));
+            let request = Request::Swap {
+                expects: vec![(from.clone(), left.mod_revision), (to.clone(), right.mod_revision)],
                 writes: vec![(from, less), (to, more)],
             };
-            worker.ask(ask).await;
+            worker.request(request).await;
         }
-        worker.rest().await;
+        worker.pause().await;
     }
     worker.record
 }
 
-/// Reads everything: from the leader's state, from a member's own, and at old revisions.
+/// Runs linearizable, serializable and historical range reads.
 pub(super) async fn readers(mut worker: Worker) -> Record {
     let mut newest = 0;
     while !worker.shared.stopped() {
         let from = worker.shared.prefix.clone();
         match worker.rng.below(10) {
-            0..3 => drop(balance(&mut worker, true).await),
+            0..3 => drop(read_accounts(&mut worker, true).await),
             3..8 => {
                 let serializable = worker.rng.chance(75);
-                let ask = Ask::Read {
-                    end: end_of(&from),
+                let request = Request::Read {
+                    end: prefix_end(&from),
                     from,
                     serializable,
                     revision: 0,
                 };
-                if let Some(answer) = worker.ask(ask).await {
-                    newest = newest.max(answer.revision);
+                if let Some(response) = worker.request(request).await {
+                    newest = newest.max(response.revision);
                 }
             }
             _ => {
                 let lowest = worker.shared.compacted.load(Ordering::SeqCst) + 1;
                 let revision = worker.rng.between(lowest, newest.max(lowest));
-                let ask = Ask::Read {
-                    end: end_of(&from),
+                let request = Request::Read {
+                    end: prefix_end(&from),
                     from,
                     serializable: false,
                     revision,
                 };
-                // Before the first answer nothing is known to be old.
+                // No historical revision is known until a read has returned a newer one.
                 if newest > lowest {
-                    worker.ask(ask).await;
+                    worker.request(request).await;
                 }
             }
         }
-        worker.rest().await;
+        worker.pause().await;
     }
     worker.record
 }
 
-/// Compacts what all lasting watchers have seen.
-pub(super) async fn compacter(mut worker: Worker) -> Record {
+/// Compacts revisions that all long-lived watchers have received.
+pub(super) async fn compactor(mut worker: Worker) -> Record {
     while !worker.shared.stopped() {
         tokio::time::sleep(Duration::from_millis(500)).await;
         let watched = worker.shared.watched.iter();
@@ -197,13 +199,13 @@ pub(super) async fn compacter(mut worker: Worker) -> Record {
             continue;
         }
         worker.shared.compacted.store(revision, Ordering::SeqCst);
-        // Reads that were sent before are answered before.
+        // Let in-flight historical reads finish first.
         tokio::time::sleep(Duration::from_millis(300)).await;
         let endpoint = worker.endpoint;
         let physical = worker.rng.chance(30);
         let call = worker.clients[endpoint].compact(revision, physical);
         let result = tokio::time::timeout(Duration::from_secs(8), call).await;
-        let result = result.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")));
+        let result = result.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")));
         if let Err(status) = result {
             worker.failed(&status).await;
         }
@@ -211,39 +213,39 @@ pub(super) async fn compacter(mut worker: Worker) -> Record {
     worker.record
 }
 
-/// Grants leases and lets them run out, keeps them alive, or revokes them.
+/// Grants leases and then abandons, renews or revokes them.
 pub(super) async fn leases(mut worker: Worker) -> Record {
-    // Positive, and different for each client and run.
+    // A positive ID that differs between clients and runs.
     let mut id = (worker.rng.bits() >> 2) as i64 | 1;
     while !worker.shared.stopped() {
         id += 1;
-        let Some(mut life) = grant(&mut worker, id).await else {
+        let Some(mut lease) = grant(&mut worker, id).await else {
             continue;
         };
-        let ask = Ask::Put {
-            key: life.key.clone(),
+        let request = Request::Put {
+            key: lease.key.clone(),
             value: worker.value(""),
             lease: id,
         };
-        let stored = worker.ask(ask).await.is_some();
+        let stored = worker.request(request).await.is_some();
         match worker.rng.below(3) {
             0 => {}
-            1 => revoke(&mut worker, &mut life).await,
+            1 => revoke(&mut worker, &mut lease).await,
             _ => {
                 if stored {
-                    keep(&mut worker, &mut life).await;
+                    keep_alive(&mut worker, &mut lease).await;
                 }
-                revoke(&mut worker, &mut life).await;
+                revoke(&mut worker, &mut lease).await;
             }
         }
-        worker.record.leases.push(life);
-        worker.rest().await;
+        worker.record.leases.push(lease);
+        worker.pause().await;
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     worker.record
 }
 
-async fn grant(worker: &mut Worker, id: i64) -> Option<LeaseLife> {
+async fn grant(worker: &mut Worker, id: i64) -> Option<LeaseHistory> {
     let sent = worker.shared.now();
     let endpoint = worker.endpoint;
     let request = pb::LeaseGrantRequest {
@@ -251,14 +253,14 @@ async fn grant(worker: &mut Worker, id: i64) -> Option<LeaseLife> {
         ttl: worker.rng.between(2, 4),
     };
     let call = worker.clients[endpoint].lease.lease_grant(request);
-    let ttl = match limited(call).await {
-        Ok(answer) => answer.into_inner().ttl,
+    let ttl = match with_timeout(call).await {
+        Ok(response) => response.into_inner().ttl,
         Err(status) => {
             worker.failed(&status).await;
             return None;
         }
     };
-    Some(LeaseLife {
+    Some(LeaseHistory {
         id,
         key: worker.shared.key(&format!("lease/{id:x}")),
         ttl: Duration::from_secs(ttl as u64),
@@ -267,30 +269,30 @@ async fn grant(worker: &mut Worker, id: i64) -> Option<LeaseLife> {
     })
 }
 
-async fn limited<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+async fn with_timeout<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     let result = tokio::time::timeout(Duration::from_secs(8), call).await;
-    result.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
+    result.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")))
 }
 
-/// Keeps a lease alive for a while, through any member, and looks whether its key stays. That it does not go too
-/// early is found later, from what watchers saw.
-async fn keep(worker: &mut Worker, life: &mut LeaseLife) {
-    let rounds = 4 + worker.rng.below(20);
-    for _ in 0..rounds {
+/// Renews a lease for a while through random members. If the lease is gone, checks that its key is
+/// gone too. Early expiry is detected later, from the watch events.
+async fn keep_alive(worker: &mut Worker, lease: &mut LeaseHistory) {
+    let renewals = 4 + worker.rng.below(20);
+    for _ in 0..renewals {
         if worker.shared.stopped() {
             return;
         }
-        tokio::time::sleep(life.ttl / 5).await;
+        tokio::time::sleep(lease.ttl / 5).await;
         worker.endpoint = worker.rng.below(worker.clients.len());
-        match renew(worker, life.id).await {
-            Ok((sent, ttl)) if ttl > 0 => life.renewed.push(sent),
+        match renew(worker, lease.id).await {
+            Ok((sent, ttl)) if ttl > 0 => lease.renewed.push(sent),
             Ok(_) => {
-                // The lease is gone, so its key is.
-                if let Some(Some(pair)) = worker.get(&life.key).await
+                // The lease is gone, so its key must be gone too.
+                if let Some(Some(pair)) = worker.get(&lease.key).await
                     && !worker.shared.old_leaders_renew
                 {
-                    let text = format!("lease {life:?} is gone, its key has {pair:?}");
-                    worker.record.broken.push(text);
+                    let violation = format!("lease {lease:?} is gone, its key has {pair:?}");
+                    worker.record.violations.push(violation);
                 }
                 return;
             }
@@ -299,40 +301,40 @@ async fn keep(worker: &mut Worker, life: &mut LeaseLife) {
     }
 }
 
-/// One renewal over a stream of its own: when it was sent, and the time left.
+/// Sends one keep-alive on a new stream. Returns the send time and the remaining TTL.
 async fn renew(worker: &mut Worker, id: i64) -> Result<(Duration, i64), Status> {
     let sent = worker.shared.now();
     let endpoint = worker.endpoint;
     let client = &mut worker.clients[endpoint].lease;
-    limited(async {
-        // The stream stays open until the answer is there.
+    with_timeout(async {
+        // Keep the request stream open until the response arrives.
         let (sender, requests) = tokio::sync::mpsc::channel(1);
         let request = pb::LeaseKeepAliveRequest { id };
         let _ = sender.send(request).await;
         let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
-        let mut answers = client.lease_keep_alive(requests).await?.into_inner();
-        let answer = answers.message().await?;
+        let mut responses = client.lease_keep_alive(requests).await?.into_inner();
+        let response = responses.message().await?;
         drop(sender);
-        let answer = answer.ok_or_else(|| Status::unavailable("the stream ended"))?;
-        Ok((sent, answer.ttl))
+        let response = response.ok_or_else(|| Status::unavailable("the stream ended"))?;
+        Ok((sent, response.ttl))
     })
     .await
 }
 
-/// Revokes a lease; once that is answered, its key is gone.
-async fn revoke(worker: &mut Worker, life: &mut LeaseLife) {
-    life.revoked = Some(worker.shared.now());
+/// Revokes a lease and checks that its key is gone once that is acknowledged.
+async fn revoke(worker: &mut Worker, lease: &mut LeaseHistory) {
+    lease.revoked = Some(worker.shared.now());
     let endpoint = worker.endpoint;
-    let request = pb::LeaseRevokeRequest { id: life.id };
+    let request = pb::LeaseRevokeRequest { id: lease.id };
     let call = worker.clients[endpoint].lease.lease_revoke(request);
-    match limited(call).await {
+    match with_timeout(call).await {
         Ok(_) => {}
-        // It may have run out, or an earlier try has done it.
+        // The lease may have expired, or an earlier attempt may have revoked it.
         Err(status) if status.code() == Code::NotFound => {}
         Err(status) => return worker.failed(&status).await,
     }
-    if let Some(Some(pair)) = worker.get(&life.key).await {
-        let text = format!("lease {life:?} was revoked, its key has {pair:?}");
-        worker.record.broken.push(text);
+    if let Some(Some(pair)) = worker.get(&lease.key).await {
+        let violation = format!("lease {lease:?} was revoked, its key has {pair:?}");
+        worker.record.violations.push(violation);
     }
 }

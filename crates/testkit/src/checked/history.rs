@@ -1,46 +1,46 @@
-//! What the clients of a checked load asked and were told.
+//! History of a checked load: every request, response and watch event.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-/// What is stored under a key.
+/// The value and metadata of a key.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Pair {
-    /// The value. Every write of a load has one of its own.
+pub struct KeyState {
+    /// The value. It is unique to the write that stored it.
     pub value: String,
-    /// Revision of the put that brought the key to life.
-    pub create: i64,
-    /// Revision of the last put.
-    pub modified: i64,
-    /// Puts since the key came to life.
+    /// The create revision.
+    pub create_revision: i64,
+    /// The mod revision.
+    pub mod_revision: i64,
+    /// The number of puts since the key was created.
     pub version: i64,
-    /// The lease; 0 for none.
+    /// The lease ID; 0 for none.
     pub lease: i64,
 }
 
-impl fmt::Debug for Pair {
+impl fmt::Debug for KeyState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
             "{}(create {}, mod {}, version {}, lease {:x})",
             self.value.trim_end_matches('.'),
-            self.create,
-            self.modified,
+            self.create_revision,
+            self.mod_revision,
             self.version,
             self.lease
         )
     }
 }
 
-impl Pair {
-    /// Key and value out of an answer.
-    pub fn of(kv: &api::RawKv) -> (String, Self) {
+impl KeyState {
+    /// Splits a key-value from a response into its key and state.
+    pub fn from_kv(kv: &api::RawKv) -> (String, Self) {
         let kv = kv.to_kv();
         let pair = Self {
             value: String::from_utf8_lossy(&kv.value).into_owned(),
-            create: kv.create_revision,
-            modified: kv.mod_revision,
+            create_revision: kv.create_revision,
+            mod_revision: kv.mod_revision,
             version: kv.version,
             lease: kv.lease,
         };
@@ -48,46 +48,46 @@ impl Pair {
     }
 }
 
-/// What a client asks.
+/// A client request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ask {
-    /// A put that wants the previous pair.
+pub enum Request {
+    /// A put with `prev_kv`.
     Put {
-        /// Where.
+        /// The key.
         key: String,
-        /// What.
+        /// The value.
         value: String,
-        /// Attached to this lease; 0 for none.
+        /// The lease to attach; 0 for none.
         lease: i64,
     },
-    /// A delete of one key that wants the previous pair.
+    /// A single-key delete with `prev_kv`.
     Delete {
-        /// Which.
+        /// The key.
         key: String,
     },
-    /// A transaction: when every key was last changed at the given revision (0: does not exist), all writes;
-    /// otherwise reads of the compared keys.
+    /// A compare-and-swap transaction. If every compared key has the expected mod revision (0 for
+    /// an absent key), it applies all writes. Otherwise it reads the compared keys.
     Swap {
-        /// Keys and the revisions they must have.
+        /// The compared keys and their expected mod revisions.
         expects: Vec<(String, i64)>,
         /// Keys and their new values.
         writes: Vec<(String, String)>,
     },
-    /// A read.
+    /// A range read.
     Read {
         /// First key.
         from: String,
-        /// Behind the last key; empty for one key.
+        /// The exclusive range end; empty for a single key.
         end: String,
-        /// From the member's own state.
+        /// Whether the member may respond from its local state.
         serializable: bool,
-        /// At this revision; 0 for now.
+        /// The revision to read at; 0 for the latest.
         revision: i64,
     },
 }
 
-impl Ask {
-    /// Keys and values this writes if it is executed.
+impl Request {
+    /// Returns the keys and values that the request writes if it is applied.
     pub fn writes(&self) -> Vec<(&str, &str)> {
         match self {
             Self::Put { key, value, .. } => vec![(key, value)],
@@ -99,120 +99,120 @@ impl Ask {
         }
     }
 
-    /// Whether it may change anything.
+    /// Returns whether the request can modify the store.
     pub fn is_write(&self) -> bool {
         !matches!(self, Self::Read { .. })
     }
 }
 
-/// What a client was told.
+/// The content of a successful response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Got {
-    /// The put happened; what was there before.
-    Put(Option<Pair>),
-    /// What was deleted.
-    Deleted(Option<Pair>),
-    /// The transaction's first branch ran.
+pub enum ResponseBody {
+    /// The put was applied; holds the previous state of the key.
+    Put(Option<KeyState>),
+    /// The delete was applied; holds the deleted state, if the key existed.
+    Deleted(Option<KeyState>),
+    /// The compares held, and the writes were applied.
     Swapped,
-    /// The second branch ran and read this.
-    Refused(BTreeMap<String, Pair>),
-    /// The pairs.
-    Read(BTreeMap<String, Pair>),
+    /// A compare failed; holds the current state of the compared keys.
+    CompareFailed(BTreeMap<String, KeyState>),
+    /// The keys that a read returned.
+    Read(BTreeMap<String, KeyState>),
 }
 
-/// An answer and when it came.
+/// A response and its arrival time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
-    /// Time since the load's start at which the client had it.
+pub struct Response {
+    /// When the client received the response, relative to the start of the load.
     pub at: Duration,
     /// The revision in the header.
     pub revision: i64,
-    /// The rest.
-    pub got: Got,
+    /// The content of the response.
+    pub body: ResponseBody,
 }
 
-/// One request.
+/// A request and its response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Op {
-    /// The member it was sent to, by place in the list of endpoints.
+    /// Index of the member that the request was sent to.
     pub endpoint: usize,
-    /// Time since the load's start just before it was sent.
+    /// The time just before the request was sent, relative to the start of the load.
     pub sent: Duration,
     /// The request.
-    pub ask: Ask,
-    /// The answer; none when nobody knows what became of it.
-    pub answer: Option<Answer>,
+    pub request: Request,
+    /// The response; `None` if the outcome is unknown.
+    pub response: Option<Response>,
 }
 
-/// A change as a watcher tells it.
+/// A change, as reported by a watch event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     /// Revision of the change.
     pub revision: i64,
     /// The key.
     pub key: String,
-    /// What is there now; none when it was deleted.
-    pub now: Option<Pair>,
-    /// What was there before.
-    pub before: Option<Pair>,
+    /// The state after the change; `None` for a delete.
+    pub after: Option<KeyState>,
+    /// The state before the change.
+    pub before: Option<KeyState>,
 }
 
-/// What one watcher saw, over all its connections.
+/// Everything that one watcher received, across all its connections.
 #[derive(Clone, Debug, Default)]
-pub struct Seen {
-    /// Name for messages.
+pub struct WatchLog {
+    /// The name used in violation messages.
     pub name: String,
     /// First key.
     pub from: String,
-    /// Behind the last key; empty for one key.
+    /// The exclusive range end; empty for a single key.
     pub end: String,
-    /// Every change from this revision on was asked for,
+    /// The start revision of the watch.
     pub first: i64,
-    /// and is known to be delivered up to this one.
+    /// The revision up to which all events are known to have been delivered.
     pub last: i64,
-    /// What came.
+    /// The events received.
     pub changes: Vec<Change>,
-    /// Which member had told of which revision, and when.
-    pub sights: Vec<Sight>,
+    /// The revisions that members reported to this watcher.
+    pub observations: Vec<Observation>,
 }
 
-/// A revision a client has seen without asking for it.
+/// A revision observed on a watch stream.
 #[derive(Clone, Copy, Debug)]
-pub struct Sight {
-    /// Where.
+pub struct Observation {
+    /// Index of the member that reported the revision.
     pub endpoint: usize,
-    /// When it was received.
+    /// When the watcher received it, relative to the start of the load.
     pub at: Duration,
-    /// What.
+    /// The observed revision.
     pub revision: i64,
 }
 
-/// The life of one lease.
+/// The grant, renewals and revocation of one lease.
 #[derive(Clone, Debug, Default)]
-pub struct LeaseLife {
-    /// Its id.
+pub struct LeaseHistory {
+    /// The lease ID.
     pub id: i64,
     /// The key that was attached.
     pub key: String,
-    /// Granted time.
+    /// The granted TTL.
     pub ttl: Duration,
-    /// When each acknowledged grant or renewal had been sent.
+    /// The send time of each acknowledged grant or renewal.
     pub renewed: Vec<Duration>,
-    /// When a revocation was sent, whatever was answered.
+    /// The send time of the revocation, regardless of its outcome.
     pub revoked: Option<Duration>,
 }
 
-/// Everything that is known about a run.
+/// The complete record of a run.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     /// The revision before the load began.
     pub base: i64,
     /// All requests.
     pub ops: Vec<Op>,
-    /// All watchers. The first one watched everything for the whole time.
-    pub seen: Vec<Seen>,
+    /// The logs of all watchers. The first is the reference: it covers all keys for the whole run.
+    pub watch_logs: Vec<WatchLog>,
     /// All leases.
-    pub leases: Vec<LeaseLife>,
-    /// [`super::Config::old_leaders_renew`].
+    pub leases: Vec<LeaseHistory>,
+    /// Disables the lease checks; see [`super::Config::old_leaders_renew`].
     pub old_leaders_renew: bool,
 }

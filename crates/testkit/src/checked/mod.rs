@@ -1,13 +1,14 @@
-//! Load by several clients over all members of a cluster, with a check that needs no mercy: whatever happens to the
-//! members, the answers must be those of one store that does one thing after the other.
+//! Checked load: concurrent clients on all members of a cluster, whose history must be linearizable
+//! under any fault.
 //!
-//! [`Checked::start`] starts clients that write, delete, compare and swap registers, move money between accounts,
-//! read (linearizable, serializable, at old revisions), grant, renew and revoke leases, compact, and watch. A test
-//! does to the cluster what it wants and calls [`Checked::stop`], which checks the [`history::History`] (rules in
-//! [`check`]) and gives a [`Report`].
+//! [`CheckedLoad::start`] starts clients that put, delete and compare-and-swap registers, transfer
+//! amounts between accounts, read (linearizable, serializable and historical), grant, renew and
+//! revoke leases, compact and watch. The test injects its faults and then calls
+//! [`CheckedLoad::stop`], which verifies the [`history::History`] with [`check`] and returns a
+//! [`Report`].
 //!
-//! Requests may fail while members come and go; what a failed write did is not known and is found out from what
-//! watchers saw. [`Report::strange_errors`] lists errors that no fault explains.
+//! Requests may fail during faults. The effect of a failed write is inferred from the watch events.
+//! [`Report::unexpected_errors`] lists the errors that no fault explains.
 
 pub mod check;
 mod clients;
@@ -26,30 +27,30 @@ use tokio::task::JoinSet;
 
 use crate::cluster::Cluster;
 use crate::wait;
-use history::{Ask, Got, History};
-use watchers::Watched;
-use worker::{Record, Shared, Worker};
+use history::{Request, ResponseBody, History};
+use watchers::WatchResult;
+use worker::{Record, LoadState, Worker};
 
-/// Watchers that stay for the whole load.
-const LASTING: usize = 3;
+/// Number of watchers that run for the whole load.
+const LONG_LIVED_WATCHERS: usize = 3;
 
-/// How much load, and of which kinds.
+/// Intensity and composition of the load.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Where keys begin. A second load on the same cluster needs another one.
+    /// Prefix of all keys. Each load on a cluster needs its own.
     pub prefix: String,
-    /// Clients that work on single keys.
+    /// Number of clients that work on single keys.
     pub registers: usize,
-    /// Longest pause between two requests of a client.
+    /// Maximum pause between two requests of a client.
     pub pause: Duration,
-    /// Whether history is compacted meanwhile.
+    /// Whether the load compacts the history.
     pub compact: bool,
-    /// Whether leases are used: they end some seconds after the load.
+    /// Whether the load uses leases. They take a few seconds to expire after it stops.
     pub leases: bool,
-    /// Whether leaders of real etcd are paused or cut off. For a moment afterwards they still answer renewals that other
-    /// members forward, though somebody else leads: what they say of leases is not held against them.
+    /// Disables the lease checks. Set it if the test pauses or partitions an etcd leader: a deposed
+    /// etcd leader briefly keeps acknowledging the renewals that other members forward to it.
     pub old_leaders_renew: bool,
-    /// Seed of all choices.
+    /// Seed of all random choices.
     pub seed: u64,
 }
 
@@ -67,89 +68,89 @@ impl Default for Config {
     }
 }
 
-/// A load that is running.
+/// A running load.
 #[derive(Debug)]
-pub struct Checked {
-    shared: Arc<Shared>,
+pub struct CheckedLoad {
+    shared: Arc<LoadState>,
     base: i64,
-    first: Record,
+    setup_record: Record,
     clients: JoinSet<Record>,
-    watchers: JoinSet<(usize, Watched)>,
+    watchers: JoinSet<(usize, WatchResult)>,
     seed: u64,
 }
 
-/// What came out of a load.
+/// Statistics and violations of a load.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Requests with an answer.
-    pub answered: usize,
-    /// Writes nobody knows the fate of.
+    /// Number of requests that received a response.
+    pub completed: usize,
+    /// Number of writes with an unknown outcome.
     pub unknown: usize,
-    /// Changes that happened.
+    /// Number of changes in the reference history.
     pub changes: usize,
-    /// Watchers that were compared with them.
+    /// Number of watchers that were verified.
     pub watchers: usize,
-    /// Leases granted.
+    /// Number of leases granted.
     pub leases: usize,
-    /// Errors by text.
+    /// Error counts by code and message.
     pub errors: BTreeMap<String, u64>,
     /// The longest time without an acknowledged write.
     pub longest_gap: Duration,
-    /// How long it ran.
-    pub took: Duration,
-    /// Broken rules.
-    pub broken: Vec<String>,
+    /// Duration of the load.
+    pub elapsed: Duration,
+    /// The violations found.
+    pub violations: Vec<String>,
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} requests answered, {} writes unknown, {} changes, {} watchers, {} leases in {:.1} s; longest time \
-             without a write {:.1} s; errors {:?}; {} rules broken",
-            self.answered,
+            "{} requests completed, {} writes unknown, {} changes, {} watchers, {} leases in {:.1} s; longest time \
+             without a write {:.1} s; errors {:?}; {} violations",
+            self.completed,
             self.unknown,
             self.changes,
             self.watchers,
             self.leases,
-            self.took.as_secs_f64(),
+            self.elapsed.as_secs_f64(),
             self.longest_gap.as_secs_f64(),
             self.errors,
-            self.broken.len()
+            self.violations.len()
         )
     }
 }
 
 impl Report {
-    /// Errors that neither a lost connection nor a missing leader explains.
-    pub fn strange_errors(&self) -> Vec<&String> {
+    /// Returns the errors that neither a lost connection nor a missing leader explains.
+    pub fn unexpected_errors(&self) -> Vec<&String> {
         self.errors
             .keys()
-            .filter(|error| !explained(error))
+            .filter(|error| !is_expected(error))
             .collect()
     }
 
-    /// Ends the test when a rule was broken, an error cannot be explained, or hardly anything was done.
+    /// Prints the report and asserts that the run was valid.
     ///
     /// # Panics
-    /// Then.
-    pub fn assert_right(&self) {
+    /// If there is a violation or an unexpected error, or if no more than 100 requests completed.
+    pub fn assert_valid(&self) {
         println!("{self}");
-        assert!(self.broken.is_empty(), "{self}\n{:#?}", self.broken);
+        assert!(self.violations.is_empty(), "{self}\n{:#?}", self.violations);
         assert!(
-            self.strange_errors().is_empty(),
+            self.unexpected_errors().is_empty(),
             "{self}\n{:#?}",
-            self.strange_errors()
+            self.unexpected_errors()
         );
-        assert!(self.answered > 100, "{self}");
+        assert!(self.completed > 100, "{self}");
     }
 }
 
-/// Whether an error is one that clients get while members come and go.
-fn explained(error: &str) -> bool {
+/// Returns whether clients can legitimately get `error` during faults.
+fn is_expected(error: &str) -> bool {
     const CODES: [&str; 2] = ["Unavailable: ", "DeadlineExceeded: "];
-    const TEXTS: [&str; 12] = [
-        // The connection broke while the request was under way.
+    const MESSAGES: [&str; 12] = [
+        // The connection broke while the request was in flight.
         "transport error",
         "error reading a body from connection",
         "h2 protocol error",
@@ -157,53 +158,54 @@ fn explained(error: &str) -> bool {
         "connection closed",
         "raft proposal dropped",
         "etcdserver: server stopped",
-        // Asked for at a leader that was none any more.
+        // The request reached a deposed leader.
         "not a primary lessor",
-        // It ran out before a paused member took the put.
+        // The lease expired before a paused member processed the put.
         "etcdserver: requested lease not found",
         "etcdserver: request timed out",
         "the watch stream has ended",
-        // A short watcher at a member that stood still; one that was not behind is a broken rule.
+        // A short-lived watcher on a stalled member. If the watcher was not lagging, that is
+        // recorded as a violation.
         "outrun by a compaction",
     ];
     let error = error.strip_prefix("watch: ").unwrap_or(error);
     CODES.iter().any(|code| error.starts_with(code))
-        || TEXTS.iter().any(|text| error.contains(text))
+        || MESSAGES.iter().any(|text| error.contains(text))
 }
 
-impl Checked {
-    /// Starts the load on all members of a cluster, all of which serve.
+impl CheckedLoad {
+    /// Starts the load on all members of `cluster`, which must all be serving.
     ///
     /// # Panics
-    /// When the cluster does not work to begin with.
+    /// If the cluster is not working at the start.
     pub async fn start(cluster: &Cluster, config: Config) -> Self {
         let urls: Vec<String> = cluster.servers.iter().map(crate::Server::url).collect();
-        let base = base(&urls[0]).await;
-        let shared = Arc::new(Shared {
+        let base = current_revision(&urls[0]).await;
+        let shared = Arc::new(LoadState {
             start: Instant::now(),
             stop: AtomicBool::new(false),
             urls,
             prefix: config.prefix.clone(),
-            pause: config.pause.as_micros() as usize,
-            done: AtomicU64::new(0),
+            max_pause_micros: config.pause.as_micros() as usize,
+            completed: AtomicU64::new(0),
             last_write: AtomicU64::new(0),
             longest_gap: AtomicU64::new(0),
             compacted: AtomicI64::new(base),
             base,
             old_leaders_renew: config.old_leaders_renew,
-            watched: (0..LASTING).map(|_| AtomicI64::new(base)).collect(),
+            watched: (0..LONG_LIVED_WATCHERS).map(|_| AtomicI64::new(base)).collect(),
             end: AtomicI64::new(0),
         });
         let mut first = Worker::new(&shared, "first", config.seed);
         assert!(
             clients::open_bank(&mut first).await,
-            "the bank opens: {:?}",
+            "cannot create the accounts: {:?}",
             first.record
         );
         let mut load = Self {
             shared,
             base,
-            first: first.record,
+            setup_record: first.record,
             clients: JoinSet::new(),
             watchers: JoinSet::new(),
             seed: config.seed,
@@ -213,14 +215,14 @@ impl Checked {
     }
 
     fn spawn(&mut self, config: &Config) {
-        for number in 0..LASTING {
+        for number in 0..LONG_LIVED_WATCHERS {
             let shared = Arc::clone(&self.shared);
             let first = self.base + 1;
-            let watch = async move { (number, watchers::lasting(shared, number, first).await) };
+            let watch = async move { (number, watchers::long_lived(shared, number, first).await) };
             self.watchers.spawn(watch);
         }
         let (shared, seed, base) = (Arc::clone(&self.shared), config.seed, self.base);
-        let hop = async move { (LASTING, watchers::hopping(shared, seed, base).await) };
+        let hop = async move { (LONG_LIVED_WATCHERS, watchers::short_lived(shared, seed, base).await) };
         self.watchers.spawn(hop);
         for number in 0..config.registers {
             let worker = self.worker(&format!("r{number}"));
@@ -242,7 +244,7 @@ impl Checked {
         }
         if config.compact {
             let worker = self.worker("c");
-            self.clients.spawn(clients::compacter(worker));
+            self.clients.spawn(clients::compactor(worker));
         }
     }
 
@@ -251,143 +253,146 @@ impl Checked {
         Worker::new(&self.shared, name, self.seed)
     }
 
-    /// Requests answered so far.
-    pub fn answered(&self) -> u64 {
-        self.shared.done.load(Ordering::Relaxed)
+    /// Returns the number of requests completed so far.
+    pub fn completed(&self) -> u64 {
+        self.shared.completed.load(Ordering::Relaxed)
     }
 
-    /// Waits until so many more requests were answered.
+    /// Waits until `requests` more requests have completed.
     ///
     /// # Panics
-    /// When that takes too long.
-    pub async fn go_on(&self, requests: u64) {
-        let goal = self.answered() + requests;
+    /// On timeout.
+    pub async fn wait_for_responses(&self, requests: u64) {
+        let goal = self.completed() + requests;
         let start = Instant::now();
-        while self.answered() < goal {
-            assert!(start.elapsed() < wait::PATIENCE, "the load stands still");
+        while self.completed() < goal {
+            assert!(start.elapsed() < wait::TIMEOUT, "the load has stalled");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
-    /// Ends the load when every member answers, waits until all leases that were not kept have ended and all watchers have
-    /// seen the end, and checks everything. Faults have to be over: what a member does not answer in good time from now on
-    /// is a broken rule.
+    /// Stops the load and verifies its history.
+    ///
+    /// Waits until every member responds, all leases have expired and all watchers have reached the
+    /// last revision. Call it after the last fault: from then on, a member that does not respond in
+    /// time is a violation.
     ///
     /// # Panics
-    /// When a client panicked.
+    /// If a client panicked.
     pub async fn stop(mut self) -> Report {
         let mut last = self.worker("last");
-        all_answer(&mut last).await;
+        wait_until_all_respond(&mut last).await;
         self.shared.stop.store(true, Ordering::SeqCst);
-        let mut all = vec![std::mem::take(&mut self.first)];
+        let mut all = vec![std::mem::take(&mut self.setup_record)];
         while let Some(record) = self.clients.join_next().await {
             all.push(record.expect("a client does not panic"));
         }
-        let took = self.shared.now();
+        let elapsed = self.shared.now();
         let gap = self.shared.longest_gap.load(Ordering::SeqCst);
-        leases_end(&mut last).await;
-        let end = last_change(&mut last).await;
+        wait_for_lease_expiry(&mut last).await;
+        let end = write_end_marker(&mut last).await;
         all.push(last.record);
-        let watched = self.watchers(end).await;
+        let results = self.join_watchers(end).await;
         let mut report = Report {
-            took,
+            elapsed,
             longest_gap: Duration::from_millis(gap),
             ..Default::default()
         };
-        let mut history = gather(self.base, all, watched, &mut report);
+        let mut history = merge_records(self.base, all, results, &mut report);
         history.old_leaders_renew = self.shared.old_leaders_renew;
-        report.broken.extend(check::check(&history));
+        report.violations.extend(check::check(&history));
         report
     }
 
-    /// Waits for the watchers; those that do not arrive at the last revision in time are ended.
-    async fn watchers(&mut self, end: i64) -> Vec<Watched> {
+    /// Waits for the watchers to reach revision `end`, and stops those that time out.
+    async fn join_watchers(&mut self, end: i64) -> Vec<WatchResult> {
         self.shared.end.store(end, Ordering::SeqCst);
         let shared = Arc::clone(&self.shared);
-        let patience = tokio::spawn(async move {
-            tokio::time::sleep(wait::PATIENCE).await;
+        let timer = tokio::spawn(async move {
+            tokio::time::sleep(wait::TIMEOUT).await;
             shared.end.store(-1, Ordering::SeqCst);
         });
-        let mut watched = Vec::new();
-        while let Some(one) = self.watchers.join_next().await {
-            watched.push(one.expect("a watcher does not panic"));
+        let mut results = Vec::new();
+        while let Some(result) = self.watchers.join_next().await {
+            results.push(result.expect("a watcher does not panic"));
         }
-        patience.abort();
-        // The first is the one that counts.
-        watched.sort_by_key(|(number, _)| *number);
-        let mut watched: Vec<Watched> = watched.into_iter().map(|(_, one)| one).collect();
-        for one in watched.iter_mut().take(LASTING) {
-            let late: Vec<String> = one
-                .seen
+        timer.abort();
+        // The reference watcher must come first.
+        results.sort_by_key(|(number, _)| *number);
+        let mut results: Vec<WatchResult> = results.into_iter().map(|(_, result)| result).collect();
+        for result in results.iter_mut().take(LONG_LIVED_WATCHERS) {
+            let late: Vec<String> = result
+                .logs
                 .iter()
                 .filter(|seen| seen.last < end)
                 .map(|seen| format!("{} is at {}, the end is {end}", seen.name, seen.last))
                 .collect();
-            one.broken.extend(late);
+            result.violations.extend(late);
         }
-        watched
+        results
     }
 }
 
-/// The revision before the load.
-async fn base(url: &str) -> i64 {
+/// Returns the current revision, retrying until the member responds.
+async fn current_revision(url: &str) -> i64 {
     let start = Instant::now();
     loop {
         match crate::grpc::Clients::new(url).revision().await {
             Ok(revision) => return revision,
-            Err(error) => assert!(start.elapsed() < wait::PATIENCE, "{error}"),
+            Err(error) => assert!(start.elapsed() < wait::TIMEOUT, "{error}"),
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
-/// Waits until every member takes a write and tells of it, beside the load.
-async fn all_answer(worker: &mut Worker) {
+/// Waits, with the load still running, until every member accepts a write and serves a read.
+async fn wait_until_all_respond(worker: &mut Worker) {
     for endpoint in 0..worker.clients.len() {
         let start = Instant::now();
-        while !answers(worker, endpoint).await {
-            if start.elapsed() > wait::PATIENCE {
-                let text = format!("member {endpoint} does not answer, though no fault is left");
-                worker.record.broken.push(text);
+        while !probe_member(worker, endpoint).await {
+            if start.elapsed() > wait::TIMEOUT {
+                let violation = format!("member {endpoint} does not respond after the last fault");
+                worker.record.violations.push(violation);
                 break;
             }
         }
     }
 }
 
-/// One try: a time-out or a change of leaders may still be left over from the last fault.
-async fn answers(worker: &mut Worker, endpoint: usize) -> bool {
+/// Tries one write and one read. They may still fail with a timeout or a leader change caused by
+/// the last fault.
+async fn probe_member(worker: &mut Worker, endpoint: usize) -> bool {
     worker.endpoint = endpoint;
     let key = worker.shared.key(&format!("answers/{endpoint}"));
-    let ask = Ask::Put {
+    let request = Request::Put {
         value: worker.value(""),
         key: key.clone(),
         lease: 0,
     };
-    // After an error the worker is at another member.
-    worker.ask(ask).await.is_some() && worker.get(&key).await.is_some()
+    // An error moves the worker to another member, so skip the read in that case.
+    worker.request(request).await.is_some() && worker.get(&key).await.is_some()
 }
 
-/// Waits until no key with a lease is left.
-async fn leases_end(worker: &mut Worker) {
+/// Waits until all keys attached to leases are gone.
+async fn wait_for_lease_expiry(worker: &mut Worker) {
     let start = Instant::now();
     let from = worker.shared.key("lease/");
-    let ask = Ask::Read {
-        end: clients::end_of(&from),
+    let request = Request::Read {
+        end: clients::prefix_end(&from),
         from,
         serializable: false,
         revision: 0,
     };
     loop {
-        let answer = worker.ask(ask.clone()).await;
-        match answer.map(|answer| answer.got) {
-            Some(Got::Read(pairs)) if pairs.is_empty() => return,
+        let response = worker.request(request.clone()).await;
+        match response.map(|response| response.body) {
+            Some(ResponseBody::Read(pairs)) if pairs.is_empty() => return,
             left => {
-                if start.elapsed() > wait::PATIENCE {
+                if start.elapsed() > wait::TIMEOUT {
                     worker
                         .record
-                        .broken
-                        .push(format!("leases do not end: {left:?}"));
+                        .violations
+                        .push(format!("leases do not expire: {left:?}"));
                     return;
                 }
             }
@@ -396,30 +401,32 @@ async fn leases_end(worker: &mut Worker) {
     }
 }
 
-/// A last change, which tells watchers that they have seen everything. Gives its revision.
-async fn last_change(worker: &mut Worker) -> i64 {
+/// Writes a final change, which marks the end of the history for the watchers. Returns its
+/// revision, or -1 on timeout.
+async fn write_end_marker(worker: &mut Worker) -> i64 {
     let start = Instant::now();
     loop {
-        let ask = Ask::Put {
+        let request = Request::Put {
             key: worker.shared.key("end"),
             value: worker.value(""),
             lease: 0,
         };
-        if let Some(answer) = worker.ask(ask).await {
-            return answer.revision;
+        if let Some(response) = worker.request(request).await {
+            return response.revision;
         }
-        if start.elapsed() > wait::PATIENCE {
+        if start.elapsed() > wait::TIMEOUT {
             worker
                 .record
-                .broken
-                .push("no write works at the end".to_owned());
+                .violations
+                .push("the final write timed out".to_owned());
             return -1;
         }
     }
 }
 
-/// Puts together what everybody knows.
-fn gather(base: i64, records: Vec<Record>, watched: Vec<Watched>, report: &mut Report) -> History {
+/// Merges the records of all clients and watchers into one history, and fills in the statistics of
+/// `report`.
+fn merge_records(base: i64, records: Vec<Record>, results: Vec<WatchResult>, report: &mut Report) -> History {
     let mut history = History {
         base,
         ..Default::default()
@@ -427,23 +434,23 @@ fn gather(base: i64, records: Vec<Record>, watched: Vec<Watched>, report: &mut R
     for record in records {
         history.ops.extend(record.ops);
         history.leases.extend(record.leases);
-        report.broken.extend(record.broken);
-        add(&mut report.errors, record.errors);
+        report.violations.extend(record.violations);
+        add_error_counts(&mut report.errors, record.errors);
     }
-    for one in watched {
-        history.seen.extend(one.seen);
-        report.broken.extend(one.broken);
-        add(&mut report.errors, one.errors);
+    for result in results {
+        history.watch_logs.extend(result.logs);
+        report.violations.extend(result.violations);
+        add_error_counts(&mut report.errors, result.errors);
     }
-    report.answered = history.ops.iter().filter(|op| op.answer.is_some()).count();
-    report.unknown = history.ops.len() - report.answered;
-    report.changes = history.seen.first().map_or(0, |seen| seen.changes.len());
-    report.watchers = history.seen.len();
+    report.completed = history.ops.iter().filter(|op| op.response.is_some()).count();
+    report.unknown = history.ops.len() - report.completed;
+    report.changes = history.watch_logs.first().map_or(0, |seen| seen.changes.len());
+    report.watchers = history.watch_logs.len();
     report.leases = history.leases.len();
     history
 }
 
-fn add(all: &mut BTreeMap<String, u64>, more: BTreeMap<String, u64>) {
+fn add_error_counts(all: &mut BTreeMap<String, u64>, more: BTreeMap<String, u64>) {
     for (error, times) in more {
         *all.entry(error).or_default() += times;
     }

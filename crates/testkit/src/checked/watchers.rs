@@ -1,4 +1,5 @@
-//! Watchers of a checked load: they go on from where they were after every lost connection, at any member.
+//! Watchers of a checked load. After a lost connection, they resume from their last revision on any
+//! member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,104 +10,105 @@ use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use api::mvccpb::event::EventType;
 use tonic::Status;
 
-use super::clients::end_of;
-use super::history::{Change, Pair, Seen, Sight};
-use super::worker::{Shared, kind};
+use super::clients::prefix_end;
+use super::history::{Change, KeyState, WatchLog, Observation};
+use super::worker::{LoadState, error_kind};
 use crate::grpc::{Clients, WatchStream};
 use crate::rng::Rng;
 
-/// A stream that says nothing for so long, though it was asked for progress, is given up.
-const SILENT: Duration = Duration::from_secs(4);
+/// A stream is abandoned if it stays silent for this long despite progress requests.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// How often progress is asked for.
-const ASK: Duration = Duration::from_millis(500);
+/// Interval between progress requests.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What a watcher knows in the end.
+/// What a watcher task returns when it finishes.
 #[derive(Debug, Default)]
-pub(super) struct Watched {
-    pub(super) seen: Vec<Seen>,
+pub(super) struct WatchResult {
+    pub(super) logs: Vec<WatchLog>,
     pub(super) errors: BTreeMap<String, u64>,
-    pub(super) broken: Vec<String>,
+    pub(super) violations: Vec<String>,
 }
 
-/// A watcher at work.
+/// A running watcher.
 struct Watcher {
-    shared: Arc<Shared>,
+    shared: Arc<LoadState>,
     clients: Vec<Clients>,
     endpoint: usize,
     rng: Rng,
-    seen: Seen,
-    /// Everything up to here was delivered, as a progress message said or an event showed.
-    known: i64,
+    log: WatchLog,
+    /// All events up to this revision have been delivered, according to an event or a progress
+    /// notification.
+    delivered: i64,
     errors: BTreeMap<String, u64>,
-    broken: Vec<String>,
+    violations: Vec<String>,
 }
 
 impl Watcher {
-    fn new(shared: &Arc<Shared>, name: &str, endpoint: usize, first: i64) -> Self {
+    fn new(shared: &Arc<LoadState>, name: &str, endpoint: usize, first: i64) -> Self {
         Self {
             shared: Arc::clone(shared),
             clients: shared.urls.iter().map(|url| Clients::new(url)).collect(),
             endpoint,
             rng: Rng::new(first as u64 + endpoint as u64),
-            seen: Seen {
+            log: WatchLog {
                 name: name.to_owned(),
                 from: shared.prefix.clone(),
-                end: end_of(&shared.prefix),
+                end: prefix_end(&shared.prefix),
                 first,
                 ..Default::default()
             },
-            known: first - 1,
+            delivered: first - 1,
             errors: BTreeMap::new(),
-            broken: Vec::new(),
+            violations: Vec::new(),
         }
     }
 
     async fn open(&self) -> Result<WatchStream, Status> {
         let request = WatchCreateRequest {
-            key: self.seen.from.clone().into(),
-            range_end: self.seen.end.clone().into(),
-            start_revision: self.known + 1,
+            key: self.log.from.clone().into(),
+            range_end: self.log.end.clone().into(),
+            start_revision: self.delivered + 1,
             prev_kv: true,
             ..Default::default()
         };
         let open = WatchStream::open(&self.clients[self.endpoint], request);
-        let result = tokio::time::timeout(SILENT, open).await;
+        let result = tokio::time::timeout(SILENCE_TIMEOUT, open).await;
         result.unwrap_or_else(|_| Err(Status::deadline_exceeded("no watch stream")))
     }
 
-    /// Takes an answer in. An error ends the stream, none of them the watcher.
-    fn take(&mut self, answer: &WatchResponse) -> Result<(), Status> {
-        let header = answer.header.as_ref().map_or(0, |header| header.revision);
-        if answer.canceled {
-            let mut text = format!("cancelled: {}", answer.cancel_reason);
-            if answer.compact_revision > 0 {
-                "outrun by a compaction".clone_into(&mut text);
+    /// Records a response. An error terminates the stream, but not the watcher.
+    fn record_response(&mut self, response: &WatchResponse) -> Result<(), Status> {
+        let header = response.header.as_ref().map_or(0, |header| header.revision);
+        if response.canceled {
+            let mut reason = format!("cancelled: {}", response.cancel_reason);
+            if response.compact_revision > 0 {
+                "outrun by a compaction".clone_into(&mut reason);
                 let compacted = self.shared.compacted.load(Ordering::SeqCst);
-                if answer.compact_revision > compacted || self.known + 1 >= compacted {
-                    self.broken.push(format!(
-                        "{} at {} is told of a compaction at {}, it was {compacted}",
-                        self.seen.name, self.known, answer.compact_revision
+                if response.compact_revision > compacted || self.delivered + 1 >= compacted {
+                    self.violations.push(format!(
+                        "{} at {} was cancelled by a compaction at {}, but the load compacted at {compacted}",
+                        self.log.name, self.delivered, response.compact_revision
                     ));
                 }
             }
-            return Err(Status::aborted(text));
+            return Err(Status::aborted(reason));
         }
-        if answer.created {
+        if response.created {
             return Ok(());
         }
-        let before = self.known;
-        for event in &answer.events {
+        let before = self.delivered;
+        for event in &response.events {
             self.event(event, before);
         }
-        let reached = if answer.events.is_empty() {
-            // A promise: nothing up to here will come any more.
+        let reached = if response.events.is_empty() {
+            // A progress notification guarantees that all events up to its revision have been sent.
             header
         } else {
-            self.seen.changes.last().map_or(0, |last| last.revision)
+            self.log.changes.last().map_or(0, |last| last.revision)
         };
-        self.known = self.known.max(reached);
-        self.seen.sights.push(Sight {
+        self.delivered = self.delivered.max(reached);
+        self.log.observations.push(Observation {
             endpoint: self.endpoint,
             at: self.shared.now(),
             revision: reached,
@@ -114,93 +116,95 @@ impl Watcher {
         Ok(())
     }
 
-    /// One event; `before` was known to be delivered when its answer came.
+    /// Records an event. `before` is the revision that had been delivered before the event's
+    /// response arrived.
     fn event(&mut self, event: &api::mvccpb::Event, before: i64) {
         let Some(kv) = &event.kv else {
-            self.broken
-                .push(format!("{}: an event without key", self.seen.name));
+            self.violations
+                .push(format!("{}: an event without key", self.log.name));
             return;
         };
-        let (key, pair) = Pair::of(kv);
-        let revision = pair.modified;
-        let last = self.seen.changes.last().map_or(0, |last| last.revision);
+        let (key, pair) = KeyState::from_kv(kv);
+        let revision = pair.mod_revision;
+        let last = self.log.changes.last().map_or(0, |last| last.revision);
         if revision <= before || revision < last {
-            self.broken.push(format!(
+            self.violations.push(format!(
                 "{}: {key} at {revision} came from member {} after {before} and {last}",
-                self.seen.name, self.endpoint
+                self.log.name, self.endpoint
             ));
         }
         let delete = event.r#type == EventType::Delete as i32;
-        self.seen.changes.push(Change {
+        self.log.changes.push(Change {
             revision,
             key,
-            now: (!delete).then_some(pair),
-            before: event.prev_kv.as_ref().map(|kv| Pair::of(kv).1),
+            after: (!delete).then_some(pair),
+            before: event.prev_kv.as_ref().map(|kv| KeyState::from_kv(kv).1),
         });
     }
 
     fn failed(&mut self, status: &Status) {
         *self
             .errors
-            .entry(format!("watch: {}", kind(status)))
+            .entry(format!("watch: {}", error_kind(status)))
             .or_default() += 1;
         self.endpoint = (self.endpoint + 1) % self.clients.len();
     }
 
-    fn done(mut self) -> Watched {
-        self.seen.last = self.known;
-        Watched {
-            seen: vec![self.seen],
+    fn finish(mut self) -> WatchResult {
+        self.log.last = self.delivered;
+        WatchResult {
+            logs: vec![self.log],
             errors: self.errors,
-            broken: self.broken,
+            violations: self.violations,
         }
     }
 }
 
-/// Watches everything until the load's last revision.
-pub(super) async fn lasting(shared: Arc<Shared>, number: usize, first: i64) -> Watched {
+/// Watches all keys up to the last revision of the load.
+pub(super) async fn long_lived(shared: Arc<LoadState>, number: usize, first: i64) -> WatchResult {
     let endpoint = number % shared.urls.len();
     let mut watcher = Watcher::new(&shared, &format!("watcher {number}"), endpoint, first);
-    let over = |watcher: &Watcher| {
+    let is_done = |watcher: &Watcher| {
         let end = shared.end.load(Ordering::SeqCst);
-        end != 0 && watcher.known >= end
+        end != 0 && watcher.delivered >= end
     };
-    while !over(&watcher) && shared.end.load(Ordering::SeqCst) >= 0 {
-        if let Err(status) = follow(&mut watcher, number, &over).await {
+    while !is_done(&watcher) && shared.end.load(Ordering::SeqCst) >= 0 {
+        if let Err(status) = read_stream(&mut watcher, number, &is_done).await {
             watcher.failed(&status);
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
-    watcher.done()
+    watcher.finish()
 }
 
-/// One stream, until it fails, is silent, or the load is over. Now and then it is left for no reason.
-async fn follow(
+/// Reads one stream until it fails or goes silent, or the load ends. Also switches members at
+/// random intervals.
+async fn read_stream(
     watcher: &mut Watcher,
     number: usize,
-    over: &impl Fn(&Watcher) -> bool,
+    is_done: &impl Fn(&Watcher) -> bool,
 ) -> Result<(), Status> {
     let mut stream = watcher.open().await?;
     let opened = watcher.shared.now();
-    let stay = Duration::from_millis(watcher.rng.between(1000, 8000) as u64);
-    let mut heard = watcher.shared.now();
-    let mut asked = heard;
-    while !over(watcher) && watcher.shared.end.load(Ordering::SeqCst) >= 0 {
-        let answer = stream.next(Duration::from_millis(100)).await?;
+    let lifetime = Duration::from_millis(watcher.rng.between(1000, 8000) as u64);
+    let mut last_response = watcher.shared.now();
+    let mut last_progress_request = last_response;
+    while !is_done(watcher) && watcher.shared.end.load(Ordering::SeqCst) >= 0 {
+        let response = stream.next(Duration::from_millis(100)).await?;
         let now = watcher.shared.now();
-        if let Some(answer) = answer {
-            heard = now;
-            watcher.take(&answer)?;
-            watcher.shared.watched[number].store(watcher.known, Ordering::SeqCst);
+        if let Some(response) = response {
+            last_response = now;
+            watcher.record_response(&response)?;
+            watcher.shared.watched[number].store(watcher.delivered, Ordering::SeqCst);
         }
-        if now > heard + SILENT {
+        if now > last_response + SILENCE_TIMEOUT {
             return Err(Status::deadline_exceeded("silence"));
         }
-        if now > asked + ASK {
-            asked = now;
+        if now > last_progress_request + PROGRESS_INTERVAL {
+            last_progress_request = now;
             stream.progress().await;
         }
-        if now > opened + stay {
+        if now > opened + lifetime {
             watcher.endpoint = watcher.rng.below(watcher.clients.len());
             return Ok(());
         }
@@ -208,14 +212,14 @@ async fn follow(
     Ok(())
 }
 
-/// Short watchers of one key or a few, from some revision in the past on.
-pub(super) async fn hopping(shared: Arc<Shared>, seed: u64, base: i64) -> Watched {
+/// Runs a series of short-lived watchers, on one key or all, from random recent revisions.
+pub(super) async fn short_lived(shared: Arc<LoadState>, seed: u64, base: i64) -> WatchResult {
     let mut rng = Rng::new(seed);
-    let mut all = Watched::default();
+    let mut all = WatchResult::default();
     while !shared.stopped() {
         tokio::time::sleep(Duration::from_millis(rng.between(50, 300) as u64)).await;
         let newest = shared.watched[0].load(Ordering::SeqCst);
-        // What is being compacted just now is left alone.
+        // Stay clear of revisions that are about to be compacted.
         let lowest = shared.compacted.load(Ordering::SeqCst).max(base) + 150;
         if newest <= lowest {
             continue;
@@ -225,38 +229,39 @@ pub(super) async fn hopping(shared: Arc<Shared>, seed: u64, base: i64) -> Watche
         let name = format!("short watcher from {first} at member {endpoint}");
         let mut watcher = Watcher::new(&shared, &name, endpoint, first);
         if rng.chance(60) {
-            watcher.seen.from = shared.key(&format!("reg/{:02}", rng.below(12)));
-            watcher.seen.end = String::new();
+            watcher.log.from = shared.key(&format!("reg/{:02}", rng.below(12)));
+            watcher.log.end = String::new();
         }
         match until_progress(&mut watcher).await {
             Ok(true) => {
-                let watched = watcher.done();
-                all.seen.extend(watched.seen);
-                all.broken.extend(watched.broken);
+                let result = watcher.finish();
+                all.logs.extend(result.logs);
+                all.violations.extend(result.violations);
             }
-            Ok(false) => all.broken.extend(watcher.broken),
+            Ok(false) => all.violations.extend(watcher.violations),
             Err(status) => {
                 *all.errors
-                    .entry(format!("watch: {}", kind(&status)))
+                    .entry(format!("watch: {}", error_kind(&status)))
                     .or_default() += 1;
-                all.broken.extend(watcher.broken);
+                all.violations.extend(watcher.violations);
             }
         }
     }
     all
 }
 
-/// Reads until a progress message says that everything came. False when none does, because the member hangs.
+/// Reads until a progress notification confirms that the watcher is synced. Returns `false` if none
+/// arrives because the member is stalled.
 async fn until_progress(watcher: &mut Watcher) -> Result<bool, Status> {
     let mut stream = watcher.open().await?;
     let start = watcher.shared.now();
-    while watcher.shared.now() < start + SILENT {
+    while watcher.shared.now() < start + SILENCE_TIMEOUT {
         stream.progress().await;
-        let heard = stream.next(Duration::from_millis(200)).await?;
-        if let Some(answer) = heard {
-            watcher.take(&answer)?;
-            let progress = answer.events.is_empty() && !answer.created;
-            if progress && watcher.known >= watcher.seen.first {
+        let received = stream.next(Duration::from_millis(200)).await?;
+        if let Some(response) = received {
+            watcher.record_response(&response)?;
+            let progress = response.events.is_empty() && !response.created;
+            if progress && watcher.delivered >= watcher.log.first {
                 return Ok(true);
             }
         }

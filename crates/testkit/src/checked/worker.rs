@@ -1,4 +1,4 @@
-//! One client of a checked load: sends requests, remembers everything.
+//! Worker of a checked load: a client that records every request and response.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,46 +11,47 @@ use api::etcdserverpb::request_op::Request as Op_;
 use api::etcdserverpb::response_op::Response as Answer_;
 use tonic::{Code, Status};
 
-use super::history::{Answer, Ask, Got, LeaseLife, Op, Pair};
+use super::history::{Response, Request, ResponseBody, LeaseHistory, Op, KeyState};
 use crate::grpc::Clients;
 use crate::rng::Rng;
 
-/// How long a client waits for an answer: mostly longer than a server's own limit (7 s), so that what a paused server
-/// answers late is seen, too,
-const LIMIT: Duration = Duration::from_secs(9);
+/// The usual request timeout. It exceeds the server's own timeout (7 s), so that late responses
+/// from a paused server are checked too.
+const LONG_REQUEST_TIMEOUT: Duration = Duration::from_secs(9);
 
-/// and sometimes so short that the client asks others while a server is paused.
-const SHORT: Duration = Duration::from_millis(900);
+/// The timeout of some requests, short enough that the client moves to another member while a
+/// server is paused.
+const SHORT_REQUEST_TIMEOUT: Duration = Duration::from_millis(900);
 
-/// What all clients of a load share.
+/// State shared by all clients of a load.
 #[derive(Debug)]
-pub(super) struct Shared {
+pub(super) struct LoadState {
     pub(super) start: Instant,
     pub(super) stop: AtomicBool,
     pub(super) urls: Vec<String>,
-    /// All keys begin with this.
+    /// Prefix of all keys.
     pub(super) prefix: String,
-    /// Longest pause between two requests of a client, in microseconds.
-    pub(super) pause: usize,
-    /// Acknowledged requests.
-    pub(super) done: AtomicU64,
-    /// When a write was acknowledged last, in milliseconds since the start.
+    /// Maximum pause between two requests of a client, in microseconds.
+    pub(super) max_pause_micros: usize,
+    /// Number of acknowledged requests.
+    pub(super) completed: AtomicU64,
+    /// Time of the last acknowledged write, in milliseconds since the start.
     pub(super) last_write: AtomicU64,
     /// The longest time without an acknowledged write, in milliseconds.
     pub(super) longest_gap: AtomicU64,
-    /// Up to where history may be gone.
+    /// The highest revision that the load may have compacted.
     pub(super) compacted: AtomicI64,
     /// The revision before the load.
     pub(super) base: i64,
-    /// [`super::Config::old_leaders_renew`].
+    /// Disables the lease checks; see [`super::Config::old_leaders_renew`].
     pub(super) old_leaders_renew: bool,
-    /// Where each lasting watcher is.
+    /// The revision that each long-lived watcher has reached.
     pub(super) watched: Vec<AtomicI64>,
-    /// The last revision; 0 while the load runs.
+    /// The last revision of the load; 0 while it runs, and -1 if the watchers must stop.
     pub(super) end: AtomicI64,
 }
 
-impl Shared {
+impl LoadState {
     pub(super) fn stopped(&self) -> bool {
         self.stop.load(Ordering::SeqCst)
     }
@@ -60,7 +61,7 @@ impl Shared {
     }
 
     fn acknowledge(&self, write: bool) {
-        self.done.fetch_add(1, Ordering::Relaxed);
+        self.completed.fetch_add(1, Ordering::Relaxed);
         if write {
             let now = self.now().as_millis() as u64;
             let last = self.last_write.swap(now, Ordering::SeqCst);
@@ -69,26 +70,26 @@ impl Shared {
         }
     }
 
-    /// A key of this load.
-    pub(super) fn key(&self, rest: &str) -> String {
-        format!("{}{rest}", self.prefix)
+    /// Returns `suffix` with the load's prefix prepended.
+    pub(super) fn key(&self, suffix: &str) -> String {
+        format!("{}{suffix}", self.prefix)
     }
 }
 
-/// What a client knows in the end.
+/// What a client task returns when it finishes.
 #[derive(Debug, Default)]
 pub(super) struct Record {
     pub(super) ops: Vec<Op>,
-    pub(super) leases: Vec<LeaseLife>,
-    /// How often each error was answered.
+    pub(super) leases: Vec<LeaseHistory>,
+    /// Error counts by code and message.
     pub(super) errors: BTreeMap<String, u64>,
-    /// Rules that need no other client to be seen broken.
-    pub(super) broken: Vec<String>,
+    /// Violations that this client detected by itself.
+    pub(super) violations: Vec<String>,
 }
 
-/// A client with connections of its own to all members.
+/// A client with its own connections to all members.
 pub(super) struct Worker {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<LoadState>,
     pub(super) rng: Rng,
     pub(super) record: Record,
     pub(super) clients: Vec<Clients>,
@@ -98,7 +99,7 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn new(shared: &Arc<Shared>, name: &str, seed: u64) -> Self {
+    pub(super) fn new(shared: &Arc<LoadState>, name: &str, seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         Self {
             clients: shared.urls.iter().map(|url| Clients::new(url)).collect(),
@@ -111,161 +112,161 @@ impl Worker {
         }
     }
 
-    /// A value that nobody else writes, ever.
-    pub(super) fn value(&mut self, head: &str) -> String {
+    /// Returns a unique value that starts with `prefix`.
+    pub(super) fn value(&mut self, prefix: &str) -> String {
         self.count += 1;
         let fill = ".".repeat(self.rng.below(200));
-        format!("{head}{}-{}{fill}", self.name, self.count)
+        format!("{prefix}{}-{}{fill}", self.name, self.count)
     }
 
-    /// Rests a little, and sometimes goes to another member.
-    pub(super) async fn rest(&mut self) {
+    /// Sleeps briefly, and sometimes switches to another member.
+    pub(super) async fn pause(&mut self) {
         if self.rng.chance(5) {
             self.endpoint = self.rng.below(self.clients.len());
         }
-        let pause = self.rng.below(self.shared.pause.max(1));
+        let pause = self.rng.below(self.shared.max_pause_micros.max(1));
         tokio::time::sleep(Duration::from_micros(pause as u64)).await;
     }
 
-    /// Sends a request to the member this client is at and remembers what came of it. After an error the next
-    /// request goes to the next member.
-    pub(super) async fn ask(&mut self, ask: Ask) -> Option<Answer> {
+    /// Sends a request to the current member and records the outcome. After an error, switches to
+    /// the next member.
+    pub(super) async fn request(&mut self, request: Request) -> Option<Response> {
         let (sent, endpoint) = (self.shared.now(), self.endpoint);
-        let call = send(&mut self.clients[endpoint], &ask);
-        let limit = if self.rng.chance(30) { SHORT } else { LIMIT };
+        let call = send(&mut self.clients[endpoint], &request);
+        let limit = if self.rng.chance(30) { SHORT_REQUEST_TIMEOUT } else { LONG_REQUEST_TIMEOUT };
         let result = tokio::time::timeout(limit, call).await;
-        let answer = match result {
-            Ok(Ok((revision, got))) => Some(Answer {
+        let response = match result {
+            Ok(Ok((revision, body))) => Some(Response {
                 at: self.shared.now(),
                 revision,
-                got,
+                body,
             }),
-            // Asked for when it was still there.
-            Ok(Err(status)) if self.compacted(&ask, &status) => None,
+            // The revision was compacted after the client chose it.
+            Ok(Err(status)) if self.is_compacted_read(&request, &status) => None,
             Ok(Err(status)) => {
                 self.failed(&status).await;
                 None
             }
             Err(_) => {
-                self.failed(&Status::deadline_exceeded("no answer")).await;
+                self.failed(&Status::deadline_exceeded("no response")).await;
                 None
             }
         };
-        if answer.is_some() {
-            self.shared.acknowledge(ask.is_write());
+        if response.is_some() {
+            self.shared.acknowledge(request.is_write());
         }
-        if answer.is_some() || ask.is_write() {
+        if response.is_some() || request.is_write() {
             self.record.ops.push(Op {
                 endpoint,
                 sent,
-                ask,
-                answer: answer.clone(),
+                request,
+                response: response.clone(),
             });
         }
-        answer
+        response
     }
 
-    /// Whether a read came too late for its revision.
-    fn compacted(&self, ask: &Ask, status: &Status) -> bool {
+    /// Returns whether a historical read failed because the load compacted its revision.
+    fn is_compacted_read(&self, request: &Request, status: &Status) -> bool {
         let compacted = self.shared.compacted.load(Ordering::SeqCst);
         status.code() == Code::OutOfRange
-            && matches!(ask, Ask::Read { revision, .. } if (1..compacted).contains(revision))
+            && matches!(request, Request::Read { revision, .. } if (1..compacted).contains(revision))
     }
 
-    /// Counts an error and goes to the next member.
+    /// Counts an error and switches to the next member.
     pub(super) async fn failed(&mut self, status: &Status) {
-        *self.record.errors.entry(kind(status)).or_default() += 1;
+        *self.record.errors.entry(error_kind(status)).or_default() += 1;
         self.endpoint = (self.endpoint + 1) % self.clients.len();
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 
-    /// A linearizable read of one key.
-    pub(super) async fn get(&mut self, key: &str) -> Option<Option<Pair>> {
-        let ask = Ask::Read {
+    /// Reads one key linearizably. Returns `None` if the request failed.
+    pub(super) async fn get(&mut self, key: &str) -> Option<Option<KeyState>> {
+        let request = Request::Read {
             from: key.to_owned(),
             end: String::new(),
             serializable: false,
             revision: 0,
         };
-        match self.ask(ask).await?.got {
-            Got::Read(mut pairs) => Some(pairs.remove(key)),
+        match self.request(request).await?.body {
+            ResponseBody::Read(mut pairs) => Some(pairs.remove(key)),
             _ => None,
         }
     }
 }
 
-/// Code and text, without what differs from case to case.
-pub(super) fn kind(status: &Status) -> String {
-    let text = status.message();
-    let text = if text.contains("error trying to connect") || text.contains("tcp connect") {
+/// Returns the code and message of an error, without details that vary between occurrences.
+pub(super) fn error_kind(status: &Status) -> String {
+    let message = status.message();
+    let message = if message.contains("error trying to connect") || message.contains("tcp connect") {
         "cannot connect"
     } else {
-        text
+        message
     };
-    format!("{:?}: {text}", status.code())
+    format!("{:?}: {message}", status.code())
 }
 
-/// Sends a request; gives the header's revision and the rest.
-async fn send(clients: &mut Clients, ask: &Ask) -> Result<(i64, Got), Status> {
-    let number = |header: Option<pb::ResponseHeader>| header.map_or(0, |header| header.revision);
+/// Sends a request and returns the header revision and the response body.
+async fn send(clients: &mut Clients, request: &Request) -> Result<(i64, ResponseBody), Status> {
+    let revision_of = |header: Option<pb::ResponseHeader>| header.map_or(0, |header| header.revision);
     let kv = &mut clients.kv;
-    match ask {
-        Ask::Put { key, value, lease } => {
-            let request = pb::PutRequest {
+    match request {
+        Request::Put { key, value, lease } => {
+            let proto = pb::PutRequest {
                 key: key.clone().into(),
                 value: value.clone().into(),
                 lease: *lease,
                 prev_kv: true,
                 ..Default::default()
             };
-            let answer = kv.put(request).await?.into_inner();
-            let before = answer.prev_kv.as_ref().map(|kv| Pair::of(kv).1);
-            Ok((number(answer.header), Got::Put(before)))
+            let response = kv.put(proto).await?.into_inner();
+            let before = response.prev_kv.as_ref().map(|kv| KeyState::from_kv(kv).1);
+            Ok((revision_of(response.header), ResponseBody::Put(before)))
         }
-        Ask::Delete { key } => {
-            let request = pb::DeleteRangeRequest {
+        Request::Delete { key } => {
+            let proto = pb::DeleteRangeRequest {
                 key: key.clone().into(),
                 prev_kv: true,
                 ..Default::default()
             };
-            let answer = kv.delete_range(request).await?.into_inner();
-            let before = answer.prev_kvs.first().map(|kv| Pair::of(kv).1);
-            if i64::from(before.is_some()) != answer.deleted {
-                let text = format!("deleted {} but {before:?}", answer.deleted);
-                return Err(Status::internal(text));
+            let response = kv.delete_range(proto).await?.into_inner();
+            let before = response.prev_kvs.first().map(|kv| KeyState::from_kv(kv).1);
+            if i64::from(before.is_some()) != response.deleted {
+                let message = format!("deleted {} but {before:?}", response.deleted);
+                return Err(Status::internal(message));
             }
-            Ok((number(answer.header), Got::Deleted(before)))
+            Ok((revision_of(response.header), ResponseBody::Deleted(before)))
         }
-        Ask::Swap { expects, writes } => {
-            let answer = kv.txn(swap(expects, writes)).await?.into_inner();
-            let revision = number(answer.header);
-            if answer.succeeded {
-                return Ok((revision, Got::Swapped));
+        Request::Swap { expects, writes } => {
+            let response = kv.txn(swap(expects, writes)).await?.into_inner();
+            let revision = revision_of(response.header);
+            if response.succeeded {
+                return Ok((revision, ResponseBody::Swapped));
             }
             let mut read = BTreeMap::new();
-            for response in answer.responses {
-                if let Some(Answer_::ResponseRange(range)) = response.response {
-                    read.extend(range.kvs.iter().map(Pair::of));
+            for item in response.responses {
+                if let Some(Answer_::ResponseRange(range)) = item.response {
+                    read.extend(range.kvs.iter().map(KeyState::from_kv));
                 }
             }
-            Ok((revision, Got::Refused(read)))
+            Ok((revision, ResponseBody::CompareFailed(read)))
         }
-        Ask::Read {
+        Request::Read {
             from,
             end,
             serializable,
             revision,
         } => {
-            let request = pb::RangeRequest {
+            let proto = pb::RangeRequest {
                 key: from.clone().into(),
                 range_end: end.clone().into(),
                 serializable: *serializable,
                 revision: *revision,
                 ..Default::default()
             };
-            let answer = kv.range(request).await?.into_inner();
-            let pairs = answer.kvs.iter().map(Pair::of).collect();
-            Ok((number(answer.header), Got::Read(pairs)))
+            let response = kv.range(proto).await?.into_inner();
+            let pairs = response.kvs.iter().map(KeyState::from_kv).collect();
+            Ok((revision_of(response.header), ResponseBody::Read(pairs)))
         }
     }
 }

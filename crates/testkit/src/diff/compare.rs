@@ -1,43 +1,43 @@
-//! Compares what two servers answered.
+//! Comparison of the outputs that two servers produced for a script.
 
 use std::fmt;
 
 use serde_json::Value;
 
-use super::play::Record;
+use super::execute::Record;
 use super::script::Script;
 
-/// One answer that differs.
+/// A difference in the output of one command.
 #[derive(Clone, Debug)]
 pub struct Difference {
-    /// Script and line.
-    pub place: String,
+    /// The script name and line number.
+    pub location: String,
     /// The command.
     pub label: String,
     /// What differs: `exit code`, `stdout` or `stderr`, with the line or JSON path.
     pub what: String,
-    /// The left answer there.
+    /// The differing part of the left output.
     pub left: String,
-    /// The right answer there.
+    /// The differing part of the right output.
     pub right: String,
 }
 
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}: {}", self.place, self.label)?;
+        writeln!(f, "{}: {}", self.location, self.label)?;
         writeln!(f, "  {}:", self.what)?;
         writeln!(f, "    left:  {}", self.left)?;
         write!(f, "    right: {}", self.right)
     }
 }
 
-/// The differences between the answers to the same script; at most one per command and stream.
+/// Returns the differences between two runs of `script`, at most one per command and output stream.
 pub fn compare(left: &[Record], right: &[Record], script: &Script) -> Vec<Difference> {
     let mut differences = Vec::new();
     for (l, r) in left.iter().zip(right) {
-        let mut found = |what: String, left: String, right: String| {
+        let mut report = |what: String, left: String, right: String| {
             differences.push(Difference {
-                place: format!("{}:{}", script.name, l.line),
+                location: format!("{}:{}", script.name, l.line),
                 label: l.label.clone(),
                 what,
                 left,
@@ -48,20 +48,20 @@ pub fn compare(left: &[Record], right: &[Record], script: &Script) -> Vec<Differ
             let side = |record: &Record| {
                 format!("{} {}", record.output.code, record.output.err().trim_end())
             };
-            found("exit code".to_owned(), side(l), side(r));
+            report("exit code".to_owned(), side(l), side(r));
         }
         for (name, a, b) in [
             ("stdout", &l.output.stdout, &r.output.stdout),
             ("stderr", &l.output.stderr, &r.output.stderr),
         ] {
-            if let Some((place, left, right)) = streams(a, b, l.unordered) {
-                found(format!("{name} {place}"), left, right);
+            if let Some((place, left, right)) = first_difference(a, b, l.unordered) {
+                report(format!("{name} {place}"), left, right);
             }
         }
     }
     if left.len() != right.len() {
         differences.push(Difference {
-            place: script.name.clone(),
+            location: script.name.clone(),
             label: "the whole script".to_owned(),
             what: "number of commands".to_owned(),
             left: left.len().to_string(),
@@ -71,8 +71,8 @@ pub fn compare(left: &[Record], right: &[Record], script: &Script) -> Vec<Differ
     differences
 }
 
-/// Where two outputs differ first.
-fn streams(left: &[u8], right: &[u8], unordered: bool) -> Option<(String, String, String)> {
+/// Returns the location of the first difference between two outputs, and both sides of it.
+fn first_difference(left: &[u8], right: &[u8], unordered: bool) -> Option<(String, String, String)> {
     if left == right {
         return None;
     }
@@ -87,7 +87,7 @@ fn streams(left: &[u8], right: &[u8], unordered: bool) -> Option<(String, String
     let count = a.len().max(b.len());
     if a == b {
         let differ = !unordered || left.ends_with(b"\n") != right.ends_with(b"\n");
-        return differ.then(|| ("line ends".to_owned(), end(left), end(right)));
+        return differ.then(|| ("line ends".to_owned(), escaped_tail(left), escaped_tail(right)));
     }
     for index in 0..count {
         let (l, r) = (a.get(index), b.get(index));
@@ -99,9 +99,9 @@ fn streams(left: &[u8], right: &[u8], unordered: bool) -> Option<(String, String
             r.copied().unwrap_or("<end of output>"),
         );
         let parsed = (serde_json::from_str(l), serde_json::from_str(r));
-        // Equal documents that are written in two ways are shown as a whole.
+        // Documents that are equal but formatted differently fall through, and are shown in full.
         if let (Ok(l), Ok(r)) = parsed
-            && let Some((path, l, r)) = json(&l, &r, String::new())
+            && let Some((path, l, r)) = json_difference(&l, &r, String::new())
         {
             return Some((format!("line {} {path}", index + 1), l, r));
         }
@@ -110,14 +110,14 @@ fn streams(left: &[u8], right: &[u8], unordered: bool) -> Option<(String, String
     None
 }
 
-/// The last bytes of an output, escaped.
-fn end(bytes: &[u8]) -> String {
+/// Returns the last bytes of an output, escaped.
+fn escaped_tail(bytes: &[u8]) -> String {
     let last = &bytes[bytes.len().saturating_sub(20)..];
     last.escape_ascii().to_string()
 }
 
-/// The first path at which two documents differ.
-fn json(left: &Value, right: &Value, path: String) -> Option<(String, String, String)> {
+/// Returns the first path at which two documents differ, and both values.
+fn json_difference(left: &Value, right: &Value, path: String) -> Option<(String, String, String)> {
     match (left, right) {
         (Value::Object(l), Value::Object(r)) => {
             let mut keys: Vec<&String> = l.keys().chain(r.keys()).collect();
@@ -126,7 +126,7 @@ fn json(left: &Value, right: &Value, path: String) -> Option<(String, String, St
             keys.into_iter().find_map(|key| {
                 let path = format!("{path}.{key}");
                 match (l.get(key), r.get(key)) {
-                    (Some(l), Some(r)) => json(l, r, path),
+                    (Some(l), Some(r)) => json_difference(l, r, path),
                     (l, r) => Some((path, show(l), show(r))),
                 }
             })
@@ -135,7 +135,7 @@ fn json(left: &Value, right: &Value, path: String) -> Option<(String, String, St
             .iter()
             .zip(r)
             .enumerate()
-            .find_map(|(index, (l, r))| json(l, r, format!("{path}[{index}]"))),
+            .find_map(|(index, (l, r))| json_difference(l, r, format!("{path}[{index}]"))),
         (l, r) if l == r => None,
         (l, r) => Some((path, l.to_string(), r.to_string())),
     }
@@ -146,7 +146,7 @@ fn show(value: Option<&Value>) -> String {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    super::normal::digits(bytes)
+    super::normalize::to_hex(bytes)
 }
 
 #[cfg(test)]
@@ -154,8 +154,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_difference_inside_a_document_is_named_by_its_path() {
-        let (place, left, right) = streams(
+    fn reports_json_path_of_difference() {
+        let (place, left, right) = first_difference(
             b"{\"kvs\":[{\"lease\":1}],\"count\":1}",
             b"{\"kvs\":[{}],\"count\":1}",
             false,
@@ -166,17 +166,17 @@ mod tests {
     }
 
     #[test]
-    fn the_order_of_members_and_the_last_line_end_count() {
+    fn field_order_and_trailing_newline_matter() {
         let (place, left, right) =
-            streams(b"{\"a\":1,\"b\":2}", b"{\"b\":2,\"a\":1}", false).unwrap();
+            first_difference(b"{\"a\":1,\"b\":2}", b"{\"b\":2,\"a\":1}", false).unwrap();
         assert_eq!(place, "line 1");
         assert_ne!(left, right);
-        assert!(streams(b"a\n", b"a", false).is_some());
+        assert!(first_difference(b"a\n", b"a", false).is_some());
     }
 
     #[test]
-    fn order_counts_unless_told_otherwise() {
-        assert!(streams(b"a\nb\n", b"b\na\n", false).is_some());
-        assert!(streams(b"a\nb\n", b"b\na\n", true).is_none());
+    fn line_order_matters_unless_unordered() {
+        assert!(first_difference(b"a\nb\n", b"b\na\n", false).is_some());
+        assert!(first_difference(b"a\nb\n", b"b\na\n", true).is_none());
     }
 }

@@ -1,28 +1,28 @@
-//! JSON as it was written: members stay in their order, and each value in its form.
+//! Lossless JSON parser that preserves field order and the spelling of values.
 
 use std::fmt;
 
-/// A document without blanks between its parts, as Go writes it.
+/// A compact JSON document (no whitespace between tokens), as Go writes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Document {
-    /// Members by name.
+    /// An object's fields, in their original order.
     Object(Vec<(String, Self)>),
-    /// A list.
+    /// An array.
     Array(Vec<Self>),
-    /// A text with its quotes, a number, a truth value or `null`.
-    Plain(String),
+    /// A string with its quotes, a number, a boolean or `null`.
+    Scalar(String),
 }
 
 impl Document {
-    /// Reads an object or a list that is all of the text.
+    /// Parses `text`, which must consist of exactly one object or array.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (document, rest) = value(text)?;
-        (rest.is_empty() && !matches!(document, Self::Plain(_))).then_some(document)
+        (rest.is_empty() && !matches!(document, Self::Scalar(_))).then_some(document)
     }
 
-    /// A text that needs no escapes.
-    pub(super) fn text(text: &str) -> Self {
-        Self::Plain(format!("\"{text}\""))
+    /// Creates a JSON string from text that needs no escaping.
+    pub(super) fn string(string: &str) -> Self {
+        Self::Scalar(format!("\"{string}\""))
     }
 }
 
@@ -44,12 +44,12 @@ impl fmt::Display for Document {
                 }
                 f.write_str("]")
             }
-            Self::Plain(text) => f.write_str(text),
+            Self::Scalar(text) => f.write_str(text),
         }
     }
 }
 
-/// A value, and what follows it.
+/// Parses one value and returns it with the remaining input.
 fn value(text: &str) -> Option<(Document, &str)> {
     if let Some(rest) = text.strip_prefix('{') {
         let (members, rest) = items(rest, '}', member)?;
@@ -60,16 +60,16 @@ fn value(text: &str) -> Option<(Document, &str)> {
         return Some((Document::Array(items), rest));
     }
     let end = if text.starts_with('"') {
-        closing(text)? + 1
+        closing_quote(text)? + 1
     } else {
         text.find([',', '}', ']']).filter(|end| *end > 0)?
     };
     let (plain, rest) = text.split_at(end);
-    Some((Document::Plain(plain.to_owned()), rest))
+    Some((Document::Scalar(plain.to_owned()), rest))
 }
 
 fn member(text: &str) -> Option<((String, Document), &str)> {
-    let end = closing(text)?;
+    let end = closing_quote(text)?;
     let (value, rest) = value(text[end + 1..].strip_prefix(':')?)?;
     Some(((text[1..end].to_owned(), value), rest))
 }
@@ -77,14 +77,14 @@ fn member(text: &str) -> Option<((String, Document), &str)> {
 fn items<T>(
     mut text: &str,
     end: char,
-    one: fn(&str) -> Option<(T, &str)>,
+    parse_item: fn(&str) -> Option<(T, &str)>,
 ) -> Option<(Vec<T>, &str)> {
     let mut items = Vec::new();
     if let Some(rest) = text.strip_prefix(end) {
         return Some((items, rest));
     }
     loop {
-        let (item, rest) = one(text)?;
+        let (item, rest) = parse_item(text)?;
         items.push(item);
         match rest.strip_prefix(',') {
             Some(next) => text = next,
@@ -93,14 +93,14 @@ fn items<T>(
     }
 }
 
-/// Where the quotation mark is that ends the text which begins here.
-fn closing(text: &str) -> Option<usize> {
+/// Returns the position of the quote that closes the string at the start of `text`.
+fn closing_quote(text: &str) -> Option<usize> {
     let mut is_escaped = false;
     let inner = text.strip_prefix('"')?.bytes();
     let end = inner.into_iter().position(|byte| {
-        let ends = byte == b'"' && !is_escaped;
+        let is_closing = byte == b'"' && !is_escaped;
         is_escaped = byte == b'\\' && !is_escaped;
-        ends
+        is_closing
     })?;
     Some(end + 1)
 }
@@ -110,7 +110,7 @@ mod tests {
     use super::Document;
 
     #[test]
-    fn a_document_is_written_as_it_was_read() {
+    fn round_trips_documents() {
         for text in [
             r#"{"b":[1,-2,{"x":null}],"a":"q\"\\","c":{},"d":[]}"#,
             r#"[{"endpoint":"127.0.0.1:1","took":"1ms"}]"#,

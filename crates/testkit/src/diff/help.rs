@@ -1,6 +1,7 @@
-//! Help without its prose: commands, names, types and defaults of flags stay, with the layout around them.
+//! Help output normalization: drops the prose, and keeps the layout, the commands and each flag's
+//! name, type and default.
 
-/// Leaves out what stands before the usage, examples, and what flags do.
+/// Removes the description before the usage line, the examples and the flag descriptions.
 pub(super) fn without_prose(text: &str) -> String {
     let lines: Vec<&str> = text.lines().collect();
     let usage = lines.iter().position(|line| *line == "Usage:");
@@ -20,9 +21,9 @@ pub(super) fn without_prose(text: &str) -> String {
     kept.join("\n")
 }
 
-/// `      --limit int   …  (default 5)` with nothing between type and default.
+/// Removes the description from a flag line such as `      --limit int   …  (default 5)`.
 fn flag(line: &str) -> String {
-    // What a shell is told when it completes.
+    // Shell completion output has the form `name<TAB>description`.
     if let Some((name, _)) = line.split_once('\t').filter(|_| line.starts_with('-')) {
         return name.to_owned();
     }
@@ -40,7 +41,7 @@ mod tests {
     use super::without_prose;
 
     #[test]
-    fn names_types_and_defaults_stay() {
+    fn keeps_flag_names_types_and_defaults() {
         let help = "Does it\n\nUsage:\n  x [flags]\n\nExamples:\n  x 1\n\nFlags:\n  -l, --limit int   how much (default 5)\n      --on          on\n";
         let want = "Usage:\n  x [flags]\n\nFlags:\n  -l, --limit int (default 5)\n      --on";
         assert_eq!(without_prose(help), want);

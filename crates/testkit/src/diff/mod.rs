@@ -1,15 +1,16 @@
-//! The differential runner: one script of command lines, played to two servers, every answer compared.
+//! Differential runner: runs a script of command lines against two servers and compares all output.
 //!
-//! A script is a text file (see [`Script`] for its language). [`run`] starts two servers with the same flags, plays
-//! the script to both at once and compares exit code, standard output and standard error of every command,
-//! after what must differ (addresses, times, sizes, raft positions, lease ids) was replaced by its name.
-//! Member and cluster ids are equal on both by construction and are compared.
+//! A script is a text file; [`Script`] documents the language. [`run`] starts two servers with the
+//! same flags, runs the script against both concurrently, and compares the exit code, standard
+//! output and standard error of every command. Values that necessarily differ (addresses, times,
+//! sizes, Raft term and index, lease IDs) are replaced with placeholders first. Member and cluster
+//! IDs are equal by construction, so they are compared.
 
 mod compare;
 mod document;
 mod help;
-mod normal;
-mod play;
+mod normalize;
+mod execute;
 mod script;
 mod table;
 
@@ -17,8 +18,8 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 pub use compare::{Difference, compare};
-pub use normal::Normaliser;
-pub use play::{Record, play, play_at};
+pub use normalize::Normaliser;
+pub use execute::{Record, execute, execute_at};
 pub use script::{Format, Script, ScriptError, Step};
 
 use crate::etcdctl::Output;
@@ -26,19 +27,19 @@ use crate::server::Server;
 use crate::skip::Skip;
 use crate::{interop, own};
 
-/// The programs of one side of a comparison.
+/// The binaries on one side of a comparison.
 #[derive(Clone, Debug)]
 pub struct Side {
-    /// The server.
+    /// The server binary.
     pub etcd: PathBuf,
-    /// The client that talks to it.
+    /// The `etcdctl` binary.
     pub etcdctl: PathBuf,
-    /// The offline tool for files made on this side.
+    /// The `etcdutl` binary.
     pub etcdutl: PathBuf,
 }
 
 impl Side {
-    /// A server with the real tools of 3.7.
+    /// Combines the given server with the `etcdctl` and `etcdutl` of etcd 3.7.
     pub fn with_real_tools(etcd: impl Into<PathBuf>) -> Result<Self, Skip> {
         Ok(Self {
             etcd: etcd.into(),
@@ -47,7 +48,7 @@ impl Side {
         })
     }
 
-    /// A server with our own client and the real offline tool.
+    /// Combines the given server with Stele's `etcdctl` and the `etcdutl` of etcd 3.7.
     pub fn with_own_client(etcd: impl Into<PathBuf>) -> Result<Self, Skip> {
         Ok(Self {
             etcdctl: own::etcdctl(),
@@ -55,25 +56,25 @@ impl Side {
         })
     }
 
-    /// Real etcd 3.7.
+    /// Uses etcd 3.7 for all three binaries.
     pub fn real() -> Result<Self, Skip> {
         Self::with_real_tools(interop::etcd(interop::Version::V37)?)
     }
 }
 
-/// Plays the script to both sides on fresh servers and gives the differences.
+/// Runs `script` against a fresh server on each side and returns the differences.
 ///
 /// # Panics
-/// When a server does not start.
+/// If a server fails to start.
 pub fn run(script: &Script, left: &Side, right: &Side) -> Vec<Difference> {
     run_two(script, script, left, right)
 }
 
-/// Plays one script to the left and another to the right side. With two different scripts differences must come
-/// out; this is how the runner itself is tested.
+/// Runs a different script on each side. The runner's own tests use this to check that differences
+/// are found.
 ///
 /// # Panics
-/// When a server does not start.
+/// If a server fails to start.
 pub fn run_two(
     left_script: &Script,
     right_script: &Script,
@@ -81,9 +82,9 @@ pub fn run_two(
     right: &Side,
 ) -> Vec<Difference> {
     let (ours, theirs) = std::thread::scope(|scope| {
-        let other = scope.spawn(|| play_fresh(right_script, right));
-        let ours = play_fresh(left_script, left);
-        (ours, other.join().expect("the right side could be played"))
+        let other = scope.spawn(|| execute_on_fresh_server(right_script, right));
+        let ours = execute_on_fresh_server(left_script, left);
+        (ours, other.join().expect("the right side does not panic"))
     });
     if std::env::var_os("STELE_SHOW").is_some() {
         for record in &ours {
@@ -100,29 +101,31 @@ pub fn run_two(
     compare(&ours, &theirs, left_script)
 }
 
-/// Plays the script to a server directly and through a proxy of another such server, and gives the differences. `proxy`
-/// gets the server's address and starts a proxy; its address comes back with it.
+/// Runs `script` against one server directly and against another through a proxy, and returns the
+/// differences.
+///
+/// `proxy` receives the server's address, and returns the started proxy and its address.
 ///
 /// # Panics
-/// When a server does not start.
+/// If a server fails to start.
 pub fn run_proxied<P>(
     script: &Script,
     side: &Side,
     proxy: impl FnOnce(String) -> (P, String) + Send,
 ) -> Vec<Difference> {
     let (proxied, direct) = std::thread::scope(|scope| {
-        let direct = scope.spawn(|| play_fresh(script, side));
+        let direct = scope.spawn(|| execute_on_fresh_server(script, side));
         let server = start(script, side);
         let (_proxy, endpoint) = proxy(server.endpoint());
-        let proxied = play_at(script, side, server, endpoint);
-        let direct = direct.join().expect("the script could be played directly");
+        let proxied = execute_at(script, side, server, endpoint);
+        let direct = direct.join().expect("the direct run does not panic");
         (proxied, direct)
     });
     compare(&proxied, &direct, script)
 }
 
-fn play_fresh(script: &Script, side: &Side) -> Vec<Record> {
-    play(script, side, start(script, side))
+fn execute_on_fresh_server(script: &Script, side: &Side) -> Vec<Record> {
+    execute(script, side, start(script, side))
 }
 
 fn start(script: &Script, side: &Side) -> Server {
@@ -133,10 +136,10 @@ fn start(script: &Script, side: &Side) -> Server {
         .unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// The differences as one text for a failed assertion.
+/// Formats the differences for an assertion message.
 pub fn report(differences: &[Difference]) -> String {
     let shown = 6;
-    let mut text = format!("{} answers differ (left | right)\n", differences.len());
+    let mut text = format!("{} outputs differ (left | right)\n", differences.len());
     for difference in differences.iter().take(shown) {
         text.push_str(&difference.to_string());
         text.push('\n');

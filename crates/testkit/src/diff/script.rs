@@ -1,41 +1,42 @@
-//! The language of scripts.
+//! Parser for the differential script language.
 
 use std::time::Duration;
 
 /// A parsed script.
 ///
-/// One step per line; blank lines and lines that begin with `#` are skipped.
+/// Each line is one step. Blank lines and lines that start with `#` are skipped.
 ///
-/// | line | meaning |
+/// | Line | Meaning |
 /// |---|---|
 /// | `put a 1` | runs `etcdctl put a 1` |
-/// | `[simple json] get a` | runs it once per output format |
-/// | `put big <<END` … `END` | runs it with the lines up to `END` as standard input |
-/// | `etcdutl snapshot status f` | runs the offline tool |
-/// | `env NAME=VALUE put a 1` | runs it with an environment variable |
+/// | `[simple json] get a` | runs the command once per output format |
+/// | `put big <<END` … `END` | passes the lines up to `END` as standard input |
+/// | `etcdutl snapshot status f` | runs `etcdutl` |
+/// | `env NAME=VALUE put a 1` | sets an environment variable for the command |
 /// | `@watch w a --prefix` | starts `etcdctl watch a --prefix` in the background as `w` |
-/// | `@start w lock l1` | the same for any command, with an open standard input |
-/// | `@type w progress` | writes a line to its standard input |
-/// | `@lines w 4` | waits until it has printed at least four lines |
-/// | `@stop w` | interrupts it and compares what it printed |
-/// | `@finish w` | waits until it ends by itself and compares what it printed |
-/// | `@capture ID "lease " " granted"` | remembers the text between the two of the last standard output as `$ID` |
-/// | `@repeat BIG x 1000000` | `$BIG` stands for so many `x`, for standard input |
-/// | `@until "2" get a` | runs `etcdctl get a` until it prints `2`; what it prints is not compared |
-/// | `@sleep 300ms` | waits (both sides) |
-/// | `@restart`, `@kill` | SIGTERM or SIGKILL, then a start on the same directory |
-/// | `@mask hash` | hashes are not compared in the rest of the script (lease ids are part of them) |
-/// | `@unordered` | the lines of the next command's output may come in any order |
-/// | `@server --flag=value` | a flag of both servers |
+/// | `@start w lock l1` | starts any command in the background, with standard input open |
+/// | `@type w progress` | writes a line to the standard input of `w` |
+/// | `@lines w 4` | waits until `w` has printed at least four lines |
+/// | `@stop w` | interrupts `w` and compares its output |
+/// | `@finish w` | waits for `w` to exit and compares its output |
+/// | `@capture ID "lease " " granted"` | sets `$ID` to the last output between the two strings |
+/// | `@repeat BIG x 1000000` | sets `$BIG` to `x` repeated 1,000,000 times, for standard input |
+/// | `@until "2" get a` | repeats `etcdctl get a` until it prints `2`; the output is not compared |
+/// | `@sleep 300ms` | sleeps |
+/// | `@restart`, `@kill` | sends SIGTERM or SIGKILL, then restarts on the same directory |
+/// | `@mask hash` | masks hashes in the rest of the script, as they depend on lease IDs |
+/// | `@unordered` | lets the next command print its lines in any order |
+/// | `@server --flag=value` | adds a flag to both servers |
 ///
-/// Words are split at blanks; `'…'` is raw, `"…"` knows `\n`, `\t`, `\"`, `\\`, `\xNN`. `$ID` stands for a captured text.
+/// Words are split at whitespace. `'…'` is a raw string, and `"…"` supports the escapes `\n`, `\t`,
+/// `\"`, `\\` and `\xNN`. `$ID` expands to a captured value.
 #[derive(Clone, Debug)]
 pub struct Script {
-    /// File name or other name for messages.
+    /// The name used in messages, usually the file name.
     pub name: String,
     /// Flags of both servers.
     pub server_args: Vec<String>,
-    /// What to do, with line numbers.
+    /// The steps, with their line numbers.
     pub steps: Vec<(usize, Step)>,
 }
 
@@ -57,7 +58,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// The name as given to `-w`; none for the default.
+    /// Returns the value for `-w`, or `None` for the default format.
     pub fn name(self) -> Option<&'static str> {
         match self {
             Self::Default => None,
@@ -82,92 +83,92 @@ impl Format {
     }
 }
 
-/// A word of a command line: bytes, with `$ID` still in it.
+/// A command-line argument, before `$ID` is expanded.
 pub type Word = Vec<u8>;
 
-/// One thing to do.
+/// One step of a script.
 #[derive(Clone, Debug)]
 pub enum Step {
-    /// Run a command to its end.
+    /// Runs a command to completion.
     Run {
         /// Output format.
         format: Format,
-        /// Whether it is `etcdutl`.
+        /// Whether to run `etcdutl` instead of `etcdctl`.
         offline: bool,
-        /// Environment.
+        /// Additional environment variables.
         env: Vec<(String, String)>,
         /// Arguments.
         words: Vec<Word>,
         /// Standard input.
         input: Option<String>,
     },
-    /// Start a command in the background.
+    /// Starts a command in the background.
     Start {
-        /// Its name in the script.
+        /// The name by which later steps refer to the command.
         name: String,
         /// Arguments.
         words: Vec<Word>,
     },
-    /// Write a line to a background command.
+    /// Writes a line to the standard input of a background command.
     Type {
-        /// Which.
+        /// The name of the command.
         name: String,
-        /// What.
+        /// The line to write.
         line: String,
     },
-    /// Wait until a background command has printed that many lines.
+    /// Waits until a background command has printed `count` lines.
     Lines {
-        /// Which.
+        /// The name of the command.
         name: String,
-        /// How many.
+        /// The minimum number of lines.
         count: usize,
     },
-    /// Interrupt a background command, or wait for its end, and take its output.
+    /// Interrupts a background command or waits for it to exit, and records its output.
     Stop {
-        /// Which.
+        /// The name of the command.
         name: String,
-        /// Whether to interrupt it.
+        /// Whether to send SIGINT.
         interrupt: bool,
     },
-    /// Remember a piece of the last output.
+    /// Stores part of the last output in a variable.
     Capture {
-        /// As what.
+        /// The name of the variable.
         name: String,
-        /// The text before it.
+        /// The string that precedes the value.
         before: String,
-        /// The text after it.
+        /// The string that follows the value.
         after: String,
     },
-    /// Define a long text.
+    /// Stores a repeated string in a variable.
     Repeat {
-        /// Its name.
+        /// The name of the variable.
         name: String,
-        /// What is repeated.
+        /// The string to repeat.
         text: String,
-        /// How often.
+        /// The number of repetitions.
         count: usize,
     },
-    /// Run a command until it prints a text.
+    /// Repeats a command until its output contains `text`.
     Until {
-        /// The text.
+        /// The string to wait for.
         text: String,
         /// Arguments.
         words: Vec<Word>,
     },
-    /// Wait.
+    /// Sleeps.
     Sleep(Duration),
-    /// Restart the server.
+    /// Restarts the server.
     Restart {
-        /// With SIGKILL instead of SIGTERM.
+        /// Whether to send SIGKILL instead of SIGTERM.
         kill: bool,
     },
-    /// Hashes differ from here on.
+    /// Masks hashes in the rest of the script.
     MaskHash,
-    /// The next output has no order.
+    /// Lets the next command print its lines in any order.
     Unordered,
 }
 
-/// A line that is no step.
+/// A syntax error in a script.
 #[derive(Debug, thiserror::Error)]
 #[error("{name}:{line}: {what}")]
 pub struct ScriptError {
@@ -255,7 +256,7 @@ impl Script {
             words
                 .get(index)
                 .map(|word| String::from_utf8_lossy(word).into_owned())
-                .ok_or_else(|| format!("@{line}: a word is missing"))
+                .ok_or_else(|| format!("@{line}: missing argument"))
         };
         let rest = |count: usize| words[count.min(words.len())..].to_vec();
         Ok(Some(match text(0)?.as_str() {
@@ -315,7 +316,7 @@ impl Script {
     }
 }
 
-/// Takes `[simple json]` off the line.
+/// Splits a leading format list such as `[simple json]` off `line`.
 fn formats(line: &str) -> Result<(Vec<Format>, &str), String> {
     let Some((names, rest)) = line.strip_prefix('[').and_then(|line| line.split_once(']')) else {
         return Ok((vec![Format::Default], line));
@@ -352,7 +353,7 @@ fn split(line: &str) -> Result<Vec<Word>, String> {
             '\'' => {
                 let word = word.get_or_insert_default();
                 loop {
-                    match chars.next().ok_or("a ' is not closed")? {
+                    match chars.next().ok_or("unterminated single quote")? {
                         '\'' => break,
                         c => push(word, c),
                     }
@@ -367,7 +368,7 @@ fn split(line: &str) -> Result<Vec<Word>, String> {
 }
 
 fn quoted(chars: &mut std::str::Chars<'_>, word: &mut Word) -> Result<(), String> {
-    let mut next = || chars.next().ok_or("a \" is not closed");
+    let mut next = || chars.next().ok_or("unterminated double quote");
     loop {
         match next()? {
             '"' => return Ok(()),
@@ -403,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn words_know_quotes_and_escapes() {
+    fn splits_words_with_quotes_and_escapes() {
         assert_eq!(
             words(r#"put  a "b c\x41" 'd "e' """#),
             ["put", "a", "b cA", "d \"e", ""]
@@ -424,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_directive_is_named_with_its_line() {
+    fn reports_unknown_directive_with_line_number() {
         let error = Script::parse("t", "put a b\n@what").unwrap_err();
         assert_eq!(error.to_string(), "t:2: unknown directive @what");
     }

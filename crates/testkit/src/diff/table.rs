@@ -1,23 +1,24 @@
-//! Tables: frame, headings and padding are compared as they are, but for columns whose values must differ.
+//! Table normalization: borders, headings and padding are compared exactly, except in masked
+//! columns.
 
 const FRAME: [char; 10] = ['┌', '┬', '┐', '├', '┼', '┤', '└', '┴', '┘', '│'];
 
-/// Whether a table begins with this line.
-pub(super) fn begins(line: &str) -> bool {
+/// Returns whether `line` is the top border of a table.
+pub(super) fn is_top_border(line: &str) -> bool {
     line.starts_with('┌')
 }
 
-/// Whether a table ends with this line.
-pub(super) fn ends(line: &str) -> bool {
+/// Returns whether `line` is the bottom border of a table.
+pub(super) fn is_bottom_border(line: &str) -> bool {
     line.starts_with('└')
 }
 
-/// The lines with columns of sizes, times and raft's positions replaced by their names. `names` does the same with
-/// addresses and ids in a cell.
+/// Replaces the columns of sizes, times and Raft positions with placeholders. `replace_known` masks
+/// addresses and IDs in the other cells.
 pub(super) fn masked(
     lines: &[&str],
     mask_hash: bool,
-    names: impl Fn(&str) -> String,
+    replace_known: impl Fn(&str) -> String,
 ) -> Vec<String> {
     let headings = lines.get(1).map_or("", |line| *line);
     let columns: Vec<Option<&str>> = parts(headings)
@@ -29,7 +30,7 @@ pub(super) fn masked(
                 Some(_) if cell.starts_with('─') => "─".to_owned(),
                 Some(_) if at == 1 => cell.trim().to_owned(),
                 Some(name) => (*name).to_owned(),
-                None => names(cell),
+                None => replace_known(cell),
             };
             cell + frame
         });
@@ -38,13 +39,13 @@ pub(super) fn masked(
     lines.iter().enumerate().map(line).collect()
 }
 
-/// Cells, each with the piece of the frame on its right.
+/// Splits a line into cells, each with the border character on its right.
 fn parts(line: &str) -> impl Iterator<Item = (&str, &str)> {
     line.split_inclusive(FRAME)
         .map(|part| part.split_at(part.find(FRAME).unwrap_or(part.len())))
 }
 
-/// What stands for all values of a column.
+/// Returns the placeholder for a column, or `None` if its values are compared.
 fn mask(heading: &str, mask_hash: bool) -> Option<&'static str> {
     match heading {
         "DB SIZE" | "IN USE" | "PERCENTAGE NOT IN USE" | "TOTAL SIZE" => Some("<size>"),
@@ -60,7 +61,7 @@ mod tests {
     use super::masked;
 
     #[test]
-    fn widths_count_where_values_do() {
+    fn keeps_widths_of_unmasked_columns() {
         let table = "\
 ┌─────┬───────────┐
 │ ID  │ RAFT TERM │

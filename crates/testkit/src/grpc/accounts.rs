@@ -1,4 +1,4 @@
-//! Random requests of several users whose rights change while they work.
+//! Generator of random requests from several users whose permissions keep changing.
 
 use std::time::Duration;
 
@@ -13,61 +13,62 @@ use super::generate::{Generator, KEYS};
 use super::request::Request;
 use crate::rng::Rng;
 
-/// Whose request it is, by what it shows.
+/// The credentials that a request carries.
 #[derive(Clone, Debug)]
-pub enum Who {
-    /// Shows nothing.
-    Nobody,
-    /// Shows a token that this user was given: the newest, or one of so many logins ago.
+pub enum Caller {
+    /// No credentials.
+    Anonymous,
+    /// A token that was issued to a user.
     User {
-        /// Who logged in.
+        /// The user's name.
         name: &'static str,
-        /// Logins since then.
+        /// Number of logins since the token was issued; 0 selects the latest token.
         age: usize,
-        /// In the field and the form of the gateway's clients.
+        /// Whether to send the token as `authorization: Bearer …`, as JSON gateway clients do.
         bearer: bool,
     },
-    /// Shows this, which never was a token.
-    Invented(&'static str),
+    /// A string that was never issued as a token.
+    InvalidToken(&'static str),
 }
 
-/// What is done.
+/// The action of a step.
 #[derive(Clone, Debug)]
 pub enum Action {
-    /// Trades a password for a token, which later steps show.
+    /// Authenticates, and stores the token for later steps.
     Login {
         /// The user.
         name: &'static str,
-        /// The password, right or wrong.
+        /// The password, which may be wrong.
         password: String,
     },
     /// Sends a request.
     Send(Request),
     /// Opens another watch stream; later watchers are created on it.
     OpenStream,
-    /// Ends the server and starts it again.
+    /// Restarts the server.
     Restart,
-    /// Lets so much time pass.
+    /// Sleeps for this long.
     Pause(Duration),
 }
 
 /// One step of the comparison.
 #[derive(Clone, Debug)]
 pub struct Step {
-    /// By whom.
-    pub who: Who,
-    /// What.
+    /// The credentials to use.
+    pub caller: Caller,
+    /// The action to perform.
     pub action: Action,
 }
 
 const USERS: [&str; 6] = ["root", "alice", "bob", "carol", "ghost", ""];
 const ROLES: [&str; 6] = ["root", "r1", "r2", "r3", "nothing", ""];
-const RIGHT: &str = "pw";
+const PASSWORD: &str = "pw";
 
-/// The first `count` steps of a seed: users and roles are made and authentication is enabled, then anything goes.
+/// Returns the first `count` steps for `seed`: the setup of users, roles and authentication,
+/// followed by random steps.
 pub fn generate(seed: u64, count: usize) -> Vec<Step> {
     let mut steps = set_up();
-    let mut accounts = Accounts {
+    let mut accounts = StepGenerator {
         rng: Rng::new(seed),
         requests: Generator::new(seed ^ 0x5eed),
     };
@@ -78,22 +79,22 @@ pub fn generate(seed: u64, count: usize) -> Vec<Step> {
 }
 
 impl Step {
-    /// A request of nobody in particular.
+    /// Creates a step that sends `request` without credentials.
     pub fn send(request: Request) -> Self {
         Self::act(Action::Send(request))
     }
 
-    /// Something that needs nobody.
+    /// Creates a step that performs `action` without credentials.
     pub fn act(action: Action) -> Self {
         Self {
-            who: Who::Nobody,
+            caller: Caller::Anonymous,
             action,
         }
     }
 }
 
-const fn user(name: &'static str) -> Who {
-    Who::User {
+const fn user(name: &'static str) -> Caller {
+    Caller::User {
         name,
         age: 0,
         bearer: false,
@@ -102,10 +103,10 @@ const fn user(name: &'static str) -> Who {
 
 fn login(name: &'static str) -> Step {
     Step {
-        who: Who::Nobody,
+        caller: Caller::Anonymous,
         action: Action::Login {
             name,
-            password: RIGHT.into(),
+            password: PASSWORD.into(),
         },
     }
 }
@@ -133,13 +134,13 @@ fn allow(role: &str, kind: Type, key: &'static [u8], end: &'static [u8]) -> Admi
 fn set_up() -> Vec<Step> {
     let no_password = Some(UserAddOptions { no_password: true });
     let requests = [
-        add("root", RIGHT, None),
+        add("root", PASSWORD, None),
         Admin::UserGrantRole {
             user: "root",
             role: "root",
         },
-        add("alice", RIGHT, Some(UserAddOptions::default())),
-        add("bob", RIGHT, None),
+        add("alice", PASSWORD, Some(UserAddOptions::default())),
+        add("bob", PASSWORD, None),
         add("carol", "", no_password),
         Admin::RoleAdd("r1"),
         Admin::RoleAdd("r2"),
@@ -160,7 +161,7 @@ fn set_up() -> Vec<Step> {
     let mut steps: Vec<_> = requests
         .into_iter()
         .map(|request| Step {
-            who: Who::Nobody,
+            caller: Caller::Anonymous,
             action: Action::Send(Request::Admin(request)),
         })
         .collect();
@@ -168,12 +169,12 @@ fn set_up() -> Vec<Step> {
     steps
 }
 
-struct Accounts {
+struct StepGenerator {
     rng: Rng,
     requests: Generator,
 }
 
-impl Accounts {
+impl StepGenerator {
     fn step(&mut self) -> Step {
         let (root, request) = match self.rng.below(1000) {
             0..90 => {
@@ -181,45 +182,45 @@ impl Accounts {
                     0 => "other".to_owned(),
                     1 => String::new(),
                     2 => "x".repeat(73),
-                    _ => RIGHT.to_owned(),
+                    _ => PASSWORD.to_owned(),
                 };
                 let name = self.name();
                 return Step {
-                    who: self.who(0),
+                    caller: self.caller(0),
                     action: Action::Login { name, password },
                 };
             }
             90..100 => {
                 return Step {
-                    who: self.who(10),
+                    caller: self.caller(10),
                     action: Action::OpenStream,
                 };
             }
             100..108 => {
                 return Step {
-                    who: Who::Nobody,
+                    caller: Caller::Anonymous,
                     action: Action::Restart,
                 };
             }
-            108..400 => (75, Request::Admin(self.change())),
-            400..500 => (50, Request::Admin(self.other())),
+            108..400 => (75, Request::Admin(self.auth_request())),
+            400..500 => (50, Request::Admin(self.admin_request())),
             500..540 => (10, Request::WatchOnce(self.requests.watch())),
             _ => (15, self.requests.request()),
         };
         Step {
-            who: self.who(root),
-            action: Action::Send(tame(request)),
+            caller: self.caller(root),
+            action: Action::Send(avoid_empty_ranges(request)),
         }
     }
 
-    /// Root in so many of 100 cases.
-    fn who(&mut self, root: usize) -> Who {
+    /// Picks a caller, which is root with a probability of at least `root` percent.
+    fn caller(&mut self, root: usize) -> Caller {
         if self.rng.chance(root) {
             return user("root");
         }
         match self.rng.below(20) {
-            0 => Who::Nobody,
-            1 => Who::Invented(self.rng.pick(&[
+            0 => Caller::Anonymous,
+            1 => Caller::InvalidToken(self.rng.pick(&[
                 "",
                 "x",
                 ".",
@@ -230,7 +231,7 @@ impl Accounts {
                 "abcdefghijklmnop.99999999999999999999",
                 "eyJhbGciOiJub25lIiwidHlwIjoiSldUIn0.eyJ1c2VybmFtZSI6InJvb3QiLCJyZXZpc2lvbiI6MTB9.",
             ])),
-            _ => Who::User {
+            _ => Caller::User {
                 name: self.name(),
                 age: if self.rng.chance(8) {
                     self.rng.below(3)
@@ -260,8 +261,8 @@ impl Accounts {
         }
     }
 
-    /// Something about users and roles.
-    fn change(&mut self) -> Admin {
+    /// Generates an auth administration request.
+    fn auth_request(&mut self) -> Admin {
         match self.rng.below(100) {
             0..8 => self.user_add(),
             8..12 => Admin::UserGet(self.name()),
@@ -300,7 +301,7 @@ impl Accounts {
             0 => String::new(),
             1 => "other".to_owned(),
             2 => "x".repeat(73),
-            _ => RIGHT.to_owned(),
+            _ => PASSWORD.to_owned(),
         }
     }
 
@@ -350,8 +351,9 @@ impl Accounts {
         }
     }
 
-    /// Members, maintenance, locks: what a member of one can be asked again and again.
-    fn other(&mut self) -> Admin {
+    /// Generates a membership, maintenance, lock or election request that a single-member cluster
+    /// can serve repeatedly.
+    fn admin_request(&mut self) -> Admin {
         let key = Bytes::from_static(self.rng.pick(&KEYS));
         let lease = self.rng.pick(&[1, 2, 3, 77]);
         match self.rng.below(20) {
@@ -364,7 +366,7 @@ impl Accounts {
             11 => Admin::Defragment,
             12 => Admin::MoveLeader(5),
             13 => Admin::Snapshot,
-            // Names of their own, so that nobody waits for a lock.
+            // The name includes the lease ID, so that no request blocks on a held lock.
             14 | 15 => Admin::Lock {
                 name: [&key[..], format!("{lease}").as_bytes()].concat().into(),
                 lease,
@@ -379,7 +381,7 @@ impl Accounts {
         }
     }
 
-    /// None of them can be added: the cluster would lose its quorum.
+    /// Picks peer URLs that `MemberAdd` rejects. Adding a member would cost the cluster its quorum.
     fn urls(&mut self) -> Vec<String> {
         self.rng.pick(&[
             Vec::new(),
@@ -390,37 +392,38 @@ impl Accounts {
     }
 }
 
-/// Takes out what real etcd decides by the shape of a tree in its memory: the right to read a range without keys.
-fn tame(mut request: Request) -> Request {
+/// Turns empty key ranges into single keys. etcd's permission check for an empty range depends on
+/// the shape of its interval tree.
+fn avoid_empty_ranges(mut request: Request) -> Request {
     match &mut request {
         Request::Range(range) | Request::RangeStream(range) => {
-            close(&range.key, &mut range.range_end);
+            clear_end_if_empty(&range.key, &mut range.range_end);
         }
-        Request::Delete(delete) => close(&delete.key, &mut delete.range_end),
-        Request::Txn(txn) => tame_txn(txn),
+        Request::Delete(delete) => clear_end_if_empty(&delete.key, &mut delete.range_end),
+        Request::Txn(txn) => avoid_empty_ranges_in_txn(txn),
         Request::WatchCreate(watch) | Request::WatchOnce(watch) => {
-            close(&watch.key, &mut watch.range_end);
+            clear_end_if_empty(&watch.key, &mut watch.range_end);
         }
         _ => {}
     }
     request
 }
 
-fn tame_txn(txn: &mut pb::TxnRequest) {
+fn avoid_empty_ranges_in_txn(txn: &mut pb::TxnRequest) {
     for compare in &mut txn.compare {
-        close(&compare.key, &mut compare.range_end);
+        clear_end_if_empty(&compare.key, &mut compare.range_end);
     }
     for op in txn.success.iter_mut().chain(&mut txn.failure) {
         match &mut op.request {
-            Some(Op::RequestRange(range)) => close(&range.key, &mut range.range_end),
-            Some(Op::RequestDeleteRange(delete)) => close(&delete.key, &mut delete.range_end),
-            Some(Op::RequestTxn(nested)) => tame_txn(nested),
+            Some(Op::RequestRange(range)) => clear_end_if_empty(&range.key, &mut range.range_end),
+            Some(Op::RequestDeleteRange(delete)) => clear_end_if_empty(&delete.key, &mut delete.range_end),
+            Some(Op::RequestTxn(nested)) => avoid_empty_ranges_in_txn(nested),
             _ => {}
         }
     }
 }
 
-fn close(key: &Bytes, end: &mut Bytes) {
+fn clear_end_if_empty(key: &Bytes, end: &mut Bytes) {
     if end[..] != b"\x00"[..] && *end <= *key {
         *end = Bytes::new();
     }

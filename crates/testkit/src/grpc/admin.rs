@@ -1,4 +1,4 @@
-//! Requests about users, roles, members and maintenance, and the Lock and Election services.
+//! Requests to the Auth, Cluster, Maintenance, Lock and Election services.
 
 use api::etcdserverpb as pb;
 use api::v3electionpb as election;
@@ -6,12 +6,13 @@ use api::v3lockpb as lock;
 use bytes::Bytes;
 use tonic::Status;
 
-use super::answer::{self, Answer};
+use super::normalize::{self, RenderedResponse};
 use super::clients::Clients;
 
-/// One such request. Nothing in here makes a server of one member useless for the requests that follow.
+/// An administrative request. None of these leaves a single-member cluster unable to serve later
+/// requests.
 #[derive(Clone, Debug)]
-#[allow(missing_docs)] // methods of the API under their own names
+#[allow(missing_docs)] // the variants are named after the API's methods
 pub enum Admin {
     AuthEnable,
     AuthDisable,
@@ -42,15 +43,15 @@ pub enum Admin {
     MemberRemove(u64),
     MemberUpdate(u64, Vec<String>),
     MemberPromote(u64),
-    /// Action and kind.
+    /// An alarm action and an alarm type.
     Alarm(i32, i32),
-    /// An alarm of a member is over.
+    /// Deactivates an alarm, given the member ID and the alarm type.
     Disarm(u64, i32),
-    /// What comes of it is compared, not the hash: it covers password hashes with random salts.
+    /// The hash value is not compared, because it covers password hashes with random salts.
     Hash,
     Defragment,
     MoveLeader(u64),
-    /// Read to its end; only whether it comes is compared.
+    /// Reads the whole snapshot, but compares only whether it is non-empty.
     Snapshot,
     Lock {
         name: Bytes,
@@ -65,7 +66,7 @@ pub enum Admin {
     Resign(Bytes),
 }
 
-/// An answer without what differs between two servers.
+/// Awaits a call and renders its response with a normalised header.
 macro_rules! shown {
     ($call:expr) => {{
         let mut response = $call.await?.into_inner();
@@ -75,8 +76,8 @@ macro_rules! shown {
 }
 
 impl Admin {
-    /// Sends it and waits for the answer.
-    pub(super) async fn answer(&self, clients: &mut Clients) -> Result<Answer, Status> {
+    /// Sends the request and waits for the response.
+    pub(super) async fn execute(&self, clients: &mut Clients) -> Result<RenderedResponse, Status> {
         match self {
             Self::MemberAdd(_)
             | Self::MemberRemove(_)
@@ -92,7 +93,7 @@ impl Admin {
             | Self::Unlock(_)
             | Self::Campaign { .. }
             | Self::Leader(_)
-            | Self::Resign(_) => self.recipe(clients).await,
+            | Self::Resign(_) => self.concurrency(clients).await,
             Self::RoleAdd(_)
             | Self::RoleGet(_)
             | Self::RoleList
@@ -103,7 +104,7 @@ impl Admin {
         }
     }
 
-    async fn users(&self, clients: &mut Clients) -> Result<Answer, Status> {
+    async fn users(&self, clients: &mut Clients) -> Result<RenderedResponse, Status> {
         let auth = &mut clients.auth;
         Ok(match self {
             Self::AuthEnable => shown!(auth.auth_enable(pb::AuthEnableRequest {})),
@@ -135,11 +136,11 @@ impl Admin {
                 let (name, role) = ((*name).to_owned(), (*role).to_owned());
                 shown!(auth.user_revoke_role(pb::AuthUserRevokeRoleRequest { name, role }))
             }
-            _ => unreachable!("sent by the caller"),
+            _ => unreachable!("dispatched by `execute`"),
         })
     }
 
-    async fn roles(&self, clients: &mut Clients) -> Result<Answer, Status> {
+    async fn roles(&self, clients: &mut Clients) -> Result<RenderedResponse, Status> {
         let auth = &mut clients.auth;
         Ok(match self {
             Self::RoleAdd(name) => {
@@ -161,11 +162,11 @@ impl Admin {
             Self::RoleRevokePermission(request) => {
                 shown!(auth.role_revoke_permission(request.clone()))
             }
-            _ => unreachable!("sent by the caller"),
+            _ => unreachable!("dispatched by `execute`"),
         })
     }
 
-    async fn members(&self, clients: &mut Clients) -> Result<Answer, Status> {
+    async fn members(&self, clients: &mut Clients) -> Result<RenderedResponse, Status> {
         let cluster = &mut clients.cluster;
         Ok(match self {
             Self::MemberAdd(urls) => shown!(cluster.member_add(pb::MemberAddRequest {
@@ -184,11 +185,11 @@ impl Admin {
             Self::MemberPromote(id) => {
                 shown!(cluster.member_promote(pb::MemberPromoteRequest { id: *id }))
             }
-            _ => unreachable!("sent by the caller"),
+            _ => unreachable!("dispatched by `execute`"),
         })
     }
 
-    async fn maintenance(&self, clients: &mut Clients) -> Result<Answer, Status> {
+    async fn maintenance(&self, clients: &mut Clients) -> Result<RenderedResponse, Status> {
         let maintenance = &mut clients.maintenance;
         Ok(match self {
             Self::Alarm(action, alarm) => shown!(maintenance.alarm(pb::AlarmRequest {
@@ -203,19 +204,19 @@ impl Admin {
             })),
             Self::Hash => {
                 let mut response = maintenance.hash(pb::HashRequest {}).await?.into_inner();
-                answer::header(&mut response.header);
+                normalize::header(&mut response.header);
                 response.hash = 1;
-                Answer::of(&response)
+                RenderedResponse::of(&response)
             }
             Self::Defragment => shown!(maintenance.defragment(pb::DefragmentRequest {})),
             Self::MoveLeader(target) => {
                 shown!(maintenance.move_leader(pb::MoveLeaderRequest { target_id: *target }))
             }
-            _ => unreachable!("sent by the caller"),
+            _ => unreachable!("dispatched by `execute`"),
         })
     }
 
-    async fn recipe(&self, clients: &mut Clients) -> Result<Answer, Status> {
+    async fn concurrency(&self, clients: &mut Clients) -> Result<RenderedResponse, Status> {
         let (locks, elections) = (&mut clients.locks, &mut clients.elections);
         Ok(match self {
             Self::Lock { name, lease } => shown!(locks.lock(lock::LockRequest {
@@ -241,17 +242,17 @@ impl Admin {
                     lease: 1,
                 }),
             })),
-            _ => unreachable!("sent by the caller"),
+            _ => unreachable!("dispatched by `execute`"),
         })
     }
 }
 
-async fn snapshot(clients: &mut Clients) -> Result<Answer, Status> {
+async fn snapshot(clients: &mut Clients) -> Result<RenderedResponse, Status> {
     let request = pb::SnapshotRequest {};
     let mut stream = clients.maintenance.snapshot(request).await?.into_inner();
     let mut bytes = 0;
     while let Some(chunk) = stream.message().await? {
         bytes += chunk.blob.len();
     }
-    Ok(Answer(format!("an image: {}", bytes > 0)))
+    Ok(RenderedResponse(format!("non-empty snapshot: {}", bytes > 0)))
 }

@@ -1,8 +1,9 @@
-//! The generated clients over one connection.
+//! Generated gRPC clients that share one connection.
 //!
-//! Tests do not ask with the crate `client`, except those about it: that one sends no request that makes no sense, repeats
-//! what failed, goes to other members and renews tokens. Here each request is sent once, to one member, as it is, and the
-//! answer or the lack of one is what a test is about. Nor can a mistake that library and server share hide itself.
+//! Tests use these instead of the `client` crate, unless they test that crate. It does not send
+//! invalid requests, and it retries, fails over and refreshes tokens. Tests need each request to go
+//! to one member exactly once and unchanged. Separate clients also keep a bug that the library and
+//! the server share from going unnoticed.
 
 use api::etcdserverpb::auth_client::AuthClient;
 use api::etcdserverpb::cluster_client::ClusterClient;
@@ -18,31 +19,31 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
-/// A connection whose requests show who sends them.
+/// A channel that adds credentials to each request.
 type Service = InterceptedService<Channel, Credentials>;
 
-/// What is added to each request: nothing, or a field that names its sender.
+/// An optional metadata entry that authenticates each request.
 #[derive(Clone, Debug, Default)]
 pub struct Credentials(Option<(&'static str, AsciiMetadataValue)>);
 
 impl Credentials {
-    /// A token in the field that gRPC clients use.
+    /// Sends the token in the `token` entry, as gRPC clients do.
     ///
     /// # Panics
-    /// When the token cannot be in a header.
+    /// If the token is not a valid header value.
     pub fn token(token: &str) -> Self {
-        Self(Some(("token", token.parse().expect("a header's value"))))
+        Self(Some(("token", token.parse().expect("a valid header value"))))
     }
 
-    /// A token as the gateway's clients show it.
+    /// Sends the token as `authorization: Bearer …`, as JSON gateway clients do.
     ///
     /// # Panics
-    /// When the token cannot be in a header.
+    /// If the token is not a valid header value.
     pub fn bearer(token: &str) -> Self {
         let value = format!("Bearer {token}");
         Self(Some((
             "authorization",
-            value.parse().expect("a header's value"),
+            value.parse().expect("a valid header value"),
         )))
     }
 }
@@ -56,55 +57,56 @@ impl Interceptor for Credentials {
     }
 }
 
-/// Clients of one server.
+/// Clients for all services of one server.
 #[derive(Clone, Debug)]
 pub struct Clients {
     channel: Channel,
-    /// KV
+    /// The KV service.
     pub kv: KvClient<Service>,
-    /// Watch
+    /// The Watch service.
     pub watch: WatchClient<Service>,
-    /// Lease
+    /// The Lease service.
     pub lease: LeaseClient<Service>,
-    /// Cluster
+    /// The Cluster service.
     pub cluster: ClusterClient<Service>,
-    /// Maintenance
+    /// The Maintenance service.
     pub maintenance: MaintenanceClient<Service>,
-    /// Auth
+    /// The Auth service.
     pub auth: AuthClient<Service>,
-    /// Lock
+    /// The Lock service.
     pub locks: LockClient<Service>,
-    /// Election
+    /// The Election service.
     pub elections: ElectionClient<Service>,
 }
 
-/// Answers may be larger than tonic's default of 4 MiB.
-const LARGEST_ANSWER: usize = 1 << 30;
+/// Responses may exceed tonic's default limit of 4 MiB.
+const MAX_RESPONSE_BYTES: usize = 1 << 30;
 
 impl Clients {
-    /// Connects, lazily, to a client URL (`http://127.0.0.1:2379`). A broken connection is made again by itself.
+    /// Connects lazily to a client URL such as `http://127.0.0.1:2379`, and reconnects
+    /// automatically.
     ///
     /// # Panics
-    /// When the URL is none, or outside of a tokio runtime.
+    /// If the URL is invalid, or there is no tokio runtime.
     pub fn new(url: &str) -> Self {
         let channel = Endpoint::from_shared(url.to_owned())
             .expect("a URL")
             .connect_lazy();
-        Self::on(channel, Credentials::default())
+        Self::from_channel(channel, Credentials::default())
     }
 
-    /// Over the same connection as somebody.
+    /// Returns clients that use the same connection with other credentials.
     #[must_use]
     pub fn with(&self, credentials: Credentials) -> Self {
-        Self::on(self.channel.clone(), credentials)
+        Self::from_channel(self.channel.clone(), credentials)
     }
 
-    fn on(channel: Channel, credentials: Credentials) -> Self {
+    fn from_channel(channel: Channel, credentials: Credentials) -> Self {
         let service = InterceptedService::new(channel.clone(), credentials);
         Self {
             channel,
-            kv: KvClient::new(service.clone()).max_decoding_message_size(LARGEST_ANSWER),
-            watch: WatchClient::new(service.clone()).max_decoding_message_size(LARGEST_ANSWER),
+            kv: KvClient::new(service.clone()).max_decoding_message_size(MAX_RESPONSE_BYTES),
+            watch: WatchClient::new(service.clone()).max_decoding_message_size(MAX_RESPONSE_BYTES),
             lease: LeaseClient::new(service.clone()),
             cluster: ClusterClient::new(service.clone()),
             maintenance: MaintenanceClient::new(service.clone()),

@@ -1,4 +1,4 @@
-//! Random requests, most of them meaningful, some wrong in every way a client can be.
+//! Generator of random requests, mostly valid but covering many kinds of invalid input.
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::compare::TargetUnion;
@@ -8,13 +8,14 @@ use bytes::Bytes;
 use super::request::Request;
 use crate::rng::Rng;
 
-/// The first `count` requests of a seed. A shorter list of the same seed is a prefix of a longer one.
+/// Returns the first `count` requests for `seed`. For one seed, a shorter list is a prefix of a
+/// longer one.
 pub fn generate(seed: u64, count: usize) -> Vec<Request> {
     let mut generator = Generator::new(seed);
     (0..count).map(|_| generator.request()).collect()
 }
 
-/// Few keys, so that requests meet each other.
+/// A small key space, so that requests interact.
 pub(super) const KEYS: [&[u8]; 14] = [
     b"a",
     b"a0",
@@ -32,14 +33,14 @@ pub(super) const KEYS: [&[u8]; 14] = [
     b"z",
 ];
 
-/// Makes one request after the other.
+/// A seeded source of random requests.
 pub(super) struct Generator {
     rng: Rng,
-    /// A guess at the present revision; it need not be right.
+    /// An estimate of the current revision; it need not be exact.
     revision: i64,
     compacted: i64,
     watches: i64,
-    /// Whether deletes of the present transaction may have an open end; see [`Generator::op`].
+    /// Whether deletes in the current transaction may be open-ended; see [`Generator::op`].
     open_deletes: bool,
 }
 
@@ -54,7 +55,7 @@ impl Generator {
         }
     }
 
-    /// The next one.
+    /// Returns the next request.
     pub(super) fn request(&mut self) -> Request {
         match self.rng.below(100) {
             0..25 => Request::Range(self.range()),
@@ -101,7 +102,7 @@ impl Generator {
         Bytes::from_static(self.rng.pick(&KEYS))
     }
 
-    /// The end of an interval that begins at `key`.
+    /// Picks a range end for a range that starts at `key`.
     fn end(&mut self, key: &Bytes) -> Bytes {
         match self.rng.below(10) {
             0..4 => Bytes::new(),
@@ -120,12 +121,13 @@ impl Generator {
         }
     }
 
-    /// Small ids, so that leases meet; 0 never, the server would choose one.
+    /// Picks from a few lease IDs, so that requests interact. Never 0, for which the server would
+    /// choose an ID.
     fn lease(&mut self) -> i64 {
         self.rng.pick(&[1, 2, 3, 4, 5, 77, -7, i64::MAX])
     }
 
-    /// 0, now, the past, the compacted past, the future.
+    /// Picks 0, the current revision, or a past, compacted or future one.
     fn old_revision(&mut self) -> i64 {
         match self.rng.below(10) {
             0..5 => 0,
@@ -180,7 +182,8 @@ impl Generator {
         request
     }
 
-    /// Only what every server takes alike: upstream pages wrongly with a sort target.
+    /// Generates a `RangeStream` request. Avoids a sort target without a sort order, which etcd
+    /// paginates incorrectly.
     fn range_stream(&mut self) -> pb::RangeRequest {
         let mut request = self.range();
         if self.rng.chance(80) {
@@ -217,7 +220,7 @@ impl Generator {
                 request.lease = 0;
             }
         }
-        // Above the limit of a request of 1.5 MiB, below that of gRPC.
+        // Exceeds the request size limit of 1.5 MiB, but not the gRPC message limit.
         if self.rng.chance(1) {
             request.value = Bytes::from(vec![b'l'; 1_600_000]);
         }
@@ -226,7 +229,7 @@ impl Generator {
 
     fn delete(&mut self) -> pb::DeleteRangeRequest {
         let key = self.key();
-        // The whole store is not emptied every few requests.
+        // Prefer single keys, so that the store is not emptied every few requests.
         let range_end = if self.rng.chance(60) {
             Bytes::new()
         } else {
@@ -239,8 +242,8 @@ impl Generator {
         }
     }
 
-    /// Never at revision 0: real etcd accepts that once, and then answers `HashKV` of "now" with the hash of
-    /// nothing for ever.
+    /// Generates a compaction, never at revision 0: etcd accepts that once, and from then on
+    /// returns the hash of an empty store for `HashKV` at the latest revision.
     fn compact(&mut self) -> pb::CompactionRequest {
         let revision = match self.rng.below(8) {
             0 => self.revision + 1000,
@@ -258,7 +261,8 @@ impl Generator {
         }
     }
 
-    /// Long enough not to expire within a test; one in ten is refused.
+    /// Generates a grant whose TTL outlasts the test. One in ten has a TTL that is rejected as too
+    /// large.
     fn grant(&mut self) -> pb::LeaseGrantRequest {
         pb::LeaseGrantRequest {
             id: self.lease(),
@@ -271,7 +275,7 @@ impl Generator {
     }
 
     fn txn(&mut self, depth: usize) -> pb::TxnRequest {
-        // 129 operations are one too many.
+        // Probe the limit of 128 operations.
         if depth == 2 && self.rng.chance(3) {
             let puts = (0..self.rng.between(127, 129)).map(|number| pb::RequestOp {
                 request: Some(Op::RequestPut(pb::PutRequest {
@@ -294,13 +298,15 @@ impl Generator {
         }
     }
 
-    /// A delete with an open end and a put that keeps a value of the same keys are never in one transaction:
-    /// real etcd accepts that, and dies of it when it is executed; ours refuses it.
+    /// Generates a transaction operation.
+    ///
+    /// An open-ended delete is never combined with a put that has `ignore_value` or `ignore_lease`.
+    /// etcd accepts such a transaction and crashes when applying it, whereas Stele rejects it.
     fn op(&mut self, depth: usize) -> pb::RequestOp {
         let request = match self.rng.below(100) {
             0..45 => {
                 let mut range = self.range();
-                // A read of the past makes the whole transaction fail most of the time.
+                // A historical read usually fails the whole transaction.
                 if self.rng.chance(80) {
                     range.revision = 0;
                 }
@@ -309,7 +315,7 @@ impl Generator {
             45..75 => {
                 let mut put = self.put();
                 if self.rng.chance(70) {
-                    // A lease that may be missing does the same.
+                    // A missing lease also fails the whole transaction.
                     put.lease = 0;
                 }
                 if self.open_deletes {
@@ -352,7 +358,7 @@ impl Generator {
             3 => TargetUnion::Value(self.value()),
             _ => TargetUnion::Lease(self.rng.pick(&[0, 1, 2, 3])),
         };
-        // A right-hand side of another kind, or none, or an unknown target.
+        // Sometimes use a mismatched or missing operand, or an unknown target.
         let union = if self.rng.chance(5) {
             self.rng.pick(&[
                 None,
@@ -378,7 +384,7 @@ impl Generator {
         }
     }
 
-    /// A watcher.
+    /// Generates a watch creation request.
     pub(super) fn watch(&mut self) -> pb::WatchCreateRequest {
         let key = self.key();
         let filters = match self.rng.below(8) {
@@ -405,7 +411,7 @@ impl Generator {
     }
 }
 
-/// The end of the interval of all keys with this prefix.
+/// Returns the range end that selects all keys with `prefix`.
 fn prefix_end(prefix: &[u8]) -> Bytes {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {

@@ -1,5 +1,5 @@
-//! What a Kubernetes API server asks etcd for, in its proportions: objects written by optimistic transactions, lists
-//! in pages at one revision, watches from the revision of a list, leases for events, compaction.
+//! Generator of Kubernetes API server traffic: optimistic transactions, paginated lists at a fixed
+//! revision, watches from the revision of a list, leases for events, and compaction.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +11,9 @@ use bytes::Bytes;
 use super::request::Request;
 use crate::rng::Rng;
 
-/// The first `count` requests of a seed.
+/// Returns the first `count` requests for `seed`.
 pub fn kubernetes(seed: u64, count: usize) -> Vec<Request> {
-    let mut cluster = Cluster {
+    let mut api_server = ApiServer {
         rng: Rng::new(seed),
         revision: 1,
         compacted: 0,
@@ -22,26 +22,26 @@ pub fn kubernetes(seed: u64, count: usize) -> Vec<Request> {
         objects: BTreeMap::new(),
         requests: Vec::new(),
     };
-    while cluster.requests.len() < count {
-        cluster.step();
+    while api_server.requests.len() < count {
+        api_server.step();
     }
-    cluster.requests.truncate(count);
-    cluster.requests
+    api_server.requests.truncate(count);
+    api_server.requests
 }
 
 const PREFIX: &str = "/registry/";
 const KINDS: [&str; 3] = ["pods/default/", "pods/kube-system/", "leases/"];
-/// The key by which API servers agree who compacts.
+/// The key through which API servers coordinate compaction.
 const COMPACT_KEY: &str = "compact_rev_key";
 
-/// What an API server knows; it follows the revisions of the store exactly.
-struct Cluster {
+/// A model of an API server, which tracks the store's revision exactly.
+struct ApiServer {
     rng: Rng,
     revision: i64,
     compacted: i64,
     compactions: i64,
     lease: i64,
-    /// Revisions of the objects that exist.
+    /// The mod revision of each existing object.
     objects: BTreeMap<String, i64>,
     requests: Vec<Request>,
 }
@@ -50,8 +50,8 @@ fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-/// The end of all keys with this prefix, which ends in no 0xff.
-fn end_of(prefix: &str) -> Bytes {
+/// Returns the range end for `prefix`, whose last byte must not be 0xff.
+fn prefix_end(prefix: &str) -> Bytes {
     let mut end = prefix.as_bytes().to_vec();
     if let Some(last) = end.last_mut() {
         *last += 1;
@@ -66,7 +66,8 @@ fn get(key: &str) -> pb::RangeRequest {
     }
 }
 
-/// If the object still is as it was at `revision`, `then`; else what it is now.
+/// Returns a transaction that runs `then` if the key's mod revision is `revision`, and reads the
+/// key otherwise.
 fn if_unchanged(key: &str, revision: i64, then: Op) -> Request {
     Request::Txn(pb::TxnRequest {
         compare: vec![pb::Compare {
@@ -84,7 +85,7 @@ fn if_unchanged(key: &str, revision: i64, then: Op) -> Request {
     })
 }
 
-impl Cluster {
+impl ApiServer {
     fn step(&mut self) {
         match self.rng.below(100) {
             0..45 => self.write(),
@@ -107,7 +108,7 @@ impl Cluster {
         format!("{PREFIX}{kind}object-{}", self.rng.below(12))
     }
 
-    /// Creates or updates; now and then with a revision that is out of date.
+    /// Creates or updates an object, sometimes with a stale revision.
     fn write(&mut self) {
         let key = self.key();
         let present = self.objects.get(&key).copied().unwrap_or(0);
@@ -140,7 +141,7 @@ impl Cluster {
         }
     }
 
-    /// An event of the cluster: a few of them share a lease.
+    /// Creates a Kubernetes event. Several events share a lease.
     fn event(&mut self) {
         if self.lease == 0 || self.rng.chance(30) {
             self.lease += 1;
@@ -162,7 +163,7 @@ impl Cluster {
         self.objects.insert(key, self.revision);
     }
 
-    /// A list in pages, all at the revision of the first; writes may come in between.
+    /// Lists objects in pages, all at the revision of the first page. A write may come in between.
     fn list(&mut self) {
         let prefix = self.prefix();
         let limit = self.rng.pick(&[1, 3, 10, 500]);
@@ -177,7 +178,7 @@ impl Cluster {
         for (number, page) in keys.chunks(limit as usize).enumerate() {
             self.requests.push(Request::Range(pb::RangeRequest {
                 key: start,
-                range_end: end_of(&prefix),
+                range_end: prefix_end(&prefix),
                 limit,
                 revision: if number == 0 { 0 } else { revision },
                 ..Default::default()
@@ -200,7 +201,7 @@ impl Cluster {
         let prefix = self.prefix();
         self.requests.push(Request::Range(pb::RangeRequest {
             key: bytes(&prefix),
-            range_end: end_of(&prefix),
+            range_end: prefix_end(&prefix),
             count_only: true,
             ..Default::default()
         }));
@@ -210,16 +211,16 @@ impl Cluster {
         let prefix = self.prefix();
         let start_revision = match self.rng.below(4) {
             0 => 0,
-            // After a list of a while ago.
+            // Resume from an earlier list.
             1 => self.rng.between(self.compacted.max(1), self.revision) + 1,
-            // Too long ago.
+            // Start at a revision that is probably compacted.
             2 => self.rng.between(1, self.compacted.max(1)),
             _ => self.revision + 1,
         };
         self.requests
             .push(Request::WatchCreate(pb::WatchCreateRequest {
                 key: bytes(&prefix),
-                range_end: end_of(&prefix),
+                range_end: prefix_end(&prefix),
                 start_revision,
                 progress_notify: true,
                 prev_kv: true,
@@ -227,7 +228,7 @@ impl Cluster {
             }));
     }
 
-    /// Whoever changes the key in time compacts.
+    /// Compacts as an API server does: it first wins a compare-and-swap on [`COMPACT_KEY`].
     fn compact(&mut self) {
         let compare = pb::Compare {
             target: pb::compare::CompareTarget::Version as i32,

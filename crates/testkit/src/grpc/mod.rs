@@ -1,17 +1,18 @@
-//! The raw gRPC differential: seeded random requests, sent to two servers one by one, whole answers compared.
+//! Differential gRPC tests: seeded random requests are sent to two servers, and the responses are
+//! compared.
 //!
-//! [`run`] generates a list of [`Request`]s from a seed, sends each to both servers and compares what comes back:
-//! every field of the answer, or code and text of the error. Only the raft term is taken out (member and cluster ids
-//! are equal by construction, lease ids are chosen by the requests). When an answer differs, the list is
-//! cut down to the few requests that are needed for it, and those are printed with both answers.
+//! [`run`] generates [`Request`]s from a seed, sends each to both servers, and compares every
+//! response field, or the error's code and message. The Raft term is masked. Member and cluster IDs
+//! are equal by construction, and the requests choose the lease IDs. On a mismatch, the list is
+//! shrunk to the requests needed to reproduce it, which are printed with both responses.
 //!
-//! [`run_accounts`] does the same with several users whose rights change meanwhile.
+//! [`run_accounts`] does the same for several users with changing permissions.
 
 mod accounts;
-mod accounts_play;
+mod accounts_run;
 mod admin;
-mod answer;
-mod asks;
+mod normalize;
+mod shortcuts;
 mod clients;
 mod generate;
 mod kubernetes;
@@ -20,11 +21,11 @@ mod run;
 mod stream;
 mod watcher;
 
-pub use accounts::{Action, Step, Who};
-pub use accounts_play::{run_accounts, run_steps};
+pub use accounts::{Action, Step, Caller};
+pub use accounts_run::{run_accounts, run_steps};
 pub use admin::Admin;
-pub use answer::Answer;
-pub use asks::KvHash;
+pub use normalize::RenderedResponse;
+pub use shortcuts::KvHash;
 pub use clients::{Clients, Credentials};
 pub use generate::generate;
 pub use kubernetes::kubernetes;

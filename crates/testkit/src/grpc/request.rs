@@ -1,4 +1,4 @@
-//! The requests of the differential.
+//! Request types of the differential gRPC tests.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use api::etcdserverpb as pb;
 use tonic::{Status, Streaming};
 
 use super::admin::Admin;
-use super::answer::{self, Answer};
+use super::normalize::{self, RenderedResponse};
 use super::clients::Clients;
 use super::stream::WatchStream;
 use super::watcher::WatchLog;
@@ -14,62 +14,63 @@ use super::watcher::WatchLog;
 /// One request to a server.
 #[derive(Clone, Debug)]
 pub enum Request {
-    /// KV.Range
+    /// `KV.Range`.
     Range(pb::RangeRequest),
-    /// KV.RangeStream; the chunks are compared merged, since their sizes may differ.
+    /// `KV.RangeStream`. The chunks are merged before comparison, because their sizes may differ.
     RangeStream(pb::RangeRequest),
-    /// KV.Put
+    /// `KV.Put`.
     Put(pb::PutRequest),
-    /// KV.DeleteRange
+    /// `KV.DeleteRange`.
     Delete(pb::DeleteRangeRequest),
-    /// KV.Txn
+    /// `KV.Txn`.
     Txn(pb::TxnRequest),
-    /// KV.Compact
+    /// `KV.Compact`.
     Compact(pb::CompactionRequest),
-    /// Lease.LeaseGrant with an id of its own
+    /// `Lease.LeaseGrant` with a client-chosen ID.
     Grant(pb::LeaseGrantRequest),
-    /// Lease.LeaseRevoke
+    /// `Lease.LeaseRevoke`.
     Revoke(pb::LeaseRevokeRequest),
-    /// Lease.LeaseTimeToLive
+    /// `Lease.LeaseTimeToLive`.
     TimeToLive(pb::LeaseTimeToLiveRequest),
-    /// Lease.LeaseLeases
+    /// `Lease.LeaseLeases`.
     Leases,
-    /// Lease.LeaseKeepAlive: a stream with these ids, half-closed
+    /// `Lease.LeaseKeepAlive`: sends these IDs on one stream, then half-closes it.
     KeepAlive(Vec<i64>),
-    /// Maintenance.HashKV
+    /// `Maintenance.HashKV` at this revision.
     HashKv(i64),
-    /// Maintenance.Status
+    /// `Maintenance.Status`.
     Status,
-    /// Maintenance.Alarm, GET
+    /// `Maintenance.Alarm` with action `GET` and this alarm type.
     Alarms(i32),
-    /// Cluster.MemberList
+    /// `Cluster.MemberList`, linearizable if `true`.
     Members(bool),
-    /// Watch: create
+    /// Creates a watcher on the shared stream.
     WatchCreate(pb::WatchCreateRequest),
-    /// Watch: cancel
+    /// Cancels a watcher on the shared stream.
     WatchCancel(i64),
-    /// Watch: ask for progress
+    /// Requests a progress notification on the shared stream.
     WatchProgress,
-    /// Watch: create a watcher on a stream of its own; the first answer counts
+    /// Creates a watcher on a new stream; only the first response is compared.
     WatchOnce(pb::WatchCreateRequest),
-    /// Anything about users, members, maintenance, locks
+    /// An auth, membership, maintenance, lock or election request.
     Admin(Admin),
 }
 
-/// How long a request may take. Long, since the machine may be busy; a request that hangs is a difference.
-const LIMIT: Duration = Duration::from_secs(20);
+/// Timeout of one request; generous because the machine may be busy. A timeout on one side counts
+/// as a difference.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Request {
-    /// Sends it and waits for the answer.
-    pub async fn send(&self, clients: &mut Clients, watch: &mut WatchLog) -> Answer {
-        match tokio::time::timeout(LIMIT, self.answer(clients, watch)).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(status)) => Answer::error(&status),
-            Err(_) => Answer(format!("no answer within {LIMIT:?}")),
+    /// Sends the request and renders its response, error or timeout.
+    pub async fn send(&self, clients: &mut Clients, watch: &mut WatchLog) -> RenderedResponse {
+        match tokio::time::timeout(REQUEST_TIMEOUT, self.execute(clients, watch)).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(status)) => RenderedResponse::error(&status),
+            Err(_) => RenderedResponse(format!("no response within {REQUEST_TIMEOUT:?}")),
         }
     }
 
-    async fn answer(&self, clients: &mut Clients, watch: &mut WatchLog) -> Result<Answer, Status> {
+    async fn execute(&self, clients: &mut Clients, watch: &mut WatchLog) -> Result<RenderedResponse, Status> {
         match self {
             Self::Range(_)
             | Self::RangeStream(_)
@@ -90,81 +91,81 @@ impl Request {
             Self::WatchProgress => Ok(watch.progress().await),
             Self::WatchOnce(request) => {
                 let mut stream = WatchStream::open(clients, request.clone()).await?;
-                let mut response = stream.next(LIMIT).await?.unwrap_or_default();
-                answer::header(&mut response.header);
-                Ok(Answer::of(&response))
+                let mut response = stream.next(REQUEST_TIMEOUT).await?.unwrap_or_default();
+                normalize::header(&mut response.header);
+                Ok(RenderedResponse::of(&response))
             }
-            Self::Admin(request) => request.answer(clients).await,
+            Self::Admin(request) => request.execute(clients).await,
         }
     }
 
-    async fn kv(&self, clients: &mut Clients, watch: &mut WatchLog) -> Result<Answer, Status> {
+    async fn kv(&self, clients: &mut Clients, watch: &mut WatchLog) -> Result<RenderedResponse, Status> {
         let kv = &mut clients.kv;
         Ok(match self {
             Self::Range(request) => {
                 let mut response = kv.range(request.clone()).await?.into_inner();
-                answer::range(request, &mut response);
-                Answer::of(&response)
+                normalize::range(request, &mut response);
+                RenderedResponse::of(&response)
             }
             Self::RangeStream(request) => {
                 let chunks = kv.range_stream(request.clone()).await?.into_inner();
-                Answer::of(&merge(chunks).await?)
+                RenderedResponse::of(&merge(chunks).await?)
             }
             Self::Put(request) => {
                 let mut response = kv.put(request.clone()).await?.into_inner();
-                answer::header(&mut response.header);
-                Answer::of(&response)
+                normalize::header(&mut response.header);
+                RenderedResponse::of(&response)
             }
             Self::Delete(request) => {
                 let mut response = kv.delete_range(request.clone()).await?.into_inner();
-                answer::header(&mut response.header);
-                Answer::of(&response)
+                normalize::header(&mut response.header);
+                RenderedResponse::of(&response)
             }
             Self::Txn(request) => {
                 let mut response = kv.txn(request.clone()).await?.into_inner();
-                answer::txn(request, &mut response);
-                Answer::of(&response)
+                normalize::txn(request, &mut response);
+                RenderedResponse::of(&response)
             }
             Self::Compact(request) => {
-                // A watcher that still reads history may or may not be overtaken; give it the time to finish.
+                // Compaction would race with unsynced watchers, so let them catch up first.
                 watch.settle().await;
                 let mut response = kv.compact(*request).await?.into_inner();
-                answer::header(&mut response.header);
-                Answer::of(&response)
+                normalize::header(&mut response.header);
+                RenderedResponse::of(&response)
             }
-            _ => unreachable!("sent by the caller"),
+            _ => unreachable!("dispatched by `execute`"),
         })
     }
 
-    async fn lease(&self, clients: &mut Clients) -> Result<Answer, Status> {
+    async fn lease(&self, clients: &mut Clients) -> Result<RenderedResponse, Status> {
         let lease = &mut clients.lease;
         Ok(match self {
             Self::Grant(request) => {
                 let mut response = lease.lease_grant(*request).await?.into_inner();
-                answer::header(&mut response.header);
-                Answer::of(&response)
+                normalize::header(&mut response.header);
+                RenderedResponse::of(&response)
             }
             Self::Revoke(request) => {
                 let mut response = lease.lease_revoke(*request).await?.into_inner();
-                answer::header(&mut response.header);
-                Answer::of(&response)
+                normalize::header(&mut response.header);
+                RenderedResponse::of(&response)
             }
             Self::TimeToLive(request) => {
                 let mut response = lease.lease_time_to_live(*request).await?.into_inner();
-                answer::header(&mut response.header);
-                // Remaining whole seconds may be off by the time between the two servers.
+                normalize::header(&mut response.header);
+                // The remaining TTL depends on timing.
                 if response.ttl >= 0 {
                     response.ttl = 0;
                 }
                 response.keys.sort();
-                Answer::of(&response)
+                RenderedResponse::of(&response)
             }
             Self::Leases => {
                 let request = pb::LeaseLeasesRequest {};
                 let mut response = lease.lease_leases(request).await?.into_inner();
-                answer::header(&mut response.header);
+                normalize::header(&mut response.header);
                 response.leases.sort_by_key(|lease| lease.id);
-                Answer::of(&response)
+                RenderedResponse::of(&response)
             }
             Self::KeepAlive(ids) => {
                 let requests: Vec<_> = ids
@@ -175,16 +176,16 @@ impl Request {
                 let mut stream = stream.into_inner();
                 let mut responses = Vec::new();
                 while let Some(mut response) = stream.message().await? {
-                    answer::header(&mut response.header);
+                    normalize::header(&mut response.header);
                     responses.push(response);
                 }
-                Answer::of(&responses)
+                RenderedResponse::of(&responses)
             }
-            _ => unreachable!("sent by the caller"),
+            _ => unreachable!("dispatched by `execute`"),
         })
     }
 
-    async fn maintenance(&self, clients: &mut Clients) -> Result<Answer, Status> {
+    async fn maintenance(&self, clients: &mut Clients) -> Result<RenderedResponse, Status> {
         let maintenance = &mut clients.maintenance;
         Ok(match self {
             Self::HashKv(revision) => {
@@ -192,19 +193,19 @@ impl Request {
                     revision: *revision,
                 };
                 let mut response = maintenance.hash_kv(request).await?.into_inner();
-                answer::header(&mut response.header);
-                Answer::of(&response)
+                normalize::header(&mut response.header);
+                RenderedResponse::of(&response)
             }
             Self::Status => {
                 let response = maintenance.status(pb::StatusRequest {}).await?;
                 let mut response = response.into_inner();
-                answer::header(&mut response.header);
+                normalize::header(&mut response.header);
                 response.raft_term = response.raft_term.min(1);
                 response.raft_index = response.raft_index.min(1);
                 response.raft_applied_index = response.raft_applied_index.min(1);
                 response.db_size = response.db_size.min(1);
                 response.db_size_in_use = response.db_size_in_use.min(1);
-                Answer::of(&response)
+                RenderedResponse::of(&response)
             }
             Self::Alarms(alarm) => {
                 let request = pb::AlarmRequest {
@@ -213,39 +214,39 @@ impl Request {
                     alarm: *alarm,
                 };
                 let mut response = maintenance.alarm(request).await?.into_inner();
-                answer::header(&mut response.header);
-                Answer::of(&response)
+                normalize::header(&mut response.header);
+                RenderedResponse::of(&response)
             }
             Self::Members(linearizable) => {
                 let request = pb::MemberListRequest {
                     linearizable: *linearizable,
                 };
                 let mut response = clients.cluster.member_list(request).await?.into_inner();
-                answer::header(&mut response.header);
-                Answer::of(&response)
+                normalize::header(&mut response.header);
+                RenderedResponse::of(&response)
             }
-            _ => unreachable!("sent by the caller"),
+            _ => unreachable!("dispatched by `execute`"),
         })
     }
 }
 
-/// One answer out of the chunks of a stream.
+/// Merges the chunks of a range stream into one response.
 async fn merge(
     mut chunks: Streaming<pb::RangeStreamResponse>,
 ) -> Result<pb::RangeResponse, Status> {
-    let mut whole = pb::RangeResponse::default();
+    let mut merged = pb::RangeResponse::default();
     let mut headers = 0;
     while let Some(chunk) = chunks.message().await? {
         let chunk = chunk.range_response.unwrap_or_default();
         headers += usize::from(chunk.header.is_some());
-        whole.header = chunk.header.or(whole.header);
-        whole.kvs.extend(chunk.kvs);
-        whole.more |= chunk.more;
-        whole.count += chunk.count;
+        merged.header = chunk.header.or(merged.header);
+        merged.kvs.extend(chunk.kvs);
+        merged.more |= chunk.more;
+        merged.count += chunk.count;
     }
     if headers != 1 {
         return Err(Status::internal(format!("{headers} chunks had a header")));
     }
-    answer::header(&mut whole.header);
-    Ok(whole)
+    normalize::header(&mut merged.header);
+    Ok(merged)
 }

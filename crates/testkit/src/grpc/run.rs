@@ -1,60 +1,60 @@
-//! Sends a list of requests to two servers and finds the shortest list that still differs.
+//! Differential runner for gRPC requests, with shrinking of failing request lists.
 
 use std::fmt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::answer::Answer;
+use super::normalize::RenderedResponse;
 use super::clients::Clients;
 use super::generate::generate;
 use super::request::Request;
 use super::watcher::WatchLog;
 use crate::server::Server;
 
-/// Requests between two looks at what the watchers saw.
-const CHECKPOINT: usize = 60;
+/// Number of requests between two comparisons of the watch histories.
+const REQUESTS_PER_CHECKPOINT: usize = 60;
 
-/// How long two servers may take until their watchers have seen the same.
-const CATCH_UP: Duration = Duration::from_secs(5);
+/// How long to wait for the watch histories of both servers to become equal.
+const WATCH_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often a failing list is played again to shorten it; `STELE_SHRINK` sets another number.
-const SHRINK_RUNS: usize = 30;
+/// Number of replays spent on shrinking a failing list; `STELE_SHRINK` overrides it.
+const DEFAULT_SHRINK_RUNS: usize = 30;
 
-/// Two answers to the same request that differ.
+/// A request to which the two servers responded differently.
 #[derive(Debug)]
 pub struct Mismatch<T = Request> {
-    /// What it takes to see it: the last request is the one answered differently.
+    /// The requests that reproduce the mismatch; the responses to the last one differ.
     pub requests: Vec<T>,
     /// The first line that differs, left and right.
     pub line: (String, String),
-    /// The left answer.
-    pub left: Answer,
-    /// The right answer.
-    pub right: Answer,
+    /// The left server's response.
+    pub left: RenderedResponse,
+    /// The right server's response.
+    pub right: RenderedResponse,
 }
 
 impl<T> Mismatch<T> {
-    /// The lines that differ without their numbers, which change with the requests before.
-    fn kind(&self) -> [String; 2] {
+    /// Returns the differing lines without digits, which change when earlier requests are removed.
+    fn signature(&self) -> [String; 2] {
         [&self.line.0, &self.line.1].map(|line| line.replace(|c: char| c.is_ascii_digit(), ""))
     }
 }
 
 impl<T: fmt::Debug> fmt::Display for Mismatch<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "answers differ after these requests:")?;
+        writeln!(f, "responses differ after these requests:")?;
         for (number, request) in self.requests.iter().enumerate() {
             writeln!(f, "{:3}: {request:?}", number + 1)?;
         }
         writeln!(f, "first difference:")?;
         writeln!(f, "  left:  {}", self.line.0)?;
         writeln!(f, "  right: {}", self.line.1)?;
-        writeln!(f, "left answer:\n{}", cut(&self.left.0))?;
-        write!(f, "right answer:\n{}", cut(&self.right.0))
+        writeln!(f, "left response:\n{}", truncate(&self.left.0))?;
+        write!(f, "right response:\n{}", truncate(&self.right.0))
     }
 }
 
-/// Plays `count` requests of a seed to fresh servers. A mismatch comes out shortened.
+/// Sends `count` random requests to two fresh servers. Returns the first mismatch, shrunk.
 pub async fn run(left: &Path, right: &Path, seed: u64, count: usize) -> Option<Box<Mismatch>> {
     let requests = generate(seed, count);
     let found = run_list(left, right, &requests).await?;
@@ -66,15 +66,15 @@ pub async fn run(left: &Path, right: &Path, seed: u64, count: usize) -> Option<B
     )
 }
 
-/// Plays these requests to fresh servers and stops at the first difference.
+/// Sends `requests` to two fresh servers and returns the first mismatch.
 ///
 /// # Panics
-/// When a server does not start.
+/// If a server fails to start.
 pub async fn run_list(left: &Path, right: &Path, requests: &[Request]) -> Option<Box<Mismatch>> {
-    let start = |program: &Path| {
-        let program = program.to_path_buf();
+    let start = |binary: &Path| {
+        let binary = binary.to_path_buf();
         tokio::task::spawn_blocking(move || {
-            let server = Server::fresh(program);
+            let server = Server::fresh(binary);
             server.wait_storage_version();
             server
         })
@@ -90,7 +90,7 @@ pub async fn run_list(left: &Path, right: &Path, requests: &[Request]) -> Option
             request.send(&mut theirs, &mut their_watch)
         );
         let mut pair = (l, r);
-        let checkpoint = (index + 1) % CHECKPOINT == 0 || index + 1 == requests.len();
+        let checkpoint = (index + 1) % REQUESTS_PER_CHECKPOINT == 0 || index + 1 == requests.len();
         if pair.0 == pair.1 && checkpoint {
             pair = histories(&our_watch, &their_watch).await;
         }
@@ -106,49 +106,49 @@ pub async fn run_list(left: &Path, right: &Path, requests: &[Request]) -> Option
     None
 }
 
-/// What the watchers of both sides saw, once it is the same or time is up.
-pub(super) async fn histories(left: &WatchLog, right: &WatchLog) -> (Answer, Answer) {
+/// Returns both watch histories as soon as they are equal, or after a timeout.
+pub(super) async fn histories(left: &WatchLog, right: &WatchLog) -> (RenderedResponse, RenderedResponse) {
     let start = Instant::now();
     loop {
         let pair = (left.history(), right.history());
-        if pair.0 == pair.1 || start.elapsed() > CATCH_UP {
+        if pair.0 == pair.1 || start.elapsed() > WATCH_SYNC_TIMEOUT {
             return pair;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
-/// Leaves out requests, large pieces first, as long as the same still differs.
+/// Removes chunks of requests, largest first, as long as the same mismatch reproduces.
 pub(super) async fn shrink<T: Clone>(
     mut found: Box<Mismatch<T>>,
-    play: impl AsyncFn(&[T]) -> Option<Box<Mismatch<T>>>,
+    replay: impl AsyncFn(&[T]) -> Option<Box<Mismatch<T>>>,
 ) -> Box<Mismatch<T>> {
     let runs = std::env::var("STELE_SHRINK").ok();
     let mut runs = runs
         .and_then(|runs| runs.parse().ok())
-        .unwrap_or(SHRINK_RUNS);
-    let mut piece = found.requests.len() / 2;
-    while piece > 0 && runs > 0 {
+        .unwrap_or(DEFAULT_SHRINK_RUNS);
+    let mut chunk_len = found.requests.len() / 2;
+    while chunk_len > 0 && runs > 0 {
         let mut start = 0;
-        // The last request shows the difference and stays.
+        // The last request exposes the mismatch, so it always stays.
         while start + 1 < found.requests.len() && runs > 0 {
-            let end = (start + piece).min(found.requests.len() - 1);
+            let end = (start + chunk_len).min(found.requests.len() - 1);
             let mut fewer = found.requests.clone();
             fewer.drain(start..end);
             runs -= 1;
-            match play(&fewer).await {
-                Some(smaller) if smaller.kind() == found.kind() => found = smaller,
+            match replay(&fewer).await {
+                Some(smaller) if smaller.signature() == found.signature() => found = smaller,
                 _ => start = end,
             }
         }
-        piece /= 2;
+        chunk_len /= 2;
     }
     found
 }
 
-fn cut(text: &str) -> String {
-    const SHOWN: usize = 3000;
-    match text.char_indices().nth(SHOWN) {
+fn truncate(text: &str) -> String {
+    const MAX_CHARS: usize = 3000;
+    match text.char_indices().nth(MAX_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
     }
@@ -162,15 +162,15 @@ mod tests {
         Mismatch {
             requests: requests.to_vec(),
             line: (left.to_owned(), "refused".to_owned()),
-            left: Answer(String::new()),
-            right: Answer(String::new()),
+            left: RenderedResponse(String::new()),
+            right: RenderedResponse(String::new()),
         }
     }
 
-    /// Requests that differ for a reason of their own, which another one hides, are not what was looked for.
+    /// Removing requests may expose an unrelated mismatch, which shrinking must not accept.
     #[tokio::test]
-    async fn a_shortened_list_shows_the_same_difference() {
-        let play = async |requests: &[u8]| {
+    async fn shrinking_preserves_the_mismatch() {
+        let replay = async |requests: &[u8]| {
             let revision = format!("revision: {}", requests.len());
             if !requests.contains(&1) {
                 Some(mismatch(requests, "put").into())
@@ -180,9 +180,9 @@ mod tests {
                 None
             }
         };
-        let found = play(&[0, 1, 2, 3, 4, 5, 6, 7]).await.unwrap();
-        let shortened = shrink(found, play).await;
-        assert_eq!(shortened.requests, [1, 5, 7]);
-        assert_eq!(shortened.line.0, "revision: 3");
+        let found = replay(&[0, 1, 2, 3, 4, 5, 6, 7]).await.unwrap();
+        let shrunk = shrink(found, replay).await;
+        assert_eq!(shrunk.requests, [1, 5, 7]);
+        assert_eq!(shrunk.line.0, "revision: 3");
     }
 }

@@ -1,4 +1,4 @@
-//! A watch stream whose answers the test reads one by one, as fast or slowly as it likes.
+//! Watch stream that a test reads at its own pace.
 
 use std::time::Duration;
 
@@ -26,7 +26,8 @@ impl WatchStream {
         let first = WatchRequest {
             request_union: Some(RequestUnion::CreateRequest(first)),
         };
-        // The channel is empty, so this cannot fail; servers may answer only after the first request.
+        // Queue the first request before the call, because a server may not respond until it has
+        // one. The channel is empty, so this cannot fail.
         let _ = requests.try_send(first);
         let mut client = clients.watch.clone();
         let responses = client
@@ -50,7 +51,7 @@ impl WatchStream {
             .await;
     }
 
-    /// Asks for progress.
+    /// Requests a progress notification.
     pub async fn progress(&self) {
         self.send(RequestUnion::ProgressRequest(WatchProgressRequest {}))
             .await;
@@ -60,13 +61,13 @@ impl WatchStream {
         let request = WatchRequest {
             request_union: Some(request),
         };
-        // Fails when the stream has ended; the next read says why.
+        // This fails only if the stream has closed, which the next read reports.
         let _ = self.requests.send(request).await;
     }
 
-    /// The next answer, or none within the time. The end of the stream is an error.
-    pub async fn next(&mut self, limit: Duration) -> Result<Option<WatchResponse>, Status> {
-        match tokio::time::timeout(limit, self.responses.message()).await {
+    /// Returns the next response, or `None` after `timeout`. The end of the stream is an error.
+    pub async fn next(&mut self, timeout: Duration) -> Result<Option<WatchResponse>, Status> {
+        match tokio::time::timeout(timeout, self.responses.message()).await {
             Err(_) => Ok(None),
             Ok(Ok(Some(response))) => Ok(Some(response)),
             Ok(Ok(None)) => Err(Status::cancelled("the watch stream has ended")),
@@ -74,19 +75,20 @@ impl WatchStream {
         }
     }
 
-    /// The next answer, which must come.
+    /// Returns the next response.
     ///
     /// # Panics
-    /// When it does not within ten seconds.
+    /// If the stream closes, or nothing arrives within ten seconds.
     pub async fn expect(&mut self) -> WatchResponse {
         self.next(Duration::from_secs(10))
             .await
             .expect("the watch stream is open")
-            .expect("an answer on the watch stream")
+            .expect("a response on the watch stream")
     }
 }
 
-/// A watcher of all keys with this prefix, from a revision on (0: from now on).
+/// Builds a request to watch all keys with `prefix` from `start_revision` (0 for future changes
+/// only).
 pub fn watch_prefix(prefix: &str, start_revision: i64) -> WatchCreateRequest {
     let mut end = prefix.as_bytes().to_vec();
     if let Some(last) = end.last_mut() {
@@ -100,7 +102,7 @@ pub fn watch_prefix(prefix: &str, start_revision: i64) -> WatchCreateRequest {
     }
 }
 
-/// A watcher of one key.
+/// Builds a request to watch one key from `start_revision` (0 for future changes only).
 pub fn watch_key(key: &str, start_revision: i64) -> WatchCreateRequest {
     WatchCreateRequest {
         key: key.as_bytes().to_vec().into(),

@@ -1,4 +1,4 @@
-//! One watch stream and everything that came over it.
+//! Watch stream that records every response for differential comparison.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,33 +14,34 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::answer::{self, Answer};
+use super::normalize::{self, RenderedResponse};
 use super::clients::Clients;
 
-/// A history reader of real etcd runs every 100 ms; after this time it has surely caught up with a small store.
-const CATCH_UP: Duration = Duration::from_millis(450);
+/// Time after which unsynced watchers of a small store have caught up. etcd syncs them every 100
+/// ms.
+const CATCH_UP_DELAY: Duration = Duration::from_millis(450);
 
-/// How long to wait for an answer that must come.
-const LIMIT: Duration = Duration::from_secs(10);
+/// Timeout for a response that must arrive.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What came over the stream, by watch id. How events are cut into responses depends on time, so they are joined;
-/// that a revision is never cut is checked while they come in.
+/// Everything received on the stream. The batching of events depends on timing, so they are
+/// concatenated per watch ID. That no revision is split across responses is checked on arrival.
 #[derive(Default, Debug)]
-struct Seen {
+struct Received {
     created: Vec<WatchResponse>,
     progress: Vec<WatchResponse>,
     by_id: BTreeMap<i64, Vec<String>>,
-    /// Rules that were broken, whatever the other server did.
-    broken: Vec<String>,
+    /// Violations of the watch guarantees, independent of the other server.
+    violations: Vec<String>,
     last_revision: BTreeMap<i64, i64>,
-    ended: Option<String>,
+    close_reason: Option<String>,
 }
 
-/// A watch stream.
+/// A watch stream and a log of its responses.
 #[derive(Debug)]
 pub struct WatchLog {
     requests: mpsc::Sender<WatchRequest>,
-    seen: Arc<Mutex<Seen>>,
+    received: Arc<Mutex<Received>>,
     reader: JoinHandle<()>,
     busy_until: Instant,
 }
@@ -49,85 +50,85 @@ impl WatchLog {
     /// Opens a stream.
     pub fn open(clients: &Clients) -> Self {
         let (requests, receiver) = mpsc::channel(16);
-        let seen: Arc<Mutex<Seen>> = Arc::default();
+        let received: Arc<Mutex<Received>> = Arc::default();
         let mut client = clients.watch.clone();
-        let log = Arc::clone(&seen);
+        let log = Arc::clone(&received);
         let reader = tokio::spawn(async move {
             let end = match client.watch(ReceiverStream::new(receiver)).await {
-                Err(status) => Answer::error(&status).0,
+                Err(status) => RenderedResponse::error(&status).0,
                 Ok(stream) => {
                     let mut stream = stream.into_inner();
                     loop {
                         match stream.message().await {
-                            Ok(Some(response)) => lock(&log).take(response),
+                            Ok(Some(response)) => lock(&log).record(response),
                             Ok(None) => break "end of stream".to_owned(),
-                            Err(status) => break Answer::error(&status).0,
+                            Err(status) => break RenderedResponse::error(&status).0,
                         }
                     }
                 }
             };
-            lock(&log).ended = Some(end);
+            lock(&log).close_reason = Some(end);
         });
         Self {
             requests,
-            seen,
+            received,
             reader,
             busy_until: Instant::now(),
         }
     }
 
-    /// Creates a watcher; the answer is the `created` response.
-    pub(super) async fn create(&mut self, request: WatchCreateRequest) -> Answer {
-        let before = lock(&self.seen).created.len();
-        self.busy_until = Instant::now() + CATCH_UP;
+    /// Creates a watcher and returns the `created` response.
+    pub(super) async fn create(&mut self, request: WatchCreateRequest) -> RenderedResponse {
+        let before = lock(&self.received).created.len();
+        self.busy_until = Instant::now() + CATCH_UP_DELAY;
         self.send(RequestUnion::CreateRequest(request)).await;
-        self.wait(|seen| {
-            seen.created.get(before).map(|response| {
+        self.wait(|received| {
+            received.created.get(before).map(|response| {
                 let mut response = response.clone();
-                answer::header(&mut response.header);
-                Answer::of(&response)
+                normalize::header(&mut response.header);
+                RenderedResponse::of(&response)
             })
         })
         .await
     }
 
-    /// Cancels a watcher. The answer is compared with the rest of the stream's history.
-    pub(super) async fn cancel(&mut self, id: i64) -> Answer {
+    /// Cancels a watcher. The response is compared later, as part of the history.
+    pub(super) async fn cancel(&mut self, id: i64) -> RenderedResponse {
         self.settle().await;
         self.send(RequestUnion::CancelRequest(WatchCancelRequest {
             watch_id: id,
         }))
         .await;
         tokio::time::sleep(Duration::from_millis(100)).await;
-        Answer(String::new())
+        RenderedResponse(String::new())
     }
 
-    /// Asks for progress. Whether an answer comes is part of the comparison.
-    pub(super) async fn progress(&mut self) -> Answer {
+    /// Requests a progress notification and returns those that arrive, possibly none.
+    pub(super) async fn progress(&mut self) -> RenderedResponse {
         self.settle().await;
-        let before = lock(&self.seen).progress.len();
+        let before = lock(&self.received).progress.len();
         self.send(RequestUnion::ProgressRequest(WatchProgressRequest {}))
             .await;
-        tokio::time::sleep(CATCH_UP).await;
-        let seen = lock(&self.seen);
-        let mut answers = seen.progress[before..].to_vec();
-        for answer in &mut answers {
-            answer::header(&mut answer.header);
+        tokio::time::sleep(CATCH_UP_DELAY).await;
+        let received = lock(&self.received);
+        let mut responses = received.progress[before..].to_vec();
+        for response in &mut responses {
+            normalize::header(&mut response.header);
         }
-        Answer::of(&answers)
+        RenderedResponse::of(&responses)
     }
 
-    /// Waits until no watcher reads history any more.
+    /// Waits until recently created watchers have had time to catch up.
     pub(super) async fn settle(&self) {
         tokio::time::sleep_until(self.busy_until).await;
     }
 
-    /// Everything the watchers were told so far, by id.
-    pub fn history(&self) -> Answer {
-        let seen = lock(&self.seen);
-        Answer(format!(
-            "{:#?}\nbroken rules: {:#?}\nended: {:?}",
-            seen.by_id, seen.broken, seen.ended
+    /// Returns everything that the watchers have received so far, by watch ID.
+    pub fn history(&self) -> RenderedResponse {
+        let received = lock(&self.received);
+        RenderedResponse(format!(
+            "{:#?}\nviolations: {:#?}\nended: {:?}",
+            received.by_id, received.violations, received.close_reason
         ))
     }
 
@@ -135,24 +136,24 @@ impl WatchLog {
         let request = WatchRequest {
             request_union: Some(request),
         };
-        // Fails only when the stream has ended, which the history shows.
+        // This fails only if the stream has closed, which the history records.
         let _ = self.requests.send(request).await;
     }
 
-    async fn wait(&self, mut probe: impl FnMut(&Seen) -> Option<Answer>) -> Answer {
-        let end = Instant::now() + LIMIT;
+    async fn wait(&self, mut probe: impl FnMut(&Received) -> Option<RenderedResponse>) -> RenderedResponse {
+        let deadline = Instant::now() + RESPONSE_TIMEOUT;
         loop {
             {
-                let seen = lock(&self.seen);
-                if let Some(answer) = probe(&seen) {
-                    return answer;
+                let received = lock(&self.received);
+                if let Some(response) = probe(&received) {
+                    return response;
                 }
-                if let Some(ended) = &seen.ended {
-                    return Answer(format!("the stream ended: {ended}"));
+                if let Some(close_reason) = &received.close_reason {
+                    return RenderedResponse(format!("the stream ended: {close_reason}"));
                 }
             }
-            if Instant::now() > end {
-                return Answer("no answer".to_owned());
+            if Instant::now() > deadline {
+                return RenderedResponse("no response".to_owned());
             }
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
@@ -165,8 +166,8 @@ impl Drop for WatchLog {
     }
 }
 
-impl Seen {
-    fn take(&mut self, response: WatchResponse) {
+impl Received {
+    fn record(&mut self, response: WatchResponse) {
         let id = response.watch_id;
         let header_revision = response.header.map_or(0, |header| header.revision);
         if response.created {
@@ -185,20 +186,20 @@ impl Seen {
             self.progress.push(response);
             return;
         }
-        self.take_events(id, header_revision, &response);
+        self.record_events(id, header_revision, &response);
     }
 
-    fn take_events(&mut self, id: i64, header_revision: i64, response: &WatchResponse) {
+    fn record_events(&mut self, id: i64, header_revision: i64, response: &WatchResponse) {
         let revision = |event: &Event| event.kv.as_ref().map_or(0, api::RawKv::mod_revision);
         let first = response.events.first().map_or(0, revision);
         let last = response.events.last().map_or(0, revision);
         let before = self.last_revision.entry(id).or_default();
         if first <= *before {
-            self.broken
+            self.violations
                 .push(format!("watch {id}: revision {first} comes after {before}"));
         }
         if header_revision < last {
-            self.broken.push(format!(
+            self.violations.push(format!(
                 "watch {id}: header revision {header_revision} with an event of {last}"
             ));
         }
@@ -208,6 +209,6 @@ impl Seen {
     }
 }
 
-fn lock(seen: &Mutex<Seen>) -> std::sync::MutexGuard<'_, Seen> {
-    seen.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(received: &Mutex<Received>) -> std::sync::MutexGuard<'_, Received> {
+    received.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -47,7 +47,7 @@ fn a_lock_that_cannot_be_renewed_stops_the_command() {
     let (server, etcdctl) = server();
     let (mut lock, pid) = locked(&etcdctl, "4", "echo $$; exec sleep 100");
     server.pause();
-    wait::until(wait::PATIENCE, || (!is_running(&pid)).then_some(())).expect("it is stopped");
+    wait::until(wait::TIMEOUT, || (!is_running(&pid)).then_some(())).expect("it is stopped");
     server.resume();
     assert_eq!(lock.exit_code(), 1);
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use client::api::etcdserverpb as pb;
 use client::{Client, Config, Error, Tls, get, put};
-use testkit::certs::Authority;
+use testkit::certs::Ca;
 use testkit::{Server, own};
 
 use crate::{TIMEOUT, client_of, cluster, kill_each, start};
@@ -89,11 +89,11 @@ async fn a_token_that_expired_is_renewed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn connects_with_mutual_tls() {
     let dir = tempfile::tempdir().unwrap();
-    let ca = Authority::new("us");
+    let ca = Ca::new("us");
     let ca_file = ca.write(dir.path(), "ca.crt");
     let [cert, key] = ca
         .issue(dir.path(), "server", "server")
-        .as_server("");
+        .server_flags("");
     let pair = ca.issue(dir.path(), "client", "client");
     let args = [
         cert,

@@ -63,7 +63,7 @@ impl Commands {
 fn retry(etcdctl: &Etcdctl, args: &[&str]) {
     let args = [&[USER, "--dial-timeout=1s", "--command-timeout=1s"], args].concat();
     let accepted = || (etcdctl.run(&args).code == 0).then_some(());
-    wait::until(wait::PATIENCE, accepted).expect("the write is accepted");
+    wait::until(wait::TIMEOUT, accepted).expect("the write is accepted");
 }
 
 #[test]

@@ -38,7 +38,7 @@ impl Running {
 
     /// Waits until standard output contains `text` this many times. Fails if the command exits.
     pub fn wait_for_count(&mut self, text: &str, count: usize) {
-        wait::until(wait::PATIENCE, || {
+        wait::until(wait::TIMEOUT, || {
             let has_exited = self.child.try_wait().unwrap().is_some();
             (has_exited || self.count(text) >= count).then_some(())
         });
@@ -59,7 +59,7 @@ impl Running {
     }
 
     pub fn exit_code(&mut self) -> i32 {
-        let status = wait::until(wait::PATIENCE, || self.child.try_wait().unwrap());
+        let status = wait::until(wait::TIMEOUT, || self.child.try_wait().unwrap());
         testkit::etcdctl::code(status.expect("the command exits"))
     }
 }
@@ -79,5 +79,5 @@ pub fn wait_for_line(etcdctl: &Etcdctl, args: &[&str], line: &str) {
         let out = etcdctl.run(["get"].iter().chain(args)).out();
         out.lines().any(|printed| printed == line).then_some(())
     };
-    wait::until(wait::PATIENCE, has_line).unwrap_or_else(|| panic!("no {line:?} in {args:?}"));
+    wait::until(wait::TIMEOUT, has_line).unwrap_or_else(|| panic!("no {line:?} in {args:?}"));
 }

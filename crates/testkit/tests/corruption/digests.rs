@@ -47,7 +47,7 @@ async fn write_a_span(server: &Server) {
         })
     });
     for writer in writers.collect::<Vec<_>>() {
-        tokio::time::timeout(wait::PATIENCE, writer)
+        tokio::time::timeout(wait::TIMEOUT, writer)
             .await
             .unwrap()
             .unwrap();
@@ -63,7 +63,7 @@ async fn a_contradicted_voter_stops_while_the_others_are_a_quorum_and_otherwise_
     write_a_span(&cluster.servers[0]).await;
     let diverged = &mut cluster.servers[2];
     assert_eq!(
-        diverged.wait_exit(wait::PATIENCE).expect("it stops").code(),
+        diverged.wait_exit(wait::TIMEOUT).expect("it stops").code(),
         Some(1)
     );
     let error = diverged.restart().expect_err("the restart must fail").to_string();
@@ -96,16 +96,16 @@ async fn a_contradicted_voter_stops_while_the_others_are_a_quorum_and_otherwise_
     // Another member fails, and the operator needs the vote of the diverged one.
     cluster.servers[1].stop();
     std::fs::remove_file(cluster.servers[2].data_dir().join("member/differs")).unwrap();
-    cluster.servers[2].start_again();
+    cluster.servers[2].respawn();
     put(&mut clients(&cluster.servers[0]), KEY, "with its vote").await;
-    cluster.servers[2].log_with("ready to serve client requests");
+    cluster.servers[2].wait_for_log("ready to serve client requests");
     error_with(&cluster.servers[2], "data has diverged").await;
     assert_quarantined(&cluster.servers[2]).await;
     assert!(!passes(&cluster.servers[2], "/health"));
 
     cluster.servers[1].restart().unwrap();
     cluster.servers[2]
-        .wait_exit(wait::PATIENCE)
+        .wait_exit(wait::TIMEOUT)
         .expect("it stops again");
     let request = pb::MemberRemoveRequest { id: lost };
     eventually(async || {
@@ -134,7 +134,7 @@ async fn without_a_majority_of_voters_members_report_their_digests_and_keep_serv
     diverge(&mut cluster, 1).await;
     write_a_span(&cluster.servers[0]).await;
     for server in &cluster.servers[..2] {
-        server.log_with(
+        server.wait_for_log(
             "members changed different data with the same entries, and none has the majority",
         );
         let error = error_with(server, "members changed different data").await;
@@ -155,7 +155,7 @@ async fn a_contradicted_learner_stops_and_is_not_promoted() {
     let id = cluster.join(0, &own::etcd(), true).await;
     diverge(&mut cluster, 1).await;
     write_a_span(&cluster.servers[0]).await;
-    cluster.servers[1].log_with("the majority of the voters contradicts this member's data");
+    cluster.servers[1].wait_for_log("the majority of the voters contradicts this member's data");
     for _ in 0..2 {
         let request = pb::MemberPromoteRequest { id };
         let rejected = clients(&cluster.servers[0])
@@ -168,7 +168,7 @@ async fn a_contradicted_learner_stops_and_is_not_promoted() {
             tonic::Code::FailedPrecondition,
             "{rejected}"
         );
-        cluster.servers[1].wait_exit(wait::PATIENCE);
+        cluster.servers[1].wait_exit(wait::TIMEOUT);
     }
     assert!(cluster.servers[1].pid().is_none());
     put(&mut clients(&cluster.servers[0]), KEY, "last").await;

@@ -43,7 +43,7 @@ async fn alarmed_members(cluster: &Cluster, through: usize) -> Vec<u64> {
             }
         }
         assert!(
-            start.elapsed() < wait::PATIENCE,
+            start.elapsed() < wait::TIMEOUT,
             "no alarm:\n{}",
             cluster.servers[through].log()
         );
@@ -58,7 +58,7 @@ async fn assert_read_only(cluster: &Cluster) {
         let rejected = loop {
             match clients.put("new", "value").await {
                 Err(rejected) if rejected.code() != tonic::Code::Unavailable => break rejected,
-                other => assert!(start.elapsed() < wait::PATIENCE, "{other:?}"),
+                other => assert!(start.elapsed() < wait::TIMEOUT, "{other:?}"),
             }
         };
         assert_eq!(rejected.code(), tonic::Code::DataLoss);
@@ -87,7 +87,7 @@ async fn initial_check_blocks_start(binaries: &[PathBuf], corrupted: usize) {
     );
     assert!(damage::replace(server.data_dir(), CORRUPTED, HEALTHY) > 0);
     server.restart().unwrap();
-    server.log_with("initial corruption checking passed");
+    server.wait_for_log("initial corruption checking passed");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -115,8 +115,8 @@ async fn periodic_check_detects(binaries: &[PathBuf], corrupted: usize, leader: 
     let corrupted_id = cluster.member_id(corrupted).await;
     assert_eq!(alarmed_members(&cluster, leader).await, [corrupted_id]);
     assert_read_only(&cluster).await;
-    cluster.servers[leader].log_with("same compact revision then hashes must match");
-    cluster.servers[leader].log_with("finished peer corruption check");
+    cluster.servers[leader].wait_for_log("same compact revision then hashes must match");
+    cluster.servers[leader].wait_for_log("finished peer corruption check");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -148,7 +148,7 @@ async fn compact_hash_check_detects(binaries: &[PathBuf], corrupted: usize, lead
     let corrupted_id = cluster.member_id(corrupted).await;
     assert_eq!(alarmed_members(&cluster, leader).await, [corrupted_id]);
     assert_read_only(&cluster).await;
-    cluster.servers[leader].log_with("Detected compaction hash mismatch");
+    cluster.servers[leader].wait_for_log("Detected compaction hash mismatch");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -183,7 +183,7 @@ async fn healthy_members_raise_no_alarm() {
         let revision = clients.revision().await.unwrap();
         clients.compact(revision - 3, true).await.unwrap();
         let log = &cluster.servers[leader];
-        let agreed = wait::until(wait::PATIENCE, || {
+        let agreed = wait::until(wait::TIMEOUT, || {
             let log = log.log();
             let compactions = log.contains("successfully checked hash on whole cluster");
             (compactions && log.contains("finished peer corruption check")).then_some(())
@@ -192,7 +192,7 @@ async fn healthy_members_raise_no_alarm() {
     }
     cluster.servers[2].stop();
     cluster.servers[2].restart().unwrap();
-    cluster.servers[2].log_with("initial corruption checking passed");
+    cluster.servers[2].wait_for_log("initial corruption checking passed");
     let mut clients = Clients::new(&cluster.servers[0].url());
     let request = pb::AlarmRequest::default();
     let alarms = clients

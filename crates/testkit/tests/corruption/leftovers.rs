@@ -115,7 +115,7 @@ async fn assert_intact(server: &Server, context: &str) {
         }
     }
     clients
-        .save()
+        .flush_to_disk()
         .await
         .unwrap_or_else(|error| panic!("{context}: {error}"));
     assert_eq!(status(server).await.errors, [""; 0], "{context}");

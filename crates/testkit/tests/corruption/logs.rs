@@ -46,7 +46,7 @@ async fn catches_up_and_votes_again(others: PathBuf) {
     let mut cluster = with_an_older_log(others).await;
     put(&mut clients(&cluster.servers[0]), "k", "later").await;
     cluster.servers[2].restart().unwrap();
-    cluster.servers[2].log_with("caught up with the leader's log; voting again");
+    cluster.servers[2].wait_for_log("caught up with the leader's log; voting again");
     assert_eq!(
         value(&cluster.servers[2], "k").await.as_deref(),
         Some("later")
@@ -79,9 +79,9 @@ async fn a_member_with_an_older_log_does_not_vote_also_after_a_restart() {
             .count()
     };
     for _ in 0..2 {
-        cluster.servers[2].start_again();
+        cluster.servers[2].respawn();
         error_with(&cluster.servers[2], "the write-ahead log is incomplete").await;
-        cluster.servers[2].log_with("waiting for a leader without voting");
+        cluster.servers[2].wait_for_log("waiting for a leader without voting");
         assert_eq!(metric(&cluster.servers[2], "stele_log_incomplete"), 1);
         let before = campaigns(&cluster);
         super::eventually(async || {
@@ -93,7 +93,7 @@ async fn a_member_with_an_older_log_does_not_vote_also_after_a_restart() {
         assert_eq!(status(&cluster.servers[1]).await.leader, 0);
         cluster.servers[2].kill();
     }
-    cluster.servers[2].start_again();
+    cluster.servers[2].respawn();
     cluster.servers[0].restart().unwrap();
     assert_eq!(value(&cluster.servers[2], "k").await.as_deref(), Some("19"));
     errors_until(&cluster.servers[2], <[String]>::is_empty).await;

@@ -24,7 +24,7 @@ async fn eventually<T, E: Debug>(mut attempt: impl AsyncFnMut() -> Result<T, E>)
     loop {
         match attempt().await {
             Ok(value) => return value,
-            Err(error) => assert!(start.elapsed() < wait::PATIENCE, "{error:?}"),
+            Err(error) => assert!(start.elapsed() < wait::TIMEOUT, "{error:?}"),
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -100,7 +100,7 @@ async fn assert_quarantined(server: &Server) {
     let rejected = clients(server).kv.range(read).await.unwrap_err();
     assert_eq!(rejected.code(), tonic::Code::Unavailable, "{rejected}");
     assert!(rejected.message().contains("quarantined"), "{rejected}");
-    assert!(clients(server).save().await.is_err());
+    assert!(clients(server).flush_to_disk().await.is_err());
     assert!(!passes(server, "/readyz/data_corruption"));
     assert!(passes(server, "/livez"));
 }

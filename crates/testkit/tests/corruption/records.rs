@@ -30,7 +30,7 @@ async fn restart_cold(server: &mut Server) {
     server.stop();
     server.restart().unwrap();
     put(&mut clients(server), "restarted", "yes").await;
-    clients(server).save().await.unwrap();
+    clients(server).flush_to_disk().await.unwrap();
 }
 
 async fn corrupt(server: &mut Server) {
@@ -99,7 +99,7 @@ async fn different_corrupt_records_on_all_members_are_repaired() {
             value(server, &format!("key-{at}")).await,
             Some(format!("intact-{at}"))
         );
-        server.log_with("repaired a corrupt record");
+        server.wait_for_log("repaired a corrupt record");
         assert_eq!(metric(server, "stele_records_repaired_total"), 1);
         errors_until(server, <[String]>::is_empty).await;
     }
@@ -111,8 +111,8 @@ async fn the_scrubber_repairs_a_record_that_no_client_reads() {
     let mut cluster = Cluster::start(&[own::etcd(), own::etcd()], &[]);
     store(&cluster.servers[0]).await;
     corrupt(&mut cluster.servers[1]).await;
-    cluster.servers[1].log_with("found damaged data");
-    cluster.servers[1].log_with("repaired a corrupt record");
+    cluster.servers[1].wait_for_log("found damaged data");
+    cluster.servers[1].wait_for_log("repaired a corrupt record");
     cluster.assert_same_history().await;
 }
 
@@ -156,7 +156,7 @@ async fn apply_pauses_until_a_learner_supplies_the_record() {
     assert_eq!(unknown.code(), Code::Unavailable, "{unknown}");
     error_with(&cluster.servers[0], "apply is paused").await;
     assert_quarantined(&cluster.servers[0]).await;
-    cluster.servers[1].start_again();
+    cluster.servers[1].respawn();
     assert_eq!(
         value(&cluster.servers[0], "paid").await.as_deref(),
         Some("yes")
@@ -196,15 +196,15 @@ async fn a_member_that_cannot_apply_stops_only_once_the_others_are_a_quorum() {
     cluster.servers[2].stop();
     eventually(async || pay(clients(&cluster.servers[1])).await).await;
     assert_quarantined(&cluster.servers[0]).await;
-    cluster.servers[0].log_with("transferring leadership because this member's data is corrupt");
+    cluster.servers[0].wait_for_log("transferring leadership because this member's data is corrupt");
     put(&mut clients(&cluster.servers[1]), "with-its-vote", "yes").await;
     assert!(cluster.servers[0].exited().is_none());
     cluster.servers[2].restart().unwrap();
     let status = cluster.servers[0]
-        .wait_exit(wait::PATIENCE)
+        .wait_exit(wait::TIMEOUT)
         .expect("it stops");
     assert_eq!(status.code(), Some(1));
-    cluster.servers[0].log_with("disk or memory changed what was stored");
+    cluster.servers[0].wait_for_log("disk or memory changed what was stored");
     put(&mut clients(&cluster.servers[1]), "without-it", "yes").await;
 }
 
@@ -223,7 +223,7 @@ async fn a_leader_repairs_its_database_before_it_sends_it() {
     }
     assert!(damage::replace(cluster.servers[0].data_dir(), HEALTHY, CORRUPTED) > 0);
     cluster.servers[2].restart().unwrap();
-    cluster.servers[2].log_with("applied snapshot");
+    cluster.servers[2].wait_for_log("applied snapshot");
     assert_eq!(
         value(&cluster.servers[2], "k").await.as_deref(),
         Some(HEALTHY)
@@ -248,7 +248,7 @@ async fn a_single_member_fails_what_needs_a_corrupt_record_and_no_later_member_a
             assert_read_fails(server).await;
         }
         assert_eq!(
-            clients(server).save().await.unwrap_err().code(),
+            clients(server).flush_to_disk().await.unwrap_err().code(),
             Code::DataLoss
         );
         let request = pb::MemberAddRequest {
@@ -258,7 +258,7 @@ async fn a_single_member_fails_what_needs_a_corrupt_record_and_no_later_member_a
         let rejected = clients(server).cluster.member_add(request).await;
         assert_eq!(rejected.unwrap_err().code(), Code::DataLoss);
         overwrite_and_compact(server).await;
-        clients(server).save().await.unwrap();
+        clients(server).flush_to_disk().await.unwrap();
         cluster.join(0, &own::etcd(), false).await;
         for server in &cluster.servers {
             assert_eq!(value(server, "paid").await, None);

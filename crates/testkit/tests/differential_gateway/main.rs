@@ -149,14 +149,14 @@ fn calls_above_stream_limit_wait() {
             .map(|_| {
                 let mut watcher = raw_http::Connection::open(&endpoint);
                 watcher.send(&watch);
-                assert_eq!(watcher.answer(Until::Lines(1)).status, 200);
+                assert_eq!(watcher.read_response(Until::Lines(1)).status, 200);
                 watcher
             })
             .collect();
         assert_eq!(send(), 504);
         watchers.pop();
         let succeeded =
-            testkit::wait::until(testkit::wait::PATIENCE, || (send() == 200).then_some(()));
+            testkit::wait::until(testkit::wait::TIMEOUT, || (send() == 200).then_some(()));
         assert!(succeeded.is_some());
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use testkit::raw_http::{self, Answer, Until};
+use testkit::raw_http::{self, Response, Until};
 use testkit::{Server, own};
 
 /// One HTTP request.
@@ -134,12 +134,12 @@ const HEADERS: [&str; 13] = [
 ];
 
 /// Returns the parts of a response that must be equal on both servers.
-pub fn normalize(response: &Answer) -> String {
+pub fn normalize(response: &Response) -> String {
     let mut lines = vec![response.status.to_string()];
     for name in HEADERS {
         lines.extend(response.header(name).map(|value| format!("{name}: {value}")));
     }
-    if !response.ended {
+    if !response.is_complete {
         lines.push("<goes on>".to_owned());
     }
     for line in response.text().lines() {

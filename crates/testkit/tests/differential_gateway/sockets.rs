@@ -24,7 +24,7 @@ impl Socket {
     fn open(server: &Server, method: &str, path: &str, headers: &str) -> (String, Option<Self>) {
         let mut connection = Connection::open(&server.endpoint());
         connection.send(format!("{method} {path} HTTP/1.1\r\n{headers}\r\n").as_bytes());
-        let response = connection.answer(Until::End);
+        let response = connection.read_response(Until::End);
         let head = connection
             .received()
             .windows(4)
@@ -146,7 +146,7 @@ fn run_exchange(server: &Server, (path, frames, response_count): &Exchange) -> S
     let (head, socket) = Socket::open(server, "GET", path, HANDSHAKE);
     let mut transcript = vec![head];
     if let Some(mut socket) = socket {
-        let mut receive = |socket: &mut Socket| match socket.receive(wait::PATIENCE) {
+        let mut receive = |socket: &mut Socket| match socket.receive(wait::TIMEOUT) {
             Some((kind, text)) => transcript.push(format!("{kind} {}", masked(&text))),
             None => transcript.push("nothing".to_owned()),
         };
@@ -246,7 +246,7 @@ fn websocket_tokens_match_etcd() {
             let mut socket = socket.expect("the handshake succeeds");
             socket.send(TEXT, WATCH.as_bytes());
             socket
-                .receive(wait::PATIENCE)
+                .receive(wait::TIMEOUT)
                 .map(|(kind, text)| (kind, masked(&text)))
         });
         responses.to_vec()
@@ -278,11 +278,11 @@ fn unary_routes_respond_over_websockets() {
         let (_, socket) = Socket::open(&ours, "GET", path, HANDSHAKE);
         let mut socket = socket.expect("the handshake succeeds");
         socket.send(TEXT, text.as_bytes());
-        let (kind, response) = socket.receive(wait::PATIENCE).expect("a response");
+        let (kind, response) = socket.receive(wait::TIMEOUT).expect("a response");
         assert_eq!(kind, TEXT);
         assert!(response.starts_with(expected), "{response}");
         if !path.ends_with("snapshot") {
-            assert_eq!(socket.receive(wait::PATIENCE).expect("a close frame").0, CLOSE);
+            assert_eq!(socket.receive(wait::TIMEOUT).expect("a close frame").0, CLOSE);
         }
     }
 }
@@ -302,9 +302,9 @@ fn closed_socket_releases_its_watchers() {
     let (_, socket) = Socket::open(&ours, "GET", "/v3/watch", HANDSHAKE);
     let mut socket = socket.expect("the handshake succeeds");
     socket.send(TEXT, WATCH.as_bytes());
-    assert!(socket.receive(wait::PATIENCE).is_some());
+    assert!(socket.receive(wait::TIMEOUT).is_some());
     let metric_line = |count: u32| Some(format!("etcd_debugging_mvcc_watcher_total {count}"));
     assert_eq!(watchers(), metric_line(1));
     socket.send(CLOSE, b"");
-    assert!(wait::until(wait::PATIENCE, || (watchers() == metric_line(0)).then_some(())).is_some());
+    assert!(wait::until(wait::TIMEOUT, || (watchers() == metric_line(0)).then_some(())).is_some());
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use rcgen::{CertificateParams, KeyPair, PKCS_ED25519};
-use testkit::certs::{Authority, put};
+use testkit::certs::{Ca, write_atomically};
 use testkit::ports::Port;
 use testkit::{Version, interop, need, own};
 
@@ -26,7 +26,7 @@ fn outcome(client: &Path, port: &Port, dir: &Path, flags: &[String]) -> (Option<
 
 /// Writes valid and invalid TLS files, and returns their names.
 fn write_files(dir: &Path) -> Vec<&'static str> {
-    let issuer = Authority::new("ca");
+    let issuer = Ca::new("ca");
     issuer.write(dir, "ca");
     let pair = issuer.issue(dir, "good", "good");
     let read = |path: &str| std::fs::read_to_string(path).expect("the file exists");
@@ -63,7 +63,7 @@ fn write_files(dir: &Path) -> Vec<&'static str> {
     let mut names = vec!["missing", "folder"];
     std::fs::create_dir(dir.join("folder")).expect("the directory can be created");
     for (name, content) in files {
-        put(&dir.join(name), content.as_bytes());
+        write_atomically(&dir.join(name), content.as_bytes());
         names.push(name);
     }
     names

@@ -43,7 +43,7 @@ fn dead_member_errors_match_etcd() {
     let port = Port::reserve();
     let dead = format!("127.0.0.1:{}", port.number());
     let mut normaliser = Normaliser::new(&server);
-    normaliser.also_endpoint(&dead);
+    normaliser.add_endpoint(&dead);
     let both = format!("{dead},{}", server.endpoint());
     // Run concurrently, because most of the time is spent waiting.
     std::thread::scope(|scope| {

@@ -21,7 +21,7 @@ fn interrupt(child: &Child) {
 
 /// Waits for a client to exit and returns its exit code. Kills it and returns `None` on timeout.
 fn wait_for_exit(mut child: Child) -> Option<i32> {
-    let status = wait::until(wait::PATIENCE, || child.try_wait().ok().flatten());
+    let status = wait::until(wait::TIMEOUT, || child.try_wait().ok().flatten());
     if status.is_none() {
         // Cleanup only; errors do not matter.
         let _ = child.kill();
@@ -42,7 +42,7 @@ fn interrupted(client: &Path, line: &str, dir: &Path) -> Option<i32> {
     let child = command.spawn().expect("the client can be started");
     guard::watch(&child);
     member.set_nonblocking(true).expect("the socket can be non-blocking");
-    let connection = wait::until(wait::PATIENCE, || member.accept().ok());
+    let connection = wait::until(wait::TIMEOUT, || member.accept().ok());
     assert!(connection.is_some(), "{line}: the client does not connect");
     interrupt(&child);
     let exit_code = wait_for_exit(child);
@@ -90,7 +90,7 @@ fn second_signal_exits_when_unlock_hangs() {
     assert!(line.starts_with("l/"), "{line}");
     server.kill();
     // Repeat, because signals in quick succession are coalesced.
-    wait::until(wait::PATIENCE, || {
+    wait::until(wait::TIMEOUT, || {
         interrupt(&child);
         child.try_wait().ok().flatten()
     });

@@ -289,7 +289,7 @@ fn wait_for_echo_off(name: &Path) {
         let mut modes = modes.split_whitespace();
         modes.any(|mode| mode == "-echo").then_some(())
     };
-    wait::until(wait::PATIENCE, hidden).expect("echo is turned off");
+    wait::until(wait::TIMEOUT, hidden).expect("echo is turned off");
 }
 
 /// Runs a client in a terminal provided by `script` and returns what it displays. `dialogue` has

@@ -51,7 +51,7 @@ impl Drop for Mirror {
 /// Waits until `key` has this value at the destination.
 fn wait_for(copy: &Etcdctl, key: &str, value: &str) {
     let read = || copy.ok(&["get", key, "--print-value-only"]);
-    wait::until(wait::PATIENCE, || (read().trim() == value).then_some(()))
+    wait::until(wait::TIMEOUT, || (read().trim() == value).then_some(()))
         .unwrap_or_else(|| panic!("{key} does not become {value}"));
 }
 

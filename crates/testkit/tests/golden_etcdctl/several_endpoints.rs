@@ -33,7 +33,7 @@ async fn commands_with_a_user_continue_past_a_dead_member_and_a_learner() {
     let login = "--user=root:pw";
     let both = Etcdctl::new(own::etcdctl(), format!("{learner},{voter}"));
     let has_status = || (both.run([login, "endpoint", "status"]).code == 0).then_some(());
-    wait::until(wait::PATIENCE, has_status).expect("the learner accepts a voter's token");
+    wait::until(wait::TIMEOUT, has_status).expect("the learner accepts a voter's token");
 
     let port = Port::reserve();
     let dead = format!("127.0.0.1:{}", port.number());

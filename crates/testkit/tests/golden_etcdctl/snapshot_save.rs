@@ -42,7 +42,7 @@ fn snapshot_save_gives_up_when_the_stream_stalls() {
     let endpoint = relay.local_addr().unwrap().to_string();
     let output = std::thread::scope(|scope| {
         let saving = scope.spawn(|| save(&endpoint, dir.path(), "10s"));
-        let (front, _) = wait::until(wait::PATIENCE, || relay.accept().ok()).unwrap();
+        let (front, _) = wait::until(wait::TIMEOUT, || relay.accept().ok()).unwrap();
         let back = TcpStream::connect(server.endpoint()).unwrap();
         let (mut requests, mut member) = (front.try_clone().unwrap(), back.try_clone().unwrap());
         scope.spawn(move || io::copy(&mut requests, &mut member));

@@ -10,7 +10,7 @@ use testkit::{Server, Version, guard, interop, need, own, wait};
 /// Waits for a line that contains `fragment`.
 fn line_with(lines: &Receiver<String>, fragment: &str) -> String {
     loop {
-        let line = lines.recv_timeout(wait::PATIENCE);
+        let line = lines.recv_timeout(wait::TIMEOUT);
         let line = line.unwrap_or_else(|error| panic!("no {fragment:?}: {error}"));
         if line.contains(fragment) {
             return line;
@@ -40,7 +40,7 @@ fn change_after_compaction(client: &Path) -> String {
     // The first event proves that the watch is established.
     type_line("watch a");
     let mut count = 0;
-    wait::until(wait::PATIENCE, || {
+    wait::until(wait::TIMEOUT, || {
         count += 1;
         control.ok(&["put", "a", &count.to_string()]);
         lines.try_recv().ok()

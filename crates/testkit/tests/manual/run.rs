@@ -96,7 +96,7 @@ fn run_step(shell: &mut Shell, bindings: &mut Bindings, step: &Step) -> Result<(
         actual = shell.run_until(&command, |partial| bindings.clone().accept(step, partial));
         bindings.accept(step, &actual)
     } else {
-        let outcome = wait::until(wait::PATIENCE, || {
+        let outcome = wait::until(wait::TIMEOUT, || {
             actual = shell.run(&command);
             let matched = bindings.accept(step, &actual);
             let repeatable = contains_any(&command, &READ_ONLY_COMMANDS)
@@ -121,7 +121,7 @@ fn run_step(shell: &mut Shell, bindings: &mut Bindings, step: &Step) -> Result<(
 /// Waits for a linearizable read at each endpoint, which implies that it has applied all writes.
 fn wait_until_applied(shell: &mut Shell) -> Result<(), String> {
     let mut output = String::new();
-    let healthy = wait::until(wait::PATIENCE, || {
+    let healthy = wait::until(wait::TIMEOUT, || {
         output = shell.run("etcdctl endpoint health");
         (!output.contains("unhealthy")).then_some(())
     });

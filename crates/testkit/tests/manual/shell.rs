@@ -74,7 +74,7 @@ impl Shell {
     /// Runs a command to completion and returns its output.
     pub fn run(&mut self, command: &str) -> String {
         let output = self.send(command);
-        let finished = wait::until(wait::PATIENCE, || {
+        let finished = wait::until(wait::TIMEOUT, || {
             output.with_extension("done").exists().then_some(())
         });
         let output = read(&output);
@@ -89,7 +89,7 @@ impl Shell {
         mut is_complete: impl FnMut(&str) -> bool,
     ) -> String {
         let output = self.send(&format!("{command} &"));
-        wait::until(wait::PATIENCE, || is_complete(&read(&output)).then_some(()));
+        wait::until(wait::TIMEOUT, || is_complete(&read(&output)).then_some(()));
         let output = read(&output);
         self.run("kill $!; wait $!");
         output

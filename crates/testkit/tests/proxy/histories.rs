@@ -97,7 +97,7 @@ fn random_create(rng: &mut Rng, role: Role, now: i64) -> pb::WatchCreateRequest 
 async fn send_oversized_key(clients: &Clients) {
     let oversized = watch_key(&"k".repeat(2200 << 10), 0);
     let result = match WatchStream::open(clients, oversized).await {
-        Ok(mut stream) => stream.next(wait::PATIENCE).await,
+        Ok(mut stream) => stream.next(wait::TIMEOUT).await,
         Err(status) => Err(status),
     };
     assert_eq!(result.unwrap_err().code(), tonic::Code::ResourceExhausted);
@@ -274,7 +274,7 @@ async fn run_seed(seed: u64) {
     write(&mut server, rng, revision, &mut history).await;
     for (number, task) in tasks.into_iter().enumerate() {
         let context = format!("seed {seed}, client {number}");
-        let transcript = tokio::time::timeout(wait::PATIENCE, task).await;
+        let transcript = tokio::time::timeout(wait::TIMEOUT, task).await;
         check(
             &transcript.expect(&context).expect(&context),
             &history,

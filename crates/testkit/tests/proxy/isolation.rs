@@ -8,7 +8,7 @@ use prost::Message as _;
 use testkit::cluster::Cluster;
 use testkit::grpc::{Clients, Credentials, WatchStream, watch_key};
 use testkit::proxy::{Kind, Proxy};
-use testkit::raw::{Got, Raw, kind};
+use testkit::raw::{Received, RawConnection, kind};
 use testkit::server::Server;
 use testkit::{own, wait};
 use tokio::task::block_in_place;
@@ -31,7 +31,7 @@ fn start(server_args: &[&str], proxy_args: &[&str]) -> (Server, Proxy) {
 
 async fn next(stream: &mut WatchStream) -> pb::WatchResponse {
     stream
-        .next(wait::PATIENCE)
+        .next(wait::TIMEOUT)
         .await
         .unwrap()
         .expect("a response")
@@ -53,7 +53,7 @@ async fn next_value(stream: &mut WatchStream) -> String {
 
 fn wait_for_watchers(server: &Server, count: u8) {
     let reached = || ((watchers(server) - f64::from(count)).abs() < 0.5).then_some(());
-    block_in_place(|| wait::until(wait::PATIENCE, reached))
+    block_in_place(|| wait::until(wait::TIMEOUT, reached))
         .unwrap_or_else(|| panic!("the member has {} watchers", watchers(server)));
 }
 
@@ -69,7 +69,7 @@ async fn wait_for_progress(stream: &mut WatchStream, revision: i64) {
             }
         }
     };
-    timeout(wait::PATIENCE, reached)
+    timeout(wait::TIMEOUT, reached)
         .await
         .expect("a progress response");
 }
@@ -107,7 +107,7 @@ async fn unread_streams_do_not_block_other_clients() {
             .unwrap();
     }
     let mut watcher = watch(&clients, "k", 0).await;
-    let mut stalled = Raw::http2(&proxy.endpoint()).await.unwrap();
+    let mut stalled = RawConnection::http2(&proxy.endpoint()).await.unwrap();
     // More stream windows than fit into one connection window.
     for stream in (1..80).step_by(2) {
         stalled
@@ -119,14 +119,14 @@ async fn unread_streams_do_not_block_other_clients() {
             )
             .await
             .unwrap();
-        let started = stalled.next_of(kind::HEADERS, wait::PATIENCE).await;
-        assert!(matches!(started, Got::Frame(_)), "{started:?}");
+        let started = stalled.next_of(kind::HEADERS, wait::TIMEOUT).await;
+        assert!(matches!(started, Received::Frame(_)), "{started:?}");
     }
-    timeout(wait::PATIENCE, clients.save())
+    timeout(wait::TIMEOUT, clients.flush_to_disk())
         .await
         .unwrap()
         .unwrap();
-    timeout(wait::PATIENCE, clients.put("k", "v"))
+    timeout(wait::TIMEOUT, clients.put("k", "v"))
         .await
         .unwrap()
         .unwrap();
@@ -149,7 +149,7 @@ async fn unread_lists_take_bounded_memory() {
         range_end: "bih".into(),
         ..Default::default()
     };
-    let mut stalled = Raw::http2(&proxy.endpoint()).await.unwrap();
+    let mut stalled = RawConnection::http2(&proxy.endpoint()).await.unwrap();
     for number in 0..REQUESTED {
         let (path, request) = ("/etcdserverpb.KV/Range", list.encode_to_vec());
         stalled
@@ -159,17 +159,17 @@ async fn unread_lists_take_bounded_memory() {
     }
     // Headers show how many lists the proxy holds: 64 MiB, and at most eight more that were in flight.
     let mut held = 0;
-    while let Got::Frame(_) = stalled
+    while let Received::Frame(_) = stalled
         .next_of(
             kind::HEADERS,
-            if held < 8 { wait::PATIENCE } else { POLL_INTERVAL * 10 },
+            if held < 8 { wait::TIMEOUT } else { POLL_INTERVAL * 10 },
         )
         .await
     {
         held += 1;
     }
     assert!((8..=16).contains(&held), "the proxy holds {held} lists");
-    let response = timeout(wait::PATIENCE, clients.kv.range(list))
+    let response = timeout(wait::TIMEOUT, clients.kv.range(list))
         .await
         .unwrap();
     assert_eq!(response.unwrap().into_inner().count, 8);
@@ -182,7 +182,7 @@ async fn oversized_requests_fail_only_their_own_call() {
     let mut other = watch(&clients, "k", 0).await;
     let mut offender = watch(&clients, "k", 0).await;
     offender.create(watch_key(&"k".repeat(2200 << 10), 0)).await;
-    let error = offender.next(wait::PATIENCE).await.unwrap_err();
+    let error = offender.next(wait::TIMEOUT).await.unwrap_err();
     assert_eq!(error.code(), Code::ResourceExhausted);
     let mut verbose = proxy
         .clients()
@@ -267,7 +267,7 @@ async fn the_leasing_cache_does_not_serve_a_key_after_its_lease() {
             clients.get("k", 0).await.unwrap();
         }
     };
-    timeout(wait::PATIENCE, owned).await.unwrap();
+    timeout(wait::TIMEOUT, owned).await.unwrap();
     clients.grant(7, 60).await.unwrap();
     let put = pb::PutRequest {
         key: "k".into(),
@@ -290,7 +290,7 @@ fn health_is_true_with_auth_enabled() {
     enable_auth(&server);
     for path in ["/health", "/proxy/health"] {
         let healthy = || (testkit::web::get(&proxy.endpoint(), path).status == 200).then_some(());
-        wait::until(wait::PATIENCE, healthy).expect(path);
+        wait::until(wait::TIMEOUT, healthy).expect(path);
     }
 }
 
@@ -310,7 +310,7 @@ async fn a_watch_whose_token_is_lost_at_failover_ends_with_a_retryable_error() {
     root.auth.user_change_password(change).await.unwrap();
     server.kill();
     block_in_place(|| server.restart()).unwrap();
-    let error = stream.next(wait::PATIENCE).await.unwrap_err();
+    let error = stream.next(wait::TIMEOUT).await.unwrap_err();
     assert_eq!(error.code(), Code::Unavailable, "{error}");
 }
 
@@ -356,12 +356,12 @@ async fn calls_and_streams_leave_a_frozen_member() {
             .send(pb::LeaseKeepAliveRequest { id: 7 })
             .await
             .unwrap();
-        let renewed = timeout(wait::PATIENCE, renewals.message()).await.unwrap();
+        let renewed = timeout(wait::TIMEOUT, renewals.message()).await.unwrap();
         assert_eq!(renewed.unwrap().unwrap().ttl, 600);
         assert_eq!(next_value(watcher).await, "v");
     }
     for write in writes {
-        let result = timeout(wait::PATIENCE, write).await.unwrap().unwrap();
+        let result = timeout(wait::TIMEOUT, write).await.unwrap().unwrap();
         assert!(result.err().is_none_or(|e| e.code() == Code::Unavailable));
     }
     follower.resume();
@@ -374,7 +374,7 @@ fn a_gateway_retries_its_members_at_once_when_none_is_active() {
     let gateway = Proxy::start(&own::etcd(), Kind::Gateway, &[server.endpoint()], &args);
     server.kill();
     let _failed = std::net::TcpStream::connect(gateway.endpoint()).unwrap();
-    gateway.log_with("deactivated endpoint");
+    gateway.wait_for_log("deactivated endpoint");
     server.restart().unwrap();
     assert_eq!(
         testkit::web::get(&gateway.endpoint(), "/version").status,

@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use testkit::certs::Authority;
+use testkit::certs::Ca;
 use testkit::cluster::Cluster;
 use testkit::diff::{self, Script, Side};
 use testkit::dns::{DnsServer, Zone};
@@ -128,13 +128,13 @@ fn gateway_routes_to_live_members() {
     for _ in 0..3 {
         client.ok(&["put", "a", "1"]);
     }
-    gateway.log_with("deactivated endpoint");
+    gateway.wait_for_log("deactivated endpoint");
     failing.restart().unwrap();
-    gateway.log_with("\"activated\"");
+    gateway.wait_for_log("\"activated\"");
     // The two servers are separate clusters, so an empty result shows that the restarted one was
     // used.
     let empty = || client.ok(&["get", "a"]).is_empty().then_some(());
-    wait::until(wait::PATIENCE, empty).expect("the member gets connections");
+    wait::until(wait::TIMEOUT, empty).expect("the member gets connections");
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn members_are_discovered_by_srv_records() {
             port.parse().unwrap(),
             "m1.a.test",
         );
-    let dns = need!(DnsServer::for_programs(&zone));
+    let dns = need!(DnsServer::for_child_processes(&zone));
     let args = [
         "--discovery-srv=a.test",
         "--discovery-srv-name=x",
@@ -158,7 +158,7 @@ fn members_are_discovered_by_srv_records() {
     ];
     for kind in [Kind::Gateway, Kind::Grpc] {
         let unreachable = ["127.0.0.1:1".to_owned()];
-        let proxy = Proxy::start_behind(&dns.wrapper(), &own::etcd(), kind, &unreachable, &args);
+        let proxy = Proxy::start_wrapped(&dns.wrapper(), &own::etcd(), kind, &unreachable, &args);
         proxy.etcdctl(&etcdctl).ok(&["put", "a", "1"]);
     }
 }
@@ -167,11 +167,11 @@ fn members_are_discovered_by_srv_records() {
 fn proxy_supports_tls_on_both_sides() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let dir = tempfile::tempdir().unwrap();
-    let issuer = Authority::new("authority");
+    let issuer = Ca::new("authority");
     let ca = issuer.write(dir.path(), "ca.crt");
     let [cert, key] = issuer
         .issue(dir.path(), "server", "server")
-        .as_server("");
+        .server_flags("");
     let trusted = format!("--trusted-ca-file={ca}");
     let server = Server::builder(own::etcd())
         .secure_clients()
@@ -180,7 +180,7 @@ fn proxy_supports_tls_on_both_sides() {
         .unwrap();
     // The proxy's certificate has no common name, because members would treat every client as that
     // user.
-    let nameless = issuer.issue(dir.path(), "proxy", "").as_client();
+    let nameless = issuer.issue(dir.path(), "proxy", "").client_flags();
     let cacert = format!("--cacert={ca}");
     let args = [
         &cert,
@@ -194,7 +194,7 @@ fn proxy_supports_tls_on_both_sides() {
     let proxy = Proxy::start(&own::etcd(), Kind::Grpc, &[server.url()], &args);
     let mut client = proxy.etcdctl(&etcdctl);
     client.endpoint = Some(format!("https://{}", proxy.endpoint()));
-    let pair = issuer.issue(dir.path(), "client", "client").as_client();
+    let pair = issuer.issue(dir.path(), "client", "client").client_flags();
     client.ok(&[&pair[0], &pair[1], &cacert, "put", "a", "1"]);
     let got = client.ok(&[&pair[0], &pair[1], &cacert, "get", "a"]);
     assert_eq!(got, "a\n1\n");
@@ -298,7 +298,7 @@ async fn thousand_equal_watchers_are_coalesced_into_one() {
             }
         }
         let is_coalesced = || ((watchers(&server) - 1.0).abs() < 0.5).then_some(());
-        tokio::task::block_in_place(|| wait::until(wait::PATIENCE, is_coalesced))
+        tokio::task::block_in_place(|| wait::until(wait::TIMEOUT, is_coalesced))
             .unwrap_or_else(|| panic!("{} watchers are left", watchers(&server)));
     }
 }
@@ -438,7 +438,7 @@ async fn leased_keys_are_served_locally_and_never_stale() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(wait::PATIENCE, owned).await.unwrap();
+    tokio::time::timeout(wait::TIMEOUT, owned).await.unwrap();
     server.pause();
     let response = tokio::time::timeout(Duration::from_secs(10), reader.kv.range(range_of("free"))).await;
     server.resume();
@@ -460,7 +460,7 @@ fn registered_proxies_list_each_other() {
             let knows = |proxy: &Proxy| listed.contains(&proxy.endpoint());
             (knows(&ours) && knows(&theirs)).then_some(())
         };
-        wait::until(wait::PATIENCE, both).expect("both proxies are listed");
+        wait::until(wait::TIMEOUT, both).expect("both proxies are listed");
     }
 }
 
@@ -510,12 +510,12 @@ fn metrics_requests_bypass_http_proxy() {
     let (_, port) = endpoint.rsplit_once(':').unwrap();
     // Use a host name, because loopback names bypass the HTTP proxy.
     let zone = Zone::default().host_in_file("m1.a.test", std::net::Ipv4Addr::LOCALHOST);
-    let dns = need!(DnsServer::for_programs(&zone));
+    let dns = need!(DnsServer::for_child_processes(&zone));
     let unreachable = ["env", "HTTPS_PROXY=http://127.0.0.1:1"].map(str::to_owned);
     let wrapper = [&unreachable[..], &dns.wrapper()].concat();
     let member = [format!("m1.a.test:{port}")];
     for binary in [own::etcd(), real] {
-        let proxy = Proxy::start_behind(&wrapper, &binary, Kind::Grpc, &member, &[]);
+        let proxy = Proxy::start_wrapped(&wrapper, &binary, Kind::Grpc, &member, &[]);
         let status = |path| testkit::web::get(&proxy.endpoint(), path).status;
         assert_eq!((status("/metrics"), status("/health")), (200, 503));
     }
@@ -538,7 +538,7 @@ async fn ordered_reads_never_go_back() {
         (start(&["--experimental-serializable-ordering"]), start(&[]))
     });
     let id = cluster.member_id(lagging).await;
-    cluster.links().isolate(lagging, id, Cut::Loud);
+    cluster.links().isolate(lagging, id, Cut::Reset);
     let newest = writer.put("k", "new").await.unwrap();
     let read = async |proxy: &Proxy, nonce: i64| {
         let request = pb::RangeRequest {
@@ -613,7 +613,7 @@ fn accepts_every_flag() {
     assert_eq!(direct.ok(&["get", "app/a"]), "app/a\n1\n");
     let health = testkit::web::get(&format!("127.0.0.1:{}", port.number()), "/health");
     assert_eq!(health.status, 200);
-    proxy.log_with("finished unary call");
+    proxy.wait_for_log("finished unary call");
 }
 
 #[test]
@@ -637,9 +637,9 @@ fn auto_sync_updates_and_logs_endpoints() {
     let client = proxy.etcdctl(&own::etcdctl());
     client.ok(&["put", "a", "1"]);
     for server in &cluster.servers[1..] {
-        proxy.log_with(&server.endpoint());
+        proxy.wait_for_log(&server.endpoint());
     }
     cluster.servers[0].kill();
     let written = || (client.run(["put", "a", "2"]).code == 0).then_some(());
-    wait::until(wait::PATIENCE, written).expect("another member accepts the write");
+    wait::until(wait::TIMEOUT, written).expect("another member accepts the write");
 }

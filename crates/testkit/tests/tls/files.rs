@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use testkit::certs::{Authority, Pair, put};
+use testkit::certs::{Ca, CertPair, write_atomically};
 use testkit::grpc::Clients;
 use testkit::{Server, own, wait};
 use tls::{ClientOptions, ClientTls, Protocol, TlsFiles};
@@ -14,7 +14,7 @@ use super::Pki;
 
 /// Requests the metrics with the certificate `caller`, trusting `ca`. Returns the whole response or
 /// the error.
-async fn scrape(server: &Server, ca: &str, caller: &Pair) -> Result<String, String> {
+async fn scrape(server: &Server, ca: &str, caller: &CertPair) -> Result<String, String> {
     let files = TlsFiles {
         cert: caller.cert.clone(),
         key: caller.key.clone(),
@@ -47,14 +47,14 @@ async fn scrape(server: &Server, ca: &str, caller: &Pair) -> Result<String, Stri
 }
 
 /// Waits until `caller` is accepted or rejected, as given by `accepted`.
-async fn wait_for_admission(server: &Server, ca: &str, caller: &Pair, accepted: bool) {
+async fn wait_for_admission(server: &Server, ca: &str, caller: &CertPair, accepted: bool) {
     let start = std::time::Instant::now();
     loop {
         let outcome = scrape(server, ca, caller).await;
         if outcome.is_ok() == accepted {
             return;
         }
-        assert!(start.elapsed() < wait::PATIENCE, "{:?}", outcome.err());
+        assert!(start.elapsed() < wait::TIMEOUT, "{:?}", outcome.err());
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -63,7 +63,7 @@ async fn wait_for_admission(server: &Server, ca: &str, caller: &Pair, accepted: 
 async fn reloads_certificates_cas_and_crls() {
     let pki = Pki::new();
     let (alice, mallory) = (pki.issue("alice"), pki.issue("mallory"));
-    let next = Authority::new("next");
+    let next = Ca::new("next");
     let bob = next.issue(pki.path(), "bob", "bob");
     let crl = pki.issuer.revoke(pki.path(), "crl", &[]);
     let server = pki
@@ -80,7 +80,7 @@ async fn reloads_certificates_cas_and_crls() {
     assert!(scrape(&server, &pki.ca, &bob).await.is_err());
     // Add a second CA.
     let ca = Path::new(&pki.ca);
-    put(
+    write_atomically(
         ca,
         format!("{}{}", pki.issuer.pem(), next.pem()).as_bytes(),
     );
@@ -88,10 +88,10 @@ async fn reloads_certificates_cas_and_crls() {
     assert!(scrape(&server, &pki.ca, &alice).await.is_ok());
     // An invalid file is ignored, and is logged even if no client connects.
     let copy = pki.issuer.write(pki.path(), "copy.crt");
-    put(ca, b"nonsense");
-    server.log_with("TLS files have changed and cannot be used; the previous ones stay in use");
+    write_atomically(ca, b"nonsense");
+    server.wait_for_log("TLS files have changed and cannot be used; the previous ones stay in use");
     assert!(scrape(&server, &copy, &bob).await.is_ok());
-    put(ca, pki.issuer.pem().as_bytes());
+    write_atomically(ca, pki.issuer.pem().as_bytes());
     wait_for_admission(&server, &copy, &bob, false).await;
     // Revoke a certificate.
     assert!(scrape(&server, &pki.ca, &mallory).await.is_ok());
@@ -112,8 +112,8 @@ async fn reloads_certificates_cas_and_crls() {
 fn write_token_keys(dir: &Path) -> [String; 2] {
     let key = rcgen::KeyPair::generate().unwrap();
     [
-        put(&dir.join("token.pub"), key.public_key_pem().as_bytes()),
-        put(&dir.join("token.key"), key.serialize_pem().as_bytes()),
+        write_atomically(&dir.join("token.pub"), key.public_key_pem().as_bytes()),
+        write_atomically(&dir.join("token.key"), key.serialize_pem().as_bytes()),
     ]
 }
 
@@ -170,11 +170,11 @@ async fn reloads_jwt_keys() {
     let token = login(&mut clients).await;
     put_as(&mut clients, &token).await.unwrap();
     // An invalid key file is ignored.
-    put(Path::new(&public), b"nonsense");
-    server.log_with("keys of signed tokens have changed and cannot be used");
+    write_atomically(Path::new(&public), b"nonsense");
+    server.wait_for_log("keys of signed tokens have changed and cannot be used");
     put_as(&mut clients, &token).await.unwrap();
     write_token_keys(dir.path());
-    server.log_with("keys of signed tokens have changed; the new ones are in use");
+    server.wait_for_log("keys of signed tokens have changed; the new ones are in use");
     let rejected = put_as(&mut clients, &token).await.unwrap_err();
     assert_eq!(rejected.message(), "etcdserver: invalid auth token");
     let token = login(&mut clients).await;

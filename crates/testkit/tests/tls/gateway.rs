@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use testkit::certs::Pair;
+use testkit::certs::CertPair;
 use testkit::interop::{self, Version};
-use testkit::raw_http::{self, Answer};
+use testkit::raw_http::{self, Response};
 use testkit::{Server, need, own, wait};
 use tls::{ClientOptions, ClientTls, Protocol, TlsFiles};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -14,9 +14,9 @@ use super::Pki;
 
 /// Client certificate, method, path, headers and body. `TOKEN` in the headers stands for the last
 /// issued token.
-type Step<'a> = (&'a Pair, &'a str, &'a str, &'a str, &'a str);
+type Step<'a> = (&'a CertPair, &'a str, &'a str, &'a str, &'a str);
 
-async fn exchange(pki: &Pki, server: &Server, caller: &Pair, request: &[u8]) -> Answer {
+async fn exchange(pki: &Pki, server: &Server, caller: &CertPair, request: &[u8]) -> Response {
     let files = TlsFiles {
         cert: caller.cert.clone(),
         key: caller.key.clone(),
@@ -29,14 +29,14 @@ async fn exchange(pki: &Pki, server: &Server, caller: &Pair, request: &[u8]) -> 
     stream.write_all(request).await.unwrap();
     let mut bytes = Vec::new();
     // Some servers close without a TLS `close_notify`.
-    let _ = tokio::time::timeout(wait::PATIENCE, stream.read_to_end(&mut bytes))
+    let _ = tokio::time::timeout(wait::TIMEOUT, stream.read_to_end(&mut bytes))
         .await
         .expect("the response completes");
     raw_http::parse(&bytes, true)
 }
 
 /// Returns the parts of a response that must be equal on both servers.
-fn normalize(response: &Answer) -> String {
+fn normalize(response: &Response) -> String {
     let mut body = response.text();
     for (mask, end) in [("\"raft_term\":\"", '"'), ("\"token\":\"", '"')] {
         // The whitespace between JSON members varies between etcd builds.

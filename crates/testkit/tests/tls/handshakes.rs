@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use testkit::certs::{Authority, Pair, dns, ip};
+use testkit::certs::{Ca, CertPair, dns, ip};
 use testkit::interop::{self, Version};
 use testkit::ports::Port;
 use testkit::{Server, need, own, wait};
@@ -16,14 +16,14 @@ use super::{Pki, lines, text};
 
 /// TLS settings of a test client.
 struct TestClient<'a> {
-    pair: Option<&'a Pair>,
+    pair: Option<&'a CertPair>,
     min: &'a str,
     max: &'a str,
     suites: &'a [&'a str],
 }
 
 impl<'a> TestClient<'a> {
-    fn new(pair: &'a Pair) -> Self {
+    fn new(pair: &'a CertPair) -> Self {
         Self {
             pair: Some(pair),
             ..Self::anonymous()
@@ -60,7 +60,7 @@ const VERSION_REQUEST: &[u8] = b"GET /version HTTP/1.1\r\nHost: x\r\nConnection:
 async fn read_all(io: &mut (impl AsyncRead + Unpin)) -> String {
     let mut response = Vec::new();
     let read = io.read_to_end(&mut response);
-    match tokio::time::timeout(wait::PATIENCE, read).await {
+    match tokio::time::timeout(wait::TIMEOUT, read).await {
         Ok(Ok(_)) => {
             let response = String::from_utf8_lossy(&response).into_owned();
             response.lines().next().unwrap_or("closed").to_owned()
@@ -134,7 +134,7 @@ impl ServerPair {
                 "{outcome}\n{}",
                 server.log()
             );
-            let logged = wait::until(wait::PATIENCE, || {
+            let logged = wait::until(wait::TIMEOUT, || {
                 let all = logged_rejections(server);
                 (accepted || all.len() > before).then(|| all[before..].to_vec())
             });
@@ -153,27 +153,27 @@ fn start_both(build: impl Fn(&std::path::Path) -> testkit::Builder, real: &std::
 
 /// Client certificates of all kinds.
 struct ClientCerts {
-    alice: Pair,
+    alice: CertPair,
     /// Issued by another CA.
-    other_ca: Pair,
-    revoked: Pair,
-    expired: Pair,
+    other_ca: CertPair,
+    revoked: CertPair,
+    expired: CertPair,
     /// Not valid for client authentication.
-    server_only: Pair,
+    server_only: CertPair,
     /// Names an IP address other than the client's.
-    wrong_address: Pair,
+    wrong_address: CertPair,
     /// Has no subject alternative names.
-    nameless: Pair,
+    nameless: CertPair,
 }
 
 impl ClientCerts {
     fn new(pki: &Pki) -> Self {
         let issue = |name: &str, change: &dyn Fn(&mut rcgen::CertificateParams)| {
-            pki.issuer.issue_as(pki.path(), name, name, change)
+            pki.issuer.issue_with(pki.path(), name, name, change)
         };
         Self {
             alice: pki.issue("alice"),
-            other_ca: Authority::new("other").issue(pki.path(), "stranger", "alice"),
+            other_ca: Ca::new("other").issue(pki.path(), "stranger", "alice"),
             revoked: pki.issue("revoked"),
             expired: issue("expired", &|p| {
                 p.not_after = rcgen::date_time_ymd(2021, 1, 1);
@@ -194,7 +194,7 @@ fn start_strictest(pki: &Pki, certs: &ClientCerts, real: &std::path::Path) -> (S
     let scrape = [Port::reserve(), Port::reserve()];
     let build = |binary: &std::path::Path| {
         let scrape = &scrape[usize::from(binary == real)];
-        let [cert, key] = pki.server.as_server("peer-");
+        let [cert, key] = pki.server.server_flags("peer-");
         pki.strict(binary)
             .secure_peers()
             .args(&[&cert, &key])
@@ -241,7 +241,7 @@ async fn certificate_checks_match_etcd() {
         servers.assert_agree(&pki, at, TestClient::new(pair), accepted).await;
     }
     let at = |server: &Server| {
-        let port = &scrape[usize::from(server.program() == real)];
+        let port = &scrape[usize::from(server.binary() == real)];
         format!("127.0.0.1:{}", port.number())
     };
     // The metrics port accepts the client, but does not serve `/version`.
@@ -259,12 +259,12 @@ async fn hostname_version_and_cipher_checks_match_etcd() {
     let real = need!(interop::etcd(Version::V37));
     let pki = Pki::new();
     let alice = pki.issue("alice");
-    let friend = pki.issuer.issue_as(pki.path(), "friend", "friend", |p| {
+    let friend = pki.issuer.issue_with(pki.path(), "friend", "friend", |p| {
         p.subject_alt_names = vec![dns("*.friends.test")];
     });
     let servers = start_both(
         |binary| {
-            let [cert, key] = pki.server.as_server("peer-");
+            let [cert, key] = pki.server.server_flags("peer-");
             pki.strict(binary)
                 .arg("--client-cert-allowed-hostname=a.friends.test")
                 .arg("--tls-min-version=TLS1.3")
@@ -310,7 +310,7 @@ async fn send_raw(address: &str, bytes: &[u8]) -> Vec<u8> {
     io.write_all(bytes).await.unwrap();
     let mut response = Vec::new();
     // A reset counts as a close.
-    let _ = tokio::time::timeout(wait::PATIENCE, io.read_to_end(&mut response)).await;
+    let _ = tokio::time::timeout(wait::TIMEOUT, io.read_to_end(&mut response)).await;
     response
 }
 
@@ -321,7 +321,7 @@ async fn plaintext_and_tls_mismatch_is_rejected() {
     for bytes in [VERSION_REQUEST, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"] {
         assert_eq!(send_raw(&server.endpoint(), bytes).await, b"");
     }
-    let rejected = wait::until(wait::PATIENCE, || {
+    let rejected = wait::until(wait::TIMEOUT, || {
         let all = logged_rejections(&server);
         (all.len() == 2).then_some(all)
     });
@@ -377,7 +377,7 @@ fn peers_with_different_cas_cannot_connect() {
     let members = format!("m1={},m2={}", url(&ports[0].1), url(&ports[1].1));
     let mut servers = Vec::new();
     for ((client, peer), (name, pki)) in ports.into_iter().zip([("m1", &pki), ("m2", &other)]) {
-        let [cert, key] = pki.server.as_server("peer-");
+        let [cert, key] = pki.server.server_flags("peer-");
         let builder = Server::builder(own::etcd())
             .secure_peers()
             .args(&[&cert, &key])
@@ -388,7 +388,7 @@ fn peers_with_different_cas_cannot_connect() {
         servers.push(builder.spawn_at(client, peer));
     }
     for server in servers {
-        let logged = wait::until(wait::PATIENCE, || {
+        let logged = wait::until(wait::TIMEOUT, || {
             let lines = lines(&server.log());
             let failed = lines
                 .iter()

@@ -83,7 +83,7 @@ fn listeners_use_the_protocol_of_their_url() {
             .collect();
         expected.sort();
         // The listeners start one after another.
-        wait::until(wait::PATIENCE, || {
+        wait::until(wait::TIMEOUT, || {
             (served(&server).len() == 4).then_some(())
         });
         assert_eq!(served(&server), expected);
@@ -176,7 +176,7 @@ fn processes_can_share_a_port() {
         .args(&["--socket-reuse-port", "--socket-reuse-address"])
         .start()
         .unwrap();
-    let line = lines(&first.log_with("configuring socket options"))
+    let line = lines(&first.wait_for_log("configuring socket options"))
         .into_iter()
         .find(|line| text(line, "msg") == "configuring socket options")
         .expect("the line is logged");

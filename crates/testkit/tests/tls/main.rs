@@ -13,21 +13,21 @@ mod users;
 use std::path::Path;
 
 use serde_json::Value;
-use testkit::certs::{Authority, Pair};
+use testkit::certs::{Ca, CertPair};
 use testkit::{Builder, Server};
 
 /// A CA and a server certificate in a temporary directory.
 struct Pki {
     dir: tempfile::TempDir,
-    issuer: Authority,
+    issuer: Ca,
     ca: String,
-    server: Pair,
+    server: CertPair,
 }
 
 impl Pki {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let issuer = Authority::new("authority");
+        let issuer = Ca::new("authority");
         Self {
             ca: issuer.write(dir.path(), "ca.crt"),
             server: issuer.issue(dir.path(), "server", "server"),
@@ -41,7 +41,7 @@ impl Pki {
     }
 
     /// Issues a certificate from this CA.
-    fn issue(&self, name: &str) -> Pair {
+    fn issue(&self, name: &str) -> CertPair {
         self.issuer.issue(self.path(), name, name)
     }
 
@@ -54,14 +54,14 @@ impl Pki {
 
     /// Returns a builder for a server that uses TLS and accepts any client.
     fn open(&self, binary: &Path) -> Builder {
-        let [cert, key] = self.server.as_server("");
+        let [cert, key] = self.server.server_flags("");
         Server::builder(binary).secure_clients().arg(cert).arg(key)
     }
 
     /// Returns the `etcdctl` flags that trust this CA and present the certificate `caller`, if any.
-    fn flags(&self, caller: Option<&Pair>) -> Vec<String> {
+    fn flags(&self, caller: Option<&CertPair>) -> Vec<String> {
         let mut flags = vec![format!("--cacert={}", self.ca)];
-        flags.extend(caller.map(Pair::as_client).into_iter().flatten());
+        flags.extend(caller.map(CertPair::client_flags).into_iter().flatten());
         flags
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use testkit::interop::{self, Version};
 use testkit::ports::Port;
-use testkit::raw::{ACK, Got, Raw, kind};
+use testkit::raw::{ACK, Received, RawConnection, kind};
 use testkit::{need, own};
 use tls::{ClientOptions, ClientTls, Protocol, TlsFiles};
 use tokio::net::TcpStream;
@@ -30,19 +30,19 @@ async fn ping(pki: &Pki, binary: &Path, extra_args: &[String]) -> String {
     let client = ClientTls::new(&files, &Protocol::default(), options).unwrap();
     let io = TcpStream::connect(server.endpoint()).await.unwrap();
     let stream = client.connect(io, "127.0.0.1").await.unwrap();
-    let mut raw = Raw::over(stream).await.unwrap();
+    let mut raw = RawConnection::over(stream).await.unwrap();
     for number in 0..8_u64 {
         // If the server has closed the connection, the read below detects it.
         let _ = raw.frame(kind::PING, 0, 0, &number.to_be_bytes()).await;
         loop {
             match raw.next(RESPONSE_TIMEOUT).await {
-                Got::Frame(frame) if frame.kind == kind::GOAWAY => {
+                Received::Frame(frame) if frame.kind == kind::GOAWAY => {
                     return String::from_utf8_lossy(&frame.payload[8..]).into_owned();
                 }
-                Got::Frame(frame) if frame.kind == kind::PING && frame.flags & ACK != 0 => break,
-                Got::Frame(_) => {}
-                Got::Closed => return "closed".to_owned(),
-                Got::Nothing => panic!("a ping was not acknowledged"),
+                Received::Frame(frame) if frame.kind == kind::PING && frame.flags & ACK != 0 => break,
+                Received::Frame(_) => {}
+                Received::Closed => return "closed".to_owned(),
+                Received::TimedOut => panic!("a ping was not acknowledged"),
             }
         }
     }

@@ -9,7 +9,7 @@ use super::{Pki, lines, text};
 /// line.
 fn startup_failure(mut server: Server) -> (Option<i32>, String, String) {
     let status = server
-        .wait_exit(wait::PATIENCE)
+        .wait_exit(wait::TIMEOUT)
         .unwrap_or_else(|| panic!("the server did not exit: {}", server.log()));
     let lines = lines(&server.log());
     let fatal = lines
@@ -47,10 +47,10 @@ fn peer(flags: &[&str]) -> Configure {
 fn invalid_files_and_flags_fail_startup_like_etcd() {
     let real = need!(interop::etcd(Version::V37));
     let pki = Pki::new();
-    let garbage = testkit::certs::put(&pki.path().join("garbage"), b"no certificate");
+    let garbage = testkit::certs::write_atomically(&pki.path().join("garbage"), b"no certificate");
     let other = pki.issue("other");
-    let [cert, key] = pki.server.as_server("");
-    let [peer_cert, peer_key] = pki.server.as_server("peer-");
+    let [cert, key] = pki.server.server_flags("");
+    let [peer_cert, peer_key] = pki.server.server_flags("peer-");
     let (cert, key) = (cert.as_str(), key.as_str());
     let (peer_cert, peer_key) = (peer_cert.as_str(), peer_key.as_str());
     let wrong_key = format!("--key-file={}", other.key);

@@ -1,6 +1,6 @@
 //! Certificate common names as user names, compared with etcd.
 
-use testkit::certs::Pair;
+use testkit::certs::CertPair;
 use testkit::interop::{self, Version};
 use testkit::{Etcdctl, Server, need, own};
 
@@ -12,7 +12,7 @@ fn run_commands(pki: &Pki, server: &Server, etcdctl: &Etcdctl) -> Vec<String> {
     let nameless = pki.issuer.issue(pki.path(), "nobody", "");
     let unknown = pki.issue("unknown");
     let mut transcript = Vec::new();
-    let mut run = |caller: &Pair, command: &str| {
+    let mut run = |caller: &CertPair, command: &str| {
         let mut args = pki.flags(Some(caller));
         args.extend(command.split(' ').map(str::to_owned));
         let output = etcdctl.run(args);

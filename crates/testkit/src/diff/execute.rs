@@ -1,4 +1,4 @@
-//! Plays a script to one server.
+//! Script execution against one server.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -12,26 +12,26 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal};
 
 use super::Side;
-use super::normal::{Normaliser, protobuf};
+use super::normalize::{Normaliser, protobuf};
 use super::script::{Format, Script, Step, Word};
 use crate::etcdctl::{Etcdctl, Output, code, finish};
 use crate::server::Server;
 use crate::wait;
 
-/// What one command answered.
+/// The result of one command.
 #[derive(Clone, Debug)]
 pub struct Record {
-    /// Line of the script.
+    /// The line number in the script.
     pub line: usize,
-    /// The command as the script has it.
+    /// The command as written in the script.
     pub label: String,
-    /// Exit code and normalised texts.
+    /// The exit code and normalised output.
     pub output: Output,
-    /// Whether the order of lines means nothing.
+    /// Whether the output lines may come in any order.
     pub unordered: bool,
 }
 
-/// A command in the background.
+/// A command running in the background.
 struct Background {
     child: Child,
     label: String,
@@ -40,26 +40,26 @@ struct Background {
     readers: Vec<JoinHandle<()>>,
 }
 
-/// Plays the script and stops the server.
+/// Runs `script` against `server`, stops the server and returns each command's result.
 ///
 /// # Panics
-/// When the script uses a name it has not defined or waits for a text that does not come, or the server does not come back
-/// from a restart.
-pub fn play(script: &Script, side: &Side, server: Server) -> Vec<Record> {
+/// If the script uses an undefined name or waits in vain for some output, or the server fails to
+/// restart.
+pub fn execute(script: &Script, side: &Side, server: Server) -> Vec<Record> {
     let endpoint = server.endpoint();
-    play_at(script, side, server, endpoint)
+    execute_at(script, side, server, endpoint)
 }
 
-/// As [`play`], with clients that call another address, where a proxy of the server is.
-pub fn play_at(script: &Script, side: &Side, server: Server, endpoint: String) -> Vec<Record> {
+/// Like [`execute`], but clients connect to `endpoint`, which may be a proxy of the server.
+pub fn execute_at(script: &Script, side: &Side, server: Server, endpoint: String) -> Vec<Record> {
     let mut etcdctl = server.etcdctl(&side.etcdctl);
-    let mut normal = Normaliser::new(&server);
+    let mut normaliser = Normaliser::new(&server);
     if endpoint != server.endpoint() {
-        normal.also_endpoint(&endpoint);
+        normaliser.add_endpoint(&endpoint);
         etcdctl.endpoint = Some(endpoint);
     }
-    let mut player = Player {
-        normal,
+    let mut executor = Executor {
+        normaliser,
         etcdctl,
         etcdutl: {
             let mut tool = Etcdctl::offline(&side.etcdutl);
@@ -75,34 +75,35 @@ pub fn play_at(script: &Script, side: &Side, server: Server, endpoint: String) -
         records: Vec::new(),
     };
     for (line, step) in &script.steps {
-        player.step(*line, step, &script.name);
+        executor.step(*line, step, &script.name);
     }
-    player.finish()
+    executor.finish()
 }
 
-struct Player {
+struct Executor {
     server: Server,
     etcdctl: Etcdctl,
     etcdutl: Etcdctl,
-    normal: Normaliser,
+    normaliser: Normaliser,
     captured: BTreeMap<String, String>,
     background: BTreeMap<String, Background>,
     /// Standard output of the last command, not normalised.
     last: String,
     unordered: bool,
-    /// Hashes are not compared any more.
+    /// Whether `@mask hash` is in effect.
     mask_hash: bool,
-    /// The answers as they came, and whether hashes in them are masked.
+    /// The results before normalisation, each with its `mask_hash` setting.
     records: Vec<(Record, bool)>,
 }
 
-impl Player {
-    /// Names what was captured anywhere in the script, in the answers before the capture, too.
+impl Executor {
+    /// Normalises all results. Doing this last also masks captured values in the output that
+    /// preceded the capture.
     fn finish(mut self) -> Vec<Record> {
         std::mem::take(&mut self.records)
             .into_iter()
             .map(|(mut record, mask_hash)| {
-                record.output = self.normal.output(record.output, mask_hash);
+                record.output = self.normaliser.output(record.output, mask_hash);
                 record
             })
             .collect()
@@ -144,9 +145,9 @@ impl Player {
                 after,
             } => {
                 let value = between(&self.last, before, after).unwrap_or_default();
-                // etcdctl pads ids with blanks, and one in 16 is short.
+                // etcdctl pads IDs with spaces, and one ID in 16 is short.
                 let value = value.trim().to_owned();
-                self.normal.capture(name, &value);
+                self.normaliser.capture(name, &value);
                 self.captured.insert(name.clone(), value);
             }
             Step::Repeat { name, text, count } => {
@@ -155,8 +156,8 @@ impl Player {
             Step::Until { text, words } => {
                 let words = self.words(words);
                 let printed = || self.etcdctl.run(&words).out().contains(text).then_some(());
-                wait::until(wait::PATIENCE, printed)
-                    .unwrap_or_else(|| panic!("{script}:{line}: {text} does not come"));
+                wait::until(wait::TIMEOUT, printed)
+                    .unwrap_or_else(|| panic!("{script}:{line}: timed out waiting for {text}"));
             }
             Step::Sleep(time) => std::thread::sleep(*time),
             Step::Restart { kill } => {
@@ -192,7 +193,8 @@ impl Player {
         tool.env.extend_from_slice(env);
         let mut args = self.words(words);
         if let Some(name) = format.name() {
-            // In front: everything after `--` of a watch or lock belongs to another command.
+            // The flag goes first: in `watch` and `lock`, everything after `--` belongs to another
+            // command.
             args.insert(0, format!("--write-out={name}").into());
         }
         let mut command = tool.command(args);
@@ -231,7 +233,7 @@ impl Player {
 
     fn stop(&mut self, line: usize, name: &str, interrupt: bool, script: &str) {
         let Some(mut command) = self.background.remove(name) else {
-            panic!("{script}:{line}: nothing is called {name}");
+            panic!("{script}:{line}: no background command named {name}");
         };
         if interrupt && let Some(pid) = Pid::from_raw(command.child.id() as i32) {
             let _ = rustix::process::kill_process(pid, Signal::INT);
@@ -241,7 +243,7 @@ impl Player {
         });
         let status = status.unwrap_or_else(|| {
             let _ = command.child.kill();
-            command.child.wait().expect("a killed child ends")
+            command.child.wait().expect("a killed child exits")
         });
         for reader in command.readers.drain(..) {
             let _ = reader.join();
@@ -273,7 +275,7 @@ impl Player {
     fn background(&mut self, name: &str, script: &str, line: usize) -> &mut Background {
         self.background
             .get_mut(name)
-            .unwrap_or_else(|| panic!("{script}:{line}: nothing is called {name}"))
+            .unwrap_or_else(|| panic!("{script}:{line}: no background command named {name}"))
     }
 
     fn words(&self, words: &[Word]) -> Vec<OsString> {

@@ -1,4 +1,4 @@
-//! What members tell each other, from one process to the other.
+//! Delivery of Raft messages, peer requests and snapshots between member processes.
 
 use std::io::Read as _;
 
@@ -7,32 +7,32 @@ use consensus::{Role, Status};
 use member::Runtime as _;
 use peer::SnapshotToSend;
 
-use crate::network::{Parcel, Turn};
+use crate::network::{Packet, TransportEvent};
 use crate::node::{Outgoing, Request, Respond, lock};
-use crate::script::Broken;
-use crate::witness::hash;
+use crate::script::InjectedBug;
+use crate::oracle::hash;
 use crate::world::{Event, MS, World};
 
 /// A database in flight.
 pub struct Transfer {
     from: usize,
-    /// The sender's life.
-    life: u64,
+    /// The sender's incarnation.
+    incarnation: u64,
     to: usize,
     message: Message,
     database: Vec<u8>,
     is_lost: bool,
-    /// Keeps the sender's log until the transfer is over.
+    /// Keeps the sender from compacting its log until the transfer is over.
     _hold: Box<dyn Send>,
 }
 
 impl World {
-    /// A member maintains its connections, and notices which peers are reachable.
+    /// Maintains a member's streams, and updates which peers it considers active.
     pub fn connect(&mut self, member: usize) {
         let runs = (0..self.hosts.len()).map(|other| self.is_awake(other));
         let runs: Vec<bool> = runs.collect();
-        self.network.look_around(self.now, member, &runs);
-        self.plan_network();
+        self.network.maintain_streams(self.now, member, &runs);
+        self.schedule_network_events();
         for other in (0..self.hosts.len()).filter(|other| *other != member) {
             let is_reachable = runs[other] && self.network.passes(self.now, other, member);
             let Some(process) = &self.hosts[member].process else {
@@ -52,7 +52,7 @@ impl World {
         }
     }
 
-    /// Puts on the wire what a process has sent.
+    /// Passes a process's outgoing item to the network.
     pub fn dispatch(&mut self, from: usize, outgoing: Outgoing) {
         match outgoing {
             Outgoing::Message(message) => self.send(from, message),
@@ -71,18 +71,19 @@ impl World {
     fn transmit(&mut self, from: usize, to: usize, event: Event) {
         if self.network.passes(self.now, from, to) {
             let time = self.now + self.network.delay(self.now);
-            self.plan(time, event);
+            self.schedule(time, event);
         } else {
             self.lost.push(event);
         }
     }
 
-    /// A request arrives. If no process runs there, dropping it refuses the connection.
+    /// Serves a peer request. If no process is running, dropping the request refuses the
+    /// connection.
     pub fn serve(&mut self, from: usize, to: usize, request: Request) {
         let host = &mut self.hosts[to];
         let (until, is_etcd) = (host.paused_until, host.is_etcd);
         if until > self.now {
-            self.plan(until, Event::Request { from, to, request });
+            self.schedule(until, Event::Request { from, to, request });
         } else if let Some(process) = host.enter(self.now) {
             let response = (request.serve)(process.member.peer_api(), is_etcd);
             let peers = std::sync::Arc::clone(&process.peers);
@@ -99,7 +100,7 @@ impl World {
         self.settle(member);
     }
 
-    /// A member hears that another one has not got everything.
+    /// Tells member `from` that messages to member `to` were lost.
     pub fn unreachable(&mut self, from: usize, to: usize) {
         let id = self.network.id(to);
         if let Some(process) = &self.hosts[from].process {
@@ -112,78 +113,78 @@ impl World {
         let Some(to) = self.network.find(message.to) else {
             return;
         };
-        self.note(hash(&[message.r#type as u8, to as u8]) ^ message.index ^ message.commit);
+        self.add_to_trace(hash(&[message.r#type as u8, to as u8]) ^ message.index ^ message.commit);
         self.network.send(self.now, from, to, message);
-        self.plan_network();
+        self.schedule_network_events();
     }
 
-    pub fn plan_network(&mut self) {
-        for (time, event) in self.network.take_planned() {
-            self.plan(time, event);
+    pub fn schedule_network_events(&mut self) {
+        for (time, event) in self.network.take_events() {
+            self.schedule(time, event);
         }
     }
 
-    pub fn turn(&mut self, turn: Turn) {
-        let until = self.hosts[turn.member()].paused_until;
+    pub fn transport_event(&mut self, transport_event: TransportEvent) {
+        let until = self.hosts[transport_event.member()].paused_until;
         if until > self.now {
-            self.plan(until, Event::Network(turn));
+            self.schedule(until, Event::Network(transport_event));
             return;
         }
-        self.network.turn(self.now, turn);
-        self.plan_network();
+        self.network.transport_event(self.now, transport_event);
+        self.schedule_network_events();
     }
 
-    pub fn arrive(&mut self, parcel: Parcel) {
-        let (member, until) = (parcel.to, self.hosts[parcel.to].paused_until);
+    pub fn arrive(&mut self, packet: Packet) {
+        let (member, until) = (packet.to, self.hosts[packet.to].paused_until);
         if let Some(held) = self.held.get_mut(&member) {
-            held.push(parcel);
+            held.push(packet);
         } else if until > self.now {
-            self.held.insert(member, vec![parcel]);
-            self.plan(until, Event::Wake(member));
+            self.held.insert(member, vec![packet]);
+            self.schedule(until, Event::Wake(member));
         } else {
-            self.take_in(&parcel);
+            self.deliver(&packet);
         }
     }
 
     pub fn wake(&mut self, member: usize) {
         let until = self.hosts[member].paused_until;
         if until > self.now {
-            self.plan(until, Event::Wake(member));
+            self.schedule(until, Event::Wake(member));
             return;
         }
-        for parcel in self.held.remove(&member).unwrap_or_default() {
-            self.take_in(&parcel);
+        for packet in self.held.remove(&member).unwrap_or_default() {
+            self.deliver(&packet);
         }
     }
 
-    fn take_in(&mut self, parcel: &Parcel) {
-        let messages = self.network.receive(parcel);
-        let sender = self.hosts[parcel.from].id;
-        let Some(process) = self.hosts[parcel.to].enter(self.now) else {
+    fn deliver(&mut self, packet: &Packet) {
+        let messages = self.network.receive(packet);
+        let sender = self.hosts[packet.from].id;
+        let Some(process) = self.hosts[packet.to].enter(self.now) else {
             return;
         };
         let sink = process.sink();
         if sink.is_removed(sender) {
-            if let Some(removed) = &self.hosts[parcel.from].process {
+            if let Some(removed) = &self.hosts[packet.from].process {
                 removed.sink().removed();
             }
             return;
         }
-        let mut rash = Vec::new();
+        let mut unconfirmed = Vec::new();
         for message in messages {
             let status = process.member.node().status();
-            match rash_answer(&status, &message).filter(|_| self.broken == Broken::Reads) {
-                Some(answer) => rash.push(answer),
-                // A full queue or a stopped node: as if the message were lost.
+            match unconfirmed_read_response(&status, &message).filter(|_| self.injected_bug == InjectedBug::Reads) {
+                Some(response) => unconfirmed.push(response),
+                // If the queue is full or the node has stopped, the message is lost.
                 None => drop(sink.step(message)),
             }
         }
         sink.flush();
         drop(sink);
-        for answer in rash {
-            self.send(parcel.to, answer);
+        for response in unconfirmed {
+            self.send(packet.to, response);
         }
-        self.settle(parcel.to);
+        self.settle(packet.to);
     }
 
     fn send_database(&mut self, from: usize, mut snapshot: SnapshotToSend) {
@@ -198,35 +199,36 @@ impl World {
         let is_lost = !is_read
             || is_withheld
             || !self.network.passes(self.now, from, to)
-            || self.dice.below(5) == 0;
+            || self.rng.below(5) == 0;
         if self.now < self.ahead_until {
             self.backdate(&mut snapshot.message);
         }
         let time = self.now + self.network.delay(self.now) + database.len() as u64 / 20;
         let transfer = Transfer {
             from,
-            life: self.hosts[from].life,
+            incarnation: self.hosts[from].incarnation,
             to,
             message: snapshot.message,
             database,
             is_lost,
             _hold: snapshot.hold,
         };
-        self.plan(
+        self.schedule(
             time + MS * u64::from(is_withheld) * 50,
             Event::Database(Box::new(transfer)),
         );
     }
 
-    /// Replaces a message's snapshot by that of an earlier entry, so that the database is ahead of it.
+    /// Replaces a message's snapshot with that of an earlier entry, so that the database is ahead
+    /// of it.
     fn backdate(&mut self, message: &mut Message) {
         let index = message
             .snapshot
             .as_ref()
             .map_or(0, |snapshot| snapshot.metadata.index);
         let earlier = self
-            .witness
-            .snapshot(index.saturating_sub(1 + self.dice.below(6) as u64));
+            .oracle
+            .snapshot(index.saturating_sub(1 + self.rng.below(6) as u64));
         let names_receiver = |snapshot: &api::raftpb::Snapshot| {
             let members = &snapshot.metadata.conf_state;
             members.voters.contains(&message.to) || members.learners.contains(&message.to)
@@ -236,20 +238,20 @@ impl World {
         }
     }
 
-    /// A transfer ends.
-    pub fn database(&mut self, transfer: Transfer) {
+    /// Completes a database transfer, and reports the result to the sender.
+    pub fn finish_transfer(&mut self, transfer: Transfer) {
         let is_received =
             !transfer.is_lost && self.is_awake(transfer.to) && self.receive_database(&transfer);
-        let (from, to, life) = (transfer.from, transfer.message.to, transfer.life);
+        let (from, to, incarnation) = (transfer.from, transfer.message.to, transfer.incarnation);
         drop(transfer);
         let host = &self.hosts[from];
-        if let Some(process) = host.process.as_ref().filter(|_| host.life == life) {
+        if let Some(process) = host.process.as_ref().filter(|_| host.incarnation == incarnation) {
             process.sink().report_snapshot(to, is_received);
             self.settle(from);
         }
     }
 
-    /// Does what the peer port does with a database; returns whether the member has taken it.
+    /// Stores a received database as the peer server does. Returns whether the member accepted it.
     fn receive_database(&mut self, transfer: &Transfer) -> bool {
         let host = &mut self.hosts[transfer.to];
         let Some(sink) = host.enter(self.now).map(|process| process.sink()) else {
@@ -268,9 +270,9 @@ impl World {
         let stored = store();
         if let Err(error) = &stored
             && !host.disk.killed()
-            && !host.has_met_faults()
+            && !host.has_hit_faults()
         {
-            self.witness.accuse(format!(
+            self.oracle.report_violation(format!(
                 "member {} rejects a database: {error}",
                 transfer.to
             ));
@@ -283,10 +285,10 @@ impl World {
     }
 }
 
-/// What a leader would respond to a peer's read if it did not check whether it still leads.
-fn rash_answer(status: &Status, message: &Message) -> Option<Message> {
-    let asked = message.r#type == MessageType::MsgReadIndex as i32;
-    (asked && status.role == Role::Leader).then(|| Message {
+/// Returns the ReadIndex response that a leader would send if it did not confirm its leadership.
+fn unconfirmed_read_response(status: &Status, message: &Message) -> Option<Message> {
+    let is_read_index = message.r#type == MessageType::MsgReadIndex as i32;
+    (is_read_index && status.role == Role::Leader).then(|| Message {
         r#type: MessageType::MsgReadIndexResp as i32,
         to: message.from,
         from: message.to,

@@ -1,5 +1,5 @@
-//! Whoever sees what members apply, and what they hold then. That must be the same for all, and what any of them has applied
-//! is the truth that clients' answers are compared with.
+//! Oracle that observes what members apply and store. All members must agree, and their changes are
+//! the reference against which client responses are checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,7 +12,7 @@ use backend::{Bucket, Position};
 use cluster::Membership;
 use mvcc::{Event, EventKind};
 use prost::Message as _;
-use testkit::checked::history::{Change, Pair, Seen};
+use testkit::checked::history::{Change, KeyState, WatchLog};
 
 /// A checksum of each bucket.
 type Content = Vec<(Bucket, u32)>;
@@ -21,53 +21,54 @@ type Content = Vec<(Bucket, u32)>;
 type Changes = Vec<(String, bool, RawKv)>;
 
 #[derive(Debug, Default)]
-struct Known {
-    /// Term and content of each entry.
+struct Observations {
+    /// The term and content hash of each entry, by index.
     entries: BTreeMap<u64, (u64, u64)>,
     revisions: BTreeMap<i64, Changes>,
-    /// What members held after an entry, and which one said so first.
+    /// The bucket checksums after each entry, and the member that reported them first.
     contents: BTreeMap<u64, (usize, Content)>,
-    /// The snapshot that stands for each entry, with the membership then, and which member reported it first.
+    /// The snapshot, including the membership, at each entry, and the member that reported it
+    /// first.
     snapshots: BTreeMap<u64, (usize, Snapshot)>,
     /// Indexes of the entries that add a learner, accepted or not.
     additions: BTreeSet<u64>,
-    /// Who led in each term.
+    /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
-    broken: Vec<String>,
+    violations: Vec<String>,
 }
 
-/// Compares what members apply and hold.
+/// Compares what members apply and store, and collects the violations of a run.
 #[derive(Debug, Default)]
-pub struct Witness(Mutex<Known>);
+pub struct Oracle(Mutex<Observations>);
 
-impl Witness {
-    fn known(&self) -> MutexGuard<'_, Known> {
+impl Oracle {
+    fn observed(&self) -> MutexGuard<'_, Observations> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Something is wrong.
-    pub fn accuse(&self, what: String) {
-        self.known().broken.push(what);
+    /// Records a violation.
+    pub fn report_violation(&self, violation: String) {
+        self.observed().violations.push(violation);
     }
 
-    /// What was wrong so far.
-    pub fn broken(&self) -> Vec<String> {
-        self.known().broken.clone()
+    /// Returns the violations found so far.
+    pub fn violations(&self) -> Vec<String> {
+        self.observed().violations.clone()
     }
 
-    /// Whether anything was wrong so far.
-    pub fn is_content(&self) -> bool {
-        self.known().broken.is_empty()
+    /// Returns whether no violation has been found so far.
+    pub fn is_clean(&self) -> bool {
+        self.observed().violations.is_empty()
     }
 
-    /// A member applies an entry.
-    pub fn applies(&self, member: usize, entry: &Entry) {
-        let mut known = self.known();
+    /// Records that a member applies `entry`. All members must apply the same entry at each index.
+    pub fn record_entry(&self, member: usize, entry: &Entry) {
+        let mut observed = self.observed();
         let found = (entry.term, hash(&entry.data) ^ entry.r#type as u64);
-        let first = *known.entries.entry(entry.index).or_insert(found);
+        let first = *observed.entries.entry(entry.index).or_insert(found);
         if first != found {
-            known.broken.push(format!(
-                "member {member} applies another entry {} than others did: {found:x?}, {first:x?}",
+            observed.violations.push(format!(
+                "member {member} applies a different entry {} than other members: {found:x?}, {first:x?}",
                 entry.index
             ));
         }
@@ -75,15 +76,15 @@ impl Witness {
         if entry.r#type == EntryType::ConfChange as i32
             && ConfChange::decode(entry.data.clone()).is_ok_and(adds_learner)
         {
-            known.additions.insert(entry.index);
+            observed.additions.insert(entry.index);
         }
     }
 
-    /// A member's database is at this entry, with this membership. All members must agree on it.
-    pub fn lists(&self, member: usize, at: Position, membership: &Membership) {
-        let mut known = self.known();
+    /// Records a member's membership at position `at`. All members must agree on it.
+    pub fn record_membership(&self, member: usize, at: Position, membership: &Membership) {
+        let mut observed = self.observed();
         let conf_state = membership.conf_state();
-        let (other, first) = known.snapshots.entry(at.index).or_insert_with(|| {
+        let (other, first) = observed.snapshots.entry(at.index).or_insert_with(|| {
             let snapshot = Snapshot {
                 data: v2store::Cluster::from(membership).to_document().into(),
                 metadata: SnapshotMetadata {
@@ -95,70 +96,70 @@ impl Witness {
             (member, snapshot)
         });
         if first.metadata.conf_state != conf_state {
-            let text = format!(
+            let violation = format!(
                 "members {other} and {member} disagree on the membership at entry {}: {:x?}, {conf_state:x?}",
                 at.index, first.metadata.conf_state
             );
-            known.broken.push(text);
+            observed.violations.push(violation);
         }
     }
 
-    /// The snapshot of the state after entry `index`.
+    /// Returns the snapshot of the state after entry `index`.
     pub fn snapshot(&self, index: u64) -> Option<Snapshot> {
-        Some(self.known().snapshots.get(&index)?.1.clone())
+        Some(self.observed().snapshots.get(&index)?.1.clone())
     }
 
-    /// The newest membership that any member has applied.
+    /// Returns the newest membership that any member has applied.
     pub fn conf_state(&self) -> ConfState {
-        let known = self.known();
-        let newest = known.snapshots.values().next_back();
+        let observed = self.observed();
+        let newest = observed.snapshots.values().next_back();
         newest
             .map(|(_, snapshot)| snapshot.metadata.conf_state.clone())
             .unwrap_or_default()
     }
 
-    /// How many entries that add a learner were applied, and the index of the last one.
+    /// Returns the number of applied entries that add a learner, and the index of the last one.
     pub fn additions(&self) -> (usize, u64) {
-        let known = self.known();
+        let observed = self.observed();
         (
-            known.additions.len(),
-            known.additions.last().copied().unwrap_or(0),
+            observed.additions.len(),
+            observed.additions.last().copied().unwrap_or(0),
         )
     }
 
-    /// The number of terms that had a leader.
+    /// Returns the number of terms that had a leader.
     pub fn elections(&self) -> usize {
-        self.known().leaders.len()
+        self.observed().leaders.len()
     }
 
-    /// A member has applied everything up to an entry, and holds this now.
-    pub fn holds(&self, member: usize, index: u64, content: &[(Bucket, u32)]) {
-        let mut known = self.known();
-        let first = known.contents.entry(index);
+    /// Records a member's bucket checksums after entry `index`. All members must agree on them.
+    pub fn record_content(&self, member: usize, index: u64, content: &[(Bucket, u32)]) {
+        let mut observed = self.observed();
+        let first = observed.contents.entry(index);
         let (other, expected) = first.or_insert_with(|| (member, content.to_vec()));
         let pairs = content.iter().zip(expected.iter());
         let different = pairs.filter(|(found, expected)| found != expected);
         let buckets: Vec<_> = different.map(|((bucket, _), _)| *bucket).collect();
         if !buckets.is_empty() {
-            let text =
+            let violation =
                 format!("members {other} and {member} differ after entry {index}: {buckets:?}");
-            known.broken.push(text);
+            observed.violations.push(violation);
         }
     }
 
-    /// A member leads.
-    pub fn leads(&self, term: u64, id: u64) {
-        let mut known = self.known();
-        let first = *known.leaders.entry(term).or_insert(id);
+    /// Records the leader of a term. There must be only one.
+    pub fn record_leader(&self, term: u64, id: u64) {
+        let mut observed = self.observed();
+        let first = *observed.leaders.entry(term).or_insert(id);
         if first != id {
-            known
-                .broken
+            observed
+                .violations
                 .push(format!("two leaders in term {term}: {first:x}, {id:x}"));
         }
     }
 
-    /// A member has made these changes at a revision.
-    pub fn changes(&self, member: usize, revision: i64, events: &[Event]) {
+    /// Records the changes that a member made at `revision`. All members must make the same ones.
+    pub fn record_changes(&self, member: usize, revision: i64, events: &[Event]) {
         let found: Changes = events
             .iter()
             .map(|event| {
@@ -166,61 +167,61 @@ impl Witness {
                 (key, event.kind == EventKind::Delete, event.kv.clone())
             })
             .collect();
-        let mut known = self.known();
-        let first = known
+        let mut observed = self.observed();
+        let first = observed
             .revisions
             .entry(revision)
             .or_insert_with(|| found.clone());
         if *first != found {
-            let text =
+            let violation =
                 format!("member {member} has {found:?} at revision {revision}, not {first:?}");
-            known.broken.push(text);
+            observed.violations.push(violation);
         }
     }
 
-    /// All records that were stored, the oldest first.
+    /// Returns all records that were ever stored, oldest first.
     pub fn records(&self) -> Vec<RawKv> {
-        let known = self.known();
-        let changes = known.revisions.values().flatten();
+        let observed = self.observed();
+        let changes = observed.revisions.values().flatten();
         let stored = changes.filter(|(_, deleted, _)| !deleted);
         stored.map(|(_, _, record)| record.clone()).collect()
     }
 
-    /// All changes, as one who has watched everything from the beginning on would tell them.
-    pub fn everything(&self) -> Seen {
-        let known = self.known();
-        let mut stored: BTreeMap<&String, Pair> = BTreeMap::new();
+    /// Returns all changes, as the log of a watcher that has watched every key from the start.
+    pub fn reference_log(&self) -> WatchLog {
+        let observed = self.observed();
+        let mut stored: BTreeMap<&String, KeyState> = BTreeMap::new();
         let mut changes = Vec::new();
-        for (revision, list) in &known.revisions {
-            // What a change of the same transaction has left is no earlier state.
+        for (revision, list) in &observed.revisions {
+            // Changes earlier in the same transaction do not count as the previous state.
             let before = stored.clone();
             for (key, deleted, record) in list {
-                let now = (!deleted).then(|| Pair::of(record).1);
-                match &now {
+                let after = (!deleted).then(|| KeyState::from_kv(record).1);
+                match &after {
                     Some(pair) => stored.insert(key, pair.clone()),
                     None => stored.remove(key),
                 };
                 changes.push(Change {
                     revision: *revision,
                     key: key.clone(),
-                    now,
+                    after,
                     before: before.get(key).cloned(),
                 });
             }
         }
-        Seen {
+        WatchLog {
             name: "everything".to_owned(),
             from: "\0".to_owned(),
             end: "\u{7f}".to_owned(),
             first: 2,
-            last: known.revisions.keys().last().copied().unwrap_or(1),
+            last: observed.revisions.keys().last().copied().unwrap_or(1),
             changes,
-            sights: Vec::new(),
+            observations: Vec::new(),
         }
     }
 }
 
-/// FNV-1a.
+/// Returns the FNV-1a hash of `bytes`.
 pub fn hash(bytes: &[u8]) -> u64 {
     let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, mix)

@@ -1,21 +1,21 @@
-//! Plays steps of several users to two servers; see [`super::accounts`].
+//! Differential runner for the multi-user steps of [`super::accounts`].
 
 use std::collections::HashMap;
 use std::path::Path;
 
 use api::etcdserverpb as pb;
 
-use super::accounts::{Action, Step, Who, generate};
-use super::answer::{self, Answer};
+use super::accounts::{Action, Step, Caller, generate};
+use super::normalize::{self, RenderedResponse};
 use super::clients::{Clients, Credentials};
 use super::run::{Mismatch, histories, shrink};
 use super::watcher::WatchLog;
 use crate::server::Server;
 
-/// Steps between two looks at what the watchers saw.
-const CHECKPOINT: usize = 60;
+/// Number of steps between two comparisons of the watch histories.
+const STEPS_PER_CHECKPOINT: usize = 60;
 
-/// A server, and what it gave to whom.
+/// A server and the tokens that it has issued.
 struct Side {
     server: Server,
     clients: Clients,
@@ -24,11 +24,11 @@ struct Side {
 }
 
 impl Side {
-    async fn start(program: &Path, args: &[String]) -> Self {
-        let (program, args) = (program.to_path_buf(), args.to_vec());
+    async fn start(binary: &Path, args: &[String]) -> Self {
+        let (binary, args) = (binary.to_path_buf(), args.to_vec());
         let start = move || {
             let args: Vec<&str> = args.iter().map(String::as_str).collect();
-            Server::builder(program)
+            Server::builder(binary)
                 .arg("--bcrypt-cost=4")
                 .args(&args)
                 .start()
@@ -47,15 +47,15 @@ impl Side {
         }
     }
 
-    /// The clients of somebody.
-    fn of(&self, who: &Who) -> Clients {
-        self.clients.with(match who {
-            Who::Nobody => Credentials::default(),
-            Who::Invented(text) => Credentials::token(text),
-            Who::User { name, age, bearer } => {
+    /// Returns clients that send the credentials of `caller`.
+    fn clients_for(&self, caller: &Caller) -> Clients {
+        self.clients.with(match caller {
+            Caller::Anonymous => Credentials::default(),
+            Caller::InvalidToken(text) => Credentials::token(text),
+            Caller::User { name, age, bearer } => {
                 let tokens = self.tokens.get(name).map_or(&[][..], Vec::as_slice);
                 let token = tokens.iter().rev().nth(*age);
-                // Who never logged in has no better one.
+                // A user that has not logged in sends an invalid token.
                 let token = token.map_or("none", String::as_str);
                 if *bearer {
                     Credentials::bearer(token)
@@ -66,18 +66,18 @@ impl Side {
         })
     }
 
-    async fn play(&mut self, step: &Step) -> Answer {
-        let mut clients = self.of(&step.who);
+    async fn execute(&mut self, step: &Step) -> RenderedResponse {
+        let mut clients = self.clients_for(&step.caller);
         match &step.action {
             Action::Send(request) => request.send(&mut clients, &mut self.watch).await,
             Action::OpenStream => {
                 self.watch = WatchLog::open(&clients);
-                Answer(String::new())
+                RenderedResponse(String::new())
             }
             Action::Restart => self.restart(),
             Action::Pause(time) => {
                 tokio::time::sleep(*time).await;
-                Answer(String::new())
+                RenderedResponse(String::new())
             }
             Action::Login { name, password } => {
                 let request = pb::AuthenticateRequest {
@@ -85,34 +85,37 @@ impl Side {
                     password: password.clone(),
                 };
                 match clients.auth.authenticate(request).await {
-                    Err(status) => Answer::error(&status),
+                    Err(status) => RenderedResponse::error(&status),
                     Ok(response) => {
                         let mut response = response.into_inner();
                         let token = std::mem::take(&mut response.token);
                         self.tokens.entry(name).or_default().push(token);
-                        answer::header(&mut response.header);
-                        Answer::of(&response)
+                        normalize::header(&mut response.header);
+                        RenderedResponse::of(&response)
                     }
                 }
             }
         }
     }
 
-    fn restart(&mut self) -> Answer {
-        let again = || {
-            // After a clean end everything is in the database file, so that the start replays nothing.
+    fn restart(&mut self) -> RenderedResponse {
+        let restart = || {
+            // A graceful shutdown commits everything to the database, so the restart replays
+            // nothing.
             self.server.stop();
             self.server.restart()
         };
-        tokio::task::block_in_place(again).unwrap_or_else(|error| panic!("{error}"));
+        tokio::task::block_in_place(restart).unwrap_or_else(|error| panic!("{error}"));
         self.clients = Clients::new(&self.server.url());
         self.watch = WatchLog::open(&self.clients);
-        Answer(String::new())
+        RenderedResponse(String::new())
     }
 }
 
-/// Plays `count` steps of a seed to fresh servers that are started with these flags. A mismatch comes out shortened.
-/// Needs a runtime of several threads.
+/// Runs `count` random steps against two fresh servers started with `args`. Returns the first
+/// mismatch, shrunk.
+///
+/// Requires a multi-threaded runtime.
 pub async fn run_accounts(
     left: &Path,
     right: &Path,
@@ -123,23 +126,23 @@ pub async fn run_accounts(
     run_steps(left, right, args, &generate(seed, count)).await
 }
 
-/// The same with steps that somebody wrote down.
+/// Like [`run_accounts`], but runs a given list of steps.
 pub async fn run_steps(
     left: &Path,
     right: &Path,
     args: &[String],
     steps: &[Step],
 ) -> Option<Box<Mismatch<Step>>> {
-    let found = play(left, right, args, steps).await?;
+    let found = compare_steps(left, right, args, steps).await?;
     Some(
         shrink(found, async |steps: &[Step]| {
-            play(left, right, args, steps).await
+            compare_steps(left, right, args, steps).await
         })
         .await,
     )
 }
 
-async fn play(
+async fn compare_steps(
     left: &Path,
     right: &Path,
     args: &[String],
@@ -147,15 +150,15 @@ async fn play(
 ) -> Option<Box<Mismatch<Step>>> {
     let (mut left, mut right) = tokio::join!(Side::start(left, args), Side::start(right, args));
     for (index, step) in steps.iter().enumerate() {
-        let checkpoint = (index + 1) % CHECKPOINT == 0
+        let checkpoint = (index + 1) % STEPS_PER_CHECKPOINT == 0
             || index + 1 == steps.len()
             || matches!(step.action, Action::OpenStream | Action::Restart);
-        let mut pair = (Answer(String::new()), Answer(String::new()));
+        let mut pair = (RenderedResponse(String::new()), RenderedResponse(String::new()));
         if checkpoint {
             pair = histories(&left.watch, &right.watch).await;
         }
         if pair.0 == pair.1 {
-            pair = tokio::join!(left.play(step), right.play(step));
+            pair = tokio::join!(left.execute(step), right.execute(step));
         }
         if let Some(line) = pair.0.first_difference(&pair.1) {
             return Some(Box::new(Mismatch {

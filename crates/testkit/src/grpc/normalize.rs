@@ -1,4 +1,4 @@
-//! An answer in the form in which it is compared.
+//! Response normalization and rendering for the gRPC differential tests.
 
 use std::fmt;
 
@@ -8,22 +8,22 @@ use api::etcdserverpb::{
 };
 use tonic::Status;
 
-/// An answer as text, one field per line; or the error.
+/// A response rendered with one field per line, or an error.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Answer(pub String);
+pub struct RenderedResponse(pub String);
 
-impl Answer {
-    /// Of a message.
+impl RenderedResponse {
+    /// Renders a response message.
     pub fn of(message: &impl fmt::Debug) -> Self {
         Self(format!("{message:#?}"))
     }
 
-    /// Of an error: code and text.
+    /// Renders an error's code and message.
     pub fn error(status: &Status) -> Self {
         Self(format!("error {:?}: {}", status.code(), status.message()))
     }
 
-    /// The first line in which two answers differ, with both lines.
+    /// Returns the first pair of lines in which two responses differ.
     pub fn first_difference(&self, other: &Self) -> Option<(String, String)> {
         let (mut left, mut right) = (self.0.lines(), other.0.lines());
         loop {
@@ -39,13 +39,13 @@ impl Answer {
     }
 }
 
-impl fmt::Debug for Answer {
+impl fmt::Debug for RenderedResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-/// Takes the raft term out; a term of 0 stays visible, since a member that answers has one.
+/// Masks the Raft term. A term of 0 stays visible, because a member that responds must have a term.
 pub(super) fn header(header: &mut Option<ResponseHeader>) {
     if let Some(header) = header
         && header.raft_term > 0
@@ -54,17 +54,19 @@ pub(super) fn header(header: &mut Option<ResponseHeader>) {
     }
 }
 
-/// Upstream's sort is not stable: pairs that are equal in what they are sorted by come in any order. Such pairs
-/// are put in key order here. Where a limit cuts through them, even the set is open; then only what they
-/// are sorted by is kept.
+/// Normalises a range response.
+///
+/// etcd's sort is not stable, so keys with equal sort values come in any order; they are put in key
+/// order here. If a limit cuts through such a group, even the set of keys is unspecified, so only
+/// the sort value is kept.
 pub(super) fn range(request: &RangeRequest, response: &mut RangeResponse) {
     header(&mut response.header);
     let target = request.sort_target;
-    // By key, in either direction: no two are equal.
+    // Sorting by key has no ties.
     if target == 0 {
         return;
     }
-    let by = |kv: &RawKv| -> (i64, Vec<u8>) {
+    let sort_value = |kv: &RawKv| -> (i64, Vec<u8>) {
         match target {
             1 => (kv.version(), Vec::new()),
             2 => (kv.create_revision(), Vec::new()),
@@ -74,10 +76,10 @@ pub(super) fn range(request: &RangeRequest, response: &mut RangeResponse) {
     };
     let mut start = 0;
     while start < response.kvs.len() {
-        let group = by(&response.kvs[start]);
+        let group = sort_value(&response.kvs[start]);
         let len = response.kvs[start..]
             .iter()
-            .take_while(|kv| by(kv) == group)
+            .take_while(|kv| sort_value(kv) == group)
             .count();
         let end = start + len;
         response.kvs[start..end].sort_by_key(RawKv::key);
@@ -88,17 +90,17 @@ pub(super) fn range(request: &RangeRequest, response: &mut RangeResponse) {
         }
         start = end;
     }
-    // The last pair may be one of several equal ones of which the others were cut.
+    // The last key may be tied with others that the limit cut off.
     if request.limit > 0
         && response.more
         && let Some(last) = response.kvs.last_mut()
     {
-        let group = by(last);
+        let group = sort_value(last);
         *last = RawKv::encode(b"<tie>", 0, 0, group.0, &group.1, 0);
     }
 }
 
-/// The same for the answers inside a transaction.
+/// Normalises a transaction response, including nested range responses.
 pub(super) fn txn(request: &TxnRequest, response: &mut TxnResponse) {
     header(&mut response.header);
     let branch = if response.succeeded {

@@ -1,15 +1,16 @@
-//! Takes out of an answer what must differ between two servers.
+//! Output normalization: masks the values that necessarily differ between two servers.
 //!
-//! Only values are replaced, never fields: a missing or extra field still shows, and so do another order of members in JSON,
-//! another width of a column and a missing line end. What is masked:
+//! Only values are replaced, never fields. A missing or extra field still shows as a difference, as
+//! do JSON field order, column widths and a missing final newline. The following are masked:
 //!
-//! * addresses, the directory of the test, times and durations;
-//! * raft term and index (two correct members may need a different number of entries for the same history);
-//! * sizes of the database file;
-//! * the remaining time of a lease (and the order of its keys, which means nothing);
-//! * captured values (lease ids), also where they appear as decimal numbers;
-//! * `HashKV` when the script says so;
-//! * what help says about a command or flag: its words are each program's own.
+//! * addresses, the test directory, times and durations;
+//! * the Raft term and index (two correct members may need different numbers of entries for the
+//!   same history);
+//! * database file sizes;
+//! * the remaining TTL of a lease, and the unspecified order of its keys;
+//! * captured values such as lease IDs, also in decimal form;
+//! * `HashKV` results, if the script requests it;
+//! * the descriptions in help output, which each implementation words differently.
 
 use std::fmt::Write as _;
 
@@ -18,25 +19,25 @@ use super::{help, table};
 use crate::etcdctl::Output;
 use crate::server::Server;
 
-const TERM_OR_INDEX: [&str; 4] = ["raft_term", "raftTerm", "raftIndex", "raftAppliedIndex"];
-const SIZES: [&str; 3] = ["dbSize", "dbSizeInUse", "totalSize"];
-const TIMES: [&str; 3] = ["took", "ts", "ttl"];
-const HASHES: [&str; 1] = ["hash"];
+const RAFT_FIELDS: [&str; 4] = ["raft_term", "raftTerm", "raftIndex", "raftAppliedIndex"];
+const SIZE_FIELDS: [&str; 3] = ["dbSize", "dbSizeInUse", "totalSize"];
+const TIME_FIELDS: [&str; 3] = ["took", "ts", "ttl"];
+const HASH_FIELDS: [&str; 1] = ["hash"];
 
-/// Replaces what differs by its name.
+/// Replaces server-specific values in command output with placeholders.
 #[derive(Clone, Debug)]
 pub struct Normaliser {
-    /// Text and what it becomes, longest first where one contains the other.
-    replace: Vec<(String, String)>,
-    /// Decimal forms of captured hexadecimal ids.
+    /// Strings and their placeholders. If one string contains another, the longer comes first.
+    replacements: Vec<(String, String)>,
+    /// Numeric values of captured hexadecimal IDs, and their placeholders.
     numbers: Vec<(i64, String)>,
 }
 
 impl Normaliser {
-    /// For answers of this server.
+    /// Creates a normaliser for the output of commands run against `server`.
     pub fn new(server: &Server) -> Self {
         Self {
-            replace: vec![
+            replacements: vec![
                 (server.endpoint(), "<endpoint>".to_owned()),
                 (server.peer_endpoint(), "<peer>".to_owned()),
                 (server.home().display().to_string(), "<dir>".to_owned()),
@@ -45,13 +46,13 @@ impl Normaliser {
         }
     }
 
-    /// The server is called at this address, too.
-    pub fn also_endpoint(&mut self, endpoint: &str) {
+    /// Registers another address under which the server is reached.
+    pub fn add_endpoint(&mut self, endpoint: &str) {
         let name = "<endpoint>".to_owned();
-        self.replace.push((endpoint.to_owned(), name));
+        self.replacements.push((endpoint.to_owned(), name));
     }
 
-    /// This value is called `<NAME>`, in hexadecimal and in decimal.
+    /// Replaces `value` with `<name>` from now on, in hexadecimal and decimal form.
     pub fn capture(&mut self, name: &str, value: &str) {
         if value.is_empty() {
             return;
@@ -59,19 +60,19 @@ impl Normaliser {
         let name = format!("<{name}>");
         if let Ok(number) = u64::from_str_radix(value, 16) {
             self.numbers.push((number as i64, name.clone()));
-            self.replace.push((number.to_string(), name.clone()));
+            self.replacements.push((number.to_string(), name.clone()));
             if value.len() < 16 {
-                // The blank in front of it stays.
+                // Match the padded form too, but keep the separating space.
                 let padded = (format!(" {value:>16}"), format!(" {name}"));
-                self.replace.push(padded);
+                self.replacements.push(padded);
             }
         }
-        self.replace.push((value.to_owned(), name));
+        self.replacements.push((value.to_owned(), name));
     }
 
-    /// The normalised answer; with `mask_hash` hashes in it are masked, too.
+    /// Normalises both output streams. With `mask_hash`, hashes are masked too.
     pub fn output(&self, output: Output, mask_hash: bool) -> Output {
-        // Bytes that are no text are compared as they are.
+        // Output that is not UTF-8 is compared unchanged.
         let text = |bytes: Vec<u8>| match String::from_utf8(bytes) {
             Ok(text) => self.text(&text, mask_hash).into_bytes(),
             Err(error) => error.into_bytes(),
@@ -83,25 +84,25 @@ impl Normaliser {
         }
     }
 
-    /// The normalised text.
+    /// Normalises one output stream. With `mask_hash`, hashes are masked too.
     pub fn text(&self, text: &str, mask_hash: bool) -> String {
         let kept = help::without_prose(text);
         let mut lines: Vec<String> = Vec::new();
         let mut rest = kept.lines();
         while let Some(line) = rest.next() {
-            if table::begins(line) {
-                let mut drawn = vec![line];
-                while let Some(line) = drawn
+            if table::is_top_border(line) {
+                let mut table_lines = vec![line];
+                while let Some(line) = table_lines
                     .last()
-                    .filter(|line| !table::ends(line))
+                    .filter(|line| !table::is_bottom_border(line))
                     .and(rest.next())
                 {
-                    drawn.push(line);
+                    table_lines.push(line);
                 }
-                lines.extend(table::masked(&drawn, mask_hash, |cell| self.names(cell)));
+                lines.extend(table::masked(&table_lines, mask_hash, |cell| self.replace_known_values(cell)));
                 continue;
             }
-            let line = self.names(line);
+            let line = self.replace_known_values(line);
             lines.push(match Document::parse(&line) {
                 Some(document) => self.json(document, mask_hash).to_string(),
                 None => plain(&line, mask_hash),
@@ -111,11 +112,11 @@ impl Normaliser {
         lines.join("\n") + end
     }
 
-    fn names(&self, line: &str) -> String {
-        // Go's texts of messages have one blank or two there, as each build pleases.
+    fn replace_known_values(&self, line: &str) -> String {
+        // Go's protobuf text format uses one or two spaces here, depending on the build.
         let mut line = line.replace("  alarm:", " alarm:");
-        for (from, to) in &self.replace {
-            // A number inside a JSON document has to stay a number; `json` replaces it.
+        for (from, to) in &self.replacements {
+            // A number inside a JSON document must stay valid JSON, so `json` replaces it.
             let is_number = from.bytes().all(|byte| byte.is_ascii_digit());
             if !(is_number && line.starts_with(['{', '['])) {
                 line = line.replace(from, to);
@@ -145,46 +146,46 @@ impl Normaliser {
                 let items = items.into_iter().map(|item| self.json(item, mask_hash));
                 Document::Array(items.collect())
             }
-            Document::Plain(text) => {
-                // Ids of members do not fit into a signed number.
+            Document::Scalar(text) => {
+                // Member IDs may not fit into an `i64`.
                 let unsigned = || text.parse::<u64>().ok().map(|id| id as i64);
                 let number = text.parse::<i64>().ok().or_else(unsigned);
                 let known = number.and_then(|number| {
                     let mut numbers = self.numbers.iter();
                     numbers.find(|(value, _)| *value == number)
                 });
-                known.map_or(Document::Plain(text), |(_, name)| Document::text(name))
+                known.map_or(Document::Scalar(text), |(_, name)| Document::string(name))
             }
         }
     }
 
     fn field(&self, name: &str, value: Document, mask_hash: bool) -> Document {
         let masked = [
-            (&TERM_OR_INDEX[..], "<raft>"),
-            (&SIZES[..], "<size>"),
-            (&TIMES[..], "<time>"),
+            (&RAFT_FIELDS[..], "<raft>"),
+            (&SIZE_FIELDS[..], "<size>"),
+            (&TIME_FIELDS[..], "<time>"),
         ];
-        // A lease that is gone has the time -1; that is an answer, not a time.
-        if matches!(&value, Document::Plain(text) if text == "-1") {
+        // A TTL of -1 means that the lease does not exist, and must be compared.
+        if matches!(&value, Document::Scalar(text) if text == "-1") {
             return value;
         }
         for (names, mask) in masked {
             if names.contains(&name) {
-                return Document::text(mask);
+                return Document::string(mask);
             }
         }
-        if mask_hash && HASHES.contains(&name) {
-            return Document::text("<hash>");
+        if mask_hash && HASH_FIELDS.contains(&name) {
+            return Document::string("<hash>");
         }
         self.json(value, mask_hash)
     }
 }
 
-/// Puts a list into order whose own order means nothing.
+/// Sorts an array whose order is not significant.
 fn sort(name: &str, items: &mut [Document], is_lease: bool) {
     match name {
         "keys" if is_lease => items.sort_by_key(Document::to_string),
-        // They are in the order of their ids, and who is added later has one that comes from the time.
+        // Members are listed by ID, and the ID of a member added at runtime depends on the time.
         "members" => items.sort_by_key(|member| match member {
             Document::Object(members) => {
                 let urls = members.iter().find(|(name, _)| name == "peerURLs");
@@ -196,9 +197,9 @@ fn sort(name: &str, items: &mut [Document], is_lease: bool) {
     }
 }
 
-/// A line of the simple or fields format.
+/// Normalises a line in the `simple` or `fields` format.
 fn plain(line: &str, mask_hash: bool) -> String {
-    // In the order of ids, of which one comes from the time.
+    // Members are listed by ID, and the new member's ID depends on the time.
     if let Some(list) = line.strip_prefix("ETCD_INITIAL_CLUSTER=\"") {
         let mut members: Vec<&str> = list.trim_end_matches('"').split(',').collect();
         members.sort_unstable();
@@ -210,7 +211,8 @@ fn plain(line: &str, mask_hash: bool) -> String {
             "RaftTerm" | "RaftIndex" | "RaftAppliedIndex" => Some("<raft>"),
             "DBSize" | "DBSizeInUse" => Some("<size>"),
             "Took" => Some("<time>"),
-            // Remaining time; the granted one has its own name. A dead lease has -1.
+            // The remaining TTL; the granted TTL is a separate field. -1 means that the lease does
+            // not exist.
             "TTL" if value != "-1" => Some("<time>"),
             "Hash" if mask_hash => Some("<hash>"),
             _ => None,
@@ -227,7 +229,8 @@ fn plain(line: &str, mask_hash: bool) -> String {
     mask_after(&line, "took ", "<time>")
 }
 
-/// A line of `endpoint status`, `endpoint hashkv` or `snapshot status` in the simple format.
+/// Masks a line of `endpoint status`, `endpoint hashkv` or `snapshot status` in the `simple`
+/// format.
 fn status_line(line: &str, mask_hash: bool) -> Option<String> {
     let mut cells: Vec<&str> = line.split(", ").collect();
     let masked: &[(usize, &str)] = match (cells[0], cells.len()) {
@@ -251,24 +254,25 @@ fn status_line(line: &str, mask_hash: bool) -> Option<String> {
     Some(cells.join(", "))
 }
 
-/// An encoded answer as hexadecimal digits, without the raft term of its header.
+/// Returns an encoded response in hexadecimal, without the Raft term of its header.
 pub(super) fn protobuf(bytes: &[u8]) -> String {
     let mut kept = bytes.to_vec();
     if let Some((start, end)) = raft_term(bytes) {
         kept.drain(start..end);
     }
-    digits(&kept)
+    to_hex(&kept)
 }
 
-/// Bytes as hexadecimal digits.
-pub(super) fn digits(bytes: &[u8]) -> String {
+/// Encodes bytes in hexadecimal.
+pub(super) fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
         let _ = write!(text, "{byte:02x}");
         text
     })
 }
 
-/// Where field 4 of the header lies. The header is the first field of an answer, or (leases) all of it.
+/// Returns the byte range of the header's field 4, `raft_term`. The header is the first field of a
+/// response or, for leases, the whole output.
 fn raft_term(bytes: &[u8]) -> Option<(usize, usize)> {
     let mut at = if *bytes.first()? == 0x0a { 2 } else { 0 };
     loop {
@@ -286,7 +290,7 @@ fn raft_term(bytes: &[u8]) -> Option<(usize, usize)> {
     }
 }
 
-/// Fields of a log line that say where and when, not what.
+/// Returns whether a log field describes the circumstances of an event rather than its content.
 fn is_noise(key: &str) -> bool {
     matches!(
         key,
@@ -294,7 +298,8 @@ fn is_noise(key: &str) -> bool {
     )
 }
 
-/// Puts the words between the two into order: the keys of a lease come in any.
+/// Sorts the words between `before` and `after`. The keys of a lease are listed in no particular
+/// order.
 fn sorted_between(line: &str, before: &str, after: &str) -> String {
     let parts = line
         .split_once(before)
@@ -317,19 +322,19 @@ fn mask_between(line: &str, before: &str, after: &str, name: &str) -> String {
     format!("{head}{before}{name}{after}{tail}")
 }
 
-/// Masks the time in front of a line of Go's plain log.
+/// Masks the timestamp at the start of a line from Go's `log` package.
 fn without_date(line: &str) -> String {
-    const FORM: &[u8] = b"0000/00/00 00:00:00 ";
+    const PATTERN: &[u8] = b"0000/00/00 00:00:00 ";
     let same = |(byte, form): (u8, &u8)| byte == *form || *form == b'0' && byte.is_ascii_digit();
-    let is_dated = line.len() >= FORM.len() && line.bytes().zip(FORM).all(same);
+    let is_dated = line.len() >= PATTERN.len() && line.bytes().zip(PATTERN).all(same);
     if is_dated {
-        format!("<time> {}", &line[FORM.len()..])
+        format!("<time> {}", &line[PATTERN.len()..])
     } else {
         line.to_owned()
     }
 }
 
-/// Masks the word after `before` when it begins with a digit.
+/// Masks the word after `before` if it starts with a digit.
 fn mask_after(line: &str, before: &str, name: &str) -> String {
     let Some((head, rest)) = line.split_once(before) else {
         return line.to_owned();
@@ -348,7 +353,7 @@ mod tests {
 
     fn normaliser() -> Normaliser {
         Normaliser {
-            replace: vec![("127.0.0.1:20001".to_owned(), "<endpoint>".to_owned())],
+            replacements: vec![("127.0.0.1:20001".to_owned(), "<endpoint>".to_owned())],
             numbers: Vec::new(),
         }
     }
@@ -364,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn status_lines_keep_what_counts() {
+    fn status_lines_keep_deterministic_cells() {
         let line = "127.0.0.1:20001, 8e9e05c52164694d, 3.7.3, 3.7.0, 20 kB, 16 kB, 20%, 2.1 GB, true, false, 2, 9, 9, , , false";
         assert_eq!(
             normaliser().text(line, false),
@@ -382,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn captured_ids_are_named_in_hex_and_decimal() {
+    fn masks_captured_ids_in_hex_and_decimal() {
         let mut normal = normaliser();
         normal.capture("L", "00000000000003e9");
         assert_eq!(
@@ -402,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_id_is_named_with_its_padding() {
+    fn masks_short_id_with_its_padding() {
         let mut normal = normaliser();
         normal.capture("M", "f5e59895650158e");
         assert_eq!(
@@ -412,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn the_raft_term_is_taken_out_of_an_encoded_answer() {
+    fn strips_raft_term_from_encoded_response() {
         assert_eq!(
             protobuf(&[0x0a, 6, 0x08, 0x81, 1, 0x18, 2, 0x20, 3, 0x12, 0]),
             "0a06088101 18021200".replace(' ', "")
@@ -430,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_lease_is_not_a_time() {
+    fn keeps_ttl_of_missing_lease() {
         let normal = normaliser();
         assert_eq!(normal.text("{\"ttl\":-1}", false), "{\"ttl\":-1}");
         assert_eq!(normal.text("{\"ttl\":9}", false), "{\"ttl\":\"<time>\"}");

@@ -1,49 +1,50 @@
-//! Questions tests ask often, over the raw API.
+//! Convenience methods for common requests.
 
 use api::etcdserverpb as pb;
 use tonic::Status;
 
 use super::clients::Clients;
 
-/// What `HashKV` covers: two servers with equal values hold the same history.
+/// A `HashKV` result. Servers with equal results have the same history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KvHash {
     /// The hash.
     pub hash: u32,
-    /// Everything before this revision is compacted; -1 for never.
+    /// The compact revision; -1 if the store was never compacted.
     pub compact_revision: i64,
-    /// The revision the hash is of.
+    /// The revision at which the hash was computed.
     pub revision: i64,
 }
 
 impl Clients {
-    /// Reads the whole database and drops it. What was written before is in the server's file after that.
-    pub async fn save(&mut self) -> Result<(), Status> {
-        let answer = self.maintenance.snapshot(pb::SnapshotRequest {}).await;
-        let mut chunks = answer?.into_inner();
+    /// Forces earlier writes into the database file by downloading a snapshot and discarding it.
+    pub async fn flush_to_disk(&mut self) -> Result<(), Status> {
+        let response = self.maintenance.snapshot(pb::SnapshotRequest {}).await;
+        let mut chunks = response?.into_inner();
         while chunks.message().await?.is_some() {}
         Ok(())
     }
 
-    /// `HashKV` at a revision; 0 means now.
+    /// Calls `HashKV` at `revision`; 0 selects the latest.
     pub async fn hash_kv(&mut self, revision: i64) -> Result<KvHash, Status> {
         let request = pb::HashKvRequest { revision };
         let response = self.maintenance.hash_kv(request).await?.into_inner();
-        // Releases before 3.6 do not say which revision they took; their header does.
+        // Releases before 3.6 do not set `hash_revision`, so fall back to the request or the
+        // header.
         let now = response.header.map_or(0, |header| header.revision);
-        let asked = if revision > 0 { revision } else { now };
+        let requested = if revision > 0 { revision } else { now };
         Ok(KvHash {
             hash: response.hash,
             compact_revision: response.compact_revision,
             revision: if response.hash_revision > 0 {
                 response.hash_revision
             } else {
-                asked
+                requested
             },
         })
     }
 
-    /// Stores a value and gives the revision.
+    /// Puts a value and returns the revision.
     pub async fn put(&mut self, key: &str, value: &str) -> Result<i64, Status> {
         let request = pb::PutRequest {
             key: key.as_bytes().to_vec().into(),
@@ -54,7 +55,7 @@ impl Clients {
         Ok(response.header.map_or(0, |header| header.revision))
     }
 
-    /// Deletes a key and gives the revision.
+    /// Deletes a key and returns the revision.
     pub async fn delete(&mut self, key: &str) -> Result<i64, Status> {
         let request = pb::DeleteRangeRequest {
             key: key.as_bytes().to_vec().into(),
@@ -64,7 +65,7 @@ impl Clients {
         Ok(response.header.map_or(0, |header| header.revision))
     }
 
-    /// The pair under a key at a revision (0: now), and the revision of the store.
+    /// Returns the key-value at `revision` (0 for the latest), and the store's current revision.
     pub async fn get(
         &mut self,
         key: &str,
@@ -80,24 +81,24 @@ impl Clients {
         Ok((kv, response.header.map_or(0, |header| header.revision)))
     }
 
-    /// The revision of the store.
+    /// Returns the store's current revision.
     pub async fn revision(&mut self) -> Result<i64, Status> {
         Ok(self.get("\0", 0).await?.1)
     }
 
-    /// Compacts.
+    /// Compacts the history up to `revision`.
     pub async fn compact(&mut self, revision: i64, physical: bool) -> Result<(), Status> {
         let request = pb::CompactionRequest { revision, physical };
         self.kv.compact(request).await.map(drop)
     }
 
-    /// Grants a lease with this id.
+    /// Grants a lease with the given ID.
     pub async fn grant(&mut self, id: i64, ttl: i64) -> Result<(), Status> {
         let request = pb::LeaseGrantRequest { id, ttl };
         self.lease.lease_grant(request).await.map(drop)
     }
 
-    /// Remaining and granted time of a lease in seconds, and its keys in order.
+    /// Returns a lease's remaining and granted TTL in seconds, and its keys in sorted order.
     pub async fn time_to_live(&mut self, id: i64) -> Result<(i64, i64, Vec<String>), Status> {
         let request = pb::LeaseTimeToLiveRequest { id, keys: true };
         let response = self.lease.lease_time_to_live(request).await?.into_inner();
