@@ -98,6 +98,6 @@ fn discard_uncommitted(recovered: &mut Recovered, commit: u64) {
 fn members_at_end(membership: &Membership, entries: &[Entry], consistent: u64) -> Membership {
     let mut replay = Replay::after(membership);
     let unapplied = entries.iter().filter(|entry| entry.index > consistent);
-    unapplied.for_each(|entry| replay.follow(entry));
+    unapplied.for_each(|entry| replay.apply(entry));
     replay.finish()
 }

@@ -132,7 +132,7 @@ pub(super) fn is_sole_voter(membership: &Membership, log: &Recovered, index: u64
     let unapplied = log.entries.iter().filter(|e| e.index > index);
     unapplied
         .take_while(|e| e.index <= commit)
-        .for_each(|entry| replay.follow(entry));
+        .for_each(|entry| replay.apply(entry));
     replay.finish().is_last_voter(membership.local_id())
 }
 
@@ -167,7 +167,7 @@ pub(super) fn repair(
     // segments.
     let log = &sources.whole_log();
     let review = Evidence { log, ..evidence }.review();
-    if let Some(error) = review.refusal() {
+    if let Some(error) = review.startup_error() {
         let message = LOST_VOTERS;
         if !must_start {
             return Err(StartError::Fatal { message, error });

@@ -1,22 +1,22 @@
-//! Membership changes as the log carries them.
+//! Membership changes and their encoding as conf changes.
 
 use api::raftpb::{ConfChange, ConfChangeType};
 
 use crate::json::{bool_field, object};
 use crate::{FatalError, Member};
 
-/// The JSON inside a conf change: a member, and whether a learner is meant to become a voter.
+/// The JSON context of a conf change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfChangeContext {
-    /// For promotions only its id counts.
+    /// The member. For a promotion, only its ID is used.
     pub member: Member,
     /// Promotes an existing learner instead of adding a member.
     pub is_promote: bool,
 }
 
 impl ConfChangeContext {
-    /// As etcd writes it; the list of URLs of a promotion is `null`, other contexts have no
-    /// `isPromote` key.
+    /// Serializes the context as etcd does. A promotion has `null` peer URLs, and other contexts
+    /// have no `isPromote` key.
     pub fn to_json(&self) -> String {
         if !self.is_promote {
             return self.member.to_json();
@@ -27,7 +27,7 @@ impl ConfChangeContext {
         )
     }
 
-    /// Reads the JSON of any version.
+    /// Parses a context written by any release.
     pub fn from_json(bytes: &[u8]) -> Result<Self, String> {
         let map = object(bytes)?;
         let is_promote = bool_field(&map, "isPromote")?;
@@ -38,31 +38,31 @@ impl ConfChangeContext {
     }
 }
 
-/// A membership change as the log carries it, decoded but not yet judged.
+/// A membership change from the log, decoded but not yet validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// A new member.
+    /// Adds a member.
     Add {
-        /// With its id.
+        /// The new member, including its ID.
         member: Member,
-        /// Whether raft gets it as a learner; only then the limit on learners is looked at.
+        /// Whether Raft adds it as a learner. Only then is the learner limit checked.
         as_learner: bool,
     },
-    /// A learner gets a vote.
+    /// Promotes a learner to a voter.
     Promote(u64),
-    /// A member leaves for good.
+    /// Removes a member permanently.
     Remove(u64),
-    /// A member changes its peer URLs; nothing else of the record counts.
+    /// Changes a member's peer URLs and nothing else.
     Update {
-        /// Which one.
+        /// The member's ID.
         id: u64,
-        /// All its URLs from now on.
+        /// The complete new list of peer URLs.
         peer_urls: Vec<String>,
     },
 }
 
 impl Change {
-    /// Reads a conf change. What cannot be read was never written by a sane member: fatal.
+    /// Decodes a conf change. No correct member writes an undecodable one, so errors are fatal.
     pub fn decode(change: &ConfChange) -> Result<Self, FatalError> {
         let kind = ConfChangeType::try_from(change.r#type)
             .map_err(|_| FatalError::BadChangeType(change.r#type))?;
@@ -88,7 +88,7 @@ impl Change {
         })
     }
 
-    /// The conf change to propose under request id `request`.
+    /// Encodes the change as a conf change with request ID `request`.
     pub fn encode(&self, request: u64) -> ConfChange {
         let context =
             |member: Member, is_promote| ConfChangeContext { member, is_promote }.to_json();
@@ -131,7 +131,7 @@ impl Change {
         }
     }
 
-    /// The member that is changed.
+    /// Returns the ID of the affected member.
     pub fn member_id(&self) -> u64 {
         match self {
             Self::Add { member, .. } => member.id,
@@ -140,16 +140,16 @@ impl Change {
     }
 }
 
-/// What the connections to other members have to do after a change.
+/// The update that the peer transport needs after a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Nothing: the change is about this member or about no address.
+    /// No update: the change concerns this member or does not affect addresses.
     None,
-    /// Connect to a member.
+    /// Connect to a new peer.
     AddPeer(Member),
-    /// Forget a member.
+    /// Disconnect from a removed peer.
     RemovePeer(u64),
-    /// A member has moved.
+    /// Use a peer's new URLs.
     UpdatePeer(Member),
     /// This member was removed and must stop.
     RemovedSelf,
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn contexts_are_those_of_etcd() {
+    fn contexts_match_etcd() {
         let add = Change::Add {
             member: learner(),
             as_learner: true,
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_changes_are_fatal_not_a_panic() {
+    fn corrupt_changes_are_fatal_errors() {
         let change = |kind: i32, context: &'static str| ConfChange {
             id: 1,
             r#type: kind,

@@ -1,11 +1,11 @@
-//! The conf state as JSON.
+//! JSON encoding of the conf state.
 
 use api::raftpb::ConfState;
 use serde_json::Value;
 
 use crate::json::{bool_field, field, object};
 
-/// The conf state as JSON, the form the backend's `meta` bucket keeps it in.
+/// Serializes the conf state as it is stored in the backend's `meta` bucket.
 pub fn conf_state_json(state: &ConfState) -> Vec<u8> {
     let mut out = String::from("{");
     for (key, ids) in [
@@ -29,7 +29,7 @@ pub fn conf_state_json(state: &ConfState) -> Vec<u8> {
     out.into_bytes()
 }
 
-/// Parses the stored conf state. `None` if it is malformed or has no voters.
+/// Parses the stored conf state. Returns `None` if it is malformed or has no voters.
 pub(crate) fn parse_conf_state(json: &[u8]) -> Option<ConfState> {
     let map = object(json).ok()?;
     let ids = |key| match field(&map, key) {
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn matches_an_observed_record() {
+    fn matches_etcd_record() {
         let state = ConfState {
             voters: vec![7073261771659850901],
             learners: vec![7203406588679386457],

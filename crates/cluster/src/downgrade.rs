@@ -1,4 +1,4 @@
-//! The downgrade of a cluster: what is allowed, and when it is done.
+//! Cluster downgrade: validation of the target and detection of completion.
 
 use gotext::{Escape, push_json_string};
 
@@ -12,24 +12,24 @@ pub struct Downgrade {
 }
 
 impl Downgrade {
-    /// A running job with this target.
+    /// Returns a running job with this target.
     pub fn to(target: Version) -> Self {
         Self {
             target: Some(target),
         }
     }
 
-    /// Whether a job is running.
+    /// Returns whether a job is running.
     pub fn is_enabled(&self) -> bool {
         self.target.is_some()
     }
 
-    /// The version the cluster is on its way to.
+    /// Returns the target version of the running job.
     pub fn target(&self) -> Option<Version> {
         self.target
     }
 
-    /// The record in the backend: `{"target-version":"3.6.0","enabled":true}`.
+    /// Serializes the backend record: `{"target-version":"3.6.0","enabled":true}`.
     pub fn to_json(&self) -> String {
         let target = self.target.map(|v| v.to_string()).unwrap_or_default();
         let mut out = String::from("{\"target-version\":");
@@ -40,7 +40,7 @@ impl Downgrade {
         out
     }
 
-    /// Reads the record. An enabled job needs a version as its target.
+    /// Parses the backend record. An enabled job must have a valid target version.
     pub fn from_json(bytes: &[u8]) -> Result<Self, String> {
         let map = object(bytes)?;
         if !bool_field(&map, "enabled")? {
@@ -54,19 +54,19 @@ impl Downgrade {
     }
 }
 
-/// Why a downgrade request is refused.
+/// Why a downgrade request is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DowngradeError {
-    /// Neither `3.6` nor `3.6.0`.
+    /// The target is not of the form `3.6` or `3.6.0`.
     #[error("etcdserver: wrong downgrade target version format")]
     WrongFormat,
-    /// Not exactly one minor below the cluster version.
+    /// The target is not exactly one minor version below the cluster version.
     #[error("etcdserver: invalid downgrade target version")]
     InvalidTarget,
     /// A job is already running.
     #[error("etcdserver: cluster has a downgrade job in progress")]
     InProgress,
-    /// Nothing to cancel.
+    /// There is no job to cancel.
     #[error("etcdserver: no inflight downgrade job")]
     NoInflight,
     /// The cluster has not agreed on a version yet.
@@ -86,9 +86,9 @@ impl From<DowngradeError> for api::Error {
     }
 }
 
-/// Checks a VALIDATE or ENABLE request; the result is the target with patch 0.
+/// Validates a VALIDATE or ENABLE request. Returns the target with patch version 0.
 ///
-/// The target is judged before the question whether a job is running.
+/// An invalid target takes precedence over a job in progress.
 pub fn check_downgrade_target(
     target: &str,
     cluster_version: Option<Version>,
@@ -105,8 +105,8 @@ pub fn check_downgrade_target(
     Ok(target)
 }
 
-/// Whether every member runs the target's minor, so that the leader ends the job. A member that has
-/// not answered (`None`) keeps it running.
+/// Returns whether every member runs the target's minor version, so that the leader can finish the
+/// job. A member whose version is unknown (`None`) keeps it running.
 pub fn downgrade_finished(
     target: Version,
     member_versions: impl IntoIterator<Item = Option<Version>>,
@@ -124,7 +124,7 @@ mod tests {
     const V37: Version = Version::new(3, 7, 0);
 
     #[test]
-    fn records_are_those_of_etcd() {
+    fn records_match_etcd() {
         let job = Downgrade::to(V36);
         assert_eq!(
             job.to_json(),
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_ends_when_all_run_the_target() {
+    fn job_finishes_when_all_members_run_the_target() {
         let (a, b) = (Version::new(3, 6, 9), Version::new(3, 7, 1));
         assert!(downgrade_finished(V36, [Some(a), Some(V36)]));
         assert!(!downgrade_finished(V36, [Some(a), Some(b)]));

@@ -1,18 +1,18 @@
-//! Why a membership change is refused, and what a member cannot follow.
+//! Membership errors: rejected changes and fatal conditions.
 
 use crate::Version;
 
-/// Why a membership change is refused. The answer is the same on every member; `Display` is etcd's
-/// text, clients get the matching [`api::Error`].
+/// Why a membership change is rejected. The result is the same on every member. `Display` gives
+/// etcd's message, and clients get the matching [`api::Error`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The id belonged to a member that was removed; ids are never used again.
+    /// The ID belongs to a removed member; IDs are never reused.
     #[error("membership: ID removed")]
     IdRemoved,
-    /// A member with the id is already there.
+    /// A member with this ID already exists.
     #[error("membership: ID exists")]
     IdExists,
-    /// No member has the id.
+    /// No member has this ID.
     #[error("membership: ID not found")]
     IdNotFound,
     /// Another member uses one of the peer URLs.
@@ -21,10 +21,10 @@ pub enum Error {
     /// Only learners can be promoted.
     #[error("membership: can only promote a learner member")]
     NotLearner,
-    /// `--max-learners` learners are already there.
+    /// The cluster already has `--max-learners` learners.
     #[error("membership: too many learner members in cluster")]
     TooManyLearners,
-    /// Without any vote nothing can ever be decided again. Real etcd takes the change and does not survive it.
+    /// Without a voter, nothing can be committed again. etcd accepts this change and crashes.
     #[error("membership: cannot remove the last voting member")]
     LastVoter,
 }
@@ -32,52 +32,52 @@ pub enum Error {
 impl From<Error> for api::Error {
     fn from(error: Error) -> Self {
         match error {
-            // Clients cannot tell a removed member from one that never was.
+            // Clients cannot distinguish a removed member from an unknown one.
             Error::IdRemoved | Error::IdNotFound => Self::MemberNotFound,
             Error::IdExists => Self::MemberExist,
             Error::PeerUrlExists => Self::PeerUrlExist,
             Error::NotLearner => Self::MemberNotLearner,
             Error::TooManyLearners => Self::TooManyLearners,
-            // What `--strict-reconfig-check` says of it.
+            // The error that `--strict-reconfig-check` gives for this change.
             Error::LastVoter => Self::MemberNotEnoughStarted,
         }
     }
 }
 
-/// The log or the backend holds something this member cannot follow: it must stop.
+/// The log or the backend contains something that this member cannot process. The member must stop.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FatalError {
-    /// A conf change whose context is no member JSON.
+    /// A conf change's context is not valid member JSON.
     #[error("failed to unmarshal member from conf change: {0}")]
     BadContext(String),
-    /// A conf change of a type etcd does not know.
+    /// A conf change has a type that etcd does not know.
     #[error("unknown conf change type {0}")]
     BadChangeType(i32),
-    /// The context of a conf change names another member than the change itself.
+    /// A conf change's context names a different member than the change itself.
     #[error("got different member ID")]
     DifferentMemberId,
-    /// The cluster works at a version above this program's.
+    /// The cluster version is higher than this binary's version.
     #[error("invalid downgrade; server version is lower than determined cluster version")]
     ServerTooOld {
-        /// Version of this program.
+        /// Version of this binary.
         server: Version,
         /// Version of the cluster.
         cluster: Version,
     },
-    /// Attributes for a member that never existed.
+    /// Attributes were published for a member that never existed.
     #[error("failed to update; member unknown")]
     MemberUnknown(u64),
-    /// A cluster version that is none.
-    #[error("cluster version {0:?} in the log is not a version")]
+    /// A cluster version cannot be parsed.
+    #[error("cluster version {0:?} in the log is not a valid version")]
     BadVersion(String),
-    /// A record in the backend that cannot be read.
+    /// A record in the backend cannot be parsed.
     #[error("bucket {bucket}, key {key:?}: {cause}")]
     BadRecord {
         /// Name of the bucket.
         bucket: &'static str,
-        /// The key, as text.
+        /// The key, converted lossily to a string.
         key: String,
-        /// What is wrong with it.
+        /// The parse error.
         cause: String,
     },
     /// Reading the backend failed.

@@ -1,4 +1,4 @@
-//! The founding members of a cluster.
+//! The initial cluster configuration (`--initial-cluster`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -7,51 +7,51 @@ use gotext::{Hex, Url, UrlError, parse_url_list};
 
 use crate::{Member, Membership, is_valid_member_id};
 
-/// Decides whether two lists of URLs mean the same places, by resolving their names. `Err` carries
-/// the reason why not.
+/// Checks whether two URL lists refer to the same addresses after name resolution. The error
+/// describes the mismatch.
 pub type SameUrls<'a> = &'a mut dyn FnMut(&[String], &[String]) -> Result<(), String>;
 
-/// The founding members: names and peer URLs, from `--initial-cluster` or a discovery service.
+/// The names and peer URLs of the initial members, from `--initial-cluster` or a discovery service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InitialCluster {
     members: BTreeMap<String, Vec<Url>>,
 }
 
-/// Why an initial cluster does not work; `Display` is etcd's text.
+/// Why an initial cluster is invalid. `Display` gives etcd's message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InitialClusterError {
-    /// The own name is not listed.
+    /// The local member's name is not listed.
     #[error("couldn't find local name {} in the initial cluster configuration", gotext::quote(.0))]
     LocalNameMissing(String),
     /// A URL is listed twice.
     #[error("initial cluster {0} has duplicate url")]
     DuplicateUrl(String),
-    /// Nobody is listed and no discovery service is given.
+    /// No member is listed and no discovery service is configured.
     #[error("initial cluster unset and no discovery endpoints found")]
     Empty,
-    /// The own URLs are not those that are advertised.
+    /// The local member's listed URLs differ from its advertised ones.
     #[error("{0}")]
     AdvertisedUrls(String),
     /// Two members have the same URLs.
     #[error("member exists with identical ID {}", Hex(*.0))]
     SameId(u64),
-    /// The URLs give an id that raft reserves.
+    /// The URLs hash to an ID that Raft reserves.
     #[error("cannot use {} as member id", Hex(*.0))]
     ReservedId(u64),
 }
 
 impl InitialCluster {
-    /// Reads `name=url,name=url2,…`. A name may come more than once; items without a name are
-    /// skipped, as etcd does.
+    /// Parses `name=url,name=url2,…`. A name may appear more than once. Empty items are skipped, as
+    /// in etcd.
     pub fn parse(text: &str) -> Result<Self, UrlError> {
-        let mut texts: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        let mut urls_by_name: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for item in text.split(',').filter(|item| !item.is_empty()) {
             let (name, url) = item.split_once('=').unwrap_or((item, ""));
-            texts.entry(name).or_default().push(url);
+            urls_by_name.entry(name).or_default().push(url);
         }
         let urls = |(name, urls): (&str, Vec<&str>)| Ok((name.to_owned(), parse_url_list(urls)?));
         Ok(Self {
-            members: texts
+            members: urls_by_name
                 .into_iter()
                 .map(urls)
                 .collect::<Result<_, UrlError>>()?,
@@ -63,42 +63,42 @@ impl InitialCluster {
         self.members.insert(name.to_owned(), urls);
     }
 
-    /// The URLs of a member.
+    /// Returns the URLs of a member.
     pub fn get(&self, name: &str) -> Option<&[Url]> {
         self.members.get(name).map(Vec::as_slice)
     }
 
-    /// Names and URLs in the order of the names.
+    /// Iterates over names and URLs, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &[Url])> {
         self.members
             .iter()
             .map(|(name, urls)| (name.as_str(), urls.as_slice()))
     }
 
-    /// Whether nobody is listed.
+    /// Returns whether no member is listed.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// How many members are listed.
+    /// Returns the number of members.
     pub fn len(&self) -> usize {
         self.members.len()
     }
 
-    /// The peer URLs of everybody but `name`, sorted and without duplicates.
+    /// Returns the peer URLs of all members except `name`, sorted and deduplicated.
     pub fn other_urls(&self, name: &str) -> Vec<String> {
         let others = self
             .iter()
             .filter(|(n, _)| *n != name)
-            .flat_map(|(_, urls)| texts(urls));
+            .flat_map(|(_, urls)| to_strings(urls));
         others.collect::<BTreeSet<String>>().into_iter().collect()
     }
 
-    /// The founding members with their ids, in the order of the names.
+    /// Returns the initial members with their IDs, sorted by name.
     pub fn members(&self, token: &str) -> Result<Vec<Member>, InitialClusterError> {
         let mut members: Vec<Member> = Vec::with_capacity(self.len());
         for (name, urls) in self.iter() {
-            let member = Member::new(name, &texts(urls), token, None);
+            let member = Member::new(name, &to_strings(urls), token, None);
             if !is_valid_member_id(member.id) {
                 return Err(InitialClusterError::ReservedId(member.id));
             }
@@ -110,7 +110,7 @@ impl InitialCluster {
         Ok(members)
     }
 
-    /// The checks before a new cluster is founded.
+    /// Validates the configuration for bootstrapping a new cluster.
     pub fn verify_bootstrap(
         &self,
         name: &str,
@@ -127,7 +127,7 @@ impl InitialCluster {
         Ok(())
     }
 
-    /// The checks before an existing cluster is joined.
+    /// Validates the configuration for joining an existing cluster.
     pub fn verify_join(
         &self,
         name: &str,
@@ -153,23 +153,23 @@ impl InitialCluster {
         Ok(())
     }
 
-    /// Whether a URL is listed twice.
+    /// Returns whether a URL is listed twice.
     pub fn has_duplicates(&self) -> bool {
         let mut seen = BTreeSet::new();
         let mut urls = self.members.values().flatten();
         !urls.all(|url| seen.insert(url.to_string()))
     }
 
-    /// The URLs listed under the own name must be those that are advertised, literally or after
-    /// their names are resolved.
+    /// Checks that the URLs listed for `name` equal the advertised ones, literally or after name
+    /// resolution.
     fn verify_advertised(
         &self,
         name: &str,
         advertised: &[Url],
         same: SameUrls<'_>,
     ) -> Result<(), InitialClusterError> {
-        let mut listed = texts(self.get(name).unwrap_or_default());
-        let mut own = texts(advertised);
+        let mut listed = to_strings(self.get(name).unwrap_or_default());
+        let mut own = to_strings(advertised);
         listed.sort_unstable();
         own.sort_unstable();
         if listed == own {
@@ -218,12 +218,12 @@ impl InitialCluster {
 }
 
 impl fmt::Display for InitialCluster {
-    /// `name=url,name=url2`, sorted.
+    /// Formats as `name=url,name=url2`, sorted.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut pairs: Vec<String> = self
             .iter()
             .flat_map(|(name, urls)| {
-                texts(urls)
+                to_strings(urls)
                     .into_iter()
                     .map(move |url| format!("{name}={url}"))
             })
@@ -233,12 +233,12 @@ impl fmt::Display for InitialCluster {
     }
 }
 
-fn texts(urls: &[Url]) -> Vec<String> {
+fn to_strings(urls: &[Url]) -> Vec<String> {
     urls.iter().map(ToString::to_string).collect()
 }
 
-/// Joins an existing cluster: gives the locally listed members the ids (and the learner flags) of
-/// the members the cluster already has. Every one of them must match a listed one by its URLs.
+/// Assigns the IDs and learner flags of an existing cluster's members to the locally listed ones,
+/// for joining it. Every existing member must match a listed one by its peer URLs.
 pub fn adopt_existing(
     cluster_id: u64,
     mut listed: Vec<Member>,
@@ -256,11 +256,12 @@ pub fn adopt_existing(
     let mut matched = vec![false; listed.len()];
     for member in existing {
         let mut last_error = String::new();
-        // Names that cannot be looked up now must not hold up those that need not be.
-        let literally = listed
+        // Try literal matches first, so that an unresolvable name cannot delay members that need no
+        // lookup.
+        let literal_match = listed
             .iter()
             .position(|own| own.peer_urls == member.peer_urls);
-        let found = literally.or_else(|| {
+        let found = literal_match.or_else(|| {
             listed.iter().position(|own| {
                 same(&member.peer_urls, &own.peer_urls)
                     .inspect_err(|e| e.clone_into(&mut last_error))
@@ -334,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn bootstrap_checks_have_etcds_texts() {
+    fn bootstrap_errors_match_etcd() {
         let two = "a=http://a:1,b=http://b:1";
         for (cluster, name, advertised, want) in [
             (two, "a", "http://a:1", None),

@@ -1,10 +1,12 @@
-//! Reading JSON the way Go does: keys match in any case, `null` leaves the zero value, unknown keys
-//! are ignored; writing it is done by hand where the order of keys matters.
+//! JSON helpers with Go's semantics.
+//!
+//! Keys match case-insensitively, `null` leaves the zero value, and unknown keys are ignored.
+//! Output is written by hand where key order matters.
 
 use gotext::{Escape, push_json_string};
 use serde_json::{Map, Value};
 
-/// Parses bytes that should hold one JSON object. Bytes that are no UTF-8 become U+FFFD, as in Go.
+/// Parses one JSON object. Invalid UTF-8 becomes U+FFFD, as in Go.
 pub(crate) fn object(bytes: &[u8]) -> Result<Map<String, Value>, String> {
     match serde_json::from_str(&String::from_utf8_lossy(bytes)) {
         Ok(Value::Object(map)) => Ok(map),
@@ -14,7 +16,7 @@ pub(crate) fn object(bytes: &[u8]) -> Result<Map<String, Value>, String> {
     }
 }
 
-/// The value of `key`, matched without regard to case; `null` counts as absent.
+/// Returns the value of `key`, matched case-insensitively. `null` counts as absent.
 pub(crate) fn field<'a>(map: &'a Map<String, Value>, key: &str) -> Option<&'a Value> {
     map.get(key)
         .or_else(|| {

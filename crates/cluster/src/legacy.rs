@@ -1,4 +1,4 @@
-//! Entries about the cluster that 3.5 and older wrote as requests of the v2 store.
+//! Legacy entries: cluster metadata that etcd 3.5 and older logged as v2 store requests.
 
 use api::etcdserverpb::Request;
 use prost::Message as _;
@@ -7,35 +7,34 @@ use crate::json::{object, string_field, strings_field};
 use crate::member::attributes_json;
 use crate::{FatalError, Version};
 
-/// A request of the v2 store that 3.5 and older wrote into the log about the cluster itself.
+/// A v2 store request from the log of etcd 3.5 or older.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LegacyRequest {
-    /// A member publishes itself; same as today's attribute request.
+    /// A member publishes its attributes; equivalent to `ClusterMemberAttrSetRequest`.
     SetAttributes {
-        /// Which member.
+        /// The member's ID.
         member_id: u64,
-        /// Its name.
+        /// The member's name.
         name: String,
-        /// Its client URLs.
+        /// The member's client URLs.
         client_urls: Vec<String>,
     },
-    /// The cluster agrees on a version; same as today's version request.
+    /// Sets the cluster version; equivalent to `ClusterVersionSetRequest`.
     SetVersion(Version),
-    /// Anything else the v2 store could be asked for. Its data are not kept by any version that is
-    /// still supported: the entry is skipped.
+    /// Any other v2 request. No supported release keeps v2 data, so the entry is skipped.
     Other {
         /// `PUT`, `SYNC`, ….
         method: String,
-        /// Key of the v2 store.
+        /// The key in the v2 store.
         path: String,
     },
 }
 
-/// Whether the data of a normal entry are a bare v2 request rather than an
+/// Returns whether the data of a normal entry is a bare v2 request rather than an
 /// `InternalRaftRequest`.
 ///
-/// 3.5 writes every field of a v2 request: field 2 is the method's name and field 5 a number, where
-/// an `InternalRaftRequest` has messages. That cannot be mistaken in either direction.
+/// 3.5 writes every field of a v2 request. Field 2 is the method name and field 5 a number, whereas
+/// an `InternalRaftRequest` has messages there, so the two cannot be confused.
 pub fn is_legacy_entry(data: &[u8]) -> bool {
     let mut rest = data;
     while let Some((field, value, after)) = next_field(rest) {
@@ -54,8 +53,8 @@ pub fn is_legacy_entry(data: &[u8]) -> bool {
     false
 }
 
-/// Whether an `InternalRaftRequest` has one of these members, as far as that can be told without decoding it.
-pub(crate) fn has_member(data: &[u8], numbers: &[u64]) -> bool {
+/// Returns whether an encoded message has any of these field numbers, without decoding it.
+pub(crate) fn has_any_field(data: &[u8], numbers: &[u64]) -> bool {
     let mut rest = data;
     while let Some((field, _, after)) = next_field(rest) {
         if numbers.contains(&field) {
@@ -66,9 +65,9 @@ pub(crate) fn has_member(data: &[u8], numbers: &[u64]) -> bool {
     false
 }
 
-/// What of a v2 request says what it is about. Users could store any bytes, so none of it need be text.
+/// The identifying fields of a v2 request. They are bytes, because users could store invalid UTF-8.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Bare {
+struct BareRequest {
     #[prost(uint64, tag = "1")]
     id: u64,
     #[prost(bytes = "vec", tag = "2")]
@@ -80,16 +79,16 @@ struct Bare {
 }
 
 impl LegacyRequest {
-    /// Reads a bare v2 request; the first part of the result is its request id.
+    /// Decodes a bare v2 request. Returns its request ID and the request.
     pub fn decode(data: &[u8]) -> Result<(u64, Self), FatalError> {
-        let request = Bare::decode(data).map_err(|e| FatalError::BadContext(e.to_string()))?;
+        let request = BareRequest::decode(data).map_err(|e| FatalError::BadContext(e.to_string()))?;
         let text = String::from_utf8_lossy;
         let (method, path) = (text(&request.method), text(&request.path));
-        let request_itself = Self::interpret(&method, &path, &text(&request.val))?;
-        Ok((request.id, request_itself))
+        let parsed = Self::interpret(&method, &path, &text(&request.val))?;
+        Ok((request.id, parsed))
     }
 
-    /// The bare v2 request, as members of 3.4 and before understand it.
+    /// Encodes a bare v2 request, the format that 3.4 and older understand.
     pub fn encode(&self, id: u64) -> Vec<u8> {
         let (method, path, val) = match self {
             Self::SetAttributes {
@@ -104,7 +103,7 @@ impl LegacyRequest {
             Self::SetVersion(version) => ("PUT", "/0/version".to_owned(), version.to_string()),
             Self::Other { method, path } => (method.as_str(), path.clone(), String::new()),
         };
-        let request = Bare {
+        let request = BareRequest {
             id,
             method: method.into(),
             path: path.into(),
@@ -160,8 +159,8 @@ enum Value<'a> {
     Number,
 }
 
-/// The next protobuf field: its number, its value and what follows. `None` at the end and for
-/// anything malformed.
+/// Returns the next protobuf field's number and value, and the remaining bytes. Returns `None` at
+/// the end or for malformed input.
 fn next_field(data: &[u8]) -> Option<(u64, Value<'_>, &[u8])> {
     let (tag, rest) = varint(data)?;
     match tag & 7 {
@@ -195,7 +194,7 @@ mod tests {
     use super::*;
     use crate::requests::{publish_request, version_request};
 
-    /// A v2 request the way 3.5 encodes it: every scalar is there, zero or not.
+    /// Encodes a v2 request as 3.5 does, with every scalar field present even if zero.
     fn encoded(method: &str, path: &str, val: &str) -> Vec<u8> {
         let mut out = vec![0x08, 42];
         for (tag, text) in [(0x12, method), (0x1a, path), (0x22, val)] {
@@ -246,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn requests_round_trip() {
         for request in [
             LegacyRequest::SetAttributes {
                 member_id: 0xab,
@@ -263,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_users_need_not_be_text() {
+    fn user_values_need_not_be_utf8() {
         let mut data = encoded("PUT", "/1/a", "xy");
         let value = data.iter().position(|byte| *byte == b'x').unwrap();
         data[value] = 0xff;
@@ -273,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn todays_requests_are_no_legacy_ones() {
+    fn current_requests_are_not_legacy() {
         let requests = [
             publish_request(1, 2, "m", &[]),
             version_request(1, Version::V3_6),
@@ -293,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn rejects_invalid_values() {
         for (path, val) in [("/0/version", "x"), ("/0/members/1/attributes", "{")] {
             assert!(
                 LegacyRequest::decode(&encoded("PUT", path, val)).is_err(),
@@ -304,7 +303,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_panic(bytes in prop::collection::vec(any::<u8>(), 0..80)) {
+        fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..80)) {
             let _ = is_legacy_entry(&bytes);
             let _ = LegacyRequest::decode(&bytes);
         }

@@ -1,13 +1,13 @@
-//! Who belongs to the cluster and at which version it works.
+//! Cluster membership and versions.
 //!
-//! Everything here is decided by the log alone: conf changes, member attributes, cluster version and
-//! downgrade jobs. The types are plain values; the apply thread owns the [`Membership`] and hands
-//! copies of it to readers.
+//! The log alone determines this state, through conf changes, member attributes, the cluster
+//! version and downgrade jobs. The types are plain values: the apply thread owns the [`Membership`]
+//! and gives readers copies.
 //!
-//! Architecture invariant: no network, no clock, no threads, no gRPC. Records are written through the
-//! small [`backend::Records`] trait, names are resolved by a function the caller passes in.
+//! Architecture invariant: no network, clock, threads or gRPC. Records are written through the
+//! [`backend::Records`] trait, and host names are resolved by a function that the caller passes in.
 //!
-//! The rules are described in `docs/internals/membership.md`.
+//! See `docs/internals/membership.md` for the rules.
 
 mod change;
 mod conf_state;

@@ -1,4 +1,4 @@
-//! One member and its JSON forms.
+//! The member record and its JSON encodings.
 
 use gotext::{Escape, push_json_string};
 use serde_json::{Map, Value};
@@ -9,20 +9,20 @@ use crate::member_id;
 /// One member of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
-    /// Never 0 for a real member.
+    /// The member ID; never 0 for a real member.
     pub id: u64,
-    /// Where other members reach it.
+    /// URLs for peer traffic.
     pub peer_urls: Vec<String>,
-    /// A learner gets the log but has no vote.
+    /// Whether the member is a learner, which replicates the log but does not vote.
     pub is_learner: bool,
-    /// Empty until the member has published itself: it was added but never started.
+    /// The name; empty until the member has started and published its attributes.
     pub name: String,
-    /// Where clients reach it; empty until published.
+    /// URLs for client traffic; empty until published.
     pub client_urls: Vec<String>,
 }
 
 impl Member {
-    /// A voter with an id made from its URLs; see [`member_id`]. The URLs are kept sorted.
+    /// Creates a voter whose ID is derived by [`member_id`]. The URLs are stored sorted.
     pub fn new(name: &str, peer_urls: &[String], token: &str, added_at: Option<i64>) -> Self {
         let mut sorted = peer_urls.to_vec();
         sorted.sort_unstable();
@@ -34,12 +34,13 @@ impl Member {
         }
     }
 
-    /// Whether the member has ever run: it has a name.
+    /// Returns whether the member has ever started, that is, has published a name.
     pub fn is_started(&self) -> bool {
         !self.name.is_empty()
     }
 
-    /// The record as etcd stores and sends it, byte for byte: `{"id":…,"peerURLs":[…],…}`.
+    /// Serializes the record byte for byte as etcd stores and sends it:
+    /// `{"id":…,"peerURLs":[…],…}`.
     pub fn to_json(&self) -> String {
         let mut out = String::with_capacity(128);
         self.push_json(&mut out);
@@ -51,7 +52,7 @@ impl Member {
         out.push('}');
     }
 
-    /// The object without its closing brace, for keys that follow.
+    /// Appends the object without its closing brace, so that more keys can follow.
     pub(crate) fn push_open_json(&self, out: &mut String) {
         out.push_str("{\"id\":");
         out.push_str(&self.id.to_string());
@@ -70,7 +71,7 @@ impl Member {
         }
     }
 
-    /// Reads the JSON record; unknown keys are ignored, missing ones are empty.
+    /// Parses the JSON record. Unknown keys are ignored, and missing ones are empty.
     pub fn from_json(bytes: &[u8]) -> Result<Self, String> {
         Self::from_map(&object(bytes)?)
     }
@@ -85,7 +86,7 @@ impl Member {
         })
     }
 
-    /// Reads a JSON list of members, as other members answer `/members`.
+    /// Parses a JSON list of members, as returned by `/members`.
     pub fn list_from_json(bytes: &[u8]) -> Result<Vec<Self>, String> {
         match serde_json::from_slice(bytes) {
             Ok(Value::Null) => Ok(Vec::new()),
@@ -99,7 +100,7 @@ impl Member {
         }
     }
 
-    /// A JSON list of members in the given order, without a newline.
+    /// Serializes members as a JSON list in the given order, without a newline.
     pub fn list_to_json<'a>(members: impl IntoIterator<Item = &'a Self>) -> String {
         let mut out = String::from("[");
         for member in members {
@@ -112,8 +113,8 @@ impl Member {
         out
     }
 
-    /// The member as Go's `%+v` prints it inside error texts.
-    pub(crate) fn go_text(&self) -> String {
+    /// Formats the member like Go's `%+v`, for error messages.
+    pub(crate) fn to_go_string(&self) -> String {
         format!(
             "&{{ID:{:x} RaftAttributes:{{PeerURLs:[{}] IsLearner:{}}} Attributes:{{Name:{} ClientURLs:[{}]}}}}",
             self.id,
@@ -125,7 +126,7 @@ impl Member {
     }
 }
 
-/// `{"name":…,"clientURLs":[…]}` as Go writes a member's published half.
+/// Serializes a member's published attributes as etcd does: `{"name":…,"clientURLs":[…]}`.
 pub fn attributes_json(name: &str, client_urls: &[String]) -> String {
     let mut out = String::from("{");
     if !name.is_empty() {
@@ -143,7 +144,7 @@ pub fn attributes_json(name: &str, client_urls: &[String]) -> String {
     out
 }
 
-/// `{"peerURLs":[…],"isLearner":true}` as Go writes the half that raft agrees on.
+/// Serializes a member's Raft attributes as etcd does: `{"peerURLs":[…],"isLearner":true}`.
 pub fn raft_attributes_json(member: &Member) -> String {
     let mut out = String::from("{\"peerURLs\":");
     push_strings(&mut out, &member.peer_urls);
@@ -161,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_those_of_etcd() {
+    fn records_match_etcd() {
         let mut member = Member {
             id: 10_276_657_743_932_975_437,
             peer_urls: vec!["http://localhost:2380".to_owned()],
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn reading_is_as_lenient_as_gos() {
+    fn parsing_is_as_lenient_as_go() {
         let member = Member::from_json(
             br#"{"ID":18446744073709551615,"peerURLs":null,"new":{"x":[1]},"NAME":"n"}"#,
         );
@@ -208,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_go_both_ways() {
+    fn lists_round_trip() {
         let members = [
             Member::new("a", &["http://a:1".to_owned()], "t", None),
             Member::default(),
@@ -221,7 +222,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_back(
+        fn records_round_trip(
             id: u64, learner: bool, name in ".{0,12}",
             peers in prop::collection::vec(".{0,12}", 0..3),
             clients in prop::collection::vec(".{0,12}", 0..3),
@@ -233,7 +234,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_panic(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
+        fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
             let _ = Member::from_json(&bytes);
             let _ = Member::list_from_json(&bytes);
         }

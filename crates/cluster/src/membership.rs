@@ -1,4 +1,4 @@
-//! Members, removed ids, cluster version and downgrade, as the log has made them.
+//! Membership state: members, removed IDs, the cluster version and the downgrade job.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,23 +15,23 @@ pub(crate) const CLUSTER_VERSION_KEY: &str = "clusterVersion";
 const DOWNGRADE_KEY: &str = "downgrade";
 pub(crate) const REMOVED_VALUE: &str = "removed";
 
-/// What does not come from the log.
+/// The inputs to the membership that do not come from the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Id of this member.
+    /// This member's ID.
     pub local_id: u64,
-    /// Id of the cluster.
+    /// The cluster ID.
     pub cluster_id: u64,
-    /// `--max-learners`; must be the same on all members, or they judge a change differently.
+    /// `--max-learners`. It must be equal on all members, or they validate changes differently.
     pub max_learners: usize,
-    /// Version of this program.
+    /// Version of this binary.
     pub server_version: Version,
 }
 
-/// Members, removed ids, cluster version and downgrade job, as the log has made them so far.
+/// The members, removed IDs, cluster version and downgrade job, as of the last applied entry.
 ///
-/// The apply thread owns it and applies entries in order; everybody else gets clones. Memory and
-/// backend say the same at every entry boundary above the consistent index.
+/// The apply thread owns it and applies entries in order; other threads get clones. Memory and
+/// backend agree at every entry boundary above the consistent index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Membership {
     pub(crate) settings: Settings,
@@ -41,34 +41,34 @@ pub struct Membership {
     pub(crate) downgrade: Downgrade,
 }
 
-/// How the cluster version moved.
+/// A change of the cluster version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionChange {
-    /// What it was.
+    /// The previous version, if any.
     pub from: Option<Version>,
-    /// What it is.
+    /// The new version.
     pub to: Version,
 }
 
 impl VersionChange {
-    /// Whether the version went down, so that a disk snapshot must be forced: only then can the
-    /// storage follow.
+    /// Returns whether the version decreased. A Raft snapshot must then be forced before the
+    /// storage version can be lowered.
     pub fn is_downgrade(&self) -> bool {
         self.from.is_some_and(|from| self.to < from)
     }
 }
 
-/// What became of a member's published attributes.
+/// The result of publishing a member's attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttributesOutcome {
-    /// Name and client URLs are replaced.
+    /// The name and client URLs were replaced.
     Updated,
-    /// The member was removed in the meantime; nothing happens.
+    /// The member has been removed, so the update was skipped.
     MemberRemoved,
 }
 
 impl Membership {
-    /// A cluster nobody has joined yet.
+    /// Creates an empty membership.
     pub fn new(settings: Settings) -> Self {
         Self {
             settings,
@@ -79,7 +79,7 @@ impl Membership {
         }
     }
 
-    /// A cluster as somebody describes it.
+    /// Creates a membership from its parts.
     pub fn of(
         settings: Settings,
         members: impl IntoIterator<Item = Member>,
@@ -95,8 +95,8 @@ impl Membership {
         }
     }
 
-    /// What the backend holds, at start or after a snapshot from the leader. Fails when a record is
-    /// damaged or the cluster works at a version above this program's.
+    /// Loads the membership from the backend, at startup or after a snapshot from the leader. Fails
+    /// if a record is corrupt or the cluster version is higher than this binary's.
     pub fn load(settings: Settings, source: &dyn Source) -> Result<Self, FatalError> {
         let mut loaded = Self::new(settings);
         loaded.load_members(source)?;
@@ -136,7 +136,7 @@ impl Membership {
             Some(id) => {
                 self.removed.insert(id);
             }
-            None => failed = Some(bad_record(Bucket::MembersRemoved, key, "no id".to_owned())),
+            None => failed = Some(bad_record(Bucket::MembersRemoved, key, "invalid member ID".to_owned())),
         };
         source
             .for_each(Bucket::MembersRemoved, visit)
@@ -144,7 +144,7 @@ impl Membership {
         failed.map_or(Ok(()), Err)
     }
 
-    /// Logs what was loaded, the way etcd does at start.
+    /// Logs the loaded members and version, as etcd does at startup.
     pub fn log_recovered(&self) {
         let Settings {
             local_id,
@@ -168,77 +168,77 @@ impl Membership {
         }
     }
 
-    /// Id of this member.
+    /// Returns this member's ID.
     pub fn local_id(&self) -> u64 {
         self.settings.local_id
     }
 
-    /// Id of the cluster.
+    /// Returns the cluster ID.
     pub fn cluster_id(&self) -> u64 {
         self.settings.cluster_id
     }
 
-    /// The values given at creation.
+    /// Returns the settings given at creation.
     pub fn settings(&self) -> Settings {
         self.settings
     }
 
-    /// One member.
+    /// Returns the member with this ID.
     pub fn member(&self, id: u64) -> Option<&Member> {
         self.members.get(&id)
     }
 
-    /// This member, once the log has added it.
+    /// Returns the local member, once the log has added it.
     pub fn local(&self) -> Option<&Member> {
         self.member(self.settings.local_id)
     }
 
-    /// All members in the order of their ids.
+    /// Iterates over all members in ID order.
     pub fn members(&self) -> impl DoubleEndedIterator<Item = &Member> + Clone {
         self.members.values()
     }
 
-    /// Members with a vote, in the order of their ids.
+    /// Iterates over the voters in ID order.
     pub fn voters(&self) -> impl DoubleEndedIterator<Item = &Member> + Clone {
         self.members().filter(|m| !m.is_learner)
     }
 
-    /// Whether this member has the only vote.
+    /// Returns whether member `id` is the only voter.
     pub fn is_last_voter(&self, id: u64) -> bool {
         self.voters().map(|member| member.id).eq([id])
     }
 
-    /// How many members there are.
+    /// Returns the number of members.
     pub fn len(&self) -> usize {
         self.members.len()
     }
 
-    /// Whether the log has added nobody yet.
+    /// Returns whether there are no members.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// Ids that must never come back.
+    /// Iterates over the removed IDs, which must never be reused.
     pub fn removed(&self) -> impl Iterator<Item = u64> + '_ {
         self.removed.iter().copied()
     }
 
-    /// Whether the id belonged to a member that was removed.
+    /// Returns whether the ID belongs to a removed member.
     pub fn is_removed(&self, id: u64) -> bool {
         self.removed.contains(&id)
     }
 
-    /// The version the cluster works at; `None` until the leader has set one.
+    /// Returns the cluster version, or `None` until the leader has set one.
     pub fn version(&self) -> Option<Version> {
         self.version
     }
 
-    /// The downgrade job.
+    /// Returns the downgrade job.
     pub fn downgrade(&self) -> Downgrade {
         self.downgrade
     }
 
-    /// Voters and learners as raft needs them at start.
+    /// Returns the voters and learners as a Raft conf state.
     pub fn conf_state(&self) -> ConfState {
         let ids = |learner: bool| {
             self.members()
@@ -253,12 +253,12 @@ impl Membership {
         }
     }
 
-    /// The body of `/members`: a JSON list in the order of the ids, without a newline.
+    /// Returns the body of `/members`: a JSON list in ID order, without a newline.
     pub fn members_json(&self) -> String {
         Member::list_to_json(self.members())
     }
 
-    /// Judges a change; the answer is the same on every member with the same `--max-learners`.
+    /// Validates a change. The result is the same on every member with the same `--max-learners`.
     pub fn validate(&self, change: &Change) -> Result<(), Error> {
         let id = change.member_id();
         if self.is_removed(id) {
@@ -312,12 +312,12 @@ impl Membership {
         }
     }
 
-    /// Carries a change out.
+    /// Applies a change and returns its effect on the peer transport.
     ///
-    /// With [`Persist::Backend`] it must have passed [`Membership::validate`] and raft must already
-    /// have taken it. With [`Persist::MemoryOnly`] (a replayed entry) members are not added, removed
-    /// promoted or given other addresses again — memory was loaded from a backend that knows the end of
-    /// the story — but the effect on connections is reported all the same, for those that are members.
+    /// With [`Persist::Backend`], the change must have passed [`Membership::validate`] and been
+    /// applied to Raft. With [`Persist::MemoryOnly`] (a replayed entry), members are not added,
+    /// removed, promoted or updated, because memory was loaded from a backend that already reflects
+    /// the entry. The effect on the transport is still reported.
     pub fn apply(&mut self, change: &Change, mut persist: Persist<'_>) -> Effect {
         match change {
             Change::Add { member, .. } => self.add(member, &mut persist),
@@ -354,7 +354,8 @@ impl Membership {
                 "added member"
             );
         }
-        // A replayed one may have been refused in its time, or be of a member that has left since.
+        // A replayed addition may have been rejected originally, or the member may have been
+        // removed since.
         if member.id == local_id || !self.members.contains_key(&member.id) {
             Effect::None
         } else {
@@ -433,8 +434,8 @@ impl Membership {
         let Some(member) = self.members.get_mut(&id) else {
             return Effect::None;
         };
-        // Memory was loaded from a backend that knows the last update. A replayed one may even be one that was
-        // refused when its turn was, because the member did not exist yet.
+        // The backend already reflects the latest update. A replayed one may even have been
+        // rejected originally, because the member did not exist yet.
         let message = if persist.is_memory_only() {
             "ignored already updated member"
         } else {
@@ -457,7 +458,7 @@ impl Membership {
         }
     }
 
-    /// A member has published its name and client URLs.
+    /// Applies a member's published name and client URLs.
     pub fn set_attributes(
         &mut self,
         id: u64,
@@ -494,7 +495,7 @@ impl Membership {
         Err(FatalError::MemberUnknown(id))
     }
 
-    /// The cluster agrees on a version, given as text in the log.
+    /// Sets the cluster version from its string form in the log.
     pub fn set_version(
         &mut self,
         text: &str,
@@ -530,7 +531,7 @@ impl Membership {
         Ok(VersionChange { from, to })
     }
 
-    /// The cluster begins (`enabled`) or ends a downgrade job.
+    /// Starts a downgrade job if `enabled` is set, and ends it otherwise.
     pub fn set_downgrade(
         &mut self,
         enabled: bool,
@@ -570,12 +571,12 @@ impl Membership {
         Err(FatalError::ServerTooOld { server, cluster })
     }
 
-    /// The cluster as Go prints it inside error texts.
+    /// Formats the cluster as etcd does in error messages.
     pub(crate) fn describe<'a>(
         cluster_id: u64,
         members: impl Iterator<Item = &'a Member>,
     ) -> String {
-        let members: Vec<String> = members.map(Member::go_text).collect();
+        let members: Vec<String> = members.map(Member::to_go_string).collect();
         format!(
             "{{ClusterID:{cluster_id:x} Members:[{}] RemovedMemberIDs:[]}}",
             members.join(" ")
@@ -606,12 +607,12 @@ fn read_id(key: &[u8]) -> Option<u64> {
 }
 
 fn read_member(key: &[u8], value: &[u8]) -> Result<Member, String> {
-    let id = read_id(key).ok_or("no id")?;
+    let id = read_id(key).ok_or("invalid member ID")?;
     let member = Member::from_json(value)?;
     if member.id == id {
         Ok(member)
     } else {
-        Err("record of another member".to_owned())
+        Err("member ID does not match the key".to_owned())
     }
 }
 

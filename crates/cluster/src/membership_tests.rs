@@ -44,7 +44,7 @@ fn update(id: u64, url: &str) -> Change {
     }
 }
 
-/// Members 1 and 2 vote, 3 learns, 9 was removed.
+/// Returns a membership with voters 1 and 2, learner 3 and removed member 9.
 fn sample() -> (Membership, MapRecords) {
     let mut membership = Membership::new(settings());
     let mut records = MapRecords::default();
@@ -56,7 +56,7 @@ fn sample() -> (Membership, MapRecords) {
 }
 
 #[test]
-fn changes_are_judged_as_in_etcd() {
+fn changes_are_validated_as_in_etcd() {
     let (membership, _) = sample();
     let clash = |id| Change::Add {
         member: Member {
@@ -66,7 +66,7 @@ fn changes_are_judged_as_in_etcd() {
         },
         as_learner: false,
     };
-    // A learner that raft gets as a voter does not count against the limit.
+    // A learner record that Raft adds as a voter does not count against the limit.
     let odd_learner = Change::Add {
         member: member(5, true),
         as_learner: false,
@@ -94,7 +94,7 @@ fn changes_are_judged_as_in_etcd() {
 }
 
 #[test]
-fn the_last_member_with_a_vote_stays() {
+fn last_voter_cannot_be_removed() {
     let (mut membership, mut records) = sample();
     let persist = Persist::Backend(&mut records);
     membership.apply(&Change::Remove(2), persist);
@@ -106,7 +106,7 @@ fn the_last_member_with_a_vote_stays() {
 }
 
 #[test]
-fn records_are_those_of_etcd() {
+fn records_match_etcd() {
     let (mut membership, mut records) = sample();
     assert_eq!(
         records.text(Bucket::Members, "3"),
@@ -158,7 +158,7 @@ fn effects_name_the_peers_to_connect() {
 }
 
 #[test]
-fn replayed_entries_leave_members_and_backend_alone() {
+fn replayed_entries_do_not_change_members_or_backend() {
     let (mut membership, records) = sample();
     let before = membership.clone();
     for (change, effect) in [
@@ -170,7 +170,7 @@ fn replayed_entries_leave_members_and_backend_alone() {
     ] {
         assert_eq!(membership.apply(&change, Persist::MemoryOnly), effect);
     }
-    // Perhaps it was refused in its time: the backend knows.
+    // The update may have been rejected originally, so the stored URLs are used.
     let urls = &before.member(2).unwrap().peer_urls;
     let effect = membership.apply(&update(2, "http://old:1"), Persist::MemoryOnly);
     assert!(matches!(effect, Effect::UpdatePeer(m) if m.peer_urls == *urls));
@@ -186,7 +186,7 @@ fn replayed_entries_leave_members_and_backend_alone() {
 }
 
 #[test]
-fn attributes_of_removed_members_are_skipped_of_unknown_ones_fatal() {
+fn attributes_are_skipped_for_removed_and_fatal_for_unknown_members() {
     let (mut membership, _) = sample();
     let mut set = |id| membership.set_attributes(id, "x", &[], Persist::MemoryOnly);
     assert_eq!(set(9), Ok(AttributesOutcome::MemberRemoved));
@@ -222,7 +222,7 @@ fn raft_gets_voters_and_learners_in_order() {
 }
 
 #[test]
-fn damaged_records_stop_the_member() {
+fn corrupt_records_fail_to_load() {
     for (bucket, key, value) in [
         (Bucket::Members, "1", "{"),
         (Bucket::Members, "zz", r#"{"id":1}"#),
@@ -261,7 +261,7 @@ fn any_change() -> impl Strategy<Value = Change> {
 }
 
 proptest! {
-    /// Memory and backend never differ, ids are never reused, URLs never shared.
+    /// Memory and backend always agree, IDs are never reused, and peer URLs are unique.
     #[test]
     fn memory_and_backend_agree(changes in prop::collection::vec(any_change(), 0..40)) {
         let mut membership = Membership::new(settings());

@@ -1,13 +1,13 @@
-//! Records of members and versions.
+//! Persistence of membership records.
 
 use backend::{Bucket, Records};
 use bytes::Bytes;
 
-/// Whether an entry's effects still have to reach the backend.
+/// Whether an entry's effects must be written to the backend.
 pub enum Persist<'a> {
     /// The entry's index is above the consistent index: write the records.
     Backend(&'a mut dyn Records),
-    /// The entry is replayed and its records are already in the backend: only memory follows.
+    /// The entry is replayed and the backend already has its records: update only memory.
     MemoryOnly,
 }
 
@@ -37,7 +37,7 @@ pub(crate) mod testing {
 
     use super::*;
 
-    /// A backend made of a map.
+    /// An in-memory backend for tests.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub(crate) struct MapRecords(pub(crate) BTreeMap<(Bucket, Vec<u8>), Vec<u8>>);
 

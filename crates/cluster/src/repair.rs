@@ -4,8 +4,9 @@
 //! restore` up to 3.4 and `--force-new-cluster` left former members in it, and 3.5.1 to 3.5.19 did not record
 //! promotions or names. Later releases inherited those records.
 //!
-//! A record is changed only if one of these bugs explains the difference and no evidence contradicts the result. The
-//! outcome depends on the files alone, never on flags. See `docs/internals/membership.md`.
+//! A record is changed only if one of these bugs explains the difference and no evidence
+//! contradicts the result. The outcome depends only on the files, never on flags. See
+//! `docs/internals/membership.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +34,8 @@ pub struct StoredMembers {
 }
 
 impl StoredMembers {
-    /// Completes `members`, which were loaded from `database` at consistent index `index`.
+    /// Reads the remaining metadata from `database`, from which `members` was loaded at consistent
+    /// index `index`.
     pub fn read(members: Membership, index: u64, database: &dyn Source) -> Self {
         let conf_state = database.get(Bucket::Meta, CONF_STATE).ok().flatten();
         let storage = detect_storage_version(database);
@@ -45,14 +47,14 @@ impl StoredMembers {
         }
     }
 
-    /// Whether the `members` bucket agrees with the stored conf state, if there is one.
+    /// Returns whether the `members` bucket agrees with the stored conf state, if there is one.
     pub fn matches_conf_state(&self) -> bool {
         let in_bucket = roles(&self.members.conf_state());
         let stored = self.conf_state.as_ref();
         stored.is_none_or(|state| roles(state) == in_bucket)
     }
 
-    /// Whether the id is or was a member.
+    /// Returns whether the ID belongs to a current or removed member.
     pub(crate) fn knows(&self, id: u64) -> bool {
         self.members.member(id).is_some() || self.members.is_removed(id)
     }
@@ -88,7 +90,7 @@ pub struct Evidence<'a> {
 pub struct Review {
     /// The stored membership with all proven repairs.
     pub members: Membership,
-    /// Ids on which the evidence conflicts. Their records are unchanged.
+    /// IDs for which the evidence conflicts. Their records are unchanged.
     pub disputed: Vec<u64>,
     /// Voters that the database has lost. The member may have committed entries with too small a quorum, so restoring
     /// the records does not make it safe to rejoin.
@@ -153,7 +155,7 @@ impl Evidence<'_> {
         review
     }
 
-    /// Decides on one id. `logged` is its record according to the snapshot and the log.
+    /// Reviews one ID. `logged` is its record according to the snapshot and the log.
     fn review_member(
         &self,
         id: u64,
@@ -186,7 +188,8 @@ impl Evidence<'_> {
         }
     }
 
-    /// Whether a known bug can leave role `from` in the database while the log has role `to`.
+    /// Returns whether a known bug can leave role `from` in the database while the log has role
+    /// `to`.
     fn is_explained(&self, id: u64, from: Option<Role>, to: Option<Role>) -> bool {
         match (from, to) {
             // A leftover member was added before a restore, or its removal is in the log.
@@ -226,8 +229,8 @@ impl Evidence<'_> {
         self.end >= self.stored.index
     }
 
-    /// The membership at `end` according to the snapshot and the log, and whether a conf change after the snapshot was
-    /// accepted. `None` if they do not determine it.
+    /// Returns the membership at `end` according to the snapshot and the log, and whether a conf
+    /// change after the snapshot was accepted. Returns `None` if they do not determine it.
     fn replay(&self) -> Option<(Membership, bool)> {
         let (snapshot, database) = (self.snapshot, &self.stored.members);
         if snapshot.index > 0 && snapshot.conf_state.voters.is_empty() {
@@ -253,8 +256,9 @@ impl Evidence<'_> {
         has_voter.then_some((members, is_changed))
     }
 
-    /// Voters that the log adds and never removes, and that neither the database nor the snapshot knows. An earlier
-    /// Stele release deleted such records when it replayed the log under the wrong learner limit.
+    /// Returns the voters that the log adds and never removes, and that neither the database nor
+    /// the snapshot has. An earlier Stele release deleted such records when it replayed the log
+    /// under the wrong learner limit.
     fn lost_voters(&self) -> Vec<Member> {
         let (log, end) = (self.log, self.end);
         if !log.additions(end).any(|member| member.is_learner) {
@@ -262,7 +266,7 @@ impl Evidence<'_> {
         }
         let in_snapshot = roles(&self.snapshot.conf_state);
         let recorded = self.stored.conf_state.as_ref();
-        // A promotion alone proves nothing: etcd 3.4 and 3.5 propose it for any id.
+        // A promotion by itself proves nothing: etcd 3.4 and 3.5 propose it for any ID.
         let has_voted = |id: u64| {
             recorded.is_some_and(|state| state.voters.contains(&id))
                 || log.contains(0..=end, &Change::Promote(id)) && log.has_published(id)
@@ -284,13 +288,13 @@ impl Evidence<'_> {
 }
 
 impl Review {
-    /// Whether all evidence confirms the database.
+    /// Returns whether all evidence confirms the database.
     pub fn confirms(&self, stored: &StoredMembers) -> bool {
         self.disputed.is_empty() && self.lost_voters.is_empty() && self.members == stored.members
     }
 
     /// Explains why the member must not start and how to recover; `None` if no voter is lost.
-    pub fn refusal(&self) -> Option<String> {
+    pub fn startup_error(&self) -> Option<String> {
         let ids = self.lost_voters.iter().map(|m| Hex(m.id).to_string());
         let ids: Vec<String> = ids.collect();
         (!ids.is_empty()).then(|| {
@@ -306,7 +310,8 @@ impl Review {
         })
     }
 
-    /// The membership including the lost voters, so that `--force-new-cluster` can remove them through the log.
+    /// Returns the membership including the lost voters, so that `--force-new-cluster` can remove
+    /// them through the log.
     pub fn with_lost_voters(mut self) -> Membership {
         let lost = self.lost_voters.into_iter().map(|m| (m.id, m));
         self.members.members.extend(lost);
@@ -335,54 +340,55 @@ fn hex_list(ids: &[u64]) -> Json<Vec<String>> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Corrections {
     /// Former members that the database still lists.
-    pub strangers: Vec<u64>,
+    pub former_members: Vec<u64>,
     /// Members that the database lacks.
     pub missing: Vec<u64>,
     /// Members with the wrong learner flag.
-    pub votes: Vec<u64>,
-    /// The writes that repair the database. They also cover names, URLs, removed ids and the cluster version.
+    pub wrong_role: Vec<u64>,
+    /// The writes that repair the database. They also cover names, URLs, removed IDs and the
+    /// cluster version.
     pub ops: Vec<Op>,
 }
 
 impl Corrections {
-    /// The writes that turn `database` into `truth`.
-    pub fn between(database: &Membership, truth: &Membership) -> Self {
-        let mut found = Self::default();
+    /// Computes the writes that turn `database` into `repaired`.
+    pub fn between(database: &Membership, repaired: &Membership) -> Self {
+        let mut corrections = Self::default();
         for member in database.members() {
-            if truth.member(member.id).is_none() {
-                found.strangers.push(member.id);
-                found.delete(Bucket::Members, member.id);
+            if repaired.member(member.id).is_none() {
+                corrections.former_members.push(member.id);
+                corrections.delete(Bucket::Members, member.id);
             }
         }
-        for member in truth.members() {
+        for member in repaired.members() {
             let stored = database.member(member.id);
             match stored {
-                None => found.missing.push(member.id),
+                None => corrections.missing.push(member.id),
                 Some(stored) if stored.is_learner != member.is_learner => {
-                    found.votes.push(member.id);
+                    corrections.wrong_role.push(member.id);
                 }
                 Some(_) => {}
             }
             if stored != Some(member) {
-                found.put(Bucket::Members, member.id, member.to_json());
+                corrections.put(Bucket::Members, member.id, member.to_json());
             }
         }
-        for id in database.removed.difference(&truth.removed) {
-            found.delete(Bucket::MembersRemoved, *id);
+        for id in database.removed.difference(&repaired.removed) {
+            corrections.delete(Bucket::MembersRemoved, *id);
         }
-        for id in truth.removed.difference(&database.removed) {
-            found.put(Bucket::MembersRemoved, *id, REMOVED_VALUE.to_owned());
+        for id in repaired.removed.difference(&database.removed) {
+            corrections.put(Bucket::MembersRemoved, *id, REMOVED_VALUE.to_owned());
         }
-        if let Some(version) = truth.version
-            && database.version != truth.version
+        if let Some(version) = repaired.version
+            && database.version != repaired.version
         {
-            found.ops.push(Op::Put {
+            corrections.ops.push(Op::Put {
                 bucket: Bucket::Cluster,
                 key: Bytes::from_static(CLUSTER_VERSION_KEY.as_bytes()),
                 value: version.to_string().into(),
             });
         }
-        found
+        corrections
     }
 
     /// Commits the corrections atomically and logs them as a warning.
@@ -391,9 +397,9 @@ impl Corrections {
             return Ok(());
         }
         tracing::warn!(
-            "former-members" = %hex_list(&self.strangers),
+            "former-members" = %hex_list(&self.former_members),
             "missing-members" = %hex_list(&self.missing),
-            "members-with-wrong-vote" = %hex_list(&self.votes),
+            "members-with-wrong-vote" = %hex_list(&self.wrong_role),
             "changed-records" = self.ops.len(),
             "repaired the members in the database from snapshot and log"
         );

@@ -191,7 +191,7 @@ fn a_deleted_learner_is_restored_only_if_it_has_published() {
     files.bucket().retain(|id, _| *id < 5);
     assert_eq!(files.corrections().missing, [5]);
     assert_eq!(files.review().disputed, [6]);
-    assert!(files.review().refusal().is_none());
+    assert!(files.review().startup_error().is_none());
 }
 
 #[test]
@@ -217,8 +217,8 @@ fn a_promotion_that_the_database_missed_is_repaired() {
             files.take_snapshot();
         }
         files.bucket().get_mut(&5).unwrap().is_learner = true;
-        let found = files.corrections();
-        assert_eq!((found.votes, found.ops.len()), (vec![5], 1));
+        let corrections = files.corrections();
+        assert_eq!((corrections.wrong_role, corrections.ops.len()), (vec![5], 1));
     }
 }
 
@@ -234,7 +234,7 @@ fn a_repair_never_contradicts_the_current_conf_state() {
 }
 
 #[test]
-fn a_member_that_the_log_added_is_not_taken_for_a_leftover() {
+fn member_added_by_the_log_is_not_a_leftover() {
     let mut files = with_raised_limit();
     files.apply(&[Change::Promote(5)]);
     files.take_snapshot();
@@ -251,8 +251,8 @@ fn a_restore_replaces_the_old_members_despite_a_stale_conf_state() {
     *files.bucket() = BTreeMap::from([(7, voter(7))]);
     files.stored.members.removed = BTreeSet::from([1, 9]);
     files.stored.conf_state = Some(files.stored.members.conf_state());
-    let found = files.corrections();
-    assert_eq!((found.strangers, found.missing), (vec![7], vec![1]));
+    let corrections = files.corrections();
+    assert_eq!((corrections.former_members, corrections.missing), (vec![7], vec![1]));
     assert_eq!(files.review().members.removed, BTreeSet::from([9]));
 }
 
@@ -283,12 +283,12 @@ fn names_and_version_of_old_logs_are_found() {
 }
 
 #[test]
-fn a_snapshot_without_a_document_still_decides_who_votes() {
+fn snapshot_without_v2_store_still_determines_voters() {
     let mut files = Files::new();
     files.take_snapshot();
     files.snapshot.document = None;
     files.bucket().insert(2, voter(2));
-    assert_eq!(files.corrections().strangers, [2]);
+    assert_eq!(files.corrections().former_members, [2]);
     files.snapshot.conf_state.voters = vec![1, 2, 3];
     assert_eq!(files.lost_voters(), [3]);
     files.snapshot.conf_state.voters.clear();
@@ -303,7 +303,7 @@ enum Event {
     Snapshot,
 }
 
-/// Each addition has a new id, as in a real cluster; peer URLs repeat.
+/// Each addition has a new ID, as in a real cluster; peer URLs repeat.
 fn any_history() -> impl Strategy<Value = Vec<Event>> {
     let event = |(at, (kind, id, url)): (usize, (u8, u64, usize))| {
         let peer_urls = vec![format!("http://m{url}:1")];

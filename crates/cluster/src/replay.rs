@@ -12,12 +12,12 @@ use api::raftpb::{ConfChange, Entry, EntryType};
 use bytes::Bytes;
 use prost::Message as _;
 
-use crate::legacy::has_member;
+use crate::legacy::has_any_field;
 use crate::{Change, LegacyRequest, Member, Membership, StoredMembers, is_legacy_entry};
 
 /// Fields of `InternalRaftRequest` that concern the membership: a v2 request, the cluster version, a member's
 /// attributes.
-const ABOUT_MEMBERS: [u64; 3] = [2, 1300, 1301];
+const MEMBERSHIP_FIELDS: [u64; 3] = [2, 1300, 1301];
 
 /// The effect of one entry on the membership.
 #[derive(Clone, Debug)]
@@ -27,7 +27,7 @@ enum Step {
 }
 
 impl Step {
-    /// `None` for other entries, including malformed ones: the apply thread reports those.
+    /// Returns `None` for unrelated entries and for malformed ones, which the apply thread reports.
     fn of(entry: &Entry) -> Option<Self> {
         match EntryType::try_from(entry.r#type).ok()? {
             EntryType::ConfChange => {
@@ -50,18 +50,18 @@ impl Replay {
         Self(membership.clone())
     }
 
-    /// Takes the next entry into account.
-    pub fn follow(&mut self, entry: &Entry) {
+    /// Applies the next entry to the prediction.
+    pub fn apply(&mut self, entry: &Entry) {
         match Step::of(entry) {
             Some(Step::Change(change)) if self.0.validate(&change).is_ok() => {
-                carry_out(&mut self.0, &change);
+                apply_change(&mut self.0, &change);
             }
-            Some(Step::Request(request)) => publish(&mut self.0, &request),
+            Some(Step::Request(request)) => apply_request(&mut self.0, &request),
             _ => {}
         }
     }
 
-    /// The membership after all entries.
+    /// Returns the membership after all entries.
     pub fn finish(self) -> Membership {
         self.0
     }
@@ -85,11 +85,13 @@ impl MemberLog {
         }
     }
 
-    /// Whether the entry at `index`, which adds a learner, passed the learner limit. `None` for other entries, and if
-    /// the outcome is not recorded because the database has not applied the entry.
+    /// Returns whether the entry at `index`, which adds a learner, passed the learner limit.
+    /// Returns `None` for other entries, and if the database has not applied the entry and so does
+    /// not record the outcome.
     pub fn learner_accepted(&self, index: u64, stored: &StoredMembers) -> Option<bool> {
         let id = self.changes(index..=index).find_map(added_learner)?;
-        // An id is a hash of the peer URLs and the time in seconds, so an immediate retry as a voter has the same id.
+        // An ID is a hash of the peer URLs and the time in seconds, so an immediate retry as a
+        // voter has the same ID.
         let is_voter = stored.members.member(id).is_some_and(|m| !m.is_learner);
         let adds_voter = |change: &Change| match change {
             Change::Add { member, as_learner } => member.id == id && !as_learner,
@@ -98,7 +100,8 @@ impl MemberLog {
         if is_voter && self.changes(index..=u64::MAX).any(adds_voter) {
             return Some(false);
         }
-        // An accepted id stays in the database forever, as a member or as removed. Only a member can publish.
+        // An accepted ID stays in the database forever, as a member or as removed. Only a member
+        // can publish.
         let is_accepted = stored.knows(id) || self.has_published(id);
         (is_accepted || index <= stored.index).then_some(is_accepted)
     }
@@ -114,11 +117,11 @@ impl MemberLog {
         let mut is_changed = false;
         for (index, step) in self.steps.iter().filter(|(at, _)| range.contains(at)) {
             match step {
-                Step::Request(request) => publish(members, request),
+                Step::Request(request) => apply_request(members, request),
                 Step::Change(change) => {
                     let is_over_limit = self.learner_accepted(*index, stored) == Some(false);
                     if !is_over_limit && members.validate(change).is_ok() {
-                        carry_out(members, change);
+                        apply_change(members, change);
                         is_changed = true;
                     }
                 }
@@ -127,7 +130,7 @@ impl MemberLog {
         is_changed
     }
 
-    /// The conf changes in a range of indexes, accepted or not.
+    /// Iterates over the conf changes in a range of indexes, accepted or not.
     pub(crate) fn changes(&self, range: RangeInclusive<u64>) -> impl Iterator<Item = &Change> {
         let first = self.steps.partition_point(|(at, _)| at < range.start());
         let steps = self.steps[first..].iter();
@@ -139,7 +142,7 @@ impl MemberLog {
             })
     }
 
-    /// The members that entries up to `end` propose to add.
+    /// Iterates over the members that entries up to `end` propose to add.
     pub(crate) fn additions(&self, end: u64) -> impl Iterator<Item = &Member> {
         self.changes(0..=end).filter_map(|change| match change {
             Change::Add { member, .. } => Some(member),
@@ -147,12 +150,13 @@ impl MemberLog {
         })
     }
 
-    /// Whether an entry in `range` proposes this change.
+    /// Returns whether an entry in `range` proposes this change.
     pub(crate) fn contains(&self, range: RangeInclusive<u64>, change: &Change) -> bool {
         self.changes(range).any(|logged| logged == change)
     }
 
-    /// Whether the member has published its attributes, which proves that it joined the cluster.
+    /// Returns whether the member has published its attributes, which proves that it joined the
+    /// cluster.
     pub(crate) fn has_published(&self, id: u64) -> bool {
         self.steps.iter().any(|(_, step)| {
             matches!(step, Step::Request(LegacyRequest::SetAttributes { member_id, .. }) if *member_id == id)
@@ -171,14 +175,14 @@ fn added_learner(change: &Change) -> Option<u64> {
     .then(|| change.member_id())
 }
 
-/// What an entry of the log says about the cluster itself.
+/// Decodes the attribute or cluster version request in a normal entry, if there is one.
 fn request(data: &Bytes) -> Option<LegacyRequest> {
     let about_cluster = |request: &LegacyRequest| !matches!(request, LegacyRequest::Other { .. });
     if is_legacy_entry(data) {
         let decoded = LegacyRequest::decode(data).ok();
         return decoded.map(|(_, request)| request).filter(about_cluster);
     }
-    if !has_member(data, &ABOUT_MEMBERS) {
+    if !has_any_field(data, &MEMBERSHIP_FIELDS) {
         return None;
     }
     let request = InternalRaftRequest::decode(data.clone()).ok()?;
@@ -197,8 +201,8 @@ fn request(data: &Bytes) -> Option<LegacyRequest> {
     request.filter(about_cluster)
 }
 
-fn carry_out(now: &mut Membership, change: &Change) {
-    let members = &mut now.members;
+fn apply_change(membership: &mut Membership, change: &Change) {
+    let members = &mut membership.members;
     match change {
         Change::Add { member, .. } => {
             members.insert(member.id, member.clone());
@@ -208,7 +212,7 @@ fn carry_out(now: &mut Membership, change: &Change) {
         }
         Change::Remove(id) => {
             members.remove(id);
-            now.removed.insert(*id);
+            membership.removed.insert(*id);
         }
         Change::Update { id, peer_urls } => {
             let urls = peer_urls.clone();
@@ -217,19 +221,19 @@ fn carry_out(now: &mut Membership, change: &Change) {
     }
 }
 
-fn publish(now: &mut Membership, request: &LegacyRequest) {
+fn apply_request(membership: &mut Membership, request: &LegacyRequest) {
     match request {
         LegacyRequest::SetAttributes {
             member_id,
             name,
             client_urls,
         } => {
-            if let Some(member) = now.members.get_mut(member_id) {
+            if let Some(member) = membership.members.get_mut(member_id) {
                 member.name.clone_from(name);
                 member.client_urls.clone_from(client_urls);
             }
         }
-        LegacyRequest::SetVersion(version) => now.version = Some(*version),
+        LegacyRequest::SetVersion(version) => membership.version = Some(*version),
         LegacyRequest::Other { .. } => {}
     }
 }

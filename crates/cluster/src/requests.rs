@@ -1,4 +1,4 @@
-//! Entries as members of etcd propose them, for tests.
+//! Builders for the membership requests that etcd proposes, for tests.
 
 use api::etcdserverpb::{InternalRaftRequest, RequestHeader};
 use api::membershippb::{
@@ -18,7 +18,7 @@ fn with_header(request: u64) -> InternalRaftRequest {
     }
 }
 
-/// The proposal by which a member publishes its name and client URLs, under request id `request`.
+/// Builds the proposal that publishes a member's name and client URLs, with request ID `request`.
 pub fn publish_request(
     request: u64,
     member_id: u64,
@@ -38,7 +38,7 @@ pub fn publish_request(
     }
 }
 
-/// The leader's proposal of a cluster version; its patch is written as 0.
+/// Builds the leader's proposal of a cluster version, with patch version 0.
 pub fn version_request(request: u64, version: Version) -> InternalRaftRequest {
     let ver = version.cluster().to_string();
     InternalRaftRequest {
@@ -47,7 +47,7 @@ pub fn version_request(request: u64, version: Version) -> InternalRaftRequest {
     }
 }
 
-/// The proposal that begins a downgrade job, or ends it when `downgrade` is the default one.
+/// Builds the proposal that starts a downgrade job, or ends it if `downgrade` is the default.
 pub fn downgrade_request(request: u64, downgrade: &Downgrade) -> InternalRaftRequest {
     let ver = downgrade
         .target()
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_are_encoded_as_observed() {
+    fn request_encoding_matches_etcd() {
         let version = version_request(1, Version::new(3, 7, 2)).encode_to_vec();
         assert_eq!(version, b"\xa2\x06\x02\x08\x01\xa2\x51\x07\x0a\x053.7.0");
         let begin = downgrade_request(1, &Downgrade::to(Version::V3_6)).encode_to_vec();

@@ -1,4 +1,4 @@
-//! The version of the stored data, and the way from one to another.
+//! Storage version detection and migration.
 
 use api::etcdserverpb::InternalRaftRequest;
 use api::raftpb::{Entry, EntryType};
@@ -11,27 +11,27 @@ use crate::{FatalError, Version};
 const TERM_KEY: &[u8] = b"term";
 const STORAGE_VERSION_KEY: &[u8] = b"storageVersion";
 
-/// Why a storage version cannot be told or changed; `Display` is etcd's text.
+/// Why a storage version cannot be detected or changed. `Display` gives etcd's message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StorageVersionError {
-    /// A fresh backend, or one of 3.4: it says nothing about its version yet.
+    /// The backend is new or from 3.4, and records no version yet.
     #[error("cannot detect storage schema version: missing term information")]
     MissingTerm,
-    /// No rules are known for this version.
+    /// No migration rules are known for this version.
     #[error("version \"{0}\" is not supported")]
     Unsupported(Version),
-    /// Majors cannot be migrated.
+    /// Migration between major versions is not supported.
     #[error("changing major storage version is not supported")]
     MajorChange,
-    /// A snapshot must be taken first.
+    /// The WAL has entries that the target cannot replay; a snapshot must be taken first.
     #[error(
         "cannot downgrade storage, WAL contains newer entries, as the target version ({target}) \
          is lower than the version ({found}) detected from WAL logs"
     )]
     NewerWal {
-        /// Wanted version.
+        /// The target version.
         target: Version,
-        /// What the entries need.
+        /// The minimum version that the entries require.
         found: Version,
     },
     /// The log could not be read.
@@ -42,10 +42,10 @@ pub enum StorageVersionError {
     Read(#[from] FatalError),
 }
 
-/// One step of a migration: a change of the `meta` bucket, to be committed at once.
+/// One migration step: a change to the `meta` bucket that must be committed immediately.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetaChange {
-    /// The version the storage has after this step.
+    /// The storage version after this step.
     pub version: Version,
     /// Key in the `meta` bucket.
     pub key: Bytes,
@@ -70,7 +70,8 @@ impl From<MetaChange> for Op {
     }
 }
 
-/// The version of the stored data: what `storageVersion` says, else 3.5 when a term is recorded.
+/// Returns the storage version: the `storageVersion` record, or 3.5 if there is none but a term is
+/// stored.
 pub fn detect_storage_version(source: &dyn Source) -> Result<Version, StorageVersionError> {
     let get = |key| {
         source
@@ -78,7 +79,7 @@ pub fn detect_storage_version(source: &dyn Source) -> Result<Version, StorageVer
             .map_err(|e| FatalError::Read(e.to_string()))
     };
     let recorded = get(STORAGE_VERSION_KEY)?;
-    // An unreadable record counts as none.
+    // An unparsable record counts as absent.
     let recorded = recorded.and_then(|v| std::str::from_utf8(&v).ok()?.parse().ok());
     if let Some(version) = recorded {
         return Ok(version);
@@ -91,16 +92,17 @@ pub fn detect_storage_version(source: &dyn Source) -> Result<Version, StorageVer
     }
 }
 
-/// Whether a program of version `server` may open data of version `storage`: it must know the rules
-/// of every minor between them.
+/// Checks that a binary of version `server` can open data of version `storage`. It must know the
+/// rules of every minor version between them.
 pub fn check_storage_version(storage: Version, server: Version) -> Result<(), StorageVersionError> {
     plan_storage_migration(storage, server.cluster(), server, None).map(|_| ())
 }
 
-/// The steps from one storage version to another, one minor at a time; empty when they are equal.
+/// Plans the migration between two storage versions, one minor version per step. The plan is empty
+/// if they are equal.
 ///
-/// `wal` is what the entries behind the last disk snapshot need (see [`wal_version`]); going below
-/// it is refused, because the older program would have to replay them.
+/// `wal` is the version required by the entries after the last Raft snapshot (see [`wal_version`]).
+/// A downgrade below it is rejected, because the older binary would have to replay them.
 pub fn plan_storage_migration(
     from: Version,
     to: Version,
@@ -124,7 +126,7 @@ pub fn plan_storage_migration(
     while at != to.minor {
         at = if at < to.minor { at + 1 } else { at - 1 };
         let version = Version::new(from.major, at, 0);
-        // Before 3.6 there was no record.
+        // The record does not exist before 3.6.
         let value = (version >= Version::V3_6).then(|| Bytes::from(version.to_string()));
         steps.push(MetaChange {
             version,
@@ -135,7 +137,7 @@ pub fn plan_storage_migration(
     Ok(steps)
 }
 
-/// The lowest version that understands all these entries; `None` when there are none.
+/// Returns the lowest version that understands all these entries, or `None` if there are none.
 pub fn wal_version<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Option<Version> {
     entries.into_iter().map(entry_version).max()
 }
@@ -147,7 +149,7 @@ fn entry_version(entry: &Entry) -> Version {
         Ok(EntryType::ConfChangeV2) => return Version::V3_4,
         _ => {}
     }
-    // What is no request of today was written by 3.5 or older and is no newer than that.
+    // Anything else is a legacy v2 request from 3.5 or older, which needs no newer release.
     let Ok(request) = InternalRaftRequest::decode(entry.data.clone()) else {
         return V3_0;
     };
@@ -208,19 +210,19 @@ mod tests {
     }
 
     #[test]
-    fn newer_data_are_refused() {
-        let refused = |text: &str| {
+    fn rejects_newer_data() {
+        let check = |text: &str| {
             check_storage_version(text.parse().unwrap(), SERVER).map_err(|e| e.to_string())
         };
         for fine in ["3.5.0", "3.6.0", "3.7.0"] {
-            assert_eq!(refused(fine), Ok(()));
+            assert_eq!(check(fine), Ok(()));
         }
         assert_eq!(
-            refused("3.8.0").unwrap_err(),
+            check("3.8.0").unwrap_err(),
             "version \"3.8.0\" is not supported"
         );
         assert_eq!(
-            refused("4.0.0").unwrap_err(),
+            check("4.0.0").unwrap_err(),
             "changing major storage version is not supported"
         );
     }
@@ -252,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_say_which_version_they_need() {
+    fn wal_version_is_the_highest_required() {
         let entry = |request: &InternalRaftRequest| Entry {
             r#type: 0,
             term: 1,

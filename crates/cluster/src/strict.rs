@@ -1,21 +1,21 @@
-//! Changes that `--strict-reconfig-check` refuses.
+//! Quorum checks of `--strict-reconfig-check`.
 
 use crate::{Error, Member, Membership};
 
-/// A membership change somebody asks for.
+/// A requested membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reconfiguration {
-    /// Add a member with a vote.
+    /// Add a voter.
     AddVoter,
-    /// Add a member without one.
+    /// Add a learner.
     AddLearner,
-    /// Remove this member.
+    /// Remove the member with this ID.
     Remove(u64),
-    /// Give this learner a vote.
+    /// Promote the learner with this ID.
     Promote(u64),
 }
 
-/// How the connection to a member is, seen from here.
+/// The state of the local member's connection to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Link {
     /// Not connected.
@@ -26,11 +26,11 @@ pub enum Link {
     Stable,
 }
 
-/// The rules of `--strict-reconfig-check`: no change may leave the cluster without a quorum of
-/// members that run and are connected. `link` is asked about other members only.
+/// Applies `--strict-reconfig-check`: a change must leave a quorum of started and connected
+/// members. `link` is called only for other members.
 pub fn check_strict(
     membership: &Membership,
-    what: Reconfiguration,
+    change: Reconfiguration,
     link: &dyn Fn(u64) -> Link,
 ) -> Result<(), api::Error> {
     let voters = membership.voters().count();
@@ -58,10 +58,10 @@ pub fn check_strict(
             Err(api::Error::Unhealthy)
         }
     };
-    match what {
+    match change {
         Reconfiguration::AddVoter => {
             let started = started(None);
-            // The step from one member to two has no quorum to protect.
+            // Growing from one member to two has no quorum to protect.
             if !(started == 1 && voters == 1) {
                 enough_started(started, voters + 1)?;
             }
@@ -74,7 +74,7 @@ pub fn check_strict(
             }
             let remaining = membership.voters().filter(|m| m.id != id).count();
             enough_started(started(Some(id)), remaining)?;
-            // Who is down takes nothing from the active quorum.
+            // Removing a member that is down does not reduce the active quorum.
             let is_down = id != membership.local_id() && link(id) == Link::Down;
             connected(is_down || stable > 1 + voters.saturating_sub(1) / 2)
         }
@@ -82,12 +82,12 @@ pub fn check_strict(
     }
 }
 
-/// Whether a learner's log is close enough to the leader's: at least nine tenths of it.
+/// Returns whether a learner's match index is at least 90% of the leader's.
 pub fn is_learner_ready(learner_match: u64, leader_match: u64) -> bool {
     u128::from(learner_match) * 10 >= u128::from(leader_match) * 9
 }
 
-/// The checks of a promotion that need no quorum: the member is there and learns.
+/// Checks that the member exists and is a learner. Quorum is checked by [`check_strict`].
 pub fn check_promotable(member: Option<&Member>) -> Result<(), Error> {
     let member = member.ok_or(Error::IdNotFound)?;
     if member.is_learner {
@@ -108,7 +108,7 @@ mod tests {
     use crate::records::testing::MapRecords;
     use crate::{Change, Persist, Settings, Version};
 
-    /// Voters 1..=n of which the first `started` run, learner 100.
+    /// Returns voters 1..=n, of which the first `started` have started, and learner 100.
     fn cluster(n: u64, started: u64) -> Membership {
         let mut membership = Membership::new(Settings {
             local_id: 1,
@@ -140,7 +140,7 @@ mod tests {
     fn a_quorum_must_stay_started_and_connected() {
         const STARTED: Result<(), api::Error> = Err(api::Error::MemberNotEnoughStarted);
         const UNHEALTHY: Result<(), api::Error> = Err(api::Error::Unhealthy);
-        for (voters, started, stable_up_to, what, want) in [
+        for (voters, started, stable_up_to, change, want) in [
             (1, 1, 1, AddVoter, Ok(())),
             (1, 1, 1, AddLearner, Ok(())),
             (2, 1, 2, AddVoter, STARTED),
@@ -167,10 +167,10 @@ mod tests {
                     Link::Down
                 }
             };
-            let got = check_strict(&cluster(voters, started), what, &link);
+            let got = check_strict(&cluster(voters, started), change, &link);
             assert_eq!(
                 got, want,
-                "{voters} voters, {started} started, {stable_up_to}: {what:?}"
+                "{voters} voters, {started} started, {stable_up_to}: {change:?}"
             );
         }
     }

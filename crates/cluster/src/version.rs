@@ -1,41 +1,41 @@
-//! Versions, and which one a cluster works at.
+//! Versions and the choice of the cluster version.
 
 use std::fmt;
 use std::str::FromStr;
 
 use crate::Downgrade;
 
-/// A semantic version. A pre-release or build suffix is accepted when reading and dropped: every
-/// rule of the cluster looks at major and minor only.
+/// A semantic version. A pre-release or build suffix is accepted and dropped when parsing, because
+/// the cluster's rules use only major and minor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version {
-    /// First number.
+    /// The major version.
     pub major: u32,
-    /// Second number.
+    /// The minor version.
     pub minor: u32,
-    /// Third number; 0 in cluster and storage versions.
+    /// The patch version; 0 in cluster and storage versions.
     pub patch: u32,
 }
 
-/// The text is not of the form `1.2.3[-pre][+build]`.
+/// The string is not of the form `1.2.3[-pre][+build]`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0} is not in dotted-tri format")]
 pub struct VersionError(String);
 
 impl Version {
-    /// The version a cluster starts at while not all members have answered; also the lowest one
-    /// that works together with today's members.
+    /// The initial cluster version while some member's version is unknown. Also the lowest version
+    /// that current releases accept.
     pub const MIN_CLUSTER: Self = Self::new(3, 0, 0);
-    /// The release of etcd that these programs are.
-    pub const RELEASE: Self = Self::of_release(api::RELEASE);
-    /// The oldest version whose members work beside ours.
+    /// The etcd release that these binaries implement.
+    pub const RELEASE: Self = Self::parse_release(api::RELEASE);
+    /// The oldest version that can run in a mixed cluster with Stele.
     pub const V3_4: Self = Self::new(3, 4, 0);
     /// The last version without a storage version record.
     pub const V3_5: Self = Self::new(3, 5, 0);
     /// The first version with a storage version record.
     pub const V3_6: Self = Self::new(3, 6, 0);
 
-    /// `major.minor.patch`.
+    /// Creates the version `major.minor.patch`.
     pub const fn new(major: u32, minor: u32, patch: u32) -> Self {
         Self {
             major,
@@ -44,8 +44,8 @@ impl Version {
         }
     }
 
-    /// Reads the release that stands in the source; anything but digits and dots does not compile there.
-    const fn of_release(text: &str) -> Self {
+    /// Parses the release constant at compile time. Anything but digits and dots fails the build.
+    const fn parse_release(text: &str) -> Self {
         let text = text.as_bytes();
         let mut parts = [0_u32; 3];
         let (mut part, mut at) = (0, 0);
@@ -61,27 +61,27 @@ impl Version {
         Self::new(parts[0], parts[1], parts[2])
     }
 
-    /// The same version with patch 0: what clusters and storage agree on.
+    /// Returns the version with patch 0, the form of cluster and storage versions.
     pub const fn cluster(self) -> Self {
         Self::new(self.major, self.minor, 0)
     }
 
-    /// One minor lower; `None` at minor 0.
+    /// Returns the previous minor version, or `None` at minor 0.
     pub fn previous_minor(self) -> Option<Self> {
         Some(Self::new(self.major, self.minor.checked_sub(1)?, 0))
     }
 
-    /// One minor higher.
+    /// Returns the next minor version.
     pub fn next_minor(self) -> Self {
         Self::new(self.major, self.minor.saturating_add(1), 0)
     }
 
-    /// `3.7`: as clusters are named in logs and answers.
+    /// Formats as `3.7`, the form of cluster versions in logs and responses.
     pub fn short(self) -> String {
         format!("{}.{}", self.major, self.minor)
     }
 
-    /// Reads `3.6` as well as `3.6.0`, as the downgrade command accepts it; the result has patch 0.
+    /// Parses a downgrade target, either `3.6` or `3.6.0`. The result has patch 0.
     pub fn parse_target(text: &str) -> Result<Self, VersionError> {
         text.parse::<Self>()
             .or_else(|_| format!("{text}.0").parse::<Self>())
@@ -119,18 +119,18 @@ fn number(text: &str) -> Option<u32> {
         .flatten()
 }
 
-/// What the leader's version loop should do; see `docs/internals/membership.md`.
+/// The next action of the leader's version monitor; see `docs/internals/membership.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VersionDecision {
     /// Nothing to propose.
     Keep,
     /// Propose this cluster version.
     Set(Version),
-    /// A downgrade is running whose target does not fit: log an error, propose nothing.
+    /// The running downgrade has an invalid target: log an error and propose nothing.
     InvalidDowngradeTarget,
 }
 
-/// The lowest server version of all members; `None` while any of them is unknown.
+/// Returns the lowest server version of all members, or `None` if any is unknown.
 pub fn min_member_version(versions: impl IntoIterator<Item = Option<Version>>) -> Option<Version> {
     let mut lowest = None;
     for version in versions {
@@ -140,15 +140,15 @@ pub fn min_member_version(versions: impl IntoIterator<Item = Option<Version>>) -
     lowest
 }
 
-/// Decides the next cluster version from the current one, the lowest member version (`None` while
-/// some member has not answered) and the downgrade job.
+/// Decides the next cluster version from the current one, the lowest member version (`None` if any
+/// is unknown) and the downgrade job.
 pub fn decide_cluster_version(
     current: Option<Version>,
     min_member: Option<Version>,
     downgrade: &Downgrade,
 ) -> VersionDecision {
     let min_member = min_member.map(Version::cluster);
-    // Data of 2.x have one that means nothing today.
+    // A cluster version from 2.x data is treated as unset.
     let current = current.filter(|version| *version >= Version::MIN_CLUSTER);
     let Some(current) = current else {
         return VersionDecision::Set(min_member.unwrap_or(Version::MIN_CLUSTER));
@@ -174,9 +174,11 @@ pub fn decide_cluster_version(
     }
 }
 
-/// Whether a new member with `server` version may join a cluster whose members (as far as they
-/// answered) report these cluster versions: at least one answered, and every one lies between 3.0
-/// and the own minor, or the minor above it while a downgrade is enabled there.
+/// Returns whether a member of version `server` may join a cluster whose reachable members report
+/// `cluster_versions`.
+///
+/// At least one member must have responded. Every reported version must be between 3.0 and the
+/// server's minor version, or the next minor version while a downgrade is enabled.
 pub fn compatible_with_cluster(
     server: Version,
     cluster_versions: impl IntoIterator<Item = Version>,
@@ -188,14 +190,14 @@ pub fn compatible_with_cluster(
     } else {
         own
     };
-    let mut answered = false;
+    let mut any_responded = false;
     for version in cluster_versions {
         if !(Version::MIN_CLUSTER..=highest).contains(&version.cluster()) {
             return false;
         }
-        answered = true;
+        any_responded = true;
     }
-    answered
+    any_responded
 }
 
 #[cfg(test)]
@@ -256,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn one_silent_member_makes_the_minimum_unknown() {
+    fn one_unknown_version_makes_the_minimum_unknown() {
         assert_eq!(
             min_member_version([Some(v("3.7.0")), Some(v("3.6.9"))]),
             Some(v("3.6.9"))
@@ -266,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn joining_needs_a_fitting_cluster() {
+    fn joining_requires_a_compatible_cluster() {
         let own = v("3.7.3");
         for (versions, downgrading, want) in [
             (vec!["3.7.0"], false, true),

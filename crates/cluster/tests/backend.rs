@@ -1,4 +1,4 @@
-//! Membership in a real database.
+//! Membership tests against a real backend.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! Cost of consensus alone: one voter, a log that discards, a state machine that counts.
+//! Consensus throughput benchmark: one voter, a log that discards writes, and a state machine that
+//! only counts.
 //!
-//! `cargo run --release -p consensus --example throughput [entries] [batch] [bytes] [in flight] [directory]`; with a
-//! directory, the WAL is written there.
+//! Run `cargo run --release -p consensus --example throughput [entries] [batch] [bytes] [in flight]
+//! [directory]`. If a directory is given, a real WAL is written there.
 
 // Measures time.
 #![allow(clippy::disallowed_methods)]
@@ -37,7 +38,7 @@ impl LogStore for NullLog {
     }
 }
 
-/// Applies on the consensus thread: counting costs nothing.
+/// A state machine that only counts, and is cheap enough to run on the consensus thread.
 #[derive(Clone, Default)]
 struct Counter {
     node: Arc<OnceLock<Node>>,
@@ -79,8 +80,8 @@ impl Events for Counter {
     }
 }
 
-/// Processor time of this process.
-fn processor_time() -> Duration {
+/// Returns the CPU time of this process.
+fn cpu_time() -> Duration {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let fields: Vec<&str> = stat
         .rsplit(')')
@@ -109,15 +110,15 @@ fn main() {
     let start = Start::bootstrap(&[(1, Bytes::new())]);
     let log: Box<dyn LogStore> = match args.get(4) {
         None => {
-            core_alone(entries, batch, size);
+            bench_core(entries, batch, size);
             Box::new(NullLog)
         }
         Some(dir) => Box::new(real_log(Path::new(dir), &start)),
     };
-    whole_node(log, start, [entries, batch, in_flight], size);
+    bench_node(log, start, [entries, batch, in_flight], size);
 }
 
-/// A WAL as the server writes it.
+/// Creates a WAL with the server's options.
 fn real_log(dir: &Path, start: &Start) -> WalStore {
     let fs: Arc<dyn Fs> = Arc::new(RealFs);
     let options = wal::Options::default();
@@ -127,8 +128,8 @@ fn real_log(dir: &Path, start: &Start) -> WalStore {
     WalStore::new(wal, Snapshotter::new(fs, dir, Arc::new(wal::NoObserver)))
 }
 
-/// The state machine without threads.
-fn core_alone(entries: u64, batch: u64, size: usize) {
+/// Benchmarks the core without threads.
+fn bench_core(entries: u64, batch: u64, size: usize) {
     let mut core =
         Core::new(Config::new(1), Start::bootstrap(&[(1, Bytes::new())]), 1).expect("a core");
     let settle = |core: &mut Core| {
@@ -149,7 +150,7 @@ fn core_alone(entries: u64, batch: u64, size: usize) {
     settle(&mut core);
     assert_eq!(core.leadership().role, Role::Leader);
     let data = Bytes::from(vec![7; size]);
-    let (wall, before) = (Instant::now(), processor_time());
+    let (wall, before) = (Instant::now(), cpu_time());
     for _ in 0..entries / batch {
         core.propose((0..batch).map(|id| Proposal {
             id,
@@ -161,12 +162,12 @@ fn core_alone(entries: u64, batch: u64, size: usize) {
         "core alone",
         entries,
         wall.elapsed(),
-        processor_time().saturating_sub(before),
+        cpu_time().saturating_sub(before),
     );
 }
 
-/// Both threads and the hand-overs between them.
-fn whole_node(log: Box<dyn LogStore>, start: Start, numbers: [u64; 3], size: usize) {
+/// Benchmarks a node, including both threads and the hand-offs between them.
+fn bench_node(log: Box<dyn LogStore>, start: Start, numbers: [u64; 3], size: usize) {
     let [entries, batch, in_flight] = numbers;
     let counter = Counter::default();
     let wiring = Wiring {
@@ -183,7 +184,7 @@ fn whole_node(log: Box<dyn LogStore>, start: Start, numbers: [u64; 3], size: usi
     counter.wait(2);
     let first = 2;
     let data = Bytes::from(vec![7; size]);
-    let (wall, before) = (Instant::now(), processor_time());
+    let (wall, before) = (Instant::now(), cpu_time());
     let mut sent = 0;
     while sent < entries {
         counter.wait((first + sent + batch).saturating_sub(in_flight));
@@ -203,7 +204,7 @@ fn whole_node(log: Box<dyn LogStore>, start: Start, numbers: [u64; 3], size: usi
         "whole node",
         entries,
         wall.elapsed(),
-        processor_time().saturating_sub(before),
+        cpu_time().saturating_sub(before),
     );
     node.stop();
 }

@@ -1,4 +1,4 @@
-//! What a core is started with.
+//! Configuration and initial state of a core.
 
 use std::time::Duration;
 
@@ -8,50 +8,55 @@ use prost::Message as _;
 
 use crate::{Error, translate};
 
-/// Parameters of raft and of the queues around it. The defaults are etcd's where etcd has one.
+/// Parameters of Raft and its queues. The defaults are etcd's where etcd has one.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Id of this member; 0 and the two highest values are not allowed.
+    /// ID of this member. 0 and the two highest values are reserved.
     pub id: u64,
-    /// Length of a tick; a leader sends a heartbeat every tick (`--heartbeat-interval`).
+    /// Tick interval; a leader sends a heartbeat every tick (`--heartbeat-interval`).
     pub tick: Duration,
-    /// Ticks without a leader before an election; the real number is drawn from `n..2n`
-    /// (`--election-timeout` divided by the tick).
+    /// Ticks without a leader before an election (`--election-timeout` divided by the tick
+    /// interval). The actual timeout is drawn from `n..2n`.
     pub election_ticks: u32,
-    /// Ask whether an election could be won before starting it (`--pre-vote`).
+    /// Whether to run a pre-vote before each election (`--pre-vote`).
     pub pre_vote: bool,
-    /// Upper bound of the entries in one message, in bytes; one entry is always sent.
+    /// Maximum size of the entries in one message, in bytes. At least one entry is always sent.
     pub max_size_per_message: u64,
-    /// Unanswered append messages per follower.
+    /// Maximum number of unacknowledged append messages per follower.
     pub max_inflight_messages: usize,
     /// How long a proposal waits for a leader before it is dropped (the server's request timeout).
     pub hold_proposals: Duration,
-    /// After which time a read index request is sent again.
+    /// Interval at which a pending read index request is resent.
     pub read_resend: Duration,
-    /// After which time waiting read index requests fail.
+    /// Time after which a pending read index request fails.
     pub read_timeout: Duration,
-    /// After how many applied entries the state offered to lagging followers is renewed, and the log compacted.
+    /// Number of applied entries between compactions of the in-memory log. Each compaction also
+    /// refreshes the snapshot offered to lagging followers.
     pub compact_every: u64,
-    /// Applied entries kept in memory for followers that lag (`--snapshot-catchup-entries`).
+    /// Maximum number of applied entries kept in memory for lagging followers
+    /// (`--snapshot-catchup-entries`).
     pub catchup_entries: u64,
-    /// The same in bytes: whichever bound is reached first.
+    /// Maximum size of the applied entries kept in memory for lagging followers, in bytes.
     pub catchup_bytes: usize,
-    /// Bytes of proposals that may wait to be stepped, and of peers' messages; beyond it they are refused.
+    /// Maximum size of queued proposals, and separately of queued peer messages, in bytes. Overflow
+    /// is rejected.
     pub max_queued_bytes: usize,
-    /// Number of proposals, and of messages, that may wait.
+    /// Maximum number of queued proposals, and separately of queued peer messages.
     pub max_queued_items: usize,
-    /// Bytes of entries appended but not yet persisted; beyond it proposals wait.
+    /// Maximum size of entries appended but not yet durable, in bytes. Proposals are held above
+    /// this limit.
     pub max_unpersisted_bytes: usize,
-    /// Bytes of committed entries handed to the apply thread and not yet applied; one batch is always allowed.
+    /// Maximum size of entries handed to the apply thread and not yet applied, in bytes. One batch
+    /// is always allowed.
     pub max_applying_bytes: usize,
-    /// Number of such entries.
+    /// Maximum number of entries handed to the apply thread and not yet applied.
     pub max_applying_entries: usize,
-    /// Seeds the election timeouts and the contexts of read requests. Must be random for every start.
+    /// Seed for election timeouts and read request contexts. Must be random for every start.
     pub seed: u64,
 }
 
 impl Config {
-    /// etcd's defaults: ticks of 100 ms, election after 10, pre-vote on.
+    /// Returns etcd's defaults: 100 ms ticks, an election timeout of 10 ticks, and pre-vote.
     pub fn new(id: u64) -> Self {
         Self {
             id,
@@ -75,7 +80,7 @@ impl Config {
         }
     }
 
-    /// Whole ticks that cover `time`, at least one.
+    /// Converts `time` to ticks, rounding up to at least one.
     pub(crate) fn ticks(&self, time: Duration) -> u64 {
         let tick = self.tick.as_nanos().max(1);
         u64::try_from(time.as_nanos().div_ceil(tick))
@@ -84,32 +89,33 @@ impl Config {
     }
 }
 
-/// A place in the log.
+/// A position in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Position {
     /// Index of the entry; 0 before the first.
     pub index: u64,
-    /// Its term.
+    /// Term of the entry.
     pub term: u64,
 }
 
-/// The state a member starts from: of a new cluster, of one that joins, or read from disk.
+/// The initial Raft state of a member that bootstraps a cluster, joins one or restarts.
 #[derive(Clone, Debug, Default)]
 pub struct Start {
-    /// Members as raft has to see them now. After a restart: from the database, so at its consistent index,
-    /// which may be later than `snapshot`. Empty for a member that joins.
+    /// The current membership. After a restart it comes from the database and reflects its
+    /// consistent index, which may be later than `snapshot`. Empty for a joining member.
     pub conf_state: ConfState,
-    /// The entry up to which `conf_state` contains all changes; later calls of
-    /// [`crate::Node::apply_conf_change`] for older entries change nothing.
+    /// Index up to which `conf_state` reflects all conf changes. [`crate::Node::apply_conf_change`]
+    /// has no effect for entries up to this index.
     pub conf_index: u64,
     /// Term, vote and commit index.
     pub hard_state: HardState,
-    /// The snapshot the log begins behind; index 0 if there is none.
+    /// The snapshot that the log starts after; index 0 if there is none.
     pub snapshot: Position,
-    /// The log behind `snapshot`, without holes.
+    /// The contiguous entries after `snapshot`.
     pub entries: Vec<Entry>,
-    /// Entries up to here are not handed to the apply thread again. At least `snapshot.index`; a value beyond
-    /// the commit index raises that (commits need no sync, so after a crash the database can know more).
+    /// Entries up to this index are not applied again. At least `snapshot.index`. A value above the
+    /// commit index raises it: the commit index is not synced, so the database can be ahead after a
+    /// crash.
     pub applied: u64,
     /// The log may have lost entries that this member acknowledged. The member does not vote or campaign until
     /// [`crate::Node::resume_voting`]; `conf_index` must be the index of its database.
@@ -117,11 +123,13 @@ pub struct Start {
 }
 
 impl Start {
-    /// A founding member of a new cluster. `founders` are (id, JSON of the member), in ascending order of id:
-    /// every founder writes the same entries, so all begin with the same log. The caller saves
-    /// [`Start::entries`] and [`Start::hard_state`] to its WAL before it starts a core.
-    pub fn bootstrap(founders: &[(u64, Bytes)]) -> Self {
-        let entries: Vec<Entry> = founders
+    /// Returns the state of an initial member of a new cluster.
+    ///
+    /// `initial_members` holds the ID and JSON record of each initial member, in ascending ID
+    /// order, so that all of them write the same log. The caller saves [`Start::entries`] and
+    /// [`Start::hard_state`] to its WAL before starting a core.
+    pub fn bootstrap(initial_members: &[(u64, Bytes)]) -> Self {
+        let entries: Vec<Entry> = initial_members
             .iter()
             .zip(1..)
             .map(|((id, context), index)| {
@@ -139,7 +147,7 @@ impl Start {
                 }
             })
             .collect();
-        let voters = founders.iter().map(|founder| founder.0).collect();
+        let voters = initial_members.iter().map(|member| member.0).collect();
         Self {
             conf_state: ConfState {
                 voters,
@@ -155,9 +163,9 @@ impl Start {
         }
     }
 
-    /// What was read from the WAL at `recovered.snapshot`, with the members the database knows at its
-    /// consistent index. As in etcd, all committed entries behind the snapshot are handed to the apply
-    /// thread again; it knows which of them it has applied.
+    /// Returns the state of a restarting member: the WAL from `recovered.snapshot` on, and the
+    /// database's membership at its consistent index. As in etcd, all committed entries after the
+    /// snapshot are handed to the apply thread again, which skips those it has already applied.
     pub fn recovered(
         recovered: wal::Recovered,
         conf_state: ConfState,
@@ -178,7 +186,8 @@ impl Start {
         }
     }
 
-    /// Drops the entries up to `index`, which the database must contain: a member that needs them gets a snapshot.
+    /// Drops the entries up to `index`, which the database must contain. A follower that needs them
+    /// gets a snapshot.
     pub fn skip_to(&mut self, index: u64) {
         let count = self.entries.partition_point(|entry| entry.index <= index);
         if let Some(last) = self.entries.drain(..count).next_back() {
@@ -190,14 +199,14 @@ impl Start {
         }
     }
 
-    /// Index of the last entry.
+    /// Returns the index of the last entry.
     pub fn last_index(&self) -> u64 {
         self.snapshot.index + self.entries.len() as u64
     }
 
-    /// Checks what raft takes for granted, so that a damaged log is an error and not a panic; raises the commit
-    /// index to `applied`.
-    pub(crate) fn checked(mut self, config: &Config) -> Result<Self, Error> {
+    /// Validates what `raft` assumes, so that a corrupt log is an error rather than a panic. Raises
+    /// the commit index to `applied`.
+    pub(crate) fn validated(mut self, config: &Config) -> Result<Self, Error> {
         if config.id == 0 || config.id >= u64::MAX - 1 {
             return Err(Error::Start(format!(
                 "member id {:x} is reserved",
@@ -210,8 +219,8 @@ impl Start {
                 self.snapshot
             )));
         }
-        // What a log held behind the place of a received snapshot is still in the WAL when nothing was
-        // appended after it. Entries of a lower term than the snapshot's cannot belong behind it.
+        // If nothing was appended after a received snapshot, the WAL still holds the old entries
+        // beyond its index. Entries with a lower term than the snapshot cannot follow it.
         if self
             .entries
             .first()
@@ -246,12 +255,12 @@ impl Start {
         self.hard_state.commit = self.hard_state.commit.max(self.applied);
         if self.hard_state.commit > last.index {
             return Err(Error::Start(format!(
-                "commit index {} lies beyond the last entry {}",
+                "commit index {} is beyond the last entry {}",
                 self.hard_state.commit, last.index
             )));
         }
         if self.hard_state.term < last.term {
-            // Entries of a term whose hard state was lost with them unsynced: nobody heard of a vote in it.
+            // The hard state of this term was lost before its sync, so no peer saw a vote in it.
             self.hard_state.term = last.term;
             self.hard_state.vote = 0;
         }
@@ -265,14 +274,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_founding_entry_is_written_as_observed() {
+    fn bootstrap_entry_matches_etcd_encoding() {
         let json = Bytes::from_static(br#"{"id":5,"peerURLs":[],"name":"m1"}"#);
         let mut want = vec![0x08, 0, 0x10, 0, 0x18, 5, 0x22, json.len() as u8];
         want.extend_from_slice(&json);
         let start = Start::bootstrap(&[(5, json.clone()), (6, json)]);
         assert_eq!(start.entries[0].data, want);
-        let places: Vec<_> = start.entries.iter().map(|e| (e.index, e.term)).collect();
-        assert_eq!(places, [(1, 1), (2, 1)]);
+        let positions: Vec<_> = start.entries.iter().map(|e| (e.index, e.term)).collect();
+        assert_eq!(positions, [(1, 1), (2, 1)]);
         assert_eq!(start.hard_state.commit, 2);
         assert_eq!(start.conf_state.voters, [5, 6]);
     }

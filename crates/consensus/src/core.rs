@@ -1,10 +1,11 @@
-//! Raft without threads, clock and I/O: inputs in, [`Output`] out. The same calls with the same seed give the same
-//! outputs, so whole clusters can be simulated.
+//! Deterministic Raft core without threads, clock or I/O.
 //!
-//! The driver calls any number of inputs, then [`Core::poll`], and does what the output says. It must report every
-//! [`Persist`] job, in order, with [`Core::persisted`], and every applied entry with [`Core::applied`].
+//! The same inputs with the same seed produce the same [`Output`], so whole clusters can be
+//! simulated. The driver supplies any number of inputs, calls [`Core::poll`] and acts on the
+//! output. It must report every [`Persist`] job, in order, with [`Core::persisted`], and every
+//! applied entry with [`Core::applied`].
 //!
-//! Architecture invariant: nothing here blocks, reads a clock or draws random numbers.
+//! Architecture invariant: nothing here blocks, reads a clock or uses an entropy source.
 
 mod catch_up;
 mod inbound;
@@ -27,77 +28,79 @@ use crate::{
     transitions, translate,
 };
 
-/// How much longer than usual the log may get for a follower that is being sent a snapshot. One that takes longer than
-/// that gets another.
-const PATIENCE: usize = 4;
+/// Factor by which the log may exceed `Config::catchup_bytes` while a follower is being sent a
+/// snapshot. A follower that falls further behind needs another snapshot.
+const PAUSED_COMPACTION_BYTES_FACTOR: usize = 4;
 
-/// A step whose messages wait for the disk.
+/// A Ready whose messages are held until it is durable.
 #[derive(Debug)]
 struct Unpersisted {
-    /// Number of the job.
+    /// Number of the persist job.
     number: u64,
-    /// Ready number to acknowledge with it; later Readies without anything to write ride along.
+    /// Ready number to acknowledge when the job is durable. Covers later Readies that had nothing
+    /// to write.
     ready: u64,
-    /// Messages that say something the disk does not hold yet.
+    /// Messages that depend on state that is not durable yet.
     messages: Vec<eraftpb::Message>,
     /// A received snapshot, to be applied once it is durable.
     snapshot: Option<Snapshot>,
-    /// Term or vote changed.
-    vote: bool,
-    /// Size of the entries.
+    /// Whether the term or vote changed.
+    vote_changed: bool,
+    /// Size of the entries in bytes.
     bytes: usize,
-    /// The tick at which it was given to the disk.
-    since: u64,
+    /// The tick at which the job was submitted.
+    submitted_at: u64,
 }
 
-/// One member's raft.
+/// The Raft state machine of one member.
 pub struct Core {
     config: Config,
     epoch: u64,
     node: RawNode<LogStorage>,
     rng: Rng,
     ticks: u64,
-    /// What was last reported.
+    /// The leadership that was last reported.
     leadership: Leadership,
-    /// Drawn anew whenever this (role, term, leader) changes.
+    /// The election timeout in ticks, and the (role, term, leader) it was drawn for.
     election_timeout: (usize, (StateRole, u64, u64)),
-    /// The latest term, vote and commit index raft gave out.
+    /// The latest term, vote and commit index from `raft`.
     hard_state: HardState,
-    /// Its commit index went into no job yet.
+    /// Whether the commit index in `hard_state` is not yet part of a persist job.
     commit_unsaved: bool,
     commit_saved_at: u64,
     unpersisted: VecDeque<Unpersisted>,
     unpersisted_bytes: usize,
-    /// The tick at which leadership was last handed on because of the disk.
-    fled_at: u64,
-    /// A Ready that could not be acknowledged yet, see [`Core::removed_leader`].
+    /// The tick of the last leadership transfer caused by a stalled disk.
+    stall_transfer_at: u64,
+    /// A durable Ready that could not be acknowledged yet; see [`Core::removed_leader`].
     unacknowledged: Option<u64>,
     window: Window,
     proposals: Proposals,
-    /// Proposed changes of the members. A leader takes one at a time.
-    changes: Proposals,
+    /// Proposed conf changes. A leader accepts one at a time.
+    conf_changes: Proposals,
     reads: Reads,
-    /// A leader was known since the start.
-    met_leader: bool,
+    /// Whether a leader has been known since startup.
+    has_seen_leader: bool,
     /// The term whose first commit was reported.
     committed_term: u64,
-    /// Last applied configuration change, or the snapshot that brought the present configuration.
+    /// Index of the last applied conf change, or of the snapshot that set the current
+    /// configuration.
     conf_index: u64,
     compaction_paused: bool,
     campaign_wanted: bool,
-    /// The term in which a leader took entries for stored here that are not; 0 if none did.
+    /// The term whose leader counts on entries that this member has lost; 0 if none.
     lost_in_term: u64,
     /// Set while the member recovers from an incomplete log.
     catch_up: Option<CatchUp>,
-    /// What inputs produced before the next poll.
+    /// Output accumulated since the last poll.
     out: Output,
 }
 
 impl Core {
-    /// Starts from `start`. `epoch` marks the jobs of this core; it must differ from those of earlier cores whose
-    /// jobs may still be under way.
+    /// Creates a core. `epoch` tags its persist jobs and must differ from the epochs of earlier
+    /// cores whose jobs may still be in flight.
     pub fn new(config: Config, start: Start, epoch: u64) -> Result<Self, Error> {
-        let start = start.checked(&config)?;
+        let start = start.validated(&config)?;
         let hard_state = start.hard_state;
         let storage = LogStorage::new(
             start.snapshot,
@@ -108,7 +111,7 @@ impl Core {
         let node = RawNode::new(
             &raft_config(&config, start.applied),
             storage,
-            &transitions::discard(),
+            &transitions::discard_logger(),
         )
         .map_err(|error| Error::Start(error.to_string()))?;
         let leadership = Leadership {
@@ -119,8 +122,8 @@ impl Core {
         tracing::info!(target: "raft", "{:x} became follower at term {}", config.id, leadership.term);
         let mut core = Self {
             epoch,
-            // Members with equal seeds must not time out in step, or they split the vote term after term. The id is hashed so
-            // that it cannot cancel against a seed that was derived from it.
+            // Members with equal seeds must not time out in lockstep, or they split the vote in
+            // every term. The ID is hashed so that it cannot cancel out a seed derived from it.
             rng: Rng::new(config.seed ^ Rng::new(config.id).next()),
             ticks: 0,
             leadership,
@@ -130,22 +133,22 @@ impl Core {
             commit_saved_at: 0,
             unpersisted: VecDeque::new(),
             unpersisted_bytes: 0,
-            fled_at: 0,
+            stall_transfer_at: 0,
             unacknowledged: None,
             window: Window::new(
                 start.applied,
                 config.max_applying_bytes,
                 config.max_applying_entries,
             ),
-            proposals: held(&config),
-            changes: held(&config),
+            proposals: new_proposal_queue(&config),
+            conf_changes: new_proposal_queue(&config),
             reads: Reads::new(
                 config.id,
                 config.seed,
                 config.ticks(config.read_resend),
                 config.ticks(config.read_timeout),
             ),
-            met_leader: false,
+            has_seen_leader: false,
             committed_term: 0,
             conf_index: start.conf_index.max(start.snapshot.index),
             compaction_paused: false,
@@ -159,23 +162,23 @@ impl Core {
             config,
         };
         if core.node.raft.commit_to_current_term() {
-            // Not now, but before the restart.
+            // The first commit of this term happened before the restart.
             core.committed_term = core.leadership.term;
         }
         core.redraw_election_timeout();
         Ok(core)
     }
 
-    /// One tick of the clock passed.
+    /// Advances the logical clock by one tick.
     pub fn tick(&mut self) {
         self.ticks += 1;
         if self.node.raft.state == StateRole::Leader || self.may_campaign() {
             self.node.tick();
         }
         self.tick_catch_up();
-        self.flee_stalled_disk();
+        self.transfer_if_disk_stalled();
         self.proposals.expire(self.ticks, &mut self.out.dropped);
-        self.changes.expire(self.ticks, &mut self.out.dropped);
+        self.conf_changes.expire(self.ticks, &mut self.out.dropped);
         let (context, outcome) = self.reads.tick(self.ticks);
         self.out.reads.extend(outcome);
         if let Some(context) = context {
@@ -184,7 +187,7 @@ impl Core {
         self.redraw_election_timeout();
     }
 
-    /// Lets election time pass without anything else: at start, where nobody can be leading yet.
+    /// Fast-forwards only the election timer. Used at startup, when there cannot be a leader yet.
     pub fn advance_election_ticks(&mut self, ticks: u32) {
         for _ in 0..ticks.min(self.config.election_ticks) {
             if self.node.raft.state != StateRole::Leader && self.may_campaign() {
@@ -193,12 +196,12 @@ impl Core {
         }
     }
 
-    /// Campaigns as soon as that is possible, without waiting for the election timeout.
+    /// Campaigns as soon as possible, without waiting for the election timeout.
     pub fn campaign(&mut self) {
         self.campaign_wanted = true;
     }
 
-    /// Appends entries, or passes them on to the leader.
+    /// Queues proposals to be appended or forwarded to the leader.
     pub fn propose(&mut self, proposals: impl IntoIterator<Item = Proposal>) {
         for proposal in proposals {
             let entry = eraftpb::Entry {
@@ -211,7 +214,7 @@ impl Core {
         }
     }
 
-    /// Proposes a change of the members; `change.id` is reported if it is dropped.
+    /// Proposes a conf change. `change.id` is reported if it is dropped.
     pub fn propose_conf_change(&mut self, change: &ConfChange) {
         let entry = translate::entry_in(api::raftpb::Entry {
             r#type: api::raftpb::EntryType::ConfChange as i32,
@@ -219,31 +222,32 @@ impl Core {
             index: 0,
             data: prost::Message::encode_to_vec(change).into(),
         });
-        if let Err(id) = self.changes.push(Some(change.id), entry, self.ticks) {
+        if let Err(id) = self.conf_changes.push(Some(change.id), entry, self.ticks) {
             self.out.dropped.extend(id);
         }
     }
 
-    /// Asks for an index that covers everything committed before this call; answered under the given ids.
+    /// Requests a read index that covers everything committed before this call. The outcome is
+    /// reported under `ids`.
     pub fn read_index(&mut self, ids: &[u64]) {
         self.reads.add(ids);
     }
 
-    /// Asks the leader (this member) to hand over to `to`.
+    /// Transfers leadership to `to`, if this member is the leader.
     pub fn transfer_leader(&mut self, to: u64) {
-        // A follower would pass it on; etcd's API never asks one.
+        // A follower would forward the request, which etcd's API never needs.
         if self.node.raft.state == StateRole::Leader {
             self.node.transfer_leader(to);
             self.redraw_election_timeout();
         }
     }
 
-    /// Messages to this member got lost on the way.
+    /// Reports that messages to member `id` were lost.
     pub fn report_unreachable(&mut self, id: u64) {
         self.node.report_unreachable(id);
     }
 
-    /// The snapshot asked for by a `MsgSnap` was sent, or could not be sent.
+    /// Reports whether the snapshot requested by a `MsgSnap` was sent.
     pub fn report_snapshot(&mut self, id: u64, ok: bool) {
         let status = if ok {
             SnapshotStatus::Finish
@@ -253,7 +257,7 @@ impl Core {
         self.node.report_snapshot(id, status);
     }
 
-    /// Everything up to job `number` of epoch `epoch` is durable.
+    /// Reports that all jobs up to `number` of epoch `epoch` are durable.
     pub fn persisted(&mut self, epoch: u64, number: u64) {
         if epoch != self.epoch {
             return;
@@ -271,7 +275,7 @@ impl Core {
             };
             ready = Some(job.ready);
             self.unpersisted_bytes -= job.bytes;
-            // Only the last one matters: it replaces the others.
+            // The last snapshot supersedes earlier ones.
             snapshot = job.snapshot.or(snapshot);
             messages.extend(job.messages);
         }
@@ -279,25 +283,26 @@ impl Core {
             self.unacknowledged = Some(ready);
             self.acknowledge();
         }
-        self.send(without_overtaken(messages));
+        self.send(drop_superseded_acks(messages));
         if let Some(snapshot) = snapshot {
-            self.hand_snapshot(snapshot);
+            self.deliver_snapshot(snapshot);
         }
     }
 
-    /// Tells raft what is durable. Not while it leads without being a member: it would look for its own progress.
+    /// Reports durable Readies to `raft`. Deferred on a removed leader, where `raft` would panic
+    /// looking up its own progress.
     fn acknowledge(&mut self) {
         if self.removed_leader() {
             return;
         }
         if let Some(ready) = self.unacknowledged.take() {
-            // Raft was told before that it was taken; done it is when it is durable.
+            // The Ready was advanced asynchronously; it completes only now that it is durable.
             failpoint::pass!(raftBeforeAdvance);
             self.node.on_persist_ready(ready);
         }
     }
 
-    /// The state machine has applied everything up to `index`.
+    /// Reports that the state machine has applied everything up to `index`.
     pub fn applied(&mut self, index: u64) {
         if index <= self.window.applied() {
             return;
@@ -315,15 +320,17 @@ impl Core {
         }
     }
 
-    /// Applies the configuration change of the entry at `index`; `None` if the state machine refused it. A change
-    /// the configuration already contains is left out. Returns the members as raft sees them, which is ahead
-    /// of the entry if a later snapshot was received.
+    /// Applies the conf change at `index`; `change` is `None` if the state machine rejected it. A
+    /// change that the configuration already reflects is skipped.
+    ///
+    /// Returns Raft's conf state, which is ahead of the entry if a later snapshot was received.
     pub fn apply_conf_change(
         &mut self,
         index: u64,
         change: Option<&ConfChange>,
     ) -> Result<ConfState, String> {
-        // Raft takes over the members of a received snapshot at once, long before the state machine gets there.
+        // `raft` adopts a received snapshot's membership immediately, before the state machine
+        // does.
         if let Some(snapshot) = self.node.snap() {
             self.conf_index = self.conf_index.max(snapshot.get_metadata().index);
         }
@@ -341,9 +348,9 @@ impl Core {
         Ok(self.conf_state())
     }
 
-    /// Adopts the configuration of a database that is ahead of the last snapshot, as of entry `index`. The state machine skips
-    /// the entries up to there, so their changes would never reach raft. As at a restart, a committed configuration is safe to
-    /// use early.
+    /// Adopts the configuration of a database that is ahead of the last snapshot, as of entry
+    /// `index`. The state machine skips the entries up to `index`, so their conf changes would
+    /// never reach Raft. As at a restart, a committed configuration is safe to use early.
     pub fn adopt_configuration(&mut self, index: u64, wanted: &ConfState) -> Result<(), String> {
         let received = self
             .node
@@ -379,17 +386,17 @@ impl Core {
         Ok(())
     }
 
-    /// While paused, the log is kept for followers that are being sent a snapshot, up to four times
-    /// [`Config::catchup_bytes`].
+    /// Pauses or resumes log compaction. While paused, the log is retained for followers that are
+    /// being sent a snapshot, up to four times [`Config::catchup_bytes`].
     pub fn pause_compaction(&mut self, paused: bool) {
         self.compaction_paused = paused;
     }
 
-    /// Forgets the log up to `index`, as far as it is applied.
+    /// Compacts the in-memory log up to `index`, but not past the applied index.
     pub fn compact_to(&mut self, index: u64) {
         let applied = self.node.raft.raft_log.applied;
-        let index = index.min(applied).min(self.window.handed());
-        // A follower behind the compacted part needs a snapshot to be offered.
+        let index = index.min(applied).min(self.window.delivered());
+        // A follower that needs compacted entries must be offered a snapshot that covers them.
         if index > self.node.store().snapshot_index() {
             let state = self.node.raft.prs().conf().to_conf_state();
             self.node.mut_store().set_snapshot(index, state);
@@ -397,16 +404,17 @@ impl Core {
         self.node.mut_store().compact(index);
     }
 
-    /// Now and then: renews the offered snapshot and drops old entries.
+    /// Refreshes the offered snapshot and drops old entries, if compaction is due.
     fn compact(&mut self) {
         let applied = self.node.raft.raft_log.applied;
         let due = self.node.store().snapshot_index() + self.config.compact_every;
-        // A change beyond `applied` is already in the configuration; wait until both are in step.
+        // The configuration may include a change beyond `applied`; wait until the two are
+        // consistent.
         if applied < due || self.conf_index > applied {
             return;
         }
         let (entries, bytes) = if self.compaction_paused {
-            (u64::MAX, self.config.catchup_bytes.saturating_mul(PATIENCE))
+            (u64::MAX, self.config.catchup_bytes.saturating_mul(PAUSED_COMPACTION_BYTES_FACTOR))
         } else {
             (self.config.catchup_entries, self.config.catchup_bytes)
         };
@@ -417,67 +425,68 @@ impl Core {
         store.compact(target);
     }
 
-    /// Fails what waits and drops what was held: the member stops.
+    /// Fails pending reads and drops held proposals, for shutdown.
     pub fn close(&mut self) {
         self.proposals.clear(&mut self.out.dropped);
-        self.changes.clear(&mut self.out.dropped);
+        self.conf_changes.clear(&mut self.out.dropped);
         self.out
             .reads
             .extend(self.reads.fail_all(ReadError::Stopped));
     }
 
-    /// The hard state with the newest commit index, for the last write before a stop and for the record of a
-    /// snapshot: the log must say that the snapshot's index is committed, or a restart ignores it.
+    /// Returns the hard state with the latest commit index, for the last write before shutdown and
+    /// for snapshot records. Replay ignores a snapshot record unless the log shows its index as
+    /// committed.
     pub fn hard_state(&self) -> HardState {
         self.hard_state
     }
 
-    /// Whether the newest commit index is in no persist job yet.
+    /// Returns whether the latest commit index is not yet part of a persist job.
     pub fn commit_unsaved(&self) -> bool {
         self.commit_unsaved
     }
 
-    /// Role, leader and term as last reported.
+    /// Returns the role, leader and term as last reported.
     pub fn leadership(&self) -> Leadership {
         self.leadership
     }
 
-    /// Who has this member's vote in the current term; 0 if nobody.
+    /// Returns the member voted for in the current term, or 0.
     pub fn vote(&self) -> u64 {
         self.node.raft.vote
     }
 
-    /// Commit index.
+    /// Returns the commit index.
     pub fn committed(&self) -> u64 {
         self.node.raft.raft_log.committed
     }
 
-    /// Index up to which the state machine reported to be.
+    /// Returns the applied index that the state machine last reported.
     pub fn applied_index(&self) -> u64 {
         self.window.applied()
     }
 
-    /// First and last index of the log in memory.
+    /// Returns the first and last index of the in-memory log.
     pub fn log_range(&self) -> (u64, u64) {
         (self.node.store().first(), self.node.store().last())
     }
 
-    /// Bytes of the log in memory.
+    /// Returns the size of the in-memory log in bytes.
     pub fn log_bytes(&self) -> usize {
         self.node.store().bytes()
     }
 
-    /// The members as raft sees them.
+    /// Returns Raft's view of the membership.
     pub fn conf_state(&self) -> ConfState {
         translate::conf_state_out(&self.node.raft.prs().conf().to_conf_state())
     }
 
-    /// Who is being handed leadership, 0 if nobody.
+    /// Returns the target of the leadership transfer in progress, or 0.
     pub fn transferee(&self) -> u64 {
         self.node.raft.lead_transferee.unwrap_or(0)
     }
 
-    /// Progress of all members; only the leader knows it.
+    /// Returns the replication progress of all members. Empty unless this member is the leader.
     pub fn progress(&self) -> Vec<MemberProgress> {
         if self.node.raft.state != StateRole::Leader {
             return Vec::new();
@@ -497,42 +506,46 @@ impl Core {
         list
     }
 
-    /// An index for a linearizable read without asking anyone: only for the sole voter that leads and has committed
-    /// in its term. Nobody else can commit anything without its vote, and giving that needs a step that ends this.
-    pub fn read_index_alone(&self) -> Option<u64> {
+    /// Returns a read index without a ReadIndex round, if this member is the sole voter, is the
+    /// leader and has committed in its term. No other member can commit without its vote, and
+    /// granting the vote ends this state.
+    pub fn sole_voter_read_index(&self) -> Option<u64> {
         let raft = &self.node.raft;
-        let alone = raft.state == StateRole::Leader && self.sole_voter() && !self.vote_unsynced();
-        (alone && raft.commit_to_current_term()).then_some(raft.raft_log.committed)
+        let is_sole_leader = raft.state == StateRole::Leader && self.sole_voter() && !self.vote_unsynced();
+        (is_sole_leader && raft.commit_to_current_term()).then_some(raft.raft_log.committed)
     }
 
-    /// Whether committed entries wait for room in the apply thread's window, or a campaign or a change of the members
-    /// for their application: the driver must report progress at once.
+    /// Returns whether the driver must report apply progress immediately: committed entries are
+    /// waiting for room in the apply window, or a campaign or conf change is waiting for entries to
+    /// be applied.
     pub fn wants_applied(&self) -> bool {
         self.campaign_wanted
-            || !self.changes.is_empty()
-            || self.window.handed() < self.committable()
+            || !self.conf_changes.is_empty()
+            || self.window.delivered() < self.committable()
     }
 
-    /// Whether there is no other member, not even a learner.
-    pub fn is_alone(&self) -> bool {
+    /// Returns whether this is a single-member cluster, without learners.
+    pub fn is_single_member(&self) -> bool {
         self.sole_voter() && self.node.raft.prs().conf().learners().is_empty()
     }
 
-    /// Whether this member is the only one whose vote counts.
+    /// Returns whether this member is the only voter.
     fn sole_voter(&self) -> bool {
         let prs = self.node.raft.prs();
         prs.is_singleton() && prs.conf().voters().contains(self.config.id)
     }
 
-    /// This member leads but was removed. It goes on as a leader until its quorum falls silent, so that the others
-    /// learn of the removal, but raft panics when it commits anything more.
+    /// Returns whether this member is the leader but has been removed. It remains leader until it
+    /// loses its quorum, so that the others learn of the removal, but `raft` panics if it commits
+    /// anything more.
     fn removed_leader(&self) -> bool {
         self.node.raft.state == StateRole::Leader
             && self.node.raft.prs().get(self.config.id).is_none()
     }
 
-    /// Whether an election could be handled now. Not while the log is incomplete, not while a snapshot is being written,
-    /// where the applied index lies outside of the log, and not with unwritten entries as the only voter, who would win at once.
+    /// Returns whether an election can be handled now. It cannot while the log is incomplete, while
+    /// a snapshot is being written (the applied index is then outside the log), or on a sole voter
+    /// with unpersisted entries, which would win immediately.
     fn may_campaign(&self) -> bool {
         let log = &self.node.raft.raft_log;
         self.catch_up.is_none()
@@ -540,18 +553,18 @@ impl Core {
             && (!self.sole_voter() || log.persisted >= log.last_index())
     }
 
-    /// Term or vote of the newest step are not durable yet.
+    /// Returns whether a change of term or vote is not durable yet.
     fn vote_unsynced(&self) -> bool {
-        self.unpersisted.iter().any(|job| job.vote)
+        self.unpersisted.iter().any(|job| job.vote_changed)
     }
 
-    /// How far entries are committed and durable here.
+    /// Returns the highest index that is both committed and locally durable.
     fn committable(&self) -> u64 {
         let log = &self.node.raft.raft_log;
         log.committed.min(log.persisted)
     }
 
-    /// Where the log ends.
+    /// Returns the position of the last log entry.
     pub fn last_position(&self) -> Position {
         let log = &self.node.raft.raft_log;
         Position {
@@ -560,7 +573,8 @@ impl Core {
         }
     }
 
-    /// Replaces the timeout raft drew by one from the seed, anew after each reset of raft's election state.
+    /// Replaces the election timeout that `raft` drew with one derived from the seed. A new one is
+    /// drawn when the role, term or leader changes.
     fn redraw_election_timeout(&mut self) {
         let raft = &self.node.raft;
         let key = (raft.state, raft.term, raft.leader_id);
@@ -573,8 +587,9 @@ impl Core {
             .set_randomized_election_timeout(self.election_timeout.0);
     }
 
-    /// Corrects raft 0.7, where a stale rejection moves a follower's next entry behind what it is known to have.
-    fn keep_next_behind_match(&mut self, id: u64) {
+    /// Works around `raft` 0.7, where a stale rejection moves a follower's next index back past its
+    /// match index.
+    fn clamp_next_above_match(&mut self, id: u64) {
         if let Some(progress) = self.node.raft.mut_prs().get_mut(id)
             && progress.state == ProgressState::Probe
         {
@@ -582,20 +597,21 @@ impl Core {
         }
     }
 
-    /// For peers, through the raft logger's eyes.
+    /// Translates, logs and queues messages for peers. A `MsgSnap` goes to the apply thread
+    /// instead.
     fn send(&mut self, messages: Vec<eraftpb::Message>) {
         for message in messages {
             let message = translate::message_out(message);
             transitions::log_sent(self.config.id, &message);
             if message.r#type == api::raftpb::MessageType::MsgSnap as i32 {
-                self.want_snapshot(message);
+                self.request_snapshot_send(message);
             } else {
                 self.out.messages.push(message);
             }
         }
     }
 
-    fn want_snapshot(&mut self, message: Message) {
+    fn request_snapshot_send(&mut self, message: Message) {
         match self.out.apply.last_mut() {
             Some(batch) => batch.send_snapshots.push(message),
             None => self.out.apply.push(crate::ApplyBatch {
@@ -606,7 +622,7 @@ impl Core {
     }
 }
 
-fn held(config: &Config) -> Proposals {
+fn new_proposal_queue(config: &Config) -> Proposals {
     Proposals::new(
         config.ticks(config.hold_proposals),
         config.max_queued_bytes,
@@ -635,8 +651,8 @@ fn raft_config(config: &Config, applied: u64) -> raft::Config {
     }
 }
 
-/// Leaves out acknowledgements that a later one of the same batch covers.
-fn without_overtaken(messages: Vec<eraftpb::Message>) -> Vec<eraftpb::Message> {
+/// Drops acknowledgements that a later one in the same batch supersedes.
+fn drop_superseded_acks(messages: Vec<eraftpb::Message>) -> Vec<eraftpb::Message> {
     if messages.len() < 2 {
         return messages;
     }
@@ -647,20 +663,20 @@ fn without_overtaken(messages: Vec<eraftpb::Message>) -> Vec<eraftpb::Message> {
         .filter(|message| {
             let acknowledges = message.get_msg_type() == eraftpb::MessageType::MsgAppendResponse
                 && !message.reject;
-            let overtaken = later.is_some_and(|(to, term, index)| {
+            let superseded = later.is_some_and(|(to, term, index)| {
                 (message.to, message.term) == (to, term) && message.index <= index
             });
-            if acknowledges && !overtaken {
+            if acknowledges && !superseded {
                 later = Some((message.to, message.term, message.index));
             }
-            !(acknowledges && overtaken)
+            !(acknowledges && superseded)
         })
         .collect();
     kept.reverse();
     kept
 }
 
-/// The change as raft understands it; `None` for those that leave the configuration alone.
+/// Converts a conf change for `raft`. Returns `None` if it does not affect the configuration.
 fn conf_change_in(change: &ConfChange) -> Option<eraftpb::ConfChange> {
     let kind = match ConfChangeType::try_from(change.r#type).ok()? {
         ConfChangeType::AddNode => eraftpb::ConfChangeType::AddNode,

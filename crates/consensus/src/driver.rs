@@ -1,4 +1,5 @@
-//! A step round: drains the inbox into the core, then gives away what the core produced. Who runs it: [`crate::rounds`].
+//! Ready loop iteration: drains the inbox into the core, then dispatches the core's output. See
+//! [`crate::ready_loop`] for the threads that run it.
 
 use std::collections::HashMap;
 use std::mem;
@@ -9,23 +10,23 @@ use std::time::{Duration, Instant};
 use api::raftpb::{Message, MessageType};
 
 use crate::inbox::{Control, Inbox, Queue};
-use crate::log_thread::{Job, Jobs, LogWriter};
-use crate::status::Shared;
+use crate::log_thread::{Job, JobQueue, LogWriter};
+use crate::status::SharedStatus;
 use crate::{
     Apply, Clock, ConfChangeError, Config, Core, Error, Events, Output, Persist, ReadSink, Role,
     StepError, StoreError, Transport,
 };
 
-/// Steps with at most so many entries are written by the consensus thread of a lone member.
-const MAX_OWN_ENTRIES: usize = 8;
+/// Largest persist job that the consensus thread of a single-member cluster writes itself.
+const MAX_INLINE_WRITE_ENTRIES: usize = 8;
 
-/// Pause between two lines about messages that were refused.
-const REFUSAL_EVERY: Duration = Duration::from_secs(1);
+/// Minimum interval between log lines about rejected messages.
+const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Where the output of a round goes.
-pub(crate) struct Outlets {
+/// Destinations of the core's output.
+pub(crate) struct Sinks {
     pub writer: Arc<Mutex<LogWriter>>,
-    pub jobs: Arc<Jobs>,
+    pub jobs: Arc<JobQueue>,
     pub transport: Box<dyn Transport>,
     pub apply: Box<dyn Apply>,
     pub reads: Box<dyn ReadSink>,
@@ -37,27 +38,27 @@ pub(crate) struct Driver {
     core: Core,
     tick: Duration,
     inbox: Arc<Inbox>,
-    shared: Arc<Shared>,
-    to: Outlets,
-    /// What this round is about; empty between rounds.
+    shared: Arc<SharedStatus>,
+    sinks: Sinks,
+    /// Input of the current iteration; empty between iterations.
     queue: Queue,
     next_tick: Instant,
     /// When each follower was last sent a heartbeat.
     heartbeats: HashMap<u64, Instant>,
-    /// Messages refused since the last tick.
-    refused: u64,
-    /// Followers that need the log as it is.
+    /// Messages rejected since the last tick.
+    rejected: u64,
+    /// Number of active compaction pauses.
     compaction_pauses: usize,
-    /// When a refused message was last told of.
-    refusal_told: Option<Instant>,
+    /// When a rejected message was last logged.
+    rejection_logged_at: Option<Instant>,
 }
 
-/// How a round ends.
+/// What the Ready loop does after an iteration.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Next {
-    Go,
+    Continue,
     Stop,
-    Abandon,
+    Abort,
 }
 
 impl Driver {
@@ -65,8 +66,8 @@ impl Driver {
         core: Core,
         config: &Config,
         inbox: Arc<Inbox>,
-        shared: Arc<Shared>,
-        to: Outlets,
+        shared: Arc<SharedStatus>,
+        sinks: Sinks,
     ) -> Self {
         Self {
             core,
@@ -74,69 +75,70 @@ impl Driver {
             inbox,
             shared,
             queue: Queue::default(),
-            next_tick: (to.clock)() + config.tick,
-            to,
+            next_tick: (sinks.clock)() + config.tick,
+            sinks,
             heartbeats: HashMap::new(),
-            refused: 0,
+            rejected: 0,
             compaction_pauses: 0,
-            refusal_told: None,
+            rejection_logged_at: None,
         }
     }
 
-    /// When the clock ticks next.
+    /// Returns the time of the next tick.
     pub fn next_tick(&self) -> Instant {
         self.next_tick
     }
 
-    /// Does all that waits, the clock included; for the consensus thread. Afterwards the node runs on or takes nothing
-    /// any more.
-    pub fn turn(&mut self) -> Next {
+    /// Runs a full iteration on the consensus thread, including the tick. Closes the node unless
+    /// the result is [`Next::Continue`].
+    pub fn run_iteration(&mut self) -> Next {
         self.inbox.take(&mut self.queue);
         let mut next = self.feed();
-        if next != Next::Abandon {
+        if next != Next::Abort {
             self.tick();
             if next == Next::Stop {
                 self.stop();
             } else {
-                next = self.round(true);
+                next = self.process_output(true);
             }
         }
-        self.settle(next)
+        self.close_if_done(next)
     }
 
-    /// The first round: what was committed before the start.
+    /// Runs the first iteration, which delivers the entries committed before startup.
     pub fn begin(&mut self) -> Next {
-        let next = self.round(true);
-        self.settle(next)
+        let next = self.process_output(true);
+        self.close_if_done(next)
     }
 
-    /// Once the node does not go on, nobody may give it anything.
-    fn settle(&self, next: Next) -> Next {
-        if next != Next::Go {
+    /// Closes the node to further input unless the loop continues.
+    fn close_if_done(&self, next: Next) -> Next {
+        if next != Next::Continue {
             self.shared.close();
             self.inbox.close();
         }
         next
     }
 
-    /// Does what waits on another thread; whether there was anything for it.
+    /// Runs an iteration on a borrowed thread. Returns whether there was work for it.
     pub fn run_waiting(&mut self) -> bool {
         let any = self.inbox.take_light(&mut self.queue);
         if any {
-            // Both end well: nothing was taken that ends the node, and nothing is written here.
+            // Neither call can fail: the queue holds nothing that stops the node, and nothing is
+            // written here.
             self.feed();
-            self.round(false);
+            self.process_output(false);
         }
         any
     }
 
-    /// Behind what arrived: a heartbeat that waited must count before time passes. A thread that slept too long ticks
-    /// once, not as often as it missed.
+    /// Ticks if a tick is due. Called after messages are stepped, so that a queued heartbeat still
+    /// prevents an election. A thread that overslept several ticks ticks once.
     fn tick(&mut self) {
-        let now = (self.to.clock)();
+        let now = (self.sinks.clock)();
         if now >= self.next_tick {
             self.core.tick();
-            self.refused = 0;
+            self.rejected = 0;
             self.next_tick += self.tick;
             if self.next_tick <= now {
                 self.next_tick = now + self.tick;
@@ -144,17 +146,17 @@ impl Driver {
         }
     }
 
-    /// Gives the core everything that waited.
+    /// Feeds all queued input to the core.
     fn feed(&mut self) -> Next {
         let mut queue = mem::take(&mut self.queue);
         if queue.log_failed {
-            return Next::Abandon;
+            return Next::Abort;
         }
         self.core.applied(self.shared.applied());
         if let Some((epoch, number)) = queue.persisted {
             self.core.persisted(epoch, number);
         }
-        let mut next = Next::Go;
+        let mut next = Next::Continue;
         for control in queue.controls.drain(..) {
             if matches!(control, Control::Stop) {
                 next = Next::Stop;
@@ -168,7 +170,7 @@ impl Driver {
         for message in queue.messages.drain(..) {
             let (kind, from) = (message.r#type, message.from);
             if let Err(error) = self.core.step(message) {
-                self.note_refusal(kind, from, &error);
+                self.log_rejection(kind, from, &error);
             }
         }
         self.core.propose(queue.proposals.drain(..));
@@ -180,18 +182,18 @@ impl Driver {
         next
     }
 
-    /// One line per second at most: a peer must not fill the disk with them.
-    fn note_refusal(&mut self, kind: i32, from: u64, error: &StepError) {
-        self.refused += 1;
+    /// Logs a rejected message, at most once per second so that a peer cannot fill the disk.
+    fn log_rejection(&mut self, kind: i32, from: u64, error: &StepError) {
+        self.rejected += 1;
         if matches!(error, StepError::Malformed(_)) {
             self.shared.malformed.fetch_add(1, Ordering::Relaxed);
         }
-        let now = (self.to.clock)();
+        let now = (self.sinks.clock)();
         let due = self
-            .refusal_told
-            .is_none_or(|told| now.saturating_duration_since(told) >= REFUSAL_EVERY);
-        if self.refused == 1 && due {
-            self.refusal_told = Some(now);
+            .rejection_logged_at
+            .is_none_or(|logged_at| now.saturating_duration_since(logged_at) >= REJECTION_LOG_INTERVAL);
+        if self.rejected == 1 && due {
+            self.rejection_logged_at = Some(now);
             let from = format_args!("{from:x}");
             tracing::warn!("message-type" = kind, %from, %error, "refused raft message");
         }
@@ -206,11 +208,11 @@ impl Driver {
                 reply,
             } => {
                 let result = self.core.apply_conf_change(index, change.as_ref());
-                // Whoever asked may have gone.
+                // The caller may have stopped waiting.
                 let _ = reply.try_send(result.map_err(ConfChangeError::Invalid));
             }
             Control::SaveSnapshot { snapshot, reply } => {
-                self.to.jobs.push([Job::Snapshot { snapshot, reply }]);
+                self.sinks.jobs.push([Job::Snapshot { snapshot, reply }]);
             }
             Control::AdoptConfiguration {
                 index,
@@ -242,25 +244,26 @@ impl Driver {
         }
     }
 
-    /// Ends a step round, and further ones as long as the apply thread made room meanwhile. Where `may_write`, it may
-    /// wait for the disk.
-    fn round(&mut self, may_write: bool) -> Next {
+    /// Polls the core and dispatches its output, repeating while the apply thread makes room. May
+    /// block on the disk if `may_write` is set.
+    fn process_output(&mut self, may_write: bool) -> Next {
         let mut wrote = false;
         loop {
             let mut out = self.core.poll();
             self.shared.publish(&self.core);
-            // A leader's messages do not wait for its disk. Each of its Readies counts, as in etcd, also one without
-            // messages: a lone member has no others.
+            // A leader's messages do not wait for its disk. As in etcd, the failpoint fires for
+            // every Ready, even one without messages, since a single-member cluster sends none.
             failpoint::pass!(raftBeforeLeaderSend, if self.core.leadership().role == Role::Leader && !out.is_empty());
-            // What others must not hear before it is durable comes out of the core only after that.
+            // The core releases a follower's messages only once the state they depend on is
+            // durable.
             failpoint::pass!(raftBeforeFollowerSend, if self.core.leadership().role != Role::Leader && !out.messages.is_empty());
-            let step = may_write.then(|| self.take_small_step(&mut out)).flatten();
+            let job = may_write.then(|| self.take_inline_job(&mut out)).flatten();
             self.dispatch(out, wrote && self.inbox.is_empty());
-            if let Some(step) = step {
-                if !self.write_now(|writer| writer.write_now(&step)) {
-                    return Next::Abandon;
+            if let Some(job) = job {
+                if !self.write_now(|writer| writer.write_now(&job)) {
+                    return Next::Abort;
                 }
-                self.core.persisted(step.epoch, step.number);
+                self.core.persisted(job.epoch, job.number);
                 wrote = true;
                 continue;
             }
@@ -272,30 +275,30 @@ impl Driver {
             self.core.applied(applied);
         }
         if wrote && !self.write_now(LogWriter::idle) {
-            return Next::Abandon;
+            return Next::Abort;
         }
-        Next::Go
+        Next::Continue
     }
 
-    /// A member without others has nothing to do while few entries become durable: this thread writes them itself,
-    /// which saves waking the log thread and being woken by it. Larger steps go to the log thread, so that the
-    /// next one is prepared while the disk works.
-    fn take_small_step(&self, out: &mut Output) -> Option<Persist> {
+    /// Takes a small persist job to be written inline. A single-member cluster has nothing else to
+    /// do meanwhile, and writing on this thread saves two wake-ups. Larger jobs go to the log
+    /// thread, so that the next batch is prepared during the sync.
+    fn take_inline_job(&self, out: &mut Output) -> Option<Persist> {
         let small = match &out.persist[..] {
-            [step] => step.snapshot.is_none() && step.entries.len() <= MAX_OWN_ENTRIES,
+            [job] => job.snapshot.is_none() && job.entries.len() <= MAX_INLINE_WRITE_ENTRIES,
             _ => false,
         };
-        if small && self.core.is_alone() && self.to.jobs.is_idle() {
+        if small && self.core.is_single_member() && self.sinks.jobs.is_idle() {
             out.persist.pop()
         } else {
             None
         }
     }
 
-    /// Writes on this thread; whether that went well. If not, the member has heard of it.
+    /// Writes on the current thread. On failure, reports the fatal error and returns false.
     fn write_now(&self, write: impl FnOnce(&mut LogWriter) -> Result<(), StoreError>) -> bool {
         let mut writer = self
-            .to
+            .sinks
             .writer
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
@@ -304,47 +307,48 @@ impl Driver {
         };
         drop(writer);
         tracing::error!(%error, "failed to write the log");
-        self.to.events.fatal(&Error::Log(error));
-        self.to.jobs.push([Job::Stop]);
+        self.sinks.events.fatal(&Error::Log(error));
+        self.sinks.jobs.push([Job::Stop]);
         false
     }
 
-    /// Gives away what the core produced. `alone`: nobody waits for this thread.
-    fn dispatch(&mut self, out: Output, alone: bool) {
+    /// Dispatches the core's output. `may_apply_inline` means that no other work is waiting for
+    /// this thread.
+    fn dispatch(&mut self, out: Output, may_apply_inline: bool) {
         if let Some(change) = out.leadership {
             if change.now.role != Role::Leader {
                 self.heartbeats.clear();
             }
-            self.to.events.leadership(change);
+            self.sinks.events.leadership(change);
         }
         if !out.persist.is_empty() {
-            self.to.jobs.push(out.persist.into_iter().map(Job::Persist));
+            self.sinks.jobs.push(out.persist.into_iter().map(Job::Persist));
         }
         if !out.messages.is_empty() {
             self.watch_heartbeats(&out.messages);
-            self.to.transport.send(out.messages);
+            self.sinks.transport.send(out.messages);
         }
         for batch in out.apply {
-            if alone {
-                self.to.apply.apply_alone(batch);
+            if may_apply_inline {
+                self.sinks.apply.apply_inline(batch);
             } else {
-                self.to.apply.apply(batch);
+                self.sinks.apply.apply(batch);
             }
         }
         if let Some(term) = out.first_commit_in_term {
-            self.to.events.first_commit_in_term(term);
+            self.sinks.events.first_commit_in_term(term);
         }
         for outcome in out.reads {
-            self.to.reads.read_done(outcome);
+            self.sinks.reads.read_done(outcome);
         }
         if !out.dropped.is_empty() {
-            self.to.events.proposals_dropped(&out.dropped);
+            self.sinks.events.proposals_dropped(&out.dropped);
         }
     }
 
-    /// Warns as etcd does when this thread could not keep the pace of the heartbeats.
+    /// Warns, as etcd does, when heartbeats are sent late.
     fn watch_heartbeats(&mut self, messages: &[Message]) {
-        let now = (self.to.clock)();
+        let now = (self.sinks.clock)();
         let allowed = 2 * self.tick;
         for message in messages
             .iter()
@@ -362,12 +366,12 @@ impl Driver {
                     "exceeded-duration" = %gotext::GoDuration(exceeded),
                     "leader failed to send out heartbeat on time; took too long, leader is overloaded likely from slow disk"
                 );
-                self.to.events.heartbeat_late();
+                self.sinks.events.heartbeat_late();
             }
         }
     }
 
-    /// The last round: nothing is lost that was appended, and whoever waits is told.
+    /// Runs the last iteration: persists everything that was appended and fails pending requests.
     fn stop(&mut self) {
         self.core.close();
         let mut out = self.core.poll();
@@ -378,11 +382,11 @@ impl Driver {
                 ..Persist::default()
             });
         }
-        // Whoever hears that we follow nobody any more must not wait for this thread.
+        // Close first, so that callers woken by the output below do not wait for this thread.
         self.shared.close();
         let messages = mem::take(&mut out.messages);
         self.dispatch(out, false);
-        self.to.transport.send(messages);
-        self.to.jobs.push([Job::Stop]);
+        self.sinks.transport.send(messages);
+        self.sinks.jobs.push([Job::Stop]);
     }
 }

@@ -1,21 +1,21 @@
-//! Errors of this crate.
+//! Error types.
 
 use crate::Proposal;
 
-/// What a log store answers when it fails; the member has to stop then.
+/// Error of a log store. The member must stop after it.
 pub type StoreError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Why a node could not be started, or stopped by itself.
+/// A startup failure or fatal error of a node.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The state to start from is damaged or contradictory.
+    /// The initial state is corrupt or inconsistent.
     #[error("cannot start consensus: {0}")]
     Start(String),
     /// A thread could not be created.
     #[error("cannot start thread: {0}")]
     Thread(#[source] std::io::Error),
-    /// Writing to the log failed; what the disk holds is unknown.
+    /// Writing to the log failed; the disk state is unknown.
     #[error("log failed: {0}")]
     Log(#[source] StoreError),
     /// A thread of this crate panicked.
@@ -28,13 +28,13 @@ pub enum Error {
 #[error("etcdserver: server stopped")]
 pub struct Stopped;
 
-/// Proposals that were not taken.
+/// Proposals that were not accepted.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", if *stopped { "etcdserver: server stopped" } else { "too many proposals are waiting" })]
-pub struct Refused {
-    /// The proposals, given back.
+pub struct ProposalsRejected {
+    /// The rejected proposals.
     pub proposals: Vec<Proposal>,
-    /// The node is stopping; otherwise the queue is full.
+    /// True if the node is stopping, false if the queue is full.
     pub stopped: bool,
 }
 
@@ -42,48 +42,48 @@ pub struct Refused {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfChangeError {
-    /// See [`Stopped`].
+    /// The node is stopping or has stopped.
     #[error(transparent)]
     Stopped(#[from] Stopped),
-    /// The change would leave an impossible configuration.
+    /// The change would result in an invalid configuration.
     #[error("{0}")]
     Invalid(String),
 }
 
-/// Why a peer's message was refused. None of these can come from a correct peer that is a member.
+/// Why a peer's message was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StepError {
-    /// A type that is unknown or never travels.
+    /// The message type is unknown or local-only.
     #[error("message type {0} is not accepted from peers")]
     Type(i32),
-    /// It is not for us.
+    /// The message is addressed to another member.
     #[error("message for {0:x} is not for this member")]
     NotForUs(u64),
-    /// The sender is 0 or ourselves.
+    /// The sender is 0 or this member.
     #[error("message from {0:x}")]
     Sender(u64),
-    /// A field of it contradicts another, or our log.
+    /// The message is inconsistent with itself or with the local log.
     #[error("malformed message: {0}")]
     Malformed(&'static str),
-    /// Its sender counts on entries that this member acknowledged once and does not have. The text is that of etcd,
-    /// which ends with it.
+    /// The sender counts on entries that this member acknowledged and has since lost. The message
+    /// is the one that etcd panics with.
     #[error(
         "tocommit({commit}) is out of range [lastIndex({last})]. Was the raft log corrupted, truncated, or lost?"
     )]
     LostLog {
-        /// What the leader knows to be committed here.
+        /// The index that the leader assumes this member has.
         commit: u64,
-        /// The last entry there is.
+        /// The last index of the local log.
         last: u64,
     },
-    /// A snapshot names impossible members.
+    /// A snapshot has an invalid conf state.
     #[error("malformed snapshot: {0}")]
     ConfState(String),
-    /// Too many messages wait; raft will send it again.
+    /// Too many messages are queued; the sender's Raft retries.
     #[error("too many messages are waiting")]
     Full,
-    /// See [`Stopped`].
+    /// The node is stopping or has stopped.
     #[error(transparent)]
     Stopped(#[from] Stopped),
 }

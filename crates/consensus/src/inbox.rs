@@ -1,5 +1,8 @@
-//! What waits for the next step round. Everybody pushes under one short lock; whoever runs the round takes all of it at
-//! once. The consensus thread is woken only when it sleeps and nobody does its work, see [`crate::rounds`].
+//! Input queue of the Ready loop.
+//!
+//! Producers push under one short lock, and each iteration takes the whole queue. The consensus
+//! thread is woken only if it is asleep and no other thread is running the loop; see
+//! [`crate::ready_loop`].
 
 use std::mem;
 use std::sync::mpsc::SyncSender;
@@ -43,7 +46,7 @@ pub(crate) enum Control {
     Stop,
 }
 
-/// Everything that waits.
+/// Pending input.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     pub proposals: Vec<Proposal>,
@@ -52,13 +55,13 @@ pub(crate) struct Queue {
     pub message_bytes: usize,
     pub reads: Vec<u64>,
     pub controls: Vec<Control>,
-    /// Members that could not be reached, each once.
+    /// Members reported as unreachable, without duplicates.
     pub unreachable: Vec<u64>,
-    /// The newest completion of the log thread: epoch and number.
+    /// Epoch and number of the latest durable job.
     pub persisted: Option<(u64, u64)>,
-    /// Look at the applied index.
-    pub nudged: bool,
-    /// The log thread gave up.
+    /// The applied index has advanced and must be checked.
+    pub applied_changed: bool,
+    /// The log thread has failed.
     pub log_failed: bool,
 }
 
@@ -70,16 +73,17 @@ impl Queue {
             && self.controls.is_empty()
             && self.unreachable.is_empty()
             && self.persisted.is_none()
-            && !self.nudged
+            && !self.applied_changed
             && !self.log_failed
     }
 
-    /// Whether any thread may take it: nothing in it ends the node or waits for the disk.
+    /// Returns whether a borrowed thread may process the queue: nothing in it stops the node or
+    /// blocks on the disk.
     fn is_light(&self) -> bool {
         self.controls.is_empty() && !self.log_failed
     }
 
-    /// Empties it, keeping the memory.
+    /// Empties the queue, keeping its allocations.
     pub fn clear(&mut self) {
         let mut old = mem::take(self);
         old.proposals.clear();
@@ -94,15 +98,15 @@ impl Queue {
 #[derive(Debug, Default)]
 struct State {
     queue: Queue,
-    /// The consensus thread sleeps.
+    /// The consensus thread is asleep.
     asleep: bool,
-    /// Another thread runs rounds meanwhile and looks at the queue before it stops.
+    /// Another thread is running the loop and checks the queue again before it stops.
     claimed: bool,
     closed: bool,
 }
 
 impl State {
-    /// Whether the consensus thread has to be woken now.
+    /// Returns whether the consensus thread must be woken, and if so marks it as awake.
     fn must_wake(&mut self) -> bool {
         !self.claimed && !self.queue.is_empty() && mem::take(&mut self.asleep)
     }
@@ -116,11 +120,12 @@ pub(crate) struct Inbox {
 
 impl Inbox {
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing in here panics half-way through a change.
+        // No update panics halfway, so a poisoned lock is still consistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds something; [`Stopped`] if nobody will look at it.
+    /// Adds input and wakes the consensus thread if needed. Returns [`Stopped`] if the inbox is
+    /// closed.
     pub fn push<T>(&self, add: impl FnOnce(&mut Queue) -> T) -> Result<T, Stopped> {
         let (result, wake) = self.add(add, State::must_wake)?;
         if wake {
@@ -129,8 +134,8 @@ impl Inbox {
         Ok(result)
     }
 
-    /// The same without waking anybody: the caller sees to it soon that somebody looks, see
-    /// [`crate::rounds::Rounds::run_waiting`].
+    /// Adds input without waking the consensus thread. The caller must call
+    /// [`crate::ready_loop::ReadyLoop::run_waiting`] soon.
     pub fn enqueue<T>(&self, add: impl FnOnce(&mut Queue) -> T) -> Result<T, Stopped> {
         Ok(self.add(add, |_| ())?.0)
     }
@@ -149,7 +154,7 @@ impl Inbox {
         Ok((result, wake))
     }
 
-    /// Waits until there is something to do, at most for `timeout`.
+    /// Blocks until there is input or `timeout` expires.
     pub fn wait(&self, timeout: Duration) {
         let mut state = self.lock();
         if state.queue.is_empty() && !timeout.is_zero() {
@@ -163,25 +168,25 @@ impl Inbox {
         }
     }
 
-    /// For a node without threads: its consensus thread wakes, or goes to sleep unless something waits.
+    /// Sets the state of the simulated consensus thread. It stays awake while input is queued.
     pub fn set_asleep(&self, asleep: bool) {
         let mut state = self.lock();
         state.asleep = asleep && state.queue.is_empty();
     }
 
-    /// Whether the consensus thread has something to do.
+    /// Returns whether the consensus thread has work to do.
     pub fn is_awake(&self) -> bool {
         let state = self.lock();
         !state.asleep && !state.closed
     }
 
-    /// Moves all that waits into `into`, which must be cleared.
+    /// Moves all queued input into `into`, which must be empty.
     pub fn take(&self, into: &mut Queue) {
         mem::swap(&mut self.lock().queue, into);
     }
 
-    /// Whether the caller is to do what waits: there is something, and nobody is awake who would. Ends with
-    /// [`Self::release`].
+    /// Claims the loop for the calling thread. Succeeds if input is queued and no other thread
+    /// would process it. A successful claim must be followed by [`Self::release`].
     pub fn claim(&self) -> bool {
         let mut state = self.lock();
         let claim = state.asleep && !state.claimed && !state.queue.is_empty();
@@ -189,7 +194,8 @@ impl Inbox {
         claim
     }
 
-    /// As [`Self::take`], for whoever has claimed the work; `false` if there is none, or none for that thread.
+    /// Like [`Self::take`], for the thread that holds the claim. Returns `false` if the queue is
+    /// empty or needs the consensus thread.
     pub fn take_light(&self, into: &mut Queue) -> bool {
         let mut state = self.lock();
         let take = !state.queue.is_empty() && state.queue.is_light();
@@ -199,7 +205,7 @@ impl Inbox {
         take
     }
 
-    /// The end of a claim; what is left is for the consensus thread.
+    /// Releases a claim, waking the consensus thread if input remains.
     pub fn release(&self) {
         let mut state = self.lock();
         state.claimed = false;
@@ -210,7 +216,7 @@ impl Inbox {
         }
     }
 
-    /// Refuses everything from now on and drops what waits: whoever waits for a reply learns that there is none.
+    /// Rejects all further input and drops the queue, which disconnects pending reply channels.
     pub fn close(&self) {
         let mut state = self.lock();
         state.closed = true;
@@ -219,7 +225,7 @@ impl Inbox {
         drop(dropped);
     }
 
-    /// Whether nothing waits.
+    /// Returns whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.lock().queue.is_empty()
     }
@@ -229,7 +235,7 @@ impl Inbox {
     }
 }
 
-/// Memory a message holds while it waits, in bytes.
+/// Estimates the memory that a queued message uses, in bytes.
 pub(crate) fn message_size(message: &Message) -> usize {
     let entries: usize = message
         .entries
@@ -250,11 +256,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_helper_works_only_while_the_consensus_thread_sleeps_and_leaves_it_the_rest() {
+    fn claim_requires_sleeping_consensus_thread_and_leaves_controls_to_it() {
         let inbox = Arc::new(Inbox::default());
         let mut queue = Queue::default();
         inbox.enqueue(|queue| queue.reads.push(1)).unwrap();
-        assert!(!inbox.claim(), "it is awake and will look");
+        assert!(!inbox.claim(), "the consensus thread is awake");
         inbox.take(&mut queue);
         queue.clear();
 
@@ -266,14 +272,14 @@ mod tests {
         assert!(!inbox.claim(), "there is nothing to do");
         inbox.enqueue(|queue| queue.reads.push(2)).unwrap();
         assert!(inbox.claim());
-        assert!(!inbox.claim(), "somebody is at it");
+        assert!(!inbox.claim(), "already claimed");
         assert!(inbox.take_light(&mut queue));
         assert_eq!(queue.reads, [2]);
         inbox
             .push(|queue| queue.controls.push(Control::Campaign))
             .unwrap();
-        assert!(inbox.lock().asleep, "whoever claimed it looks again");
-        assert!(!inbox.take_light(&mut queue), "not for a helper");
+        assert!(inbox.lock().asleep, "no wake-up while claimed");
+        assert!(!inbox.take_light(&mut queue), "controls need the consensus thread");
         inbox.release();
         thread.join().unwrap();
         assert_eq!(inbox.lock().queue.controls.len(), 1);

@@ -1,17 +1,20 @@
-//! The raft core behind one narrow interface.
+//! Driver for the `raft` crate.
 //!
-//! * [`Node`] is the handle everybody holds; [`Node::start`] starts the consensus thread and the log thread.
-//! * [`Steps`] is the work of those threads, for a simulator that runs it itself.
-//! * [`Core`] is what the consensus thread drives: a state machine without threads, clock and I/O.
-//! * [`LogWriter`] is what the log thread drives: group commit, and snapshots in their place.
-//! * [`LogStore`], [`Transport`], [`Apply`], [`ReadSink`] and [`Events`] are what the surroundings provide.
+//! * [`Node`] is the public handle; [`Node::start`] spawns the consensus thread and the log thread.
+//! * [`Steps`] exposes the work of those threads to a simulator.
+//! * [`Core`] is the deterministic state machine that the consensus thread drives. It has no
+//!   threads, clock or I/O.
+//! * [`LogWriter`] performs the log thread's group commit and orders snapshot records.
+//! * [`LogStore`], [`Transport`], [`Apply`], [`ReadSink`] and [`Events`] are implemented by the
+//!   caller.
 //!
-//! Entries, messages and hard states are etcd's ([`api::raftpb`]); the types of crate `raft` stay inside. See
-//! `docs/internals/consensus.md` for the rules and `docs/internals/decisions/0001-raft-core.md` for the choice of the crate.
+//! Entries, messages and hard states are etcd's ([`api::raftpb`]); the types of the `raft` crate
+//! are not exposed. See `docs/internals/consensus.md` for the rules and
+//! `docs/internals/decisions/0001-raft-core.md` for the choice of crate.
 //!
-//! Architecture invariant: the data of entries are bytes; nothing here knows etcd's requests.
+//! Architecture invariant: entry data is opaque; this crate knows nothing about etcd's requests.
 
-// The consensus thread owns the member's clock: it turns time into ticks. The core has none.
+// The consensus thread reads the clock and converts time into ticks. The core has no clock.
 #![allow(clippy::disallowed_methods)]
 
 mod config;
@@ -25,7 +28,7 @@ mod node;
 mod proposals;
 mod reads;
 mod rng;
-mod rounds;
+mod ready_loop;
 mod status;
 mod steps;
 mod storage;
@@ -36,7 +39,7 @@ mod window;
 
 pub use config::{Config, Position, Start};
 pub use core::Core;
-pub use error::{ConfChangeError, Error, Refused, StepError, Stopped, StoreError};
+pub use error::{ConfChangeError, Error, ProposalsRejected, StepError, Stopped, StoreError};
 pub use log_store::{LogStore, WalStore};
 pub use log_thread::{Job, LogWriter};
 pub use node::{

@@ -1,4 +1,4 @@
-//! Where the log thread writes to.
+//! Durable storage for the Raft log.
 
 use api::raftpb::{Entry, HardState, Snapshot};
 use wal::Wal;
@@ -6,10 +6,10 @@ use wal::snap::Snapshotter;
 
 use crate::StoreError;
 
-/// The durable log. One thread calls it; after an error it is not used again, because nobody knows what the disk
-/// holds then.
+/// The durable log. Used by one thread at a time, and never again after an error, because the disk
+/// state is then unknown.
 pub trait LogStore: Send {
-    /// Writes entries, then the hard state. Entries continue the log or overwrite a tail of it.
+    /// Writes entries, then the hard state. The entries extend the log or overwrite its tail.
     fn append(
         &mut self,
         hard_state: Option<&HardState>,
@@ -17,15 +17,16 @@ pub trait LogStore: Send {
     ) -> Result<(), StoreError>;
     /// Makes everything written durable.
     fn sync(&mut self) -> Result<(), StoreError>;
-    /// Writes the snapshot file and the log's record of it; both are durable afterwards.
+    /// Durably writes the snapshot file and its WAL record.
     fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), StoreError>;
-    /// The log before this index is not needed any more.
+    /// Releases the log before `index`, which is no longer needed.
     fn release_to(&mut self, index: u64) -> Result<(), StoreError>;
-    /// The state machine is at this index: databases received for earlier snapshots are in use or never will be.
+    /// Reports that the state machine has reached `index`, so databases received for earlier
+    /// snapshots can be deleted.
     fn release_received(&mut self, _index: u64) -> Result<(), StoreError> {
         Ok(())
     }
-    /// Nobody waits: time for work that would delay the next append.
+    /// Performs work that would otherwise delay an append. Called when no job is queued.
     fn idle(&mut self) -> Result<(), StoreError> {
         Ok(())
     }
@@ -38,7 +39,7 @@ pub struct WalStore {
 }
 
 impl WalStore {
-    /// Takes over the append side of a WAL.
+    /// Creates a store that appends to `wal`.
     pub fn new(wal: Wal, snapshotter: Snapshotter) -> Self {
         Self { wal, snapshotter }
     }
@@ -57,10 +58,10 @@ impl LogStore for WalStore {
         Ok(self.wal.sync()?)
     }
 
-    /// In this order: a record in the WAL promises that the file exists.
+    /// Writes the file first, because a WAL record implies that the file exists.
     fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), StoreError> {
         self.snapshotter.save(snapshot)?;
-        // The file is durable, nothing vouches for it yet.
+        // The file is durable, but no WAL record refers to it yet.
         failpoint::pass!(raftBeforeWALSaveSnaphot);
         let metadata = &snapshot.metadata;
         Ok(self.wal.save_snapshot(&api::walpb::Snapshot {

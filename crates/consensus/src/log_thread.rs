@@ -1,4 +1,4 @@
-//! The log thread: takes all jobs that wait, writes them, syncs once, and reports the last one.
+//! Log thread: writes all queued jobs, syncs once, and reports the last one.
 
 use std::mem;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,35 +8,35 @@ use api::raftpb::{HardState, Snapshot};
 use tokio::sync::oneshot;
 
 use crate::inbox::Inbox;
-use crate::rounds::Rounds;
+use crate::ready_loop::ReadyLoop;
 use crate::{Error, Events, LogStore, Persist, StoreError};
 
 /// Work for the log thread.
 #[derive(Debug)]
 pub enum Job {
-    /// A step of the core.
+    /// A Ready to persist.
     Persist(Persist),
-    /// A snapshot of our own state: its file and its record, after which the log before it may go.
+    /// A local snapshot. Its file and WAL record are written, and the log before it is released.
     Snapshot {
-        /// What is written.
+        /// The snapshot to write.
         snapshot: Snapshot,
-        /// Told when that is durable.
+        /// Notified when the snapshot is durable.
         reply: oneshot::Sender<()>,
     },
-    /// Write what waits, then end.
+    /// Writes the queued jobs, then stops the thread.
     Stop,
 }
 
-/// What waits for the log thread. The core bounds the bytes in it, see `Config::max_unpersisted_bytes`.
+/// Job queue of the log thread. The core bounds its size; see `Config::max_unpersisted_bytes`.
 #[derive(Debug, Default)]
-pub(crate) struct Jobs {
+pub(crate) struct JobQueue {
     state: Mutex<(Vec<Job>, bool)>,
     wake: Condvar,
     /// Jobs pushed and not yet finished.
     unfinished: AtomicUsize,
 }
 
-impl Jobs {
+impl JobQueue {
     pub fn push(&self, jobs: impl IntoIterator<Item = Job>) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let before = state.0.len();
@@ -50,7 +50,7 @@ impl Jobs {
         }
     }
 
-    /// Whether the log thread has nothing to do, now and until the next push.
+    /// Returns whether all pushed jobs have finished.
     pub fn is_idle(&self) -> bool {
         self.unfinished.load(Ordering::Acquire) == 0
     }
@@ -84,12 +84,12 @@ pub struct LogWriter {
     hard_state: HardState,
     /// Index of the newest snapshot record; an older one must not follow it.
     last_snapshot: u64,
-    /// Something could not be written: nobody knows what the disk holds, so nothing more is written.
+    /// A write has failed. The disk state is unknown, so nothing more is written.
     failed: bool,
 }
 
 impl LogWriter {
-    /// `hard_state` and `last_snapshot` are those of the log.
+    /// Creates a writer. `hard_state` and `last_snapshot` must match the contents of `store`.
     pub fn new(store: Box<dyn LogStore>, hard_state: HardState, last_snapshot: u64) -> Self {
         Self {
             store,
@@ -99,26 +99,26 @@ impl LogWriter {
         }
     }
 
-    fn append(&mut self, step: &Persist) -> Result<(), StoreError> {
-        self.hard_state = step.hard_state.unwrap_or(self.hard_state);
-        self.store.append(step.hard_state.as_ref(), &step.entries)
+    fn append(&mut self, job: &Persist) -> Result<(), StoreError> {
+        self.hard_state = job.hard_state.unwrap_or(self.hard_state);
+        self.store.append(job.hard_state.as_ref(), &job.entries)
     }
 
-    /// Makes one step durable, if that needs a sync. Not for steps with a snapshot.
-    pub fn write_now(&mut self, step: &Persist) -> Result<(), StoreError> {
+    /// Writes one job, and syncs if the job requires it. The job must not carry a snapshot.
+    pub fn write_now(&mut self, job: &Persist) -> Result<(), StoreError> {
         self.guarded(|writer| {
             failpoint::pass!(raftBeforeSave);
-            writer.append(step)?;
-            if step.sync {
+            writer.append(job)?;
+            if job.sync {
                 writer.store.sync()?;
             }
-            // Durable, and nobody has heard of it.
+            // Durable, but not yet reported.
             failpoint::pass!(raftAfterSave);
             Ok(())
         })
     }
 
-    /// Nobody waits.
+    /// Lets the store do deferred work while no job is queued.
     pub fn idle(&mut self) -> Result<(), StoreError> {
         self.guarded(|writer| writer.store.idle())
     }
@@ -132,8 +132,8 @@ impl LogWriter {
         result
     }
 
-    /// Group commit: every waiting step is appended, then one sync makes all of them durable. `durable` hears of
-    /// the last one, by its epoch and number, as soon as it is.
+    /// Group commit: appends all jobs, then syncs once. Calls `durable` with the epoch and number
+    /// of the last job as soon as it is durable.
     pub fn write(
         &mut self,
         jobs: &mut Vec<Job>,
@@ -145,9 +145,9 @@ impl LogWriter {
         let mut snapshots = Vec::new();
         for job in jobs.drain(..) {
             match job {
-                Job::Persist(step) => {
-                    if let Some(snapshot) = &step.snapshot {
-                        // Only snapshots of a leader come this way; those of our own state are below.
+                Job::Persist(persist) => {
+                    if let Some(snapshot) = &persist.snapshot {
+                        // A snapshot received from the leader. Local snapshots are handled below.
                         failpoint::pass!(raftBeforeSaveSnap);
                         self.store.save_snapshot(snapshot)?;
                         failpoint::pass!(raftAfterSaveSnap);
@@ -155,21 +155,22 @@ impl LogWriter {
                         released = Some(snapshot.metadata.index);
                     }
                     failpoint::pass!(raftBeforeSave);
-                    self.append(&step)?;
-                    sync |= step.sync;
-                    if step.number > 0 {
-                        last = Some((step.epoch, step.number));
+                    self.append(&persist)?;
+                    sync |= persist.sync;
+                    if persist.number > 0 {
+                        last = Some((persist.epoch, persist.number));
                     }
                 }
                 Job::Snapshot { snapshot, reply } => snapshots.push((snapshot, reply)),
-                // The very last commit index costs no sync otherwise, but a clean stop leaves nothing behind.
+                // The commit index is normally not synced, but a clean shutdown leaves nothing
+                // unsynced.
                 Job::Stop => sync = true,
             }
         }
         if sync {
             self.store.sync()?;
         }
-        // One sync for all steps that waited: behind it all of them are saved, and nobody has heard of it.
+        // All jobs are durable, but not yet reported.
         failpoint::pass!(raftAfterSave, if last.is_some());
         last.map(durable);
         if let Some(index) = released {
@@ -177,15 +178,15 @@ impl LogWriter {
         }
         for (snapshot, reply) in snapshots {
             self.save_snapshot(&snapshot)?;
-            // Whoever asked may have gone.
+            // The caller may have stopped waiting.
             let _ = reply.send(());
         }
         Ok(())
     }
 
-    /// A snapshot of our own state. Its record counts only if the log says that its index is committed. That is said
-    /// with the newest term and vote there are: the last hard state of a log is the one that counts, and an older one
-    /// would take back a vote that others have heard of.
+    /// Saves a local snapshot. Replay ignores its record unless the log shows its index as
+    /// committed, so a hard state is written first. It carries the latest term and vote: replay
+    /// uses the last hard state, and an older one would retract a vote that peers have seen.
     fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), StoreError> {
         let index = snapshot.metadata.index;
         if index <= self.last_snapshot {
@@ -202,9 +203,9 @@ impl LogWriter {
 
 pub(crate) struct LogThread {
     pub writer: Arc<Mutex<LogWriter>>,
-    pub jobs: Arc<Jobs>,
+    pub jobs: Arc<JobQueue>,
     pub inbox: Arc<Inbox>,
-    pub rounds: Arc<Rounds>,
+    pub ready_loop: Arc<ReadyLoop>,
     pub events: Arc<dyn Events>,
 }
 
@@ -214,7 +215,8 @@ impl LogThread {
         while self.write_waiting(&mut jobs) {}
     }
 
-    /// Waits for jobs and writes them. Returns false when the thread has to end. `jobs` is scratch space.
+    /// Waits for jobs and writes them. Returns false when the thread must exit. `jobs` is scratch
+    /// space.
     pub fn write_waiting(&self, jobs: &mut Vec<Job>) -> bool {
         self.jobs.take(jobs);
         let count = jobs.len();
@@ -223,7 +225,7 @@ impl LogThread {
             tracing::error!(%error, "failed to write the log");
             // The member learns of the failure before the node becomes unreachable.
             self.events.fatal(&Error::Log(error));
-            // An inbox that is closed already needs nothing more.
+            // A closed inbox needs no notification.
             let _ = self.inbox.push(|queue| queue.log_failed = true);
             return false;
         }
@@ -231,8 +233,8 @@ impl LogThread {
         !stop
     }
 
-    /// Something is durable. What that leads to is done here if nothing else waits to be written. If the consensus thread
-    /// has ended, nobody needs to know.
+    /// Reports a durable job, and runs the Ready loop on this thread if no other job is queued.
+    /// Does nothing if the consensus thread has exited.
     fn report(&self, durable: (u64, u64)) {
         if !self.jobs.is_empty() {
             let _ = self.inbox.push(|queue| queue.persisted = Some(durable));
@@ -241,14 +243,14 @@ impl LogThread {
             .enqueue(|queue| queue.persisted = Some(durable))
             .is_ok()
         {
-            self.rounds.run_waiting();
+            self.ready_loop.run_waiting();
         }
     }
 
     fn write(&self, jobs: &mut Vec<Job>) -> Result<(), StoreError> {
         let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         if writer.failed {
-            // The consensus thread met the error and reported it.
+            // The consensus thread hit the error and has reported it.
             jobs.clear();
             return Ok(());
         }
@@ -267,12 +269,12 @@ mod tests {
 
     use super::*;
 
-    /// What was written, in order.
+    /// A log store that records its calls in order.
     #[derive(Clone, Default)]
-    struct Written(Arc<Mutex<Vec<String>>>);
+    struct RecordingStore(Arc<Mutex<Vec<String>>>);
 
-    impl Written {
-        fn note(&self, what: String) {
+    impl RecordingStore {
+        fn record(&self, what: String) {
             self.0.lock().unwrap().push(what);
         }
 
@@ -281,10 +283,10 @@ mod tests {
         }
     }
 
-    impl LogStore for Written {
+    impl LogStore for RecordingStore {
         fn append(&mut self, state: Option<&HardState>, _: &[Entry]) -> Result<(), StoreError> {
             let state = state.copied().unwrap_or_default();
-            self.note(format!(
+            self.record(format!(
                 "term {} vote {} commit {}",
                 state.term, state.vote, state.commit
             ));
@@ -294,15 +296,15 @@ mod tests {
             Ok(())
         }
         fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), StoreError> {
-            self.note(format!("snapshot {}", snapshot.metadata.index));
+            self.record(format!("snapshot {}", snapshot.metadata.index));
             Ok(())
         }
         fn release_to(&mut self, index: u64) -> Result<(), StoreError> {
-            self.note(format!("release log to {index}"));
+            self.record(format!("release log to {index}"));
             Ok(())
         }
         fn release_received(&mut self, index: u64) -> Result<(), StoreError> {
-            self.note(format!("release received to {index}"));
+            self.record(format!("release received to {index}"));
             Ok(())
         }
     }
@@ -324,11 +326,11 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_of_our_own_never_takes_a_vote_back() {
-        let log = Written::default();
+    fn local_snapshot_never_retracts_vote() {
+        let log = RecordingStore::default();
         let mut writer = LogWriter::new(Box::new(log.clone()), state(4, 1, 9), 0);
         let (reply, done) = oneshot::channel();
-        // Asked for before the vote was given, and written behind it: steps go first.
+        // The snapshot is requested before the vote but written after it: persist jobs go first.
         let vote = Persist {
             number: 1,
             hard_state: Some(state(5, 3, 10)),
@@ -356,8 +358,8 @@ mod tests {
     }
 
     #[test]
-    fn a_received_database_stays_until_the_state_machine_has_it() {
-        let log = Written::default();
+    fn received_database_is_kept_until_applied() {
+        let log = RecordingStore::default();
         let mut writer = LogWriter::new(Box::new(log.clone()), state(4, 0, 9), 0);
         let received = Persist {
             snapshot: Some(snapshot(20)),
@@ -368,7 +370,7 @@ mod tests {
         writer
             .write(&mut vec![Job::Persist(received)], |_| {})
             .unwrap();
-        // An earlier one may still wait for the apply thread.
+        // An earlier database may still be queued for the apply thread.
         assert_eq!(
             log.take(),
             [

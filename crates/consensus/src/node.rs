@@ -1,4 +1,4 @@
-//! The handle of the consensus and log threads.
+//! Node handle: the public interface to the consensus and log threads.
 
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -10,26 +10,26 @@ use std::time::Instant;
 use api::raftpb::{ConfChange, ConfState, Message, Snapshot};
 use tokio::sync::oneshot;
 
-use crate::driver::{Driver, Outlets};
+use crate::driver::{Driver, Sinks};
 use crate::inbox::{Control, Inbox, Queue, message_size};
-use crate::log_thread::{Jobs, LogThread, LogWriter};
-use crate::rounds::Rounds;
-use crate::status::{Shared, Status};
+use crate::log_thread::{JobQueue, LogThread, LogWriter};
+use crate::ready_loop::ReadyLoop;
+use crate::status::{SharedStatus, Status};
 use crate::{
     ApplyBatch, ConfChangeError, Config, Core, Error, LeadershipChange, LogStore, MemberProgress,
-    Proposal, ReadOutcome, Refused, Start, StepError, Steps, Stopped,
+    Proposal, ReadOutcome, ProposalsRejected, Start, StepError, Steps, Stopped,
 };
 
-/// Rare requests that may wait; nobody legitimate comes near.
-const MAX_CONTROLS: usize = 4096;
+/// Maximum number of queued control requests; never reached in normal operation.
+const MAX_QUEUED_CONTROLS: usize = 4096;
 
-/// The monotonic clock that a node turns into ticks.
+/// The monotonic clock from which a node derives its ticks.
 pub type Clock = Arc<dyn Fn() -> Instant + Send + Sync>;
 
-/// Takes messages to the peers.
+/// Sends messages to peers.
 pub trait Transport: Send {
-    /// Called within a step round: must not block, may drop. Never gets a `MsgSnap`, see
-    /// [`ApplyBatch::send_snapshots`].
+    /// Sends `messages`, or drops them. Called inside the Ready loop and must not block. Never
+    /// receives a `MsgSnap`; see [`ApplyBatch::send_snapshots`].
     fn send(&self, messages: Vec<Message>);
 }
 
@@ -41,53 +41,55 @@ impl Transport for NoPeers {
     fn send(&self, _messages: Vec<Message>) {}
 }
 
-/// Takes batches to the apply thread.
+/// Passes batches to the apply thread.
 pub trait Apply: Send {
-    /// Called within a step round: must not block. What is under way is bounded by `Config::max_applying_bytes`
-    /// and `max_applying_entries`; [`Node::applied`] makes room.
+    /// Queues a batch. Called inside the Ready loop and must not block. The entries in flight are
+    /// bounded by `Config::max_applying_bytes` and `Config::max_applying_entries`;
+    /// [`Node::applied`] makes room.
     fn apply(&self, batch: ApplyBatch);
 
-    /// The same where nothing else waits for the consensus thread of a member without others, which has written the entries
-    /// itself: it may apply them now, and take as long as that needs. Nothing of it may wait for this thread.
-    fn apply_alone(&self, batch: ApplyBatch) {
+    /// Like [`Apply::apply`], but may apply the batch on the calling thread. Called when the
+    /// consensus thread of a single-member cluster has written the entries itself and has no other
+    /// work. It may block, but never on the consensus thread.
+    fn apply_inline(&self, batch: ApplyBatch) {
         self.apply(batch);
     }
 }
 
-/// Takes the results of [`Node::read_index`].
+/// Receives the results of [`Node::read_index`].
 pub trait ReadSink: Send {
-    /// Called within a step round: must not block.
+    /// Completes read index requests. Called inside the Ready loop and must not block.
     fn read_done(&self, outcome: ReadOutcome);
 }
 
-/// Hears what happens to this member. Called within a step round, [`Events::fatal`] anywhere: must not block.
+/// Receives a node's events. The methods must not block. They are called inside the Ready loop,
+/// except for [`Events::fatal`], which can be called from any thread.
 pub trait Events: Send + Sync {
-    /// Leader, role or term changed. Called before anything the change leads to.
+    /// The leader, role or term changed. Called before any output that the change causes.
     fn leadership(&self, _change: LeadershipChange) {}
-    /// An entry of the current term was committed for the first time. Raft's own view; that entry may not have been
-    /// applied yet.
+    /// An entry of the current term was committed for the first time. It may not be applied yet.
     fn first_commit_in_term(&self, _term: u64) {}
-    /// Proposals with these ids will not be appended by this member (one that was passed on may still be, by the
-    /// leader). etcd lets such requests run into their deadline.
+    /// This member dropped the proposals with these IDs. One that was forwarded may still be
+    /// appended by the leader. etcd lets such requests time out.
     fn proposals_dropped(&self, _ids: &[u64]) {}
-    /// A heartbeat left so late that its receiver may have missed it.
+    /// A heartbeat was sent late enough that the follower may have missed it.
     fn heartbeat_late(&self) {}
-    /// The log could not be written, or a thread died: the member must stop now. Nothing was acknowledged that is not
-    /// durable, and the node takes nothing any more.
+    /// A log write failed or a thread panicked, and the member must stop immediately. Only durable
+    /// data was acknowledged, and the node accepts no further input.
     fn fatal(&self, error: &Error);
 }
 
-/// What a node is connected to.
+/// The components that a node is connected to.
 pub struct Wiring {
-    /// The durable log, which already holds what [`Start`] says.
+    /// The durable log. It must already contain the state described by [`Start`].
     pub log: Box<dyn LogStore>,
-    /// To the peers.
+    /// Sends messages to peers.
     pub transport: Box<dyn Transport>,
-    /// To the apply thread.
+    /// Receives committed entries and snapshots.
     pub apply: Box<dyn Apply>,
-    /// To those who wait for a read index.
+    /// Receives the results of read index requests.
     pub reads: Box<dyn ReadSink>,
-    /// To whoever watches.
+    /// Receives leadership changes and other events.
     pub events: Arc<dyn Events>,
 }
 
@@ -95,8 +97,8 @@ struct Inner {
     id: u64,
     config: Config,
     inbox: Arc<Inbox>,
-    rounds: Arc<Rounds>,
-    shared: Arc<Shared>,
+    ready_loop: Arc<ReadyLoop>,
+    shared: Arc<SharedStatus>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     /// False if a simulator runs the threads' work through [`Steps`].
     has_threads: bool,
@@ -104,14 +106,16 @@ struct Inner {
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        // The last handle is gone: the threads end by themselves.
+        // The last handle is gone: ask the threads to exit, without joining them.
         let _ = self.inbox.push(|queue| queue.controls.push(Control::Stop));
     }
 }
 
-/// A running member of a raft group. Clones are handles of the same member; all methods may be called from any
-/// thread, but none from inside of [`Transport`], [`Apply`], [`ReadSink`] or [`Events`] if it waits for a reply
-/// ([`Node::apply_conf_change`], [`Node::progress`], [`Node::stop`], [`Ticket::wait`]).
+/// A handle to a running Raft member. Clones refer to the same member.
+///
+/// All methods may be called from any thread. Those that wait for a reply
+/// ([`Node::apply_conf_change`], [`Node::progress`], [`Node::stop`], [`Ticket::wait`]) must not be
+/// called from inside [`Transport`], [`Apply`], [`ReadSink`] or [`Events`].
 #[derive(Clone)]
 pub struct Node {
     inner: Arc<Inner>,
@@ -126,14 +130,14 @@ impl fmt::Debug for Node {
 }
 
 impl Node {
-    /// Starts the two threads. Entries of `start` beyond its applied index are handed to the apply thread as far as
-    /// they are known to be committed.
+    /// Spawns the consensus and log threads. Committed entries of `start` beyond its applied index
+    /// are handed to the apply thread.
     pub fn start(config: Config, start: Start, wiring: Wiring) -> Result<Self, Error> {
         let events = Arc::clone(&wiring.events);
         let (node, log) = Self::assemble(config, start, wiring, Arc::new(Instant::now), true)?;
-        let rounds = Arc::clone(&node.inner.rounds);
+        let ready_loop = Arc::clone(&node.inner.ready_loop);
         let spawn = |name: &str, run: Box<dyn FnOnce() + Send>| {
-            let guard = DeathGuard {
+            let guard = PanicGuard {
                 inbox: Arc::clone(&node.inner.inbox),
                 events: Arc::clone(&events),
             };
@@ -146,7 +150,7 @@ impl Node {
         };
         let threads = vec![
             spawn("log", Box::new(move || log.run())).map_err(Error::Thread)?,
-            spawn("consensus", Box::new(move || rounds.run())).map_err(Error::Thread)?,
+            spawn("consensus", Box::new(move || ready_loop.run())).map_err(Error::Thread)?,
         ];
         *node
             .inner
@@ -156,8 +160,8 @@ impl Node {
         Ok(node)
     }
 
-    /// The same node without threads, for a simulator, which runs their work through the [`Steps`]. A call that waits for a
-    /// reply runs an iteration of the consensus thread itself.
+    /// Creates a node without threads, for a simulator that runs their work through [`Steps`]. A
+    /// call that waits for a reply runs an iteration of the consensus thread itself.
     pub fn without_threads(
         config: Config,
         start: Start,
@@ -167,7 +171,7 @@ impl Node {
         let (node, log) = Self::assemble(config, start, wiring, clock, false)?;
         let steps = Steps {
             inbox: Arc::clone(&node.inner.inbox),
-            rounds: Arc::clone(&node.inner.rounds),
+            ready_loop: Arc::clone(&node.inner.ready_loop),
             log,
         };
         Ok((node, steps))
@@ -182,12 +186,12 @@ impl Node {
     ) -> Result<(Self, LogThread), Error> {
         let last_snapshot = start.snapshot.index;
         let core = Core::new(config.clone(), start, config.seed)?;
-        let shared = Arc::new(Shared::new(&core));
+        let shared = Arc::new(SharedStatus::new(&core));
         let inbox = Arc::new(Inbox::default());
-        let jobs = Arc::new(Jobs::default());
+        let jobs = Arc::new(JobQueue::default());
         let writer = LogWriter::new(wiring.log, core.hard_state(), last_snapshot);
         let writer = Arc::new(Mutex::new(writer));
-        let outlets = Outlets {
+        let sinks = Sinks {
             writer: Arc::clone(&writer),
             jobs: Arc::clone(&jobs),
             transport: wiring.transport,
@@ -201,21 +205,21 @@ impl Node {
             &config,
             Arc::clone(&inbox),
             Arc::clone(&shared),
-            outlets,
+            sinks,
         );
-        let rounds = Rounds::new(driver, Arc::clone(&inbox));
+        let ready_loop = ReadyLoop::new(driver, Arc::clone(&inbox));
         let log = LogThread {
             writer,
             jobs,
             inbox: Arc::clone(&inbox),
-            rounds: Arc::clone(&rounds),
+            ready_loop: Arc::clone(&ready_loop),
             events: wiring.events,
         };
         let inner = Inner {
             id: config.id,
             config,
             inbox,
-            rounds,
+            ready_loop,
             shared,
             threads: Mutex::default(),
             has_threads,
@@ -224,34 +228,35 @@ impl Node {
         Ok((Self { inner }, log))
     }
 
-    /// Asks for entries to be appended, in this order. All or none are taken: they are refused when too many wait.
-    /// Taken proposals can still get lost, when leadership moves or no leader is found in time.
-    pub fn propose(&self, proposals: Vec<Proposal>) -> Result<(), Refused> {
+    /// Queues proposals in order. Either all are accepted or, if the queue is full, none. Accepted
+    /// proposals can still be lost if leadership changes or no leader is elected in time.
+    pub fn propose(&self, proposals: Vec<Proposal>) -> Result<(), ProposalsRejected> {
         self.propose_with(proposals, |add| self.inner.inbox.push(add))
     }
 
-    /// The same for one of several callers on a thread: nobody looks at it before [`Node::run_waiting`], which must follow as
-    /// soon as the others had their turn. A member without others is better served by [`Node::propose`]: its
-    /// consensus thread writes to the disk itself.
-    pub fn enqueue_proposals(&self, proposals: Vec<Proposal>) -> Result<(), Refused> {
+    /// Like [`Node::propose`], but does not wake the consensus thread, so that several callers on
+    /// one thread can be batched. [`Node::run_waiting`] must follow as soon as they have all
+    /// proposed. In a single-member cluster, prefer [`Node::propose`]: its consensus thread writes
+    /// the WAL itself.
+    pub fn enqueue_proposals(&self, proposals: Vec<Proposal>) -> Result<(), ProposalsRejected> {
         self.propose_with(proposals, |add| self.inner.inbox.enqueue(add))
     }
 
-    /// Whether both are handles of the same member.
+    /// Returns whether both handles refer to the same member.
     pub fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.inner, &other.inner)
     }
 
-    /// Whether there is no other member, not even a learner.
-    pub fn is_alone(&self) -> bool {
-        self.inner.shared.is_alone()
+    /// Returns whether this is a single-member cluster, without learners.
+    pub fn is_single_member(&self) -> bool {
+        self.inner.shared.is_single_member()
     }
 
     fn propose_with(
         &self,
         proposals: Vec<Proposal>,
         push: impl FnOnce(&mut dyn FnMut(&mut Queue)) -> Result<(), Stopped>,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), ProposalsRejected> {
         let size: usize = proposals.iter().map(|proposal| proposal.data.len()).sum();
         let limits = &self.inner.config;
         let mut proposals = Some(proposals);
@@ -270,22 +275,25 @@ impl Node {
         });
         match proposals {
             None => Ok(()),
-            Some(proposals) => Err(Refused {
+            Some(proposals) => Err(ProposalsRejected {
                 proposals,
                 stopped: taken.is_err(),
             }),
         }
     }
 
-    /// Proposes a change of the members; its `id` is reported if it is dropped. It waits for changes before it that are
-    /// not applied yet, if this member leads; a leader of another program may turn it into an empty entry instead.
+    /// Proposes a conf change; its `id` is reported if it is dropped. If this member is the leader,
+    /// the change is held until earlier ones are applied. An etcd leader may turn it into an empty
+    /// entry instead.
     pub fn propose_conf_change(&self, change: ConfChange) -> Result<(), Stopped> {
         self.control(Control::ProposeConfChange(change))
     }
 
-    /// Asks for an index such that a read after its application sees everything that was committed before this call.
-    /// The answer goes to the [`ReadSink`] under the given ids. Requests made while a round is under way share the
-    /// next one. The round may begin on the calling thread, see [`Node::run_waiting`].
+    /// Requests a read index: once it is applied, a read sees everything committed before this
+    /// call.
+    ///
+    /// The result goes to the [`ReadSink`] under `ids`. Requests made during a ReadIndex round
+    /// share the next one. The round may start on the calling thread; see [`Node::run_waiting`].
     pub fn read_index(&self, ids: &[u64]) -> Result<(), Stopped> {
         self.inner
             .inbox
@@ -294,18 +302,19 @@ impl Node {
         Ok(())
     }
 
-    /// The same at once, if no other member needs to be asked: this member leads and has the only vote.
+    /// Returns a read index immediately if this member is the leader and the sole voter.
     pub fn read_index_now(&self) -> Option<u64> {
-        self.inner.shared.read_alone()
+        self.inner.shared.sole_voter_read_index()
     }
 
-    /// Takes a message from a peer. Refused when too many wait; raft sends again what matters. What is malformed is
-    /// dropped later and logged.
+    /// Queues a message from a peer. Fails if the queue is full, in which case the sender's Raft
+    /// retries. A malformed message is dropped and logged later.
     pub fn step(&self, message: Message) -> Result<(), StepError> {
         self.step_with(message, |add| self.inner.inbox.push(add))
     }
 
-    /// The same for one of several messages: nobody looks at it before [`Node::run_waiting`], which must follow at once.
+    /// Like [`Node::step`], but does not wake the consensus thread. [`Node::run_waiting`] must
+    /// follow right after the last message of the batch.
     pub fn enqueue_message(&self, message: Message) -> Result<(), StepError> {
         self.step_with(message, |add| self.inner.inbox.enqueue(add))
     }
@@ -333,40 +342,48 @@ impl Node {
         }
     }
 
-    /// Does what waits, on the calling thread if nobody else is at it: what follows from it runs here then, down to calls
-    /// of [`Transport`], [`Apply`], [`ReadSink`] and [`Events`]. So it must not be called where one of them could wait for
-    /// the caller. Nothing waits for the disk.
+    /// Runs the Ready loop on the calling thread, unless another thread is running it. Never blocks
+    /// on the disk.
+    ///
+    /// This may call [`Transport`], [`Apply`], [`ReadSink`] and [`Events`], so the caller must not
+    /// hold anything that they could wait for.
     pub fn run_waiting(&self) {
-        self.inner.rounds.run_waiting();
+        self.inner.ready_loop.run_waiting();
     }
 
-    /// Hands leadership to `to`, if this member leads. Watch [`Status::leader`] to see it happen.
+    /// Transfers leadership to `to`, if this member is the leader. [`Status::leader`] shows the
+    /// result.
     pub fn transfer_leader(&self, to: u64) -> Result<(), Stopped> {
         self.control(Control::Transfer(to))
     }
 
-    /// Campaigns as soon as possible, without waiting for the election timeout: for the only voter after a start.
+    /// Campaigns as soon as possible, without waiting for the election timeout. Used by a sole
+    /// voter at startup.
     pub fn campaign(&self) -> Result<(), Stopped> {
         self.control(Control::Campaign)
     }
 
-    /// Lets election time pass at once: after a start, when peers are connected and none of them leads.
+    /// Fast-forwards the election timer. Used at startup, when peers are connected and none of them
+    /// is the leader.
     pub fn advance_election_ticks(&self, ticks: u32) -> Result<(), Stopped> {
         self.control(Control::AdvanceTicks(ticks))
     }
 
-    /// Everything up to `index` is applied. Called after each batch by who applies; it makes room for the next.
+    /// Reports that everything up to `index` is applied. Must be called after each batch, to make
+    /// room in the apply window.
     pub fn applied(&self, index: u64) {
         if self.inner.shared.set_applied(index) {
-            // If the node has stopped, nobody waits for room.
-            let _ = self.inner.inbox.push(|queue| queue.nudged = true);
+            // A stopped node is not waiting for room.
+            let _ = self.inner.inbox.push(|queue| queue.applied_changed = true);
         }
     }
 
-    /// Applies the configuration change of the entry at `index` to raft; `None` if the state machine refused it.
-    /// Called by the apply thread when it reaches that entry. Changes that the configuration already contains (see
-    /// [`Start::conf_index`], or from a later snapshot) are left out. Returns the members as raft sees them,
-    /// which is ahead of the entry only if a snapshot was received that the apply thread gets next.
+    /// Applies the conf change at `index` to Raft; `change` is `None` if the state machine rejected
+    /// it. Called by the apply thread when it reaches that entry.
+    ///
+    /// Changes that the configuration already reflects, through [`Start::conf_index`] or a later
+    /// snapshot, are skipped. Returns Raft's conf state, which is ahead of the entry only if a
+    /// received snapshot is queued for the apply thread.
     pub fn apply_conf_change(
         &self,
         index: u64,
@@ -381,7 +398,7 @@ impl Node {
         self.wait_for(&result)?
     }
 
-    /// Makes raft use the members of a database that is ahead of the last received snapshot; see
+    /// Adopts the membership of a database that is ahead of the last received snapshot; see
     /// [`Core::adopt_configuration`]. Called by the apply thread.
     pub fn adopt_configuration(&self, index: u64, state: ConfState) -> Result<(), ConfChangeError> {
         let (reply, result) = sync_channel(1);
@@ -399,28 +416,30 @@ impl Node {
         self.control(Control::ResumeVoting)
     }
 
-    /// Writes a snapshot of our own state, which the state machine must have made durable: the `.snap` file, then
-    /// the record in the WAL. Older WAL segments may be removed afterwards.
+    /// Writes a local snapshot: the `.snap` file, then the WAL record. The state machine must
+    /// already be durable at its index. Older WAL segments can be purged afterwards.
     pub fn save_snapshot(&self, snapshot: Snapshot) -> Result<Ticket, Stopped> {
         let (reply, done) = oneshot::channel();
         self.control(Control::SaveSnapshot { snapshot, reply })?;
         Ok(Ticket { done })
     }
 
-    /// Forgets the log in memory up to `index`, as far as it is applied. Not needed in normal operation: that happens
-    /// by itself every `Config::compact_every` applied entries, keeping `Config::catchup_entries`.
+    /// Compacts the in-memory log up to `index`, but not past the applied index. Normally
+    /// unnecessary: the log is compacted every `Config::compact_every` applied entries, keeping
+    /// `Config::catchup_entries`.
     pub fn compact_to(&self, index: u64) -> Result<(), Stopped> {
         self.control(Control::CompactTo(index))
     }
 
-    /// Keeps the log while the guard lives: a follower is being sent a snapshot and needs what comes behind it.
+    /// Pauses log compaction until the guard is dropped. A follower that is being sent a snapshot
+    /// needs the entries after it.
     pub fn pause_compaction(&self) -> CompactionPause {
         // A stopped node compacts nothing.
         let _ = self.control(Control::PauseCompaction(true));
         CompactionPause { node: self.clone() }
     }
 
-    /// Messages to this member get lost.
+    /// Reports that messages to member `id` are being lost.
     pub fn report_unreachable(&self, id: u64) {
         // A stopped node sends nothing.
         let _ = self.inner.inbox.push(|queue| {
@@ -430,48 +449,49 @@ impl Node {
         });
     }
 
-    /// The snapshot that a `MsgSnap` asked for was sent to `to`, or was not. Must be called for each of them, or the
-    /// follower is not sent anything any more.
+    /// Reports whether the snapshot requested by a `MsgSnap` reached `to`. Must be called for every
+    /// `MsgSnap`, or the follower receives nothing more.
     pub fn report_snapshot(&self, to: u64, ok: bool) -> Result<(), Stopped> {
         self.control(Control::SnapshotSent { to, ok })
     }
 
-    /// The leader; 0 if unknown.
+    /// Returns the leader, or 0 if unknown.
     pub fn leader(&self) -> u64 {
         self.inner.shared.leader()
     }
 
-    /// The current term.
+    /// Returns the current term.
     pub fn term(&self) -> u64 {
         self.inner.shared.term()
     }
 
-    /// Role, term, indexes; cheap.
+    /// Returns the role, term and indexes, without blocking.
     pub fn status(&self) -> Status {
         self.inner.shared.status(self.inner.id)
     }
 
-    /// How far each member is; empty unless this member leads. Asks the consensus thread.
+    /// Returns each member's replication progress; empty unless this member is the leader. Waits
+    /// for the consensus thread.
     pub fn progress(&self) -> Result<Vec<MemberProgress>, Stopped> {
         let (reply, result) = sync_channel(1);
         self.control(Control::Progress(reply))?;
         self.wait_for(&result)
     }
 
-    /// How many messages from peers were rejected as malformed. Correct peers never send one.
+    /// Returns the number of peer messages rejected as malformed. Correct peers never send one.
     pub fn malformed_messages(&self) -> u64 {
         self.inner.shared.malformed.load(Ordering::Relaxed)
     }
 
-    /// Whether the node takes anything.
+    /// Returns whether the node has stopped accepting input.
     pub fn is_stopped(&self) -> bool {
         self.inner.inbox.is_closed()
     }
 
-    /// Stops both threads: what was appended is written and synced, reads fail, held proposals are dropped. Waits for
-    /// the end. The apply thread can still finish what it has.
+    /// Stops and joins both threads. Appended entries are written and synced, pending reads fail,
+    /// and held proposals are dropped. The apply thread can still finish its batches.
     pub fn stop(&self) {
-        // If it has stopped already, only the threads are left to wait for.
+        // If the node has already stopped, only the joins remain.
         let _ = self
             .inner
             .inbox
@@ -484,24 +504,24 @@ impl Node {
                 .unwrap_or_else(PoisonError::into_inner),
         );
         for thread in threads {
-            // A panic was reported by its guard.
+            // `PanicGuard` has already reported a panic.
             let _ = thread.join();
         }
     }
 
     fn wait_for<T>(&self, reply: &Receiver<T>) -> Result<T, Stopped> {
         if !self.inner.has_threads {
-            self.inner.rounds.step();
+            self.inner.ready_loop.step();
         }
         reply.recv().map_err(|_| Stopped)
     }
 
     fn control(&self, control: Control) -> Result<(), Stopped> {
         self.inner.inbox.push(|queue| {
-            if queue.controls.len() < MAX_CONTROLS {
+            if queue.controls.len() < MAX_QUEUED_CONTROLS {
                 queue.controls.push(control);
             } else {
-                // Dropping it ends the wait of whoever waits for a reply.
+                // Dropping the request disconnects its reply channel, which unblocks the caller.
                 tracing::warn!(
                     ?control,
                     "too many requests to consensus are waiting, dropped one"
@@ -511,25 +531,26 @@ impl Node {
     }
 }
 
-/// Tells when a snapshot is durable.
+/// Signals when a snapshot is durable.
 #[derive(Debug)]
 pub struct Ticket {
     done: oneshot::Receiver<()>,
 }
 
 impl Ticket {
-    /// Waits until it is; [`Stopped`] if that will not happen.
+    /// Blocks until the snapshot is durable. Returns [`Stopped`] if the node stops first.
     pub fn wait(self) -> Result<(), Stopped> {
         self.done.blocking_recv().map_err(|_| Stopped)
     }
 
-    /// The same for a task.
+    /// Waits asynchronously until the snapshot is durable. Returns [`Stopped`] if the node stops
+    /// first.
     pub async fn durable(self) -> Result<(), Stopped> {
         self.done.await.map_err(|_| Stopped)
     }
 }
 
-/// See [`Node::pause_compaction`].
+/// A guard that pauses log compaction, returned by [`Node::pause_compaction`].
 #[derive(Debug)]
 pub struct CompactionPause {
     node: Node,
@@ -542,13 +563,14 @@ impl Drop for CompactionPause {
     }
 }
 
-/// Reports a thread that dies of a panic, so that nobody waits for it.
-struct DeathGuard {
+/// Closes the inbox and reports a fatal error if its thread panics, so that no caller waits
+/// forever.
+struct PanicGuard {
     inbox: Arc<Inbox>,
     events: Arc<dyn Events>,
 }
 
-impl Drop for DeathGuard {
+impl Drop for PanicGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.inbox.close();

@@ -1,5 +1,7 @@
-//! Proposals on their way into raft. Those that cannot be proposed now (no leader, leadership on the move, disk far
-//! behind) are held for a while instead of dropped, as etcd's clients expect.
+//! Queue of held proposals.
+//!
+//! Proposals that Raft cannot accept now (no leader, a leadership transfer, too much unpersisted
+//! data) are held for a while instead of dropped, as etcd's clients expect.
 
 use std::collections::VecDeque;
 
@@ -7,34 +9,34 @@ use raft::eraftpb::Entry;
 
 use crate::storage::entry_size;
 
-/// One entry to be.
+/// A held proposal.
 #[derive(Debug)]
 pub(crate) struct Pending {
-    /// The proposer's id if it is one of ours; reported when dropped.
+    /// The ID of a local proposal, reported if it is dropped. `None` for a forwarded one.
     pub id: Option<u64>,
     pub entry: Entry,
-    /// Tick after which it is given up.
+    /// The tick at which it is dropped.
     deadline: u64,
 }
 
-/// First in, first out, bounded in bytes and number.
+/// A FIFO queue bounded in bytes and items.
 #[derive(Debug)]
 pub(crate) struct Proposals {
     queue: VecDeque<Pending>,
     bytes: usize,
     max_bytes: usize,
     max_items: usize,
-    hold: u64,
+    hold_ticks: u64,
 }
 
 impl Proposals {
-    pub fn new(hold: u64, max_bytes: usize, max_items: usize) -> Self {
+    pub fn new(hold_ticks: u64, max_bytes: usize, max_items: usize) -> Self {
         Self {
             queue: VecDeque::new(),
             bytes: 0,
             max_bytes,
             max_items,
-            hold,
+            hold_ticks,
         }
     }
 
@@ -42,7 +44,7 @@ impl Proposals {
         self.queue.is_empty()
     }
 
-    /// Takes an entry; gives back the id of one that finds no room.
+    /// Queues an entry. Returns its ID as the error if the queue is full.
     pub fn push(&mut self, id: Option<u64>, entry: Entry, now: u64) -> Result<(), Option<u64>> {
         let size = entry_size(&entry);
         if self.queue.len() >= self.max_items
@@ -54,12 +56,12 @@ impl Proposals {
         self.queue.push_back(Pending {
             id,
             entry,
-            deadline: now + self.hold,
+            deadline: now + self.hold_ticks,
         });
         Ok(())
     }
 
-    /// The next entries for one message: at least one, at most about `max_bytes`.
+    /// Removes the entries for one message: at least one, and otherwise at most `max_bytes`.
     pub fn take(&mut self, max_bytes: u64) -> Vec<Entry> {
         let mut entries = Vec::with_capacity(self.queue.len().min(1024));
         let mut size = 0u64;
@@ -76,7 +78,7 @@ impl Proposals {
         entries
     }
 
-    /// Drops what waited too long; ids of our own.
+    /// Drops expired proposals and adds the IDs of local ones to `dropped`.
     pub fn expire(&mut self, now: u64, dropped: &mut Vec<u64>) {
         while self.queue.front().is_some_and(|next| next.deadline <= now) {
             if let Some(old) = self.queue.pop_front() {
@@ -86,7 +88,7 @@ impl Proposals {
         }
     }
 
-    /// Drops everything.
+    /// Drops all proposals and adds the IDs of local ones to `dropped`.
     pub fn clear(&mut self, dropped: &mut Vec<u64>) {
         dropped.extend(self.queue.drain(..).filter_map(|pending| pending.id));
         self.bytes = 0;
@@ -118,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn waiting_is_bounded_in_time_bytes_and_number() {
+    fn queue_is_bounded_in_time_and_bytes() {
         let mut proposals = Proposals::new(7, 200, 3);
         proposals.push(Some(1), entry(84), 0).unwrap();
         proposals.push(None, entry(84), 1).unwrap();

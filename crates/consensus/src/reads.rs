@@ -1,70 +1,76 @@
-//! Read index requests share rounds: those that arrive while a round is under way wait for the next one. That holds
-//! for requests from here, and on the leader also for those of other members: one round of heartbeats confirms the
-//! leader for all of them.
+//! ReadIndex batching.
+//!
+//! Requests that arrive during a round share the next one. On the leader this includes requests
+//! from other members, so one round of heartbeats confirms its leadership for all of them.
 
 use std::mem;
 
 use crate::{ReadError, ReadOutcome};
 
-/// A request of another member.
+/// A read index request from another member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Foreign {
-    /// The member.
+pub(crate) struct RemoteRead {
+    /// The requesting member.
     pub from: u64,
-    /// How it knows the answer.
+    /// The request's context, echoed in the response.
     pub context: Vec<u8>,
 }
 
-/// What the end of a round answers.
+/// The requests that a round has completed.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Answers {
-    /// Requests from here.
-    pub own: Option<ReadOutcome>,
-    /// Requests of others, which get the same index.
-    pub foreign: Vec<Foreign>,
+pub(crate) struct CompletedReads {
+    /// Local requests.
+    pub local: Option<ReadOutcome>,
+    /// Other members' requests, which get the same index.
+    pub remote: Vec<RemoteRead>,
 }
 
-/// A round under way.
+/// A ReadIndex round in flight.
 #[derive(Debug)]
 struct Round {
     ids: Vec<u64>,
-    /// Others are not told when a round fails: they ask again, perhaps another leader.
-    foreign: Vec<Foreign>,
-    /// Contexts sent for it; an answer to any of them ends it.
+    /// Not notified if the round fails: their senders retry, possibly with another leader.
+    remote: Vec<RemoteRead>,
+    /// Contexts sent for this round. A response to any of them completes it.
     contexts: Vec<u64>,
     started: u64,
     sent: u64,
 }
 
-/// The rounds of one member. Time is counted in ticks.
+/// The ReadIndex state of one member. Times are in ticks.
 #[derive(Debug)]
 pub(crate) struct Reads {
     waiting: Vec<u64>,
-    foreign: Vec<Foreign>,
+    remote: Vec<RemoteRead>,
     round: Option<Round>,
     next_context: u64,
     resend_after: u64,
-    give_up_after: u64,
+    timeout: u64,
 }
 
-/// Requests of other members that may wait for a round; more are dropped and sent again.
-const MAX_FOREIGN: usize = 1 << 16;
-/// Contexts of a round that are remembered; more would need ten minutes without a leader.
-const MAX_CONTEXTS: usize = 1024;
+/// Maximum number of other members' requests waiting for a round. Overflow is dropped; the senders
+/// retry.
+const MAX_REMOTE_READS: usize = 1 << 16;
+/// Maximum number of contexts remembered per round. Reaching it takes about ten minutes without a
+/// leader.
+const MAX_CONTEXTS_PER_ROUND: usize = 1024;
 
 impl Reads {
-    /// Contexts have the form of etcd's request ids: the low 16 bits of the member's id in front, then 40 bits that
-    /// differ from start to start, then a counter. Only this member gets answers to them, and a leader asks for others
-    /// under contexts of its own, so members that share the first bits do not disturb each other.
-    pub fn new(member: u64, seed: u64, resend_after: u64, give_up_after: u64) -> Self {
+    /// Creates the state for `member`.
+    ///
+    /// Contexts have the layout of etcd's request IDs: the low 16 bits of the member ID, 40 bits
+    /// that differ between starts, then a counter. Members with the same prefix do not collide,
+    /// because responses go only to the requester and a leader confirms remote reads under its own
+    /// contexts.
+    pub fn new(member: u64, seed: u64, resend_after: u64, timeout: u64) -> Self {
         let next_context = (member & 0xffff) << 48 | (seed & 0xff_ffff_ffff) << 8;
         Self {
             waiting: Vec::new(),
-            foreign: Vec::new(),
+            remote: Vec::new(),
             round: None,
             next_context,
             resend_after,
-            give_up_after,
+            timeout,
         }
     }
 
@@ -72,27 +78,27 @@ impl Reads {
         self.waiting.extend_from_slice(ids);
     }
 
-    /// Takes a request of another member.
-    pub fn add_foreign(&mut self, foreign: Foreign) {
-        if self.foreign.len() < MAX_FOREIGN {
-            self.foreign.push(foreign);
+    /// Queues another member's request.
+    pub fn add_remote(&mut self, remote: RemoteRead) {
+        if self.remote.len() < MAX_REMOTE_READS {
+            self.remote.push(remote);
         }
     }
 
-    /// Forgets requests of other members: this member leads no more.
-    pub fn drop_foreign(&mut self) {
-        self.foreign.clear();
+    /// Discards other members' requests, after this member has stepped down.
+    pub fn drop_remote(&mut self) {
+        self.remote.clear();
         if let Some(round) = &mut self.round {
-            round.foreign.clear();
+            round.remote.clear();
         }
     }
 
-    fn none_wait(&self) -> bool {
-        self.waiting.is_empty() && self.foreign.is_empty()
+    fn is_queue_empty(&self) -> bool {
+        self.waiting.is_empty() && self.remote.is_empty()
     }
 
     pub fn is_idle(&self) -> bool {
-        self.none_wait() && self.round.is_none()
+        self.is_queue_empty() && self.round.is_none()
     }
 
     fn context(&mut self) -> u64 {
@@ -101,15 +107,15 @@ impl Reads {
         self.next_context
     }
 
-    /// Begins a round if requests wait and none is under way; the context to send.
+    /// Starts a round if requests are waiting and none is in flight. Returns the context to send.
     pub fn start(&mut self, now: u64) -> Option<u64> {
-        if self.round.is_some() || self.none_wait() {
+        if self.round.is_some() || self.is_queue_empty() {
             return None;
         }
         let context = self.context();
         self.round = Some(Round {
             ids: mem::take(&mut self.waiting),
-            foreign: mem::take(&mut self.foreign),
+            remote: mem::take(&mut self.remote),
             contexts: vec![context],
             started: now,
             sent: now,
@@ -117,12 +123,12 @@ impl Reads {
         Some(context)
     }
 
-    /// A new context for the present round: the last request may have been lost.
+    /// Returns a new context for the current round, whose last request may have been lost.
     pub fn resend(&mut self, now: u64) -> Option<u64> {
         self.round.as_ref()?;
         let context = self.context();
         let round = self.round.as_mut()?;
-        if round.contexts.len() == MAX_CONTEXTS {
+        if round.contexts.len() == MAX_CONTEXTS_PER_ROUND {
             round.contexts.remove(0);
         }
         round.contexts.push(context);
@@ -130,12 +136,13 @@ impl Reads {
         Some(context)
     }
 
-    /// The context to send if the round got no answer for too long; the outcome if it got none at all.
+    /// Returns a context to send if a resend is due, and the failed requests if the round has timed
+    /// out.
     pub fn tick(&mut self, now: u64) -> (Option<u64>, Option<ReadOutcome>) {
         let Some(round) = &self.round else {
             return (None, None);
         };
-        if now - round.started >= self.give_up_after {
+        if now - round.started >= self.timeout {
             return (None, self.fail(ReadError::TimedOut));
         }
         if now - round.sent >= self.resend_after {
@@ -148,9 +155,9 @@ impl Reads {
         (None, None)
     }
 
-    /// An answer arrived.
-    pub fn answered(&mut self, context: &[u8], index: u64) -> Answers {
-        // Anything but 8 bytes is not from here; 0 is no context of ours.
+    /// Completes the current round if `context` belongs to it.
+    pub fn on_response(&mut self, context: &[u8], index: u64) -> CompletedReads {
+        // Local contexts are 8 bytes long and never 0.
         let context = <[u8; 8]>::try_from(context).map_or(0, u64::from_be_bytes);
         let known = |round: &Round| round.contexts.contains(&context);
         let Some(round) = self.round.take_if(|round| known(round)) else {
@@ -160,20 +167,20 @@ impl Reads {
                     "ignored out-of-date read index response"
                 );
             }
-            return Answers::default();
+            return CompletedReads::default();
         };
-        Answers {
-            own: outcome(round.ids, Ok(index)),
-            foreign: round.foreign,
+        CompletedReads {
+            local: outcome(round.ids, Ok(index)),
+            remote: round.remote,
         }
     }
 
-    /// Ends the present round without an index.
+    /// Fails the current round.
     pub fn fail(&mut self, error: ReadError) -> Option<ReadOutcome> {
         outcome(self.round.take()?.ids, Err(error))
     }
 
-    /// Ends everything, also what waits for the next round.
+    /// Fails the current round and all waiting local requests.
     pub fn fail_all(&mut self, error: ReadError) -> Option<ReadOutcome> {
         let mut ids = self.round.take().map(|round| round.ids).unwrap_or_default();
         ids.append(&mut self.waiting);
@@ -181,7 +188,7 @@ impl Reads {
     }
 }
 
-/// A round may have been for others only.
+/// Returns `None` if the round had no local requests.
 fn outcome(ids: Vec<u64>, result: Result<u64, ReadError>) -> Option<ReadOutcome> {
     (!ids.is_empty()).then_some(ReadOutcome { ids, result })
 }
@@ -191,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_of_a_round_under_way_wait_for_the_next() {
+    fn requests_during_a_round_wait_for_the_next() {
         let mut reads = Reads::new(0xabcd_ef01, 7, 5, 70);
         reads.add(&[1, 2]);
         let first = reads.start(0).unwrap();
@@ -199,14 +206,14 @@ mod tests {
         reads.add(&[3]);
         assert_eq!(reads.start(0), None);
         assert_eq!(
-            reads.answered(&(first + 9).to_be_bytes(), 4),
-            Answers::default()
+            reads.on_response(&(first + 9).to_be_bytes(), 4),
+            CompletedReads::default()
         );
         assert_eq!(
-            reads.answered(&first.to_be_bytes()[1..], 4),
-            Answers::default()
+            reads.on_response(&first.to_be_bytes()[1..], 4),
+            CompletedReads::default()
         );
-        let outcome = reads.answered(&first.to_be_bytes(), 4).own.unwrap();
+        let outcome = reads.on_response(&first.to_be_bytes(), 4).local.unwrap();
         assert_eq!(
             outcome,
             ReadOutcome {
@@ -218,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_request_is_sent_again_and_either_answer_counts() {
+    fn lost_request_is_resent_and_either_response_counts() {
         let mut reads = Reads::new(1, 7, 5, 70);
         reads.add(&[1]);
         let first = reads.start(0).unwrap();
@@ -226,32 +233,32 @@ mod tests {
         let (second, _) = reads.tick(5);
         assert!(second.is_some_and(|second| second != first));
         assert_eq!(reads.tick(9), (None, None));
-        assert!(reads.answered(&first.to_be_bytes(), 9).own.is_some());
+        assert!(reads.on_response(&first.to_be_bytes(), 9).local.is_some());
         assert!(reads.is_idle());
     }
 
     #[test]
-    fn requests_of_other_members_share_rounds_with_ours() {
+    fn remote_and_local_requests_share_rounds() {
         let mut reads = Reads::new(1, 7, 5, 70);
-        let of = |from| Foreign {
+        let read_from = |from| RemoteRead {
             from,
             context: vec![9],
         };
-        reads.add_foreign(of(2));
+        reads.add_remote(read_from(2));
         let first = reads.start(0).unwrap();
         reads.add(&[1]);
-        reads.add_foreign(of(3));
-        let answers = reads.answered(&first.to_be_bytes(), 4);
-        assert_eq!((answers.own, answers.foreign), (None, vec![of(2)]));
+        reads.add_remote(read_from(3));
+        let completed = reads.on_response(&first.to_be_bytes(), 4);
+        assert_eq!((completed.local, completed.remote), (None, vec![read_from(2)]));
         let second = reads.start(0).unwrap();
-        let answers = reads.answered(&second.to_be_bytes(), 5);
-        assert!(answers.own.is_some_and(|own| own.ids == [1]));
-        assert_eq!(answers.foreign, [of(3)]);
+        let completed = reads.on_response(&second.to_be_bytes(), 5);
+        assert!(completed.local.is_some_and(|local| local.ids == [1]));
+        assert_eq!(completed.remote, [read_from(3)]);
         assert!(reads.is_idle());
     }
 
     #[test]
-    fn a_round_without_any_answer_ends() {
+    fn round_without_response_times_out() {
         let mut reads = Reads::new(1, 7, 5, 70);
         reads.add(&[1]);
         reads.start(0).unwrap();

@@ -1,39 +1,39 @@
-//! What everybody may read at any time, without asking the consensus thread.
+//! Node status, readable from any thread without involving the consensus thread.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
 use crate::{Core, Leadership, Role};
 
-/// A look at the node; the fields are read one after the other, so they can be of different steps.
+/// The status of a node. The fields are read separately and may come from different iterations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// This member.
+    /// This member's ID.
     pub id: u64,
-    /// Its role.
+    /// This member's role.
     pub role: Role,
     /// The leader; 0 if unknown.
     pub leader: u64,
     /// The current term.
     pub term: u64,
-    /// Who has this member's vote in this term; 0 if nobody.
+    /// The member voted for in this term; 0 if none.
     pub vote: u64,
     /// Highest entry known to be committed.
     pub committed: u64,
     /// Highest entry reported as applied.
     pub applied: u64,
-    /// Who is being handed leadership by this member; 0 if nobody.
+    /// The target of the leadership transfer in progress; 0 if none.
     pub transferee: u64,
-    /// First entry of the log in memory.
+    /// First index of the in-memory log.
     pub first_index: u64,
-    /// Last entry of the log.
+    /// Last index of the log.
     pub last_index: u64,
-    /// Bytes of entries in memory.
+    /// Size of the in-memory log in bytes.
     pub log_bytes: usize,
 }
 
-/// The atomics behind it. Written by the consensus thread, except `applied`.
+/// The atomics that back [`Status`]. Written by the Ready loop, except `applied`.
 #[derive(Debug, Default)]
-pub(crate) struct Shared {
+pub(crate) struct SharedStatus {
     role: AtomicU8,
     leader: AtomicU64,
     term: AtomicU64,
@@ -43,19 +43,19 @@ pub(crate) struct Shared {
     first_index: AtomicU64,
     last_index: AtomicU64,
     log_bytes: AtomicUsize,
-    /// Index for reads that need no round; 0 if there is none.
-    read_alone: AtomicU64,
-    /// There is no other member.
-    alone: AtomicBool,
+    /// Read index that needs no ReadIndex round; 0 if unavailable.
+    sole_voter_read_index: AtomicU64,
+    /// Whether this is a single-member cluster.
+    single_member: AtomicBool,
     /// Messages from peers that were rejected as malformed.
     pub malformed: AtomicU64,
     /// Written by the apply thread.
     applied: AtomicU64,
-    /// The consensus thread waits for progress of the apply thread.
+    /// Whether the consensus thread is waiting for apply progress.
     wants_applied: AtomicBool,
 }
 
-impl Shared {
+impl SharedStatus {
     pub fn new(core: &Core) -> Self {
         let shared = Self::default();
         shared.applied.store(core.applied_index(), Ordering::SeqCst);
@@ -63,13 +63,13 @@ impl Shared {
         shared
     }
 
-    /// Must happen before anything a step produced leaves the thread: with a vote for another member on its way,
-    /// nobody may still read without a round.
+    /// Publishes the core's state. Must precede any output of the iteration: once a vote for
+    /// another member is in flight, reads must not skip the ReadIndex round.
     pub fn publish(&self, core: &Core) {
         let Leadership { role, leader, term } = core.leadership();
-        self.read_alone
-            .store(core.read_index_alone().unwrap_or(0), Ordering::SeqCst);
-        self.alone.store(core.is_alone(), Ordering::Relaxed);
+        self.sole_voter_read_index
+            .store(core.sole_voter_read_index().unwrap_or(0), Ordering::SeqCst);
+        self.single_member.store(core.is_single_member(), Ordering::Relaxed);
         self.term.store(term, Ordering::Release);
         self.vote.store(core.vote(), Ordering::Relaxed);
         self.leader.store(leader, Ordering::Release);
@@ -82,26 +82,27 @@ impl Shared {
         self.log_bytes.store(core.log_bytes(), Ordering::Relaxed);
     }
 
-    /// Nobody leads here any more.
+    /// Disables reads without a ReadIndex round, for shutdown.
     pub fn close(&self) {
-        self.read_alone.store(0, Ordering::SeqCst);
+        self.sole_voter_read_index.store(0, Ordering::SeqCst);
     }
 
-    pub fn read_alone(&self) -> Option<u64> {
-        Some(self.read_alone.load(Ordering::SeqCst)).filter(|index| *index > 0)
+    pub fn sole_voter_read_index(&self) -> Option<u64> {
+        Some(self.sole_voter_read_index.load(Ordering::SeqCst)).filter(|index| *index > 0)
     }
 
-    pub fn is_alone(&self) -> bool {
-        self.alone.load(Ordering::Relaxed)
+    pub fn is_single_member(&self) -> bool {
+        self.single_member.load(Ordering::Relaxed)
     }
 
-    /// Notes progress; whether the consensus thread waits for it.
+    /// Records apply progress. Returns whether the consensus thread is waiting for it.
     pub fn set_applied(&self, index: u64) -> bool {
         self.applied.fetch_max(index, Ordering::SeqCst);
         self.wants_applied.load(Ordering::SeqCst)
     }
 
-    /// Says whether progress is waited for; the progress so far, read after that.
+    /// Sets whether the consensus thread is waiting for apply progress, then returns the applied
+    /// index.
     pub fn want_applied(&self, wanted: bool) -> u64 {
         self.wants_applied.store(wanted, Ordering::SeqCst);
         self.applied.load(Ordering::SeqCst)

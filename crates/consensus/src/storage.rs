@@ -1,4 +1,4 @@
-//! The log in memory: everything since the last compaction, as `raft` reads it.
+//! In-memory Raft log: the entries since the last compaction.
 
 use std::collections::VecDeque;
 
@@ -7,17 +7,18 @@ use raft::{Error, GetEntriesContext, RaftState, Result, Storage, StorageError};
 
 use crate::Position;
 
-/// Approximate size of an entry on the wire, in bytes.
+/// Returns the approximate wire size of an entry in bytes.
 pub(crate) fn entry_size(entry: &Entry) -> usize {
     entry.data.len() + 16
 }
 
-/// Entries behind `base`, without holes. Data are shared with everybody who holds an entry.
+/// The contiguous entries after `base`. Entry data is reference-counted and shared with other
+/// holders.
 pub(crate) struct LogStorage {
     base: Position,
     entries: VecDeque<Entry>,
     bytes: usize,
-    /// What a follower that is too far behind is told; at or behind `base`.
+    /// The snapshot offered to followers that need compacted entries; at or after `base`.
     snapshot: Position,
     conf_state: ConfState,
     initial: HardState,
@@ -49,7 +50,7 @@ impl LogStorage {
         self.base.index + self.entries.len() as u64
     }
 
-    /// Bytes of the entries kept.
+    /// Returns the total size of the entries in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -71,7 +72,8 @@ impl LogStorage {
         }
     }
 
-    /// Entries `low..high` (both within the log), at least one, at most about `max_bytes`.
+    /// Returns the entries `low..high`, which must be within the log. The limits apply after the
+    /// first entry.
     pub fn slice(&self, low: u64, high: u64, max_bytes: u64, max_entries: usize) -> Vec<Entry> {
         let first = self.first();
         let (from, to) = ((low - first) as usize, (high - first) as usize);
@@ -89,7 +91,7 @@ impl LogStorage {
             .collect()
     }
 
-    /// Whether one of the entries `low..=high` changes the configuration.
+    /// Returns whether any entry in `low..=high` is a conf change.
     pub fn has_conf_change(&self, low: u64, high: u64) -> bool {
         (low.max(self.first())..=high.min(self.last())).any(|index| {
             self.at(index)
@@ -102,7 +104,7 @@ impl LogStorage {
         let Some(first) = entries.first() else { return };
         debug_assert!(
             first.index > self.base.index && first.index <= self.last() + 1,
-            "append beside the log"
+            "append is not contiguous with the log"
         );
         let keep = (first.index - self.first()) as usize;
         for dropped in self.entries.drain(keep..) {
@@ -112,7 +114,7 @@ impl LogStorage {
         self.entries.extend(entries);
     }
 
-    /// Forgets entries up to and including `index`, which must be applied.
+    /// Drops entries up to and including `index`, which must be applied.
     pub fn compact(&mut self, index: u64) {
         if index <= self.base.index || index > self.last() {
             return;
@@ -126,8 +128,8 @@ impl LogStorage {
         self.base = Position { index, term };
     }
 
-    /// Highest index up to which the log must be forgotten so that at most `max_bytes` and `max_entries` stay
-    /// before `applied`.
+    /// Returns the index to compact to so that the log keeps at most `max_entries` applied entries
+    /// and `max_bytes` in total. Never exceeds `applied`.
     pub fn compaction_target(&self, applied: u64, max_entries: u64, max_bytes: usize) -> u64 {
         let mut target = applied.saturating_sub(max_entries).max(self.base.index);
         let skipped = (target - self.base.index) as usize;
@@ -142,7 +144,7 @@ impl LogStorage {
         target
     }
 
-    /// Remembers that the state at `index` can be given to a follower.
+    /// Records that a snapshot at `index` can be offered to followers.
     pub fn set_snapshot(&mut self, index: u64, conf_state: ConfState) {
         if let Some(term) = self.term_at(index) {
             self.snapshot = Position { index, term };
@@ -150,7 +152,7 @@ impl LogStorage {
         }
     }
 
-    /// The log begins anew behind a received snapshot.
+    /// Restarts the log after a received snapshot.
     pub fn restore(&mut self, snapshot: &Snapshot) {
         let metadata = snapshot.get_metadata();
         self.base = Position {
@@ -204,7 +206,7 @@ impl Storage for LogStorage {
         Ok(self.last())
     }
 
-    /// Only the position and the members: whoever sends it adds the state of that moment.
+    /// Returns only the metadata. The sender adds the state at the time of sending.
     fn snapshot(&self, request_index: u64, _to: u64) -> Result<Snapshot> {
         if self.snapshot.index == 0 || self.snapshot.index < request_index {
             return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));

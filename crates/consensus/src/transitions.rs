@@ -1,12 +1,13 @@
-//! The lines etcd logs about elections (logger `raft`), made from what a step changed. Crate `raft` has its own logger
-//! with other texts; it is given one that discards.
+//! etcd's election log lines (logger `raft`), derived from state changes.
+//!
+//! The `raft` crate logs different messages, so it gets a logger that discards them.
 
 use api::raftpb::{ConfState, Message, MessageType};
 use raft::StateRole;
 
 use crate::{Leadership, Role};
 
-pub(crate) fn discard() -> slog::Logger {
+pub(crate) fn discard_logger() -> slog::Logger {
     slog::Logger::root(slog::Discard, slog::o!())
 }
 
@@ -19,20 +20,20 @@ pub(crate) fn role(state: StateRole) -> Role {
     }
 }
 
-/// Logs the way from one state to the next. A member that is the only voter takes several steps at once; they are
-/// written one by one, as etcd does.
+/// Logs a leadership transition. A sole voter passes through several states in one step; each is
+/// logged, as in etcd.
 pub(crate) fn log_transition(id: u64, pre_vote: bool, before: Leadership, now: Leadership) {
     if (before.role, before.term) != (now.role, now.term) {
-        let elected_alone =
+        let won_immediately =
             now.role == Role::Leader && !matches!(before.role, Role::Candidate | Role::Leader);
-        if elected_alone && before.role == Role::Follower {
+        if won_immediately && before.role == Role::Follower {
             let term = now.term.saturating_sub(1);
             tracing::info!(target: "raft", "{id:x} is starting a new election at term {term}");
         }
-        if elected_alone && pre_vote && before.role != Role::PreCandidate {
+        if won_immediately && pre_vote && before.role != Role::PreCandidate {
             tracing::info!(target: "raft", "{id:x} became pre-candidate at term {}", now.term.saturating_sub(1));
         }
-        if elected_alone {
+        if won_immediately {
             tracing::info!(target: "raft", "{id:x} became candidate at term {}", now.term);
         }
         let name = match now.role {
@@ -62,10 +63,10 @@ pub(crate) fn log_transition(id: u64, pre_vote: bool, before: Leadership, now: L
     }
 }
 
-/// Logs requests for votes and answers to them.
+/// Logs outgoing vote requests, vote responses and `MsgTimeoutNow`.
 pub(crate) fn log_sent(id: u64, message: &Message) {
     let (to, term) = (message.to, message.term);
-    let at = |name: &str| {
+    let log_request = |name: &str| {
         tracing::info!(
             target: "raft",
             "{id:x} [logterm: {}, index: {}] sent {name} request to {to:x} at term {term}",
@@ -74,10 +75,10 @@ pub(crate) fn log_sent(id: u64, message: &Message) {
         );
     };
     match MessageType::try_from(message.r#type) {
-        Ok(MessageType::MsgVote) => at("MsgVote"),
-        Ok(MessageType::MsgPreVote) => at("MsgPreVote"),
-        Ok(MessageType::MsgVoteResp) => log_ballot(id, "MsgVote", message),
-        Ok(MessageType::MsgPreVoteResp) => log_ballot(id, "MsgPreVote", message),
+        Ok(MessageType::MsgVote) => log_request("MsgVote"),
+        Ok(MessageType::MsgPreVote) => log_request("MsgPreVote"),
+        Ok(MessageType::MsgVoteResp) => log_vote_response(id, "MsgVote", message),
+        Ok(MessageType::MsgPreVoteResp) => log_vote_response(id, "MsgPreVote", message),
         Ok(MessageType::MsgTimeoutNow) => {
             tracing::info!(target: "raft", "{id:x} sent MsgTimeoutNow to {to:x} at term {term}");
         }
@@ -85,12 +86,12 @@ pub(crate) fn log_sent(id: u64, message: &Message) {
     }
 }
 
-fn log_ballot(id: u64, name: &str, message: &Message) {
-    let did = if message.reject { "rejected" } else { "cast" };
-    tracing::info!(target: "raft", "{id:x} {did} {name} for {:x} at term {}", message.to, message.term);
+fn log_vote_response(id: u64, name: &str, message: &Message) {
+    let verb = if message.reject { "rejected" } else { "cast" };
+    tracing::info!(target: "raft", "{id:x} {verb} {name} for {:x} at term {}", message.to, message.term);
 }
 
-/// Logs a vote and the count so far.
+/// Logs a received vote and the tally so far.
 pub(crate) fn log_votes(id: u64, pre: bool, from: u64, term: u64, granted: usize, rejected: usize) {
     let name = if pre { "MsgPreVoteResp" } else { "MsgVoteResp" };
     tracing::info!(target: "raft", "{id:x} received {name} from {from:x} at term {term}");

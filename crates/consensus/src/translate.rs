@@ -1,13 +1,17 @@
-//! Between etcd's `raftpb` and the types of crate `raft`, and the checks that stand before its panics.
+//! Translation between etcd's `raftpb` and the types of the `raft` crate, with the validation that
+//! prevents its panics.
 //!
-//! The two agree in field numbers but not in meaning everywhere. What must not get through:
+//! The two use the same field numbers, but not always with the same meaning. These must not reach
+//! `raft` unchanged:
 //!
-//! * Conf changes. A leading `raft` parses them with its own enum, where etcd's "add learner" does not exist and
-//!   "update" means learner. Inside `raft` the data of such an entry is `ConfChange { context: <etcd's bytes> }`,
-//!   which it always understands and which costs two bytes; [`entry_in`] wraps, [`entry_out`] unwraps.
-//! * Fields 13 to 16 of a message, which mean other things on both sides. Our `raftpb` has none that `raft` reads.
-//! * Messages that break an assertion of `raft`: a peer must not be able to kill the process. [`message_in`] checks
-//!   what can be seen from the message alone, the core checks the rest against its log.
+//! * Conf changes. A `raft` leader parses them with its own enum, which lacks etcd's "add learner"
+//!   and reads "update" as adding a learner. Inside `raft`, the entry data is therefore
+//!   `ConfChange { context: <etcd's bytes> }`, which always parses and costs two bytes.
+//!   [`entry_in`] wraps and [`entry_out`] unwraps.
+//! * Message fields 13 to 16, whose meanings differ. Our `raftpb` has none that `raft` reads.
+//! * Messages that violate an assertion in `raft`, because a peer must not be able to crash the
+//!   process. [`message_in`] validates the message on its own, and the core validates it against
+//!   the log.
 
 use api::raftpb;
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -15,25 +19,25 @@ use raft::eraftpb::{self, MessageType as Type};
 
 use crate::StepError;
 
-/// Highest index and term believed from outside; leaves room to count on without overflow.
-pub(crate) const MAX_NUMBER: u64 = u64::MAX >> 1;
+/// Highest index or term accepted from a peer. Leaves room to increment without overflow.
+pub(crate) const MAX_INDEX_OR_TERM: u64 = u64::MAX >> 1;
 
-/// Longest context of a read request or heartbeat, in bytes. etcd's have 8.
-const MAX_CONTEXT: usize = 1024;
+/// Maximum context length of a read request or heartbeat. etcd's contexts are 8 bytes.
+const MAX_CONTEXT_BYTES: usize = 1024;
 
-/// Key of field 4 (`context`) of a `ConfChange`.
+/// Protobuf key of field 4 (`context`) of a `ConfChange`.
 const CONTEXT_KEY: u8 = 0x22;
 
-/// Puts etcd's conf change where `raft` does not look.
+/// Wraps etcd's conf change in the `context` field, which `raft` does not interpret.
 fn wrap(data: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(data.len() + 11);
     out.put_u8(CONTEXT_KEY);
-    prost::encode_length_delimiter(data.len(), &mut out).expect("a buffer that grows has room");
+    prost::encode_length_delimiter(data.len(), &mut out).expect("BytesMut grows on demand");
     out.put_slice(data);
     out.freeze()
 }
 
-/// Takes it out again, without a copy. Entries of that type are only ever made by [`wrap`].
+/// Reverses [`wrap`] without copying. All conf change entries inside `raft` were created by it.
 fn unwrap(data: &Bytes) -> Bytes {
     let Some((&CONTEXT_KEY, mut rest)) = data.split_first() else {
         return data.clone();
@@ -44,7 +48,7 @@ fn unwrap(data: &Bytes) -> Bytes {
     }
 }
 
-/// An entry of the log or of a message, for `raft`.
+/// Converts an entry from the WAL or a message for `raft`.
 pub(crate) fn entry_in(entry: raftpb::Entry) -> eraftpb::Entry {
     let (term, index) = (entry.term, entry.index);
     if entry.r#type == raftpb::EntryType::Normal as i32 {
@@ -65,7 +69,7 @@ pub(crate) fn entry_in(entry: raftpb::Entry) -> eraftpb::Entry {
     }
 }
 
-/// An entry for the log, a peer or the apply thread.
+/// Converts an entry for the WAL, a peer or the apply thread.
 pub(crate) fn entry_out(entry: &eraftpb::Entry) -> raftpb::Entry {
     let conf_change = entry.entry_type != eraftpb::EntryType::EntryNormal;
     raftpb::Entry {
@@ -111,7 +115,7 @@ pub(crate) fn conf_state_in(state: &raftpb::ConfState) -> eraftpb::ConfState {
     }
 }
 
-/// Members in ascending order, as etcd writes them.
+/// Converts a conf state, sorting the IDs in ascending order as etcd does.
 pub(crate) fn conf_state_out(state: &eraftpb::ConfState) -> raftpb::ConfState {
     let sorted = |ids: &[u64]| {
         let mut ids = ids.to_vec();
@@ -149,7 +153,8 @@ pub(crate) fn snapshot_out(snapshot: &eraftpb::Snapshot) -> raftpb::Snapshot {
     }
 }
 
-/// A member list raft can work with: every id once, none of them 0, no joint configuration (etcd has none).
+/// Validates a conf state: IDs must be unique and non-zero, and joint configurations, which etcd
+/// never uses, are rejected.
 pub(crate) fn check_conf_state(state: &raftpb::ConfState) -> Result<(), String> {
     if !state.voters_outgoing.is_empty() || !state.learners_next.is_empty() || state.auto_leave {
         return Err("joint configuration".to_owned());
@@ -173,7 +178,7 @@ pub(crate) fn check_conf_state(state: &raftpb::ConfState) -> Result<(), String> 
     Ok(())
 }
 
-/// Which types may come from a peer, as `raft` names them.
+/// Maps a message type to `raft`'s. Returns `None` for types that a peer must not send.
 fn message_type(number: i32) -> Option<Type> {
     Some(match raftpb::MessageType::try_from(number).ok()? {
         raftpb::MessageType::MsgProp => Type::MsgPropose,
@@ -195,7 +200,7 @@ fn message_type(number: i32) -> Option<Type> {
     })
 }
 
-/// Checks and translates a message from a peer.
+/// Validates and translates a message from a peer.
 pub(crate) fn message_in(
     message: raftpb::Message,
     local: u64,
@@ -204,12 +209,12 @@ pub(crate) fn message_in(
     if message.to != local {
         return Err(StepError::NotForUs(message.to));
     }
-    // These keep their sender when they are passed on, and may come back to it.
-    let passed_on = matches!(
+    // These keep their sender when forwarded, and may be forwarded back to it.
+    let is_forwardable = matches!(
         kind,
         Type::MsgPropose | Type::MsgReadIndex | Type::MsgTransferLeader
     );
-    if message.from == 0 || (message.from == local && !passed_on) {
+    if message.from == 0 || (message.from == local && !is_forwardable) {
         return Err(StepError::Sender(message.from));
     }
     let numbers = [
@@ -219,10 +224,10 @@ pub(crate) fn message_in(
         message.commit,
         message.reject_hint,
     ];
-    if numbers.into_iter().any(|number| number > MAX_NUMBER) {
+    if numbers.into_iter().any(|number| number > MAX_INDEX_OR_TERM) {
         return Err(StepError::Malformed("number out of range"));
     }
-    if message.context.len() > MAX_CONTEXT {
+    if message.context.len() > MAX_CONTEXT_BYTES {
         return Err(StepError::Malformed("context too long"));
     }
     check_kind(kind, &message)?;
@@ -231,7 +236,7 @@ pub(crate) fn message_in(
     out.set_msg_type(kind);
     out.to = message.to;
     out.from = message.from;
-    // These two are passed on by followers, and `raft` refuses to send them with a term.
+    // Followers forward these two, and `raft` refuses to send them with a term.
     if !matches!(kind, Type::MsgPropose | Type::MsgReadIndex) {
         out.term = message.term;
     }
@@ -242,7 +247,7 @@ pub(crate) fn message_in(
     out.reject_hint = message.reject_hint;
     out.context = message.context;
     if kind == Type::MsgSnapshot {
-        // Present: `check_kind` saw it.
+        // `check_kind` has verified that the snapshot is present.
         out.set_snapshot(snapshot_in(&message.snapshot.unwrap_or_default()));
     }
     out.set_entries(
@@ -256,7 +261,7 @@ pub(crate) fn message_in(
     Ok(out)
 }
 
-/// Whether it is of one of the two types etcd has.
+/// Returns whether the entry has one of the two types that etcd uses.
 pub(crate) fn known_type(entry: &raftpb::Entry) -> bool {
     [
         raftpb::EntryType::Normal as i32,
@@ -265,7 +270,7 @@ pub(crate) fn known_type(entry: &raftpb::Entry) -> bool {
     .contains(&entry.r#type)
 }
 
-/// What each type needs so that `raft` does not stumble.
+/// Checks the preconditions that `raft` has for each message type.
 fn check_kind(kind: Type, message: &raftpb::Message) -> Result<(), StepError> {
     if !message.entries.iter().all(known_type) {
         return Err(StepError::Malformed("entry type"));
@@ -275,31 +280,33 @@ fn check_kind(kind: Type, message: &raftpb::Message) -> Result<(), StepError> {
             return Err(StepError::Malformed("proposal without entries"));
         }
         Type::MsgReadIndex | Type::MsgReadIndexResp => match message.entries.as_slice() {
-            [entry] if entry.data.len() <= MAX_CONTEXT => {}
+            [entry] if entry.data.len() <= MAX_CONTEXT_BYTES => {}
             _ => return Err(StepError::Malformed("read index needs one entry")),
         },
         Type::MsgAppend => check_append(message)?,
         Type::MsgSnapshot => check_snapshot(message)?,
         _ => {}
     }
-    // Only what is passed on to the leader has no term; in anything else `raft` takes 0 for "our own".
+    // Only messages forwarded to the leader have no term. Elsewhere, `raft` treats term 0 as a
+    // local message.
     if message.term == 0 && !matches!(kind, Type::MsgPropose | Type::MsgReadIndex) {
         return Err(StepError::Malformed("term 0"));
     }
     Ok(())
 }
 
-/// Entries must continue each other from `index` on, with terms that do not fall and do not exceed the sender's.
+/// Checks that the entries are contiguous from `index`, with terms that never decrease and do not
+/// exceed the sender's.
 fn check_append(message: &raftpb::Message) -> Result<(), StepError> {
-    // `raft` takes term 0 for the term of every entry it does not have.
+    // `raft` uses term 0 for every entry that it does not have.
     if (message.index == 0) != (message.log_term == 0) {
-        return Err(StepError::Malformed("append behind an impossible entry"));
+        return Err(StepError::Malformed("append after an invalid log position"));
     }
     let (mut index, mut term) = (message.index, message.log_term.max(1));
     for entry in &message.entries {
         if entry.index != index + 1 || entry.term < term {
             return Err(StepError::Malformed(
-                "entries of an append do not follow each other",
+                "entries of an append are not contiguous",
             ));
         }
         (index, term) = (entry.index, entry.term);
@@ -316,7 +323,7 @@ fn check_snapshot(message: &raftpb::Message) -> Result<(), StepError> {
     };
     let metadata = &snapshot.metadata;
     if metadata.index == 0
-        || metadata.index > MAX_NUMBER
+        || metadata.index > MAX_INDEX_OR_TERM
         || metadata.term == 0
         || metadata.term > message.term
     {
@@ -328,7 +335,7 @@ fn check_snapshot(message: &raftpb::Message) -> Result<(), StepError> {
     check_conf_state(&metadata.conf_state).map_err(StepError::ConfState)
 }
 
-/// A message for a peer: only the fields etcd 3.7 sets for its type.
+/// Converts a message for a peer, keeping only the fields that etcd 3.7 sets for its type.
 pub(crate) fn message_out(mut message: eraftpb::Message) -> raftpb::Message {
     let kind = message.get_msg_type();
     let commit = match kind {
@@ -384,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn add_learner_survives_the_crate_that_does_not_know_it() {
+    fn add_learner_round_trips_through_raft() {
         let change = raftpb::ConfChange {
             id: 7,
             r#type: raftpb::ConfChangeType::AddLearnerNode as i32,
@@ -398,7 +405,7 @@ mod tests {
             data: change.encode_to_vec().into(),
         };
         let inside = entry_in(entry.clone());
-        // What a leading `raft` does with it.
+        // A `raft` leader parses the entry like this.
         let mut parsed = eraftpb::ConfChange::default();
         protobuf_merge(&mut parsed, &inside.data);
         assert_eq!(parsed.context, entry.data);
@@ -406,7 +413,7 @@ mod tests {
         assert_eq!(entry_out(&inside), entry);
     }
 
-    /// Reads a `ConfChange` of the crate the way a foreign parser would: only field 4 is there.
+    /// Decodes a wrapped `ConfChange` with an independent parser. Only field 4 is present.
     fn protobuf_merge(into: &mut eraftpb::ConfChange, data: &Bytes) {
         let foreign = raftpb::ConfChange::decode(data.clone()).unwrap();
         into.context = foreign.context;
@@ -414,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn appends_with_holes_or_impossible_terms_are_refused() {
+    fn rejects_appends_with_gaps_or_invalid_terms() {
         assert!(message_in(append(3, 2, vec![entry(4, 2), entry(5, 5)]), 1).is_ok());
         assert!(message_in(append(0, 0, vec![entry(1, 1)]), 1).is_ok());
         for bad in [
@@ -431,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn local_and_foreign_messages_are_refused() {
+    fn rejects_local_only_and_misaddressed_messages() {
         let with = |kind: i32, to: u64, from: u64| raftpb::Message {
             r#type: kind,
             to,
@@ -454,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn responses_leave_without_the_fields_go_does_not_know() {
+    fn responses_omit_fields_that_etcd_does_not_set() {
         let mut message = eraftpb::Message::default();
         message.set_msg_type(Type::MsgAppendResponse);
         message.commit = 7;

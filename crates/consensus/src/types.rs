@@ -1,9 +1,9 @@
-//! What goes in and comes out of the consensus core.
+//! Input and output types of the consensus core.
 
 use api::raftpb::{Entry, HardState, Message, Snapshot};
 use bytes::Bytes;
 
-/// A request to append.
+/// A request to append an entry.
 #[derive(Clone, Debug)]
 pub struct Proposal {
     /// Reported when the proposal is dropped; not part of the entry.
@@ -12,25 +12,25 @@ pub struct Proposal {
     pub data: Bytes,
 }
 
-/// What a member is at the moment.
+/// The Raft role of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Role {
     /// Follows a leader or waits for one.
     #[default]
     Follower = 0,
-    /// Asks for votes.
+    /// Requests votes.
     Candidate = 1,
-    /// Leads.
+    /// Replicates the log to the other members.
     Leader = 2,
-    /// Asks whether it would get votes.
+    /// Requests pre-votes.
     PreCandidate = 3,
 }
 
-/// Who leads, in which term, and what we are.
+/// The current leader and term, and this member's role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// Our role.
+    /// This member's role.
     pub role: Role,
     /// The leader; 0 if unknown.
     pub leader: u64,
@@ -41,59 +41,62 @@ pub struct Leadership {
 /// A change of [`Leadership`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeadershipChange {
-    /// How it is now.
+    /// The new state.
     pub now: Leadership,
-    /// How it was at the last report.
+    /// The previously reported state.
     pub before: Leadership,
 }
 
 impl LeadershipChange {
-    /// A leader is known that was not the known leader before: waiting reads fail with `leader changed`.
+    /// Returns whether a different leader has become known. Pending reads then fail with
+    /// `leader changed`.
     pub fn new_leader(&self) -> bool {
         self.now.leader != 0 && self.now.leader != self.before.leader
     }
 
-    /// This member stopped leading.
+    /// Returns whether this member has stopped being the leader.
     pub fn stepped_down(&self) -> bool {
         self.before.role == Role::Leader && self.now.role != Role::Leader
     }
 }
 
-/// Work for the apply thread. Batches come in log order; in each, the snapshot (if any) goes first, then the
-/// entries, then the snapshots wanted by followers.
+/// Work for the apply thread. Batches arrive in log order. Within a batch, the received snapshot
+/// comes first, then the entries, then the snapshots to send.
 #[derive(Clone, Debug, Default)]
 pub struct ApplyBatch {
-    /// A received snapshot, already in the WAL; the state machine continues behind it.
+    /// A received snapshot, already recorded in the WAL. The state machine continues after it.
     pub snapshot: Option<Snapshot>,
-    /// Committed entries in order; they follow the previous batch without a hole, unless `snapshot` is set.
+    /// Committed entries in order. They are contiguous with the previous batch unless `snapshot` is
+    /// set.
     pub entries: Vec<Entry>,
-    /// Messages of type `MsgSnap`: the receiver wants the state. The metadata inside are a lower bound; whoever
-    /// sends it puts the applied position and members there, and reports the end with
+    /// `MsgSnap` messages for followers that need a snapshot. Their metadata is a lower bound: the
+    /// sender replaces it with the applied position and membership, and reports the outcome with
     /// [`crate::Node::report_snapshot`].
     pub send_snapshots: Vec<Message>,
 }
 
 impl ApplyBatch {
-    /// Nothing to do.
+    /// Returns whether the batch contains no work.
     pub fn is_empty(&self) -> bool {
         self.snapshot.is_none() && self.entries.is_empty() && self.send_snapshots.is_empty()
     }
 }
 
-/// What must be made durable before `number` may be reported to the core that made it.
+/// A job for the log thread. It must be durable before `number` is reported to the core.
 #[derive(Clone, Debug, Default)]
 pub struct Persist {
-    /// Which core this came from: after an in-process restart, numbers start again.
+    /// Identifies the core that created the job, because numbers restart after an in-process
+    /// restart.
     pub epoch: u64,
-    /// Grows with every job of a core; 0 if nobody waits for this job.
+    /// Increases with every job of a core; 0 if the job needs no report.
     pub number: u64,
-    /// A received snapshot: goes before the hard state. Such a job has no entries.
+    /// A received snapshot, written before the hard state. A job with a snapshot has no entries.
     pub snapshot: Option<Snapshot>,
-    /// Entries to append; they may overwrite a tail of the log.
+    /// Entries to append; they may overwrite the tail of the log.
     pub entries: Vec<Entry>,
-    /// Goes behind the entries.
+    /// The hard state, written after the entries.
     pub hard_state: Option<HardState>,
-    /// False if only the commit index moved, which needs no sync.
+    /// False if only the commit index changed, which needs no sync.
     pub sync: bool,
 }
 
@@ -102,58 +105,58 @@ pub struct Persist {
 pub enum ReadError {
     /// Another member became leader: `etcdserver: leader changed`.
     LeaderChanged,
-    /// No answer in time: `etcdserver: request timed out`.
+    /// No response arrived in time: `etcdserver: request timed out`.
     TimedOut,
-    /// The member stops.
+    /// The member is shutting down.
     Stopped,
 }
 
-/// The end of some read index requests.
+/// The result of a group of read index requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadOutcome {
-    /// Which requests.
+    /// The request IDs.
     pub ids: Vec<u64>,
-    /// The index that must be applied before the read, or why there is none.
+    /// The index that must be applied before reading, or the error.
     pub result: Result<u64, ReadError>,
 }
 
-/// How far a member is, as its leader sees it.
+/// A member's replication progress, as seen by the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberProgress {
-    /// The member.
+    /// The member's ID.
     pub id: u64,
-    /// Highest entry known to be in its log.
+    /// Highest index known to be in the member's log.
     pub matched: u64,
-    /// Next entry to send.
+    /// Index of the next entry to send.
     pub next: u64,
-    /// It does not vote.
+    /// Whether the member is a learner.
     pub learner: bool,
-    /// It answered within the last election timeout.
+    /// Whether the member responded within the last election timeout.
     pub active: bool,
 }
 
-/// Everything one step round of a core produced. The order of use matters: publish the state, then messages,
-/// then the rest.
+/// The output of one poll of a core. The order matters: publish the status first, then send the
+/// messages, then handle the rest.
 #[derive(Debug, Default)]
 pub struct Output {
-    /// For peers; never a `MsgSnap`. They may leave at once.
+    /// Messages for peers, which can be sent immediately. Never contains a `MsgSnap`.
     pub messages: Vec<Message>,
-    /// For the log thread, in order.
+    /// Jobs for the log thread, in order.
     pub persist: Vec<Persist>,
-    /// For the apply thread, in order.
+    /// Batches for the apply thread, in order.
     pub apply: Vec<ApplyBatch>,
     /// Finished read index requests.
     pub reads: Vec<ReadOutcome>,
-    /// The leader, role or term changed.
+    /// Set if the leader, role or term changed.
     pub leadership: Option<LeadershipChange>,
-    /// An entry of the current term was committed for the first time.
+    /// The current term, if one of its entries was committed for the first time.
     pub first_commit_in_term: Option<u64>,
-    /// Ids of proposals that were given up.
+    /// IDs of dropped proposals.
     pub dropped: Vec<u64>,
 }
 
 impl Output {
-    /// Nothing happened.
+    /// Returns whether there is no output.
     pub fn is_empty(&self) -> bool {
         self.messages.is_empty()
             && self.persist.is_empty()

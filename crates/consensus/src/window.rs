@@ -1,14 +1,16 @@
-//! How much the apply thread has been given and has not finished. Beyond the bound, committed entries stay in the
-//! log and are read from there later, so that a slow state machine costs no memory and never holds up raft.
+//! Apply window: backpressure between Raft and the apply thread.
+//!
+//! Committed entries beyond the limit stay in the log and are read from there later, so a slow
+//! state machine uses no extra memory and never blocks Raft.
 
 use std::collections::VecDeque;
 
-/// The window of entries in the hands of the apply thread.
+/// The entries delivered to the apply thread and not yet applied.
 #[derive(Debug)]
 pub(crate) struct Window {
-    /// Last entry handed over.
-    handed: u64,
-    /// Last entry reported as applied.
+    /// Index of the last delivered entry.
+    delivered: u64,
+    /// Index of the last entry reported as applied.
     applied: u64,
     /// (last index, bytes, entries) per batch not yet applied.
     batches: VecDeque<(u64, usize, usize)>,
@@ -22,7 +24,7 @@ impl Window {
     pub fn new(applied: u64, max_bytes: usize, max_entries: usize) -> Self {
         let batches = VecDeque::new();
         Self {
-            handed: applied,
+            delivered: applied,
             applied,
             batches,
             bytes: 0,
@@ -32,15 +34,16 @@ impl Window {
         }
     }
 
-    pub fn handed(&self) -> u64 {
-        self.handed
+    pub fn delivered(&self) -> u64 {
+        self.delivered
     }
 
     pub fn applied(&self) -> u64 {
         self.applied
     }
 
-    /// Room for the next batch as (bytes, entries); `None` if it has to wait. An empty window always has room.
+    /// Returns the room for the next batch as (bytes, entries), or `None` if the window is full. An
+    /// empty window always has room.
     pub fn room(&self) -> Option<(u64, usize)> {
         if self.batches.is_empty() {
             return Some((self.max_bytes as u64, self.max_entries));
@@ -56,18 +59,18 @@ impl Window {
         Some((bytes as u64, entries))
     }
 
-    /// A batch was handed over.
-    pub fn hand(&mut self, last: u64, bytes: usize, entries: usize) {
-        debug_assert!(last > self.handed, "handed over twice");
-        self.handed = last;
+    /// Records a delivered batch.
+    pub fn record_delivery(&mut self, last: u64, bytes: usize, entries: usize) {
+        debug_assert!(last > self.delivered, "entry delivered twice");
+        self.delivered = last;
         self.batches.push_back((last, bytes, entries));
         self.bytes += bytes;
         self.entries += entries;
     }
 
-    /// The state machine has applied everything up to `index`.
+    /// Records that everything up to `index` is applied.
     pub fn finish(&mut self, index: u64) {
-        self.applied = self.applied.max(index.min(self.handed));
+        self.applied = self.applied.max(index.min(self.delivered));
         while let Some((last, bytes, entries)) = self.batches.front().copied() {
             if last > self.applied {
                 break;
@@ -87,16 +90,16 @@ mod tests {
     fn one_batch_is_always_allowed_and_further_ones_wait() {
         let mut window = Window::new(3, 100, 10);
         assert_eq!(window.room(), Some((100, 10)));
-        window.hand(5, 500, 2);
+        window.record_delivery(5, 500, 2);
         assert_eq!(window.room(), None);
         window.finish(4);
         assert_eq!(window.room(), None);
         window.finish(9);
         assert_eq!(window.applied(), 5);
         assert_eq!(window.room(), Some((100, 10)));
-        window.hand(9, 40, 4);
+        window.record_delivery(9, 40, 4);
         assert_eq!(window.room(), Some((60, 6)));
-        window.hand(15, 10, 6);
+        window.record_delivery(15, 10, 6);
         assert_eq!(window.room(), None);
         window.finish(9);
         assert_eq!(window.room(), Some((90, 4)));

@@ -1,4 +1,5 @@
-//! Rules of the core, each by itself. The letters are the rows of the table in `docs/internals/consensus.md`.
+//! Tests of the core's individual rules. The letters refer to the list of adaptations in
+//! `docs/internals/consensus.md`.
 
 use api::raftpb::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, Message, MessageType,
@@ -73,7 +74,7 @@ fn persist(core: &mut Core, jobs: &[Persist]) {
     }
 }
 
-/// Polls with an instant disk and state machine; everything that came out on the way, joined.
+/// Polls with an instant disk and state machine until the core is idle. Returns the merged output.
 fn settle(core: &mut Core) -> Output {
     let mut all = Output::default();
     loop {
@@ -107,12 +108,12 @@ fn of_kind(out: &Output, kind: MessageType) -> Vec<&Message> {
         .collect()
 }
 
-/// A leader of members 1, 2, 3 in term 3; entry 11 opens its term.
+/// Returns the leader of members 1, 2 and 3 in term 3. Entry 11 is the first of its term.
 fn leader() -> Core {
     leader_of(&[1, 2, 3], &[])
 }
 
-/// The same of other members, who all voted for it.
+/// Returns a leader in term 3 with the given membership, elected by all voters.
 fn leader_of(voters: &[u64], learners: &[u64]) -> Core {
     let mut core = core(voters, learners);
     core.campaign();
@@ -145,7 +146,7 @@ fn add_learner(id: u64) -> ConfChange {
 }
 
 #[test]
-fn a_leader_sends_before_its_own_disk_and_commits_without_it() {
+fn leader_sends_and_commits_before_its_own_sync() {
     let mut core = leader();
     acknowledge(&mut core, 2, 11);
     settle(&mut core);
@@ -154,7 +155,7 @@ fn a_leader_sends_before_its_own_disk_and_commits_without_it() {
     assert_eq!(
         of_kind(&out, MessageType::MsgApp).len(),
         1,
-        "3 has not answered yet"
+        "member 3 has not responded yet"
     );
     assert_eq!(out.persist.len(), 1);
     acknowledge(&mut core, 2, 12);
@@ -170,7 +171,7 @@ fn a_leader_sends_before_its_own_disk_and_commits_without_it() {
 }
 
 #[test]
-fn a_follower_answers_when_its_disk_is_done_and_once() {
+fn follower_acknowledges_once_after_sync() {
     let mut core = core(&[1, 2, 3], &[]);
     let mut jobs = Vec::new();
     for (index, term) in [(10, 2), (11, 3), (12, 3)] {
@@ -188,23 +189,23 @@ fn a_follower_answers_when_its_disk_is_done_and_once() {
     }
     core.persisted(1, jobs.last().unwrap().number);
     let out = core.poll();
-    let answers = of_kind(&out, MessageType::MsgAppResp);
+    let responses = of_kind(&out, MessageType::MsgAppResp);
     assert_eq!(
-        answers.len(),
+        responses.len(),
         1,
         "the last acknowledgement covers the others"
     );
-    assert_eq!((answers[0].index, answers[0].commit), (13, 0));
+    assert_eq!((responses[0].index, responses[0].commit), (13, 0));
 }
 
 #[test]
-fn a_sole_voter_says_nothing_in_a_term_it_could_forget() {
+fn sole_voter_sends_nothing_before_its_vote_is_durable() {
     let mut core = core(&[1], &[2]);
     core.campaign();
     let out = core.poll();
     assert_eq!(core.leadership().role, Role::Leader);
     assert!(out.messages.is_empty());
-    assert_eq!(core.read_index_alone(), None);
+    assert_eq!(core.sole_voter_read_index(), None);
     core.propose(proposals(1));
     let more = core.poll();
     assert!(more.messages.is_empty());
@@ -212,11 +213,11 @@ fn a_sole_voter_says_nothing_in_a_term_it_could_forget() {
     assert!(!core.poll().messages.is_empty());
     persist(&mut core, &more.persist);
     core.poll();
-    assert_eq!(core.read_index_alone(), Some(12));
+    assert_eq!(core.sole_voter_read_index(), Some(12));
 }
 
 #[test]
-fn row_a_a_leader_takes_etcds_add_learner() {
+fn rule_a_leader_accepts_etcd_add_learner() {
     let mut core = leader();
     acknowledge(&mut core, 2, 11);
     settle(&mut core);
@@ -249,7 +250,7 @@ fn row_a_a_leader_takes_etcds_add_learner() {
 }
 
 #[test]
-fn a_second_change_of_the_members_waits_for_the_first() {
+fn second_conf_change_waits_for_the_first() {
     let mut core = leader();
     acknowledge(&mut core, 2, 11);
     settle(&mut core);
@@ -275,7 +276,7 @@ fn a_second_change_of_the_members_waits_for_the_first() {
 }
 
 #[test]
-fn row_b_a_database_ahead_of_the_commit_index_raises_it() {
+fn rule_b_applied_index_raises_commit_index() {
     let mut begin = start(members(&[1, 2, 3], &[]));
     begin.hard_state.commit = 4;
     begin.applied = 9;
@@ -285,7 +286,7 @@ fn row_b_a_database_ahead_of_the_commit_index_raises_it() {
 }
 
 #[test]
-fn row_d_a_late_report_of_an_earlier_core_counts_for_nothing() {
+fn rule_d_ignores_persist_report_from_earlier_epoch() {
     let mut core = core(&[1, 2, 3], &[]);
     let append = Message {
         index: 10,
@@ -302,7 +303,7 @@ fn row_d_a_late_report_of_an_earlier_core_counts_for_nothing() {
 }
 
 #[test]
-fn row_f_a_stale_rejection_never_moves_next_behind_match() {
+fn rule_f_stale_rejection_keeps_next_above_match() {
     let mut core = leader();
     acknowledge(&mut core, 2, 11);
     settle(&mut core);
@@ -336,7 +337,7 @@ fn row_f_a_stale_rejection_never_moves_next_behind_match() {
 }
 
 #[test]
-fn row_g_proposals_wait_for_a_leader() {
+fn rule_g_proposals_wait_for_a_leader() {
     let mut core = core(&[1, 2, 3], &[]);
     core.propose(proposals(3));
     assert!(settle(&mut core).messages.is_empty());
@@ -355,7 +356,7 @@ fn row_g_proposals_wait_for_a_leader() {
 }
 
 #[test]
-fn row_g_proposals_wait_while_leadership_moves() {
+fn rule_g_proposals_wait_during_leadership_transfer() {
     let mut core = leader();
     acknowledge(&mut core, 2, 11);
     settle(&mut core);
@@ -375,7 +376,7 @@ fn row_g_proposals_wait_while_leadership_moves() {
 }
 
 #[test]
-fn row_i_what_waits_becomes_one_append() {
+fn rule_i_queued_proposals_share_one_append() {
     let mut core = leader();
     acknowledge(&mut core, 2, 11);
     acknowledge(&mut core, 3, 11);
@@ -404,7 +405,7 @@ fn snapshot_message(index: u64) -> Message {
 }
 
 #[test]
-fn row_c_a_received_snapshot_is_applied_when_it_is_durable() {
+fn rule_c_received_snapshot_is_applied_once_durable() {
     let mut core = core(&[1, 2, 3], &[]);
     core.step(snapshot_message(50)).unwrap();
     let out = core.poll();
@@ -419,12 +420,13 @@ fn row_c_a_received_snapshot_is_applied_when_it_is_durable() {
         "or a restart ignores the snapshot"
     );
     assert!(snapshot.entries.is_empty() && rest.snapshot.is_none());
-    // No election meanwhile, however long the disk takes.
+    // No election starts meanwhile, however long the write takes.
     for _ in 0..100 {
         core.tick();
     }
     assert!(core.poll().messages.is_empty());
-    // A change from before the snapshot, still on its way through the state machine, is in it already.
+    // The snapshot already reflects an earlier conf change that the state machine is still
+    // applying.
     let now = core.apply_conf_change(11, Some(&add_learner(9))).unwrap();
     assert_eq!(now, members(&[1, 2, 3], &[4]));
     persist(&mut core, &out.persist);
@@ -469,7 +471,7 @@ fn a_follower_that_is_too_far_behind_is_offered_a_snapshot() {
 }
 
 #[test]
-fn a_member_that_lost_its_log_does_not_argue_with_its_leader() {
+fn member_with_lost_log_stops_responding_to_its_leader() {
     let mut core = Core::new(Config::new(1), Start::default(), 1).unwrap();
     let append = |term| Message {
         index: 10,
@@ -479,7 +481,8 @@ fn a_member_that_lost_its_log_does_not_argue_with_its_leader() {
     };
     core.step(append(3)).unwrap();
     assert!(of_kind(&settle(&mut core), MessageType::MsgAppResp)[0].reject);
-    // The leader knows that this member had ten entries. It would send the same append again at once, for ever.
+    // The leader knows that this member had ten entries and would resend the same append
+    // indefinitely.
     let heartbeat = Message {
         commit: 10,
         ..message(MessageType::MsgHeartbeat, 2, 3)
@@ -487,13 +490,13 @@ fn a_member_that_lost_its_log_does_not_argue_with_its_leader() {
     assert!(core.step(heartbeat).is_err());
     assert!(core.step(append(3)).is_err());
     assert!(settle(&mut core).messages.is_empty());
-    // The next one knows nothing of it.
+    // The next leader has no record of those entries.
     core.step(append(4)).unwrap();
     assert!(of_kind(&settle(&mut core), MessageType::MsgAppResp)[0].reject);
 }
 
 #[test]
-fn reads_share_rounds_and_are_asked_again_after_the_first_commit() {
+fn reads_share_rounds_and_are_resent_after_first_commit() {
     let mut core = leader();
     core.read_index(&[1, 2]);
     let out = settle(&mut core);
@@ -524,7 +527,7 @@ fn reads_share_rounds_and_are_asked_again_after_the_first_commit() {
     assert_eq!(
         of_kind(&out, MessageType::MsgHeartbeat).len(),
         2,
-        "the round of 3 begins"
+        "the round for read 3 starts"
     );
     core.step(message(MessageType::MsgHeartbeat, 2, 4)).unwrap();
     let out = settle(&mut core);
@@ -539,26 +542,26 @@ fn reads_share_rounds_and_are_asked_again_after_the_first_commit() {
 }
 
 #[test]
-fn a_read_of_a_follower_is_sent_again_after_half_a_second() {
+fn follower_read_is_resent_after_500ms() {
     let mut core = core(&[1, 2, 3], &[]);
     core.step(message(MessageType::MsgHeartbeat, 2, 3)).unwrap();
     settle(&mut core);
     core.read_index(&[7]);
     let first = settle(&mut core);
-    let mut asked = of_kind(&first, MessageType::MsgReadIndex).len();
+    let mut requests = of_kind(&first, MessageType::MsgReadIndex).len();
     for _ in 0..5 {
         core.tick();
-        asked += of_kind(&settle(&mut core), MessageType::MsgReadIndex).len();
+        requests += of_kind(&settle(&mut core), MessageType::MsgReadIndex).len();
     }
-    assert_eq!(asked, 2);
+    assert_eq!(requests, 2);
     let request = of_kind(&first, MessageType::MsgReadIndex)[0];
     assert_eq!((request.to, request.term), (2, 0));
-    let answer = Message {
+    let response = Message {
         index: 10,
         entries: request.entries.clone(),
         ..message(MessageType::MsgReadIndexResp, 2, 3)
     };
-    core.step(answer).unwrap();
+    core.step(response).unwrap();
     assert_eq!(
         settle(&mut core).reads,
         [ReadOutcome {
@@ -569,7 +572,7 @@ fn a_read_of_a_follower_is_sent_again_after_half_a_second() {
 }
 
 #[test]
-fn a_read_from_before_the_first_leader_is_answered_by_it() {
+fn read_before_first_leader_is_served_by_it() {
     let mut core = core(&[1, 2, 3], &[]);
     core.read_index(&[7]);
     assert!(settle(&mut core).messages.is_empty());
@@ -577,16 +580,16 @@ fn a_read_from_before_the_first_leader_is_answered_by_it() {
     let out = settle(&mut core);
     assert!(out.reads.is_empty());
     let request = of_kind(&out, MessageType::MsgReadIndex)[0];
-    let answer = Message {
+    let response = Message {
         index: 10,
         entries: request.entries.clone(),
         ..message(MessageType::MsgReadIndexResp, 2, 3)
     };
-    core.step(answer).unwrap();
+    core.step(response).unwrap();
     let result = Ok(10);
     let ids = vec![7];
     assert_eq!(settle(&mut core).reads, [ReadOutcome { ids, result }]);
-    // The next leader is another one.
+    // A later leader change fails the read.
     core.read_index(&[8]);
     settle(&mut core);
     core.step(message(MessageType::MsgHeartbeat, 3, 4)).unwrap();
@@ -594,8 +597,8 @@ fn a_read_from_before_the_first_leader_is_answered_by_it() {
     assert_eq!(settle(&mut core).reads, [ReadOutcome { ids, result }]);
 }
 
-/// Another member asks for an index to read at.
-fn ask(core: &mut Core, from: u64, context: &'static [u8]) {
+/// Steps a read index request from another member.
+fn request_read_index(core: &mut Core, from: u64, context: &'static [u8]) {
     let entry = Entry {
         data: Bytes::from_static(context),
         ..Default::default()
@@ -607,24 +610,24 @@ fn ask(core: &mut Core, from: u64, context: &'static [u8]) {
     .unwrap();
 }
 
-/// Whom the leader told an index, under which context.
-fn answered(out: &Output) -> Vec<(u64, Bytes, u64)> {
-    let answers = of_kind(out, MessageType::MsgReadIndexResp);
-    let parts = |answer: &&Message| (answer.to, answer.entries[0].data.clone(), answer.index);
-    answers.iter().map(parts).collect()
+/// Returns the recipient, context and index of each read index response.
+fn read_responses(out: &Output) -> Vec<(u64, Bytes, u64)> {
+    let responses = of_kind(out, MessageType::MsgReadIndexResp);
+    let parts = |response: &&Message| (response.to, response.entries[0].data.clone(), response.index);
+    responses.iter().map(parts).collect()
 }
 
 #[test]
-fn reads_of_other_members_share_a_round_with_ours() {
+fn remote_and_local_reads_share_a_round() {
     let mut core = leader_of(&[1, 2, 3, 4, 5], &[]);
     acknowledge(&mut core, 2, 11);
     acknowledge(&mut core, 3, 11);
     settle(&mut core);
-    ask(&mut core, 2, b"first");
+    request_read_index(&mut core, 2, b"first");
     let out = settle(&mut core);
     let round = of_kind(&out, MessageType::MsgHeartbeat)[0].context.clone();
-    ask(&mut core, 2, b"second");
-    ask(&mut core, 3, b"third");
+    request_read_index(&mut core, 2, b"second");
+    request_read_index(&mut core, 3, b"third");
     core.read_index(&[7]);
     assert!(of_kind(&settle(&mut core), MessageType::MsgHeartbeat).is_empty());
 
@@ -639,13 +642,13 @@ fn reads_of_other_members_share_a_round_with_ours() {
         settle(core)
     };
     let out = confirm(&mut core, &round);
-    assert_eq!(answered(&out), [(2, Bytes::from_static(b"first"), 11)]);
-    let asked = of_kind(&out, MessageType::MsgHeartbeat);
-    assert_eq!(asked.len(), 4, "one round for all that waited");
-    let round = asked[0].context.clone();
+    assert_eq!(read_responses(&out), [(2, Bytes::from_static(b"first"), 11)]);
+    let heartbeats = of_kind(&out, MessageType::MsgHeartbeat);
+    assert_eq!(heartbeats.len(), 4, "one round for all that waited");
+    let round = heartbeats[0].context.clone();
     let out = confirm(&mut core, &round);
     assert_eq!(
-        answered(&out),
+        read_responses(&out),
         [
             (2, Bytes::from_static(b"second"), 11),
             (3, Bytes::from_static(b"third"), 11)
@@ -657,23 +660,23 @@ fn reads_of_other_members_share_a_round_with_ours() {
 #[test]
 fn a_member_that_is_a_quorum_with_the_leader_reads_without_a_round() {
     let mut core = leader_of(&[1, 2, 3], &[4]);
-    ask(&mut core, 2, b"early");
+    request_read_index(&mut core, 2, b"early");
     let out = settle(&mut core);
-    assert_eq!(answered(&out), [], "nothing of this term is committed");
+    assert_eq!(read_responses(&out), [], "nothing of this term is committed");
     acknowledge(&mut core, 2, 11);
     settle(&mut core);
 
-    ask(&mut core, 3, b"voter");
+    request_read_index(&mut core, 3, b"voter");
     let out = settle(&mut core);
-    assert_eq!(answered(&out), [(3, Bytes::from_static(b"voter"), 11)]);
+    assert_eq!(read_responses(&out), [(3, Bytes::from_static(b"voter"), 11)]);
     assert!(of_kind(&out, MessageType::MsgHeartbeat).is_empty());
 
-    ask(&mut core, 4, b"learner");
-    assert_eq!(answered(&settle(&mut core)), []);
+    request_read_index(&mut core, 4, b"learner");
+    assert_eq!(read_responses(&settle(&mut core)), []);
 }
 
 #[test]
-fn a_commit_index_alone_is_written_lazily_and_without_a_sync() {
+fn commit_only_change_is_written_lazily_without_sync() {
     let mut core = core(&[1, 2, 3], &[]);
     let entries = entries(11..=11, 3);
     core.step(Message {
@@ -705,8 +708,8 @@ fn a_commit_index_alone_is_written_lazily_and_without_a_sync() {
 }
 
 #[test]
-fn the_tail_that_a_received_snapshot_replaced_is_not_taken_from_the_wal() {
-    // Written in term 2, then a snapshot of term 3 arrived; nothing was appended behind it before the crash.
+fn discards_wal_tail_replaced_by_received_snapshot() {
+    // Entries of term 2, then a snapshot of term 3, then a crash before any further append.
     let begin = Start {
         conf_state: members(&[1, 2, 3], &[]),
         hard_state: HardState {
@@ -724,7 +727,7 @@ fn the_tail_that_a_received_snapshot_replaced_is_not_taken_from_the_wal() {
 }
 
 #[test]
-fn damaged_logs_are_errors() {
+fn rejects_corrupt_logs() {
     let good = || start(members(&[1, 2, 3], &[]));
     let mut hole = good();
     hole.entries.remove(4);
@@ -755,7 +758,8 @@ fn the_log_keeps_what_lagging_followers_may_need() {
         catchup_entries: 50,
         ..Config::new(1)
     };
-    // A smaller step keeps the log closer to what is wanted, as a small `--snapshot-count` does.
+    // Frequent compaction, as with a small `--snapshot-count`, keeps the log closer to its target
+    // size.
     let often = Config {
         compact_every: 10,
         catchup_entries: 5,
@@ -788,7 +792,7 @@ fn the_log_keeps_what_lagging_followers_may_need() {
 }
 
 #[test]
-fn a_slow_snapshot_does_not_fill_the_memory_with_the_log() {
+fn log_stays_bounded_while_compaction_is_paused() {
     let config = Config {
         catchup_bytes: 2000,
         ..Config::new(1)
@@ -805,7 +809,7 @@ fn a_slow_snapshot_does_not_fill_the_memory_with_the_log() {
     assert!((4000..16_000).contains(&most), "{most} bytes");
 }
 
-/// Ticks until a follower campaigns.
+/// Returns the number of ticks until a follower campaigns.
 fn election_timeout(id: u64, seed: u64) -> usize {
     let config = Config {
         seed,
@@ -819,7 +823,7 @@ fn election_timeout(id: u64, seed: u64) -> usize {
     (1..100).find(campaigns).unwrap()
 }
 
-/// Members with equal timeouts split the vote term after term.
+/// Members with equal timeouts split the vote in every term.
 #[test]
 fn members_with_the_same_seed_draw_different_election_timeouts() {
     let same: fn(u64, u64) -> u64 = |seed, _| seed;
@@ -843,7 +847,7 @@ fn with_incomplete_log() -> Core {
     Core::new(Config::new(1), start, 1).unwrap()
 }
 
-/// Member 2, leading in term 3, confirms itself with this read index.
+/// Confirms member 2 as the leader of term 3, with `index` as the read index.
 fn confirm_leader(core: &mut Core, index: u64) {
     core.step(message(MessageType::MsgHeartbeat, 2, 3)).unwrap();
     let sent = settle(core).messages;
@@ -874,7 +878,7 @@ fn grants_vote(core: &mut Core) -> bool {
 }
 
 #[test]
-fn a_member_with_an_incomplete_log_neither_votes_nor_campaigns_until_it_is_told() {
+fn incomplete_log_blocks_votes_and_campaigns_until_resumed() {
     let mut core = with_incomplete_log();
     assert!(!grants_vote(&mut core));
     confirm_leader(&mut core, 15);

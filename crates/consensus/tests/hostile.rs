@@ -1,5 +1,7 @@
-//! Whatever a peer sends, and in whatever role it arrives: the process lives. The log may be led astray by a peer that
-//! lies (raft trusts its members), but nothing panics and nothing overflows.
+//! Robustness against arbitrary peer messages in every role.
+//!
+//! A malicious peer can corrupt the log, because Raft trusts its members, but must not cause a
+//! panic or an overflow.
 
 use api::raftpb::{
     ConfChange, ConfChangeType, ConfState, Entry, HardState, Message, MessageType, Snapshot,
@@ -9,34 +11,34 @@ use bytes::Bytes;
 use consensus::{Config, Core, Position, Proposal, Role, Start};
 use proptest::prelude::*;
 
-/// What state the core is brought to before the messages arrive.
+/// The state of the core before the messages arrive.
 #[derive(Clone, Copy, Debug)]
-enum Scene {
+enum Scenario {
     Follower,
     Unpersisted,
     Compacted,
-    SnapshotUnderWay,
+    SnapshotInFlight,
     PreCandidate,
     Candidate,
     Leader,
-    LeaderAlone,
+    SoleVoterLeader,
     LeaderRemoved,
     Learner,
     Joining,
 }
 
-const SCENES: [Scene; 11] = [
-    Scene::Follower,
-    Scene::Unpersisted,
-    Scene::Compacted,
-    Scene::SnapshotUnderWay,
-    Scene::PreCandidate,
-    Scene::Candidate,
-    Scene::Leader,
-    Scene::LeaderAlone,
-    Scene::LeaderRemoved,
-    Scene::Learner,
-    Scene::Joining,
+const SCENARIOS: [Scenario; 11] = [
+    Scenario::Follower,
+    Scenario::Unpersisted,
+    Scenario::Compacted,
+    Scenario::SnapshotInFlight,
+    Scenario::PreCandidate,
+    Scenario::Candidate,
+    Scenario::Leader,
+    Scenario::SoleVoterLeader,
+    Scenario::LeaderRemoved,
+    Scenario::Learner,
+    Scenario::Joining,
 ];
 
 fn entries(range: std::ops::RangeInclusive<u64>, term: u64) -> Vec<Entry> {
@@ -82,7 +84,7 @@ fn message(kind: MessageType, term: u64) -> Message {
     }
 }
 
-/// Polls until nothing is left, with everything written and applied.
+/// Polls until the core is idle, persisting and applying everything.
 fn settle(core: &mut Core) {
     loop {
         let out = core.poll();
@@ -103,19 +105,19 @@ fn settle(core: &mut Core) {
     }
 }
 
-fn scene(scene: Scene) -> Core {
+fn core_in(core_in: Scenario) -> Core {
     let config = Config {
-        pre_vote: !matches!(scene, Scene::Candidate),
+        pre_vote: !matches!(core_in, Scenario::Candidate),
         ..Config::new(1)
     };
-    let voters = match scene {
-        Scene::LeaderAlone => members(&[1], &[2]),
-        Scene::Learner => members(&[2, 3], &[1]),
+    let voters = match core_in {
+        Scenario::SoleVoterLeader => members(&[1], &[2]),
+        Scenario::Learner => members(&[2, 3], &[1]),
         _ => members(&[1, 2, 3], &[4]),
     };
-    let begin = match scene {
-        Scene::Joining => Start::default(),
-        Scene::Compacted => Start {
+    let begin = match core_in {
+        Scenario::Joining => Start::default(),
+        Scenario::Compacted => Start {
             conf_state: voters,
             hard_state: HardState {
                 term: 2,
@@ -131,9 +133,9 @@ fn scene(scene: Scene) -> Core {
     };
     let mut core = Core::new(config, begin, 1).unwrap();
     settle(&mut core);
-    match scene {
-        Scene::Follower | Scene::Compacted | Scene::Learner | Scene::Joining => {}
-        Scene::Unpersisted => {
+    match core_in {
+        Scenario::Follower | Scenario::Compacted | Scenario::Learner | Scenario::Joining => {}
+        Scenario::Unpersisted => {
             let append = Message {
                 index: 10,
                 log_term: 2,
@@ -144,17 +146,17 @@ fn scene(scene: Scene) -> Core {
             core.step(append).unwrap();
             core.poll();
         }
-        Scene::SnapshotUnderWay => {
+        Scenario::SnapshotInFlight => {
             core.step(snapshot_message(20, 3)).unwrap();
             core.poll();
         }
-        Scene::PreCandidate | Scene::Candidate => {
+        Scenario::PreCandidate | Scenario::Candidate => {
             core.campaign();
             core.poll();
         }
-        Scene::Leader | Scene::LeaderAlone | Scene::LeaderRemoved => lead(&mut core),
+        Scenario::Leader | Scenario::SoleVoterLeader | Scenario::LeaderRemoved => become_leader(&mut core),
     }
-    if matches!(scene, Scene::LeaderRemoved) {
+    if matches!(core_in, Scenario::LeaderRemoved) {
         core.propose([Proposal {
             id: 1,
             data: Bytes::from_static(b"unwritten"),
@@ -170,8 +172,8 @@ fn scene(scene: Scene) -> Core {
     core
 }
 
-/// Wins an election with the vote of member 2, if one is needed.
-fn lead(core: &mut Core) {
+/// Wins an election, with the vote of member 2 if needed.
+fn become_leader(core: &mut Core) {
     core.campaign();
     settle(core);
     if core.leadership().role == Role::PreCandidate {
@@ -259,7 +261,7 @@ prop_compose! {
         reject_hint in number(),
         context in proptest::collection::vec(any::<u8>(), 0..20),
     ) -> Message {
-        // Half of the appends are well-formed, so that they get further.
+        // Half of the appends are well-formed, so that they pass validation.
         if flags.1 {
             for (entry, offset) in entries.iter_mut().zip(1..) {
                 entry.index = index.wrapping_add(offset);
@@ -275,9 +277,9 @@ prop_compose! {
     }
 }
 
-/// What happens between messages.
+/// An input to the core.
 #[derive(Clone, Debug)]
-enum Act {
+enum Action {
     Step(Box<Message>),
     Tick(u8),
     Persist,
@@ -290,39 +292,39 @@ enum Act {
     Campaign,
 }
 
-fn any_act() -> impl Strategy<Value = Act> {
+fn any_action() -> impl Strategy<Value = Action> {
     prop_oneof![
-        12 => any_message().prop_map(|message| Act::Step(Box::new(message))),
-        2 => (1u8..12).prop_map(Act::Tick),
-        2 => Just(Act::Persist),
-        1 => Just(Act::Settle),
-        1 => Just(Act::Propose),
-        1 => Just(Act::Read),
-        1 => (0i32..4, 0u64..6).prop_map(|(kind, id)| Act::Change(kind, id)),
-        1 => (0u64..6).prop_map(Act::Transfer),
-        1 => (0u64..6, any::<bool>()).prop_map(|(id, ok)| Act::Report(id, ok)),
-        1 => Just(Act::Campaign),
+        12 => any_message().prop_map(|message| Action::Step(Box::new(message))),
+        2 => (1u8..12).prop_map(Action::Tick),
+        2 => Just(Action::Persist),
+        1 => Just(Action::Settle),
+        1 => Just(Action::Propose),
+        1 => Just(Action::Read),
+        1 => (0i32..4, 0u64..6).prop_map(|(kind, id)| Action::Change(kind, id)),
+        1 => (0u64..6).prop_map(Action::Transfer),
+        1 => (0u64..6, any::<bool>()).prop_map(|(id, ok)| Action::Report(id, ok)),
+        1 => Just(Action::Campaign),
     ]
 }
 
-fn act(core: &mut Core, act: Act, jobs: &mut Vec<(u64, u64)>) {
+fn act(core: &mut Core, act: Action, jobs: &mut Vec<(u64, u64)>) {
     match act {
-        // Refusals are what is wanted.
-        Act::Step(message) => drop(core.step(*message)),
-        Act::Tick(count) => (0..count).for_each(|_| core.tick()),
-        Act::Persist => {
+        // Rejections are expected.
+        Action::Step(message) => drop(core.step(*message)),
+        Action::Tick(count) => (0..count).for_each(|_| core.tick()),
+        Action::Persist => {
             if let Some((epoch, number)) = jobs.pop() {
                 jobs.clear();
                 core.persisted(epoch, number);
             }
         }
-        Act::Settle => settle(core),
-        Act::Propose => core.propose([Proposal {
+        Action::Settle => settle(core),
+        Action::Propose => core.propose([Proposal {
             id: 7,
             data: Bytes::from_static(b"x"),
         }]),
-        Act::Read => core.read_index(&[8]),
-        Act::Change(kind, node_id) => {
+        Action::Read => core.read_index(&[8]),
+        Action::Change(kind, node_id) => {
             let change = ConfChange {
                 id: 9,
                 r#type: kind,
@@ -330,15 +332,15 @@ fn act(core: &mut Core, act: Act, jobs: &mut Vec<(u64, u64)>) {
                 ..ConfChange::default()
             };
             core.propose_conf_change(&change);
-            // Also as if it had been committed; removing the last voter is an error.
+            // Also apply it as if committed. Removing the last voter is an error.
             drop(core.apply_conf_change(core.applied_index() + 1, Some(&change)));
         }
-        Act::Transfer(to) => core.transfer_leader(to),
-        Act::Report(id, ok) => {
+        Action::Transfer(to) => core.transfer_leader(to),
+        Action::Report(id, ok) => {
             core.report_unreachable(id);
             core.report_snapshot(id, ok);
         }
-        Act::Campaign => core.campaign(),
+        Action::Campaign => core.campaign(),
     }
 }
 
@@ -362,10 +364,10 @@ proptest! {
 
     #[test]
     fn no_message_kills_a_member(
-        at in 0usize..SCENES.len(),
-        acts in proptest::collection::vec(any_act(), 1..40),
+        at in 0usize..SCENARIOS.len(),
+        acts in proptest::collection::vec(any_action(), 1..40),
     ) {
-        let mut core = scene(SCENES[at]);
+        let mut core = core_in(SCENARIOS[at]);
         let mut jobs = Vec::new();
         for next in acts {
             act(&mut core, next, &mut jobs);
@@ -377,26 +379,26 @@ proptest! {
 }
 
 #[test]
-fn messages_that_panic_the_crate_are_refused() {
+fn rejects_messages_that_would_panic_raft() {
     let heartbeat = Message {
         commit: 11,
         ..message(MessageType::MsgHeartbeat, 3)
     };
-    assert!(scene(Scene::Follower).step(heartbeat).is_err());
+    assert!(core_in(Scenario::Follower).step(heartbeat).is_err());
     let hole = Message {
         index: 10,
         log_term: 2,
         entries: vec![entries(11..=11, 3).remove(0), entries(13..=13, 3).remove(0)],
         ..message(MessageType::MsgApp, 3)
     };
-    assert!(scene(Scene::Follower).step(hole).is_err());
+    assert!(core_in(Scenario::Follower).step(hole).is_err());
     let read = message(MessageType::MsgReadIndex, 0);
-    assert!(scene(Scene::Leader).step(read).is_err());
+    assert!(core_in(Scenario::Leader).step(read).is_err());
     let proposal = message(MessageType::MsgProp, 0);
-    assert!(scene(Scene::Leader).step(proposal).is_err());
+    assert!(core_in(Scenario::Leader).step(proposal).is_err());
     let unsent = Message {
         index: 99,
         ..message(MessageType::MsgAppResp, 3)
     };
-    assert!(scene(Scene::Leader).step(unsent).is_err());
+    assert!(core_in(Scenario::Leader).step(unsent).is_err());
 }

@@ -1,4 +1,5 @@
-//! The threads: hand-overs, back-pressure, restart from a real WAL, failing disks, small clusters in one process.
+//! Threaded node tests: hand-offs, backpressure, restart from a real WAL, disk failures, and small
+//! in-process clusters.
 
 // Waits with deadlines.
 #![allow(clippy::disallowed_methods)]
@@ -24,17 +25,17 @@ use prost::Message as _;
 use wal::snap::Snapshotter;
 use wal::{NoObserver, Preallocation, Wal};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !done() {
-        assert!(Instant::now() < deadline, "waited too long until {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(2));
     }
 }
 
-/// What a test sees of a member.
+/// The events observed on a member.
 #[derive(Default)]
 struct Seen {
     /// Data of normal entries in order of application.
@@ -78,7 +79,7 @@ impl Apply for ToApply {
     }
 }
 
-/// A log in memory; what it does can be changed by the test.
+/// An in-memory log whose sync can be slowed down or made to fail.
 #[derive(Clone, Default)]
 struct TestLog {
     state: Arc<Mutex<TestLogState>>,
@@ -89,7 +90,7 @@ struct TestLogState {
     entries: Vec<Entry>,
     hard_state: HardState,
     syncs: usize,
-    sync_takes: Duration,
+    sync_latency: Duration,
     fail: bool,
 }
 
@@ -106,12 +107,12 @@ impl LogStore for TestLog {
     }
 
     fn sync(&mut self) -> Result<(), StoreError> {
-        let (takes, fail) = {
+        let (latency, fail) = {
             let mut state = self.state.lock().unwrap();
             state.syncs += 1;
-            (state.sync_takes, state.fail)
+            (state.sync_latency, state.fail)
         };
-        std::thread::sleep(takes);
+        std::thread::sleep(latency);
         if fail {
             Err("disk on fire".into())
         } else {
@@ -128,7 +129,7 @@ impl LogStore for TestLog {
     }
 }
 
-/// Applies what it gets, as the server's apply thread would.
+/// Applies all batches, like the server's apply thread.
 fn apply_all(node: &Node, batches: &Receiver<ApplyBatch>, seen: &Seen) {
     for batch in batches {
         let mut last = 0;
@@ -147,7 +148,7 @@ fn apply_all(node: &Node, batches: &Receiver<ApplyBatch>, seen: &Seen) {
     }
 }
 
-/// A member without an apply thread: the test plays it.
+/// Starts a member without an apply thread; the test consumes the batches.
 fn start_manual(
     config: Config,
     start: Start,
@@ -188,23 +189,23 @@ fn config(id: u64) -> Config {
     }
 }
 
-fn founders(count: u64) -> Start {
+fn bootstrap(count: u64) -> Start {
     let list: Vec<_> = (1..=count)
         .map(|id| (id, Bytes::from_static(b"{}")))
         .collect();
     Start::bootstrap(&list)
 }
 
-/// A sole voter that leads.
+/// Starts a sole voter and waits until it is the leader.
 fn single(config: Config, log: &TestLog) -> (Node, Arc<Seen>) {
     let (node, seen) = start(
         config,
-        founders(1),
+        bootstrap(1),
         Box::new(log.clone()),
         Box::new(NoPeers),
     );
     node.campaign().unwrap();
-    until("it leads", || node.read_index_now().is_some());
+    wait_until("it leads", || node.read_index_now().is_some());
     (node, seen)
 }
 
@@ -231,7 +232,7 @@ fn a_single_member_applies_proposals_in_order_and_stops_cleanly() {
     for at in 0..100 {
         node.propose(proposals(at * 10..at * 10 + 10)).unwrap();
     }
-    until("all is applied", || ids(&seen).len() == 1000);
+    wait_until("all is applied", || ids(&seen).len() == 1000);
     assert_eq!(ids(&seen), (0..1000).collect::<Vec<_>>());
     let status = node.status();
     assert_eq!(
@@ -251,19 +252,19 @@ fn a_single_member_applies_proposals_in_order_and_stops_cleanly() {
 }
 
 #[test]
-fn waiting_steps_share_a_sync() {
+fn queued_jobs_share_a_sync() {
     let log = TestLog::default();
     let (node, seen) = single(config(1), &log);
     let before = {
         let mut state = log.state.lock().unwrap();
-        state.sync_takes = Duration::from_millis(30);
+        state.sync_latency = Duration::from_millis(30);
         state.syncs
     };
     for id in 0..200 {
         node.propose(proposals(id..id + 1)).unwrap();
         std::thread::sleep(Duration::from_micros(300));
     }
-    until("all is applied", || ids(&seen).len() == 200);
+    wait_until("all is applied", || ids(&seen).len() == 200);
     let syncs = log.state.lock().unwrap().syncs - before;
     assert!(syncs < 50, "{syncs} syncs for 200 proposals");
     node.stop();
@@ -274,10 +275,10 @@ fn reads_of_a_single_member_need_no_round_and_see_what_was_acknowledged() {
     let log = TestLog::default();
     let (node, seen) = single(config(1), &log);
     node.propose(proposals(0..5)).unwrap();
-    until("applied", || ids(&seen).len() == 5);
+    wait_until("applied", || ids(&seen).len() == 5);
     assert_eq!(node.read_index_now(), Some(7));
     node.read_index(&[11, 12]).unwrap();
-    until("answered", || !seen.reads.lock().unwrap().is_empty());
+    wait_until("the read completes", || !seen.reads.lock().unwrap().is_empty());
     assert_eq!(
         *seen.reads.lock().unwrap(),
         [ReadOutcome {
@@ -298,13 +299,13 @@ fn a_stuck_state_machine_stops_neither_the_log_nor_the_clock() {
     };
     let (node, seen, batches) = start_manual(
         limits,
-        founders(1),
+        bootstrap(1),
         Box::new(log.clone()),
         Box::new(NoPeers),
     );
     node.applied(
         batches
-            .recv_timeout(PATIENCE)
+            .recv_timeout(WAIT_TIMEOUT)
             .unwrap()
             .entries
             .last()
@@ -313,8 +314,8 @@ fn a_stuck_state_machine_stops_neither_the_log_nor_the_clock() {
     );
     node.campaign().unwrap();
     node.propose(proposals(0..500)).unwrap();
-    until("all is committed", || node.status().committed == 502);
-    // Leader, though nothing is applied for many election timeouts.
+    wait_until("all is committed", || node.status().committed == 502);
+    // The member stays leader although nothing is applied for several election timeouts.
     std::thread::sleep(Duration::from_millis(400));
     assert_eq!(node.status().role, Role::Leader);
     let waiting: usize = batches.try_iter().map(|batch| batch.entries.len()).sum();
@@ -329,7 +330,7 @@ fn a_stuck_state_machine_stops_neither_the_log_nor_the_clock() {
 fn apply_the_rest(node: &Node, batches: &Receiver<ApplyBatch>, end: u64) {
     let mut expected = node.status().applied + 1;
     while expected <= end {
-        let batch = batches.recv_timeout(PATIENCE).unwrap();
+        let batch = batches.recv_timeout(WAIT_TIMEOUT).unwrap();
         for entry in &batch.entries {
             assert_eq!(entry.index, expected);
             expected += 1;
@@ -338,7 +339,7 @@ fn apply_the_rest(node: &Node, batches: &Receiver<ApplyBatch>, end: u64) {
     }
 }
 
-/// Few entries are written by the consensus thread, many by the log thread.
+/// The consensus thread writes the small batch and the log thread the large one.
 #[test]
 fn a_failing_disk_stops_the_member_and_acknowledges_nothing() {
     for count in [3, 300] {
@@ -346,7 +347,7 @@ fn a_failing_disk_stops_the_member_and_acknowledges_nothing() {
         let (node, seen) = single(config(1), &log);
         log.state.lock().unwrap().fail = true;
         node.propose(proposals(0..count)).unwrap();
-        until("it stops", || node.is_stopped());
+        wait_until("it stops", || node.is_stopped());
         assert_eq!(*seen.fatal.lock().unwrap(), ["log failed: disk on fire"]);
         assert!(ids(&seen).is_empty());
         assert!(node.propose(proposals(0..1)).is_err());
@@ -365,34 +366,34 @@ fn proposals_without_a_leader_are_held_and_then_dropped() {
     };
     let (node, seen) = start(
         hold,
-        founders(3),
+        bootstrap(3),
         Box::new(TestLog::default()),
         Box::new(NoPeers),
     );
     node.propose(proposals(5..7)).unwrap();
-    until("dropped", || seen.dropped.lock().unwrap().len() == 2);
+    wait_until("dropped", || seen.dropped.lock().unwrap().len() == 2);
     assert_eq!(*seen.dropped.lock().unwrap(), [5, 6]);
     node.stop();
 }
 
 #[test]
-fn a_full_queue_gives_proposals_back() {
+fn full_queue_returns_proposals() {
     let tight = Config {
         max_queued_items: 10,
         tick: Duration::from_secs(5),
         ..config(1)
     };
     let log = TestLog::default();
-    let (node, _seen, batches) = start_manual(tight, founders(1), Box::new(log), Box::new(NoPeers));
-    let refused = node.propose(proposals(0..11)).unwrap_err();
-    assert_eq!((refused.proposals.len(), refused.stopped), (11, false));
+    let (node, _seen, batches) = start_manual(tight, bootstrap(1), Box::new(log), Box::new(NoPeers));
+    let rejected = node.propose(proposals(0..11)).unwrap_err();
+    assert_eq!((rejected.proposals.len(), rejected.stopped), (11, false));
     node.propose(proposals(0..10)).unwrap();
     drop(batches);
     node.stop();
 }
 
 #[test]
-fn whoever_brings_messages_does_the_next_step_while_nobody_is_awake() {
+fn caller_runs_ready_loop_while_consensus_thread_sleeps() {
     struct Threads(Arc<Mutex<Vec<ThreadId>>>);
     impl Transport for Threads {
         fn send(&self, _: Vec<Message>) {
@@ -402,7 +403,7 @@ fn whoever_brings_messages_does_the_next_step_while_nobody_is_awake() {
     let threads = Arc::default();
     let (node, _seen, _batches) = start_manual(
         config(1),
-        founders(3),
+        bootstrap(3),
         Box::new(TestLog::default()),
         Box::new(Threads(Arc::clone(&threads))),
     );
@@ -413,8 +414,8 @@ fn whoever_brings_messages_does_the_next_step_while_nobody_is_awake() {
         term: 5,
         ..Message::default()
     };
-    // Now and then the clock has woken the consensus thread.
-    until("a heartbeat is answered from here", || {
+    // Retry, because a tick may have woken the consensus thread.
+    wait_until("this thread sends a heartbeat response", || {
         node.enqueue_message(heartbeat.clone()).unwrap();
         node.run_waiting();
         let threads = threads.lock().unwrap();
@@ -424,25 +425,25 @@ fn whoever_brings_messages_does_the_next_step_while_nobody_is_awake() {
 }
 
 #[test]
-fn the_last_handle_takes_the_threads_with_it() {
-    struct Gone(Sender<()>);
-    impl Transport for Gone {
+fn dropping_last_handle_stops_the_threads() {
+    struct NotifyOnDrop(Sender<()>);
+    impl Transport for NotifyOnDrop {
         fn send(&self, _: Vec<Message>) {}
     }
-    impl Drop for Gone {
+    impl Drop for NotifyOnDrop {
         fn drop(&mut self) {
             let _ = self.0.send(());
         }
     }
-    let (gone, hear) = channel();
+    let (on_drop, dropped) = channel();
     let (node, _seen, _batches) = start_manual(
         config(1),
-        founders(1),
+        bootstrap(1),
         Box::new(TestLog::default()),
-        Box::new(Gone(gone)),
+        Box::new(NotifyOnDrop(on_drop)),
     );
     drop(node);
-    hear.recv_timeout(PATIENCE).unwrap();
+    dropped.recv_timeout(WAIT_TIMEOUT).unwrap();
 }
 
 fn wal_options() -> wal::Options {
@@ -453,12 +454,12 @@ fn wal_options() -> wal::Options {
     }
 }
 
-/// Opens or creates the WAL in `dir`, as start-up does.
+/// Opens or creates the WAL in `dir`, as startup does.
 fn wal_store(fs: &Arc<dyn Fs>, dir: &Path) -> (WalStore, Start) {
     let snapshotter = Snapshotter::new(Arc::clone(fs), dir, Arc::new(NoObserver));
     if !wal::exists(fs.as_ref(), dir) {
         let mut wal = Wal::create(Arc::clone(fs), dir, b"meta", wal_options()).unwrap();
-        let start = founders(1);
+        let start = bootstrap(1);
         wal.save(Some(&start.hard_state), &start.entries).unwrap();
         return (WalStore::new(wal, snapshotter), start);
     }
@@ -467,7 +468,7 @@ fn wal_store(fs: &Arc<dyn Fs>, dir: &Path) -> (WalStore, Start) {
         .pop()
         .unwrap_or_default();
     let (wal, recovered) = Wal::open(Arc::clone(fs), dir, &newest, wal_options()).unwrap();
-    let members = founders(1).conf_state;
+    let members = bootstrap(1).conf_state;
     let consistent = recovered.hard_state.commit;
     (
         WalStore::new(wal, snapshotter),
@@ -486,32 +487,32 @@ fn a_restarted_member_gets_its_log_back_from_the_wal() {
         assert_eq!(begin.hard_state.term, term);
         let redelivered = begin.hard_state.commit - begin.snapshot.index;
         let (node, seen) = start(config(1), begin, Box::new(store), Box::new(NoPeers));
-        until("what was committed is applied again", || {
+        wait_until("what was committed is applied again", || {
             node.status().applied >= redelivered && (round == 0 || ids(&seen).len() as u64 >= all)
         });
         node.campaign().unwrap();
-        until("it leads", || node.read_index_now().is_some());
+        wait_until("it leads", || node.read_index_now().is_some());
         term = node.status().term;
         node.propose(proposals(all..all + 500)).unwrap();
         all += 500;
-        until("all is applied", || ids(&seen).last() == Some(&(all - 1)));
+        wait_until("all is applied", || ids(&seen).last() == Some(&(all - 1)));
         node.stop();
     }
     assert_eq!(term, 4);
 }
 
 #[test]
-fn a_saved_snapshot_is_where_the_next_start_begins() {
+fn restart_begins_at_saved_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let fs: Arc<dyn Fs> = Arc::new(RealFs);
     let (store, begin) = wal_store(&fs, dir.path());
     let (node, seen) = start(config(1), begin, Box::new(store), Box::new(NoPeers));
     node.campaign().unwrap();
     node.propose(proposals(0..1000)).unwrap();
-    until("all is applied", || ids(&seen).len() == 1000);
+    wait_until("all is applied", || ids(&seen).len() == 1000);
     let status = node.status();
     let metadata = SnapshotMetadata {
-        conf_state: founders(1).conf_state,
+        conf_state: bootstrap(1).conf_state,
         index: status.applied,
         term: status.term,
     };
@@ -521,7 +522,7 @@ fn a_saved_snapshot_is_where_the_next_start_begins() {
     };
     node.save_snapshot(snapshot).unwrap().wait().unwrap();
     node.propose(proposals(1000..1010)).unwrap();
-    until("all is applied", || ids(&seen).len() == 1010);
+    wait_until("all is applied", || ids(&seen).len() == 1010);
     node.stop();
 
     let (_store, begin) = wal_store(&fs, dir.path());
@@ -541,7 +542,7 @@ impl Transport for Net {
         let nodes = self.nodes.lock().unwrap();
         for message in messages {
             if let Some(node) = nodes.get(&message.to) {
-                // Lost if it stopped.
+                // Messages to a stopped node are lost.
                 let _ = node.step(message);
             }
         }
@@ -571,28 +572,28 @@ fn leader(members: &Members) -> Option<u64> {
 }
 
 #[test]
-fn three_members_elect_forward_transfer_read_and_take_a_learner() {
+fn three_members_elect_forward_transfer_read_and_add_a_learner() {
     let net = Net::default();
     let mut members = Members::new();
     for id in 1..=3 {
-        join(&net, &mut members, id, founders(3));
+        join(&net, &mut members, id, bootstrap(3));
     }
-    until("all know one leader", || leader(&members).is_some());
+    wait_until("all know one leader", || leader(&members).is_some());
     let first = leader(&members).unwrap();
     let follower = (1..=3).find(|id| *id != first).unwrap();
 
     members[&follower].0.propose(proposals(0..100)).unwrap();
     for (_, seen) in members.values() {
-        until("a forwarded proposal is applied everywhere", || {
+        wait_until("a forwarded proposal is applied everywhere", || {
             ids(seen).len() == 100
         });
     }
 
     members[&follower].0.read_index(&[1]).unwrap();
     let seen = &members[&follower].1;
-    until("the follower knows an index", || {
+    wait_until("the follower knows an index", || {
         let mut reads = seen.reads.lock().unwrap();
-        // An election meanwhile is no answer; ask again.
+        // An election fails the read; retry.
         if reads.pop_if(|outcome| outcome.result.is_err()).is_some() {
             members[&follower].0.read_index(&[1]).unwrap();
         }
@@ -602,14 +603,14 @@ fn three_members_elect_forward_transfer_read_and_take_a_learner() {
     });
     assert_eq!(members[&first].0.read_index_now(), None);
 
-    until("leadership moved", || {
+    wait_until("leadership moved", || {
         if let Some(now) = leader(&members).filter(|now| *now != follower) {
             members[&now].0.transfer_leader(follower).unwrap();
         }
         leader(&members) == Some(follower)
     });
 
-    // The kind of change that a leading crate `raft` cannot read.
+    // A conf change type that a `raft` leader cannot parse.
     let change = ConfChange {
         id: 77,
         r#type: ConfChangeType::AddLearnerNode as i32,
@@ -619,8 +620,8 @@ fn three_members_elect_forward_transfer_read_and_take_a_learner() {
     join(&net, &mut members, 4, Start::default());
     members[&follower].0.propose_conf_change(change).unwrap();
     let learner = Arc::clone(&members[&4].1);
-    until("the learner has everything", || ids(&learner).len() == 100);
-    until("the leader knows it", || {
+    wait_until("the learner has everything", || ids(&learner).len() == 100);
+    wait_until("the leader knows it", || {
         let progress = members[&follower].0.progress().unwrap();
         let last = members[&follower].0.status().last_index;
         progress

@@ -1,19 +1,20 @@
-//! Where the clients of a cluster connect, from the SRV records of a domain.
+//! Client endpoint discovery from DNS SRV records.
 
-use crate::dns::{Dns, Service};
+use crate::dns::{Dns, SrvRecord};
 
-/// A member as the records tell of it.
+/// A client endpoint found in an SRV record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct DiscoveredEndpoint {
     /// `https://host:port` or `http://host:port`.
     pub endpoint: String,
-    /// The record itself.
-    pub service: Service,
+    /// The SRV record.
+    pub service: SrvRecord,
 }
 
-/// Asks for `_etcd-client-ssl._tcp.DOMAIN` and `_etcd-client._tcp.DOMAIN`; a `name` stands behind the service as
-/// `_etcd-client-NAME`. The error is etcd's text; one kind of records is enough.
-pub async fn endpoints(dns: &Dns, domain: &str, name: &str) -> Result<Vec<Found>, String> {
+/// Looks up `_etcd-client-ssl._tcp.DOMAIN` and `_etcd-client._tcp.DOMAIN`. A non-empty `name` is
+/// appended to the service, as in `_etcd-client-NAME`. Fails, with etcd's message, only if both
+/// lookups fail.
+pub async fn endpoints(dns: &Dns, domain: &str, name: &str) -> Result<Vec<DiscoveredEndpoint>, String> {
     let suffix = match name {
         "" => String::new(),
         name => format!("-{name}"),
@@ -25,9 +26,9 @@ pub async fn endpoints(dns: &Dns, domain: &str, name: &str) -> Result<Vec<Found>
         match dns.services(&query).await {
             Ok(services) => found.extend(services.into_iter().map(|service| {
                 let port = service.port.to_string();
-                let place = gotext::join_host_port(&service.target, &port);
-                let endpoint = format!("{scheme}://{place}");
-                Found { endpoint, service }
+                let host_port = gotext::join_host_port(&service.target, &port);
+                let endpoint = format!("{scheme}://{host_port}");
+                DiscoveredEndpoint { endpoint, service }
             })),
             Err(error) => errors.push(error.to_string()),
         }

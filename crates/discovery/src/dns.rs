@@ -1,7 +1,8 @@
-//! Names and addresses, asked of the servers the system is set up with.
+//! DNS resolver for SRV records.
 //!
-//! Hosts are looked up by the system, as when members are connected to. It has no way to ask for SRV records, so these
-//! are asked for here: one question to one server after the other, over UDP, and over TCP when the answer is long.
+//! Host names go through the system resolver, as they do for peer connections. It cannot query SRV
+//! records, so this module queries the configured servers in turn: over UDP, and over TCP if the
+//! response is truncated.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
@@ -16,10 +17,10 @@ use tokio::net::{TcpStream, UdpSocket};
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 const HOSTS: &str = "/etc/hosts";
 const PORT: u16 = 53;
-/// No datagram is longer.
-const MAX_DATAGRAM: usize = 65_535;
+/// Maximum size of a UDP datagram.
+const MAX_DATAGRAM_BYTES: usize = 65_535;
 
-/// A name was not found; the text is Go's, which operators know from etcd.
+/// A failed lookup. The message is Go's, which operators know from etcd.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("lookup {name} on {server}: {cause}")]
 pub struct LookupError {
@@ -28,43 +29,44 @@ pub struct LookupError {
     cause: String,
 }
 
-/// Asks the servers of `/etc/resolv.conf`.
+/// A resolver that queries the servers of `/etc/resolv.conf`.
 #[derive(Clone, Debug)]
 pub struct Dns {
-    /// At least one.
+    /// The name servers; never empty.
     servers: Vec<SocketAddr>,
-    /// Domains that are tried behind names with few dots.
+    /// Search domains, appended to relative names.
     search: Vec<String>,
-    /// How many dots make a name that is tried as it is first.
+    /// Number of dots from which a name is tried as is before the search domains.
     ndots: usize,
-    /// For one question to one server.
+    /// Timeout of one query to one server.
     timeout: Duration,
     attempts: u32,
 }
 
-/// Where a service runs.
+/// An SRV record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Service {
-    /// Those with the lowest number are used while one of them works.
+pub struct SrvRecord {
+    /// Targets with the lowest priority are used while any of them is available.
     pub priority: u16,
-    /// Share of the work among those of one priority.
+    /// Relative weight among targets of the same priority.
     pub weight: u16,
-    /// A name, with a final dot.
+    /// The target host name, with a trailing dot.
     pub target: String,
-    /// The port there.
+    /// The target port.
     pub port: u16,
 }
 
-/// Why a server's answer is none.
-enum Refusal {
-    /// There are no such records; another server would say the same.
+/// Why a query returned no records.
+enum QueryError {
+    /// No such records exist; other servers would say the same.
     NotFound,
-    /// Another server may know more.
-    Trouble(String),
+    /// The query failed; another server may succeed.
+    Transient(String),
 }
 
 impl Dns {
-    /// With the system's configuration. Without one, a server on this machine is asked, as Go does.
+    /// Creates a resolver from the system's configuration. Without one, it queries localhost, as Go
+    /// does.
     pub fn system() -> Self {
         let text = std::fs::read(RESOLV_CONF).unwrap_or_else(|error| {
             tracing::debug!(%error, "cannot read {RESOLV_CONF}");
@@ -73,7 +75,8 @@ impl Dns {
         Self::new(&text)
     }
 
-    /// With a configuration of the form of `/etc/resolv.conf`. What is wrong in it is skipped.
+    /// Creates a resolver from a configuration in `/etc/resolv.conf` format. Invalid lines are
+    /// skipped.
     pub fn new(resolv_conf: &[u8]) -> Self {
         let (conf, _) = resolv_conf::Config::parse_with_errors(resolv_conf);
         let mut servers: Vec<SocketAddr> = conf.nameservers.iter().map(name_server).collect();
@@ -91,18 +94,19 @@ impl Dns {
         }
     }
 
-    /// Asks these servers instead, at least one of them.
+    /// Replaces the name servers. `servers` must not be empty.
     #[must_use]
     pub fn with_servers(mut self, servers: Vec<SocketAddr>) -> Self {
         self.servers = servers;
         self
     }
 
-    /// The SRV records of a name such as `_etcd-server._tcp.example.com`, those with the lowest priority first.
-    pub(crate) async fn services(&self, name: &str) -> Result<Vec<Service>, LookupError> {
+    /// Looks up the SRV records of a name such as `_etcd-server._tcp.example.com`, sorted by
+    /// ascending priority.
+    pub(crate) async fn services(&self, name: &str) -> Result<Vec<SrvRecord>, LookupError> {
         let mut last = None;
         for candidate in self.candidates(name) {
-            match self.ask_all(&candidate).await {
+            match self.query_servers(&candidate).await {
                 Ok(mut services) => {
                     services.sort_by_key(|service| service.priority);
                     return Ok(services);
@@ -110,20 +114,21 @@ impl Dns {
                 Err(error) => last = Some(error),
             }
         }
-        let (server, refusal) = last.unwrap_or((self.servers[0], Refusal::NotFound));
+        let (server, error) = last.unwrap_or((self.servers[0], QueryError::NotFound));
         Err(LookupError {
             name: name.to_owned(),
             server,
-            cause: match refusal {
-                Refusal::NotFound => "no such host".to_owned(),
-                Refusal::Trouble(cause) => cause,
+            cause: match error {
+                QueryError::NotFound => "no such host".to_owned(),
+                QueryError::Transient(cause) => cause,
             },
         })
     }
 
-    /// An address of a host, which may be an address already. IPv4 is preferred, as Go does.
+    /// Resolves a host name or IP literal to one address. IPv4 is preferred, as in Go.
     pub(crate) async fn address(&self, host: &str) -> Result<IpAddr, LookupError> {
-        // The system does not know a name of this file again when it has a final dot, as the targets of records have.
+        // The system resolver does not match a name with a trailing dot, which SRV targets have,
+        // against the hosts file.
         if let Some(name) = host.strip_suffix('.')
             && let Some(address) = in_hosts_file(&std::fs::read(HOSTS).unwrap_or_default(), name)
         {
@@ -140,13 +145,13 @@ impl Dns {
             Err(error) if error.to_string().contains("Temporary failure") => {
                 return Err(failed("server misbehaving"));
             }
-            // The system's words for it differ; that a name is unknown is all there is left.
+            // Error messages vary between systems; treat any other failure as an unknown host.
             Err(_) => Vec::new(),
         };
         preferred(found.iter().map(SocketAddr::ip)).ok_or_else(|| failed("no such host"))
     }
 
-    /// The full names that may be meant.
+    /// Returns the fully qualified names to try, in order.
     fn candidates(&self, name: &str) -> Vec<String> {
         let bare = name.trim_end_matches('.');
         if bare.len() < name.len() {
@@ -157,24 +162,24 @@ impl Dns {
             .iter()
             .map(|domain| format!("{bare}.{}", domain.trim_matches('.')))
             .filter(|name| !name.ends_with('.'));
-        let as_it_is = std::iter::once(bare.to_owned());
+        let unqualified = std::iter::once(bare.to_owned());
         if bare.matches('.').count() >= self.ndots {
-            as_it_is.chain(searched).collect()
+            unqualified.chain(searched).collect()
         } else {
-            searched.chain(as_it_is).collect()
+            searched.chain(unqualified).collect()
         }
     }
 
-    async fn ask_all(&self, name: &str) -> Result<Vec<Service>, (SocketAddr, Refusal)> {
-        let mut last = (self.servers[0], Refusal::NotFound);
+    async fn query_servers(&self, name: &str) -> Result<Vec<SrvRecord>, (SocketAddr, QueryError)> {
+        let mut last = (self.servers[0], QueryError::NotFound);
         for _ in 0..self.attempts {
             for server in &self.servers {
-                let late = || Refusal::Trouble("i/o timeout".to_owned());
-                let asked = tokio::time::timeout(self.timeout, ask(*server, name)).await;
-                match asked.unwrap_or_else(|_| Err(late())) {
+                let timed_out = || QueryError::Transient("i/o timeout".to_owned());
+                let result = tokio::time::timeout(self.timeout, query_server(*server, name)).await;
+                match result.unwrap_or_else(|_| Err(timed_out())) {
                     Ok(services) => return Ok(services),
-                    Err(Refusal::NotFound) => return Err((*server, Refusal::NotFound)),
-                    Err(refusal) => last = (*server, refusal),
+                    Err(QueryError::NotFound) => return Err((*server, QueryError::NotFound)),
+                    Err(error) => last = (*server, error),
                 }
             }
         }
@@ -182,7 +187,8 @@ impl Dns {
     }
 }
 
-/// The first IPv4 address, else the first one. An IPv4 address in the clothes of IPv6 is one, too.
+/// Returns the first IPv4 address, or else the first address. An IPv4-mapped IPv6 address counts as
+/// IPv4.
 fn preferred(addresses: impl Iterator<Item = IpAddr>) -> Option<IpAddr> {
     let mut first = None;
     for address in addresses.map(|address| address.to_canonical()) {
@@ -194,7 +200,7 @@ fn preferred(addresses: impl Iterator<Item = IpAddr>) -> Option<IpAddr> {
     first
 }
 
-/// What the text of a hosts file says about a name without final dot.
+/// Looks up a name without a trailing dot in the contents of a hosts file.
 fn in_hosts_file(text: &[u8], name: &str) -> Option<IpAddr> {
     let text = String::from_utf8_lossy(text);
     let addresses = text.lines().filter_map(|line| {
@@ -206,54 +212,55 @@ fn in_hosts_file(text: &[u8], name: &str) -> Option<IpAddr> {
     preferred(addresses)
 }
 
-/// Where a server is asked. One with a link-local address is reached through the interface that is named behind it.
+/// Returns a name server's socket address. A link-local address is scoped to the interface named
+/// after it.
 fn name_server(server: &ScopedIp) -> SocketAddr {
     let plain = SocketAddr::new(server.clone().into(), PORT);
     let ScopedIp::V6(_, Some(_)) = server else {
         return plain;
     };
     let scoped = (server.to_string(), PORT).to_socket_addrs();
-    // An interface that is not there leaves an address that cannot be reached, and is reported so.
+    // An unknown interface leaves an unreachable address, which the query then reports.
     scoped
         .ok()
         .and_then(|mut found| found.next())
         .unwrap_or(plain)
 }
 
-fn trouble(error: &impl ToString) -> Refusal {
-    Refusal::Trouble(error.to_string())
+fn transient(error: &impl ToString) -> QueryError {
+    QueryError::Transient(error.to_string())
 }
 
-fn io_trouble(error: &io::Error) -> Refusal {
-    Refusal::Trouble(gotext::os_error(error))
+fn transient_io(error: &io::Error) -> QueryError {
+    QueryError::Transient(gotext::os_error(error))
 }
 
-async fn ask(server: SocketAddr, name: &str) -> Result<Vec<Service>, Refusal> {
+async fn query_server(server: SocketAddr, name: &str) -> Result<Vec<SrvRecord>, QueryError> {
     let id = rand::random();
     let mut query = Packet::new_query(id);
     query.set_flags(PacketFlag::RECURSION_DESIRED);
     query.questions.push(Question::new(
-        Name::new(name).map_err(|error| trouble(&error))?,
+        Name::new(name).map_err(|error| transient(&error))?,
         QTYPE::TYPE(TYPE::SRV),
         QCLASS::CLASS(CLASS::IN),
         false,
     ));
-    let query = query.build_bytes_vec().map_err(|error| trouble(&error))?;
-    let answer = over_udp(server, &query, id, name)
+    let query = query.build_bytes_vec().map_err(|error| transient(&error))?;
+    let response = over_udp(server, &query, id, name)
         .await
-        .map_err(|error| io_trouble(&error))?;
-    match read(&answer, id, name)? {
+        .map_err(|error| transient_io(&error))?;
+    match parse_response(&response, id, name)? {
         Some(services) => Ok(services),
         None => {
-            let answer = over_tcp(server, &query).await;
-            let answer = answer.map_err(|error| io_trouble(&error))?;
-            let services = read(&answer, id, name)?;
-            services.ok_or_else(|| Refusal::Trouble("server misbehaving".to_owned()))
+            let response = over_tcp(server, &query).await;
+            let response = response.map_err(|error| transient_io(&error))?;
+            let services = parse_response(&response, id, name)?;
+            services.ok_or_else(|| QueryError::Transient("server misbehaving".to_owned()))
         }
     }
 }
 
-/// Sends a question and waits for a datagram that answers it; others are not looked at.
+/// Sends a query and waits for the matching response, ignoring other datagrams.
 async fn over_udp(server: SocketAddr, query: &[u8], id: u16, name: &str) -> io::Result<Vec<u8>> {
     let any: IpAddr = match server {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -262,11 +269,11 @@ async fn over_udp(server: SocketAddr, query: &[u8], id: u16, name: &str) -> io::
     let socket = UdpSocket::bind((any, 0)).await?;
     socket.connect(server).await?;
     socket.send(query).await?;
-    let mut buffer = vec![0; MAX_DATAGRAM];
+    let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
     loop {
         let length = socket.recv(&mut buffer).await?;
-        let answers = Packet::parse(&buffer[..length]).is_ok_and(|p| is_answer(&p, id, name));
-        if answers {
+        let is_match = Packet::parse(&buffer[..length]).is_ok_and(|p| is_response_to(&p, id, name));
+        if is_match {
             buffer.truncate(length);
             return Ok(buffer);
         }
@@ -278,38 +285,38 @@ async fn over_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(server).await?;
     stream.write_all(&length.to_be_bytes()).await?;
     stream.write_all(query).await?;
-    let mut answer = vec![0; stream.read_u16().await?.into()];
-    stream.read_exact(&mut answer).await?;
-    Ok(answer)
+    let mut response = vec![0; stream.read_u16().await?.into()];
+    stream.read_exact(&mut response).await?;
+    Ok(response)
 }
 
-/// Whether this answers that question.
-fn is_answer(packet: &Packet<'_>, id: u16, name: &str) -> bool {
+/// Returns whether `packet` is the response to the query with this ID and name.
+fn is_response_to(packet: &Packet<'_>, id: u16, name: &str) -> bool {
     let same = |question: &Question<'_>| question.qname.to_string().eq_ignore_ascii_case(name);
     packet.id() == id
         && packet.has_flags(PacketFlag::RESPONSE)
         && packet.questions.first().is_some_and(same)
 }
 
-/// The records of an answer; `None` when it was too long for a datagram.
-fn read(answer: &[u8], id: u16, name: &str) -> Result<Option<Vec<Service>>, Refusal> {
-    let packet = Packet::parse(answer).map_err(|error| trouble(&error))?;
-    if !is_answer(&packet, id, name) {
-        return Err(Refusal::Trouble("server misbehaving".to_owned()));
+/// Parses the SRV records of a response. Returns `None` if it is truncated.
+fn parse_response(response: &[u8], id: u16, name: &str) -> Result<Option<Vec<SrvRecord>>, QueryError> {
+    let packet = Packet::parse(response).map_err(|error| transient(&error))?;
+    if !is_response_to(&packet, id, name) {
+        return Err(QueryError::Transient("server misbehaving".to_owned()));
     }
     if packet.has_flags(PacketFlag::TRUNCATION) {
         return Ok(None);
     }
     match packet.rcode() {
         RCODE::NoError => {}
-        RCODE::NameError => return Err(Refusal::NotFound),
-        _ => return Err(Refusal::Trouble("server misbehaving".to_owned())),
+        RCODE::NameError => return Err(QueryError::NotFound),
+        _ => return Err(QueryError::Transient("server misbehaving".to_owned())),
     }
-    let services: Vec<Service> = packet
+    let services: Vec<SrvRecord> = packet
         .answers
         .iter()
         .filter_map(|record| match &record.rdata {
-            RData::SRV(srv) => Some(Service {
+            RData::SRV(srv) => Some(SrvRecord {
                 priority: srv.priority,
                 weight: srv.weight,
                 target: format!("{}.", srv.target),
@@ -319,7 +326,7 @@ fn read(answer: &[u8], id: u16, name: &str) -> Result<Option<Vec<Service>>, Refu
         })
         .collect();
     if services.is_empty() {
-        return Err(Refusal::NotFound);
+        return Err(QueryError::NotFound);
     }
     Ok(Some(services))
 }
@@ -329,7 +336,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_tried_as_resolv_conf_says() {
+    fn search_order_follows_resolv_conf() {
         let dns = Dns::new(
             b"nameserver 10.0.0.1\nnameserver ::1\nsearch a.test b.test.\noptions ndots:2\n",
         );
@@ -347,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_local_server_is_asked_through_its_interface() {
+    fn link_local_server_is_scoped_to_its_interface() {
         let dns = Dns::new(b"nameserver fe80::1%lo\nnameserver fe80::1%nowhere\n");
         let scopes = dns.servers.iter().map(|server| match server {
             SocketAddr::V6(server) => server.scope_id(),
@@ -357,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_the_hosts_file_are_known() {
+    fn resolves_names_from_hosts_file() {
         let hosts = b"# a\n::1 m1\n10.0.0.1\tM1.test m1 # m9\nx m2\nfd00::2 m3.test.\n\xff\n";
         let find = |name| in_hosts_file(hosts, name).map(|address| address.to_string());
         assert_eq!(find("m1").unwrap(), "10.0.0.1");
@@ -368,10 +375,10 @@ mod tests {
     }
 
     #[test]
-    fn any_bytes_are_an_answer_or_a_refusal() {
+    fn rejects_arbitrary_bytes() {
         for length in 0..64_u8 {
             let bytes: Vec<u8> = (0..length).map(|at| at.wrapping_mul(37) ^ length).collect();
-            assert!(read(&bytes, 1, "x").is_err());
+            assert!(parse_response(&bytes, 1, "x").is_err());
         }
     }
 }

@@ -1,21 +1,22 @@
-//! Why a cluster was not joined.
+//! Errors of v3 discovery.
 
-/// Why a cluster was not joined; `Display` is etcd's text. All are final: what can be tried again is.
+/// Why v3 discovery failed. `Display` gives etcd's message. All variants are permanent; transient
+/// errors are retried internally.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinError {
     /// The service does not know the token.
     #[error("discovery: size key not found")]
     SizeNotFound,
-    /// The number of founding members is none.
+    /// The cluster size is not a positive integer.
     #[error("discovery: size key is bad")]
     BadSize,
-    /// As many others as the cluster may have came first.
+    /// Enough other members registered first.
     #[error("discovery: cluster is full")]
     Full,
-    /// A member registered with something that is no list of URLs.
+    /// A member registered an invalid URL list.
     #[error("discovery: invalid peer URL")]
     InvalidPeerUrl,
-    /// The service cannot be reached with these options: files, user or password are wrong.
+    /// The client cannot be created with these options: the TLS files, user or password are wrong.
     #[error("{0}")]
     Client(String),
 }

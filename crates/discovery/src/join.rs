@@ -1,17 +1,18 @@
-//! `--discovery-token`: the first members to register with an etcd found the cluster.
+//! v3 discovery (`--discovery-token`): the first members to register with an existing etcd cluster
+//! bootstrap the new one.
 
 use std::time::Duration;
 
 use config::DiscoveryConfig;
 
 use crate::JoinError;
-use crate::registry::{Known, Registry, Trouble, log};
+use crate::registry::{RegistryState, Registry, ReadError, log};
 use crate::service::Service;
 
-/// The member that wants to be a founder.
+/// The local member, as it registers with the discovery service.
 #[derive(Clone, Debug)]
-pub struct Applicant {
-    /// Its id: of its URLs and the token.
+pub struct Registrant {
+    /// The member ID, derived from the peer URLs and the token.
     pub id: u64,
     /// `--name`.
     pub name: String,
@@ -19,8 +20,8 @@ pub struct Applicant {
     pub urls: Vec<String>,
 }
 
-impl Applicant {
-    /// What is registered: `name=url,name=url2`, sorted.
+impl Registrant {
+    /// Returns the value to register: `name=url,name=url2`, sorted.
     fn info(&self) -> String {
         let mut pairs: Vec<String> = self
             .urls
@@ -32,14 +33,14 @@ impl Applicant {
     }
 }
 
-/// The steps of a longer and longer wait: 2, 4, … 256 seconds.
+/// Exponential backoff: 2, 4, … 256 seconds.
 struct Backoff(u32);
 
 impl Backoff {
-    const MOST: u32 = 8;
+    const MAX_EXPONENT: u32 = 8;
 
     async fn pause(&mut self, registry: &Registry, reason: &str) {
-        self.0 = (self.0 + 1).min(Self::MOST);
+        self.0 = (self.0 + 1).min(Self::MAX_EXPONENT);
         let pause = Duration::from_secs(1 << self.0);
         log!(
             warn,
@@ -52,16 +53,16 @@ impl Backoff {
     }
 }
 
-/// Registers with the discovery service and waits until as many members have done so as the cluster is to have. The
-/// result is a text as of `--initial-cluster`.
+/// Registers with the discovery service and waits until the cluster size is reached. Returns the
+/// members in the format of `--initial-cluster`.
 ///
-/// As long as the service cannot be reached or refuses a request it is asked again, for ever.
-pub async fn join(config: &DiscoveryConfig, own: &Applicant) -> Result<String, JoinError> {
+/// Failed requests to the service are retried indefinitely.
+pub async fn join(config: &DiscoveryConfig, local: &Registrant) -> Result<String, JoinError> {
     tracing::info!("Bootstrapping cluster using v3 discovery.");
     let service = Service::new(config).await?;
-    let registry = Registry::new(service, config, own);
+    let registry = Registry::new(service, config, local);
     let mut cluster = String::new();
-    let outcome = found(&registry, own, &mut cluster).await;
+    let outcome = discover(&registry, local, &mut cluster).await;
     match &outcome {
         Ok(()) => log!(
             info,
@@ -80,20 +81,20 @@ pub async fn join(config: &DiscoveryConfig, own: &Applicant) -> Result<String, J
     outcome.map(|()| cluster)
 }
 
-async fn found(
+async fn discover(
     registry: &Registry,
-    own: &Applicant,
+    local: &Registrant,
     cluster: &mut String,
 ) -> Result<(), JoinError> {
     check(registry).await?;
-    register(registry, &own.info()).await;
+    register(registry, &local.info()).await;
     loop {
-        // Who came in between may have taken the last place.
+        // Another member may have taken the last slot in the meantime.
         let mut known = check(registry).await?;
         wait(registry, &mut known).await;
         if known.peers.len() >= known.size {
-            let founders = &known.peers[..known.size];
-            let infos: Vec<&str> = founders.iter().map(|peer| peer.info.as_str()).collect();
+            let initial_members = &known.peers[..known.size];
+            let infos: Vec<&str> = initial_members.iter().map(|peer| peer.info.as_str()).collect();
             *cluster = infos.join(",");
             cluster::InitialCluster::parse(cluster).map_err(|_| JoinError::InvalidPeerUrl)?;
             return Ok(());
@@ -101,21 +102,21 @@ async fn found(
     }
 }
 
-/// Reads who is registered; fails if all places are taken by others.
-async fn check(registry: &Registry) -> Result<Known, JoinError> {
+/// Reads the registered members. Fails if other members have taken all slots.
+async fn check(registry: &Registry) -> Result<RegistryState, JoinError> {
     let mut backoff = Backoff(0);
     loop {
         match registry.read().await {
             Ok(known) => {
-                let mut founders = known.peers.iter().take(known.size);
+                let mut initial_members = known.peers.iter().take(known.size);
                 let full = known.peers.len() >= known.size;
-                if full && !founders.any(|peer| peer.key == registry.own_key()) {
+                if full && !initial_members.any(|peer| peer.key == registry.own_key()) {
                     return Err(JoinError::Full);
                 }
                 return Ok(known);
             }
-            Err(Trouble::Final(error)) => return Err(error),
-            Err(Trouble::Failed) => backoff.pause(registry, "cluster status check").await,
+            Err(ReadError::Permanent(error)) => return Err(error),
+            Err(ReadError::Transient) => backoff.pause(registry, "cluster status check").await,
         }
     }
 }
@@ -141,8 +142,9 @@ async fn register(registry: &Registry, info: &str) {
     );
 }
 
-/// Waits for the missing members. Returns early when the service is lost: what is known then must be read again.
-async fn wait(registry: &Registry, known: &mut Known) {
+/// Waits for the missing members. Returns early if the watch fails, and the caller must then read
+/// the registry again.
+async fn wait(registry: &Registry, known: &mut RegistryState) {
     if known.peers.len() >= known.size {
         return;
     }
@@ -153,7 +155,7 @@ async fn wait(registry: &Registry, known: &mut Known) {
         "found-peers" = known.peers.len(),
         "waiting for peers from discovery service"
     );
-    if let Err(error) = follow(registry, known).await {
+    if let Err(error) = watch_registrations(registry, known).await {
         log!(
             warn,
             registry,
@@ -172,13 +174,13 @@ async fn wait(registry: &Registry, known: &mut Known) {
     );
 }
 
-/// Adds those who register until there are enough.
-async fn follow(registry: &Registry, known: &mut Known) -> Result<(), client::Error> {
+/// Adds newly registered members until there are enough.
+async fn watch_registrations(registry: &Registry, known: &mut RegistryState) -> Result<(), client::Error> {
     let mut watch = registry.watch(known.revision).await?;
     while known.peers.len() < known.size {
-        let answer = watch.next().await?.ok_or(client::Error::Canceled)?;
-        for event in answer.events {
-            // A deletion has a key only, which is nobody's registration.
+        let response = watch.next().await?.ok_or(client::Error::Canceled)?;
+        for event in response.events {
+            // A deletion has no value, so it is not a valid registration.
             let Some(peer) = event.kv.as_ref().and_then(|record| registry.peer(record)) else {
                 continue;
             };
@@ -192,7 +194,7 @@ async fn follow(registry: &Registry, known: &mut Known) -> Result<(), client::Er
                 );
                 continue;
             }
-            registry.found(&peer);
+            registry.log_found(&peer);
             known.peers.push(peer);
         }
     }

@@ -1,14 +1,16 @@
-//! How the founding members of a cluster find each other without a list of them in the configuration.
+//! Cluster discovery: how the initial members find each other without `--initial-cluster`.
 //!
 //! * [`srv`]: a DNS domain lists them in SRV records (`--discovery-srv`).
-//! * [`join`]: they register with an etcd that is there already (`--discovery-token`, `--discovery-endpoints`).
+//! * [`join`]: they register with an existing etcd cluster (`--discovery-token`,
+//!   `--discovery-endpoints`).
 //!
-//! `docs/operating/discovery.md` has the records, the keys and the messages. Nothing here is used once a member has a log.
+//! `docs/operating/discovery.md` describes the records, keys and messages. Discovery is not used
+//! once a member has a WAL.
 //!
-//! Architecture invariant: what comes out is a list of names and URLs as in `--initial-cluster`; whether this
-//! member can be founded with it is decided elsewhere.
+//! Architecture invariant: the result is a list of names and URLs in the format of
+//! `--initial-cluster`. The caller validates it.
 
-// Discovery lives at the edge: it waits for others.
+// Discovery needs real timers to wait for other members.
 #![allow(clippy::disallowed_methods)]
 
 pub mod clients;
@@ -19,6 +21,6 @@ mod registry;
 mod service;
 pub mod srv;
 
-pub use dns::{Dns, LookupError, Service};
+pub use dns::{Dns, LookupError, SrvRecord};
 pub use error::JoinError;
-pub use join::{Applicant, join};
+pub use join::{Registrant, join};

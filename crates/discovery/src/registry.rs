@@ -1,4 +1,4 @@
-//! The keys of one token, and what they say.
+//! The discovery registry: the keys of one token in the discovery service.
 
 use api::RawKv;
 use api::etcdserverpb as pb;
@@ -6,28 +6,28 @@ use client::{Error, Watch};
 use config::DiscoveryConfig;
 
 use crate::service::Service;
-use crate::{Applicant, JoinError};
+use crate::{Registrant, JoinError};
 
 const PREFIX: &str = "/_etcd/registry";
 
-/// A member that registered.
+/// A registered member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Peer {
     pub key: String,
     /// `name=url,name=url2`.
     pub info: String,
-    /// When it came.
+    /// The revision at which the member registered.
     pub created: i64,
 }
 
-/// Members and the revision as of which they are known.
-pub(crate) struct Known {
+/// The cluster size and the registered members as of `revision`.
+pub(crate) struct RegistryState {
     pub size: usize,
     pub peers: Vec<Peer>,
     pub revision: i64,
 }
 
-/// What is kept for one token.
+/// Access to the keys of one token.
 pub(crate) struct Registry {
     pub service: Service,
     size_key: String,
@@ -37,7 +37,7 @@ pub(crate) struct Registry {
     endpoints: String,
 }
 
-/// Lines of a log that say which discovery they are about.
+/// Logs a line with the discovery token and endpoints as fields.
 macro_rules! log {
     ($level:ident, $registry:expr, $($rest:tt)*) => {
         tracing::$level!(
@@ -49,20 +49,20 @@ macro_rules! log {
 }
 pub(crate) use log;
 
-/// What could not be asked, or an answer that ends the discovery.
-pub(crate) enum Trouble {
-    Failed,
-    Final(JoinError),
+/// A failed read of the registry: `Transient` is retried, and `Permanent` ends the discovery.
+pub(crate) enum ReadError {
+    Transient,
+    Permanent(JoinError),
 }
 
 impl Registry {
-    pub(crate) fn new(service: Service, config: &DiscoveryConfig, own: &Applicant) -> Self {
+    pub(crate) fn new(service: Service, config: &DiscoveryConfig, local: &Registrant) -> Self {
         let base = join_path(PREFIX, &config.token);
         let members = format!("{base}/members");
         Self {
             service,
             size_key: format!("{base}/_config/size"),
-            own_key: format!("{members}/{}", gotext::Hex(own.id)),
+            own_key: format!("{members}/{}", gotext::Hex(local.id)),
             members_prefix: members,
             token: config.token.clone(),
             endpoints: config.endpoints.join(","),
@@ -77,21 +77,21 @@ impl Registry {
         &self.endpoints
     }
 
-    /// The key of this member.
+    /// Returns this member's key.
     pub(crate) fn own_key(&self) -> &str {
         &self.own_key
     }
 
-    /// How many members found the cluster, and who registered already.
-    pub(crate) async fn read(&self) -> Result<Known, Trouble> {
+    /// Reads the cluster size and the registered members.
+    pub(crate) async fn read(&self) -> Result<RegistryState, ReadError> {
         let size = self.size().await?;
         let range = pb::RangeRequest {
             key: self.members_prefix.clone().into(),
             range_end: client::prefix_end(self.members_prefix.as_bytes()),
             ..pb::RangeRequest::default()
         };
-        let answer = match self.service.range(range).await {
-            Ok(answer) => answer,
+        let response = match self.service.range(range).await {
+            Ok(response) => response,
             Err(error) => {
                 log!(
                     warn,
@@ -100,31 +100,31 @@ impl Registry {
                     %error,
                     "failed to get cluster members from discovery service"
                 );
-                return Err(Trouble::Failed);
+                return Err(ReadError::Transient);
             }
         };
         let mut peers: Vec<Peer> = Vec::new();
-        for record in &answer.kvs {
+        for record in &response.kvs {
             if let Some(peer) = self.peer(record) {
-                self.found(&peer);
+                self.log_found(&peer);
                 peers.push(peer);
             }
         }
         peers.sort_by_key(|peer| peer.created);
-        Ok(Known {
+        Ok(RegistryState {
             size,
             peers,
-            revision: answer.header.map_or(0, |header| header.revision),
+            revision: response.header.map_or(0, |header| header.revision),
         })
     }
 
-    async fn size(&self) -> Result<usize, Trouble> {
+    async fn size(&self) -> Result<usize, ReadError> {
         let range = pb::RangeRequest {
             key: self.size_key.clone().into(),
             ..pb::RangeRequest::default()
         };
-        let answer = match self.service.range(range).await {
-            Ok(answer) => answer,
+        let response = match self.service.range(range).await {
+            Ok(response) => response,
             Err(error) => {
                 log!(
                     warn,
@@ -133,16 +133,16 @@ impl Registry {
                     %error,
                     "failed to get cluster size from discovery service"
                 );
-                return Err(Trouble::Failed);
+                return Err(ReadError::Transient);
             }
         };
-        let Some(record) = answer.kvs.first() else {
-            return Err(Trouble::Final(JoinError::SizeNotFound));
+        let Some(record) = response.kvs.first() else {
+            return Err(ReadError::Permanent(JoinError::SizeNotFound));
         };
-        parse_size(record.value_slice()).ok_or(Trouble::Final(JoinError::BadSize))
+        parse_size(record.value_slice()).ok_or(ReadError::Permanent(JoinError::BadSize))
     }
 
-    /// Who a record says has registered, if it is of the right form. Says so in the log, too.
+    /// Parses a registration. Logs a warning and returns `None` if it is malformed.
     pub(crate) fn peer(&self, record: &RawKv) -> Option<Peer> {
         let key = String::from_utf8_lossy(record.key_slice()).into_owned();
         let info = String::from_utf8_lossy(record.value_slice()).into_owned();
@@ -163,7 +163,7 @@ impl Registry {
         })
     }
 
-    pub(crate) fn found(&self, peer: &Peer) {
+    pub(crate) fn log_found(&self, peer: &Peer) {
         log!(
             info,
             self,
@@ -183,7 +183,7 @@ impl Registry {
         self.service.put(put).await
     }
 
-    /// All registrations after this revision.
+    /// Watches for registrations after revision `after`.
     pub(crate) async fn watch(&self, after: i64) -> Result<Watch, Error> {
         let watch = pb::WatchCreateRequest {
             key: self.members_prefix.clone().into(),
@@ -195,25 +195,26 @@ impl Registry {
     }
 }
 
-/// A whole number above zero as Go reads it: a sign is fine, blanks are not.
+/// Parses a positive integer as Go does: a sign is allowed, whitespace is not.
 fn parse_size(value: &[u8]) -> Option<usize> {
     let size: i64 = std::str::from_utf8(value).ok()?.parse().ok()?;
     usize::try_from(size).ok().filter(|size| *size > 0)
 }
 
-/// A token in a path: empty steps and `.` vanish, `..` goes back.
+/// Joins a token to a path like Go's `path.Join`: empty segments and `.` are dropped, and `..`
+/// removes a segment.
 fn join_path(base: &str, token: &str) -> String {
-    let mut steps: Vec<&str> = Vec::new();
-    for step in base.split('/').chain(token.split('/')) {
-        match step {
+    let mut segments: Vec<&str> = Vec::new();
+    for segment in base.split('/').chain(token.split('/')) {
+        match segment {
             "" | "." => {}
             ".." => {
-                steps.pop();
+                segments.pop();
             }
-            step => steps.push(step),
+            segment => segments.push(segment),
         }
     }
-    format!("/{}", steps.join("/"))
+    format!("/{}", segments.join("/"))
 }
 
 #[cfg(test)]
@@ -221,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_numbers_as_go_reads_them() {
+    fn parses_sizes_like_go() {
         for (text, want) in [
             ("3", Some(3)),
             ("+3", Some(3)),

@@ -1,4 +1,4 @@
-//! The discovery service as a client of etcd sees it.
+//! Client for the discovery service.
 
 use std::sync::Arc;
 
@@ -8,11 +8,12 @@ use config::DiscoveryConfig;
 
 use crate::JoinError;
 
-/// Connected to the service, and logged in if that was asked for.
+/// A client of the discovery service, authenticated if credentials were given.
 pub(crate) struct Service(Client);
 
 impl Service {
-    /// Loads the files and logs in; connections are made when they are needed, and again when they are lost.
+    /// Loads the TLS files and authenticates. Connections are opened on demand and reopened when
+    /// lost.
     pub(crate) async fn new(config: &DiscoveryConfig) -> Result<Self, JoinError> {
         if config.endpoints.is_empty() {
             return Err(JoinError::Client("no endpoints available".into()));
@@ -43,19 +44,19 @@ impl Service {
         self.0.put(put).await.map(drop)
     }
 
-    /// Everything that happens to these keys, whatever happens to connections.
+    /// Starts a watch that resumes across reconnects.
     pub(crate) async fn watch(&self, watch: pb::WatchCreateRequest) -> Result<Watch, Error> {
         self.0.watch(watch).await
     }
 }
 
-/// TLS, if the options give a reason for it: a certificate, authorities, or that a connection without is not wanted. An
-/// endpoint may want it, too.
+/// Returns the TLS settings if a certificate, key or CA is given, insecure transport is disabled,
+/// or the first endpoint's scheme requires TLS.
 fn tls(config: &DiscoveryConfig) -> Option<Tls> {
     let given = !config.cert.is_empty() || !config.key.is_empty() || !config.cacert.is_empty();
     let first = config.endpoints.first().map(|text| Endpoint::parse(text));
-    let demanded = first.and_then(|first| first.wants_tls()) == Some(true);
-    (given || !config.insecure_transport || demanded).then(|| Tls {
+    let required = first.and_then(|first| first.wants_tls()) == Some(true);
+    (given || !config.insecure_transport || required).then(|| Tls {
         ca_file: config.cacert.clone(),
         cert_file: config.cert.clone(),
         key_file: config.key.clone(),
@@ -64,7 +65,7 @@ fn tls(config: &DiscoveryConfig) -> Option<Tls> {
     })
 }
 
-/// Says in the log what goes wrong behind the requests.
+/// Logs the client's connection and authentication failures.
 #[derive(Debug)]
 struct Log;
 

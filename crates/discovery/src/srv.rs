@@ -1,4 +1,4 @@
-//! `--discovery-srv`: the founding members are SRV records of a domain.
+//! DNS discovery (`--discovery-srv`): the initial members are the SRV records of a domain.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -7,24 +7,24 @@ use gotext::Url;
 
 use crate::dns::{Dns, LookupError};
 
-/// Which records are looked for, and for whom.
+/// The parameters of an SRV discovery.
 #[derive(Clone, Copy, Debug)]
 pub struct Query<'a> {
     /// `--discovery-srv`.
     pub domain: &'a str,
-    /// `--discovery-srv-name`: asks for `_etcd-server-NAME._tcp` instead of `_etcd-server._tcp`.
+    /// `--discovery-srv-name`: queries `_etcd-server-NAME._tcp` instead of `_etcd-server._tcp`.
     pub service_name: &'a str,
-    /// `--name`: given to the record that means this member.
+    /// `--name`: the name given to the local member's record.
     pub own_name: &'a str,
-    /// `--initial-advertise-peer-urls`: by their addresses that record is recognised.
+    /// `--initial-advertise-peer-urls`: their addresses identify the local member's record.
     pub own_urls: &'a [Url],
 }
 
-/// Asks for the founding members; the result is a text as of `--initial-cluster`. Others than this member are named
-/// `0`, `1`, …: the names they have become known later.
+/// Looks up the initial members and returns them in the format of `--initial-cluster`. Other
+/// members are named `0`, `1`, … until they publish their real names.
 ///
-/// The error is etcd's text.
-pub async fn founding_members(dns: &Dns, query: Query<'_>) -> Result<String, String> {
+/// Errors use etcd's messages.
+pub async fn initial_members(dns: &Dns, query: Query<'_>) -> Result<String, String> {
     let suffix = match query.service_name {
         "" => String::new(),
         name => format!("-{name}"),
@@ -40,7 +40,7 @@ pub async fn founding_members(dns: &Dns, query: Query<'_>) -> Result<String, Str
         ("http", "etcd-server", "get cluster for etcd-server SRV"),
     ] {
         let service = format!("{service}{suffix}");
-        let error = match registered(dns, query, scheme, &service).await {
+        let error = match service_members(dns, query, scheme, &service).await {
             Ok(found) => {
                 members.extend(found);
                 None
@@ -52,7 +52,7 @@ pub async fn founding_members(dns: &Dns, query: Query<'_>) -> Result<String, Str
             .field("service-name", service)
             .field("server-name", query.own_name)
             .field("discovery-srv", query.domain)
-            .field("advertise-peer-urls", texts(query.own_urls))
+            .field("advertise-peer-urls", urls_field(query.own_urls))
             .field("found-cluster", logging::Value::json(&members));
         logging::emit(&match &error {
             Some(error) => record.field("error", error.clone()),
@@ -73,12 +73,12 @@ pub async fn founding_members(dns: &Dns, query: Query<'_>) -> Result<String, Str
     Ok(members.join(","))
 }
 
-fn texts(urls: &[Url]) -> logging::Value {
+fn urls_field(urls: &[Url]) -> logging::Value {
     logging::Value::json(&urls.iter().map(ToString::to_string).collect::<Vec<_>>())
 }
 
-/// The members of one service as `name=url`. Fails if there is none.
-async fn registered(
+/// Returns the members of one SRV service as `name=url`. Fails if there are none.
+async fn service_members(
     dns: &Dns,
     query: Query<'_>,
     scheme: &str,
@@ -104,16 +104,16 @@ async fn registered(
             }
         };
         let host = record.target.trim_end_matches('.');
-        let place = gotext::join_host_port(host, &record.port.to_string());
+        let host_port = gotext::join_host_port(host, &record.port.to_string());
         match own.get(&address) {
             Some(own) if own.scheme != scheme => {
                 last_error = Some(format!(
-                    "bootstrap at {scheme}://{place} from DNS for {service} has scheme mismatch with expected peer {own}"
+                    "bootstrap at {scheme}://{host_port} from DNS for {service} has scheme mismatch with expected peer {own}"
                 ));
             }
-            Some(_) => members.push(format!("{}={scheme}://{place}", query.own_name)),
+            Some(_) => members.push(format!("{}={scheme}://{host_port}", query.own_name)),
             None => {
-                members.push(format!("{unnamed}={scheme}://{place}"));
+                members.push(format!("{unnamed}={scheme}://{host_port}"));
                 unnamed += 1;
             }
         }
@@ -124,7 +124,7 @@ async fn registered(
     }
 }
 
-/// The advertised peer URLs by their addresses.
+/// Maps the resolved addresses of the advertised peer URLs to those URLs.
 async fn own_addresses<'a>(
     dns: &Dns,
     urls: &'a [Url],
@@ -132,7 +132,7 @@ async fn own_addresses<'a>(
     let mut found = HashMap::new();
     for url in urls {
         let ip = dns.address(url.hostname()).await?;
-        // A URL without a number for its port was refused before.
+        // URLs without a numeric port were rejected earlier.
         if let Ok(port) = url.port().parse() {
             found.insert(SocketAddr::new(ip, port), url);
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cli::{Call, Failure, Flag, Output, exit};
 use client::{Client, Config, ConfigError, Error, Event, Observer, Tls};
 use discovery::Dns;
-use discovery::clients::Found;
+use discovery::clients::DiscoveredEndpoint;
 use logging::{Format, Level, Record};
 
 use crate::{environment, globals, prompt};
@@ -67,7 +67,7 @@ async fn discover(call: &mut Call, config: &mut Config) -> Result<(), Failure> {
     let found = discovery::clients::endpoints(&Dns::system(), &domain, &name).await;
     let found = found.map_err(|error| Failure::new(exit::ERROR, error))?;
     let mut endpoints = Vec::new();
-    for Found { endpoint, .. } in found {
+    for DiscoveredEndpoint { endpoint, .. } in found {
         if insecure || endpoint.starts_with("https://") {
             endpoints.push(endpoint);
         } else {

@@ -1,8 +1,8 @@
-//! Where a line was logged.
+//! Source locations for the `caller` field.
 
 use std::panic::Location;
 
-/// Where a line was logged: source file and line.
+/// The source file and line of a log call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(crate) struct Caller {
     pub(crate) file: &'static str,
@@ -15,7 +15,8 @@ impl Caller {
         Location::caller().into()
     }
 
-    /// `dir/file.rs:line`; the directory is the module's, or the crate's for files in `src`.
+    /// Appends `dir/file.rs:line`. The directory is the module's, or the crate's for files directly
+    /// in `src`.
     pub(crate) fn push(self, out: &mut String) {
         let mut parts = self.file.rsplit('/').filter(|part| *part != "src");
         let file = parts.next().unwrap_or_default();
@@ -28,7 +29,7 @@ impl Caller {
         out.push_str(&self.line.to_string());
     }
 
-    /// The directory part of what [`Caller::push`] writes.
+    /// Returns the directory part of what [`Caller::push`] writes.
     pub(crate) fn package(self) -> &'static str {
         self.file
             .rsplit('/')

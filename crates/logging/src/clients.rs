@@ -1,19 +1,19 @@
-//! `ETCD_CLIENT_DEBUG`: how much clients of etcd tell, in any program.
+//! The log level of etcd clients, set by `ETCD_CLIENT_DEBUG`.
 
 use std::io::Write as _;
 use std::time::SystemTime;
 
 use crate::{Level, timestamp};
 
-/// The lowest level of what clients tell: `info` unless the environment names another one.
+/// Returns the client log level: `info` unless the environment sets another.
 pub fn client_level() -> Level {
-    asked_for().unwrap_or(Level::Info)
+    level_from_env().unwrap_or(Level::Info)
 }
 
-/// Says on standard error that the environment names no level, if so. Programs do that when they start, as those of etcd
-/// do, and their clients once more.
+/// Prints a warning to standard error if `ETCD_CLIENT_DEBUG` is invalid. As in etcd, the binaries
+/// call this at startup and again when they create a client.
 pub fn check_client_level() {
-    if asked_for().is_none() {
+    if level_from_env().is_none() {
         let mut now = timestamp(SystemTime::now())
             .replace('-', "/")
             .replace('T', " ");
@@ -21,13 +21,13 @@ pub fn check_client_level() {
         let line = format!(
             "{now} Invalid value for environment variable 'ETCD_CLIENT_DEBUG'. Using default level: 'info'\n"
         );
-        // Nobody is left to tell.
+        // A failure to write to standard error cannot be reported.
         let _ = std::io::stderr().write_all(line.as_bytes());
     }
 }
 
-/// What the environment names; none if that is no level.
-fn asked_for() -> Option<Level> {
+/// Returns the level set in the environment, or `None` if it is invalid.
+fn level_from_env() -> Option<Level> {
     let text = std::env::var_os("ETCD_CLIENT_DEBUG").unwrap_or_default();
     match text.to_str()? {
         "true" => Some(Level::Info),

@@ -1,4 +1,4 @@
-//! What the logging flags say.
+//! Logging configuration, parsed from the flags.
 
 use std::path::PathBuf;
 
@@ -8,19 +8,19 @@ use serde_json::{Map, Value};
 use crate::Level;
 use crate::level::UnknownLevel;
 
-/// The form of a line.
+/// The format of a log line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
     /// One JSON object per line.
     #[default]
     Json,
-    /// Columns separated by tabs, for people.
+    /// Tab-separated columns, for human readers.
     Console,
-    /// The same with times of whole seconds, as etcdutl's lines begin.
+    /// The console format with timestamps in whole seconds, as etcdutl prints them.
     Tool,
 }
 
-/// Where lines go.
+/// A log output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
     /// Standard error.
@@ -31,49 +31,49 @@ pub enum Target {
     Journal,
     /// A file that is appended to.
     File(PathBuf),
-    /// A file that is renamed when it has grown too big.
+    /// A file that is rotated when it reaches its size limit.
     Rotating(PathBuf, Rotation),
 }
 
-/// When a log file is rotated and what is kept.
+/// Log rotation and retention settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rotation {
-    /// Size in bytes that a file does not exceed.
+    /// Maximum size of a file in bytes.
     pub max_size: u64,
     /// Days after which rotated files are deleted; 0 keeps them.
     pub max_age_days: u64,
     /// Rotated files to keep; 0 keeps all.
     pub max_backups: usize,
-    /// Whether names of rotated files carry local time instead of UTC.
+    /// Whether the names of rotated files use local time instead of UTC.
     pub local_time: bool,
     /// Whether rotated files are compressed with gzip.
     pub compress: bool,
 }
 
-/// Why logging cannot be set up; `Display` is etcd's text.
+/// Why logging cannot be configured. `Display` gives etcd's message.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// `--logger` names something else than `zap`.
+    /// `--logger` is not `zap`.
     #[error("{0}")]
     Logger(String),
-    /// `--log-outputs` combines what cannot be combined.
+    /// `--log-outputs` has an invalid combination of outputs.
     #[error("{0}")]
     Outputs(String),
     /// `--log-format` is unknown.
     #[error("unknown log format: {0}, supported values json, console")]
     Format(String),
-    /// `--log-level` is unknown. etcd dies of it with exit code 2 where other mistakes give 1.
+    /// `--log-level` is unknown. etcd exits with code 2 for this, and with 1 for other errors.
     #[error(transparent)]
     Level(#[from] UnknownLevel),
-    /// `--log-rotation-config-json` cannot be used.
+    /// `--log-rotation-config-json` is invalid.
     #[error("{0}")]
     Rotation(String),
     /// An output cannot be opened.
     #[error("open sink {}: open {name}: {cause}", quote(.name))]
     Open {
-        /// As given in the flag.
+        /// The output as given in the flag.
         name: String,
-        /// What the system says.
+        /// The operating system's error.
         cause: String,
     },
     /// The journal cannot be reached.
@@ -81,19 +81,19 @@ pub enum Error {
     NoJournal(String),
 }
 
-/// What the logging flags say.
+/// The logging configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// Lines below it are not written.
+    /// The minimum level that is written.
     pub level: Level,
-    /// The form of a line.
+    /// The line format.
     pub format: Format,
-    /// All of them get every line; none discards everything.
+    /// The outputs, each of which gets every line. An empty list discards everything.
     pub targets: Vec<Target>,
 }
 
 impl Default for Config {
-    /// JSON lines from `info` on to standard error.
+    /// JSON lines at level `info` and above, to standard error.
     fn default() -> Self {
         Self {
             level: Level::Info,
@@ -203,7 +203,7 @@ fn parse_rotation(outputs: &[String], json: &str) -> Result<Rotation, Error> {
     };
     let max_size_mb = number(&map, "maxsize")?;
     Ok(Rotation {
-        // Zero means 100 MB, as in the library etcd uses.
+        // Zero means 100 MB, as in lumberjack, which etcd uses.
         max_size: if max_size_mb == 0 { 100 } else { max_size_mb } << 20,
         max_age_days: number(&map, "maxage")?,
         max_backups: number(&map, "maxbackups")? as usize,
@@ -222,7 +222,7 @@ fn number(map: &Map<String, Value>, key: &'static str) -> Result<u64, Error> {
     let Some(value) = get(map, key) else {
         return Ok(0);
     };
-    // Negative limits mean none, as zero does.
+    // A negative limit is treated as zero.
     let number = value
         .as_i64()
         .map(|n| n.max(0) as u64)
@@ -249,14 +249,14 @@ fn wrong_type(value: &Value, field: Option<(&str, &str)>) -> Error {
         Value::Array(_) => "array".to_owned(),
         Value::Object(_) => "object".to_owned(),
     };
-    let place = match field {
+    let destination = match field {
         Some((key, go_type)) => {
             format!("Go struct field logRotationConfig.Logger.{key} of type {go_type}")
         }
         None => "Go value of type embed.logRotationConfig".to_owned(),
     };
     Error::Rotation(format!(
-        "invalid log rotation config: json: cannot unmarshal {kind} into {place}"
+        "invalid log rotation config: json: cannot unmarshal {kind} into {destination}"
     ))
 }
 
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_have_etcds_texts() {
+    fn errors_match_etcd() {
         let single =
             "--log-outputs requires a single file path when --log-rotate-config-json is defined";
         for (outputs, rotation, want) in [

@@ -1,4 +1,4 @@
-//! The two forms of a line.
+//! Rendering of records as JSON or console lines.
 
 use std::fmt::Write as _;
 
@@ -8,7 +8,7 @@ use jiff::tz::TimeZone;
 
 use crate::{Format, Record, Value, timestamp};
 
-/// Renders a record as one line with its newline.
+/// Renders a record as one line, including the newline.
 pub(crate) fn line(
     out: &mut String,
     format: Format,
@@ -61,7 +61,7 @@ fn console(out: &mut String, record: &Record) {
     }
     record.caller.push(out);
     out.push('\t');
-    // A message of several lines would break the one-line-per-record rule.
+    // Replace newlines, so that each record stays on one line.
     out.extend(
         record
             .message

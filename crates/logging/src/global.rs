@@ -1,4 +1,4 @@
-//! The one log of the process.
+//! The process-wide logger.
 
 use std::cell::RefCell;
 use std::fmt::Write as _;
@@ -18,14 +18,14 @@ use crate::{Config, Error, Format, Level, Record, Target, Value, format};
 static LEVEL: AtomicU8 = AtomicU8::new(Level::Info as u8);
 
 static PIPELINE: LazyLock<RwLock<Arc<Pipeline>>> =
-    LazyLock::new(|| RwLock::new(Arc::new(Pipeline::first())));
+    LazyLock::new(|| RwLock::new(Arc::new(Pipeline::initial())));
 
-/// Everything between a record and its outputs.
+/// The format, sampler and outputs that a record passes through.
 #[derive(Debug)]
 struct Pipeline {
     format: Format,
     outputs: Vec<Output>,
-    /// The journal bounds repetitions itself.
+    /// `None` with the journal, which does its own rate limiting.
     sampler: Option<Sampler>,
     zone: TimeZone,
 }
@@ -46,8 +46,9 @@ impl Pipeline {
         })
     }
 
-    /// What works before anything is configured. Without standard error there is nowhere to go.
-    fn first() -> Self {
+    /// Returns the pipeline used before configuration. It has no outputs if standard error is
+    /// unavailable.
+    fn initial() -> Self {
         Self::open(&Config::default()).unwrap_or_else(|_| Self {
             format: Format::Json,
             outputs: Vec::new(),
@@ -80,21 +81,20 @@ impl Pipeline {
             for output in &self.outputs {
                 output.write(record, line);
                 if self.format == Format::Tool {
-                    // Tools print beside their log, and the order counts.
-                    output.flush(Instant::now() + LAST_WORDS);
+                    // Command-line tools also print directly, and the order must be preserved.
+                    output.flush(Instant::now() + FLUSH_TIMEOUT);
                 }
             }
-            // One huge line must not keep its memory for ever.
+            // Do not retain the buffer of one huge line forever.
             line.shrink_to(16 << 10);
         });
     }
 }
 
-/// Takes over the `tracing` events of the process: JSON lines from `info` on to standard error
-/// until [`reconfigure`] says otherwise. A second call does nothing.
+/// Installs the global `tracing` subscriber. Until [`reconfigure`] is called, it writes JSON lines
+/// at level `info` and above to standard error. A second call does nothing.
 ///
-/// Also turns a Rust panic into a line of level `panic` and exit code 2, as a panic ends a Go
-/// program.
+/// Also installs a panic hook that logs at level `panic` and exits with code 2, as a Go panic does.
 pub fn init() {
     if tracing::subscriber::set_global_default(LogSubscriber).is_ok() {
         std::panic::set_hook(Box::new(|info| {
@@ -109,37 +109,37 @@ pub fn init() {
 fn panic_record(info: &PanicHookInfo<'_>) -> Record {
     let message = info.payload_as_str().unwrap_or("panic").to_owned();
     let thread = std::thread::current().name().unwrap_or_default().to_owned();
-    let mut place = String::new();
+    let mut source_location = String::new();
     if let Some(location) = info.location() {
-        let _ = write!(place, "{location}");
+        let _ = write!(source_location, "{location}");
     }
     Record::new(Level::Panic, message)
         .field("thread", thread)
-        .field("location", place)
+        .field("location", source_location)
 }
 
-/// Opens the outputs of `config` and writes to them from now on. On an error nothing changes.
+/// Opens the outputs of `config` and switches to them. On an error, nothing changes.
 pub fn reconfigure(config: &Config) -> Result<(), Error> {
     let pipeline = Arc::new(Pipeline::open(config)?);
-    // Both may write to standard error, each with a thread of its own.
+    // The old and the new pipeline may both write to standard error, from separate threads.
     flush();
     *PIPELINE.write().unwrap_or_else(PoisonError::into_inner) = pipeline;
     set_level(config.level);
     Ok(())
 }
 
-/// Changes which lines are written, at once and for all threads.
+/// Sets the minimum level, immediately and for all threads.
 pub fn set_level(level: Level) {
     LEVEL.store(level as u8, Ordering::Relaxed);
     tracing::callsite::rebuild_interest_cache();
 }
 
-/// The lowest level that is written.
+/// Returns the minimum level that is written.
 pub fn level() -> Level {
     Level::from_index(LEVEL.load(Ordering::Relaxed))
 }
 
-/// A record as a line of the log, for programs that write it themselves.
+/// Renders a record as a log line, for callers that write it themselves.
 pub fn line(record: &Record, format: Format) -> String {
     let mut line = String::new();
     let now = Timestamp::now();
@@ -147,7 +147,7 @@ pub fn line(record: &Record, format: Format) -> String {
     line
 }
 
-/// A time as the log's `ts` shows it.
+/// Formats a time like the log's `ts` field.
 pub fn timestamp(at: std::time::SystemTime) -> String {
     let mut out = String::new();
     let at = jiff::Timestamp::try_from(at).unwrap_or_default();
@@ -155,36 +155,38 @@ pub fn timestamp(at: std::time::SystemTime) -> String {
     out
 }
 
-/// How long the end of the process waits for an output that may be stuck.
-const LAST_WORDS: Duration = Duration::from_secs(3);
+/// How long a flush waits for an output that may be stuck.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Waits until all that was logged is written, for some seconds at most. To be called before the process ends.
+/// Waits up to three seconds for all queued lines to be written. Call this before the process
+/// exits.
 pub fn flush() {
-    let deadline = Instant::now() + LAST_WORDS;
+    let deadline = Instant::now() + FLUSH_TIMEOUT;
     for output in &current().outputs {
         output.flush(deadline);
     }
-    if let Some(Some(output)) = PRINTED.get() {
+    if let Some(Some(output)) = PRINT_OUTPUT.get() {
         output.flush(deadline);
     }
 }
 
-/// Standard error for [`print`], once it is needed.
-static PRINTED: OnceLock<Option<Output>> = OnceLock::new();
+/// The standard error output of [`print`], opened on first use.
+static PRINT_OUTPUT: OnceLock<Option<Output>> = OnceLock::new();
 
-/// Writes a text that is no log line to standard error, without waiting for it.
+/// Queues text that is not a log line for standard error, without blocking.
 pub fn print(text: &str) {
-    let output = PRINTED.get_or_init(|| Output::open(&Target::Stderr, Format::Json).ok());
+    let output = PRINT_OUTPUT.get_or_init(|| Output::open(&Target::Stderr, Format::Json).ok());
     if let Some(output) = output {
         output.write(&Record::new(Level::Debug, ""), text);
     }
 }
 
-/// Writes to standard error as it is what is said last, after all lines; waits for a reader for some seconds at most.
+/// Flushes the log, then writes a final message verbatim to standard error. Waits only a few
+/// seconds if nothing reads it.
 pub fn print_last(text: String) {
     flush();
-    let deadline = Instant::now() + LAST_WORDS;
-    // In a thread that can be left behind, since nobody may be reading.
+    let deadline = Instant::now() + FLUSH_TIMEOUT;
+    // Print from a thread that can be abandoned, because the write may block forever.
     let print = std::thread::Builder::new().spawn(move || eprint!("{text}"));
     while print.as_ref().is_ok_and(|print| !print.is_finished()) && Instant::now() < deadline {
         std::thread::sleep(Duration::from_millis(1));
@@ -196,14 +198,14 @@ fn current() -> Arc<Pipeline> {
     Arc::clone(&pipeline)
 }
 
-/// Writes a record if its level is high enough. Never waits for an output: [`flush`] does.
+/// Queues a record if its level is enabled. Does not wait for the outputs; [`flush`] does.
 pub fn emit(record: &Record) {
     if record.level >= level() {
         current().write(record);
     }
 }
 
-/// Writes a line of level `fatal` and ends the process with exit code 1.
+/// Logs at level `fatal` and exits with code 1.
 #[track_caller]
 pub fn fatal(message: &str, fields: &[(&'static str, Value)]) -> ! {
     let record = with_fields(Record::new(Level::Fatal, message.to_owned()), fields);
@@ -212,8 +214,8 @@ pub fn fatal(message: &str, fields: &[(&'static str, Value)]) -> ! {
     std::process::exit(1);
 }
 
-/// Writes a line of level `panic` and ends the process with exit code 2: where etcd panics and
-/// operators know the code.
+/// Logs at level `panic` and exits with code 2. Used where etcd panics, so that operators see the
+/// same exit code.
 #[track_caller]
 pub fn panic(message: &str, fields: &[(&'static str, Value)]) -> ! {
     let record = with_fields(Record::new(Level::Panic, message.to_owned()), fields);

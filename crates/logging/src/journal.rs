@@ -1,4 +1,4 @@
-//! The systemd journal.
+//! Output to the systemd journal.
 
 use std::io;
 use std::os::unix::net::UnixDatagram;
@@ -10,7 +10,7 @@ use crate::{Error, Level, Record};
 
 const SOCKET: &str = "/run/systemd/journal/socket";
 
-/// The datagram socket of the systemd journal, in its native protocol.
+/// A connection to the systemd journal, using its native datagram protocol.
 #[derive(Debug)]
 pub(crate) struct Journal {
     socket: UnixDatagram,
@@ -32,8 +32,8 @@ impl Journal {
         };
         let socket = UnixDatagram::unbound().map_err(fail)?;
         socket.connect(path).map_err(fail)?;
-        let program = std::env::args().next().unwrap_or_default();
-        let identifier = Path::new(&program).file_name().unwrap_or_default();
+        let binary = std::env::args().next().unwrap_or_default();
+        let identifier = Path::new(&binary).file_name().unwrap_or_default();
         Ok(Self {
             socket,
             identifier: identifier.to_string_lossy().into_owned(),
@@ -42,7 +42,7 @@ impl Journal {
 
     pub(crate) fn send(&self, record: &Record, line: &str) -> io::Result<()> {
         match self.socket.send(&self.datagram(record, line)) {
-            // Longer than the socket takes: half a line is better than none.
+            // The line exceeds the datagram size limit; truncate it rather than lose it.
             Err(e) if e.raw_os_error() == Some(rustix::io::Errno::MSGSIZE.raw_os_error()) => {
                 let end = line.floor_char_boundary(32 << 10);
                 self.socket
@@ -74,7 +74,8 @@ impl Journal {
     }
 }
 
-/// `KEY=value`, or for values of several lines the key alone, the length and the value.
+/// Appends `KEY=value`. A multi-line value is written as the key, a newline, its length and the
+/// value.
 fn push_field(out: &mut Vec<u8>, key: &str, value: &str) {
     out.extend_from_slice(key.as_bytes());
     if value.contains('\n') {
@@ -113,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_journal_is_named() {
+    fn missing_journal_error_names_the_socket() {
         let error = Journal::connect_to(Path::new("/nonexistent/socket")).unwrap_err();
         assert_eq!(
             error.to_string(),

@@ -1,25 +1,25 @@
-//! How much a line matters.
+//! Log levels.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// How much a line matters. Ordered: a filter at one level lets it and all higher ones through.
+/// The severity of a log line. A filter passes its own level and all higher ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Level {
-    /// For those who develop.
+    /// Detail for developers.
     Debug,
-    /// What happens in normal operation.
+    /// Normal operation.
     Info,
-    /// Somebody should look at it some day.
+    /// A problem that needs attention, but not urgently.
     Warn,
-    /// Something failed.
+    /// An operation failed.
     Error,
-    /// Should never happen.
+    /// A condition that should never occur.
     DPanic,
-    /// The program stops with exit code 2.
+    /// The process exits with code 2.
     Panic,
-    /// The program stops with exit code 1.
+    /// The process exits with code 1.
     Fatal,
 }
 
@@ -34,7 +34,7 @@ impl Level {
         Self::Fatal,
     ];
 
-    /// The name in flags and lines.
+    /// Returns the name used in flags and log lines.
     pub fn name(self) -> &'static str {
         match self {
             Self::Debug => "debug",
@@ -47,7 +47,7 @@ impl Level {
         }
     }
 
-    /// The level whose [`Level::name`] stands at this place of the order.
+    /// Returns the level with this discriminant, or `Info` if it is out of range.
     pub(crate) fn from_index(index: u8) -> Self {
         Self::ALL
             .get(usize::from(index))
@@ -55,7 +55,7 @@ impl Level {
             .unwrap_or(Self::Info)
     }
 
-    /// The level of a `tracing` event; `TRACE` has none and is never logged.
+    /// Converts a `tracing` level. `TRACE` has no equivalent and is never logged.
     pub(crate) fn from_tracing(level: tracing::Level) -> Option<Self> {
         match level {
             tracing::Level::ERROR => Some(Self::Error),
@@ -73,7 +73,7 @@ impl fmt::Display for Level {
     }
 }
 
-/// The text names no level; `Display` is etcd's text.
+/// The string is not a level name. `Display` gives etcd's message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unrecognized level: {}", gotext::quote(.0))]
 pub struct UnknownLevel(pub(crate) String);
@@ -81,7 +81,7 @@ pub struct UnknownLevel(pub(crate) String);
 impl FromStr for Level {
     type Err = UnknownLevel;
 
-    /// The names in lower or upper case; an empty text means `info`.
+    /// Parses a name in all lower or all upper case. An empty string means `info`.
     fn from_str(text: &str) -> Result<Self, UnknownLevel> {
         if text.is_empty() {
             return Ok(Self::Info);

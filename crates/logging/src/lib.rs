@@ -1,13 +1,13 @@
-//! Log lines in etcd's form.
+//! Logging in etcd's (zap's) format.
 //!
-//! Crates log through the `tracing` macros; this crate renders what they say as the JSON or console
-//! lines operators and tools know from etcd, and writes them to the outputs the flags name. See
-//! `docs/operating/logging.md` for the rules and for how to log lists, durations and ids.
+//! Other crates log through the `tracing` macros. This crate renders the events as etcd's JSON or
+//! console lines and writes them to the configured outputs. See `docs/operating/logging.md` for the
+//! rules and for how to log lists, durations and IDs.
 //!
-//! Architecture invariant: no crate but the programs sets logging up; everybody else only says
-//! things. A log line never fails the work it reports on.
+//! Architecture invariant: only the binaries configure logging; libraries only emit events. A
+//! logging failure never fails the operation being logged.
 
-#![allow(clippy::disallowed_methods)] // The edge: it reads the clock, and log files are not durable data.
+#![allow(clippy::disallowed_methods)] // Logging reads the clock, and log files are not durable data.
 
 mod caller;
 mod clients;

@@ -1,4 +1,4 @@
-//! Files and streams that lines go to.
+//! Log outputs: files, standard streams and the journal.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -15,7 +15,8 @@ use crate::queue::{self, Line, Queue};
 use crate::rotate::RotatingFile;
 use crate::{Error, Format, Level, Record, Target, format};
 
-/// An open target. Every line is one `write(2)`, so lines of several processes do not mix.
+/// An open log target. Each line is one `write(2)`, so lines from different processes do not
+/// interleave.
 #[derive(Debug)]
 pub(crate) struct Output {
     queue: Queue,
@@ -55,18 +56,18 @@ impl Output {
         };
         let journal = matches!(sink, Sink::Journal(_));
         let queue = Queue::start(Writer { sink, format }).map_err(|e| Error::Open {
-            name: "a thread that writes the log".to_owned(),
+            name: "log writer thread".to_owned(),
             cause: os_error(&e),
         })?;
         Ok(Self { queue, journal })
     }
 
-    /// Whether lines go to the journal, which bounds repetitions by itself.
+    /// Returns whether this output is the journal, which does its own rate limiting.
     pub(crate) fn is_journal(&self) -> bool {
         self.journal
     }
 
-    /// Hands over a line that ends with a newline.
+    /// Queues a line, which must end with a newline.
     pub(crate) fn write(&self, record: &Record, line: &str) {
         let head = Record {
             level: record.level,
@@ -79,7 +80,7 @@ impl Output {
         self.queue.push(Line { text, head });
     }
 
-    /// Waits until all lines are written, at most until `deadline`.
+    /// Waits until all lines are written or `deadline` passes.
     pub(crate) fn flush(&self, deadline: Instant) {
         self.queue.flush(deadline);
     }
@@ -94,7 +95,7 @@ impl queue::Write for Writer {
         };
     }
 
-    fn missing(&mut self, count: u64) {
+    fn report_dropped(&mut self, count: u64) {
         let message = "the log's output was stuck; lines are missing here";
         let record = Record::new(Level::Warn, message).field("missing-lines", count);
         let mut text = String::new();
@@ -109,7 +110,7 @@ impl queue::Write for Writer {
     }
 }
 
-/// A handle without the standard library's line buffer.
+/// Duplicates a standard stream's descriptor, to bypass the standard library's line buffering.
 fn duplicate(stream: impl AsFd) -> Result<File, Error> {
     let fd: io::Result<OwnedFd> = stream.as_fd().try_clone_to_owned();
     fd.map(File::from).map_err(|e| Error::Open {

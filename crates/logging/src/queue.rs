@@ -1,4 +1,4 @@
-//! Lines on their way to an output that may be slow or stuck.
+//! Bounded line queue that decouples logging from a slow or stuck output.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -7,24 +7,24 @@ use std::time::{Duration, Instant};
 
 use crate::{Level, Record};
 
-/// More bytes than this do not wait. The busiest servers log some hundred kilobytes in a second.
-const MAX_BYTES: usize = 8 << 20;
+/// Maximum size of the queued lines. The busiest servers log a few hundred kilobytes per second.
+const MAX_QUEUED_BYTES: usize = 8 << 20;
 
-/// A line that ends with a newline, and who said it.
+/// A rendered line, including its newline, and its metadata.
 #[derive(Debug)]
 pub(crate) struct Line {
     pub(crate) text: String,
-    /// Level and place; neither message nor fields.
+    /// The level and caller, without message or fields.
     pub(crate) head: Record,
 }
 
-/// Writes lines in a thread of its own, so that nobody who logs waits for the output. When too much waits, new lines
-/// are counted instead of kept.
+/// Writes lines on a dedicated thread, so that callers never block on the output. When the queue is
+/// full, new lines are dropped and counted.
 #[derive(Debug)]
-pub(crate) struct Queue(Arc<Shared>);
+pub(crate) struct Queue(Arc<QueueInner>);
 
 #[derive(Debug, Default)]
-struct Shared {
+struct QueueInner {
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -33,24 +33,24 @@ struct Shared {
 struct State {
     lines: VecDeque<Line>,
     bytes: usize,
-    /// Lines that found no room behind those that wait.
+    /// Lines dropped because the queue was full, and not yet reported.
     dropped: u64,
-    /// Whether the thread has lines that it has not written yet.
+    /// Whether the writer thread has taken a line that it has not finished writing.
     writing: bool,
     closed: bool,
 }
 
-/// What the thread does.
+/// The output that the writer thread writes to.
 pub(crate) trait Write: Send + 'static {
-    /// Writes one line. There is nobody to tell when that fails.
+    /// Writes one line. Errors are ignored, because they cannot be reported anywhere.
     fn write(&mut self, line: &Line);
-    /// Says that so many lines are missing here.
-    fn missing(&mut self, count: u64);
+    /// Reports that `count` lines were dropped.
+    fn report_dropped(&mut self, count: u64);
 }
 
 impl Queue {
     pub(crate) fn start(output: impl Write) -> std::io::Result<Self> {
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(QueueInner::default());
         let own = Arc::clone(&shared);
         thread::Builder::new()
             .name("log-writer".to_owned())
@@ -58,10 +58,11 @@ impl Queue {
         Ok(Self(shared))
     }
 
-    /// Never waits. The last words of the process are kept even when others are not.
+    /// Queues a line without blocking. Lines at level `panic` or `fatal` are kept even if the queue
+    /// is full.
     pub(crate) fn push(&self, line: Line) {
         let mut state = self.0.lock();
-        let full = !state.lines.is_empty() && state.bytes + line.text.len() > MAX_BYTES;
+        let full = !state.lines.is_empty() && state.bytes + line.text.len() > MAX_QUEUED_BYTES;
         if full && line.head.level < Level::Panic {
             state.dropped += 1;
             return;
@@ -72,28 +73,28 @@ impl Queue {
         self.0.changed.notify_all();
     }
 
-    /// Waits until everything is written, at most until `deadline`.
+    /// Waits until everything is written or `deadline` passes.
     pub(crate) fn flush(&self, deadline: Instant) {
         let mut state = self.0.lock();
         while state.writing || !state.lines.is_empty() {
-            let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
                 return;
             }
-            state = self.0.wait(state, left);
+            state = self.0.wait(state, remaining);
         }
     }
 }
 
 impl Drop for Queue {
-    /// The thread ends when it has written what waits.
+    /// Lets the writer thread exit once it has written the queued lines.
     fn drop(&mut self) {
         self.0.lock().closed = true;
         self.0.changed.notify_all();
     }
 }
 
-impl Shared {
+impl QueueInner {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -104,7 +105,7 @@ impl Shared {
     }
 
     fn run(&self, mut output: impl Write) {
-        const LONG: Duration = Duration::from_hours(1);
+        const IDLE_WAIT: Duration = Duration::from_hours(1);
         let mut state = self.lock();
         loop {
             let Some(line) = state.lines.pop_front() else {
@@ -113,19 +114,19 @@ impl Shared {
                 if state.closed {
                     return;
                 }
-                state = self.wait(state, LONG);
+                state = self.wait(state, IDLE_WAIT);
                 continue;
             };
             state.writing = true;
             drop(state);
             output.write(&line);
             state = self.lock();
-            // Until here it took up room: otherwise a stuck output would hold one line more each time.
+            // Count the line until it is written, so that a stuck output cannot exceed the limit.
             state.bytes -= line.text.len();
             if state.lines.is_empty() && state.dropped > 0 {
                 let count = std::mem::take(&mut state.dropped);
                 drop(state);
-                output.missing(count);
+                output.report_dropped(count);
                 state = self.lock();
             }
         }
@@ -138,7 +139,7 @@ mod tests {
 
     use super::*;
 
-    /// An output that writes a line for each permission it gets.
+    /// An output that writes one line for each permit it receives.
     struct Gate {
         permissions: Receiver<()>,
         written: Sender<String>,
@@ -150,7 +151,7 @@ mod tests {
             self.written.send(line.text.clone()).unwrap();
         }
 
-        fn missing(&mut self, count: u64) {
+        fn report_dropped(&mut self, count: u64) {
             self.written.send(format!("{count} missing")).unwrap();
         }
     }
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stuck_output_drops_and_counts_and_goes_on() {
+    fn stuck_output_drops_and_counts_lines_then_recovers() {
         let (permit, permissions) = channel();
         let (written, lines) = channel();
         let queue = Queue::start(Gate {
@@ -169,15 +170,15 @@ mod tests {
             written,
         })
         .unwrap();
-        let text = |n: usize| format!("{n}{}", "x".repeat(MAX_BYTES / 10));
+        let text = |n: usize| format!("{n}{}", "x".repeat(MAX_QUEUED_BYTES / 10));
         for n in 0..30 {
             queue.push(line(Level::Info, text(n)));
         }
         queue.push(line(Level::Fatal, "last words".to_owned()));
-        let began = Instant::now();
-        queue.flush(began + Duration::from_millis(20));
-        assert!(began.elapsed() >= Duration::from_millis(20));
-        drop(permit); // everything may be written now
+        let start = Instant::now();
+        queue.flush(start + Duration::from_millis(20));
+        assert!(start.elapsed() >= Duration::from_millis(20));
+        drop(permit); // unblocks all writes
         queue.flush(Instant::now() + Duration::from_mins(1));
         queue.push(line(Level::Info, "after".to_owned()));
         drop(queue);
@@ -185,7 +186,7 @@ mod tests {
         let kept = lines.len() - 3;
         assert!((8..=10).contains(&kept), "{kept}");
         assert!((0..kept).all(|n| lines[n] == text(n)));
-        let missing = format!("{} missing", 30 - kept);
-        assert_eq!(lines[kept..], ["last words", &missing, "after"]);
+        let report_dropped = format!("{} missing", 30 - kept);
+        assert_eq!(lines[kept..], ["last words", &report_dropped, "after"]);
     }
 }

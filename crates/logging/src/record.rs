@@ -1,14 +1,14 @@
-//! A line before it is written.
+//! Log records.
 
 use std::borrow::Cow;
 
 use crate::caller::Caller;
 use crate::{Level, Value};
 
-/// One log line before it is written.
+/// A log line before it is rendered.
 ///
-/// The `tracing` macros make these by themselves; build one by hand where fields are not known at
-/// compile time or there are more than the macros can take, and give it to [`crate::emit`].
+/// The `tracing` macros create records automatically. Build one by hand and pass it to
+/// [`crate::emit`] if the fields are not known at compile time or exceed the macros' limit.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Record {
     pub(crate) level: Level,
@@ -19,7 +19,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// A line without fields; the caller's place in the source becomes the line's `caller`.
+    /// Creates a record without fields. The call site becomes its `caller`.
     #[track_caller]
     pub fn new(level: Level, message: impl Into<Cow<'static, str>>) -> Self {
         Self {
@@ -31,29 +31,29 @@ impl Record {
         }
     }
 
-    /// The same line from the logger of this name.
+    /// Sets the logger name.
     pub fn logger(mut self, name: &'static str) -> Self {
         self.logger = Some(name);
         self
     }
 
-    /// The same line with one more field at the end.
+    /// Appends a field.
     pub fn field(mut self, name: impl Into<Cow<'static, str>>, value: impl Into<Value>) -> Self {
         self.fields.push((name.into(), value.into()));
         self
     }
 
-    /// The level.
+    /// Returns the level.
     pub fn level(&self) -> Level {
         self.level
     }
 
-    /// The message.
+    /// Returns the message.
     pub fn message(&self) -> &str {
         &self.message
     }
 
-    /// Names and values in order.
+    /// Iterates over the field names and values in order.
     pub fn fields(&self) -> impl Iterator<Item = (&str, &Value)> {
         self.fields
             .iter()

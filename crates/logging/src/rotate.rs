@@ -1,4 +1,4 @@
-//! Log files that are rotated.
+//! Log file rotation.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -15,7 +15,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::{Rotation, timestamp};
 
-/// A log file that is renamed to `<name>-<time><extension>` before it would grow too big.
+/// A log file that is renamed to `<name>-<time><extension>` before it would exceed its size limit.
 #[derive(Debug)]
 pub(crate) struct RotatingFile {
     path: PathBuf,
@@ -43,7 +43,8 @@ impl RotatingFile {
 
     pub(crate) fn write_line(&mut self, line: &[u8]) -> io::Result<()> {
         if self.size > 0 && self.size + line.len() as u64 > self.rotation.max_size {
-            // A file that cannot be renamed is written on: a big log is better than none.
+            // If rotation fails, keep writing to the current file: an oversized log is better than
+            // none.
             let _ = self.rotate(Timestamp::now());
         }
         self.file.write_all(line)?;
@@ -59,7 +60,7 @@ impl RotatingFile {
         if self.cleaning.swap(true, Ordering::AcqRel) {
             return Ok(());
         }
-        // Compressing takes seconds; nobody who logs waits for it.
+        // Compression takes seconds, so it must not run on the writer thread.
         let cleaning = self.cleaning.clone();
         let clean = move || {
             backups.clean(Timestamp::now());
@@ -119,15 +120,15 @@ impl Backups {
             .join(format!("{}{stamp}{}", self.prefix, self.suffix))
     }
 
-    /// Time stamps and paths, newest first.
+    /// Returns the timestamps and paths of the rotated files, newest first.
     fn list(&self) -> Vec<(String, PathBuf)> {
-        const STAMP: usize = "2006-01-02T15-04-05.000".len();
+        const STAMP_LEN: usize = "2006-01-02T15-04-05.000".len();
         let stamp = |path: &Path| {
             let name = path.file_name()?.to_str()?;
             let rest = name.strip_prefix(&self.prefix)?;
             let rest = rest.strip_suffix(".gz").unwrap_or(rest);
             let stamp = rest.strip_suffix(&self.suffix)?;
-            (stamp.len() == STAMP && stamp.as_bytes()[10] == b'T').then(|| stamp.to_owned())
+            (stamp.len() == STAMP_LEN && stamp.as_bytes()[10] == b'T').then(|| stamp.to_owned())
         };
         let dir = if self.dir.as_os_str().is_empty() {
             Path::new(".")
@@ -146,7 +147,8 @@ impl Backups {
         found
     }
 
-    /// Deletes what is too old or too much and compresses the rest. Failures wait for the next time.
+    /// Deletes files beyond the age and count limits and compresses the rest. Failures are retried
+    /// at the next rotation.
     fn clean(&self, now: Timestamp) {
         let Rotation {
             max_age_days,
@@ -155,7 +157,7 @@ impl Backups {
             ..
         } = self.rotation;
         let age = SignedDuration::from_hours(24 * max_age_days.min(100_000) as i64);
-        // Stamps are ordered like the times they stand for.
+        // Timestamps in this format sort chronologically.
         let oldest = now
             .checked_sub(age)
             .map(|t| timestamp::file_stamp(t, &self.zone));
@@ -173,7 +175,8 @@ impl Backups {
     }
 }
 
-/// Old logs are long and may lie on the disk of the data: this gives their space back in steps.
+/// Deletes a file, freeing its space gradually. Old logs can be large and may share a disk with the
+/// data.
 fn remove(path: &Path) -> io::Result<()> {
     disk::Fs::remove_file(&disk::RealFs, path)
 }
@@ -230,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_file_is_renamed_and_a_new_one_begun() {
+    fn full_file_is_rotated() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("etcd.log");
         let mut log = RotatingFile::open(path.clone(), PLAIN).unwrap();
@@ -245,7 +248,7 @@ mod tests {
         );
         assert_eq!(fs::read(dir.path().join(&names[0])).unwrap(), [b'a'; 60]);
         assert_eq!(fs::read(&path).unwrap().len(), 100);
-        // Reopened, it remembers its size.
+        // A reopened file accounts for its existing size.
         drop(log);
         let mut log = RotatingFile::open(path.clone(), PLAIN).unwrap();
         log.write_line(b"d").unwrap();

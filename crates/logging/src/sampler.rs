@@ -1,19 +1,19 @@
-//! A bound on how often the same message is written.
+//! Log sampling: rate-limits repeated messages.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::Level;
 
-/// Lines with the same level and message that pass untouched per second.
-const FIRST: u64 = 100;
-/// Of the others, every n-th passes.
-const THEREAFTER: u64 = 100;
-/// Counters; messages that share one are counted together.
-const COUNTERS: usize = 2048;
+/// Number of lines with the same level and message that pass unsampled each second.
+const UNSAMPLED_LINES_PER_SECOND: u64 = 100;
+/// Beyond the unsampled lines, one in this many passes.
+const SAMPLING_INTERVAL: u64 = 100;
+/// Number of counters. Messages that hash to the same one are counted together.
+const COUNTER_SLOTS: usize = 2048;
 
-/// Bounds how often the same message is written: per second the first 100 lines of a (level,
-/// message), then every 100th.
+/// Rate-limits repeated messages. Each second, the first 100 lines with the same level and message
+/// pass, and then every 100th.
 #[derive(Debug)]
 pub(crate) struct Sampler {
     /// Upper 40 bits: second since the epoch (mod 2^40); lower 24 bits: count in that second.
@@ -23,17 +23,17 @@ pub(crate) struct Sampler {
 impl Sampler {
     pub(crate) fn new() -> Self {
         Self {
-            counters: (0..COUNTERS).map(|_| AtomicU64::new(0)).collect(),
+            counters: (0..COUNTER_SLOTS).map(|_| AtomicU64::new(0)).collect(),
         }
     }
 
-    /// Whether this line is written. `second` is the current time in whole seconds.
+    /// Returns whether to write this line. `second` is the current time in whole seconds.
     pub(crate) fn admit(&self, level: Level, message: &str, second: u64) -> bool {
         const COUNT_BITS: u32 = 24;
         const MAX_COUNT: u64 = (1 << COUNT_BITS) - 1;
         let mut hasher = DefaultHasher::new();
         (level, message).hash(&mut hasher);
-        let counter = &self.counters[hasher.finish() as usize % COUNTERS];
+        let counter = &self.counters[hasher.finish() as usize % COUNTER_SLOTS];
         let second = second << COUNT_BITS;
         let next = |old: u64| {
             let count = if old & !MAX_COUNT == second {
@@ -47,7 +47,7 @@ impl Sampler {
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |old| Some(next(old)))
             .unwrap_or_else(|old| old);
         let count = next(old) & MAX_COUNT;
-        count <= FIRST || (count - FIRST).is_multiple_of(THEREAFTER)
+        count <= UNSAMPLED_LINES_PER_SECOND || (count - UNSAMPLED_LINES_PER_SECOND).is_multiple_of(SAMPLING_INTERVAL)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The way from `tracing` to the log.
+//! The `tracing` subscriber.
 
 use std::fmt;
 
@@ -10,12 +10,12 @@ use tracing::{Event, Metadata, Subscriber};
 use crate::caller::Caller;
 use crate::{Level, Record, Value, global};
 
-/// Hands `tracing` events to the log. Spans are not shown.
+/// Forwards `tracing` events to the logger. Spans are ignored.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogSubscriber;
 
-/// Libraries whose own chatter is only of interest when something is wrong.
-const FOREIGN: [&str; 9] = [
+/// Third-party crates whose events are logged only at level `warn` and above.
+const THIRD_PARTY_CRATES: [&str; 9] = [
     "h2",
     "hyper",
     "hyper_util",
@@ -30,14 +30,14 @@ const FOREIGN: [&str; 9] = [
 fn level_of(metadata: &Metadata<'_>) -> Option<Level> {
     let level = Level::from_tracing(*metadata.level())?;
     let origin = first_segment(metadata.target());
-    (level >= Level::Warn || !FOREIGN.contains(&origin)).then_some(level)
+    (level >= Level::Warn || !THIRD_PARTY_CRATES.contains(&origin)).then_some(level)
 }
 
 fn first_segment(target: &str) -> &str {
     target.split("::").next().unwrap_or_default()
 }
 
-/// Names of parts that have a logger of their own in etcd.
+/// Returns the logger name for components that have their own logger in etcd.
 fn logger(target: &str) -> Option<&'static str> {
     let name = first_segment(target);
     ["raft", "bbolt", "client"]
@@ -90,7 +90,7 @@ impl Subscriber for LogSubscriber {
     fn exit(&self, _: &span::Id) {}
 }
 
-/// Collects the fields of an event; the one named `message` is the line's message.
+/// Collects the fields of an event. The field `message` becomes the record's message.
 struct Fields<'a>(&'a mut Record);
 
 impl Fields<'_> {

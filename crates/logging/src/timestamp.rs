@@ -1,4 +1,4 @@
-//! Times in lines and file names.
+//! Timestamp formats for log lines and file names.
 
 use std::fmt::Write as _;
 
@@ -31,7 +31,8 @@ pub(crate) fn push(out: &mut String, at: Timestamp, zone: &TimeZone) {
     }
 }
 
-/// Appends the local time without fractions, as RFC 3339 has it: `2026-11-20T14:03:05+02:00`.
+/// Appends the local time in RFC 3339 format without fractional seconds:
+/// `2026-11-20T14:03:05+02:00`.
 pub(crate) fn push_seconds(out: &mut String, at: Timestamp, zone: &TimeZone) {
     let offset = zone.to_offset(at);
     let time = offset.to_datetime(at);
@@ -55,7 +56,7 @@ pub(crate) fn push_seconds(out: &mut String, at: Timestamp, zone: &TimeZone) {
     }
 }
 
-/// The stamp in the name of a rotated file: `2026-11-20T14-03-05.931`.
+/// Formats the timestamp in the name of a rotated file: `2026-11-20T14-03-05.931`.
 pub(crate) fn file_stamp(at: Timestamp, zone: &TimeZone) -> String {
     let time = zone.to_offset(at).to_datetime(at);
     format!(

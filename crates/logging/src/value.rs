@@ -1,4 +1,4 @@
-//! Values of fields.
+//! Log field values.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,14 +7,14 @@ use serde::Serialize;
 
 pub use gotext::Hex;
 
-/// Stands before the text of a [`Json`] value, so that the log writer knows it for JSON. No other
-/// text starts so: it is a control character nobody logs.
-pub(crate) const JSON_MARK: char = '\u{1}';
+/// Prefix that marks a formatted [`Json`] value, so that the subscriber emits it as raw JSON. It is
+/// a control character that no other logged string starts with.
+pub(crate) const JSON_PREFIX: char = '\u{1}';
 
-/// A log field that is more than a text or a number: a list, a map, a struct.
+/// A structured log field: a list, map or struct.
 ///
-/// `tracing` fields can only carry primitives and texts. Wrapped in `Json` and recorded with `%` or
-/// `?`, a value becomes real JSON in the log line:
+/// `tracing` fields can carry only primitives and strings. A value wrapped in `Json` and recorded
+/// with `%` or `?` appears as real JSON in the log line:
 ///
 /// ```
 /// let urls = ["http://a:1", "http://b:2"];
@@ -22,14 +22,14 @@ pub(crate) const JSON_MARK: char = '\u{1}';
 /// // … "msg":"configuring peer listeners","listen-peer-urls":["http://a:1","http://b:2"]}
 /// ```
 ///
-/// A value that cannot be serialized (a map with keys that are no texts) is logged as `null`.
+/// A value that cannot be serialized, such as a map with non-string keys, is logged as `null`.
 #[derive(Clone, Copy)]
 pub struct Json<T>(pub T);
 
 impl<T: Serialize> fmt::Display for Json<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = serde_json::to_string(&self.0).unwrap_or_else(|_| "null".to_owned());
-        write!(f, "{JSON_MARK}{text}")
+        write!(f, "{JSON_PREFIX}{text}")
     }
 }
 
@@ -42,29 +42,29 @@ impl<T: Serialize> fmt::Debug for Json<T> {
 /// The value of a field of a [`crate::Record`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// A text; durations and ids are texts too.
+    /// A string. Durations and IDs are also logged as strings.
     Text(String),
     /// An unsigned number.
     Unsigned(u64),
     /// A signed number.
     Signed(i64),
-    /// A fractional number.
+    /// A floating-point number.
     Float(f64),
-    /// Yes or no.
+    /// A boolean.
     Bool(bool),
-    /// A piece of JSON that is already written.
+    /// Already serialized JSON.
     Json(String),
 }
 
 impl Value {
-    /// A list, map or struct.
+    /// Serializes a list, map or struct.
     pub fn json(value: &impl Serialize) -> Self {
         Self::Json(serde_json::to_string(value).unwrap_or_else(|_| "null".to_owned()))
     }
 
-    /// Whatever `Display` or `Debug` of a `tracing` field have made of it.
+    /// Converts the `Display` or `Debug` output of a `tracing` field.
     pub(crate) fn from_recorded(text: String) -> Self {
-        match text.strip_prefix(JSON_MARK) {
+        match text.strip_prefix(JSON_PREFIX) {
             Some(json) => Self::Json(json.to_owned()),
             None => Self::Text(text),
         }

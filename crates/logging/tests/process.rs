@@ -1,4 +1,4 @@
-//! What a whole process logs. The log is global, so each test runs in a process of its own.
+//! Whole-process logging tests. The logger is global, so each test runs in its own process.
 
 #![allow(clippy::disallowed_methods)] // Tests read files directly.
 
@@ -10,7 +10,7 @@ use logging::{Config, Format, GoDuration, Hex, Json, Level, Record, Target};
 
 const CHILD: &str = "LOGGING_TEST_CHILD";
 
-/// Runs one test of this file in a new process and gives its output.
+/// Runs one test of this file in a new process and returns its output.
 fn run_child(test: &str) -> Output {
     Command::new(std::env::current_exe().unwrap())
         .args([test, "--exact", "--nocapture", "--test-threads=1"])
@@ -122,7 +122,7 @@ fn a_rust_panic_is_logged_and_ends_with_two() {
 }
 
 #[test]
-fn an_output_that_cannot_be_opened_is_named() {
+fn open_error_names_the_output() {
     let error = logging::reconfigure(&to_file(Path::new("/nonexistent/x"), Level::Info));
     assert_eq!(
         error.unwrap_err().to_string(),
@@ -130,7 +130,7 @@ fn an_output_that_cannot_be_opened_is_named() {
     );
 }
 
-/// A collector that hangs: its pipe is full, and nobody reads.
+/// A stalled log collector, whose pipe is full, blocks neither logging nor exit.
 #[test]
 fn a_full_pipe_holds_up_neither_who_logs_nor_the_end_and_a_reader_gets_everything() {
     const LINES: usize = 3000;
@@ -155,9 +155,9 @@ fn a_full_pipe_holds_up_neither_who_logs_nor_the_end_and_a_reader_gets_everythin
         .stderr(std::process::Stdio::piped())
         .spawn()
         .unwrap();
-    // Its standard error stays open and unread: the child says everything and ends.
+    // Standard error stays open and unread. The child must still log everything and exit.
     assert_eq!(child.wait().unwrap().code(), Some(1));
-    let mut said = String::new();
-    std::io::Read::read_to_string(&mut child.stdout.take().unwrap(), &mut said).unwrap();
-    assert!(said.contains("all said"), "{said}");
+    let mut stdout = String::new();
+    std::io::Read::read_to_string(&mut child.stdout.take().unwrap(), &mut stdout).unwrap();
+    assert!(stdout.contains("all said"), "{stdout}");
 }

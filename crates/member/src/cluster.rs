@@ -77,7 +77,7 @@ impl Cluster for Member {
                         self.wait_for_promotion(id).await;
                         return Ok(());
                     }
-                    Err(peer::ForwardError::Answer(error)) => match error {
+                    Err(peer::ForwardError::Remote(error)) => match error {
                         peer::PromoteError::NotFound => return Err(api::Error::MemberNotFound),
                         peer::PromoteError::NotLearner => return Err(api::Error::MemberNotLearner),
                         peer::PromoteError::NotReady => return Err(api::Error::LearnerNotReady),

@@ -196,7 +196,7 @@ impl Member {
             let forwarded = self.network.renew_lease(url, id, timeout);
             match self.unless_leader_changes(forwarded).await? {
                 Ok(ttl) => return Some(ttl),
-                Err(peer::ForwardError::Answer(peer::LeaseError::NotFound)) => return Some(0),
+                Err(peer::ForwardError::Remote(peer::LeaseError::NotFound)) => return Some(0),
                 Err(error) => tracing::debug!(url, %error, "failed to renew a lease at the leader"),
             }
         }
@@ -266,7 +266,7 @@ impl Member {
             let forwarded = self.network.lease_time_to_live(url, request, timeout);
             match self.unless_leader_changes(forwarded).await? {
                 Ok(response) => return Some(response),
-                Err(peer::ForwardError::Answer(peer::LeaseError::NotFound)) => {
+                Err(peer::ForwardError::Remote(peer::LeaseError::NotFound)) => {
                     return Some(no_lease(request.id));
                 }
                 Err(error) => {

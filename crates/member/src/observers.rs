@@ -197,7 +197,7 @@ impl peer::Observer for PeerObserver {
         });
     }
 
-    fn snapshot_refused(&self) {
+    fn snapshot_rejected(&self) {
         self.0.peers.snapshot_rejected();
     }
 }

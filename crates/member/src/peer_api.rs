@@ -98,7 +98,7 @@ impl peer::PeerApi for PeerService {
         Box::pin(async move { self.0.runtime.blocking("record", read).await.ok()? })
     }
 
-    fn given_up(&self, id: u64, reason: String) {
+    fn on_corruption_notice(&self, id: u64, reason: String) {
         self.0.on_shutdown_notice(id, reason);
     }
 

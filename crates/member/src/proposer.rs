@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use api::Error;
 use apply::{Op, Request};
 use auth::AuthInfo;
-use consensus::{Node, Proposal, Refused};
+use consensus::{Node, Proposal, ProposalsRejected};
 use metrics::{Metrics, op_name};
 use tokio::sync::mpsc;
 
@@ -119,8 +119,8 @@ impl Proposer {
     /// Submits a proposal to consensus. In a single-member cluster, the consensus thread takes it
     /// and writes the WAL. Otherwise the calling thread runs the next Ready loop iteration later,
     /// once for all its clients.
-    fn submit<T>(&self, proposal: Proposal, wait: &Wait<T>) -> Result<(), Refused> {
-        if self.node.is_alone() {
+    fn submit<T>(&self, proposal: Proposal, wait: &Wait<T>) -> Result<(), ProposalsRejected> {
+        if self.node.is_single_member() {
             return self.node.propose(vec![proposal]);
         }
         self.node.enqueue_proposals(vec![proposal])?;

@@ -167,7 +167,7 @@ impl consensus::Apply for ApplySender {
         let _ = self.batches.send(batch);
     }
 
-    fn apply_alone(&self, batch: ApplyBatch) {
+    fn apply_inline(&self, batch: ApplyBatch) {
         match self.shared.try_lock_inline(&batch) {
             Some(mut applier) => apply(&mut applier, batch),
             None => self.apply(batch),

@@ -1,4 +1,4 @@
-//! Whether another member can be reached.
+//! Peer reachability tracking.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -7,10 +7,10 @@ use gotext::Hex;
 
 use crate::Observer;
 
-/// Pause between two lines about dropped messages to one member.
-const LOG_EVERY: Duration = Duration::from_secs(1);
+/// Minimum interval between log lines about dropped messages to one peer.
+const DROP_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// One member, as the connections to and from it tell.
+/// Whether a peer is active, judging by the connections to and from it.
 pub(crate) struct Activity {
     id: u64,
     observer: Arc<dyn Observer>,
@@ -24,7 +24,7 @@ struct State {
 }
 
 impl Activity {
-    /// Unreachable at first.
+    /// Creates the state of a peer, initially inactive.
     pub fn new(id: u64, observer: Arc<dyn Observer>) -> Self {
         Self {
             id,
@@ -37,7 +37,7 @@ impl Activity {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A connection was made, or a message got through.
+    /// Marks the peer as active, after a successful connection or message.
     pub fn activate(&self) {
         let mut state = self.lock();
         if state.since.is_none() {
@@ -48,7 +48,7 @@ impl Activity {
         }
     }
 
-    /// Something failed: `failed to <action> <id> on <place> (<cause>)`.
+    /// Marks the peer as inactive, logging `failed to <action> <id> on <place> (<cause>)`.
     pub fn deactivate(&self, action: &str, place: &str, cause: &str) {
         let id = Hex(self.id);
         let error = format!("failed to {action} {id} on {place} ({cause})");
@@ -61,18 +61,18 @@ impl Activity {
         }
     }
 
-    /// Since when it can be reached; `None` if it cannot.
+    /// Returns when the peer became active, or `None` if it is inactive.
     pub fn since(&self) -> Option<Instant> {
         self.lock().since
     }
 
-    /// Whether a dropped message deserves a line, being the first in a while.
+    /// Rate-limits log lines about dropped messages. Returns whether one may be logged now.
     pub fn may_log_drop(&self) -> bool {
         let mut state = self.lock();
         let now = Instant::now();
         let due = state
             .drop_logged
-            .is_none_or(|last| now.saturating_duration_since(last) >= LOG_EVERY);
+            .is_none_or(|last| now.saturating_duration_since(last) >= DROP_LOG_INTERVAL);
         if due {
             state.drop_logged = Some(now);
         }

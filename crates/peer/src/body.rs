@@ -1,4 +1,4 @@
-//! Bodies of answers.
+//! Response bodies.
 
 use std::fmt;
 use std::io;
@@ -10,7 +10,7 @@ use http_body::{Body as HttpBody, Frame, SizeHint};
 
 use crate::writer::StreamWriter;
 
-/// The body of an answer on the peer port: some text, or raft messages without end.
+/// A response body on the peer port: a fixed payload, or an unbounded stream of Raft messages.
 #[derive(Debug, Default)]
 pub struct Body(Kind);
 
@@ -19,7 +19,8 @@ enum Kind {
     #[default]
     Empty,
     Text(Bytes),
-    /// Text after which the connection is cut off: after a pause, in which the text is sent.
+    /// A payload after which the connection is aborted. The body yields once first, so that the
+    /// payload is flushed.
     Abort(Option<Bytes>),
     Aborting,
     Stream(Box<StreamWriter>),

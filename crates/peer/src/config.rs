@@ -1,47 +1,48 @@
-//! Who this member is, and how patient it is.
+//! Transport configuration: the local member's identity, queue limits and timeouts.
 
 use std::time::Duration;
 
 use cluster::Version;
 use gotext::Hex;
 
-/// What a transport needs to know about its own member.
+/// Configuration of a transport.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This member.
+    /// The local member's ID.
     pub id: u64,
-    /// Its cluster.
+    /// The cluster ID.
     pub cluster_id: u64,
-    /// Release it reports (`X-Server-Version`); decides with whom it talks.
+    /// The release reported in `X-Server-Version` and used for compatibility checks.
     pub version: Version,
-    /// Lowest release it talks to (`X-Min-Cluster-Version`).
+    /// The oldest compatible release (`X-Min-Cluster-Version`).
     pub min_cluster_version: Version,
-    /// Where it says others reach it (`--initial-advertise-peer-urls`).
+    /// The advertised peer URLs (`--initial-advertise-peer-urls`).
     pub peer_urls: Vec<String>,
-    /// How long a connection may take to be made: 1 s and one election timeout.
+    /// Connect timeout: 1 s plus one election timeout.
     pub dial_timeout: Duration,
-    /// Messages of one stream that may wait; more are dropped.
+    /// Maximum number of queued messages per stream. Overflow is dropped.
     pub stream_queue: usize,
-    /// The same in bytes of entries; one message is always taken.
+    /// Maximum size of the queued entries per stream, in bytes. One message is always accepted.
     pub stream_queue_bytes: usize,
-    /// Messages that may wait for a `POST`; more are dropped.
+    /// Maximum number of messages queued for a `POST`, per peer. Overflow is dropped.
     pub pipeline_queue: usize,
-    /// `POST`s to one member at the same time.
+    /// Maximum number of concurrent `POST`s per peer.
     pub pipeline_workers: usize,
-    /// How long a stream may be silent before its connection is closed. Others send something every 1.7 s at least.
+    /// How long a stream may be silent before it is closed. Peers send a link heartbeat at least
+    /// every 1.7 s.
     pub read_timeout: Duration,
-    /// How long a write may be stuck before its connection is closed.
+    /// How long a write may block before its connection is closed.
     pub write_timeout: Duration,
-    /// Pause between two attempts to open a stream.
+    /// Interval between attempts to open a stream.
     pub redial: Duration,
-    /// Pause between two probes of a member.
+    /// Interval between probes of a peer.
     pub probe_interval: Duration,
-    /// How long the log is kept for a member after it got a snapshot.
+    /// How long the log is retained for a follower after it has received a snapshot.
     pub snapshot_hold: Duration,
 }
 
 impl Config {
-    /// etcd's values, with its default election timeout.
+    /// Returns etcd's defaults, assuming its default election timeout.
     pub fn new(id: u64, cluster_id: u64, version: Version, peer_urls: Vec<String>) -> Self {
         Self {
             id,
@@ -62,11 +63,11 @@ impl Config {
         }
     }
 
-    pub(crate) fn id_text(&self) -> Hex {
+    pub(crate) fn id_hex(&self) -> Hex {
         Hex(self.id)
     }
 
-    pub(crate) fn cluster_text(&self) -> Hex {
+    pub(crate) fn cluster_id_hex(&self) -> Hex {
         Hex(self.cluster_id)
     }
 }

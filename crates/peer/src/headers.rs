@@ -1,4 +1,4 @@
-//! The headers members put on their requests, and what they must say to be heard.
+//! Peer request headers and their validation.
 
 use std::str::FromStr as _;
 
@@ -16,26 +16,26 @@ pub(crate) const MIN_CLUSTER_VERSION: HeaderName = HeaderName::from_static("x-mi
 pub(crate) const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 pub(crate) const RAFT_TO: HeaderName = HeaderName::from_static("x-raft-to");
 
-/// Body of the refusal of another release.
+/// Response body for a request from an incompatible release.
 pub(crate) const INCOMPATIBLE_VERSION: &str = "incompatible version";
-/// Body of the refusal of another cluster.
+/// Response body for a request from another cluster.
 pub(crate) const CLUSTER_MISMATCH: &str = "cluster ID mismatch";
 
-/// What a member without a version header is: etcd 2.0 had none.
+/// The version assumed if the header is missing; etcd 2.0 sent none.
 const NO_VERSION: Version = Version::new(2, 0, 0);
 
-/// A value that is made of digits, letters and URL characters.
+/// Converts a string of digits, letters and URL characters into a header value.
 pub(crate) fn value(text: &(impl ToString + ?Sized)) -> HeaderValue {
     HeaderValue::try_from(text.to_string()).unwrap_or(HeaderValue::from_static(""))
 }
 
-/// The headers of everything this member sends to raft paths.
-pub(crate) fn own(config: &Config) -> HeaderMap {
+/// Returns the headers that this member sends on all Raft paths.
+pub(crate) fn for_requests(config: &Config) -> HeaderMap {
     let mut headers = HeaderMap::with_capacity(8);
-    headers.insert(SERVER_FROM, value(&config.id_text()));
+    headers.insert(SERVER_FROM, value(&config.id_hex()));
     headers.insert(SERVER_VERSION, value(&config.version));
     headers.insert(MIN_CLUSTER_VERSION, value(&config.min_cluster_version));
-    headers.insert(CLUSTER_ID, value(&config.cluster_text()));
+    headers.insert(CLUSTER_ID, value(&config.cluster_id_hex()));
     headers.insert(PEER_URLS, value(&config.peer_urls.join(",")));
     headers
 }
@@ -47,17 +47,18 @@ pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> &'a str {
         .unwrap_or_default()
 }
 
-/// The version under `name`. One that cannot be read counts as the oldest: Go crashes on it.
+/// Parses the version in header `name`. An unparsable one, on which etcd crashes, counts as the
+/// oldest.
 pub(crate) fn version(headers: &HeaderMap, name: &HeaderName) -> Version {
     Version::from_str(text(headers, name)).unwrap_or(NO_VERSION)
 }
 
-/// Who sent the request, as far as it says.
+/// Returns the sender ID that the request claims.
 pub(crate) fn sender(headers: &HeaderMap) -> Option<u64> {
     Hex::parse(text(headers, &SERVER_FROM))
 }
 
-/// Where the sender says it can be reached.
+/// Returns the peer URLs that the sender advertises.
 pub(crate) fn sender_urls(headers: &HeaderMap) -> Vec<String> {
     text(headers, &PEER_URLS)
         .split(',')
@@ -66,16 +67,16 @@ pub(crate) fn sender_urls(headers: &HeaderMap) -> Vec<String> {
         .collect()
 }
 
-/// Refuses what comes from another cluster or from a release that cannot work with ours; returns the text of the
-/// answer.
+/// Rejects requests from another cluster or an incompatible release. The error is the response
+/// body.
 pub(crate) fn check(config: &Config, headers: &HeaderMap) -> Result<(), &'static str> {
-    let theirs = version(headers, &SERVER_VERSION);
-    let their_minimum = version(headers, &MIN_CLUSTER_VERSION);
+    let remote_version = version(headers, &SERVER_VERSION);
+    let remote_minimum = version(headers, &MIN_CLUSTER_VERSION);
     let name = text(headers, &SERVER_FROM);
-    let (id, cluster_id) = (config.id_text(), config.cluster_text());
-    let error = if theirs.cluster() < config.min_cluster_version.cluster() {
+    let (id, cluster_id) = (config.id_hex(), config.cluster_id_hex());
+    let error = if remote_version.cluster() < config.min_cluster_version.cluster() {
         "remote version is too low"
-    } else if their_minimum.cluster() > config.version.cluster() {
+    } else if remote_minimum.cluster() > config.version.cluster() {
         "local version is too low"
     } else {
         ""
@@ -87,24 +88,24 @@ pub(crate) fn check(config: &Config, headers: &HeaderMap) -> Result<(), &'static
             "local-member-server-version" = %config.version,
             "local-member-server-minimum-cluster-version" = %config.min_cluster_version,
             "remote-peer-server-name" = name,
-            "remote-peer-server-version" = %theirs,
-            "remote-peer-server-minimum-cluster-version" = %their_minimum,
-            error = %format_args!("{error}: remote[{name}]={theirs}, local={}", config.version),
+            "remote-peer-server-version" = %remote_version,
+            "remote-peer-server-minimum-cluster-version" = %remote_minimum,
+            error = %format_args!("{error}: remote[{name}]={remote_version}, local={}", config.version),
             "failed version compatibility check"
         );
         return Err(INCOMPATIBLE_VERSION);
     }
-    let their_cluster = text(headers, &CLUSTER_ID);
-    if their_cluster != cluster_id.to_string() {
+    let remote_cluster = text(headers, &CLUSTER_ID);
+    if remote_cluster != cluster_id.to_string() {
         tracing::warn!(
             "local-member-id" = %id,
             "local-member-cluster-id" = %cluster_id,
             "local-member-server-version" = %config.version,
             "local-member-server-minimum-cluster-version" = %config.min_cluster_version,
             "remote-peer-server-name" = name,
-            "remote-peer-server-version" = %theirs,
-            "remote-peer-server-minimum-cluster-version" = %their_minimum,
-            "remote-peer-cluster-id" = their_cluster,
+            "remote-peer-server-version" = %remote_version,
+            "remote-peer-server-minimum-cluster-version" = %remote_minimum,
+            "remote-peer-cluster-id" = remote_cluster,
             "request cluster ID mismatch"
         );
         return Err(CLUSTER_MISMATCH);
@@ -129,8 +130,8 @@ mod tests {
     }
 
     #[test]
-    fn own_headers_are_accepted_by_ourselves() {
-        let headers = own(&config());
+    fn accepts_own_headers() {
+        let headers = for_requests(&config());
         assert_eq!(check(&config(), &headers), Ok(()));
         assert_eq!(sender(&headers), Some(0xa));
         assert_eq!(sender_urls(&headers), ["http://h:1"]);

@@ -1,4 +1,4 @@
-//! What Stele members report to each other about the integrity of their data. etcd has none of this.
+//! Data integrity reports exchanged between Stele members. etcd has no equivalent.
 
 /// The condition of a member's data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -6,15 +6,17 @@ pub enum Condition {
     /// The member knows of no fault.
     #[default]
     Healthy,
-    /// It has corrupt records, or reports a fault without reacting to it, and serves what it can.
+    /// The member has corrupt records, or reports a fault without acting on it, and serves what it
+    /// can.
     Degraded,
-    /// Its log is incomplete, so it does not vote.
+    /// The member's log is incomplete, so it does not vote.
     CatchingUp,
-    /// It is quarantined because a committed entry needs a record that no peer has supplied.
+    /// The member is quarantined because a committed entry needs a record that no peer has
+    /// supplied.
     Blocked,
-    /// It is quarantined because the majority contradicts its digests.
+    /// The member is quarantined because the majority contradicts its digests.
     Diverged,
-    /// It is quarantined and intends to shut down.
+    /// The member is quarantined and intends to shut down.
     Stopping,
 }
 
@@ -31,19 +33,20 @@ const NAMES: [(Condition, &str); 6] = [
 pub(crate) const HEADER: http::HeaderName = http::HeaderName::from_static("x-stele-integrity");
 
 impl Condition {
-    /// The name on the wire.
+    /// Returns the header value for this condition.
     pub fn name(self) -> &'static str {
         let known = NAMES.iter().find(|(condition, _)| *condition == self);
         known.map_or("", |(_, name)| name)
     }
 
-    /// A name from a later release counts as degraded, so that no decision relies on that member.
+    /// Parses a header value. An unknown one, from a later release, counts as degraded so that no
+    /// decision relies on that member.
     pub(crate) fn parse(name: &[u8]) -> Self {
         let known = NAMES.iter().find(|(_, known)| known.as_bytes() == name);
         known.map_or(Self::Degraded, |(condition, _)| *condition)
     }
 
-    /// Whether the member serves no data.
+    /// Returns whether the member has stopped serving data.
     pub fn is_quarantined(self) -> bool {
         matches!(self, Self::Blocked | Self::Diverged | Self::Stopping)
     }

@@ -1,4 +1,4 @@
-//! Connections: how they are made, accepted and watched.
+//! Connection I/O: dialling, accepting, and read and write deadlines.
 
 use std::future::Future;
 use std::io;
@@ -12,55 +12,58 @@ use tokio::net::{TcpSocket, TcpStream, UnixStream};
 use tokio::time::{Instant, Sleep};
 
 use crate::PeerUrl;
-use crate::url::Place;
+use crate::url::PeerAddress;
 
-/// A future on the heap.
+/// A boxed future.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A connection of any kind.
 pub trait Io: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Io for T {}
 
-/// A connection of any kind, on the heap.
+/// A boxed connection.
 pub type BoxIo = Box<dyn Io>;
 
-/// Makes connections to members. The one of this crate, [`PlainDialer`], knows no TLS; another may wrap it.
+/// Opens connections to peers. [`PlainDialer`] has no TLS support; a TLS dialer can wrap it.
 pub trait Dialer: Send + Sync + 'static {
-    /// Connects to the URL's place. The caller limits the time.
+    /// Connects to the URL's address. The caller applies the timeout.
     fn dial<'a>(&'a self, url: &'a PeerUrl) -> BoxFuture<'a, io::Result<BoxIo>>;
 
-    /// Agrees on TLS if the URL asks for that (offering no protocol but HTTP/1.1: etcd's peer port agrees to HTTP/2 and
-    /// then cannot speak it). Limits its own time: a handshake may take longer than a connection.
+    /// Performs the TLS handshake if the URL requires one. It applies its own timeout, because a
+    /// handshake may take longer than a connect.
+    ///
+    /// ALPN must offer only HTTP/1.1: etcd's peer port negotiates HTTP/2 but cannot speak it.
     fn secure<'a>(&'a self, _: &'a PeerUrl, io: BoxIo) -> BoxFuture<'a, io::Result<BoxIo>> {
         Box::pin(std::future::ready(Ok(io)))
     }
 }
 
-/// Takes connections from a peer listener; with TLS, this is where the handshake happens.
+/// Prepares connections accepted by a peer listener, including any TLS handshake.
 pub trait Acceptor: Send + Sync + 'static {
-    /// Prepares an accepted connection. Logs why it refuses one and returns `None`.
+    /// Prepares an accepted connection. Logs the reason and returns `None` if it rejects the
+    /// connection.
     fn accept(&self, io: Accepted) -> BoxFuture<'_, Option<BoxIo>>;
 }
 
-/// A connection somebody made to us.
+/// An incoming connection.
 #[derive(Debug)]
 pub enum Accepted {
-    /// Over TCP, from this address.
+    /// A TCP connection and its remote address.
     Tcp(TcpStream, SocketAddr),
-    /// Over a socket in the file system.
+    /// A Unix domain socket connection.
     Unix(UnixStream),
 }
 
-/// Connections without TLS.
+/// A dialer without TLS.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PlainDialer;
 
 impl PlainDialer {
-    /// Connects without looking at the scheme: what TLS is put upon. The connection comes `from` that address of this
-    /// machine, or from whichever the system takes.
+    /// Opens the underlying connection, regardless of whether the scheme requires TLS. Binds to the
+    /// local address `from` if one is given.
     pub async fn connect(url: &PeerUrl, from: Option<IpAddr>) -> io::Result<BoxIo> {
-        match url.place() {
-            Place::Tcp { host, port } => {
+        match url.address() {
+            PeerAddress::Tcp { host, port } => {
                 let to = (host.as_str(), *port);
                 let stream = match from {
                     None => TcpStream::connect(to).await?,
@@ -69,12 +72,12 @@ impl PlainDialer {
                 configure(&stream);
                 Ok(Box::new(stream))
             }
-            Place::Unix(path) => Ok(Box::new(UnixStream::connect(path).await?)),
+            PeerAddress::Unix(path) => Ok(Box::new(UnixStream::connect(path).await?)),
         }
     }
 }
 
-/// Tries the addresses that can be reached from that one.
+/// Connects from `from`, trying each resolved address of the same family.
 async fn connect_from(from: IpAddr, to: (&str, u16)) -> io::Result<TcpStream> {
     let mut last = io::Error::new(io::ErrorKind::AddrNotAvailable, "no suitable address found");
     for to in tokio::net::lookup_host(to).await? {
@@ -109,7 +112,7 @@ impl Dialer for PlainDialer {
     }
 }
 
-/// Accepts without TLS.
+/// An acceptor without TLS.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PlainAcceptor;
 
@@ -123,44 +126,45 @@ impl Acceptor for PlainAcceptor {
     }
 }
 
-/// Messages leave at once; a dead host is noticed. Neither is needed for the connection to work.
+/// Enables `TCP_NODELAY` and keepalive. Errors are ignored, because the connection works without
+/// either.
 pub(crate) fn configure(stream: &TcpStream) {
-    const KEEPALIVE: Duration = Duration::from_secs(30);
+    const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
     let _ = stream.set_nodelay(true);
     let keepalive = socket2::TcpKeepalive::new()
-        .with_time(KEEPALIVE)
-        .with_interval(KEEPALIVE);
+        .with_time(KEEPALIVE_INTERVAL)
+        .with_interval(KEEPALIVE_INTERVAL);
     let _ = socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive);
 }
 
-/// Says where dialling failed, as Go's errors do.
+/// Formats a dial error as Go does.
 pub(crate) fn dial_error(url: &PeerUrl, error: &io::Error) -> String {
     let cause = if error.kind() == io::ErrorKind::TimedOut {
         "i/o timeout".to_owned()
     } else {
         gotext::os_error(error)
     };
-    match url.place() {
-        Place::Tcp { .. } if error.raw_os_error().is_some() => {
+    match url.address() {
+        PeerAddress::Tcp { .. } if error.raw_os_error().is_some() => {
             format!("dial tcp {}: connect: {cause}", url.authority())
         }
-        Place::Tcp { .. } => format!("dial tcp {}: {cause}", url.authority()),
-        Place::Unix(path) => format!("dial unix {}: connect: {cause}", path.display()),
+        PeerAddress::Tcp { .. } => format!("dial tcp {}: {cause}", url.authority()),
+        PeerAddress::Unix(path) => format!("dial unix {}: connect: {cause}", path.display()),
     }
 }
 
-/// A connection on which single reads or writes may take only so long.
+/// A connection with a timeout on each individual read and write.
 pub(crate) struct Deadlines<T> {
     io: T,
     read: Deadline,
     write: Deadline,
 }
 
-/// Watches waits without touching the timer for each of them: it runs through, and is set again when it ends.
+/// The timeout of one direction. The timer is re-armed only when it fires, not for every operation.
 struct Deadline {
     limit: Option<Duration>,
     sleep: Pin<Box<Sleep>>,
-    /// When the running wait began.
+    /// When the current operation first returned `Pending`.
     since: Option<Instant>,
 }
 
@@ -173,7 +177,8 @@ impl Deadline {
         }
     }
 
-    /// Passes on a result; a wait that takes too long becomes an error.
+    /// Passes `result` through, or returns a timeout error if the operation has been pending for
+    /// too long.
     fn watch<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -186,20 +191,20 @@ impl Deadline {
             self.since = None;
             return result;
         }
-        let end = *self.since.get_or_insert_with(Instant::now) + limit;
+        let deadline = *self.since.get_or_insert_with(Instant::now) + limit;
         loop {
             ready!(self.sleep.as_mut().poll(cx));
-            if Instant::now() >= end {
+            if Instant::now() >= deadline {
                 self.since = None;
                 return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")));
             }
-            self.sleep.as_mut().reset(end);
+            self.sleep.as_mut().reset(deadline);
         }
     }
 }
 
 impl<T> Deadlines<T> {
-    /// Must be called on a runtime.
+    /// Wraps a connection. Must be called inside a tokio runtime.
     pub fn new(io: T, read: Option<Duration>, write: Option<Duration>) -> Self {
         Self {
             io,
@@ -260,7 +265,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn silence_and_stuck_writes_end_a_connection() {
+    async fn reads_and_writes_time_out() {
         let (near, mut far) = tokio::io::duplex(16);
         let limit = Some(Duration::from_millis(30));
         let mut near = Deadlines::new(near, limit, limit);
@@ -271,14 +276,14 @@ mod tests {
         assert_eq!(error.to_string(), "i/o timeout");
         let error = near.write_all(&[0; 64]).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-        // It goes on when the other side does.
+        // The connection is still usable after a timeout.
         far.write_all(b"again").await.unwrap();
         near.read_exact(&mut buf).await.unwrap();
         assert_eq!(&buf, b"again");
     }
 
     #[tokio::test]
-    async fn a_connection_comes_from_where_it_is_told_to() {
+    async fn binds_to_requested_source_address() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let url = PeerUrl::parse(&url).unwrap();
@@ -286,13 +291,13 @@ mod tests {
         let _dialled = PlainDialer::connect(&url, Some(from)).await.unwrap();
         let (_accepted, remote) = listener.accept().await.unwrap();
         assert_eq!(remote.ip(), from);
-        // There is no way from an address of the other family.
+        // A source address of the other family cannot connect.
         let other = PlainDialer::connect(&url, Some("::1".parse().unwrap())).await;
         assert!(other.is_err());
     }
 
     #[tokio::test]
-    async fn dialling_fails_with_gos_words() {
+    async fn dial_errors_match_go() {
         let url = PeerUrl::parse("http://127.0.0.1:1").unwrap();
         let error = PlainDialer.dial(&url).await.err().unwrap();
         assert_eq!(

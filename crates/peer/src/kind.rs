@@ -1,4 +1,4 @@
-//! The two streams between each pair of members.
+//! Stream kinds. Each member opens one stream of each kind to every peer.
 
 use std::fmt;
 
@@ -7,15 +7,15 @@ use std::fmt;
 pub enum StreamKind {
     /// `MsgApp` only.
     MsgApp,
-    /// Everything but snapshots.
+    /// All messages except snapshots.
     Message,
 }
 
 impl StreamKind {
-    /// Both.
+    /// Both kinds.
     pub const ALL: [Self; 2] = [Self::MsgApp, Self::Message];
 
-    /// Its part of the path.
+    /// Returns the kind's path segment.
     pub fn name(self) -> &'static str {
         match self {
             Self::MsgApp => "msgapp",
@@ -23,13 +23,13 @@ impl StreamKind {
         }
     }
 
-    /// What a path names.
+    /// Parses a path segment.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
 }
 
-/// As etcd's log names it.
+/// Formats the kind as etcd's log does.
 impl fmt::Display for StreamKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -1,18 +1,21 @@
-//! The wire between members: etcd's peer protocol, both sides.
+//! Peer transport: the client and server sides of etcd's peer protocol.
 //!
-//! * [`Transport`] knows the other members and carries raft's messages to them: by streams the other side opened, by
-//!   single `POST`s where there is none. It opens streams to them and hands what arrives to a [`Sink`].
-//! * [`PeerServer`] answers the peer port: raft's paths by itself, what members ask each other through [`PeerApi`].
-//! * [`PeerClient`] asks other members such things.
-//! * [`Dialer`] and [`Acceptor`] make and take connections; TLS is put in there.
-//! * [`codec`] has the bytes.
+//! * [`Transport`] tracks the other members and sends Raft messages to them, over the streams they
+//!   opened or by `POST` if there is none. It also opens streams to them and passes incoming
+//!   messages to a [`Sink`].
+//! * [`PeerServer`] serves the peer port. It handles the Raft paths itself and delegates the others
+//!   to [`PeerApi`].
+//! * [`PeerClient`] sends those non-Raft requests to other members.
+//! * [`Dialer`] and [`Acceptor`] open and accept connections, and are where TLS is added.
+//! * [`codec`] implements the wire format.
 //!
-//! `docs/internals/peer-protocol.md` describes the protocol and how it is used here.
+//! `docs/internals/peer-protocol.md` describes the protocol.
 //!
-//! Architecture invariant: what entries and databases contain is not known here. Nothing waits for another member on
-//! the caller's thread; every queue has a bound; bytes from the network cannot panic and are not trusted in length.
+//! Architecture invariant: the contents of entries and databases are opaque. Sending never blocks
+//! the caller's thread, every queue is bounded, and no network input, including length fields, can
+//! cause a panic.
 
-// Edge of the member: connections have deadlines and clocks are compared here. Nothing of it reaches the state machine.
+// Connection deadlines and clock comparisons need real time. None of it reaches the state machine.
 #![allow(clippy::disallowed_methods)]
 
 pub mod codec;
@@ -45,8 +48,8 @@ mod transport;
 mod url;
 mod writer;
 
-/// What waits for connections to a member, and which way it takes. All of this has neither connections nor a clock, so that
-/// both can be played.
+/// Send queues and channel selection. These use neither connections nor a clock, so the simulator
+/// can drive them.
 pub mod queues {
     pub use crate::kind::StreamKind;
     pub use crate::outbox::{Outbox, Pushed, Taken};
@@ -62,8 +65,8 @@ pub use integrity::{Condition, IntegrityReport};
 pub use io::{Accepted, Acceptor, BoxFuture, BoxIo, Dialer, Io, PlainAcceptor, PlainDialer};
 pub use peer_api::{HashKv, HashKvError, LeaseError, PeerApi, PromoteError, Versions};
 pub use runtime::PeerRuntime;
-pub use server::{Listener, Listening, PeerServer, Reply};
+pub use server::{Listener, ListenerHandle, PeerServer, Reply};
 pub use sink::{BoxError, NoObserver, Observer, Sink, SnapshotFile};
 pub use snapshot::SnapshotToSend;
 pub use transport::Transport;
-pub use url::{PeerUrl, Place};
+pub use url::{PeerUrl, PeerAddress};

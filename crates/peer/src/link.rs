@@ -1,4 +1,4 @@
-//! What is kept for everyone who can be sent a message.
+//! Per-destination send state.
 
 use std::sync::Arc;
 
@@ -10,23 +10,23 @@ use crate::activity::Activity;
 use crate::picker::Picker;
 use crate::pipeline;
 use crate::posts::{Posted, Posts};
-use crate::shared::{Shared, type_name};
+use crate::shared::{TransportContext, type_name};
 
-/// Another member and the way to it by single `POST`s. A member of the cluster has streams besides, see
-/// [`crate::peer::Peer`]; whoever has only this is a *remote*.
+/// The send state for another member, including its `POST` pipeline. A cluster member also has
+/// streams (see [`crate::peer::Peer`]); a destination with only a link is a *remote*.
 pub(crate) struct Link {
     pub id: u64,
     pub picker: Picker,
     pub activity: Activity,
-    pub shared: Arc<Shared>,
-    /// Cancelled when the member is not talked to any more.
+    pub shared: Arc<TransportContext>,
+    /// Cancelled when the link is closed.
     pub stop: CancellationToken,
-    /// Messages without a stream.
+    /// Messages queued for the pipeline.
     pub posts: Posts,
 }
 
 impl Link {
-    pub fn new(id: u64, urls: &[String], shared: &Arc<Shared>) -> Arc<Self> {
+    pub fn new(id: u64, urls: &[String], shared: &Arc<TransportContext>) -> Arc<Self> {
         Arc::new(Self {
             id,
             picker: Picker::new(urls),
@@ -37,23 +37,23 @@ impl Link {
         })
     }
 
-    /// Queues a message for a `POST` of its own; drops it if too many wait.
+    /// Queues a message for its own `POST`, or drops it if the queue is full.
     pub fn post(self: &Arc<Self>, message: Message) {
         match self.posts.push(message) {
-            Posted::Waits | Posted::Closed => {}
-            Posted::Starts => {
-                self.shared.runtime.spawn(pipeline::work(Arc::clone(self)));
+            Posted::Queued | Posted::Closed => {}
+            Posted::NeedsWorker => {
+                self.shared.runtime.spawn(pipeline::run_worker(Arc::clone(self)));
             }
-            Posted::Full(message) => self.dropped(&message, "pipeline"),
+            Posted::Full(message) => self.report_dropped(&message, "pipeline"),
         }
     }
 
-    /// A message found no room.
-    pub fn dropped(&self, message: &Message, channel: &str) {
+    /// Logs and reports a message dropped because its queue is full.
+    pub fn report_dropped(&self, message: &Message, channel: &str) {
         if self.activity.may_log_drop() {
             tracing::warn!(
                 "message-type" = type_name(message),
-                "local-member-id" = %self.shared.config.id_text(),
+                "local-member-id" = %self.shared.config.id_hex(),
                 from = %Hex(message.from),
                 "remote-peer-id" = %Hex(self.id),
                 "remote-peer-name" = channel,
@@ -61,11 +61,11 @@ impl Link {
                 "dropped internal Raft message since sending buffer is full"
             );
         }
-        self.lost(message);
+        self.report_lost(message);
     }
 
-    /// Tells raft that a message did not arrive.
-    pub fn lost(&self, message: &Message) {
+    /// Reports to Raft that a message was not delivered.
+    pub fn report_lost(&self, message: &Message) {
         self.shared.report_unreachable(self.id);
         if message.r#type == MessageType::MsgSnap as i32 {
             self.shared.report_snapshot(self.id, false);
@@ -73,7 +73,7 @@ impl Link {
         self.shared.observer.send_failed(self.id);
     }
 
-    /// Forgets what waits and stops whatever runs for this member.
+    /// Drops the queued messages and cancels this link's tasks.
     pub fn close(&self) {
         self.stop.cancel();
         self.posts.close();

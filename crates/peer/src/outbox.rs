@@ -1,4 +1,4 @@
-//! Messages that wait for one stream connection.
+//! Send queue of one stream connection.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use api::raftpb::{Message, MessageType};
 
-/// Most messages written at once, and
-const BATCH: usize = 2048;
-/// after how many bytes of entries no more are added. One flush, and thus one chunk of HTTP, is one batch.
-const BATCH_BYTES: usize = 256 << 10;
+/// Maximum number of messages in a batch. Each batch is one flush and thus one HTTP chunk.
+const MAX_BATCH_MESSAGES: usize = 2048;
+/// Size at which a batch takes no further messages.
+const MAX_BATCH_BYTES: usize = 256 << 10;
 
-/// The queue of a connection. It lives as long as the connection: what waits when that ends is lost.
+/// The send queue of a connection. Messages still queued when the connection closes are lost.
 #[derive(Debug)]
 pub struct Outbox {
     capacity: usize,
@@ -26,32 +26,33 @@ struct State {
     bytes: usize,
     waker: Option<Waker>,
     closed: bool,
-    /// When the connection last took something or had nothing to take.
-    moved: Instant,
+    /// When the connection last took a batch, or the queue last became non-empty.
+    last_progress: Instant,
 }
 
-/// What a push came to.
+/// The result of [`Outbox::push`].
 #[derive(Debug)]
 pub enum Pushed {
-    /// It waits.
+    /// The message is queued.
     Ok,
-    /// No room; it is dropped.
+    /// The queue is full; the message is to be dropped.
     Full(Message),
-    /// The connection is gone; another way may be tried.
+    /// The connection is closed; another channel may be tried.
     Closed(Message),
 }
 
-/// What a connection gets.
+/// The result of [`Outbox::poll_take`].
 #[derive(Debug)]
 pub enum Taken {
-    /// These messages, in order.
+    /// The next messages, in order.
     Batch(Vec<Message>),
-    /// It has to end.
+    /// The outbox is closed, and the connection must close too.
     Closed,
 }
 
 impl Outbox {
-    /// A queue for so many messages, and so many bytes of entries in them; a single message is always taken.
+    /// Creates a queue limited to `capacity` messages and `capacity_bytes`. A single message is
+    /// accepted regardless of its size.
     pub fn new(capacity: usize, capacity_bytes: usize, now: Instant) -> Self {
         Self {
             capacity,
@@ -61,35 +62,35 @@ impl Outbox {
                 bytes: 0,
                 waker: None,
                 closed: false,
-                moved: now,
+                last_progress: now,
             }),
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing in here panics half-way through a change.
+        // No update panics halfway, so a poisoned lock is still consistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues a message. `now` is asked for the time if that matters.
+    /// Queues a message. `now` is called only if the time is needed.
     pub fn push(&self, message: Message, now: impl FnOnce() -> Instant) -> Pushed {
         let size = size(&message);
         let mut state = self.lock();
         if state.closed {
             return Pushed::Closed(message);
         }
-        let told = state.queue.back().filter(|last| overtakes(&message, last));
-        let told = told.map(self::size);
-        let waiting = state.queue.len() - usize::from(told.is_some());
-        let bytes = state.bytes.saturating_sub(told.unwrap_or(0));
-        if waiting >= self.capacity || (waiting > 0 && bytes + size > self.capacity_bytes) {
+        let superseded = state.queue.back().filter(|last| supersedes(&message, last));
+        let superseded = superseded.map(self::size);
+        let queued = state.queue.len() - usize::from(superseded.is_some());
+        let bytes = state.bytes.saturating_sub(superseded.unwrap_or(0));
+        if queued >= self.capacity || (queued > 0 && bytes + size > self.capacity_bytes) {
             return Pushed::Full(message);
         }
-        if told.is_some() {
+        if superseded.is_some() {
             state.queue.pop_back();
             state.bytes = bytes;
-        } else if waiting == 0 {
-            state.moved = now();
+        } else if queued == 0 {
+            state.last_progress = now();
         }
         state.bytes += size;
         state.queue.push_back(message);
@@ -101,7 +102,7 @@ impl Outbox {
         Pushed::Ok
     }
 
-    /// The next batch, for the connection.
+    /// Polls for the next batch to write.
     pub fn poll_take(&self, cx: &mut Context<'_>, now: impl FnOnce() -> Instant) -> Poll<Taken> {
         let mut state = self.lock();
         if state.closed {
@@ -116,26 +117,27 @@ impl Outbox {
         }
         let mut bytes = 0;
         let mut count = 0;
-        for message in state.queue.iter().take(BATCH) {
+        for message in state.queue.iter().take(MAX_BATCH_MESSAGES) {
             bytes += size(message);
             count += 1;
-            if bytes >= BATCH_BYTES {
+            if bytes >= MAX_BATCH_BYTES {
                 break;
             }
         }
         state.bytes = state.bytes.saturating_sub(bytes);
-        state.moved = now();
+        state.last_progress = now();
         Poll::Ready(Taken::Batch(state.queue.drain(..count).collect()))
     }
 
-    /// Whether messages have waited for longer than `limit` without any being taken.
+    /// Returns whether messages have been queued for longer than `limit` without any being taken.
     pub fn is_stuck(&self, limit: Duration, now: Instant) -> bool {
         let state = self.lock();
-        let waited = now.saturating_duration_since(state.moved);
+        let waited = now.saturating_duration_since(state.last_progress);
         !state.closed && !state.queue.is_empty() && waited > limit
     }
 
-    /// Ends the connection; what waits is dropped. `None` if it had ended before, otherwise how many messages were lost.
+    /// Closes the outbox and drops its messages. Returns their number, or `None` if it was already
+    /// closed.
     pub fn close(&self) -> Option<usize> {
         let mut state = self.lock();
         if std::mem::replace(&mut state.closed, true) {
@@ -152,9 +154,9 @@ impl Outbox {
     }
 }
 
-/// Whether a follower learns everything from an append that one without entries in front of it would say: how far the leader
-/// has committed.
-fn overtakes(message: &Message, before: &Message) -> bool {
+/// Returns whether `message` makes the preceding message redundant: an append without entries
+/// carries only the commit index, which the next append also carries.
+fn supersedes(message: &Message, before: &Message) -> bool {
     let append = MessageType::MsgApp as i32;
     (message.r#type, before.r#type) == (append, append)
         && before.entries.is_empty()
@@ -162,7 +164,7 @@ fn overtakes(message: &Message, before: &Message) -> bool {
         && message.commit >= before.commit
 }
 
-/// Bytes of a message that waits, more or less.
+/// Estimates the size of a queued message in bytes.
 fn size(message: &Message) -> usize {
     let entries: usize = message
         .entries
@@ -228,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn an_append_takes_the_place_of_an_empty_one_in_front_of_it() {
+    fn append_replaces_preceding_empty_append() {
         let append = |term: u64, commit: u64, entries: usize| Message {
             r#type: MessageType::MsgApp as i32,
             term,
@@ -251,14 +253,14 @@ mod tests {
         let Poll::Ready(Taken::Batch(batch)) =
             outbox.poll_take(&mut Context::from_waker(Waker::noop()), Instant::now)
         else {
-            panic!("nothing waits");
+            panic!("the outbox is empty");
         };
         let left: Vec<(u64, u64)> = batch.iter().map(|m| (m.term, m.commit)).collect();
         assert_eq!(left, [(1, 6), (1, 7), (2, 7), (0, 0), (2, 8)]);
     }
 
     #[test]
-    fn batches_end_behind_the_message_that_fills_them() {
+    fn batch_ends_with_the_message_that_fills_it() {
         let outbox = Outbox::new(4096, usize::MAX, Instant::now());
         for _ in 0..5 {
             outbox.push(message(100 << 10), Instant::now);
@@ -268,17 +270,17 @@ mod tests {
         for _ in 0..3000 {
             outbox.push(message(0), Instant::now);
         }
-        assert_eq!(take(&outbox), Some(BATCH));
-        assert_eq!(take(&outbox), Some(3000 - BATCH));
+        assert_eq!(take(&outbox), Some(MAX_BATCH_MESSAGES));
+        assert_eq!(take(&outbox), Some(3000 - MAX_BATCH_MESSAGES));
     }
 
     #[test]
-    fn queues_nobody_takes_from_are_stuck() {
-        let begun = Instant::now();
-        let later = begun + Duration::from_millis(2);
-        let outbox = Outbox::new(10, 1000, begun);
+    fn undrained_queue_is_stuck() {
+        let start = Instant::now();
+        let later = start + Duration::from_millis(2);
+        let outbox = Outbox::new(10, 1000, start);
         assert!(!outbox.is_stuck(Duration::ZERO, later));
-        outbox.push(message(1), || begun);
+        outbox.push(message(1), || start);
         assert!(outbox.is_stuck(Duration::ZERO, later));
         assert!(!outbox.is_stuck(Duration::from_mins(1), later));
         take(&outbox);
@@ -286,16 +288,16 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_whose_only_message_is_replaced_has_not_moved() {
+    fn replacing_the_only_message_is_not_progress() {
         let append = || Message {
             r#type: MessageType::MsgApp as i32,
             ..Message::default()
         };
         let outbox = Outbox::new(1, 1000, Instant::now());
         assert!(matches!(outbox.push(append(), Instant::now), Pushed::Ok));
-        let begun = outbox.lock().moved;
+        let start = outbox.lock().last_progress;
         assert!(matches!(outbox.push(append(), Instant::now), Pushed::Ok));
-        assert_eq!(outbox.lock().moved, begun);
+        assert_eq!(outbox.lock().last_progress, start);
         assert!(matches!(
             outbox.push(message(1), Instant::now),
             Pushed::Full(_)

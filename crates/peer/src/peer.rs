@@ -1,4 +1,4 @@
-//! A member of the cluster, seen from another.
+//! Connection state for another cluster member.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +13,7 @@ use crate::outbox::Outbox;
 use crate::streams::{Sent, Streams};
 use crate::{probe, reader};
 
-/// A member and the streams to and from it.
+/// Another cluster member and the streams to and from it.
 pub(crate) struct Peer {
     pub link: Arc<Link>,
     streams: Streams,
@@ -21,7 +21,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Starts to talk to a member.
+    /// Starts the stream readers and the prober for a member.
     pub fn start(link: Arc<Link>) -> Arc<Self> {
         let peer = Arc::new(Self {
             link,
@@ -40,25 +40,26 @@ impl Peer {
         peer
     }
 
-    /// Sends by the best way there is; never waits.
+    /// Sends a message on the best available channel. Never blocks.
     pub fn send(&self, message: Message) {
         if self.is_paused() {
             return;
         }
         match self.streams.send(message, Instant::now) {
-            Sent::Waits(_) => {}
-            Sent::Full(kind, message) => self.link.dropped(&message, &kind.to_string()),
-            Sent::Alone(message) => self.link.post(message),
+            Sent::Queued(_) => {}
+            Sent::Full(kind, message) => self.link.report_dropped(&message, &kind.to_string()),
+            Sent::NoStream(message) => self.link.post(message),
         }
     }
 
-    /// The member opened a stream: what is sent from now on goes there. An older connection of that kind is closed.
+    /// Attaches a stream that the member has opened, and closes the previous one of that kind.
+    /// Returns its outbox.
     pub fn attach(&self, kind: StreamKind) -> Arc<Outbox> {
         let config = &self.link.shared.config;
-        let (most, bytes) = (config.stream_queue, config.stream_queue_bytes);
-        let outbox = Arc::new(Outbox::new(most, bytes, Instant::now()));
+        let (capacity, bytes) = (config.stream_queue, config.stream_queue_bytes);
+        let outbox = Arc::new(Outbox::new(capacity, bytes, Instant::now()));
         let old = self.streams.attach(kind, Arc::clone(&outbox));
-        let (from, to) = (config.id_text(), Hex(self.link.id));
+        let (from, to) = (config.id_hex(), Hex(self.link.id));
         tracing::info!(from = %from, to = %to, "stream-type" = %kind, "set message encoder");
         self.link.activity.activate();
         if let Some(old) = old {
@@ -70,14 +71,15 @@ impl Peer {
             "remote-peer-id" = %to,
             "established TCP streaming connection with remote peer"
         );
-        // Stopped while it was attached: nobody else would close it.
+        // The peer may have been stopped during the attach, in which case nothing else closes this
+        // outbox.
         if self.link.stop.is_cancelled() {
             outbox.close();
         }
         outbox
     }
 
-    /// We end a connection.
+    /// Closes a stream from this side.
     fn close_outbox(&self, kind: StreamKind, outbox: &Outbox) {
         let Some(lost) = outbox.close() else { return };
         if lost > 0 {
@@ -85,20 +87,20 @@ impl Peer {
         }
         tracing::warn!(
             "stream-writer-type" = %kind,
-            "local-member-id" = %self.link.shared.config.id_text(),
+            "local-member-id" = %self.link.shared.config.id_hex(),
             "remote-peer-id" = %Hex(self.link.id),
             "closed TCP streaming connection with remote peer"
         );
     }
 
-    /// A connection ended, or takes nothing any more.
-    pub fn lost_outbox(&self, kind: StreamKind, outbox: &Arc<Outbox>, cause: &str) {
-        if !self.streams.lose(kind, outbox) {
+    /// Handles a stream that has closed or stalled.
+    pub fn on_stream_lost(&self, kind: StreamKind, outbox: &Arc<Outbox>, cause: &str) {
+        if !self.streams.close_failed(kind, outbox) {
             return;
         }
         tracing::warn!(
             "stream-writer-type" = %kind,
-            "local-member-id" = %self.link.shared.config.id_text(),
+            "local-member-id" = %self.link.shared.config.id_hex(),
             "remote-peer-id" = %Hex(self.link.id),
             "lost TCP streaming connection with remote peer"
         );
@@ -108,17 +110,17 @@ impl Peer {
         self.link.shared.report_unreachable(self.link.id);
     }
 
-    /// Gives up connections that have taken nothing for too long.
+    /// Closes streams that have made no progress for the write timeout.
     pub fn drop_stuck(&self) {
         for kind in StreamKind::ALL {
             let limit = self.link.shared.config.write_timeout;
             if let Some(outbox) = self.streams.stuck(kind, limit, Instant::now()) {
-                self.lost_outbox(kind, &outbox, "i/o timeout");
+                self.on_stream_lost(kind, &outbox, "i/o timeout");
             }
         }
     }
 
-    /// Whether messages from and to the member are thrown away, for tests.
+    /// Returns whether messages from and to the member are being discarded, for tests.
     pub fn is_paused(&self) -> bool {
         self.paused.load(Ordering::Relaxed)
     }
@@ -127,7 +129,7 @@ impl Peer {
         self.paused.store(paused, Ordering::Relaxed);
     }
 
-    /// Closes the connections the member opened; it will open new ones.
+    /// Closes the streams that the member opened. It will open new ones.
     pub fn disconnect(&self) {
         for kind in StreamKind::ALL {
             if let Some(outbox) = self.streams.detach(kind) {
@@ -136,7 +138,7 @@ impl Peer {
         }
     }
 
-    /// Ends everything with the member.
+    /// Stops all communication with the member.
     pub fn stop(&self) {
         let id = Hex(self.link.id);
         tracing::info!("remote-peer-id" = %id, "stopping remote peer");

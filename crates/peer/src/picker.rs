@@ -1,10 +1,10 @@
-//! Which of a member's URLs is used.
+//! Peer URL selection.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::PeerUrl;
 
-/// The URLs of one member: the one in use stays until it fails.
+/// The URLs of one member. The current URL is used until it fails.
 #[derive(Debug)]
 pub struct Picker {
     state: Mutex<State>,
@@ -17,7 +17,7 @@ struct State {
 }
 
 impl Picker {
-    /// For URLs in the order of their texts. Those that cannot be parsed are left out.
+    /// Creates a picker over `urls` in lexicographic order. Invalid URLs are logged and skipped.
     pub fn new(urls: &[String]) -> Self {
         Self {
             state: Mutex::new(State {
@@ -31,20 +31,20 @@ impl Picker {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts again with new URLs.
+    /// Replaces the URLs and restarts from the first.
     pub fn update(&self, urls: &[String]) {
         let mut state = self.lock();
         state.urls = parse(urls);
         state.picked = 0;
     }
 
-    /// The URL to use now.
+    /// Returns the current URL.
     pub fn pick(&self) -> Option<PeerUrl> {
         let state = self.lock();
         state.urls.get(state.picked).cloned()
     }
 
-    /// Turns to the next one, unless somebody did already.
+    /// Advances to the next URL, unless another caller has already moved on from `url`.
     pub fn unreachable(&self, url: &PeerUrl) {
         let mut state = self.lock();
         if state.urls.get(state.picked) == Some(url) {
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failed_urls_are_left_in_turn_and_only_once() {
+    fn rotates_once_per_failed_url() {
         let urls = [
             "http://b:1".to_owned(),
             "http://a:1".to_owned(),
@@ -83,7 +83,7 @@ mod tests {
         picker.unreachable(&a);
         let b = picker.pick().unwrap();
         assert_eq!(b.as_str(), "http://b:1");
-        // A second user of the failed one must not turn back to it.
+        // A second failure report for the same URL must not rotate back to it.
         picker.unreachable(&a);
         assert_eq!(picker.pick(), Some(b.clone()));
         picker.unreachable(&b);

@@ -1,4 +1,4 @@
-//! Messages sent one by one, for members without a stream.
+//! Pipeline: sends messages by individual `POST`s when no stream is available.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,13 +13,14 @@ use crate::client::{self, SendError};
 use crate::headers;
 use crate::link::Link;
 
-/// How long the answer to a message may take. A follower keeps a proposal while it looks for a leader.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Longest answer that is read.
-const MAX_ANSWER: usize = 64 << 10;
+/// Timeout of a `POST /raft`. It is long because a follower holds a proposal while it has no
+/// leader.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum size of a response body.
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
-/// Posts what waits until nothing does.
-pub(crate) async fn work(link: Arc<Link>) {
+/// Posts queued messages until the queue is empty.
+pub(crate) async fn run_worker(link: Arc<Link>) {
     while let Some(message) = link.posts.next() {
         let sent = tokio::select! {
             sent = post(&link, &message) => sent,
@@ -33,7 +34,7 @@ pub(crate) async fn work(link: Arc<Link>) {
             Err(error) => {
                 link.activity
                     .deactivate("write", "pipeline", &error.to_string());
-                link.lost(&message);
+                link.report_lost(&message);
                 if matches!(error, SendError::Removed) {
                     link.shared.removed();
                 }
@@ -56,22 +57,22 @@ async fn post(link: &Link, message: &Message) -> Result<usize, SendError> {
     let fetched = link
         .shared
         .http
-        .fetch(&url, "/raft", request, ANSWER_TIMEOUT, MAX_ANSWER)
+        .fetch(&url, "/raft", request, RESPONSE_TIMEOUT, MAX_RESPONSE_BYTES)
         .await;
-    let answer = match fetched {
-        Ok(answer) => answer,
+    let response = match fetched {
+        Ok(response) => response,
         Err(error) => {
             link.picker.unreachable(&url);
             return Err(SendError::Io(error));
         }
     };
-    check_answer(link, answer.status(), answer.body())
+    check_response(link, response.status(), response.body())
         .map(|()| length)
         .inspect_err(|_| link.picker.unreachable(&url))
 }
 
-/// What the status of an answer to a message or snapshot says.
-pub(crate) fn check_answer(link: &Link, status: StatusCode, body: &[u8]) -> Result<(), SendError> {
+/// Interprets the response to a posted message or snapshot.
+pub(crate) fn check_response(link: &Link, status: StatusCode, body: &[u8]) -> Result<(), SendError> {
     let body = String::from_utf8_lossy(body);
     let text = body.strip_suffix('\n').unwrap_or(&body);
     match status {
@@ -92,7 +93,7 @@ pub(crate) fn check_answer(link: &Link, status: StatusCode, body: &[u8]) -> Resu
 
 pub(crate) fn log_incompatible(link: &Link) {
     tracing::warn!(
-        "local-member-id" = %link.shared.config.id_text(),
+        "local-member-id" = %link.shared.config.id_hex(),
         "remote-peer-id" = %Hex(link.id),
         error = %SendError::Incompatible,
         "request sent was ignored by remote peer due to server version incompatibility"
@@ -103,8 +104,8 @@ pub(crate) fn log_cluster_mismatch(link: &Link, remote_cluster: &str) {
     tracing::warn!(
         "remote-peer-id" = %Hex(link.id),
         "remote-peer-cluster-id" = remote_cluster,
-        "local-member-id" = %link.shared.config.id_text(),
-        "local-member-cluster-id" = %link.shared.config.cluster_text(),
+        "local-member-id" = %link.shared.config.id_hex(),
+        "local-member-cluster-id" = %link.shared.config.cluster_id_hex(),
         error = %SendError::ClusterMismatch,
         "request sent was ignored by remote peer due to cluster ID mismatch"
     );

@@ -1,11 +1,11 @@
-//! Messages that wait for a `POST` of their own.
+//! Pipeline queue: messages waiting for their own `POST`.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use api::raftpb::Message;
 
-/// The queue, and how many take from it.
+/// The pipeline's queue and its worker count.
 #[derive(Debug)]
 pub struct Posts {
     capacity: usize,
@@ -20,21 +20,22 @@ struct State {
     closed: bool,
 }
 
-/// What a push came to.
+/// The result of [`Posts::push`].
 #[derive(Debug)]
 pub enum Posted {
-    /// It waits for one of the workers.
-    Waits,
-    /// It waits for another worker, who has to be started: it calls [`Posts::next`] until there is nothing.
-    Starts,
-    /// No room; it is dropped.
+    /// The message is queued for a running worker.
+    Queued,
+    /// The message is queued, and the caller must start a worker that calls [`Posts::next`] until
+    /// it returns `None`.
+    NeedsWorker,
+    /// The queue is full; the message is to be dropped.
     Full(Box<Message>),
-    /// Nothing is sent any more.
+    /// The queue is closed.
     Closed,
 }
 
 impl Posts {
-    /// A queue for so many messages, sent by so many workers.
+    /// Creates a queue for `capacity` messages and at most `workers` workers.
     pub fn new(capacity: usize, workers: usize) -> Self {
         Self {
             capacity,
@@ -44,7 +45,7 @@ impl Posts {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing in here panics half-way through a change.
+        // No update panics halfway, so a poisoned lock is still consistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -60,12 +61,12 @@ impl Posts {
         state.queue.push_back(message);
         if state.workers < self.workers {
             state.workers += 1;
-            return Posted::Starts;
+            return Posted::NeedsWorker;
         }
-        Posted::Waits
+        Posted::Queued
     }
 
-    /// The next message to post; a worker that gets none ends.
+    /// Returns the next message to post. A worker that gets `None` must exit.
     pub fn next(&self) -> Option<Message> {
         let mut state = self.lock();
         let next = state.queue.pop_front();
@@ -75,7 +76,7 @@ impl Posts {
         next
     }
 
-    /// Forgets what waits, and takes nothing more.
+    /// Drops the queued messages and rejects further ones.
     pub fn close(&self) {
         let mut state = self.lock();
         state.closed = true;
@@ -88,18 +89,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn workers_come_while_there_is_room_for_them_and_go_when_nothing_waits() {
+    fn workers_start_up_to_the_limit_and_exit_when_idle() {
         let posts = Posts::new(3, 2);
         let post = || posts.push(Message::default());
-        assert!(matches!(post(), Posted::Starts));
-        assert!(matches!(post(), Posted::Starts));
-        assert!(matches!(post(), Posted::Waits));
+        assert!(matches!(post(), Posted::NeedsWorker));
+        assert!(matches!(post(), Posted::NeedsWorker));
+        assert!(matches!(post(), Posted::Queued));
         assert!(matches!(post(), Posted::Full(_)));
         for _ in 0..3 {
             assert!(posts.next().is_some());
         }
         assert!(posts.next().is_none());
-        assert!(matches!(post(), Posted::Starts));
+        assert!(matches!(post(), Posted::NeedsWorker));
         posts.close();
         assert!(posts.next().is_none());
         assert!(matches!(post(), Posted::Closed));

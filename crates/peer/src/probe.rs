@@ -1,4 +1,4 @@
-//! Regular questions to a member whether it lives and what time it has.
+//! Peer prober: periodically checks a peer's health and clock drift.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -13,46 +13,46 @@ use crate::client;
 use crate::link::Link;
 use crate::text;
 
-/// Pause between looks at what the probes found, when all was well, and
-const CHECK_HEALTHY: Duration = Duration::from_secs(30);
-/// when it was not; also before the first.
-const CHECK_UNHEALTHY: Duration = Duration::from_secs(5);
-/// Clocks that differ by more are worth a warning.
-const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_secs(1);
-/// How long an answer may take.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-const MAX_ANSWER: usize = 4096;
-/// etcd probes over both its connection pools; we have one.
+/// Interval between status reports while the peer is healthy.
+const HEALTHY_REPORT_INTERVAL: Duration = Duration::from_secs(30);
+/// Interval between status reports while the peer is unhealthy, and before the first report.
+const UNHEALTHY_REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// Clock drift above which a warning is logged.
+const MAX_CLOCK_DRIFT: Duration = Duration::from_secs(1);
+/// Timeout of one probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_RESPONSE_BYTES: usize = 4096;
+/// The pool name in log lines. etcd probes over both of its connection pools; Stele has one.
 const ROUND_TRIPPER: &str = "ROUND_TRIPPER_RAFT_MESSAGE";
 
-/// What the probes found.
+/// The results of the probes so far.
 #[derive(Debug)]
 struct Status {
-    /// Why the last one failed; at first, that there was none.
+    /// Why the last probe failed; an empty string before the first probe.
     failure: Option<String>,
-    /// Smoothed over about eight probes.
+    /// Round-trip time, smoothed over about eight probes.
     round_trip: Duration,
-    /// How far our clock is from theirs.
-    clock_difference: Duration,
+    /// Absolute difference between the local clock and the peer's.
+    clock_drift: Duration,
 }
 
 impl Status {
-    fn record(&mut self, took: Duration, sent: SystemTime, theirs: SystemTime) {
+    fn record(&mut self, elapsed: Duration, sent: SystemTime, remote_time: SystemTime) {
         self.failure = None;
         self.round_trip = if self.round_trip.is_zero() {
-            took
+            elapsed
         } else {
-            self.round_trip * 7 / 8 + took / 8
+            self.round_trip * 7 / 8 + elapsed / 8
         };
-        let ours = sent + took;
-        let difference = ours
-            .duration_since(theirs)
+        let local_time = sent + elapsed;
+        let difference = local_time
+            .duration_since(remote_time)
             .unwrap_or_else(|behind| behind.duration());
-        self.clock_difference = difference.saturating_sub(self.round_trip / 2);
+        self.clock_drift = difference.saturating_sub(self.round_trip / 2);
     }
 }
 
-/// Probes a member until it is given up.
+/// Probes a peer until its link is closed.
 pub(crate) async fn run(link: Arc<Link>) {
     let stop = link.stop.clone();
     tokio::select! {
@@ -62,56 +62,56 @@ pub(crate) async fn run(link: Arc<Link>) {
 }
 
 async fn probe(link: &Link) {
-    let every = link.shared.config.probe_interval;
-    let mut ticks = interval_at(Instant::now() + every, every);
+    let interval = link.shared.config.probe_interval;
+    let mut ticks = interval_at(Instant::now() + interval, interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut status = Status {
         failure: Some(String::new()),
         round_trip: Duration::ZERO,
-        clock_difference: Duration::ZERO,
+        clock_drift: Duration::ZERO,
     };
-    let mut check = std::pin::pin!(sleep(CHECK_UNHEALTHY));
+    let mut check = std::pin::pin!(sleep(UNHEALTHY_REPORT_INTERVAL));
     loop {
         tokio::select! {
-            _ = ticks.tick() => match ask(link).await {
-                Ok((took, sent, theirs)) => status.record(took, sent, theirs),
+            _ = ticks.tick() => match probe_once(link).await {
+                Ok((elapsed, sent, remote_time)) => status.record(elapsed, sent, remote_time),
                 Err(error) => status.failure = Some(error),
             },
             () = &mut check => {
-                let pause = report(link, &status);
-                check.as_mut().reset(Instant::now() + pause);
+                let delay = report(link, &status);
+                check.as_mut().reset(Instant::now() + delay);
             }
         }
     }
 }
 
-/// One probe: how long it took, when it began, and the member's time.
-async fn ask(link: &Link) -> Result<(Duration, SystemTime, SystemTime), String> {
+/// Sends one probe. Returns its duration, its start time and the peer's time.
+async fn probe_once(link: &Link) -> Result<(Duration, SystemTime, SystemTime), String> {
     let url = link.picker.pick().ok_or("peer has no URL")?;
     let request = Request::new(client::full(Bytes::new()));
     let (start, sent) = (Instant::now(), SystemTime::now());
-    let answer = link
+    let response = link
         .shared
         .http
-        .fetch(&url, "/raft/probing", request, ANSWER_TIMEOUT, MAX_ANSWER)
+        .fetch(&url, "/raft/probing", request, PROBE_TIMEOUT, MAX_RESPONSE_BYTES)
         .await
         .map_err(|error| error.to_string())?;
-    let took = start.elapsed();
-    if answer.status() != StatusCode::OK {
-        return Err(format!("unexpected http status {}", answer.status()));
+    let elapsed = start.elapsed();
+    if response.status() != StatusCode::OK {
+        return Err(format!("unexpected http status {}", response.status()));
     }
-    let body: Value = serde_json::from_slice(answer.body()).map_err(|error| error.to_string())?;
-    let theirs = body
+    let body: Value = serde_json::from_slice(response.body()).map_err(|error| error.to_string())?;
+    let remote_time = body
         .get("Now")
         .and_then(Value::as_str)
         .and_then(text::parse_timestamp);
-    Ok((took, sent, theirs.ok_or("no time in the answer")?))
+    Ok((elapsed, sent, remote_time.ok_or("missing timestamp in the response")?))
 }
 
-/// Says what is wrong; the pause until the next look.
+/// Logs any problem and reports the round-trip time. Returns the delay until the next report.
 fn report(link: &Link, status: &Status) -> Duration {
     let (id, rtt) = (Hex(link.id), GoDuration(status.round_trip));
-    let pause = if let Some(error) = &status.failure {
+    let delay = if let Some(error) = &status.failure {
         tracing::warn!(
             "round-tripper-name" = ROUND_TRIPPER,
             "remote-peer-id" = %id,
@@ -119,21 +119,21 @@ fn report(link: &Link, status: &Status) -> Duration {
             error,
             "prober detected unhealthy status"
         );
-        CHECK_UNHEALTHY
+        UNHEALTHY_REPORT_INTERVAL
     } else {
-        CHECK_HEALTHY
+        HEALTHY_REPORT_INTERVAL
     };
-    if status.clock_difference > MAX_CLOCK_DIFFERENCE {
+    if status.clock_drift > MAX_CLOCK_DRIFT {
         tracing::warn!(
             "round-tripper-name" = ROUND_TRIPPER,
             "remote-peer-id" = %id,
-            "clock-drift" = %GoDuration(status.clock_difference),
+            "clock-drift" = %GoDuration(status.clock_drift),
             rtt = %rtt,
             "prober found high clock drift"
         );
     }
     link.shared.observer.round_trip(link.id, status.round_trip);
-    pause
+    delay
 }
 
 #[cfg(test)]
@@ -141,24 +141,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clocks_are_compared_at_the_middle_of_the_way() {
+    fn clock_drift_discounts_half_the_round_trip() {
         let mut status = Status {
             failure: Some(String::new()),
             round_trip: Duration::ZERO,
-            clock_difference: Duration::ZERO,
+            clock_drift: Duration::ZERO,
         };
         let sent = SystemTime::UNIX_EPOCH + Duration::from_secs(1000);
-        let took = Duration::from_millis(80);
-        // Their clock is right: they answered half-way.
-        status.record(took, sent, sent + took / 2);
+        let elapsed = Duration::from_millis(80);
+        // The peer's clock is correct, and it responded halfway through the round trip.
+        status.record(elapsed, sent, sent + elapsed / 2);
         assert_eq!(
-            (status.round_trip, status.clock_difference),
-            (took, Duration::ZERO)
+            (status.round_trip, status.clock_drift),
+            (elapsed, Duration::ZERO)
         );
         assert_eq!(status.failure, None);
-        status.record(took, sent, sent + Duration::from_secs(5));
+        status.record(elapsed, sent, sent + Duration::from_secs(5));
         assert_eq!(
-            status.clock_difference,
+            status.clock_drift,
             Duration::from_millis(5000 - 80 - 40)
         );
         status.record(Duration::from_millis(160), sent, sent);

@@ -1,4 +1,4 @@
-//! Another member's messages, on a connection we opened.
+//! Stream reader: receives a peer's messages on a connection that this member opened.
 
 use std::sync::Arc;
 
@@ -17,24 +17,24 @@ use crate::peer::Peer;
 use crate::shared::{Rejected, kind_name};
 use crate::{PeerUrl, headers, pipeline};
 
-/// Longest refusal that is read.
-const MAX_REFUSAL: usize = 64 << 10;
-/// The first release with both streams.
+/// Maximum size of an error response's body.
+const MAX_ERROR_BODY_BYTES: usize = 64 << 10;
+/// The first release that supports both streams.
 const FIRST_WITH_STREAMS: Version = Version::new(2, 1, 0);
 
 /// How a stream ended.
 #[derive(Debug)]
-enum End {
-    /// The member closed it in good order.
+enum StreamEnd {
+    /// The peer closed the stream cleanly.
     Eof,
     Broken(String),
     Codec(CodecError),
 }
 
-/// Keeps a stream from the member open until the member is given up.
+/// Keeps a stream from the peer open, redialling until its link is closed.
 pub(crate) async fn run(peer: Arc<Peer>, kind: StreamKind) {
     let link = &peer.link;
-    let (local, remote) = (link.shared.config.id_text(), Hex(link.id));
+    let (local, remote) = (link.shared.config.id_hex(), Hex(link.id));
     tracing::info!(
         "stream-reader-type" = %kind,
         "local-member-id" = %local,
@@ -85,7 +85,7 @@ async fn attempt(peer: &Peer, kind: StreamKind) {
     }
 }
 
-/// One connection. An error if the stream could not be opened.
+/// Runs one connection. Returns an error only if the stream could not be opened.
 async fn stream(peer: &Peer, kind: StreamKind, url: &PeerUrl) -> Result<(), SendError> {
     let shared = &peer.link.shared;
     let (http, config) = (&shared.http, &shared.config);
@@ -98,12 +98,12 @@ async fn stream(peer: &Peer, kind: StreamKind, url: &PeerUrl) -> Result<(), Send
     request
         .headers_mut()
         .insert(headers::RAFT_TO, headers::value(&Hex(peer.link.id)));
-    let path = format!("/raft/stream/{}/{}", kind.name(), shared.config.id_text());
-    client::address(&mut request, url, &path).map_err(SendError::Io)?;
+    let path = format!("/raft/stream/{}/{}", kind.name(), shared.config.id_hex());
+    client::set_target(&mut request, url, &path).map_err(SendError::Io)?;
 
-    // The connection works as long as this task drives it.
+    // The connection makes progress only while this task polls it.
     let mut driver = std::pin::pin!(driver);
-    let mut driven = false;
+    let mut driver_done = false;
     let work = async {
         let response = sender
             .send_request(request)
@@ -117,13 +117,13 @@ async fn stream(peer: &Peer, kind: StreamKind, url: &PeerUrl) -> Result<(), Send
     loop {
         tokio::select! {
             result = &mut work => return result,
-            // Its errors reach the request or the body as well.
-            _ = &mut driver, if !driven => driven = true,
+            // Connection errors also surface through the request or the body.
+            _ = &mut driver, if !driver_done => driver_done = true,
         }
     }
 }
 
-/// Looks at the answer to a stream request; its body if the stream begins.
+/// Validates the response to a stream request and returns the stream body.
 async fn accept(peer: &Peer, response: Response<Incoming>) -> Result<Incoming, SendError> {
     let link = &peer.link;
     let (head, body) = response.into_parts();
@@ -135,16 +135,16 @@ async fn accept(peer: &Peer, response: Response<Incoming>) -> Result<Incoming, S
         StatusCode::OK => return Ok(body),
         StatusCode::GONE => return Err(SendError::Removed),
         StatusCode::NOT_FOUND => {
-            return Err(SendError::UnknownHere(format!(
+            return Err(SendError::UnknownToPeer(format!(
                 "peer {} failed to find local node {}",
                 Hex(link.id),
-                link.shared.config.id_text()
+                link.shared.config.id_hex()
             )));
         }
         StatusCode::PRECONDITION_FAILED => {}
         other => return Err(SendError::StreamStatus(other)),
     }
-    let body = client::collect(body, MAX_REFUSAL)
+    let body = client::collect(body, MAX_ERROR_BODY_BYTES)
         .await
         .map_err(SendError::Io)?;
     let body = String::from_utf8_lossy(&body);
@@ -154,8 +154,8 @@ async fn accept(peer: &Peer, response: Response<Incoming>) -> Result<Incoming, S
             Err(SendError::Incompatible)
         }
         headers::CLUSTER_MISMATCH => {
-            let theirs = headers::text(&head.headers, &headers::CLUSTER_ID);
-            pipeline::log_cluster_mismatch(link, theirs);
+            let remote_cluster = headers::text(&head.headers, &headers::CLUSTER_ID);
+            pipeline::log_cluster_mismatch(link, remote_cluster);
             Err(SendError::ClusterMismatch)
         }
         other => Err(SendError::Precondition(other.to_owned())),
@@ -165,7 +165,7 @@ async fn accept(peer: &Peer, response: Response<Incoming>) -> Result<Incoming, S
 /// Reads a stream until it ends.
 async fn read(peer: &Peer, kind: StreamKind, body: Incoming) {
     let link = &peer.link;
-    let (local, remote) = (link.shared.config.id_text(), Hex(link.id));
+    let (local, remote) = (link.shared.config.id_hex(), Hex(link.id));
     link.activity.activate();
     tracing::info!(
         "stream-reader-type" = %kind,
@@ -175,9 +175,9 @@ async fn read(peer: &Peer, kind: StreamKind, body: Incoming) {
     );
     let end = read_frames(peer, kind, body).await;
     let error = match &end {
-        End::Eof => "EOF".to_owned(),
-        End::Broken(error) => error.clone(),
-        End::Codec(error) => error.to_string(),
+        StreamEnd::Eof => "EOF".to_owned(),
+        StreamEnd::Broken(error) => error.clone(),
+        StreamEnd::Codec(error) => error.to_string(),
     };
     tracing::warn!(
         "stream-reader-type" = %kind,
@@ -186,45 +186,45 @@ async fn read(peer: &Peer, kind: StreamKind, body: Incoming) {
         error,
         "lost TCP streaming connection with remote peer"
     );
-    if !matches!(end, End::Eof) {
+    if !matches!(end, StreamEnd::Eof) {
         link.activity.deactivate("read", &kind.to_string(), &error);
         link.shared.observer.receive_failed(link.id);
     }
 }
 
-async fn read_frames(peer: &Peer, kind: StreamKind, mut body: Incoming) -> End {
+async fn read_frames(peer: &Peer, kind: StreamKind, mut body: Incoming) -> StreamEnd {
     let config = &peer.link.shared.config;
     let mut decoder = StreamDecoder::new(kind, peer.link.id, config.id);
     loop {
         let data = match body.frame().await {
-            None if decoder.is_between_frames() => return End::Eof,
-            None => return End::Broken("unexpected EOF".to_owned()),
-            Some(Err(error)) => return End::Broken(error_text(&error)),
+            None if decoder.is_between_frames() => return StreamEnd::Eof,
+            None => return StreamEnd::Broken("unexpected EOF".to_owned()),
+            Some(Err(error)) => return StreamEnd::Broken(error_text(&error)),
             Some(Ok(frame)) => frame.into_data().unwrap_or_default(),
         };
         decoder.push(&data);
-        let end = take_all(peer, &mut decoder);
+        let end = deliver_frames(peer, &mut decoder);
         peer.link.shared.flush();
         if let Err(error) = end {
-            return End::Codec(error);
+            return StreamEnd::Codec(error);
         }
     }
 }
 
-/// Hands over the frames that are complete.
-fn take_all(peer: &Peer, decoder: &mut StreamDecoder) -> Result<(), CodecError> {
+/// Delivers all complete frames.
+fn deliver_frames(peer: &Peer, decoder: &mut StreamDecoder) -> Result<(), CodecError> {
     while let Some(frame) = decoder.decode()? {
-        take(peer, frame);
+        deliver_frame(peer, frame);
     }
     Ok(())
 }
 
-/// Hands one frame to the member.
-fn take(peer: &Peer, frame: Frame) {
+/// Delivers one frame to the sink.
+fn deliver_frame(peer: &Peer, frame: Frame) {
     let link = &peer.link;
     let observer = &link.shared.observer;
     let Some(message) = frame.message else {
-        // Raft's own heartbeats are messages.
+        // A link heartbeat. Raft's own heartbeats are ordinary messages.
         if failpoint::on!(raftDropHeartbeat) {
             return;
         }
@@ -236,13 +236,13 @@ fn take(peer: &Peer, frame: Frame) {
         return;
     }
     let (kind, from) = (message.r#type, message.from);
-    match link.shared.collect(message) {
+    match link.shared.enqueue(message) {
         Ok(()) => {}
         Err(Rejected::Raft(consensus::StepError::Full)) => {
             if link.activity.may_log_drop() {
                 tracing::warn!(
                     "message-type" = kind_name(kind),
-                    "local-member-id" = %link.shared.config.id_text(),
+                    "local-member-id" = %link.shared.config.id_hex(),
                     from = %Hex(from),
                     "remote-peer-active" = link.activity.since().is_some(),
                     "dropped internal Raft message since receiving buffer is full (overloaded network)"

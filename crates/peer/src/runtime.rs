@@ -1,4 +1,4 @@
-//! The threads of the transport.
+//! Tokio runtime of the peer transport.
 
 use std::future::Future;
 use std::io;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
 
-/// The threads that talk to other members, called `peer`. Everything that is made for them ends with them.
+/// The `peer` threads. All tasks spawned on them stop when the runtime does.
 #[derive(Debug)]
 pub struct PeerRuntime {
     handle: Handle,
@@ -16,7 +16,7 @@ pub struct PeerRuntime {
 }
 
 impl PeerRuntime {
-    /// Starts so many threads.
+    /// Starts a runtime with `threads` worker threads.
     pub fn start(threads: usize) -> io::Result<Self> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(threads.max(1))
@@ -29,23 +29,24 @@ impl PeerRuntime {
         })
     }
 
-    /// How many threads suit this machine: half of its cores, at most four.
+    /// Returns the default thread count: half the cores, between one and four.
     pub fn default_threads() -> usize {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         (cores / 2).clamp(1, 4)
     }
 
-    /// For whatever else should run on these threads.
+    /// Returns a handle for spawning other tasks on these threads.
     pub fn handle(&self) -> &Handle {
         &self.handle
     }
 
-    /// Runs a future and waits for it. Not to be called from a runtime.
+    /// Runs a future to completion. Must not be called from within a runtime.
     pub fn block_on<F: Future>(&self, future: F) -> F::Output {
         self.handle.block_on(future)
     }
 
-    /// Ends the threads, waiting for what blocks at most for `limit`. Not to be called from a runtime.
+    /// Shuts the runtime down, waiting at most `limit` for blocking tasks. Must not be called from
+    /// within a runtime.
     pub fn stop(&self, limit: Duration) {
         let runtime = self
             .runtime
@@ -71,7 +72,7 @@ impl Drop for PeerRuntime {
     }
 }
 
-/// Runs a future on a runtime; dropping the result's future stops it.
+/// Runs a future on another runtime. Dropping the returned future aborts it.
 pub(crate) async fn run_on<T: Send + 'static>(
     handle: &Handle,
     future: impl Future<Output = T> + Send + 'static,
@@ -83,6 +84,6 @@ pub(crate) async fn run_on<T: Send + 'static>(
         }
     }
     let mut task = Abort(handle.spawn(future));
-    // Fails when the runtime ends meanwhile.
+    // Fails if the runtime shuts down first.
     (&mut task.0).await.ok()
 }

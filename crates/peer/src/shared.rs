@@ -1,4 +1,4 @@
-//! What all parts of a transport know.
+//! State shared by all parts of a transport.
 
 use std::sync::{Arc, OnceLock};
 
@@ -9,10 +9,10 @@ use http::HeaderMap;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-use crate::client::Http;
+use crate::client::HttpPool;
 use crate::{BoxError, Config, Observer, Sink, SnapshotFile, headers};
 
-/// Why a message of another member goes nowhere. The texts are etcd's.
+/// Why an incoming message was rejected. The messages are etcd's.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Rejected {
     #[error("cannot process message from removed member")]
@@ -23,21 +23,21 @@ pub(crate) enum Rejected {
     Raft(#[from] StepError),
 }
 
-/// The member's end of the transport.
-pub(crate) struct Shared {
+/// The transport's configuration, HTTP client and connection to the local member.
+pub(crate) struct TransportContext {
     pub config: Config,
     pub headers: HeaderMap,
-    pub http: Http,
+    pub http: HttpPool,
     pub observer: Arc<dyn Observer>,
     pub runtime: Handle,
     pub stop: CancellationToken,
     sink: OnceLock<Arc<dyn Sink>>,
 }
 
-impl Shared {
-    pub fn new(config: Config, http: Http, observer: Arc<dyn Observer>, runtime: Handle) -> Self {
+impl TransportContext {
+    pub fn new(config: Config, http: HttpPool, observer: Arc<dyn Observer>, runtime: Handle) -> Self {
         Self {
-            headers: headers::own(&config),
+            headers: headers::for_requests(&config),
             config,
             http,
             observer,
@@ -47,7 +47,7 @@ impl Shared {
         }
     }
 
-    /// Connects the member; only the first one counts.
+    /// Sets the sink. Only the first call has an effect.
     pub fn connect(&self, sink: Arc<dyn Sink>) {
         if self.sink.set(sink).is_err() {
             tracing::error!("a transport was connected twice");
@@ -70,7 +70,7 @@ impl Shared {
         self.sink.get().is_some_and(|sink| sink.is_removed(id))
     }
 
-    /// Another member says that this one is none.
+    /// Reports that, according to a peer, this member was removed.
     pub fn removed(&self) {
         if let Some(sink) = self.sink.get() {
             sink.removed();
@@ -84,26 +84,26 @@ impl Shared {
         }
     }
 
-    /// Hands a message to raft, if it is for us and from a member.
+    /// Passes a message to Raft, if it is addressed to this member and its sender was not removed.
     pub fn process(&self, message: Message) -> Result<(), Rejected> {
-        let result = self.collect(message);
+        let result = self.enqueue(message);
         self.flush();
         result
     }
 
-    /// Lets raft act on what was collected.
+    /// Lets Raft process the enqueued messages.
     pub fn flush(&self) {
         if let Some(sink) = self.sink.get() {
             sink.flush();
         }
     }
 
-    /// As [`Self::process`], for one of several messages; [`Self::flush`] must follow.
-    pub fn collect(&self, message: Message) -> Result<(), Rejected> {
+    /// Like [`Self::process`], for one message of a batch. [`Self::flush`] must follow.
+    pub fn enqueue(&self, message: Message) -> Result<(), Rejected> {
         let Some(sink) = self.sink.get() else {
             return Err(StepError::Stopped(consensus::Stopped).into());
         };
-        let id = self.config.id_text();
+        let id = self.config.id_hex();
         if sink.is_removed(message.from) {
             tracing::warn!(
                 "local-member-id" = %id,
@@ -124,12 +124,12 @@ impl Shared {
     }
 }
 
-/// The type of a message as etcd's log names it.
+/// Returns a message's type name, as in etcd's log.
 pub(crate) fn type_name(message: &Message) -> String {
     kind_name(message.r#type)
 }
 
-/// The same for a message that is gone.
+/// Returns the name of a numeric message type, as in etcd's log.
 pub(crate) fn kind_name(kind: i32) -> String {
     MessageType::try_from(kind).map_or_else(|_| kind.to_string(), |kind| format!("{kind:?}"))
 }

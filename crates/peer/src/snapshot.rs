@@ -1,4 +1,4 @@
-//! A snapshot on its way to a member that is too far behind for the log.
+//! Snapshot sender: transfers the database to a follower that needs compacted entries.
 
 use std::fmt;
 use std::io::{self, Read};
@@ -11,32 +11,32 @@ use gotext::Hex;
 use http::{HeaderValue, Method, Request, header};
 use tokio::sync::mpsc;
 
-use crate::client::{self, OutBody, SendError, error_text};
+use crate::client::{self, RequestBody, SendError, error_text};
 use crate::codec;
 use crate::link::Link;
-use crate::pipeline::check_answer;
+use crate::pipeline::check_response;
 use crate::text;
 
-/// Bytes read from the database at once.
-const PIECE: usize = 256 << 10;
-/// Pieces between the thread that reads and the connection.
-const PIECES: usize = 4;
-/// How long a write may be stuck. etcd waits for ever.
+/// Size of each read from the database.
+const CHUNK_BYTES: usize = 256 << 10;
+/// Maximum number of chunks queued between the reader thread and the connection.
+const MAX_QUEUED_CHUNKS: usize = 4;
+/// How long a write may block. etcd has no timeout here.
 const WRITE_TIMEOUT: Duration = Duration::from_mins(1);
-/// How long the body of the answer may take.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-const MAX_ANSWER: usize = 64 << 10;
+/// Timeout for reading the response body.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
-/// The state of the member for one that needs it.
+/// A snapshot to send to a follower.
 pub struct SnapshotToSend {
-    /// A `MsgSnap` with the position of `database` and the members at that point.
+    /// A `MsgSnap` with the position of `database` and the conf state at that position.
     pub message: Message,
-    /// The database file, whose consistent index is the snapshot's. Read on a thread where blocking is allowed.
+    /// The database file, whose consistent index is the snapshot index. Read on a blocking thread.
     pub database: Box<dyn Read + Send>,
-    /// Its length in bytes; if it turns out otherwise, the transfer fails.
+    /// The length of `database` in bytes. The transfer fails if the actual length differs.
     pub length: u64,
-    /// Dropped when the receiver does not need the log behind the snapshot any more: 30 s after it has been sent, or at
-    /// once if that failed.
+    /// A guard that is dropped when the follower no longer needs the log after the snapshot: 30 s
+    /// after the transfer, or immediately if it failed.
     pub hold: Box<dyn Send>,
 }
 
@@ -49,7 +49,7 @@ impl fmt::Debug for SnapshotToSend {
     }
 }
 
-/// Sends a snapshot and reports how that ended.
+/// Sends a snapshot and reports the outcome.
 pub(crate) async fn send(link: Arc<Link>, snapshot: SnapshotToSend) {
     let SnapshotToSend {
         message,
@@ -61,11 +61,11 @@ pub(crate) async fn send(link: Arc<Link>, snapshot: SnapshotToSend) {
         .snapshot
         .as_ref()
         .map_or(0, |snapshot| snapshot.metadata.index);
-    // What is logged counts the message, too.
+    // The logged size includes the message.
     let bytes = length + prost::Message::encoded_len(&message) as u64;
     let (to, size) = (Hex(link.id), text::size(bytes));
     let observer = &link.shared.observer;
-    let from = link.shared.config.id_text();
+    let from = link.shared.config.id_hex();
     tracing::info!(%from, %to, bytes, size, "sending merged snapshot");
     tracing::info!("snapshot-index" = index, "remote-peer-id" = %to, bytes, size, "sending database snapshot");
     observer.snapshot_sending(link.id);
@@ -95,7 +95,7 @@ pub(crate) async fn send(link: Arc<Link>, snapshot: SnapshotToSend) {
             );
             link.activity
                 .deactivate("post", "sendMsgSnap", &error.to_string());
-            link.lost(&message);
+            link.report_lost(&message);
             if error == SendError::Removed {
                 link.shared.removed();
             }
@@ -104,7 +104,7 @@ pub(crate) async fn send(link: Arc<Link>, snapshot: SnapshotToSend) {
     drop(hold);
 }
 
-/// One try; the number of bytes sent.
+/// Makes one transfer attempt and returns the number of bytes sent.
 async fn post(
     link: &Link,
     message: &Message,
@@ -115,13 +115,13 @@ async fn post(
     let mut head = BytesMut::new();
     codec::encode_message(message, &mut head);
     let total = head.len() + length as usize;
-    let (pieces, body) = mpsc::channel(PIECES);
-    let mut request = Request::new(OutBody::pieces(body));
+    let (chunks, body) = mpsc::channel(MAX_QUEUED_CHUNKS);
+    let mut request = Request::new(RequestBody::chunked(body));
     *request.method_mut() = Method::POST;
     request.headers_mut().clone_from(&link.shared.headers);
     let kind = HeaderValue::from_static("application/octet-stream");
     request.headers_mut().insert(header::CONTENT_TYPE, kind);
-    client::address(&mut request, &url, "/raft/snapshot").map_err(SendError::Io)?;
+    client::set_target(&mut request, &url, "/raft/snapshot").map_err(SendError::Io)?;
 
     let http = &link.shared.http;
     let opened = client::open(
@@ -138,24 +138,24 @@ async fn post(
     })?;
     let driving = tokio::spawn(driver);
     let head = head.freeze();
-    let reading = tokio::task::spawn_blocking(move || pump(head, database, length, &pieces));
+    let reading = tokio::task::spawn_blocking(move || stream_database(head, database, length, &chunks));
     let result = async {
         let response = sender
             .send_request(request)
             .await
             .map_err(|error| SendError::Io(client::ClientError::Io(error_text(&error))))?;
         let status = response.status();
-        let answer = client::collect(response.into_body(), MAX_ANSWER);
-        let answer = tokio::time::timeout(ANSWER_TIMEOUT, answer)
+        let response_body = client::collect(response.into_body(), MAX_RESPONSE_BYTES);
+        let response_body = tokio::time::timeout(RESPONSE_TIMEOUT, response_body)
             .await
             .unwrap_or(Ok(Bytes::new()))
             .map_err(SendError::Io)?;
-        check_answer(link, status, &answer)
+        check_response(link, status, &response_body)
     };
     let result = result.await;
-    // Also ends the thread that reads: nobody takes its pieces any more.
+    // This also stops the reader thread, by closing its channel.
     driving.abort();
-    // What went wrong here explains what went wrong there.
+    // A local read error is the root cause of the failed request, so report that instead.
     if result.is_err()
         && let Ok(Err(error)) = reading.await
         && error.kind() != io::ErrorKind::BrokenPipe
@@ -167,25 +167,25 @@ async fn post(
         .inspect_err(|_| link.picker.unreachable(&url))
 }
 
-/// Reads the database into the body of the request. The last piece says that nothing is missing.
-fn pump(
+/// Copies the database into the request body. A final empty chunk marks the body as complete.
+fn stream_database(
     head: Bytes,
     mut database: Box<dyn Read + Send>,
     length: u64,
-    pieces: &mpsc::Sender<io::Result<Bytes>>,
+    chunks: &mpsc::Sender<io::Result<Bytes>>,
 ) -> io::Result<()> {
-    let send = |piece| {
-        pieces
-            .blocking_send(Ok(piece))
+    let send = |chunk| {
+        chunks
+            .blocking_send(Ok(chunk))
             .map_err(|_| io::ErrorKind::BrokenPipe.into())
     };
     send(head)?;
-    let mut left = length;
-    while left > 0 {
-        let mut piece = BytesMut::zeroed(PIECE.min(usize::try_from(left).unwrap_or(PIECE)));
-        database.read_exact(&mut piece)?;
-        left -= piece.len() as u64;
-        send(piece.freeze())?;
+    let mut remaining = length;
+    while remaining > 0 {
+        let mut chunk = BytesMut::zeroed(CHUNK_BYTES.min(usize::try_from(remaining).unwrap_or(CHUNK_BYTES)));
+        database.read_exact(&mut chunk)?;
+        remaining -= chunk.len() as u64;
+        send(chunk.freeze())?;
     }
     if database.read(&mut [0])? != 0 {
         return Err(io::Error::other("the database is longer than announced"));

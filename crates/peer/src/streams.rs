@@ -1,4 +1,4 @@
-//! Which way a message takes to a member: by a stream that it has opened, or by itself.
+//! Channel selection: routes a message to one of a peer's streams or to the pipeline.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -8,21 +8,21 @@ use api::raftpb::{Message, MessageType};
 use crate::kind::StreamKind;
 use crate::outbox::{Outbox, Pushed};
 
-/// The connections that a member has opened to get our messages, by kind.
+/// The streams that a peer has opened to receive this member's messages, by kind.
 #[derive(Debug, Default)]
 pub struct Streams {
     outboxes: [Mutex<Option<Arc<Outbox>>>; 2],
 }
 
-/// What became of a message.
+/// The result of [`Streams::send`].
 #[derive(Debug)]
 pub enum Sent {
-    /// It waits for this stream.
-    Waits(StreamKind),
-    /// This stream has no room for it: it is dropped.
+    /// The message is queued on this stream.
+    Queued(StreamKind),
+    /// This stream's queue is full; the message is to be dropped.
     Full(StreamKind, Message),
-    /// There is no stream for it: it needs a `POST`.
-    Alone(Message),
+    /// No suitable stream is open; the message needs a `POST`.
+    NoStream(Message),
 }
 
 impl Streams {
@@ -32,7 +32,8 @@ impl Streams {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends by the best way there is; never waits. `now` is asked for the time if that matters.
+    /// Queues a message on the best available stream. Never blocks. `now` is called only if the
+    /// time is needed.
     pub fn send(&self, mut message: Message, now: impl Fn() -> Instant) -> Sent {
         let kind = message.r#type;
         let streams: &[StreamKind] = if kind == MessageType::MsgApp as i32 {
@@ -47,27 +48,29 @@ impl Streams {
                 continue;
             };
             match outbox.push(message, &now) {
-                Pushed::Ok => return Sent::Waits(*stream),
+                Pushed::Ok => return Sent::Queued(*stream),
                 Pushed::Full(message) => return Sent::Full(*stream, message),
                 Pushed::Closed(unsent) => message = unsent,
             }
         }
-        Sent::Alone(message)
+        Sent::NoStream(message)
     }
 
-    /// A stream was opened: what is sent from now on goes there. The caller closes the older one, which is returned.
+    /// Attaches a newly opened stream. Returns the previous one of that kind, which the caller must
+    /// close.
     pub fn attach(&self, kind: StreamKind, outbox: Arc<Outbox>) -> Option<Arc<Outbox>> {
         self.outbox(kind).replace(outbox)
     }
 
-    /// Forgets the stream of a kind; the caller closes it.
+    /// Detaches and returns the stream of a kind, which the caller must close.
     pub fn detach(&self, kind: StreamKind) -> Option<Arc<Outbox>> {
         self.outbox(kind).take()
     }
 
-    /// A connection ended, or takes nothing any more. Returns true if that is new: messages got lost then, some perhaps that
-    /// it had taken, and raft has to hear that the member is unreachable.
-    pub fn lose(&self, kind: StreamKind, outbox: &Arc<Outbox>) -> bool {
+    /// Detaches and closes a stream that has failed or stalled. Returns true if it was still open.
+    /// Messages may then have been lost, even ones already taken, so the caller must report the
+    /// peer as unreachable.
+    pub fn close_failed(&self, kind: StreamKind, outbox: &Arc<Outbox>) -> bool {
         let mut attached = self.outbox(kind);
         if attached
             .as_ref()
@@ -79,7 +82,8 @@ impl Streams {
         outbox.close().is_some()
     }
 
-    /// The stream of a kind if messages have waited there for longer than `limit` without any being taken.
+    /// Returns the stream of a kind if it has had messages queued for longer than `limit` without
+    /// progress.
     pub fn stuck(&self, kind: StreamKind, limit: Duration, now: Instant) -> Option<Arc<Outbox>> {
         let attached = self.outbox(kind).clone();
         attached.filter(|outbox| outbox.is_stuck(limit, now))

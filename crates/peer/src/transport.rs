@@ -1,4 +1,4 @@
-//! All other members.
+//! The transport and its registry of peers.
 
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -8,48 +8,49 @@ use std::{fmt, io};
 use api::raftpb::{Message, MessageType};
 use gotext::Hex;
 
-use crate::client::Http;
+use crate::client::HttpPool;
 use crate::io::{Acceptor, Dialer};
 use crate::link::Link;
 use crate::peer::Peer;
 use crate::runtime::PeerRuntime;
-use crate::server::{Listener, Listening, PeerServer};
-use crate::shared::{Shared, type_name};
+use crate::server::{Listener, ListenerHandle, PeerServer};
+use crate::shared::{TransportContext, type_name};
 use crate::snapshot::{self, SnapshotToSend};
 use crate::{Config, Observer, PeerApi, Sink};
 
-/// Remotes that are remembered. Real ones are as many as members; anybody can claim to be one.
+/// Maximum number of remotes. Legitimate ones are as few as the members, but any sender can claim
+/// to be one.
 const MAX_REMOTES: usize = 64;
-/// How often connections are looked at that take nothing.
-const STUCK_CHECK: Duration = Duration::from_secs(1);
+/// Interval between checks for stalled streams.
+const STUCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Who can be sent messages.
-pub(crate) struct Members {
-    shared: Arc<Shared>,
-    known: RwLock<Known>,
+/// The peers and remotes that messages can be sent to.
+pub(crate) struct PeerRegistry {
+    shared: Arc<TransportContext>,
+    known: RwLock<Destinations>,
 }
 
 #[derive(Default)]
-struct Known {
+struct Destinations {
     peers: HashMap<u64, Arc<Peer>>,
     remotes: HashMap<u64, Arc<Link>>,
     stopped: bool,
 }
 
-impl Members {
-    pub fn shared(&self) -> &Shared {
+impl PeerRegistry {
+    pub fn shared(&self) -> &TransportContext {
         &self.shared
     }
 
-    pub fn shared_arc(&self) -> Arc<Shared> {
+    pub fn shared_arc(&self) -> Arc<TransportContext> {
         Arc::clone(&self.shared)
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Known> {
+    fn read(&self) -> RwLockReadGuard<'_, Destinations> {
         self.known.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Known> {
+    fn write(&self) -> RwLockWriteGuard<'_, Destinations> {
         self.known.write().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -57,10 +58,10 @@ impl Members {
         self.read().peers.get(&id).cloned()
     }
 
-    /// Somebody we do not know wrote to us: answers must find the way back.
-    pub fn meet(&self, id: u64, urls: &[String]) {
+    /// Registers a remote, so that responses can reach a sender that is not a known peer.
+    pub fn add_remote(&self, id: u64, urls: &[String]) {
         let known =
-            |known: &Known| known.peers.contains_key(&id) || known.remotes.contains_key(&id);
+            |known: &Destinations| known.peers.contains_key(&id) || known.remotes.contains_key(&id);
         if id == self.shared.config.id || known(&self.read()) {
             return;
         }
@@ -77,7 +78,7 @@ impl Members {
             .insert(id, Link::new(id, urls, &self.shared));
         drop(members);
         tracing::info!(
-            "local-member-id" = %self.shared.config.id_text(),
+            "local-member-id" = %self.shared.config.id_hex(),
             "remote-peer-id" = %Hex(id),
             "remote-peer-urls" = ?urls,
             "added new remote peer"
@@ -109,10 +110,10 @@ impl Members {
     }
 }
 
-/// The way to the other members. Clones are the same transport.
+/// The Raft transport to the other members. Clones share the same state.
 #[derive(Clone)]
 pub struct Transport {
-    members: Arc<Members>,
+    members: Arc<PeerRegistry>,
 }
 
 impl fmt::Debug for Transport {
@@ -125,17 +126,17 @@ impl fmt::Debug for Transport {
 }
 
 impl Transport {
-    /// A transport that works on the threads of `runtime`. It knows nobody yet, and nobody gets what arrives before
-    /// [`Transport::connect`].
+    /// Creates a transport without peers that runs on `runtime`. Incoming messages are rejected
+    /// until [`Transport::connect`] is called.
     pub fn new(
         runtime: &PeerRuntime,
         config: Config,
         dialer: Arc<dyn Dialer>,
         observer: Arc<dyn Observer>,
     ) -> Self {
-        let http = Http::new(dialer, config.dial_timeout);
-        let shared = Shared::new(config, http, observer, runtime.handle().clone());
-        let members = Arc::new(Members {
+        let http = HttpPool::new(dialer, config.dial_timeout);
+        let shared = TransportContext::new(config, http, observer, runtime.handle().clone());
+        let members = Arc::new(PeerRegistry {
             shared: Arc::new(shared),
             known: RwLock::default(),
         });
@@ -143,12 +144,12 @@ impl Transport {
         Self { members }
     }
 
-    /// Says who takes what arrives. Once, before members are added.
+    /// Sets the sink for incoming messages. Must be called once, before peers are added.
     pub fn connect(&self, sink: Arc<dyn Sink>) {
         self.members.shared.connect(sink);
     }
 
-    /// Starts to talk to a member of the cluster. Does nothing if that is known already, or is this member.
+    /// Adds a cluster member and connects to it. Does nothing for a known peer or the local member.
     pub fn add_peer(&self, id: u64, urls: &[String]) {
         let shared = &self.members.shared;
         let mut known = self.members.write();
@@ -160,64 +161,64 @@ impl Transport {
             .insert(id, Peer::start(Link::new(id, urls, shared)));
         drop(known);
         tracing::info!(
-            "local-member-id" = %shared.config.id_text(),
+            "local-member-id" = %shared.config.id_hex(),
             "remote-peer-id" = %Hex(id),
             "remote-peer-urls" = ?urls,
             "added remote peer"
         );
     }
 
-    /// Makes an id known that is not a member (yet): messages to it are sent, but nothing is asked of it. For the
-    /// members of a cluster that this one joins.
+    /// Adds a remote: messages are sent to it, but no streams are opened. Used for the members of a
+    /// cluster that this member is joining.
     pub fn add_remote(&self, id: u64, urls: &[String]) {
-        self.members.meet(id, urls);
+        self.members.add_remote(id, urls);
     }
 
-    /// Stops to talk to a member.
+    /// Removes a peer and closes its connections.
     pub fn remove_peer(&self, id: u64) {
         let removed = self.members.write().peers.remove(&id);
         if let Some(peer) = removed {
             peer.stop();
             tracing::info!(
-                "local-member-id" = %self.members.shared.config.id_text(),
+                "local-member-id" = %self.members.shared.config.id_hex(),
                 "removed-remote-peer-id" = %Hex(id),
                 "removed remote peer"
             );
         }
     }
 
-    /// Stops to talk to all members: before those of a received snapshot are added.
+    /// Removes all peers, before those of a received snapshot are added.
     pub fn remove_all_peers(&self) {
         for id in self.peers() {
             self.remove_peer(id);
         }
     }
 
-    /// The member is reached elsewhere from now on.
+    /// Replaces a peer's URLs.
     pub fn update_peer(&self, id: u64, urls: &[String]) {
         let Some(peer) = self.members.peer(id) else {
             return;
         };
         peer.link.picker.update(urls);
         tracing::info!(
-            "local-member-id" = %self.members.shared.config.id_text(),
+            "local-member-id" = %self.members.shared.config.id_hex(),
             "updated-remote-peer-id" = %Hex(id),
             "updated-remote-peer-urls" = ?urls,
             "updated remote peer"
         );
     }
 
-    /// Ids of the members that are talked to.
+    /// Returns the IDs of all peers.
     pub fn peers(&self) -> Vec<u64> {
         self.members.read().peers.keys().copied().collect()
     }
 
-    /// Since when a member can be reached; `None` if it cannot, or is not known.
+    /// Returns when a peer became active, or `None` if it is inactive or unknown.
     pub fn active_since(&self, id: u64) -> Option<Instant> {
         self.members.peer(id)?.link.activity.since()
     }
 
-    /// How many members can be reached now.
+    /// Returns the number of active peers.
     pub fn active_peers(&self) -> usize {
         let known = self.members.read();
         known
@@ -227,15 +228,16 @@ impl Transport {
             .count()
     }
 
-    /// Sends messages; never waits. What cannot be sent is dropped and reported as unreachable.
+    /// Sends messages without blocking. A message that cannot be sent is dropped, and its peer is
+    /// reported as unreachable.
     pub fn send(&self, messages: Vec<Message>) {
         for message in messages {
             self.members.send(message);
         }
     }
 
-    /// Sends the database to a member that is too far behind; never waits. How it ends is told by
-    /// [`Sink::report_snapshot`], in any case and once.
+    /// Sends a database snapshot in the background. The outcome is reported exactly once through
+    /// [`Sink::report_snapshot`].
     pub fn send_snapshot(&self, snapshot: SnapshotToSend) {
         let shared = &self.members.shared;
         let to = snapshot.message.to;
@@ -251,21 +253,21 @@ impl Transport {
         }
     }
 
-    /// What answers other members' requests; `api` for those that are not raft's.
+    /// Returns the handler for the peer port. `api` serves the non-Raft endpoints.
     pub fn server(&self, api: Arc<dyn PeerApi>) -> PeerServer {
         PeerServer::new(Arc::clone(&self.members), api)
     }
 
-    /// Serves a listener on the transport's threads, with HTTP/1.1 and etcd's time limits.
+    /// Serves a listener on the transport's threads, with HTTP/1.1 and etcd's timeouts.
     pub fn listen(
         &self,
         listener: Listener,
         acceptor: Arc<dyn Acceptor>,
         server: &PeerServer,
-    ) -> io::Result<Listening> {
+    ) -> io::Result<ListenerHandle> {
         let shared = &self.members.shared;
         let _runtime = shared.runtime.enter();
-        Listening::start(
+        ListenerHandle::start(
             listener,
             acceptor,
             server.clone(),
@@ -273,28 +275,29 @@ impl Transport {
         )
     }
 
-    /// Throws away all messages from and to a member, without closing connections: for tests.
+    /// Discards all messages from and to a peer without closing its connections. For tests.
     pub fn pause(&self, id: u64) {
         if let Some(peer) = self.members.peer(id) {
             peer.set_paused(true);
         }
     }
 
-    /// The end of [`Transport::pause`].
+    /// Reverses [`Transport::pause`].
     pub fn resume(&self, id: u64) {
         if let Some(peer) = self.members.peer(id) {
             peer.set_paused(false);
         }
     }
 
-    /// Closes the streams a member opened, which it will open again: for tests.
+    /// Closes the streams that a peer has opened; it will reopen them. For tests.
     pub fn disconnect(&self, id: u64) {
         if let Some(peer) = self.members.peer(id) {
             peer.disconnect();
         }
     }
 
-    /// Stops everything: members, listeners, transfers. Does not wait; the runtime's end does.
+    /// Stops all peers, listeners and transfers. Does not wait for them; shutting down the runtime
+    /// does.
     pub fn stop(&self) {
         let mut known = self.members.write();
         known.stopped = true;
@@ -317,12 +320,12 @@ impl consensus::Transport for Transport {
     }
 }
 
-/// Looks after connections that take nothing.
-async fn drop_stuck(members: Arc<Members>) {
+/// Periodically closes stalled streams.
+async fn drop_stuck(members: Arc<PeerRegistry>) {
     let stop = members.shared.stop.clone();
     loop {
         tokio::select! {
-            () = tokio::time::sleep(STUCK_CHECK) => {}
+            () = tokio::time::sleep(STUCK_CHECK_INTERVAL) => {}
             () = stop.cancelled() => return,
         }
         let peers: Vec<Arc<Peer>> = members.read().peers.values().cloned().collect();

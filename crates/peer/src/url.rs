@@ -1,4 +1,4 @@
-//! Where a member listens.
+//! Peer URL parsing.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -9,32 +9,33 @@ use gotext::{Url, UrlError};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PeerUrl {
     text: String,
-    place: Place,
+    address: PeerAddress,
     tls: bool,
 }
 
-/// The other end of a connection.
+/// The address that a peer URL refers to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Place {
+pub enum PeerAddress {
     /// A host (without brackets) and a port.
     Tcp {
-        /// Name or address.
+        /// Host name or IP address.
         host: String,
         /// Port.
         port: u16,
     },
-    /// A socket in the file system.
+    /// The path of a Unix domain socket.
     Unix(PathBuf),
 }
 
 impl PeerUrl {
-    /// Takes a URL apart. etcd checks its lists of URLs when they are configured; this demands only what dialling needs.
+    /// Parses a URL. It checks only what dialling needs, because URL lists are validated when they
+    /// are configured.
     pub fn parse(text: &str) -> Result<Self, String> {
         let url = Url::parse(text).map_err(|error: UrlError| error.to_string())?;
         let tls = url.is_tls();
-        let place = if url.is_unix() {
-            // As etcd: the authority is the name of the file, the path is ignored.
-            Place::Unix(PathBuf::from(&url.host))
+        let address = if url.is_unix() {
+            // As in etcd, the authority is the socket's file name and the path is ignored.
+            PeerAddress::Unix(PathBuf::from(&url.host))
         } else {
             let default = match url.scheme.as_str() {
                 "http" => 80,
@@ -48,53 +49,53 @@ impl PeerUrl {
                     .map_err(|_| format!("invalid port \"{port}\" in {text}"))?,
             };
             let host = url.hostname().to_owned();
-            Place::Tcp { host, port }
+            PeerAddress::Tcp { host, port }
         };
-        let empty = match &place {
-            Place::Tcp { host, .. } => host.is_empty(),
-            Place::Unix(path) => path.as_os_str().is_empty(),
+        let empty = match &address {
+            PeerAddress::Tcp { host, .. } => host.is_empty(),
+            PeerAddress::Unix(path) => path.as_os_str().is_empty(),
         };
         if empty {
             return Err(format!("no host in {text}"));
         }
         let text = text.trim_end_matches('/').to_owned();
-        Ok(Self { text, place, tls })
+        Ok(Self { text, address, tls })
     }
 
-    /// The URL as configured, without a slash at its end.
+    /// Returns the URL as configured, without a trailing slash.
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// Whether the connection is encrypted.
+    /// Returns whether the scheme requires TLS.
     pub fn is_tls(&self) -> bool {
         self.tls
     }
 
-    /// Where it leads.
-    pub fn place(&self) -> &Place {
-        &self.place
+    /// Returns the address to connect to.
+    pub fn address(&self) -> &PeerAddress {
+        &self.address
     }
 
-    /// The host's name or address; what a certificate has to be for.
+    /// Returns the host name or IP address, which the peer's certificate must match.
     pub fn host(&self) -> &str {
-        match &self.place {
-            Place::Tcp { host, .. } => host,
-            Place::Unix(path) => path.to_str().unwrap_or_default(),
+        match &self.address {
+            PeerAddress::Tcp { host, .. } => host,
+            PeerAddress::Unix(path) => path.to_str().unwrap_or_default(),
         }
     }
 
-    /// The value of the `Host` header.
+    /// Returns the value of the `Host` header.
     pub(crate) fn authority(&self) -> String {
-        match &self.place {
-            Place::Tcp { host, port } => gotext::join_host_port(host, &port.to_string()),
-            Place::Unix(path) => path_text(path),
+        match &self.address {
+            PeerAddress::Tcp { host, port } => gotext::join_host_port(host, &port.to_string()),
+            PeerAddress::Unix(path) => path_as_host(path),
         }
     }
 }
 
-/// A path where a host is expected.
-fn path_text(path: &Path) -> String {
+/// Returns a socket path as a host name, or `localhost` if it is not valid as one.
+fn path_as_host(path: &Path) -> String {
     let text = path.to_string_lossy();
     let plain = text
         .bytes()
@@ -117,11 +118,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_lead_to_places() {
+    fn parses_urls_into_addresses() {
         let url = PeerUrl::parse("http://10.0.0.1:2380").unwrap();
         assert_eq!(
-            url.place(),
-            &Place::Tcp {
+            url.address(),
+            &PeerAddress::Tcp {
                 host: "10.0.0.1".into(),
                 port: 2380
             }
@@ -137,7 +138,7 @@ mod tests {
         );
         assert_eq!(url.as_str(), "https://[::1]:2380");
         let url = PeerUrl::parse("unix://m1.sock:0/ignored").unwrap();
-        assert_eq!(url.place(), &Place::Unix("m1.sock:0".into()));
+        assert_eq!(url.address(), &PeerAddress::Unix("m1.sock:0".into()));
         for bad in [
             "",
             "h:1",

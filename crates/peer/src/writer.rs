@@ -1,4 +1,4 @@
-//! Our messages on a connection another member opened.
+//! Stream writer: sends this member's messages on a connection that a peer opened.
 
 use std::io;
 use std::sync::Arc;
@@ -14,26 +14,27 @@ use crate::kind::StreamKind;
 use crate::outbox::{Outbox, Taken};
 use crate::peer::Peer;
 
-/// How often a stream shows that it lives: three times before the other side gives it up.
-const HEARTBEAT: Duration = Duration::from_nanos(5_000_000_000 / 3);
+/// Interval between link heartbeats: a third of the peer's read timeout.
+const LINK_HEARTBEAT_INTERVAL: Duration = Duration::from_nanos(5_000_000_000 / 3);
 
-/// The endless body of an answer to a stream request. It encodes when the connection asks for more, so it needs no
-/// task of its own; dropped before it was told to end, it reports the connection as lost.
+/// The unbounded response body of a stream request. It encodes when the connection polls it, so it
+/// needs no task of its own. If it is dropped before its outbox is closed, it reports the stream as
+/// lost.
 pub(crate) struct StreamWriter {
     peer: Arc<Peer>,
     kind: StreamKind,
     outbox: Arc<Outbox>,
     encoder: StreamEncoder,
     heartbeat: Interval,
-    /// Length of the last chunk, for the memory of the next one.
-    last: usize,
+    /// Length of the previous chunk, used as the capacity of the next one.
+    last_chunk_len: usize,
     ended: bool,
 }
 
 impl StreamWriter {
-    /// Attaches a connection to the member. Must be called on a runtime.
+    /// Attaches a stream to the peer. Must be called inside a tokio runtime.
     pub fn attach(peer: Arc<Peer>, kind: StreamKind) -> Self {
-        let mut heartbeat = interval_at(Instant::now() + HEARTBEAT, HEARTBEAT);
+        let mut heartbeat = interval_at(Instant::now() + LINK_HEARTBEAT_INTERVAL, LINK_HEARTBEAT_INTERVAL);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             outbox: peer.attach(kind),
@@ -41,17 +42,17 @@ impl StreamWriter {
             kind,
             encoder: StreamEncoder::new(kind),
             heartbeat,
-            last: 0,
+            last_chunk_len: 0,
             ended: false,
         }
     }
 
-    /// The next chunk, or the end.
+    /// Polls for the next chunk. Returns `None` when the stream is closed.
     pub fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Option<io::Result<Bytes>>> {
         if self.ended {
             return Poll::Ready(None);
         }
-        let mut out = BytesMut::with_capacity(self.last);
+        let mut out = BytesMut::with_capacity(self.last_chunk_len);
         match self.outbox.poll_take(cx, std::time::Instant::now) {
             Poll::Ready(Taken::Closed) => {
                 self.ended = true;
@@ -61,10 +62,11 @@ impl StreamWriter {
             Poll::Pending => {
                 ready!(self.heartbeat.poll_tick(cx));
                 self.encoder.heartbeat(&mut out);
-                // Asks for the next tick when it is polled again, which the transport does once this is written.
+                // The next tick is registered on the next poll, which follows once this chunk is
+                // written.
             }
         }
-        self.last = out.len();
+        self.last_chunk_len = out.len();
         Poll::Ready(Some(Ok(out.freeze())))
     }
 
@@ -81,6 +83,6 @@ impl StreamWriter {
 impl Drop for StreamWriter {
     fn drop(&mut self) {
         self.peer
-            .lost_outbox(self.kind, &self.outbox, "connection closed");
+            .on_stream_lost(self.kind, &self.outbox, "connection closed");
     }
 }

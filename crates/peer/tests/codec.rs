@@ -1,15 +1,15 @@
-//! The bytes on the wire: frames of three releases as they were captured, round trips, hostile input.
+//! Wire format tests: frames captured from three etcd releases, round trips, and malformed input.
 
 use api::raftpb::{ConfState, Entry, Message, MessageType, Snapshot, SnapshotMetadata};
 use bytes::{Bytes, BytesMut};
 use peer::codec::{
-    CodecError, Decoded, Frame, MAX_MESSAGE, MessageDecoder, MsgAppDecoder, MsgAppEncoder,
+    CodecError, Decoded, Frame, MAX_MESSAGE_BYTES, MessageDecoder, MsgAppDecoder, MsgAppEncoder,
     decode_message, encode_message, encode_message_heartbeat,
 };
 use proptest::prelude::*;
 use prost::Message as _;
 
-/// Bytes written as hex digits, with blanks for the eye.
+/// Decodes hex digits, ignoring whitespace.
 fn hex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
     digits
@@ -20,19 +20,19 @@ fn hex(text: &str) -> Vec<u8> {
 
 const LEADER: u64 = 0x8027_cae8_a0e3_55ea;
 const FOLLOWER: u64 = 0xcfa6_ba54_8327_1eb1;
-/// The two ids as varints.
+/// The leader's and the follower's IDs as varints.
 const LEADER_BYTES: &str = "eaab8d878addf2938001";
 const FOLLOWER_BYTES: &str = "b1bd9c99c8caaed3cf01";
 
-/// Feeds a decoder in pieces of `size` and collects what comes out.
+/// Feeds a decoder in chunks of `size` bytes and collects the frames.
 fn decode_all(
     bytes: &[u8],
     size: usize,
     mut push: impl FnMut(&[u8]) -> Vec<Decoded>,
 ) -> Result<Vec<Frame>, CodecError> {
     let mut frames = Vec::new();
-    for piece in bytes.chunks(size.max(1)) {
-        for decoded in push(piece) {
+    for chunk in bytes.chunks(size.max(1)) {
+        for decoded in push(chunk) {
             frames.extend(decoded?);
         }
     }
@@ -53,16 +53,16 @@ fn drain(mut decode: impl FnMut() -> Decoded) -> Vec<Decoded> {
 
 fn message_frames(bytes: &[u8], size: usize) -> Result<Vec<Frame>, CodecError> {
     let mut decoder = MessageDecoder::default();
-    decode_all(bytes, size, |piece| {
-        decoder.push(piece);
+    decode_all(bytes, size, |chunk| {
+        decoder.push(chunk);
         drain(|| decoder.decode())
     })
 }
 
 fn msgapp_frames(bytes: &[u8], size: usize) -> Result<Vec<Frame>, CodecError> {
     let mut decoder = MsgAppDecoder::new(LEADER, FOLLOWER);
-    decode_all(bytes, size, |piece| {
-        decoder.push(piece);
+    decode_all(bytes, size, |chunk| {
+        decoder.push(chunk);
         drain(|| decoder.decode())
     })
 }
@@ -98,7 +98,7 @@ fn append(term: u64, log_term: u64, index: u64, entries: Vec<Entry>, commit: u64
 }
 
 #[test]
-fn link_heartbeats_of_three_releases_are_no_messages() {
+fn link_heartbeats_of_three_releases_yield_no_message() {
     let stream = hex("0000000000000002 0808
          0000000000000014 0808 1000 1800 2000 2800 3000 4000 5000 5800 6800
          000000000000001e 0808 1000 1800 2000 2800 3000 4000 4a0a12080a02280010001800 5000 5800");
@@ -136,7 +136,7 @@ fn pre_vote_of_3_7_is_read_and_written() {
     assert_eq!(ours[..], stream[..]);
 }
 
-/// A leader's stream from its first no-op on: the whole message, then only what the follower cannot know.
+/// A leader's stream from its first no-op entry: one complete message, then compact frames.
 #[test]
 fn msgapp_stream_of_3_7_is_read() {
     let message =
@@ -166,14 +166,14 @@ fn msgapp_stream_of_3_7_is_read() {
 }
 
 #[test]
-fn msgapp_encoder_shortens_only_what_continues_in_the_same_term() {
+fn msgapp_encoder_compacts_only_contiguous_appends_of_one_term() {
     let mut encoder = MsgAppEncoder::default();
     let mut first_byte = |message: &Message| {
         let mut out = BytesMut::new();
         encoder.encode(message, &mut out);
         out[0]
     };
-    // Before anything was sent, both sides stand at (0, 0), which no real message continues.
+    // Both sides start at (0, 0), which no real message continues.
     assert_eq!(first_byte(&append(2, 1, 3, vec![entry(2, 4, b"")], 3)), 2);
     assert_eq!(first_byte(&append(2, 2, 4, vec![], 4)), 1);
     assert_eq!(
@@ -186,21 +186,21 @@ fn msgapp_encoder_shortens_only_what_continues_in_the_same_term() {
         )),
         1
     );
-    // Again from further back: a probe.
+    // A probe restarts from an earlier index.
     assert_eq!(first_byte(&append(2, 2, 5, vec![], 4)), 2);
     assert_eq!(first_byte(&append(2, 2, 5, vec![entry(2, 6, b"y")], 4)), 1);
-    // The first entries of a new term carry the old one as previous.
+    // The first append of a new term has the old term as its previous term.
     assert_eq!(first_byte(&append(3, 2, 6, vec![entry(3, 7, b"")], 6)), 2);
     assert_eq!(first_byte(&append(3, 3, 7, vec![], 7)), 1);
-    // Empty whole messages move the place to their index.
+    // A complete message without entries moves the position to its index.
     assert_eq!(first_byte(&append(3, 3, 9, vec![], 7)), 2);
     assert_eq!(first_byte(&append(3, 3, 9, vec![], 8)), 1);
 }
 
 #[test]
-fn old_releases_empty_snapshot_is_dropped_and_a_real_one_kept() {
-    let answer = hex("0804 1001 1802 2003 2800 3005 4000 4a0a12080a02280010001800 5000 5800");
-    let message = decode_message(&answer).unwrap();
+fn drops_empty_snapshot_of_old_releases_and_keeps_real_one() {
+    let response = hex("0804 1001 1802 2003 2800 3005 4000 4a0a12080a02280010001800 5000 5800");
+    let message = decode_message(&response).unwrap();
     assert_eq!(message.snapshot, None);
     assert_eq!((message.term, message.index), (3, 5));
 
@@ -224,15 +224,15 @@ fn old_releases_empty_snapshot_is_dropped_and_a_real_one_kept() {
 }
 
 #[test]
-fn fields_that_are_local_to_gos_storage_are_left_out() {
-    // vote, responses, and two that crate `raft` would understand.
+fn skips_fields_local_to_go_storage() {
+    // `vote`, `responses`, and two fields that the `raft` crate would interpret.
     let bytes = hex("0808 1001 1802 2003 6805 720208 04 7801 800105");
     let message = decode_message(&bytes).unwrap();
     assert_eq!((message.vote, message.responses.len()), (0, 0));
     assert_eq!((message.term, message.to), (3, 1));
 }
 
-/// An entry must not keep the memory of everything that came with it.
+/// An entry must not retain the buffer of the whole message.
 #[test]
 fn entries_own_their_data() {
     let big = append(
@@ -248,12 +248,12 @@ fn entries_own_their_data() {
 }
 
 #[test]
-fn lengths_beyond_the_limits_are_refused_without_memory() {
-    let too_long = (MAX_MESSAGE + 1).to_be_bytes();
+fn rejects_oversized_lengths_without_allocating() {
+    let too_long = (MAX_MESSAGE_BYTES + 1).to_be_bytes();
     assert_eq!(message_frames(&too_long, 8), Err(CodecError::TooLong));
     assert_eq!(message_frames(&[0xff; 8], 8), Err(CodecError::TooLong));
-    // As long as allowed, but never sent.
-    assert_eq!(message_frames(&MAX_MESSAGE.to_be_bytes(), 8), Ok(vec![]));
+    // The maximum length, with no payload following.
+    assert_eq!(message_frames(&MAX_MESSAGE_BYTES.to_be_bytes(), 8), Ok(vec![]));
 
     let after = |kind: u8, rest: &[u8]| [&[kind][..], rest].concat();
     assert_eq!(
@@ -270,7 +270,7 @@ fn lengths_beyond_the_limits_are_refused_without_memory() {
 }
 
 #[test]
-fn too_many_entries_are_refused() {
+fn rejects_too_many_entries() {
     let mut bytes = hex("0803");
     for _ in 0..=peer::codec::MAX_ENTRIES {
         bytes.extend([0x3a, 0]);
@@ -279,7 +279,7 @@ fn too_many_entries_are_refused() {
 }
 
 #[test]
-fn damaged_messages_are_refused() {
+fn rejects_corrupt_messages() {
     for bad in [
         "08",
         "3a05",
@@ -331,7 +331,7 @@ prop_compose! {
     }
 }
 
-/// A leader's messages to one follower, with the steps back and term changes that probing brings.
+/// A leader's appends to one follower, including probes at earlier indexes and term changes.
 fn appends() -> impl Strategy<Value = Vec<Message>> {
     let step = (0..3_u64, 0..4_usize, 0..10_u64, any::<bool>());
     prop::collection::vec(step, 1..30).prop_map(|steps| {
@@ -359,7 +359,7 @@ fn appends() -> impl Strategy<Value = Vec<Message>> {
 
 proptest! {
     #[test]
-    fn messages_come_back(all in prop::collection::vec(any_message(), 1..6), size in 1..50_usize) {
+    fn messages_round_trip(all in prop::collection::vec(any_message(), 1..6), size in 1..50_usize) {
         let mut stream = BytesMut::new();
         for message in &all {
             encode_message(message, &mut stream);
@@ -371,7 +371,7 @@ proptest! {
     }
 
     #[test]
-    fn msgapp_streams_come_back(all in appends(), size in 1..50_usize, beat_every in 1..5_usize) {
+    fn msgapp_streams_round_trip(all in appends(), size in 1..50_usize, beat_every in 1..5_usize) {
         let mut encoder = MsgAppEncoder::default();
         let mut stream = BytesMut::new();
         for (count, message) in all.iter().enumerate() {
@@ -384,7 +384,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), size in 1..50_usize) {
+    fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), size in 1..50_usize) {
         let _ = decode_message(&bytes);
         let _ = message_frames(&bytes, size);
         let _ = msgapp_frames(&bytes, size);
@@ -392,7 +392,7 @@ proptest! {
 
     /// Valid streams with one byte changed.
     #[test]
-    fn no_damage_panics(all in appends(), at: prop::sample::Index, to: u8, size in 1..50_usize) {
+    fn corrupt_streams_do_not_panic(all in appends(), at: prop::sample::Index, to: u8, size in 1..50_usize) {
         let mut encoder = MsgAppEncoder::default();
         let (mut app, mut general) = (BytesMut::new(), BytesMut::new());
         for message in &all {

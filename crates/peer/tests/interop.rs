@@ -1,5 +1,5 @@
-//! Together with real etcd: raft over our wire with Go members of three releases, databases both ways, and the other
-//! questions members ask.
+//! Interoperability with etcd 3.5, 3.6 and 3.7: Raft traffic, snapshots in both directions, and the
+//! non-Raft peer endpoints.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -22,12 +22,12 @@ use testkit::grpc::Clients;
 use testkit::ports::Port;
 use testkit::{Server, Version, need};
 
-use common::{Founder, Member, MemberSink, State, TestApi, log_for_debugging, peer_config, until};
+use common::{InitialMember, Member, MemberSink, State, TestApi, log_for_debugging, peer_config, wait_until};
 
 const TOKEN: &str = "peer-test";
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A founder of a cluster of Go members and ours.
+/// An initial member of a mixed cluster.
 struct Planned {
     name: &'static str,
     url: String,
@@ -40,7 +40,7 @@ struct Plan {
 }
 
 impl Plan {
-    /// Go members `names` on `ports`, and ours at `own_url` as `rust`.
+    /// Plans a cluster of the etcd members in `go` and a Stele member named `rust` at `own_url`.
     fn new(go: &[(&'static str, &Port)], own_url: &str) -> Self {
         let mut members: Vec<Planned> = go
             .iter()
@@ -74,10 +74,10 @@ impl Plan {
         items.join(",")
     }
 
-    /// Starts a Go member without waiting: it is not ready before there is a quorum.
-    fn go(&self, program: PathBuf, name: &str, more: &[&str]) -> Server {
+    /// Starts an etcd member without waiting, because it is not ready until there is a quorum.
+    fn go(&self, binary: PathBuf, name: &str, more: &[&str]) -> Server {
         let url = &self.planned(name).url;
-        Server::builder(program)
+        Server::builder(binary)
             .arg(format!("--name={name}"))
             .arg(format!("--listen-peer-urls={url}"))
             .arg(format!("--initial-advertise-peer-urls={url}"))
@@ -98,24 +98,24 @@ impl Plan {
         })
     }
 
-    /// Starts our member.
+    /// Starts the Stele member.
     fn ours(&self, listener: TcpListener, cluster_version: &'static str) -> Member {
-        let mut founders: Vec<Founder> = self
+        let mut initial_members: Vec<InitialMember> = self
             .members
             .iter()
-            .map(|planned| Founder {
+            .map(|planned| InitialMember {
                 id: planned.member.id,
                 url: planned.url.clone(),
                 json: planned.member.to_json().into(),
             })
             .collect();
-        founders.sort_by_key(|founder| founder.id);
+        initial_members.sort_by_key(|initial| initial.id);
         let config = consensus::Config::new(self.id("rust"));
         Member::start(
             listener,
             self.cluster,
             config,
-            &founders,
+            &initial_members,
             self.api(cluster_version),
         )
     }
@@ -134,7 +134,7 @@ fn runtime() -> tokio::runtime::Runtime {
         .unwrap()
 }
 
-/// Puts so many keys through a Go member.
+/// Puts `count` keys through an etcd member.
 fn put(server: &Server, prefix: &str, count: usize) {
     runtime().block_on(async {
         let mut clients = Clients::new(&server.url());
@@ -147,7 +147,7 @@ fn put(server: &Server, prefix: &str, count: usize) {
     });
 }
 
-/// How many applied entries of our member contain the text.
+/// Counts the entries applied on the Stele member that contain `text`.
 fn applied_with(ours: &Member, text: &str) -> usize {
     let data = ours.state.data.lock().unwrap();
     let has = |data: &&Bytes| {
@@ -157,9 +157,9 @@ fn applied_with(ours: &Member, text: &str) -> usize {
     data.iter().filter(has).count()
 }
 
-/// Moves leadership and waits until both sides see it.
-fn lead(ours: &Member, go: &Server, ctl: &testkit::Etcdctl, from: u64, to: u64) {
-    until("leadership moves", || {
+/// Transfers leadership and waits until both members see it.
+fn move_leader(ours: &Member, go: &Server, ctl: &testkit::Etcdctl, from: u64, to: u64) {
+    wait_until("leadership moves", || {
         let leader = ours.node.status().leader;
         if leader == to {
             return true;
@@ -177,27 +177,27 @@ fn lead(ours: &Member, go: &Server, ctl: &testkit::Etcdctl, from: u64, to: u64) 
 
 fn works_with(version: Version, cluster_version: &'static str) {
     log_for_debugging();
-    let program = need!(testkit::interop::etcd(version));
+    let binary = need!(testkit::interop::etcd(version));
     let ctl = need!(testkit::interop::etcdctl(version));
     let port = Port::reserve();
     let (listener, own_url) = common::listener();
     let plan = Plan::new(&[("m1", &port)], &own_url);
     let ours = plan.ours(listener, cluster_version);
-    let mut go = plan.go(program, "m1", &[]);
+    let mut go = plan.go(binary, "m1", &[]);
     go.wait_ready().unwrap_or_else(|error| panic!("{error}"));
     let ctl = go.etcdctl(ctl);
     let (own_id, go_id) = (ours.id, plan.id("m1"));
 
-    lead(&ours, &go, &ctl, own_id, go_id);
+    move_leader(&ours, &go, &ctl, own_id, go_id);
     put(&go, "theirs-", 100);
-    until("a Go leader's entries arrive", || {
+    wait_until("a Go leader's entries arrive", || {
         applied_with(&ours, "theirs-") == 100
     });
-    ask(&plan, &go);
+    query_endpoints(&plan, &go);
 
-    lead(&ours, &go, &ctl, go_id, own_id);
+    move_leader(&ours, &go, &ctl, go_id, own_id);
     put(&go, "ours-", 100);
-    until("entries come back to us", || {
+    wait_until("entries come back to us", || {
         applied_with(&ours, "ours-") == 100
     });
     assert!(
@@ -205,15 +205,15 @@ fn works_with(version: Version, cluster_version: &'static str) {
         "linearizable, by our read index"
     );
 
-    // Both leaders, with streams that break.
+    // Break the streams repeatedly, under each leader.
     for round in 0..6 {
         if round == 3 {
-            lead(&ours, &go, &ctl, own_id, go_id);
+            move_leader(&ours, &go, &ctl, own_id, go_id);
         }
         ours.transport.disconnect(go_id);
         put(&go, &format!("round-{round}-"), 5);
     }
-    until("all rounds arrive", || applied_with(&ours, "round-") == 30);
+    wait_until("all rounds arrive", || applied_with(&ours, "round-") == 30);
     assert!(ours.transport.active_since(go_id).is_some());
     let log = go.log();
     for bad in ["failed to", "panic", "unmarshal", "mismatch"] {
@@ -226,8 +226,8 @@ fn works_with(version: Version, cluster_version: &'static str) {
     }
 }
 
-/// The questions of one member to another, put to a Go member that leads.
-fn ask(plan: &Plan, go: &Server) {
+/// Queries the non-Raft endpoints of an etcd leader.
+fn query_endpoints(plan: &Plan, go: &Server) {
     let runtime = PeerRuntime::start(1).unwrap();
     let client = PeerClient::new(&runtime, Arc::new(PlainDialer), SECOND);
     let url = plan.planned("m1").url.clone();
@@ -270,7 +270,7 @@ fn ask(plan: &Plan, go: &Server) {
     let future = runtime.block_on(client.hash_kv(&url, plan.cluster, 1 << 40, SECOND));
     assert_eq!(
         future,
-        Err(peer::ForwardError::Answer(HashKvError::FutureRevision))
+        Err(peer::ForwardError::Remote(HashKvError::FutureRevision))
     );
     assert!(
         runtime
@@ -288,55 +288,55 @@ fn ask(plan: &Plan, go: &Server) {
     let missing = runtime.block_on(client.renew_lease(&url, 78, SECOND));
     assert_eq!(missing, Err(LeaseError::NotFound.into()));
     let request = api::etcdserverpb::LeaseTimeToLiveRequest { id: 77, keys: true };
-    let left = runtime
+    let remaining = runtime
         .block_on(client.lease_time_to_live(&url, request, SECOND))
         .unwrap();
-    assert_eq!((left.id, left.granted_ttl), (77, 600));
+    assert_eq!((remaining.id, remaining.granted_ttl), (77, 600));
     let voter = runtime.block_on(client.promote(&url, plan.id("rust"), None, SECOND));
     assert!(
-        matches!(voter, Err(peer::ForwardError::Answer(_))),
+        matches!(voter, Err(peer::ForwardError::Remote(_))),
         "{voter:?}"
     );
-    let stranger = runtime.block_on(client.promote(&url, 5, None, SECOND));
-    assert_eq!(stranger, Err(peer::PromoteError::NotFound.into()));
+    let unknown = runtime.block_on(client.promote(&url, 5, None, SECOND));
+    assert_eq!(unknown, Err(peer::PromoteError::NotFound.into()));
 }
 
 #[test]
-fn a_member_of_3_7_follows_and_leads_us() {
+fn replicates_with_etcd_3_7_as_leader_and_follower() {
     works_with(Version::V37, "3.7.0");
 }
 
 #[test]
-fn a_member_of_3_6_follows_and_leads_us() {
+fn replicates_with_etcd_3_6_as_leader_and_follower() {
     works_with(Version::V36, "3.6.0");
 }
 
 #[test]
-fn a_member_of_3_5_follows_and_leads_us() {
+fn replicates_with_etcd_3_5_as_leader_and_follower() {
     works_with(Version::V35, "3.5.0");
 }
 
-/// The database of a Go leader comes to us whole; sent back, a Go member takes it.
+/// An etcd leader's database arrives intact, and etcd accepts it when it is sent back.
 #[test]
-fn databases_travel_between_us_and_3_7() {
+fn exchanges_snapshots_with_etcd_3_7() {
     log_for_debugging();
-    let program = need!(testkit::interop::etcd(Version::V37));
+    let binary = need!(testkit::interop::etcd(Version::V37));
     let ports = [Port::reserve(), Port::reserve()];
     let (listener, own_url) = common::listener();
     let plan = Plan::new(&[("m1", &ports[0]), ("m2", &ports[1])], &own_url);
     let few = ["--snapshot-catchup-entries=10"];
-    let mut go1 = plan.go(program.clone(), "m1", &few);
-    let mut go2 = plan.go(program, "m2", &few);
+    let mut go1 = plan.go(binary.clone(), "m1", &few);
+    let mut go2 = plan.go(binary, "m2", &few);
     go1.wait_ready().unwrap_or_else(|error| panic!("{error}"));
     go2.wait_ready().unwrap_or_else(|error| panic!("{error}"));
     put(&go1, "before-", 300);
 
     let ours = plan.ours(listener, "3.7.0");
-    until("a database arrives", || {
+    wait_until("a database arrives", || {
         !ours.state.files.lock().unwrap().is_empty()
     });
     put(&go1, "later-", 20);
-    until("entries follow it", || applied_with(&ours, "later-") == 20);
+    wait_until("entries follow it", || applied_with(&ours, "later-") == 20);
     assert_eq!(
         applied_with(&ours, "before-0"),
         0,
@@ -352,7 +352,7 @@ fn databases_travel_between_us_and_3_7() {
     };
     check_database(&database, index);
 
-    // An old snapshot: a member receives and saves it, and raft ignores it.
+    // A stale snapshot: the member receives and saves it, and Raft ignores it.
     for name in ["m1", "m2"] {
         let to = plan.id(name);
         let before = ours.state.snapshots.lock().unwrap().len();
@@ -379,7 +379,7 @@ fn databases_travel_between_us_and_3_7() {
             database: Box::new(Cursor::new(database.clone())),
             hold: Box::new(()),
         });
-        until("the transfer ends", || {
+        wait_until("the transfer finishes", || {
             ours.state.snapshots.lock().unwrap().len() > before
         });
         assert_eq!(ours.state.snapshots.lock().unwrap()[before], (to, true));
@@ -400,7 +400,7 @@ fn databases_travel_between_us_and_3_7() {
     }
 }
 
-/// It is a sound bbolt file, and its content is that of the index it was sent for.
+/// Checks that `bytes` is a valid bbolt file whose consistent index is `index`.
 fn check_database(bytes: &[u8], index: u64) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
@@ -420,13 +420,13 @@ fn check_database(bytes: &[u8], index: u64) {
     assert_eq!(consistent, index.to_be_bytes());
 }
 
-/// A Go member joins a cluster it knows only from our answers to `/members`, `/version` and `/downgrade/enabled`, and
-/// opens streams to us.
+/// An etcd member joins a cluster that it knows only from Stele's responses to `/members`,
+/// `/version` and `/downgrade/enabled`, and opens streams to Stele.
 #[test]
-fn a_joining_go_member_believes_our_answers() {
+fn joining_etcd_member_accepts_our_responses() {
     log_for_debugging();
     for version in [Version::V37, Version::V36] {
-        let program = need!(testkit::interop::etcd(version));
+        let binary = need!(testkit::interop::etcd(version));
         let port = Port::reserve();
         let (listener, own_url) = common::listener();
         let mut plan = Plan::new(&[("m1", &port)], &own_url);
@@ -452,8 +452,8 @@ fn a_joining_go_member_believes_our_answers() {
             .listen(Listener::Tcp(listener), Arc::new(PlainAcceptor), &server)
             .unwrap();
 
-        let go = plan.go(program, "m1", &["--initial-cluster-state=existing"]);
-        until("it starts as a member of our cluster", || {
+        let go = plan.go(binary, "m1", &["--initial-cluster-state=existing"]);
+        wait_until("it starts as a member of our cluster", || {
             go.log().contains("starting local member")
         });
         let start = go.log();
@@ -466,16 +466,16 @@ fn a_joining_go_member_believes_our_answers() {
             "{line}"
         );
         assert!(line.contains("\"cluster-id\":\"abc\""), "{line}");
-        // Unknown to us so far: its streams are refused for a while.
+        // The new member is not a peer yet, so its streams are rejected for a while.
         std::thread::sleep(Duration::from_millis(300));
         transport.add_peer(go_id, std::slice::from_ref(&plan.planned("m1").url));
-        until("both directions stand", || {
+        wait_until("streams are established in both directions", || {
             let log = go.log();
             log.contains("\"stream-reader-type\":\"stream MsgApp v2\"")
                 && log.matches("established TCP streaming connection").count() >= 4
                 && transport.active_since(go_id).is_some()
         });
-        // A leader speaks.
+        // Act as the leader.
         let heartbeat = Message {
             r#type: MessageType::MsgHeartbeat as i32,
             to: go_id,
@@ -484,7 +484,7 @@ fn a_joining_go_member_believes_our_answers() {
             ..Message::default()
         };
         transport.send(vec![heartbeat]);
-        until("it follows", || {
+        wait_until("it follows", || {
             go.log()
                 .contains(&format!("elected leader {} at term 5", Hex(own_id)))
         });

@@ -1,4 +1,4 @@
-//! Clusters of our own members over real connections.
+//! Clusters of test members over real connections.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -9,21 +9,21 @@ use std::sync::atomic::Ordering;
 
 use api::raftpb::{ConfChange, ConfChangeType};
 
-use common::{Member, log_for_debugging, start_cluster, until, wait_leader};
+use common::{Member, log_for_debugging, start_cluster, wait_until, wait_leader};
 
 fn refs(members: &[Member]) -> Vec<&Member> {
     members.iter().collect()
 }
 
-/// All members applied the same, and these numbers are among it.
+/// Waits until all members have applied the same entries, including `numbers`.
 fn wait_equal(members: &[&Member], numbers: &HashSet<u64>) {
-    until("all members applied all proposals", || {
+    wait_until("all members applied all proposals", || {
         members.iter().all(|member| {
             let applied: HashSet<u64> = member.state.applied_numbers().into_iter().collect();
             numbers.is_subset(&applied)
         })
     });
-    until("all members are equal", || {
+    wait_until("all members are equal", || {
         let first = members[0].state.applied_numbers();
         members
             .iter()
@@ -32,7 +32,7 @@ fn wait_equal(members: &[&Member], numbers: &HashSet<u64>) {
 }
 
 #[test]
-fn three_members_elect_a_leader_and_replicate_what_any_of_them_gets() {
+fn three_members_elect_a_leader_and_replicate_proposals() {
     log_for_debugging();
     let members = start_cluster(3, |_| {});
     wait_leader(&refs(&members));
@@ -51,7 +51,7 @@ fn three_members_elect_a_leader_and_replicate_what_any_of_them_gets() {
 }
 
 #[test]
-fn messages_go_on_when_streams_break() {
+fn replication_continues_when_streams_break() {
     log_for_debugging();
     let members = start_cluster(3, |_| {});
     wait_leader(&refs(&members));
@@ -61,10 +61,10 @@ fn messages_go_on_when_streams_break() {
         for other in 1..=3 {
             victim.transport.disconnect(other);
         }
-        // What is lost with the connection is proposed again, as clients would.
+        // Retry proposals that are lost with the connection, as a client would.
         let number = 1000 + round;
         let mut tries = 0;
-        until("a proposal is applied", || {
+        wait_until("a proposal is applied", || {
             if tries % 300 == 0 {
                 members[0].propose(number);
             }
@@ -77,7 +77,7 @@ fn messages_go_on_when_streams_break() {
 }
 
 #[test]
-fn a_member_that_was_cut_off_gets_the_database() {
+fn partitioned_member_catches_up_by_snapshot() {
     log_for_debugging();
     let members = start_cluster(3, |config| config.catchup_entries = 10);
     let leader = wait_leader(&refs(&members));
@@ -89,7 +89,7 @@ fn a_member_that_was_cut_off_gets_the_database() {
     for other in &rest {
         other.transport.pause(cut.id);
         cut.transport.pause(other.id);
-        // Longer than what fits into the connection's buffers.
+        // Larger than the connection's buffers.
         other.state.padding.store(7_000_003, Ordering::Relaxed);
     }
     let leader = rest.iter().find(|member| member.id == leader).unwrap();
@@ -105,7 +105,7 @@ fn a_member_that_was_cut_off_gets_the_database() {
     }
     wait_equal(&refs(&members), &numbers);
     assert!(!cut.state.files.lock().unwrap().is_empty());
-    // What comes later comes as entries again.
+    // Later proposals are replicated as entries again.
     let more: HashSet<u64> = (1000..1100).collect();
     for number in &more {
         cut.propose(*number);
@@ -119,7 +119,7 @@ fn a_member_that_was_cut_off_gets_the_database() {
 }
 
 #[test]
-fn a_removed_member_is_told_so_and_heard_no_more() {
+fn removed_member_is_notified_and_disconnected() {
     log_for_debugging();
     let members = start_cluster(3, |_| {});
     let leader = wait_leader(&refs(&members));
@@ -135,12 +135,12 @@ fn a_removed_member_is_told_so_and_heard_no_more() {
         ..ConfChange::default()
     };
     rest[0].node.propose_conf_change(change).unwrap();
-    until("the others forgot it", || {
+    wait_until("the others have removed the peer", || {
         rest.iter()
             .all(|member| !member.transport.peers().contains(&gone.id))
     });
-    until("it is told", || {
-        gone.state.told_removed.load(Ordering::SeqCst)
+    wait_until("the removed member is notified", || {
+        gone.state.removal_reported.load(Ordering::SeqCst)
     });
     let numbers: HashSet<u64> = (0..10).collect();
     for number in &numbers {
@@ -158,11 +158,11 @@ fn a_stopped_leader_is_replaced() {
     let at = members.iter().position(|member| member.id == old).unwrap();
     let mut stopped = members.remove(at);
     stopped.stop();
-    until("another leads", || {
+    wait_until("another member is the leader", || {
         let leader = members[0].node.status().leader;
         leader != 0 && leader != old && members[1].node.status().leader == leader
     });
-    until("the stopped one is noticed", || {
+    wait_until("the stopped one is noticed", || {
         members
             .iter()
             .all(|member| member.transport.active_since(old).is_none())

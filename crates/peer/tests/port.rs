@@ -1,5 +1,4 @@
-//! The peer port as other members see it: the same requests to a Go member and to ours, byte by byte, and requests
-//! that are made to hurt.
+//! Peer port tests: byte-for-byte comparison of responses with etcd's, and malformed requests.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -12,22 +11,22 @@ use std::time::Duration;
 
 use gotext::Hex;
 use peer::{
-    Listener, Listening, NoObserver, PeerApi, PeerRuntime, PlainAcceptor, PlainDialer, Transport,
+    Listener, ListenerHandle, NoObserver, PeerApi, PeerRuntime, PlainAcceptor, PlainDialer, Transport,
 };
 use testkit::ports::Port;
 use testkit::{Server, Version, need};
 
-use common::{MemberSink, State, TestApi, log_for_debugging, peer_config, until};
+use common::{MemberSink, State, TestApi, log_for_debugging, peer_config, wait_until};
 
-const LIMIT: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Our port with nothing behind it but test doubles.
+/// A Stele peer port backed by test doubles.
 struct OurPort {
     address: String,
     transport: Transport,
     state: Arc<State>,
     runtime: PeerRuntime,
-    _listening: Listening,
+    _listening: ListenerHandle,
 }
 
 impl OurPort {
@@ -71,27 +70,27 @@ impl Drop for OurPort {
     }
 }
 
-/// Sends bytes and returns all that comes back.
+/// Sends a raw request and returns the raw response.
 fn exchange(address: &str, request: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(LIMIT)).unwrap();
-    // The other side may answer and close before it has read all.
+    stream.set_read_timeout(Some(READ_TIMEOUT)).unwrap();
+    // The server may respond and close before it has read everything.
     let _ = stream.write_all(request);
-    let mut answer = Vec::new();
-    let mut piece = [0; 4096];
-    // Go closes only 5 s later.
-    while !is_complete(&answer, request.starts_with(b"HEAD")) {
-        match stream.read(&mut piece) {
-            Ok(count) if count > 0 => answer.extend(&piece[..count]),
+    let mut response = Vec::new();
+    let mut chunk = [0; 4096];
+    // Stop at the end of the response: etcd closes the connection only 5 s later.
+    while !is_complete(&response, request.starts_with(b"HEAD")) {
+        match stream.read(&mut chunk) {
+            Ok(count) if count > 0 => response.extend(&chunk[..count]),
             _ => break,
         }
     }
-    answer
+    response
 }
 
-/// Whether an answer of known length is there.
-fn is_complete(answer: &[u8], head_only: bool) -> bool {
-    let text = String::from_utf8_lossy(answer);
+/// Returns whether a response with a known length has been received completely.
+fn is_complete(response: &[u8], head_only: bool) -> bool {
+    let text = String::from_utf8_lossy(response);
     let Some((head, body)) = text.split_once("\r\n\r\n") else {
         return false;
     };
@@ -101,13 +100,13 @@ fn is_complete(answer: &[u8], head_only: bool) -> bool {
     head_only || length.is_some_and(|length| body.len() >= length.parse::<usize>().unwrap())
 }
 
-/// Status line, headers in order of their names without those that differ by nature, body.
-fn readable(answer: &[u8]) -> String {
-    let text = String::from_utf8_lossy(answer);
+/// Normalizes a response: the status line, the sorted headers without volatile ones, and the body.
+fn normalize(response: &[u8]) -> String {
+    let text = String::from_utf8_lossy(response);
     let (head, body) = text.split_once("\r\n\r\n").unwrap_or((&text, ""));
     let mut lines = head.lines();
     let status = lines.next().unwrap_or_default();
-    // The time in it has as many digits as it needs.
+    // A probe's timestamp has a variable length.
     let probe = body.contains("\"Now\":");
     let mut headers: Vec<&str> = lines
         .filter(|line| !line.starts_with("Date:") && !line.starts_with("Connection:"))
@@ -152,10 +151,10 @@ fn length_and(message: &[u8]) -> Vec<u8> {
 }
 
 /// Request line, headers, body.
-type Asked = (&'static str, Vec<(&'static str, String)>, Vec<u8>);
+type RawRequest = (&'static str, Vec<(&'static str, String)>, Vec<u8>);
 
-/// What may be asked of a member that has a peer `from` and no leader.
-fn requests(cluster: u64, from: u64) -> Vec<Asked> {
+/// Returns requests for a member that has a peer `from` and no leader.
+fn requests(cluster: u64, from: u64) -> Vec<RawRequest> {
     let good = || {
         vec![
             ("X-Server-Version", "3.7.0".to_owned()),
@@ -243,9 +242,9 @@ fn requests(cluster: u64, from: u64) -> Vec<Asked> {
 }
 
 #[test]
-fn answers_equal_those_of_etcd_3_7() {
+fn responses_match_etcd_3_7() {
     log_for_debugging();
-    let program = need!(testkit::interop::etcd(Version::V37));
+    let binary = need!(testkit::interop::etcd(Version::V37));
     let ports = [Port::reserve(), Port::reserve()];
     let urls: Vec<String> = ports
         .iter()
@@ -258,14 +257,14 @@ fn answers_equal_those_of_etcd_3_7() {
         .collect();
     let ids: Vec<u64> = members.iter().map(|member| member.id).collect();
     let cluster = cluster::cluster_id(&ids);
-    // Without a quorum, so that nothing moves.
-    let go = Server::builder(program)
+    // Without a quorum, the member's state does not change.
+    let go = Server::builder(binary)
         .arg(format!("--listen-peer-urls={}", urls[0]))
         .arg(format!("--initial-advertise-peer-urls={}", urls[0]))
         .arg(format!("--initial-cluster=m1={},m2={}", urls[0], urls[1]))
         .arg("--initial-cluster-token=tok")
         .spawn();
-    until("it serves peers", || {
+    wait_until("it serves peers", || {
         go.log().contains("serving peer traffic")
     });
 
@@ -282,10 +281,10 @@ fn answers_equal_those_of_etcd_3_7() {
             body: &body,
         };
         let bytes = request.bytes();
-        let theirs = readable(&exchange(go_address, &bytes));
-        let answer = readable(&exchange(&ours.address, &bytes));
+        let theirs = normalize(&exchange(go_address, &bytes));
+        let response = normalize(&exchange(&ours.address, &bytes));
         assert_eq!(
-            answer,
+            response,
             theirs,
             "{line} {:?} {} bytes",
             request.headers,
@@ -295,29 +294,29 @@ fn answers_equal_those_of_etcd_3_7() {
 }
 
 #[test]
-fn a_stream_begins_with_etcds_headers_and_beats() {
+fn stream_starts_with_etcd_headers_and_link_heartbeats() {
     let ours = OurPort::start(0xa, 0xc1, Vec::new());
     ours.transport
         .add_peer(0xb, &["http://127.0.0.1:1".to_owned()]);
-    for (kind, beat) in [
+    for (kind, heartbeat) in [
         ("message", &b"A\r\n\0\0\0\0\0\0\0\x02\x08\x08\r\n"[..]),
         ("msgapp", b"1\r\n\0\r\n"),
     ] {
         let mut stream = TcpStream::connect(&ours.address).unwrap();
-        stream.set_read_timeout(Some(LIMIT)).unwrap();
+        stream.set_read_timeout(Some(READ_TIMEOUT)).unwrap();
         let request = format!(
             "GET /raft/stream/{kind}/b HTTP/1.1\r\nHost: h\r\nX-Server-Version: 3.6.0\r\n\
              X-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: c1\r\nX-Raft-To: a\r\n\r\n"
         );
         stream.write_all(request.as_bytes()).unwrap();
-        let mut answer = Vec::new();
-        until("a heartbeat", || {
-            let mut piece = [0; 1024];
-            let count = stream.read(&mut piece).unwrap();
-            answer.extend(&piece[..count]);
-            answer.ends_with(beat)
+        let mut response = Vec::new();
+        wait_until("a heartbeat", || {
+            let mut chunk = [0; 1024];
+            let count = stream.read(&mut chunk).unwrap();
+            response.extend(&chunk[..count]);
+            response.ends_with(heartbeat)
         });
-        let head = readable(&answer);
+        let head = normalize(&response);
         let want = format!(
             "HTTP/1.1 200 OK\nTransfer-Encoding: chunked\nX-Etcd-Cluster-Id: c1\nX-Server-Version: {}\n",
             api::RELEASE
@@ -326,15 +325,15 @@ fn a_stream_begins_with_etcds_headers_and_beats() {
     }
 }
 
-/// Members that give their data up say so, in words that can be read, to their own cluster.
+/// Corruption notices and record requests must be well-formed and carry this cluster's ID.
 #[test]
-fn last_words_are_for_the_own_cluster() {
+fn integrity_endpoints_validate_cluster_id_and_input() {
     let ours = OurPort::start(0xa, 0xc1, Vec::new());
-    let words = br#"["b","the disk"]"#;
+    let notice = br#"["b","the disk"]"#;
     for (cluster, body, status) in [
-        ("c1", &words[..], "204"),
-        ("c2", words, "412"),
-        ("", words, "412"),
+        ("c1", &notice[..], "204"),
+        ("c2", notice, "412"),
+        ("", notice, "412"),
         ("c1", br#"["x","the disk"]"#, "400"),
         ("c1", b"[", "400"),
     ] {
@@ -343,9 +342,9 @@ fn last_words_are_for_the_own_cluster() {
             headers: vec![("X-Etcd-Cluster-ID", cluster.to_owned())],
             body,
         };
-        let answer = readable(&exchange(&ours.address, &request.bytes()));
+        let response = normalize(&exchange(&ours.address, &request.bytes()));
         let line = format!("HTTP/1.1 {status} ");
-        assert!(answer.starts_with(&line), "{cluster} {body:?}: {answer}");
+        assert!(response.starts_with(&line), "{cluster} {body:?}: {response}");
     }
     for (cluster, line, status) in [
         ("c1", "GET /members/records/AAAA/7", "404"),
@@ -362,10 +361,10 @@ fn last_words_are_for_the_own_cluster() {
             headers,
             body: b"",
         };
-        let answer = readable(&exchange(&ours.address, &request.bytes()));
+        let response = normalize(&exchange(&ours.address, &request.bytes()));
         assert!(
-            answer.starts_with(&format!("HTTP/1.1 {status} ")),
-            "{cluster} {line}: {answer}"
+            response.starts_with(&format!("HTTP/1.1 {status} ")),
+            "{cluster} {line}: {response}"
         );
     }
 }
@@ -376,12 +375,12 @@ fn a_removed_member_gets_410() {
     ours.state.removed.lock().unwrap().insert(0xb);
     let request = b"GET /raft/stream/msgapp/b HTTP/1.1\r\nHost: h\r\nConnection: close\r\nX-Server-Version: 3.6.0\r\n\
         X-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: c1\r\nX-Raft-To: a\r\n\r\n";
-    let answer = readable(&exchange(&ours.address, request));
-    assert!(answer.starts_with("HTTP/1.1 410 Gone\n"), "{answer}");
-    assert!(answer.ends_with("\n\nremoved member\n"), "{answer}");
+    let response = normalize(&exchange(&ours.address, request));
+    assert!(response.starts_with("HTTP/1.1 410 Gone\n"), "{response}");
+    assert!(response.ends_with("\n\nremoved member\n"), "{response}");
 }
 
-/// Whatever is sent, the port goes on to answer.
+/// The port keeps serving after malformed requests.
 #[test]
 fn hostile_requests_do_no_harm() {
     let ours = OurPort::start(0xa, 0xc1, Vec::new());
@@ -399,7 +398,7 @@ fn hostile_requests_do_no_harm() {
         format!("POST /raft HTTP/1.1\r\nHost: h\r\n{good}X-Server-From: b\r\nX-PeerURLs: ,:::,unix://,http://\r\n\
             Content-Length: 0\r\nConnection: close\r\n\r\n").into_bytes(),
     ];
-    // A database that ends too early is no database.
+    // A truncated database must be discarded.
     let mut message = prost::Message::encode_to_vec(&api::raftpb::Message {
         r#type: 7,
         to: 0xa,
@@ -414,7 +413,7 @@ fn hostile_requests_do_no_harm() {
     cut.extend(&message);
     cut.extend([1; 1000]);
     attacks.push(cut);
-    // So many strangers that not all are remembered.
+    // More unknown senders than the limit on remotes.
     for id in 1..200_u64 {
         attacks.push(
             format!("POST /raft HTTP/1.1\r\nHost: h\r\n{good}X-Server-From: {id:x}\r\nX-PeerURLs: http://127.0.0.1:1\r\n\
@@ -432,5 +431,5 @@ fn hostile_requests_do_no_harm() {
     }
     assert!(ours.state.files.lock().unwrap().is_empty());
     let alive = b"GET /raft/probing HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n";
-    assert!(readable(&exchange(&ours.address, alive)).starts_with("HTTP/1.1 200 OK"));
+    assert!(normalize(&exchange(&ours.address, alive)).starts_with("HTTP/1.1 200 OK"));
 }

@@ -1,5 +1,5 @@
-//! One transport against another, without raft: which way messages take, what happens when there is none, questions
-//! and answers.
+//! Transport tests without Raft: channel selection, unreachable peers, snapshots, and the non-Raft
+//! endpoints.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -18,38 +18,38 @@ use bytes::Bytes;
 use consensus::StepError;
 use peer::{
     BoxError, BoxFuture, BoxIo, Config, Dialer, ForwardError, HashKvError, LeaseError, Listener,
-    Listening, Observer, PeerApi, PeerClient, PeerRuntime, PeerUrl, PlainAcceptor, PlainDialer,
+    ListenerHandle, Observer, PeerApi, PeerClient, PeerRuntime, PeerUrl, PlainAcceptor, PlainDialer,
     PromoteError, Sink, SnapshotFile, SnapshotToSend, Transport,
 };
 
-use common::{CLUSTER, TestApi, listener, log_for_debugging, peer_config, until};
+use common::{CLUSTER, TestApi, listener, log_for_debugging, peer_config, wait_until};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Notes all that arrives.
+/// Records everything that a transport reports.
 #[derive(Default)]
-struct Notes {
+struct Recorded {
     messages: Mutex<Vec<Message>>,
     unreachable: Mutex<Vec<u64>>,
     snapshots: Mutex<Vec<(u64, bool)>>,
     files: Arc<Mutex<Vec<Vec<u8>>>>,
     full: AtomicBool,
-    /// Bytes after which the disk is full.
+    /// Disk capacity in bytes.
     disk: AtomicUsize,
     removed: AtomicBool,
-    /// Paths that carried something, seen by the observer.
+    /// Bytes sent, as reported to the observer.
     sent: AtomicUsize,
     failed: AtomicUsize,
     active: Mutex<HashSet<u64>>,
 }
 
-struct NotesFile {
+struct RecordingFile {
     bytes: Vec<u8>,
     room: usize,
     files: Arc<Mutex<Vec<Vec<u8>>>>,
 }
 
-impl SnapshotFile for NotesFile {
+impl SnapshotFile for RecordingFile {
     fn write(&mut self, bytes: &[u8]) -> Result<(), BoxError> {
         self.bytes.extend_from_slice(bytes);
         if self.bytes.len() > self.room {
@@ -66,9 +66,9 @@ impl SnapshotFile for NotesFile {
     }
 }
 
-struct NotesSink(Arc<Notes>);
+struct RecordingSink(Arc<Recorded>);
 
-impl Sink for NotesSink {
+impl Sink for RecordingSink {
     fn step(&self, message: Message) -> Result<(), StepError> {
         if self.0.full.load(Ordering::SeqCst) {
             return Err(StepError::Full);
@@ -86,7 +86,7 @@ impl Sink for NotesSink {
         false
     }
     fn receive_snapshot(&self, _: u64) -> Result<Box<dyn SnapshotFile>, BoxError> {
-        Ok(Box::new(NotesFile {
+        Ok(Box::new(RecordingFile {
             bytes: Vec::new(),
             room: self.0.disk.load(Ordering::SeqCst),
             files: Arc::clone(&self.0.files),
@@ -97,9 +97,9 @@ impl Sink for NotesSink {
     }
 }
 
-struct NotesObserver(Arc<Notes>);
+struct RecordingObserver(Arc<Recorded>);
 
-impl Observer for NotesObserver {
+impl Observer for RecordingObserver {
     fn sent(&self, _: u64, bytes: usize) {
         self.0.sent.fetch_add(bytes, Ordering::SeqCst);
     }
@@ -119,16 +119,16 @@ impl Observer for NotesObserver {
     }
 }
 
-struct End {
+struct TestPeer {
     id: u64,
     url: String,
     transport: Transport,
-    notes: Arc<Notes>,
+    recorded: Arc<Recorded>,
     runtime: PeerRuntime,
-    listening: Option<Listening>,
+    listening: Option<ListenerHandle>,
 }
 
-impl End {
+impl TestPeer {
     fn start(id: u64, change: impl FnOnce(&mut Config)) -> Self {
         let (listener, url) = listener();
         Self::start_on(id, listener, url, change)
@@ -145,13 +145,13 @@ impl End {
         let mut config = peer_config(id, CLUSTER, &url);
         config.snapshot_hold = Duration::ZERO;
         change(&mut config);
-        let notes = Arc::new(Notes {
+        let recorded = Arc::new(Recorded {
             disk: AtomicUsize::new(usize::MAX),
-            ..Notes::default()
+            ..Recorded::default()
         });
-        let observer = Arc::new(NotesObserver(Arc::clone(&notes)));
+        let observer = Arc::new(RecordingObserver(Arc::clone(&recorded)));
         let transport = Transport::new(&runtime, config, Arc::new(PlainDialer), observer);
-        transport.connect(Arc::new(NotesSink(Arc::clone(&notes))));
+        transport.connect(Arc::new(RecordingSink(Arc::clone(&recorded))));
         let api: Arc<dyn PeerApi> = Arc::new(TestApi {
             members: vec![cluster::Member::new(
                 "m",
@@ -169,19 +169,19 @@ impl End {
             id,
             url,
             transport,
-            notes,
+            recorded,
             runtime,
             listening: Some(listening),
         }
     }
 
-    fn knows(&self, other: &Self) {
+    fn add_peer(&self, other: &Self) {
         self.transport
             .add_peer(other.id, std::slice::from_ref(&other.url));
     }
 
     fn received(&self) -> Vec<u64> {
-        self.notes
+        self.recorded
             .messages
             .lock()
             .unwrap()
@@ -190,31 +190,31 @@ impl End {
             .collect()
     }
 
-    /// Two ends with all four streams between them.
+    /// Returns two peers with all four streams established.
     fn pair() -> (Self, Self) {
         let (a, b) = (Self::start(0xa, |_| {}), Self::start(0xb, |_| {}));
-        a.knows(&b);
-        b.knows(&a);
-        until("streams stand", || {
+        a.add_peer(&b);
+        b.add_peer(&a);
+        wait_until("the streams are established", || {
             let both = [&a, &b];
-            both.iter().all(|end| {
-                let before = end.notes.sent.load(Ordering::SeqCst);
-                let to = if end.id == 0xa { 0xb } else { 0xa };
-                end.transport
-                    .send(vec![message(end.id, to, MessageType::MsgApp, 0)]);
+            both.iter().all(|peer| {
+                let before = peer.recorded.sent.load(Ordering::SeqCst);
+                let to = if peer.id == 0xa { 0xb } else { 0xa };
+                peer.transport
+                    .send(vec![message(peer.id, to, MessageType::MsgApp, 0)]);
                 std::thread::sleep(Duration::from_millis(20));
-                // 47 bytes and more by a POST or whole, 17 as a short frame.
-                (1..30).contains(&(end.notes.sent.load(Ordering::SeqCst) - before))
+                // A POST or a complete frame takes at least 47 bytes, a compact frame 17.
+                (1..30).contains(&(peer.recorded.sent.load(Ordering::SeqCst) - before))
             })
         });
-        for end in [&a, &b] {
-            end.notes.messages.lock().unwrap().clear();
+        for peer in [&a, &b] {
+            peer.recorded.messages.lock().unwrap().clear();
         }
         (a, b)
     }
 }
 
-impl Drop for End {
+impl Drop for TestPeer {
     fn drop(&mut self) {
         if let Some(listening) = self.listening.take() {
             listening.stop();
@@ -238,7 +238,7 @@ fn message(from: u64, to: u64, kind: MessageType, number: u64) -> Message {
 
 #[test]
 fn messages_arrive_in_order_on_each_stream() {
-    let (a, b) = End::pair();
+    let (a, b) = TestPeer::pair();
     let count = 3000;
     for number in 0..count {
         let kind = if number % 2 == 0 {
@@ -247,11 +247,11 @@ fn messages_arrive_in_order_on_each_stream() {
             MessageType::MsgHeartbeat
         };
         let mut message = message(0xa, 0xb, kind, number);
-        // Without one, an append takes the place of the one before it.
+        // Without an entry, each append would be superseded by the next.
         message.entries = vec![Entry::default()];
         a.transport.send(vec![message]);
     }
-    until("all arrived", || b.received().len() == count as usize);
+    wait_until("all arrived", || b.received().len() == count as usize);
     let received = b.received();
     for parity in [0, 1] {
         let stream: Vec<u64> = received
@@ -261,9 +261,9 @@ fn messages_arrive_in_order_on_each_stream() {
             .collect();
         assert!(stream.is_sorted());
     }
-    assert!(a.notes.unreachable.lock().unwrap().is_empty());
-    // Nothing is made up on the way.
-    let messages = b.notes.messages.lock().unwrap();
+    assert!(a.recorded.unreachable.lock().unwrap().is_empty());
+    // The fields that compact frames omit are reconstructed correctly.
+    let messages = b.recorded.messages.lock().unwrap();
     assert!(
         messages
             .iter()
@@ -272,8 +272,8 @@ fn messages_arrive_in_order_on_each_stream() {
 }
 
 #[test]
-fn big_entries_travel_whole() {
-    let (a, b) = End::pair();
+fn large_entries_arrive_intact() {
+    let (a, b) = TestPeer::pair();
     let mut big = message(0xa, 0xb, MessageType::MsgApp, 5);
     big.entries = (0..3)
         .map(|number| Entry {
@@ -286,86 +286,86 @@ fn big_entries_travel_whole() {
     for kind in [MessageType::MsgApp, MessageType::MsgProp] {
         big.r#type = kind as i32;
         a.transport.send(vec![big.clone()]);
-        until("it arrived", || {
-            b.notes.messages.lock().unwrap().contains(&big)
+        wait_until("it arrived", || {
+            b.recorded.messages.lock().unwrap().contains(&big)
         });
     }
 }
 
 #[test]
-fn who_is_no_peer_is_reached_by_post_and_a_stranger_can_be_answered() {
-    let (a, b) = (End::start(0xa, |_| {}), End::start(0xb, |_| {}));
+fn remote_is_reached_by_post_and_can_respond() {
+    let (a, b) = (TestPeer::start(0xa, |_| {}), TestPeer::start(0xb, |_| {}));
     a.transport.add_remote(b.id, std::slice::from_ref(&b.url));
-    // To itself, to nobody, to somebody unknown: nothing happens.
+    // Messages to ID 0, the local member or an unknown ID are ignored.
     for to in [0, 0xa, 0xc] {
         a.transport
             .send(vec![message(0xa, to, MessageType::MsgApp, 1)]);
     }
     a.transport
         .send(vec![message(0xa, 0xb, MessageType::MsgVote, 2)]);
-    until("the message arrived", || b.received() == [2]);
+    wait_until("the message arrived", || b.received() == [2]);
     b.transport
         .send(vec![message(0xb, 0xa, MessageType::MsgVoteResp, 3)]);
-    until("the answer arrived", || a.received() == [3]);
-    assert!(a.notes.unreachable.lock().unwrap().is_empty());
+    wait_until("the response arrived", || a.received() == [3]);
+    assert!(a.recorded.unreachable.lock().unwrap().is_empty());
 }
 
 #[test]
-fn a_message_for_somebody_else_is_refused_and_reported() {
-    let (a, b) = (End::start(0xa, |_| {}), End::start(0xb, |_| {}));
-    // Somebody else now lives where `c` was.
+fn misaddressed_message_is_rejected_and_reported() {
+    let (a, b) = (TestPeer::start(0xa, |_| {}), TestPeer::start(0xb, |_| {}));
+    // Another member now listens at `c`'s URL.
     a.transport.add_remote(0xc, std::slice::from_ref(&b.url));
     a.transport
         .send(vec![message(0xa, 0xc, MessageType::MsgVote, 2)]);
-    until("it is reported", || {
-        *a.notes.unreachable.lock().unwrap() == [0xc]
+    wait_until("it is reported", || {
+        *a.recorded.unreachable.lock().unwrap() == [0xc]
     });
     assert!(b.received().is_empty());
 }
 
 #[test]
-fn another_cluster_is_not_talked_to() {
-    let a = End::start(0xa, |_| {});
-    let b = End::start(0xb, |config| config.cluster_id = 0xdead);
-    a.knows(&b);
-    b.knows(&a);
+fn rejects_another_cluster() {
+    let a = TestPeer::start(0xa, |_| {});
+    let b = TestPeer::start(0xb, |config| config.cluster_id = 0xdead);
+    a.add_peer(&b);
+    b.add_peer(&a);
     a.transport
         .send(vec![message(0xa, 0xb, MessageType::MsgVote, 2)]);
-    until("it is reported", || {
-        a.notes.unreachable.lock().unwrap().contains(&0xb)
+    wait_until("it is reported", || {
+        a.recorded.unreachable.lock().unwrap().contains(&0xb)
     });
     assert!(b.received().is_empty());
     assert_eq!(a.transport.active_since(0xb), None);
 }
 
 #[test]
-fn a_release_that_is_too_old_is_not_talked_to() {
-    let a = End::start(0xa, |config| {
+fn rejects_a_release_that_is_too_old() {
+    let a = TestPeer::start(0xa, |config| {
         config.min_cluster_version = cluster::Version::new(3, 7, 0);
     });
-    let b = End::start(0xb, |config| {
+    let b = TestPeer::start(0xb, |config| {
         config.version = cluster::Version::new(3, 6, 5);
     });
-    b.knows(&a);
+    b.add_peer(&a);
     b.transport
         .send(vec![message(0xb, 0xa, MessageType::MsgVote, 2)]);
-    until("it is reported", || {
-        b.notes.unreachable.lock().unwrap().contains(&0xa)
+    wait_until("it is reported", || {
+        b.recorded.unreachable.lock().unwrap().contains(&0xa)
     });
     assert!(a.received().is_empty());
 }
 
 #[test]
-fn dead_urls_are_left_for_the_next_one() {
-    let (a, b) = (End::start(0xa, |_| {}), End::start(0xb, |_| {}));
-    b.knows(&a);
+fn fails_over_to_the_next_url() {
+    let (a, b) = (TestPeer::start(0xa, |_| {}), TestPeer::start(0xb, |_| {}));
+    b.add_peer(&a);
     // Port 1 sorts before the real one.
     let urls = ["http://127.0.0.1:1".to_owned(), b.url.clone()];
     a.transport.add_peer(b.id, &urls);
-    until("the second is found", || {
+    wait_until("the second is found", || {
         a.transport.active_since(b.id).is_some()
     });
-    until("messages arrive", || {
+    wait_until("messages arrive", || {
         a.transport
             .send(vec![message(0xa, 0xb, MessageType::MsgVote, 2)]);
         !b.received().is_empty()
@@ -374,18 +374,18 @@ fn dead_urls_are_left_for_the_next_one() {
 
 #[test]
 fn a_moved_member_is_found_at_its_new_url() {
-    let (a, b) = (End::start(0xa, |_| {}), End::start(0xb, |_| {}));
+    let (a, b) = (TestPeer::start(0xa, |_| {}), TestPeer::start(0xb, |_| {}));
     a.transport
         .add_peer(b.id, &["http://127.0.0.1:1".to_owned()]);
     a.transport
         .send(vec![message(0xa, 0xb, MessageType::MsgVote, 1)]);
-    until("nobody is there", || {
-        !a.notes.unreachable.lock().unwrap().is_empty()
+    wait_until("the peer is unreachable", || {
+        !a.recorded.unreachable.lock().unwrap().is_empty()
     });
     a.transport.update_peer(b.id, std::slice::from_ref(&b.url));
     a.transport
         .send(vec![message(0xa, 0xb, MessageType::MsgVote, 2)]);
-    until("it is found", || b.received() == [2]);
+    wait_until("it is found", || b.received() == [2]);
     a.transport.remove_peer(b.id);
     a.transport
         .send(vec![message(0xa, 0xb, MessageType::MsgVote, 3)]);
@@ -394,10 +394,10 @@ fn a_moved_member_is_found_at_its_new_url() {
     assert_eq!(b.received(), [2]);
 }
 
-/// Nobody answers at its URL: what does not fit into the queue is dropped and reported, and nobody waits.
+/// If a peer never responds, overflow is dropped and reported, and sending does not block.
 #[test]
-fn a_silent_member_costs_only_its_queue() {
-    let a = End::start(0xa, |config| config.pipeline_queue = 64);
+fn unresponsive_peer_costs_only_its_queue() {
+    let a = TestPeer::start(0xa, |config| config.pipeline_queue = 64);
     let (silent, url) = listener();
     a.transport.add_peer(0xb, &[url]);
     let start = Instant::now();
@@ -406,20 +406,20 @@ fn a_silent_member_costs_only_its_queue() {
             .send(vec![message(0xa, 0xb, MessageType::MsgVote, number)]);
     }
     assert!(start.elapsed() < Duration::from_secs(5));
-    let dropped = a.notes.unreachable.lock().unwrap().len();
+    let dropped = a.recorded.unreachable.lock().unwrap().len();
     assert!(
         (900..=936).contains(&dropped),
-        "{dropped} of 1000 dropped, 4 under way and 64 waiting"
+        "{dropped} of 1000 dropped, 4 in flight and 64 queued"
     );
-    assert_eq!(a.notes.failed.load(Ordering::SeqCst), dropped);
+    assert_eq!(a.recorded.failed.load(Ordering::SeqCst), dropped);
     drop(silent);
 }
 
-/// A reader that stops reading: its stream's queue fills up, then the stream is given up.
+/// If the peer stops reading, the stream's queue fills up and the stream is then closed.
 #[test]
-fn a_stream_that_takes_nothing_is_given_up() {
+fn stalled_stream_is_closed() {
     use std::io::Write as _;
-    let a = End::start(0xa, |config| {
+    let a = TestPeer::start(0xa, |config| {
         config.stream_queue = 100;
         config.read_timeout = SECOND;
         config.write_timeout = SECOND;
@@ -439,41 +439,42 @@ fn a_stream_that_takes_nothing_is_given_up() {
         data: Bytes::from(vec![0; 1 << 20]),
         ..Entry::default()
     }];
-    until("messages are dropped", || {
+    wait_until("messages are dropped", || {
         a.transport.send(vec![big.clone()]);
-        !a.notes.unreachable.lock().unwrap().is_empty()
+        !a.recorded.unreachable.lock().unwrap().is_empty()
     });
-    // A full queue is reported at once; from then on they go by POST, which takes a moment to fail.
-    until("the stream is given up", || {
+    // A full queue is reported immediately. Once the stream is closed, messages go by POST, which
+    // takes a moment to fail.
+    wait_until("the stream is closed", || {
         std::thread::sleep(Duration::from_millis(100));
-        a.notes.unreachable.lock().unwrap().clear();
+        a.recorded.unreachable.lock().unwrap().clear();
         a.transport
             .send(vec![message(0xa, 0xb, MessageType::MsgVote, 2)]);
-        a.notes.unreachable.lock().unwrap().is_empty()
+        a.recorded.unreachable.lock().unwrap().is_empty()
     });
-    until("the POST fails", || {
-        !a.notes.unreachable.lock().unwrap().is_empty()
+    wait_until("the POST fails", || {
+        !a.recorded.unreachable.lock().unwrap().is_empty()
     });
 }
 
 #[test]
-fn full_receivers_drop_and_go_on() {
-    let (a, b) = End::pair();
-    b.notes.full.store(true, Ordering::SeqCst);
+fn full_receiver_drops_messages_and_recovers() {
+    let (a, b) = TestPeer::pair();
+    b.recorded.full.store(true, Ordering::SeqCst);
     for number in 0..100 {
         a.transport
             .send(vec![message(0xa, 0xb, MessageType::MsgApp, number)]);
     }
     std::thread::sleep(Duration::from_millis(100));
-    b.notes.full.store(false, Ordering::SeqCst);
+    b.recorded.full.store(false, Ordering::SeqCst);
     a.transport
         .send(vec![message(0xa, 0xb, MessageType::MsgApp, 500)]);
-    until("later ones arrive", || b.received() == [500]);
+    wait_until("later ones arrive", || b.received() == [500]);
 }
 
 #[test]
-fn paused_members_hear_and_say_nothing() {
-    let (a, b) = End::pair();
+fn paused_peer_neither_sends_nor_receives() {
+    let (a, b) = TestPeer::pair();
     a.transport.pause(b.id);
     a.transport
         .send(vec![message(0xa, 0xb, MessageType::MsgApp, 1)]);
@@ -484,22 +485,22 @@ fn paused_members_hear_and_say_nothing() {
     a.transport.resume(b.id);
     a.transport
         .send(vec![message(0xa, 0xb, MessageType::MsgApp, 3)]);
-    until("it goes on", || b.received() == [3]);
+    wait_until("delivery resumes", || b.received() == [3]);
 }
 
 #[test]
-fn an_ended_member_becomes_inactive_and_a_restarted_one_active() {
-    let (a, b) = End::pair();
-    assert_eq!(*a.notes.active.lock().unwrap(), HashSet::from([0xb]));
+fn stopped_peer_becomes_inactive_and_active_after_restart() {
+    let (a, b) = TestPeer::pair();
+    assert_eq!(*a.recorded.active.lock().unwrap(), HashSet::from([0xb]));
     let url = b.url.clone();
     drop(b);
-    until("it is inactive", || a.transport.active_since(0xb).is_none());
-    assert!(a.notes.active.lock().unwrap().is_empty());
+    wait_until("it is inactive", || a.transport.active_since(0xb).is_none());
+    assert!(a.recorded.active.lock().unwrap().is_empty());
     let listener = TcpListener::bind(url.trim_start_matches("http://")).unwrap();
-    let b = End::start_on(0xb, listener, url, |_| {});
-    b.knows(&a);
-    until("it is active", || a.transport.active_since(0xb).is_some());
-    until("messages arrive", || {
+    let b = TestPeer::start_on(0xb, listener, url, |_| {});
+    b.add_peer(&a);
+    wait_until("it is active", || a.transport.active_since(0xb).is_some());
+    wait_until("messages arrive", || {
         a.transport
             .send(vec![message(0xa, 0xb, MessageType::MsgApp, 9)]);
         !b.received().is_empty()
@@ -510,7 +511,7 @@ fn an_ended_member_becomes_inactive_and_a_restarted_one_active() {
     );
 }
 
-/// Tells when it is dropped.
+/// Sets its flag when dropped.
 struct Hold(Arc<AtomicBool>);
 
 impl Drop for Hold {
@@ -544,7 +545,7 @@ fn snapshot(
     (snapshot, dropped)
 }
 
-/// A disk that fails in the middle.
+/// A reader that fails after the given number of bytes.
 struct Failing(u64);
 
 impl Read for Failing {
@@ -560,7 +561,7 @@ impl Read for Failing {
 
 #[test]
 fn databases_arrive_whole_or_not_at_all() {
-    let (a, b) = (End::start(0xa, |_| {}), End::start(0xb, |_| {}));
+    let (a, b) = (TestPeer::start(0xa, |_| {}), TestPeer::start(0xb, |_| {}));
     a.transport.add_remote(b.id, std::slice::from_ref(&b.url));
     let database: Vec<u8> = (0..10_000_019_u32).map(|n| (n / 251 + n) as u8).collect();
     let length = database.len() as u64;
@@ -571,7 +572,8 @@ fn databases_arrive_whole_or_not_at_all() {
             usize::MAX,
             true,
         ),
-        // Shorter and longer than announced, a bad disk there, a full disk here, nothing at all.
+        // Shorter than announced, longer than announced, a read error on the sender, a full disk on
+        // the receiver, and an empty database.
         (
             Box::new(Cursor::new(database.clone())),
             length + 1,
@@ -594,47 +596,47 @@ fn databases_arrive_whole_or_not_at_all() {
         (Box::new(io::empty()), 0, usize::MAX, true),
     ];
     for (number, (reader, length, room, good)) in attempts.into_iter().enumerate() {
-        b.notes.disk.store(room, Ordering::SeqCst);
+        b.recorded.disk.store(room, Ordering::SeqCst);
         let (snapshot, hold) = snapshot(0xa, 0xb, reader, length);
-        let files = b.notes.files.lock().unwrap().len();
+        let files = b.recorded.files.lock().unwrap().len();
         a.transport.send_snapshot(snapshot);
-        until("the end is told", || {
-            a.notes.snapshots.lock().unwrap().len() == number + 1
+        wait_until("the outcome is reported", || {
+            a.recorded.snapshots.lock().unwrap().len() == number + 1
         });
         assert_eq!(
-            a.notes.snapshots.lock().unwrap()[number],
+            a.recorded.snapshots.lock().unwrap()[number],
             (0xb, good),
             "attempt {number}"
         );
-        until("the log is released", || hold.load(Ordering::SeqCst));
-        let got = b.notes.files.lock().unwrap();
+        wait_until("the log is released", || hold.load(Ordering::SeqCst));
+        let got = b.recorded.files.lock().unwrap();
         assert_eq!(got.len(), files + usize::from(good));
         if number == 0 {
             assert!(got[0] == database);
         }
     }
-    assert_eq!(a.notes.unreachable.lock().unwrap().len(), 4);
-    assert_eq!(b.notes.messages.lock().unwrap().len(), 2);
+    assert_eq!(a.recorded.unreachable.lock().unwrap().len(), 4);
+    assert_eq!(b.recorded.messages.lock().unwrap().len(), 2);
 }
 
 #[test]
-fn a_snapshot_for_nobody_or_for_a_dead_member_fails() {
-    let a = End::start(0xa, |_| {});
+fn snapshot_to_unknown_or_dead_peer_fails() {
+    let a = TestPeer::start(0xa, |_| {});
     a.transport
         .add_peer(0xb, &["http://127.0.0.1:1".to_owned()]);
     for to in [0xb, 0xc] {
         let (snapshot, hold) = snapshot(0xa, to, io::empty(), 0);
         a.transport.send_snapshot(snapshot);
-        until("it fails", || {
-            a.notes.snapshots.lock().unwrap().contains(&(to, false))
+        wait_until("it fails", || {
+            a.recorded.snapshots.lock().unwrap().contains(&(to, false))
         });
-        until("the log is released", || hold.load(Ordering::SeqCst));
+        wait_until("the log is released", || hold.load(Ordering::SeqCst));
     }
 }
 
 #[test]
-fn a_removed_member_ends_a_transfer() {
-    let a = End::start(0xa, |_| {});
+fn removing_a_peer_aborts_its_snapshot_transfer() {
+    let a = TestPeer::start(0xa, |_| {});
     let (silent, url) = listener();
     a.transport.add_peer(0xb, &[url]);
     let (snapshot, hold) = snapshot(0xa, 0xb, io::repeat(7), 1 << 40);
@@ -642,14 +644,14 @@ fn a_removed_member_ends_a_transfer() {
     std::thread::sleep(Duration::from_millis(100));
     assert!(!hold.load(Ordering::SeqCst));
     a.transport.remove_peer(0xb);
-    until("it ends", || hold.load(Ordering::SeqCst));
-    assert_eq!(*a.notes.snapshots.lock().unwrap(), [(0xb, false)]);
+    wait_until("the transfer is aborted", || hold.load(Ordering::SeqCst));
+    assert_eq!(*a.recorded.snapshots.lock().unwrap(), [(0xb, false)]);
     drop(silent);
 }
 
 #[test]
-fn questions_are_answered_as_asked() {
-    let b = End::start(0xb, |_| {});
+fn peer_api_requests_round_trip() {
+    let b = TestPeer::start(0xb, |_| {});
     let runtime = PeerRuntime::start(1).unwrap();
     let client = PeerClient::new(&runtime, Arc::new(PlainDialer), SECOND);
     let urls = ["http://127.0.0.1:1".to_owned(), b.url.clone()];
@@ -677,7 +679,7 @@ fn questions_are_answered_as_asked() {
     ] {
         assert_eq!(promote(id), Err(error.into()));
     }
-    // What else goes wrong is not told.
+    // The details of other errors are not sent to the peer.
     let Err(ForwardError::Failed(error)) = promote(4) else {
         panic!()
     };
@@ -694,10 +696,10 @@ fn questions_are_answered_as_asked() {
     );
 
     let hash = |revision| runtime.block_on(client.hash_kv(&b.url, CLUSTER, revision, wait));
-    assert_eq!(hash(1), Err(ForwardError::Answer(HashKvError::Compacted)));
+    assert_eq!(hash(1), Err(ForwardError::Remote(HashKvError::Compacted)));
     assert_eq!(
         hash(9),
-        Err(ForwardError::Answer(HashKvError::FutureRevision))
+        Err(ForwardError::Remote(HashKvError::FutureRevision))
     );
     assert_eq!(hash(0).unwrap().hash_revision, 0);
     let four = hash(4).unwrap();
@@ -725,18 +727,18 @@ fn questions_are_answered_as_asked() {
     ] {
         assert_eq!(renew(id), Err(error.into()));
     }
-    let left = |id, keys| {
+    let time_to_live = |id, keys| {
         let request = LeaseTimeToLiveRequest { id, keys };
         runtime.block_on(client.lease_time_to_live(&b.url, request, wait))
     };
-    assert_eq!(left(5, true).unwrap().keys, [Bytes::from_static(b"k")]);
-    assert!(left(5, false).unwrap().keys.is_empty());
-    assert_eq!(left(2, true), Err(LeaseError::NotFound.into()));
-    assert_eq!(left(3, true), Err(LeaseError::NotPrimary.into()));
+    assert_eq!(time_to_live(5, true).unwrap().keys, [Bytes::from_static(b"k")]);
+    assert!(time_to_live(5, false).unwrap().keys.is_empty());
+    assert_eq!(time_to_live(2, true), Err(LeaseError::NotFound.into()));
+    assert_eq!(time_to_live(3, true), Err(LeaseError::NotPrimary.into()));
 }
 
 #[test]
-fn questions_nobody_answers_end_in_time() {
+fn requests_to_unresponsive_peers_time_out() {
     let runtime = PeerRuntime::start(1).unwrap();
     let client = PeerClient::new(&runtime, Arc::new(PlainDialer), SECOND);
     let (silent, url) = listener();
@@ -760,7 +762,7 @@ fn questions_nobody_answers_end_in_time() {
     assert!(runtime.block_on(client.renew_lease(&url, 1, wait)).is_err());
     assert!(start.elapsed() < Duration::from_secs(10));
     drop(silent);
-    // After the end of its threads nothing hangs either.
+    // Requests also fail promptly after the runtime has stopped.
     runtime.stop(SECOND);
     let rest = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -770,19 +772,19 @@ fn questions_nobody_answers_end_in_time() {
 }
 
 #[test]
-fn all_founders_are_asked_at_once() {
+fn get_members_queries_all_urls_concurrently() {
     let runtime = PeerRuntime::start(1).unwrap();
     let client = PeerClient::new(&runtime, Arc::new(PlainDialer), SECOND);
     let silent = [listener(), listener()];
     let urls = silent.each_ref().map(|(_, url)| url.clone());
     // Longer than the test may take.
     let wait = Duration::from_hours(1);
-    let asking =
+    let query =
         std::thread::spawn(move || runtime.block_on(client.get_members(&urls, wait, false)));
-    // Neither has answered when the other is asked.
-    let asked = silent.map(|(listener, _)| listener.accept().unwrap().0);
-    drop(asked);
-    assert!(asking.join().unwrap().is_err());
+    // Both connections arrive although neither listener has responded.
+    let accepted = silent.map(|(listener, _)| listener.accept().unwrap().0);
+    drop(accepted);
+    assert!(query.join().unwrap().is_err());
 }
 
 /// Counts connections.
@@ -796,8 +798,8 @@ impl Dialer for Counting {
 }
 
 #[test]
-fn connections_are_used_again() {
-    let b = End::start(0xb, |_| {});
+fn connections_are_reused() {
+    let b = TestPeer::start(0xb, |_| {});
     let runtime = PeerRuntime::start(1).unwrap();
     let count = Arc::new(AtomicUsize::new(0));
     let client = PeerClient::new(&runtime, Arc::new(Counting(Arc::clone(&count))), SECOND);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use discovery::clients::{self, Found};
-use discovery::{Dns, Service};
+use discovery::clients::{self, DiscoveredEndpoint};
+use discovery::{Dns, SrvRecord};
 use gotext::Url;
 use tls::{ClientOptions, ClientTls, Protocol, TlsFiles};
 use tokio::net::TcpStream;
@@ -26,12 +26,12 @@ pub(crate) struct Domain {
 
 /// Looks up the members. Unless discovery is insecure, keeps only those that use TLS and have a
 /// certificate for the domain. Error messages are etcd's.
-pub(crate) async fn discover(domain: &Domain) -> Result<Vec<Found>, String> {
+pub(crate) async fn discover(domain: &Domain) -> Result<Vec<DiscoveredEndpoint>, String> {
     if domain.name.is_empty() {
         return Ok(Vec::new());
     }
     let found = clients::endpoints(&Dns::system(), &domain.name, &domain.service_name).await?;
-    let texts = |found: &[Found]| {
+    let texts = |found: &[DiscoveredEndpoint]| {
         let texts: Vec<String> = found.iter().map(|f| f.endpoint.clone()).collect();
         logging::Json(texts)
     };
@@ -58,7 +58,7 @@ pub(crate) async fn discover(domain: &Domain) -> Result<Vec<Found>, String> {
     Ok(valid)
 }
 
-async fn validate(found: &Found, domain: &Domain) -> Result<(), String> {
+async fn validate(found: &DiscoveredEndpoint, domain: &Domain) -> Result<(), String> {
     let endpoint = gotext::quote(&found.endpoint);
     if !found.endpoint.starts_with("https://") {
         return Err(format!("{endpoint} is insecure"));
@@ -72,7 +72,7 @@ async fn validate(found: &Found, domain: &Domain) -> Result<(), String> {
         ..Default::default()
     };
     let tls = ClientTls::new(&files, &Protocol::default(), options).map_err(|e| e.to_string())?;
-    let Service { target, port, .. } = &found.service;
+    let SrvRecord { target, port, .. } = &found.service;
     let connect = async {
         let io = TcpStream::connect((target.trim_end_matches('.'), *port)).await;
         let io = io.map_err(|error| gotext::os_error(&error))?;

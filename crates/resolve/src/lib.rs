@@ -1,8 +1,8 @@
-//! Whether two lists of URLs mean the same places.
+//! Comparison of URL lists after name resolution.
 //!
-//! Architecture invariant: knows URLs and addresses, nothing of clusters.
+//! Architecture invariant: this crate knows about URLs and addresses, not about clusters.
 
-#![allow(clippy::disallowed_methods)] // The edge: names are looked up for a limited time.
+#![allow(clippy::disallowed_methods)] // Lookups have a real-time deadline.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -10,19 +10,20 @@ use std::time::{Duration, Instant};
 
 use gotext::Url;
 
-/// Pause before a name is looked up again: where machines come and go, names come a little later.
-const PAUSE: Duration = Duration::from_secs(1);
-/// How long names are looked up.
-const LIMIT: Duration = Duration::from_secs(30);
+/// Interval between lookups of a name. In dynamic environments, DNS records can appear with a
+/// delay.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Total time allowed for name resolution.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Compares two lists of URLs, literally first and then by the addresses behind their names.
-/// `localhost` is not resolved, as in etcd. All comparisons together get the time for looking names up.
+/// Returns a function that compares two URL lists, first literally and then by their resolved
+/// addresses. As in etcd, `localhost` is not resolved. All calls share one resolution deadline.
 pub fn same_urls() -> impl FnMut(&[String], &[String]) -> Result<(), String> {
-    let until = Instant::now() + LIMIT;
-    move |a, b| same_urls_until(a, b, until)
+    let deadline = Instant::now() + RESOLVE_TIMEOUT;
+    move |a, b| same_urls_until(a, b, deadline)
 }
 
-fn same_urls_until(a: &[String], b: &[String], until: Instant) -> Result<(), String> {
+fn same_urls_until(a: &[String], b: &[String], deadline: Instant) -> Result<(), String> {
     let (mut left, mut right) = (a.to_vec(), b.to_vec());
     left.sort_unstable();
     right.sort_unstable();
@@ -36,7 +37,7 @@ fn same_urls_until(a: &[String], b: &[String], until: Instant) -> Result<(), Str
             quoted(&right)
         ));
     }
-    let (left, right) = (resolve_all(&left, until)?, resolve_all(&right, until)?);
+    let (left, right) = (resolve_all(&left, deadline)?, resolve_all(&right, deadline)?);
     if left == right {
         return Ok(());
     }
@@ -52,12 +53,12 @@ fn quoted<'a>(urls: impl IntoIterator<Item = &'a String>) -> String {
     urls.collect::<Vec<_>>().join(" ")
 }
 
-fn resolve_all(urls: &[String], until: Instant) -> Result<BTreeSet<String>, String> {
-    urls.iter().map(|url| resolve(url, until)).collect()
+fn resolve_all(urls: &[String], deadline: Instant) -> Result<BTreeSet<String>, String> {
+    urls.iter().map(|url| resolve(url, deadline)).collect()
 }
 
-/// The first address of a host; tries until then.
-fn look_up(url: &str, host: &str, until: Instant) -> Result<SocketAddr, String> {
+/// Resolves a host to its first address, preferring IPv4. Retries until the deadline.
+fn look_up(url: &str, host: &str, deadline: Instant) -> Result<SocketAddr, String> {
     loop {
         let found: Result<Vec<_>, _> = host.to_socket_addrs().map(Iterator::collect);
         let error = match &found {
@@ -67,23 +68,23 @@ fn look_up(url: &str, host: &str, until: Instant) -> Result<SocketAddr, String> 
             },
             Err(error) => error.to_string(),
         };
-        if Instant::now() + PAUSE > until {
+        if Instant::now() + RETRY_INTERVAL > deadline {
             tracing::warn!(url, host, error, "failed to resolve URL Host; returning");
             return Err(format!("failed to resolve {url}: {error}"));
         }
         tracing::warn!(
             url,
             host,
-            "retry-interval" = %gotext::GoDuration(PAUSE),
+            "retry-interval" = %gotext::GoDuration(RETRY_INTERVAL),
             error,
             "failed to resolve URL Host"
         );
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(RETRY_INTERVAL);
     }
 }
 
-/// A URL with the address of its host, in the one spelling that addresses have here.
-fn resolve(text: &str, until: Instant) -> Result<String, String> {
+/// Replaces the host of a URL with its address in canonical form.
+fn resolve(text: &str, deadline: Instant) -> Result<String, String> {
     let Ok(url) = Url::parse(text) else {
         return Ok(text.to_owned());
     };
@@ -91,20 +92,20 @@ fn resolve(text: &str, until: Instant) -> Result<String, String> {
     if url.is_unix() || host == "localhost" || port.is_empty() {
         return Ok(text.to_owned());
     }
-    let host = match spelled(host) {
+    let host = match canonical_ip(host) {
         Some(host) => host,
-        None => look_up(text, &url.host, until)?
+        None => look_up(text, &url.host, deadline)?
             .ip()
             .to_canonical()
             .to_string(),
     };
-    let place = gotext::join_host_port(&host, port);
-    Ok(format!("{}://{place}", url.scheme))
+    let host_port = gotext::join_host_port(&host, port);
+    Ok(format!("{}://{host_port}", url.scheme))
 }
 
-/// The usual spelling of an address, which may have a zone: `0:0:0:0:0:0:0:1` is `::1`, and `::ffff:10.0.0.1` is
-/// `10.0.0.1`. `None`: it is a name.
-fn spelled(host: &str) -> Option<String> {
+/// Returns the canonical form of an IP address, which may have a zone: `0:0:0:0:0:0:0:1` becomes
+/// `::1`, and `::ffff:10.0.0.1` becomes `10.0.0.1`. Returns `None` for a host name.
+fn canonical_ip(host: &str) -> Option<String> {
     let (address, zone) = match host.split_once('%') {
         Some((address, zone)) => (address, format!("%{zone}")),
         None => (host, String::new()),
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn one_address_has_many_spellings() {
+    fn addresses_are_compared_in_canonical_form() {
         let mut same = same_urls();
         for (one, other) in [
             ("http://[::1]:1", "http://[0:0:0:0:0:0:0:1]:1"),

@@ -4,7 +4,7 @@
 use bootstrap::configured_initial_members;
 use cluster::{InitialCluster, Member};
 use config::Config;
-use discovery::{Applicant, Dns, srv};
+use discovery::{Registrant, Dns, srv};
 use gotext::os_error;
 use process::StartError;
 
@@ -65,12 +65,12 @@ fn query_dns(config: &Config) -> Result<String, String> {
         own_urls: &config.advertise_peer_urls,
     };
     let dns = Dns::system();
-    block_on(srv::founding_members(&dns, query)).map_err(|error| os_error(&error))?
+    block_on(srv::initial_members(&dns, query)).map_err(|error| os_error(&error))?
 }
 
 /// Registers with the discovery service and waits for the other members.
 fn discover(own: &Member, config: &Config) -> Result<Vec<Member>, StartError> {
-    let applicant = Applicant {
+    let applicant = Registrant {
         id: own.id,
         name: config.name.clone(),
         urls: own.peer_urls.clone(),

@@ -41,7 +41,7 @@ impl World {
         };
         // In a single-member cluster, the consensus thread writes the log itself.
         let writes =
-            work == Work::Log || work == Work::Consensus && process.member.node().is_alone();
+            work == Work::Log || work == Work::Consensus && process.member.node().is_single_member();
         let stalled_until = match work {
             _ if writes => host.paused_until.max(host.log_until),
             Work::Apply => host.paused_until.max(host.apply_until),
@@ -66,7 +66,7 @@ impl World {
         match work {
             Work::Timer if process.timer_at <= now => process.timer_at = u64::MAX,
             Work::Timer => {}
-            Work::Consensus => process.raft.turn(),
+            Work::Consensus => process.raft.run_iteration(),
             Work::Log => process.raft.write(),
             Work::Apply => process.apply.step(),
             Work::Job => match process.executor.take_job(choice) {

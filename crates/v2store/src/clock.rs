@@ -1,19 +1,19 @@
-//! Log clock: the time at the end of a log, according to its entries alone.
+//! Log clock: the time at the end of a log, derived only from its entries.
 //!
-//! While any key has a TTL, the leader appends a `SYNC` request with its time every 500 ms. Members with the same log
-//! therefore agree on this time, whenever they read it.
+//! While any key has a TTL, the leader appends a `SYNC` request with its time every 500 ms. Members
+//! with the same log therefore agree on this time, whenever they read it.
 
 use api::raftpb::{Entry, EntryType};
 
 use crate::Request;
 
 const NANOS_PER_MILLI: i64 = 1_000_000;
-/// A request id holds the low 40 bits of a time in milliseconds, which repeat every 34 years.
+/// A request ID holds the low 40 bits of a time in milliseconds, which repeat every 34 years.
 const ID_PERIOD_MILLIS: i64 = 1 << 40;
 /// 2013-01-01, before the first etcd release.
 const EARLIEST_MILLIS: i64 = 1_356_998_400_000;
 
-/// Follows a log and reports the time at its end.
+/// Tracks the time recorded in a log.
 #[derive(Clone, Debug, Default)]
 pub struct LogClock {
     /// Entry indexes and the time after each of these entries, in nanoseconds since 1970.
@@ -21,7 +21,7 @@ pub struct LogClock {
 }
 
 impl LogClock {
-    /// Takes the next entry. As in the WAL, it replaces the entries at and after its index.
+    /// Processes the next entry. As in the WAL, it replaces the entries at and after its index.
     pub fn observe(&mut self, entry: &Entry) {
         let kept = self.readings.partition_point(|(at, _)| *at < entry.index);
         self.readings.truncate(kept);
@@ -35,20 +35,22 @@ impl LogClock {
             self.readings.push((entry.index, request.time));
             return;
         }
-        // The cluster can stop before the first `SYNC` after a write with a TTL. The request id gives a lower bound.
+        // The cluster can stop before the first `SYNC` after a write with a TTL. The request ID
+        // gives a lower bound.
         let bound = proposer_start(request.id);
         if bound < request.expiration && self.time() < Some(bound) {
             self.readings.push((entry.index, bound));
         }
     }
 
-    /// Nanoseconds since 1970; `None` if no entry has a time.
+    /// Returns the time in nanoseconds since 1970, or `None` if no entry has one.
     pub fn time(&self) -> Option<i64> {
         self.readings.last().map(|(_, time)| *time)
     }
 }
 
-/// When the member that proposed a request was started. Its ids count up from that time, shifted left by one byte.
+/// Returns the start time of the member that proposed a request. Its request IDs count up from that
+/// time, shifted left by one byte.
 fn proposer_start(id: u64) -> i64 {
     let low_bits = (id >> 8) as i64 % ID_PERIOD_MILLIS;
     let millis = EARLIEST_MILLIS + (low_bits - EARLIEST_MILLIS).rem_euclid(ID_PERIOD_MILLIS);

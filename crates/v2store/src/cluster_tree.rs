@@ -1,4 +1,4 @@
-//! The part of the tree that is about the cluster: `/0`.
+//! Cluster metadata in the v2 store: the subtree `/0`.
 
 use std::collections::BTreeSet;
 
@@ -7,36 +7,36 @@ use cluster::{Change, Member, Membership, Version, attributes_json, raft_attribu
 use gotext::Hex;
 
 use crate::Store;
-use crate::tree::New;
+use crate::tree::NewNode;
 
-/// What the store says about the cluster. Up to 3.5 nothing else decides who belongs to it.
+/// The cluster metadata in a v2 store. Up to 3.5, it is the authoritative membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
-    /// In the order of their ids.
+    /// The members in ID order.
     pub members: Vec<Member>,
-    /// Ids that were removed and must not come back.
+    /// Removed IDs, which must not be reused.
     pub removed: BTreeSet<u64>,
-    /// `None` before the cluster has agreed on one.
+    /// The cluster version; `None` until the cluster has agreed on one.
     pub version: Option<Version>,
 }
 
-/// A record about the cluster that cannot be read.
+/// A cluster metadata record that cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("v2 store: {0}")]
 pub struct ClusterError(String);
 
-/// 3.4 and 3.5 refuse more learners than that, unless an experimental flag says otherwise.
+/// The learner limit of 3.4 and 3.5, unless an experimental flag overrides it.
 const MAX_LEARNERS: usize = 1;
 
 impl Store {
-    /// Members and version.
+    /// Returns the members, removed IDs and cluster version.
     pub fn cluster(&self) -> Result<Cluster, ClusterError> {
         let names = |path: &[&str]| {
             let list = self.find(path).and_then(|id| self.children(id));
             list.into_iter().flat_map(|list| list.keys())
         };
         let id = |name: &str| {
-            Hex::parse(name).ok_or_else(|| ClusterError(format!("member {name}: no id")))
+            Hex::parse(name).ok_or_else(|| ClusterError(format!("member {name}: invalid ID")))
         };
         let mut cluster = Cluster::default();
         for name in names(&["0", "members"]) {
@@ -64,7 +64,7 @@ impl Store {
         };
         let raft = record("raftAttributes").transpose()?;
         let raft = raft.ok_or_else(|| ClusterError(format!("member {name}: no peer URLs")))?;
-        // A member that was never started has not published any.
+        // A member that was never started has no attributes.
         let published = record("attributes").transpose()?.unwrap_or_default();
         Ok(Member {
             id,
@@ -75,7 +75,7 @@ impl Store {
         })
     }
 
-    /// Carries out a change of members, unless etcd refuses it.
+    /// Applies a membership change, unless etcd would reject it.
     pub(crate) fn change_members(&mut self, change: &Change, learner_accepted: Option<bool>) {
         let cluster = self.cluster().unwrap_or_default();
         let known = |id: u64| cluster.members.iter().find(|member| member.id == id);
@@ -87,11 +87,11 @@ impl Store {
             Change::Add { member, as_learner } => {
                 let learners = cluster.members.iter().filter(|member| member.is_learner);
                 let has_room = learner_accepted.unwrap_or(learners.count() < MAX_LEARNERS);
-                let is_refused = known(member.id).is_some()
+                let is_rejected = known(member.id).is_some()
                     || cluster.removed.contains(&member.id)
                     || is_taken(member.id, &member.peer_urls)
                     || (*as_learner && !has_room);
-                if !is_refused {
+                if !is_rejected {
                     self.save_raft_attributes(member);
                 }
             }
@@ -124,7 +124,7 @@ impl Store {
         }
     }
 
-    /// The half of a member that the log decides about.
+    /// Stores a member's Raft attributes: its peer URLs and learner flag.
     fn save_raft_attributes(&mut self, member: &Member) {
         let name = Hex(member.id).to_string();
         let path = ["0", "members", &name, "raftAttributes"];
@@ -135,7 +135,7 @@ impl Store {
         }
     }
 
-    /// The half of a member that it publishes itself.
+    /// Stores the attributes that a member publishes: its name and client URLs.
     pub(crate) fn set_attributes(&mut self, id: u64, name: &str, client_urls: &[String]) {
         let id = Hex(id).to_string();
         if self.find(&["0", "members", &id]).is_some() {
@@ -148,17 +148,18 @@ impl Store {
         self.save(&["0", "version"], version.to_owned());
     }
 
-    /// Whether a path belongs to a member that is not there (any more): what it publishes is dropped.
-    pub(crate) fn is_of_unknown_member(&self, path: &[&str]) -> bool {
+    /// Returns whether `path` is the attributes of an unknown or removed member. Writes to it are
+    /// dropped.
+    pub(crate) fn is_unknown_member_attributes(&self, path: &[&str]) -> bool {
         matches!(path, ["0", "members", _, "attributes"]) && self.find(&path[..3]).is_none()
     }
 
     fn save(&mut self, path: &[&str], value: String) {
         let value = Some(value.into_bytes());
-        // There are only files at these paths.
+        // These paths only ever hold files, which can always be replaced.
         let _ = self.create(
             path,
-            New {
+            NewNode {
                 value,
                 expires: None,
             },
@@ -166,13 +167,13 @@ impl Store {
         );
     }
 
-    /// How many users the v2 API has.
+    /// Returns the number of v2 API users.
     pub fn users(&self) -> usize {
         let users = self.find(&["2", "users"]).and_then(|id| self.children(id));
         users.map_or(0, std::collections::BTreeMap::len)
     }
 
-    /// Makes other members those of the cluster; everybody else is forgotten.
+    /// Replaces all members and clears the removed IDs.
     pub fn replace_members(&mut self, members: &[Member]) {
         for list in ["members", "removed_members"] {
             if let Some(id) = self.find(&["0", list]) {
@@ -189,10 +190,10 @@ impl Store {
 }
 
 impl Cluster {
-    /// The members as raft knows them.
+    /// Returns the members as a Raft conf state.
     pub fn conf_state(&self) -> ConfState {
-        let ids = |learns| {
-            let members = self.members.iter().filter(|m| m.is_learner == learns);
+        let ids = |learner| {
+            let members = self.members.iter().filter(|m| m.is_learner == learner);
             members.map(|member| member.id).collect()
         };
         ConfState {
@@ -202,7 +203,8 @@ impl Cluster {
         }
     }
 
-    /// What a `.snap` file of today holds: the cluster alone, in the form that 3.5 and 3.6 start from.
+    /// Serializes the document for a new `.snap` file: only the cluster metadata, in the form that
+    /// 3.5 and 3.6 load.
     pub fn to_document(&self) -> Vec<u8> {
         let mut store = Store::new();
         store.replace_members(&self.members);
@@ -236,10 +238,10 @@ mod tests {
 
     use super::*;
 
-    /// Keeps nothing.
-    struct Nowhere;
+    /// A record sink that discards everything.
+    struct NullRecords;
 
-    impl Records for Nowhere {
+    impl Records for NullRecords {
         fn put(&mut self, _: backend::Bucket, _: &[u8], _: bytes::Bytes) {}
         fn delete(&mut self, _: backend::Bucket, _: &[u8]) {}
     }
@@ -273,7 +275,7 @@ mod tests {
             add(3, false),
             Change::Remove(3),
         ] {
-            membership.apply(&change, Persist::Backend(&mut Nowhere));
+            membership.apply(&change, Persist::Backend(&mut NullRecords));
         }
         let clients = ["http://c:1".to_owned()];
         membership
@@ -286,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn the_document_of_today_has_the_form_3_5_and_3_6_load() {
+    fn written_document_has_the_form_that_3_5_and_3_6_load() {
         let text = String::from_utf8(Cluster::from(&sample()).to_document()).unwrap();
         let node = |path: &str, index: u64, value: &str, children: &str| {
             format!(
@@ -351,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_changes_change_nothing() {
+    fn rejected_changes_have_no_effect() {
         let mut store = Store::new();
         for change in [
             add(1, false),
@@ -396,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn user_data_are_noticed() {
+    fn detects_custom_content() {
         let custom = |children: &str| {
             let document = format!(r#"{{"Root":{{"Path":"/","Children":{{{children}}}}}}}"#);
             Store::from_document(document.as_bytes())
@@ -417,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_records_are_refused() {
+    fn rejects_corrupt_records() {
         let cluster = |children: &str| {
             let document =
                 format!(r#"{{"Root":{{"Children":{{"0":{{"Children":{{{children}}}}}}}}}}}"#);

@@ -1,4 +1,4 @@
-//! The store as the JSON document in `.snap` files.
+//! JSON serialization of the store, as in `.snap` files.
 
 use std::collections::{BTreeMap, btree_map};
 use std::sync::Arc;
@@ -9,15 +9,15 @@ use crate::json::{DocumentError, Reader};
 use crate::timestamp;
 use crate::tree::{Content, Id, Node, ROOT, Store};
 
-/// An object that is being read.
-struct Open {
+/// A JSON object that is being parsed.
+struct OpenObject {
     node: Id,
-    /// It holds the nodes below `node`, not its own fields.
+    /// Whether the object holds the children of `node` rather than its fields.
     is_list: bool,
     is_first: bool,
 }
 
-impl Open {
+impl OpenObject {
     fn new(node: Id, is_list: bool) -> Self {
         Self {
             node,
@@ -28,14 +28,14 @@ impl Open {
 }
 
 impl Store {
-    /// Reads the data of a `.snap` file of any release.
+    /// Parses the data of a `.snap` file of any release.
     pub fn from_document(data: &[u8]) -> Result<Self, DocumentError> {
-        // As Go reads it.
+        // Invalid UTF-8 becomes U+FFFD, as in Go.
         let text = String::from_utf8_lossy(data);
         let mut reader = Reader::new(&text);
         let mut store = Self::bare();
-        // It names every path.
-        store.allow(data.len());
+        // A real document spells out every path, so its length bounds their total size.
+        store.add_path_budget(data.len());
         let (mut is_first, mut has_root) = (true, false);
         reader.object()?;
         while let Some(key) = reader.key(std::mem::take(&mut is_first))? {
@@ -55,13 +55,13 @@ impl Store {
         if has_root {
             Ok(store)
         } else {
-            Err(reader.error("no root"))
+            Err(reader.error("missing root"))
         }
     }
 
     fn read_tree(&mut self, reader: &mut Reader<'_>) -> Result<(), DocumentError> {
         reader.object()?;
-        let mut open = vec![Open::new(ROOT, false)];
+        let mut open = vec![OpenObject::new(ROOT, false)];
         while let Some(object) = open.last_mut() {
             let Some(key) = reader.key(std::mem::take(&mut object.is_first))? else {
                 open.pop();
@@ -76,17 +76,17 @@ impl Store {
                 let known = self.nodes.len();
                 let child = self.add(id, &key, 0);
                 if self.nodes.len() == known {
-                    return Err(reader.error("a second node of the same name"));
+                    return Err(reader.error("duplicate node name"));
                 }
-                if self.is_blown_up() {
-                    return Err(reader.error("too many directories in one another"));
+                if self.exceeds_path_budget() {
+                    return Err(reader.error("directories nested too deeply"));
                 }
                 self.make_file(child, Vec::new());
-                open.push(Open::new(child, false));
+                open.push(OpenObject::new(child, false));
             } else if key.eq_ignore_ascii_case("Children") {
                 reader.object()?;
                 self.make_directory(id);
-                open.push(Open::new(id, true));
+                open.push(OpenObject::new(id, true));
             } else {
                 self.read_field(id, &key, reader)?;
             }
@@ -108,8 +108,8 @@ impl Store {
         } else if key.eq_ignore_ascii_case("ExpireTime") {
             let text = reader.string()?;
             if text != timestamp::NEVER {
-                let end = timestamp::parse(&text).ok_or_else(|| reader.error("no time"))?;
-                self.set_expiry(id, Some(end));
+                let expires = timestamp::parse(&text).ok_or_else(|| reader.error("invalid time"))?;
+                self.set_expiry(id, Some(expires));
             }
         } else if key.eq_ignore_ascii_case("CreatedIndex") {
             let index = reader.number()?;
@@ -141,8 +141,8 @@ impl Store {
         }
     }
 
-    /// The document in the shortest form that etcd loads: tree, index and version of the format, without the history of
-    /// events and statistics. Values that are no text lose their bytes to U+FFFD, as in etcd.
+    /// Serializes the shortest document that etcd loads: the tree, index and format version,
+    /// without event history or statistics. Invalid UTF-8 in values becomes U+FFFD, as in etcd.
     pub fn to_document(&self) -> Vec<u8> {
         let mut out = String::from("{\"Root\":");
         self.push_tree(&mut out);
@@ -153,7 +153,7 @@ impl Store {
     }
 
     fn push_tree(&self, out: &mut String) {
-        /// A directory that is being written: what is left of it, and the length of its path.
+        /// A directory that is being written: its remaining children and the length of its path.
         type Rest<'s> = (btree_map::Iter<'s, Arc<str>, Id>, usize);
         let mut open: Vec<Rest<'_>> = Vec::new();
         let mut path = String::new();
@@ -190,15 +190,15 @@ impl Store {
     }
 }
 
-/// A node up to what is below it.
+/// Writes a node's fields, up to the `Children` key.
 fn push_fields(out: &mut String, node: &Node, path: &str) {
     out.push_str("{\"Path\":");
     push_json_string(out, path, Escape::Html);
-    let end = node
+    let expires = node
         .expires
         .map_or(timestamp::NEVER.to_owned(), timestamp::format);
     let fields = format!(
-        ",\"CreatedIndex\":{},\"ModifiedIndex\":{},\"ExpireTime\":\"{end}\",\"Value\":",
+        ",\"CreatedIndex\":{},\"ModifiedIndex\":{},\"ExpireTime\":\"{expires}\",\"Value\":",
         node.created, node.modified
     );
     out.push_str(&fields);
@@ -222,11 +222,11 @@ mod tests {
     }
 
     #[test]
-    fn depth_costs_no_stack() {
+    fn deep_nesting_does_not_overflow_the_stack() {
         let store = Store::from_document(nested(3_000).as_bytes()).unwrap();
         assert_eq!((store.nodes.len(), store.index()), (3_001, 3_000));
         let error = Store::from_document(nested(1_000_000).as_bytes()).unwrap_err();
-        assert_eq!(error.what, "too many directories in one another");
+        assert_eq!(error.reason, "directories nested too deeply");
         let brackets = format!("{{\"x\":{}", "[".repeat(1_000_000));
         assert!(Store::from_document(brackets.as_bytes()).is_err());
         let deep = Store::from_document(nested(300).as_bytes()).unwrap();
@@ -235,25 +235,25 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_document_is_refused() {
+    fn rejects_malformed_documents() {
         for (bad, want) in [
-            ("", "no object at byte 0"),
-            ("{}", "no root at byte 2"),
-            ("[]", "no object at byte 0"),
-            (r#"{"Root":null}"#, "no root at byte 13"),
-            (r#"{"Root":{} "x":1}"#, "no comma at byte 11"),
-            (r#"{"Root":{"Value":1}}"#, "no string at byte 17"),
-            (r#"{"Root":{"ExpireTime":"soon"}}"#, "no time at byte 28"),
+            ("", "expected an object at byte 0"),
+            ("{}", "missing root at byte 2"),
+            ("[]", "expected an object at byte 0"),
+            (r#"{"Root":null}"#, "missing root at byte 13"),
+            (r#"{"Root":{} "x":1}"#, "expected a comma at byte 11"),
+            (r#"{"Root":{"Value":1}}"#, "expected a string at byte 17"),
+            (r#"{"Root":{"ExpireTime":"soon"}}"#, "invalid time at byte 28"),
             (
                 r#"{"Root":{"CreatedIndex":-1}}"#,
-                "no whole number at byte 24",
+                "expected an unsigned integer at byte 24",
             ),
             (
                 r#"{"Root":{"Children":{"a":{},"a":{}}}}"#,
-                "a second node of the same name at byte 33",
+                "duplicate node name at byte 33",
             ),
-            (r#"{"Root":{}}{"#, "more than one document at byte 11"),
-            (r#"{"Root":{"Value":"\"#, "a string without end at byte 17"),
+            (r#"{"Root":{}}{"#, "trailing data at byte 11"),
+            (r#"{"Root":{"Value":"\"#, "unterminated string at byte 17"),
         ] {
             let error = Store::from_document(bad.as_bytes()).unwrap_err();
             assert_eq!(error.to_string(), format!("v2 store: {want}"), "{bad}");
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_match_in_any_case_and_texts_are_unescaped() {
+    fn keys_match_case_insensitively_and_strings_are_unescaped() {
         let text = r#" { "root" : { "CHILDREN" : { "1" : { "Children" : { "\u00e9" : { "value" : "a\n" , "new" : [ { } , 1.5e3 ] } } } } } } "#;
         let store = Store::from_document(text.as_bytes()).unwrap();
         let key = store.keys().next().unwrap();
@@ -270,12 +270,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_panic(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
+        fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
             let _ = Store::from_document(&bytes);
         }
 
         #[test]
-        fn no_text_panics(text in r#"\{"Root":(\{|\}|"Children":|"a":|"Value":|"ExpireTime":|"x"|\\|,|1|null){0,20}"#) {
+        fn arbitrary_tokens_do_not_panic(text in r#"\{"Root":(\{|\}|"Children":|"a":|"Value":|"ExpireTime":|"x"|\\|,|1|null){0,20}"#) {
             let _ = Store::from_document(text.as_bytes());
         }
     }

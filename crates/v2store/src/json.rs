@@ -1,88 +1,89 @@
-//! Reading JSON piece by piece. Nothing here calls itself, so that depth costs no stack.
+//! Pull parser for JSON. It is not recursive, so deep nesting cannot overflow the stack.
 
 use std::borrow::Cow;
 
-/// A document that cannot be read.
+/// A document that cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("v2 store: {what} at byte {at}")]
+#[error("v2 store: {reason} at byte {offset}")]
 pub struct DocumentError {
-    /// What is wrong, or what was expected.
-    pub what: &'static str,
-    /// Where.
-    pub at: usize,
+    /// A description of the problem.
+    pub reason: &'static str,
+    /// The byte offset of the problem.
+    pub offset: usize,
 }
 
-/// A place in a JSON text.
+/// A cursor over a JSON string.
 pub(crate) struct Reader<'t> {
     text: &'t str,
-    at: usize,
+    offset: usize,
 }
 
 impl<'t> Reader<'t> {
     pub fn new(text: &'t str) -> Self {
-        Self { text, at: 0 }
+        Self { text, offset: 0 }
     }
 
-    pub fn error(&self, what: &'static str) -> DocumentError {
-        DocumentError { what, at: self.at }
+    pub fn error(&self, reason: &'static str) -> DocumentError {
+        DocumentError { reason, offset: self.offset }
     }
 
-    /// The first byte that is no blank.
+    /// Skips whitespace and returns the next byte.
     fn peek(&mut self) -> Option<u8> {
         let bytes = self.text.as_bytes();
-        while let Some(b' ' | b'\n' | b'\r' | b'\t') = bytes.get(self.at) {
-            self.at += 1;
+        while let Some(b' ' | b'\n' | b'\r' | b'\t') = bytes.get(self.offset) {
+            self.offset += 1;
         }
-        bytes.get(self.at).copied()
+        bytes.get(self.offset).copied()
     }
 
     fn take(&mut self, byte: u8) -> bool {
         let found = self.peek() == Some(byte);
-        self.at += usize::from(found);
+        self.offset += usize::from(found);
         found
     }
 
-    /// Steps into an object.
+    /// Consumes the opening brace of an object.
     pub fn object(&mut self) -> Result<(), DocumentError> {
         if self.take(b'{') {
             Ok(())
         } else {
-            Err(self.error("no object"))
+            Err(self.error("expected an object"))
         }
     }
 
-    /// The next key of the object that was stepped into, `None` at its end. The value must be read before the next call.
+    /// Returns the next key of the current object, or `None` at its end. The value must be consumed
+    /// before the next call.
     pub fn key(&mut self, is_first: bool) -> Result<Option<Cow<'t, str>>, DocumentError> {
         if self.take(b'}') {
             return Ok(None);
         }
         if !is_first && !self.take(b',') {
-            return Err(self.error("no comma"));
+            return Err(self.error("expected a comma"));
         }
         let key = self.string()?;
         if self.take(b':') {
             Ok(Some(key))
         } else {
-            Err(self.error("no colon"))
+            Err(self.error("expected a colon"))
         }
     }
 
-    /// Whether `null` stands here; it is read then.
+    /// Consumes `null` if it is next. Returns whether it was.
     pub fn null(&mut self) -> bool {
-        let found = self.peek() == Some(b'n') && self.text[self.at..].starts_with("null");
+        let found = self.peek() == Some(b'n') && self.text[self.offset..].starts_with("null");
         if found {
-            self.at += "null".len();
+            self.offset += "null".len();
         }
         found
     }
 
-    /// A string.
+    /// Parses a string.
     pub fn string(&mut self) -> Result<Cow<'t, str>, DocumentError> {
         if self.peek() != Some(b'"') {
-            return Err(self.error("no string"));
+            return Err(self.error("expected a string"));
         }
         let bytes = self.text.as_bytes();
-        let (start, mut end, mut is_plain) = (self.at, self.at + 1, true);
+        let (start, mut end, mut is_plain) = (self.offset, self.offset + 1, true);
         loop {
             match bytes.get(end) {
                 Some(b'"') => break,
@@ -91,34 +92,34 @@ impl<'t> Reader<'t> {
                     end += 2;
                 }
                 Some(_) => end += 1,
-                None => return Err(self.error("a string without end")),
+                None => return Err(self.error("unterminated string")),
             }
         }
-        self.at = end + 1;
+        self.offset = end + 1;
         if is_plain {
             return Ok(Cow::Borrowed(&self.text[start + 1..end]));
         }
         match serde_json::from_str(&self.text[start..=end]) {
             Ok(text) => Ok(Cow::Owned(text)),
-            Err(_) => Err(self.error("a malformed string")),
+            Err(_) => Err(self.error("malformed string")),
         }
     }
 
-    /// A whole number that is not negative.
+    /// Parses an unsigned integer.
     pub fn number(&mut self) -> Result<u64, DocumentError> {
         self.peek();
-        let rest = &self.text[self.at..];
+        let rest = &self.text[self.offset..];
         let digits = rest.len() - rest.trim_start_matches(|c: char| c.is_ascii_digit()).len();
         match rest[..digits].parse() {
             Ok(number) => {
-                self.at += digits;
+                self.offset += digits;
                 Ok(number)
             }
-            Err(_) => Err(self.error("no whole number")),
+            Err(_) => Err(self.error("expected an unsigned integer")),
         }
     }
 
-    /// Passes over a value of any kind. Only its strings and brackets are looked at.
+    /// Skips a value of any type, checking only its strings and nesting depth.
     pub fn skip(&mut self) -> Result<(), DocumentError> {
         let mut depth = 0_usize;
         loop {
@@ -126,18 +127,18 @@ impl<'t> Reader<'t> {
                 Some(b'"') => drop(self.string()?),
                 Some(b'{' | b'[') => {
                     depth += 1;
-                    self.at += 1;
+                    self.offset += 1;
                 }
                 Some(b'}' | b']') if depth > 0 => {
                     depth -= 1;
-                    self.at += 1;
+                    self.offset += 1;
                 }
                 Some(b',' | b':') if depth > 0 => {
-                    self.at += 1;
+                    self.offset += 1;
                     continue;
                 }
                 Some(b'a'..=b'z' | b'0'..=b'9' | b'-') => self.skip_word(),
-                _ => return Err(self.error("no value")),
+                _ => return Err(self.error("expected a value")),
             }
             if depth == 0 {
                 return Ok(());
@@ -145,18 +146,18 @@ impl<'t> Reader<'t> {
         }
     }
 
-    /// A number, `true`, `false` or `null`.
+    /// Skips a number, `true`, `false` or `null`.
     fn skip_word(&mut self) {
         let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '+' | '-');
-        let rest = &self.text[self.at..];
-        self.at += rest.len() - rest.trim_start_matches(is_part).len();
+        let rest = &self.text[self.offset..];
+        self.offset += rest.len() - rest.trim_start_matches(is_part).len();
     }
 
-    /// Fails unless only blanks are left.
+    /// Fails unless only whitespace remains.
     pub fn end(&mut self) -> Result<(), DocumentError> {
         match self.peek() {
             None => Ok(()),
-            Some(_) => Err(self.error("more than one document")),
+            Some(_) => Err(self.error("trailing data")),
         }
     }
 }

@@ -1,29 +1,29 @@
-//! The keys of users.
+//! Iteration over the user keys in `/1`.
 
 use std::collections::btree_map;
 use std::sync::Arc;
 
 use crate::tree::{Content, Id};
-use crate::{Refusal, Store};
+use crate::{RequestError, Store};
 
 /// A key of the v2 API with its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Key<'s> {
-    /// As its user names it: `/foo/bar`.
+    /// The path as the v2 API shows it, such as `/foo/bar`.
     pub path: String,
-    /// Any bytes.
+    /// The value, which need not be UTF-8.
     pub value: &'s [u8],
-    /// The index it was made at.
+    /// The index at which the key was created.
     pub created: u64,
-    /// The index of its last change.
+    /// The index of the key's last modification.
     pub modified: u64,
-    /// When it goes, by its own end or that of a directory above it; in nanoseconds since 1970.
+    /// The earliest expiry time of the key and its parent directories, in nanoseconds since 1970.
     pub expires: Option<i64>,
-    /// Lists leave it out: a name on its path begins with `_`.
+    /// Whether listings omit the key, because a segment of its path starts with `_`.
     pub is_hidden: bool,
 }
 
-/// All keys in order; see [`Store::keys`].
+/// An iterator over the user keys in path order, returned by [`Store::keys`].
 #[derive(Debug)]
 pub struct Keys<'s> {
     store: &'s Store,
@@ -31,18 +31,18 @@ pub struct Keys<'s> {
     open: Vec<Directory<'s>>,
 }
 
-/// A directory whose nodes are being listed.
+/// A directory whose children are being listed.
 #[derive(Debug)]
 struct Directory<'s> {
     nodes: btree_map::Iter<'s, Arc<str>, Id>,
-    /// Length of its path.
+    /// Length of the directory's path.
     length: usize,
     expires: Option<i64>,
     is_hidden: bool,
 }
 
 impl Store {
-    /// The keys of users, hidden ones included, without directories.
+    /// Iterates over the user keys, including hidden ones. Directories are not returned.
     pub fn keys(&self) -> Keys<'_> {
         let top = self.find(&["1"]).and_then(|id| self.children(id));
         let open = top.map(|children| Directory {
@@ -58,7 +58,8 @@ impl Store {
         }
     }
 
-    /// Whether there is anything that 3.6 has no place for: keys of users, or users and roles of the v2 API.
+    /// Returns whether the store has content that 3.6 does not support: user keys, or users and
+    /// roles of the v2 API.
     pub fn has_custom_content(&self) -> bool {
         let Some(top) = self.children(crate::tree::ROOT) else {
             return false;
@@ -69,7 +70,7 @@ impl Store {
         };
         top.iter().any(|(name, id)| match &**name {
             "0" => false,
-            // Empty lists are what authentication leaves that was never on.
+            // Empty lists remain even if v2 authentication was never enabled.
             "2" => self
                 .children(*id)
                 .into_iter()
@@ -79,12 +80,12 @@ impl Store {
         })
     }
 
-    /// The value of a file.
-    pub(crate) fn value_of(&self, path: &[&str]) -> Result<&[u8], Refusal> {
+    /// Returns the value of the file at `path`.
+    pub(crate) fn value_of(&self, path: &[&str]) -> Result<&[u8], RequestError> {
         let node = self.find(path).and_then(|id| self.nodes.get(&id));
-        match node.ok_or(Refusal::NotFound)?.content {
+        match node.ok_or(RequestError::NotFound)?.content {
             Content::File(ref value) => Ok(value),
-            Content::Directory(_) => Err(Refusal::NotAFile),
+            Content::Directory(_) => Err(RequestError::NotAFile),
         }
     }
 }
@@ -105,8 +106,8 @@ impl<'s> Iterator for Keys<'s> {
             let Some(node) = self.store.nodes.get(id) else {
                 continue;
             };
-            let ends = directory.expires.into_iter().chain(node.expires);
-            let (expires, is_hidden) = (ends.min(), directory.is_hidden || name.starts_with('_'));
+            let expiries = directory.expires.into_iter().chain(node.expires);
+            let (expires, is_hidden) = (expiries.min(), directory.is_hidden || name.starts_with('_'));
             match &node.content {
                 Content::Directory(children) => self.open.push(Directory {
                     nodes: children.iter(),

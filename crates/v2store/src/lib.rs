@@ -1,7 +1,8 @@
-//! The v2 store: the tree of keys that etcd had before 3.0 and kept beside the new one up to 3.5.
+//! The v2 store: etcd's key tree from before 3.0, which it kept alongside the v3 store until 3.5.
 //!
-//! It is nowhere on disk by itself. A `.snap` file holds all of it as a JSON document, and the log behind that holds the
-//! requests that have changed it since. [`Store::from_document`] reads the one, [`Store::apply`] follows the other:
+//! It has no file of its own. A `.snap` file holds the whole store as a JSON document, and the log
+//! after it holds the later requests. [`Store::from_document`] reads the document, and
+//! [`Store::apply`] replays the log:
 //!
 //! ```
 //! use api::raftpb::Entry;
@@ -19,13 +20,14 @@
 //! assert_eq!(count_keys(document, &[]).unwrap(), 1);
 //! ```
 //!
-//! Without a `.snap` file, [`Store::new`] and the log from its first entry on give the same.
+//! Without a `.snap` file, start from [`Store::new`] and replay the log from its first entry.
 //!
-//! Three trees lie below the root: `/0` is about the cluster ([`Store::cluster`]), `/1` holds the keys of users
-//! ([`Store::keys`]), `/2` users and roles of the v2 API.
+//! The root has three subtrees: `/0` holds cluster metadata ([`Store::cluster`]), `/1` user keys
+//! ([`Store::keys`]), and `/2` the users and roles of the v2 API.
 //!
-//! Architecture invariant: no files, no clock. Time comes from the log alone, so that all members have the same tree.
-//! Whatever a document or an entry holds, reading it neither panics nor takes memory out of proportion to its length.
+//! Architecture invariant: no files and no clock. Time comes only from the log, so that all members
+//! have the same tree. No document or entry can cause a panic, or use memory out of proportion to
+//! its length.
 
 mod clock;
 mod cluster_tree;
@@ -40,6 +42,6 @@ pub use clock::LogClock;
 pub use cluster_tree::{Cluster, ClusterError};
 pub use json::DocumentError;
 pub use keys::{Key, Keys};
-pub use request::{Refusal, Request};
+pub use request::{RequestError, Request};
 pub use timestamp::{format as format_time, parse as parse_time};
 pub use tree::Store;

@@ -1,54 +1,54 @@
-//! Requests of the v2 API, as the log has them, and what they do to the tree.
+//! v2 API requests in the log, and their application to the tree.
 
 use api::raftpb::{ConfChange, Entry, EntryType};
 use cluster::{Change, FatalError};
 use prost::Message as _;
 
 use crate::Store;
-use crate::tree::{Id, New};
+use crate::tree::{Id, NewNode};
 
-/// A request of the v2 API. Texts are bytes here: etcd took any, and only some of them are UTF-8.
+/// A v2 API request. Strings are stored as bytes, because etcd accepted invalid UTF-8.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Request {
-    /// Tells requests apart.
+    /// The request ID.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// `PUT`, `POST`, `DELETE`, `QGET` or `SYNC`.
     #[prost(bytes = "vec", tag = "2")]
     pub method: Vec<u8>,
-    /// Which key, with the tree it is in: `/1/foo`.
+    /// The key, including its subtree: `/1/foo`.
     #[prost(bytes = "vec", tag = "3")]
     pub path: Vec<u8>,
     /// The new value.
     #[prost(bytes = "vec", tag = "4")]
     pub value: Vec<u8>,
-    /// About a directory.
+    /// Whether the request targets a directory.
     #[prost(bool, tag = "5")]
     pub dir: bool,
-    /// Only if the value is this one; empty for any.
+    /// The value that the key must have; empty for any.
     #[prost(bytes = "vec", tag = "6")]
     pub prev_value: Vec<u8>,
-    /// Only if the last change was at this index; 0 for any.
+    /// The modified index that the key must have; 0 for any.
     #[prost(uint64, tag = "7")]
     pub prev_index: u64,
-    /// Only if the key is there, or only if it is not.
+    /// Whether the key must exist or must not exist, if set.
     #[prost(bool, optional, tag = "8")]
     pub prev_exist: Option<bool>,
-    /// When the key ends, in nanoseconds since 1970; 0 for never.
+    /// The expiry time in nanoseconds since 1970; 0 for never.
     #[prost(int64, tag = "9")]
     pub expiration: i64,
-    /// With everything below.
+    /// Whether the request includes all descendants.
     #[prost(bool, tag = "12")]
     pub recursive: bool,
     /// The time of a `SYNC`, in nanoseconds since 1970.
     #[prost(int64, tag = "15")]
     pub time: i64,
-    /// Changes the end alone; the value stays.
+    /// Whether to update only the expiry time and keep the value.
     #[prost(bool, optional, tag = "17")]
     pub refresh: Option<bool>,
 }
 
-/// Of a request of the v3 API: what etcd 3.5 wrote into both stores.
+/// The fields of an `InternalRaftRequest` that etcd 3.5 also applies to the v2 store.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Envelope {
     #[prost(message, optional, tag = "2")]
@@ -59,10 +59,10 @@ struct Envelope {
     attributes: Option<api::membershippb::ClusterMemberAttrSetRequest>,
 }
 
-/// Why a request changed nothing. Whoever sent it was told then.
+/// Why a request was rejected. The client received this error when the request was first applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs)] // the texts say it
-pub enum Refusal {
+#[allow(missing_docs)] // the messages document the variants
+pub enum RequestError {
     #[error("Key not found")]
     NotFound,
     #[error("Compare failed")]
@@ -83,14 +83,15 @@ pub enum Refusal {
     UnknownMethod,
 }
 
-/// Ends before the year 2000 mean none.
-const FIRST_END: i64 = 946_684_800_000_000_000;
+/// Expiry times before the year 2000, in nanoseconds since 1970, mean "never".
+const MIN_EXPIRY_NANOS: i64 = 946_684_800_000_000_000;
 
-/// Requests name directories on so many levels, on average, before their paths count as an attack on memory.
-const DEPTH: usize = 64;
+/// Path budget granted per byte of a request. Deeper average nesting is treated as a memory
+/// exhaustion attack.
+const PATH_BUDGET_PER_BYTE: usize = 64;
 
 impl Request {
-    /// The request in the data of a normal entry, if it is one of the v2 API.
+    /// Decodes the v2 request in the data of a normal entry, if there is one.
     pub fn in_entry(data: &[u8]) -> Option<Self> {
         if cluster::is_legacy_entry(data) {
             return Self::decode(data).ok();
@@ -98,37 +99,38 @@ impl Request {
         Envelope::decode(data).ok()?.v2
     }
 
-    /// Whether a member publishes its name and addresses with it.
-    pub fn is_of_member(&self) -> bool {
+    /// Returns whether the request publishes a member's name and client URLs.
+    pub fn is_member_attributes(&self) -> bool {
         let path = String::from_utf8_lossy(&self.path);
         self.method == b"PUT" && matches!(clean(&path)[..], ["0", "members", _, "attributes"])
     }
 
-    fn new_node(&self, value: Vec<u8>) -> New {
-        New {
+    fn new_node(&self, value: Vec<u8>) -> NewNode {
+        NewNode {
             value: (!self.dir).then_some(value),
-            expires: Some(self.expiration).filter(|end| *end >= FIRST_END),
+            expires: Some(self.expiration).filter(|time| *time >= MIN_EXPIRY_NANOS),
         }
     }
 
-    /// Whether it is only meant for a certain value or index.
-    fn compares(&self) -> bool {
+    /// Returns whether the request is conditional on a previous value or index.
+    fn has_comparison(&self) -> bool {
         self.prev_index > 0 || !self.prev_value.is_empty()
     }
 
-    /// The value to write; `None` to keep the old one.
-    fn written(&self) -> Option<Vec<u8>> {
+    /// Returns the value to write, or `None` to keep the old one.
+    fn new_value(&self) -> Option<Vec<u8>> {
         (self.refresh != Some(true)).then(|| self.value.clone())
     }
 
-    fn end(&self) -> Option<i64> {
-        Some(self.expiration).filter(|end| *end != 0)
+    fn expiry(&self) -> Option<i64> {
+        Some(self.expiration).filter(|time| *time != 0)
     }
 }
 
 impl Store {
-    /// Follows an entry of the log: requests of the v2 API, changes of members, and what of the v3 API is kept here, too.
-    /// All other entries change nothing. Fails on a change of members that no etcd has written.
+    /// Applies a log entry: a v2 request, a conf change, or a v3 request that is mirrored in this
+    /// store. Other entries have no effect. Fails on a conf change that no etcd release could have
+    /// written.
     pub fn apply(&mut self, entry: &Entry) -> Result<(), FatalError> {
         self.apply_with(entry, None)
     }
@@ -153,9 +155,9 @@ impl Store {
     }
 
     fn apply_data(&mut self, data: &[u8]) {
-        self.allow(data.len() * DEPTH);
+        self.add_path_budget(data.len() * PATH_BUDGET_PER_BYTE);
         if let Some(request) = Request::in_entry(data) {
-            // A refused request was one at that time, too.
+            // A request rejected here was also rejected when etcd applied it.
             let _ = self.request(&request);
             return;
         }
@@ -169,8 +171,8 @@ impl Store {
         }
     }
 
-    /// Does what a request asks for.
-    pub fn request(&mut self, request: &Request) -> Result<(), Refusal> {
+    /// Applies a v2 request.
+    pub fn request(&mut self, request: &Request) -> Result<(), RequestError> {
         let path = String::from_utf8_lossy(&request.path);
         let path = clean(&path);
         match &request.method[..] {
@@ -187,54 +189,54 @@ impl Store {
                 Ok(())
             }
             b"GET" | b"QGET" => Ok(()),
-            _ => Err(Refusal::UnknownMethod),
+            _ => Err(RequestError::UnknownMethod),
         }
     }
 
-    fn put(&mut self, path: &[&str], request: &Request) -> Result<(), Refusal> {
-        let is_for_all = request.prev_exist.is_none() && !request.compares();
-        if is_for_all && self.is_of_unknown_member(path) {
+    fn put(&mut self, path: &[&str], request: &Request) -> Result<(), RequestError> {
+        let is_unconditional = request.prev_exist.is_none() && !request.has_comparison();
+        if is_unconditional && self.is_unknown_member_attributes(path) {
             return Ok(());
         }
-        refuse_top(path)?;
+        reject_read_only(path)?;
         match request.prev_exist {
             Some(false) => self.create(path, request.new_node(request.value.clone()), false),
-            None if is_for_all => {
-                let value = match request.written() {
+            None if is_unconditional => {
+                let value = match request.new_value() {
                     Some(value) => value,
                     None => self.value_of(path)?.to_vec(),
                 };
                 self.create(path, request.new_node(value), true)
             }
-            _ if request.compares() => {
-                let id = self.compared(path, request)?;
-                self.write(id, request.written(), request.end());
+            _ if request.has_comparison() => {
+                let id = self.find_matching(path, request)?;
+                self.write(id, request.new_value(), request.expiry());
                 Ok(())
             }
             _ => {
-                let id = self.find(path).ok_or(Refusal::NotFound)?;
+                let id = self.find(path).ok_or(RequestError::NotFound)?;
                 if self.children(id).is_some() && !request.value.is_empty() {
-                    return Err(Refusal::NotAFile);
+                    return Err(RequestError::NotAFile);
                 }
-                self.write(id, request.written(), request.end());
+                self.write(id, request.new_value(), request.expiry());
                 Ok(())
             }
         }
     }
 
-    fn delete(&mut self, path: &[&str], request: &Request) -> Result<(), Refusal> {
-        refuse_top(path)?;
-        let id = if request.compares() {
-            self.compared(path, request)?
+    fn delete(&mut self, path: &[&str], request: &Request) -> Result<(), RequestError> {
+        reject_read_only(path)?;
+        let id = if request.has_comparison() {
+            self.find_matching(path, request)?
         } else {
-            self.find(path).ok_or(Refusal::NotFound)?
+            self.find(path).ok_or(RequestError::NotFound)?
         };
         if let Some(children) = self.children(id) {
             if !request.dir && !request.recursive {
-                return Err(Refusal::NotAFile);
+                return Err(RequestError::NotAFile);
             }
             if !children.is_empty() && !request.recursive {
-                return Err(Refusal::NotEmpty);
+                return Err(RequestError::NotEmpty);
             }
         }
         self.index += 1;
@@ -242,28 +244,28 @@ impl Store {
         Ok(())
     }
 
-    /// The file at a path, if it is the one the request is meant for.
-    fn compared(&self, path: &[&str], request: &Request) -> Result<Id, Refusal> {
-        let id = self.find(path).ok_or(Refusal::NotFound)?;
+    /// Returns the file at `path` if it satisfies the request's conditions.
+    fn find_matching(&self, path: &[&str], request: &Request) -> Result<Id, RequestError> {
+        let id = self.find(path).ok_or(RequestError::NotFound)?;
         let value = self.value_of(path)?;
         let has_index = [0, self.nodes[&id].modified].contains(&request.prev_index);
         if has_index && (request.prev_value.is_empty() || request.prev_value == value) {
             Ok(id)
         } else {
-            Err(Refusal::CompareFailed)
+            Err(RequestError::CompareFailed)
         }
     }
 }
 
-/// Nobody may change the trees themselves.
-fn refuse_top(path: &[&str]) -> Result<(), Refusal> {
+/// Rejects changes to the root and to `/0` and `/1` themselves.
+fn reject_read_only(path: &[&str]) -> Result<(), RequestError> {
     match path {
-        [] | ["0" | "1"] => Err(Refusal::ReadOnly),
+        [] | ["0" | "1"] => Err(RequestError::ReadOnly),
         _ => Ok(()),
     }
 }
 
-/// The names on the way to a node, as Go's `path.Clean` sees them.
+/// Splits a path into segments, normalized like Go's `path.Clean`.
 fn clean(path: &str) -> Vec<&str> {
     let mut names = Vec::new();
     for name in path.split('/') {
@@ -293,7 +295,7 @@ mod tests {
         }
     }
 
-    /// Path, value, created and modified index of all keys.
+    /// Returns the path, value, created index and modified index of every key.
     fn keys(store: &Store) -> Vec<(String, String, u64, u64)> {
         let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
         let one = |key: crate::Key<'_>| (key.path, text(key.value), key.created, key.modified);
@@ -306,15 +308,15 @@ mod tests {
         store.request(&put("/1/a/b", "1")).unwrap();
         store.request(&put("/1//a/./c/../b", "2")).unwrap();
         assert_eq!(keys(&store), [("/a/b".into(), "2".into(), 2, 2)]);
-        assert_eq!(store.request(&put("/1/a", "x")), Err(Refusal::NotAFile));
+        assert_eq!(store.request(&put("/1/a", "x")), Err(RequestError::NotAFile));
         assert_eq!(
             store.request(&put("/1/a/b/c", "x")),
-            Err(Refusal::NotADirectory)
+            Err(RequestError::NotADirectory)
         );
         for top in ["/", "/0", "/1", "1/..", ""] {
             assert_eq!(
                 store.request(&put(top, "x")),
-                Err(Refusal::ReadOnly),
+                Err(RequestError::ReadOnly),
                 "{top}"
             );
         }
@@ -322,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_are_kept() {
+    fn conditions_are_enforced() {
         let mut store = Store::new();
         let exist = |path, value, exist| Request {
             prev_exist: Some(exist),
@@ -330,12 +332,12 @@ mod tests {
         };
         assert_eq!(
             store.request(&exist("/1/a", "1", true)),
-            Err(Refusal::NotFound)
+            Err(RequestError::NotFound)
         );
         store.request(&exist("/1/a", "1", false)).unwrap();
         assert_eq!(
             store.request(&exist("/1/a", "2", false)),
-            Err(Refusal::Exists)
+            Err(RequestError::Exists)
         );
         store.request(&exist("/1/a", "2", true)).unwrap();
         assert_eq!(keys(&store), [("/a".into(), "2".into(), 1, 2)]);
@@ -345,21 +347,21 @@ mod tests {
             ..put("/1/a", "3")
         };
         for (value, index) in [("1", 0), ("", 1), ("2", 1), ("1", 2)] {
-            let refused = store.request(&swap(value, index));
-            assert_eq!(refused, Err(Refusal::CompareFailed), "{value} {index}");
+            let rejected = store.request(&swap(value, index));
+            assert_eq!(rejected, Err(RequestError::CompareFailed), "{value} {index}");
         }
         store.request(&swap("2", 2)).unwrap();
         let delete = |prev_value: &str| Request {
             method: b"DELETE".to_vec(),
             ..swap(prev_value, 0)
         };
-        assert_eq!(store.request(&delete("2")), Err(Refusal::CompareFailed));
+        assert_eq!(store.request(&delete("2")), Err(RequestError::CompareFailed));
         store.request(&delete("3")).unwrap();
         assert_eq!((keys(&store), store.index()), (vec![], 4));
     }
 
     #[test]
-    fn directories_go_only_when_that_is_meant() {
+    fn deleting_directories_requires_dir_or_recursive() {
         let mut store = Store::new();
         store.request(&put("/1/d/a", "1")).unwrap();
         let delete = |dir, recursive| Request {
@@ -368,8 +370,8 @@ mod tests {
             recursive,
             ..put("/1/d", "")
         };
-        assert_eq!(store.request(&delete(false, false)), Err(Refusal::NotAFile));
-        assert_eq!(store.request(&delete(true, false)), Err(Refusal::NotEmpty));
+        assert_eq!(store.request(&delete(false, false)), Err(RequestError::NotAFile));
+        assert_eq!(store.request(&delete(true, false)), Err(RequestError::NotEmpty));
         store.request(&delete(false, true)).unwrap();
         assert_eq!(store.find(&["1", "d"]), None);
         let empty = Request {
@@ -382,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn posts_get_names_in_their_order() {
+    fn posts_create_in_order_keys() {
         let mut store = Store::new();
         for value in ["first", "second"] {
             let post = Request {
@@ -400,40 +402,40 @@ mod tests {
     }
 
     #[test]
-    fn ends_come_with_the_time_of_the_log() {
+    fn keys_expire_by_log_time() {
         let second = 1_000_000_000;
         let mut store = Store::new();
-        let until = |path, value, after| Request {
-            expiration: FIRST_END + after * second,
+        let expiring = |path, value, after| Request {
+            expiration: MIN_EXPIRY_NANOS + after * second,
             ..put(path, value)
         };
         let sync = |after| Request {
             method: b"SYNC".to_vec(),
-            time: FIRST_END + after * second,
+            time: MIN_EXPIRY_NANOS + after * second,
             ..Request::default()
         };
-        store.request(&until("/1/a", "1", 10)).unwrap();
-        store.request(&until("/1/b", "2", 20)).unwrap();
+        store.request(&expiring("/1/a", "1", 10)).unwrap();
+        store.request(&expiring("/1/b", "2", 20)).unwrap();
         let lock = Request {
             dir: true,
-            ..until("/1/lock", "", 30)
+            ..expiring("/1/lock", "", 30)
         };
         store.request(&lock).unwrap();
         store.request(&put("/1/lock/owner", "me")).unwrap();
         let refresh = Request {
             refresh: Some(true),
             prev_exist: Some(true),
-            ..until("/1/a", "", 40)
+            ..expiring("/1/a", "", 40)
         };
         store.request(&refresh).unwrap();
         store.request(&sync(19)).unwrap();
         assert_eq!(keys(&store).len(), 3);
         assert_eq!(keys(&store)[0], ("/a".into(), "1".into(), 1, 5));
         let owner = store.keys().last().and_then(|key| key.expires);
-        assert_eq!(owner, Some(FIRST_END + 30 * second));
+        assert_eq!(owner, Some(MIN_EXPIRY_NANOS + 30 * second));
         store.request(&sync(30)).unwrap();
         assert_eq!((keys(&store).len(), store.index()), (1, 7));
-        // An update without an end makes the key stay.
+        // An update without an expiry time removes the TTL.
         let stay = Request {
             prev_exist: Some(true),
             ..put("/1/a", "3")
@@ -444,13 +446,13 @@ mod tests {
     }
 
     #[test]
-    fn a_short_log_does_not_fill_the_memory() {
+    fn deep_paths_cannot_exhaust_memory() {
         let mut store = Store::new();
         store
             .request(&put(&format!("/1/a{}", "/b".repeat(1000)), "deep"))
             .unwrap();
-        let refused = store.request(&put(&format!("/1/b{}", "/b".repeat(100_000)), "deeper"));
-        assert_eq!(refused, Err(Refusal::TooDeep));
+        let rejected = store.request(&put(&format!("/1/b{}", "/b".repeat(100_000)), "deeper"));
+        assert_eq!(rejected, Err(RequestError::TooDeep));
         assert_eq!(keys(&store).len(), 1);
     }
 
@@ -472,13 +474,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_entry_panics(r#type in 0..3_i32, data in prop::collection::vec(any::<u8>(), 0..80)) {
+        fn arbitrary_entries_do_not_panic(r#type in 0..3_i32, data in prop::collection::vec(any::<u8>(), 0..80)) {
             let entry = Entry { r#type, data: data.into(), ..Entry::default() };
             let _ = Store::new().apply(&entry);
         }
 
         #[test]
-        fn no_request_panics(requests in prop::collection::vec(
+        fn arbitrary_requests_do_not_panic(requests in prop::collection::vec(
             ("(PUT|POST|DELETE|SYNC)", "/[01](/[ab.]{0,2}){0,3}", any::<(bool, bool, Option<bool>)>(), -2..3_i64), 0..20,
         )) {
             let mut store = Store::new();
@@ -489,7 +491,7 @@ mod tests {
                     recursive,
                     prev_exist,
                     expiration: time,
-                    time: FIRST_END + time,
+                    time: MIN_EXPIRY_NANOS + time,
                     ..put(&path, "v")
                 };
                 let _ = store.request(&request);

@@ -1,14 +1,15 @@
-//! The tree itself: nodes by number, so that neither walking nor dropping it needs a stack.
+//! The node tree. Nodes are stored by ID, so that neither traversing nor dropping the tree
+//! recurses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::Refusal;
+use crate::RequestError;
 
-/// Bytes of paths that any store may have; see [`Store::limit`].
-const SPARE: u64 = 16 << 20;
+/// Initial budget for the total size of all paths; see [`Store::limit`].
+const BASE_PATH_BUDGET_BYTES: u64 = 16 << 20;
 
-/// Number of a node. None is given twice.
+/// A node ID. IDs are never reused.
 pub(crate) type Id = u64;
 
 pub(crate) const ROOT: Id = 0;
@@ -20,40 +21,40 @@ pub(crate) struct Node {
     name: Arc<str>,
     pub created: u64,
     pub modified: u64,
-    /// When it ends, in nanoseconds since 1970.
+    /// The expiry time in nanoseconds since 1970.
     pub expires: Option<i64>,
     pub content: Content,
-    /// Length of its path.
+    /// Length of the node's path.
     length: u64,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum Content {
-    /// Any bytes: requests need not be UTF-8.
+    /// A value, which need not be UTF-8.
     File(Vec<u8>),
     Directory(BTreeMap<Arc<str>, Id>),
 }
 
-/// What a new node is to be.
+/// The contents of a node to create.
 #[derive(Clone, Debug)]
-pub(crate) struct New {
+pub(crate) struct NewNode {
     /// `None` for a directory.
     pub value: Option<Vec<u8>>,
     pub expires: Option<i64>,
 }
 
-/// The v2 store after some entry of the log; see the crate's documentation.
+/// The state of the v2 store after some log entry.
 #[derive(Clone, Debug)]
 pub struct Store {
     pub(crate) nodes: BTreeMap<Id, Node>,
-    /// Nodes that end, the next one first.
+    /// Nodes with an expiry time, earliest first.
     expiring: BTreeSet<(i64, Id)>,
     next: Id,
     pub(crate) index: u64,
-    /// Length of all paths together, which is what lists and documents take.
+    /// Total length of all paths, which determines the size of listings and documents.
     paths: u64,
-    /// How long they may be. It grows with what was read, or a few bytes could make gigabytes: a thousand directories in
-    /// one another have paths of a million bytes.
+    /// The budget for `paths`. It grows with the input, so that a few bytes cannot expand to
+    /// gigabytes: a thousand nested directories have a million bytes of paths.
     limit: u64,
 }
 
@@ -64,7 +65,7 @@ impl Default for Store {
 }
 
 impl Store {
-    /// The store of a cluster without any entry.
+    /// Creates the store of a cluster with an empty log.
     pub fn new() -> Self {
         let mut store = Self::bare();
         for name in ["0", "1"] {
@@ -73,7 +74,7 @@ impl Store {
         store
     }
 
-    /// Nothing but the root.
+    /// Creates a store with only the root.
     pub(crate) fn bare() -> Self {
         let root = Node {
             parent: ROOT,
@@ -90,22 +91,22 @@ impl Store {
             next: ROOT + 1,
             index: 0,
             paths: 0,
-            limit: SPARE,
+            limit: BASE_PATH_BUDGET_BYTES,
         }
     }
 
-    /// The index of the last change: what `X-Etcd-Index` says.
+    /// Returns the index of the last change, as in `X-Etcd-Index`.
     pub fn index(&self) -> u64 {
         self.index
     }
 
-    /// So many bytes of paths are plausible after what comes next.
-    pub(crate) fn allow(&mut self, bytes: usize) {
+    /// Raises the path budget by `bytes`, for input that is about to be processed.
+    pub(crate) fn add_path_budget(&mut self, bytes: usize) {
         self.limit = self.limit.saturating_add(bytes as u64);
     }
 
-    /// Whether the paths are longer than anything that was read can explain.
-    pub(crate) fn is_blown_up(&self) -> bool {
+    /// Returns whether the paths exceed the budget.
+    pub(crate) fn exceeds_path_budget(&self) -> bool {
         self.paths > self.limit
     }
 
@@ -116,14 +117,14 @@ impl Store {
         }
     }
 
-    /// The node at a path.
+    /// Returns the node at `path`.
     pub(crate) fn find(&self, path: &[&str]) -> Option<Id> {
         let step = |id, name: &&str| self.children(id)?.get(*name).copied();
         path.iter().try_fold(ROOT, step)
     }
 
-    /// Puts an empty directory below another one. What has this name already stays, and is returned;
-    /// below a file there is nothing to be made, and that is returned.
+    /// Adds an empty directory under `parent` and returns its ID. Returns the existing child if the
+    /// name is taken, and `parent` itself if that is a file.
     pub(crate) fn add(&mut self, parent: Id, name: &str, index: u64) -> Id {
         let name: Arc<str> = name.into();
         let id = self.next;
@@ -163,20 +164,20 @@ impl Store {
         self.expiring.extend(expires.map(|time| (time, id)));
     }
 
-    /// Makes a node and the directories above it. Only a file can be replaced.
-    pub(crate) fn create(&mut self, path: &[&str], new: New, replace: bool) -> Result<(), Refusal> {
+    /// Creates a node and its parent directories. Only a file can be replaced.
+    pub(crate) fn create(&mut self, path: &[&str], new: NewNode, replace: bool) -> Result<(), RequestError> {
         let Some((name, above)) = path.split_last() else {
-            return Err(Refusal::ReadOnly);
+            return Err(RequestError::ReadOnly);
         };
-        if self.paths + length_of_all(path) > self.limit {
-            return Err(Refusal::TooDeep);
+        if self.paths + total_path_length(path) > self.limit {
+            return Err(RequestError::TooDeep);
         }
         let index = self.index + 1;
         let mut parent = ROOT;
         for name in above {
             parent = self.add(parent, name, index);
             if self.children(parent).is_none() {
-                return Err(Refusal::NotADirectory);
+                return Err(RequestError::NotADirectory);
             }
         }
         if let Some(old) = self
@@ -185,10 +186,10 @@ impl Store {
         {
             let old = *old;
             if !replace {
-                return Err(Refusal::Exists);
+                return Err(RequestError::Exists);
             }
             if self.children(old).is_some() {
-                return Err(Refusal::NotAFile);
+                return Err(RequestError::NotAFile);
             }
             self.remove(old);
         }
@@ -201,7 +202,8 @@ impl Store {
         Ok(())
     }
 
-    /// Gives a file another value, and a node another end. `None` keeps the value.
+    /// Updates a node's expiry time and, for a file, its value. A `value` of `None` keeps the old
+    /// one.
     pub(crate) fn write(&mut self, id: Id, value: Option<Vec<u8>>, expires: Option<i64>) {
         self.index += 1;
         if let Some(node) = self.nodes.get_mut(&id)
@@ -215,7 +217,7 @@ impl Store {
         self.set_expiry(id, expires);
     }
 
-    /// Removes a node with everything below it, without counting that as a change.
+    /// Removes a node and its descendants, without advancing the index.
     pub(crate) fn remove(&mut self, id: Id) {
         let Some((parent, name)) = self.nodes.get(&id).map(|n| (n.parent, Arc::clone(&n.name)))
         else {
@@ -226,8 +228,8 @@ impl Store {
         {
             siblings.remove(&name);
         }
-        let mut doomed = vec![id];
-        while let Some(id) = doomed.pop() {
+        let mut pending = vec![id];
+        while let Some(id) = pending.pop() {
             let Some(node) = self.nodes.remove(&id) else {
                 continue;
             };
@@ -236,15 +238,15 @@ impl Store {
                 self.expiring.remove(&(time, id));
             }
             if let Content::Directory(children) = node.content {
-                doomed.extend(children.into_values());
+                pending.extend(children.into_values());
             }
         }
     }
 
-    /// Removes what ends at `time` or before. Each counts as a change.
+    /// Removes the nodes that expire at or before `time`. Each advances the index.
     pub(crate) fn expire(&mut self, time: i64) {
-        while let Some((end, id)) = self.expiring.first().copied()
-            && end <= time
+        while let Some((expires, id)) = self.expiring.first().copied()
+            && expires <= time
         {
             self.index += 1;
             self.remove(id);
@@ -252,8 +254,8 @@ impl Store {
     }
 }
 
-/// Length of a path and of those of all directories above it.
-fn length_of_all(path: &[&str]) -> u64 {
+/// Returns the total length of a path and the paths of all its parent directories.
+fn total_path_length(path: &[&str]) -> u64 {
     let mut length = 0;
     let lengths = path.iter().map(|name| {
         length += 1 + name.len() as u64;

@@ -1,5 +1,5 @@
-//! Directories that real servers of old releases have left: what this crate makes of their log is what they had in their
-//! own memory when they wrote a `.snap` file.
+//! Tests against data directories of old etcd releases: replaying their logs must reproduce the
+//! stores in their `.snap` files.
 
 use disk::RealFs;
 use testkit::old;
@@ -7,7 +7,7 @@ use v2store::Store;
 use wal::WalSnapshot;
 
 #[test]
-fn the_log_gives_what_each_snapshot_file_says() {
+fn log_replay_matches_each_snapshot_file() {
     let mut compared = 0;
     for name in old::names() {
         let unpacked = old::unpack(&name);
@@ -40,7 +40,7 @@ fn the_log_gives_what_each_snapshot_file_says() {
 }
 
 #[test]
-fn keys_of_the_v2_api_are_all_there() {
+fn log_replay_yields_all_v2_keys() {
     for name in old::names() {
         let unpacked = old::unpack(&name);
         let log = unpacked.member("m1").join("member/wal");

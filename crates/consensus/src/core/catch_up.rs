@@ -1,13 +1,14 @@
 //! Recovery of a member whose log ends before its database.
 //!
-//! Such a member may have lost entries that it acknowledged, and votes. Raft's safety depends on both, so the member recovers
-//! in two phases:
+//! Such a member may have lost acknowledged entries and votes. Raft's safety depends on both, so
+//! the member recovers in two phases:
 //!
-//! 1. It responds to nothing. It asks each leader it hears from for a read index, which only a quorum of the *other* members
-//!    can confirm. That proves that the leader is current, and not one that a forgotten vote has deposed.
-//! 2. It replicates as a follower, but neither votes nor campaigns. The caller ends this phase with [`Core::resume_voting`]
-//!    once an entry that the member proposed after its start is committed and durable here. That entry follows everything the
-//!    member can ever have acknowledged.
+//! 1. It responds to nothing. It requests a read index from each leader it hears from, which only a
+//!    quorum of the *other* members can confirm. That proves that the leader is current and was not
+//!    deposed by a forgotten vote.
+//! 2. It replicates as a follower, but neither votes nor campaigns. The caller ends this phase with
+//!    [`Core::resume_voting`] once an entry that the member proposed after its start is committed
+//!    and locally durable. That entry follows everything the member can ever have acknowledged.
 
 use raft::ProgressState;
 use raft::eraftpb::{self, MessageType as Type};
@@ -27,12 +28,12 @@ pub(super) struct CatchUp {
     /// A quorum of the other members has confirmed a leader.
     confirmed: bool,
     /// The tick from which the next request may be sent.
-    ask_at: u64,
+    next_request_at: u64,
     /// The tick at which a leader was last heard.
     heard_at: u64,
-    /// The tick since which the leader has counted on entries that are lost here.
+    /// The tick since which the leader has counted on entries that this member has lost.
     lost_since: Option<u64>,
-    /// A leader that lags behind the database was reported.
+    /// Whether the error about a leader that lags behind the database has been logged.
     reported: bool,
 }
 
@@ -42,7 +43,7 @@ impl CatchUp {
             database_index,
             context: [CONTEXT_PREFIX, &seed.to_be_bytes()].concat(),
             confirmed: false,
-            ask_at: 0,
+            next_request_at: 0,
             heard_at: 0,
             lost_since: None,
             reported: false,
@@ -50,7 +51,7 @@ impl CatchUp {
     }
 }
 
-/// Whether a read index request comes from a recovering member.
+/// Returns whether a read index request comes from a recovering member.
 pub(super) fn is_recovery_request(context: &[u8]) -> bool {
     context.starts_with(CONTEXT_PREFIX)
 }
@@ -77,22 +78,22 @@ impl Core {
             }
             _ if state.confirmed => true,
             Type::MsgHeartbeat => {
-                self.ask_for_confirmation(message.from);
+                self.request_confirmation(message.from);
                 false
             }
             Type::MsgReadIndexResp if is_current => {
-                self.take_confirmation(message);
+                self.handle_confirmation(message);
                 false
             }
             _ => false,
         }
     }
 
-    fn ask_for_confirmation(&mut self, leader: u64) {
-        let Some(state) = self.catch_up.as_mut().filter(|s| self.ticks >= s.ask_at) else {
+    fn request_confirmation(&mut self, leader: u64) {
+        let Some(state) = self.catch_up.as_mut().filter(|s| self.ticks >= s.next_request_at) else {
             return;
         };
-        state.ask_at = self.ticks + self.config.ticks(self.config.read_resend);
+        state.next_request_at = self.ticks + self.config.ticks(self.config.read_resend);
         let context = eraftpb::Entry {
             data: state.context.clone().into(),
             ..Default::default()
@@ -106,7 +107,7 @@ impl Core {
         }]);
     }
 
-    fn take_confirmation(&mut self, response: &eraftpb::Message) {
+    fn handle_confirmation(&mut self, response: &eraftpb::Message) {
         let context = response.entries.first().map(|entry| &entry.data[..]);
         let Some(state) = self.catch_up.as_mut() else {
             return;
@@ -115,7 +116,7 @@ impl Core {
             return;
         }
         if response.index < state.database_index {
-            // Following this leader would skip its next entries as if they were applied.
+            // Following this leader would skip its next entries as already applied.
             if !std::mem::replace(&mut state.reported, true) {
                 tracing::error!(
                     "consistent-index" = state.database_index,
@@ -130,7 +131,7 @@ impl Core {
         self.node.raft.become_follower(response.term, response.from);
     }
 
-    /// The timers of the recovery, in place of raft's election timer.
+    /// Runs the recovery timers, which replace Raft's election timer.
     pub(super) fn tick_catch_up(&mut self) {
         let Some(state) = self.catch_up.as_mut().filter(|state| state.confirmed) else {
             return;
@@ -154,7 +155,7 @@ impl Core {
         }
     }
 
-    /// On the leader: stops counting on what a recovering member has acknowledged, and probes its log again.
+    /// On the leader, discards what a recovering member has acknowledged and probes its log again.
     pub(super) fn forget_progress(&mut self, member: u64) {
         let next = self.node.raft.raft_log.last_index() + 1;
         if let Some(progress) = self.node.raft.mut_prs().get_mut(member) {

@@ -1,4 +1,4 @@
-//! Messages from peers: the checks that need our own log, and what crate `raft` 0.7 gets wrong.
+//! Inbound messages: validation against the local log, and workarounds for `raft` 0.7.
 
 use api::raftpb::Message;
 use raft::eraftpb::{self, MessageType as Type};
@@ -6,11 +6,12 @@ use raft::{ProgressState, StateRole};
 
 use super::Core;
 use super::catch_up::is_recovery_request;
-use crate::reads::Foreign;
+use crate::reads::RemoteRead;
 use crate::{StepError, transitions, translate};
 
 impl Core {
-    /// Takes a message from a peer. An error says that it was refused; nothing changed then.
+    /// Steps a message from a peer. An error means that the message was rejected without being
+    /// stepped.
     pub fn step(&mut self, message: Message) -> Result<(), StepError> {
         let message = translate::message_in(message, self.config.id)?;
         if !self.admit_while_catching_up(&message) {
@@ -18,7 +19,7 @@ impl Core {
         }
         match message.get_msg_type() {
             Type::MsgPropose => {
-                self.take_forwarded(message);
+                self.handle_forwarded_proposal(message);
                 return Ok(());
             }
             Type::MsgAppend if message.term >= self.node.raft.term => {
@@ -39,7 +40,7 @@ impl Core {
                 self.step_vote(message);
                 return Ok(());
             }
-            // Followers of `raft` cannot pass it on once it has a term.
+            // A `raft` follower cannot forward this message once it has a term.
             Type::MsgTransferLeader if self.node.raft.state != StateRole::Leader => return Ok(()),
             Type::MsgTimeoutNow if message.term >= self.node.raft.term => {
                 if !self.may_campaign() {
@@ -50,7 +51,7 @@ impl Core {
                 }
             }
             Type::MsgReadIndex if self.node.raft.state == StateRole::Leader => {
-                self.take_read(message);
+                self.handle_remote_read(message);
                 return Ok(());
             }
             _ => {}
@@ -60,32 +61,36 @@ impl Core {
     }
 
     fn step_raft(&mut self, message: eraftpb::Message) {
-        // Errors say that a message was dropped: an answer from a stranger, or a proposal without a leader.
+        // An error means a dropped message: a response from an unknown member, or a proposal
+        // without a leader.
         if let Err(error) = self.node.step(message) {
             tracing::debug!(target: "raft", %error, "message dropped");
         }
         self.redraw_election_timeout();
     }
 
-    /// A proposal another member passed on to us; held like our own while we cannot append or pass it on.
-    fn take_forwarded(&mut self, mut message: eraftpb::Message) {
+    /// Queues a forwarded proposal. Like a local one, it is held until it can be appended or
+    /// forwarded.
+    fn handle_forwarded_proposal(&mut self, mut message: eraftpb::Message) {
         for mut entry in message.take_entries() {
             (entry.term, entry.index) = (0, 0);
             let queue = if entry.entry_type == eraftpb::EntryType::EntryNormal {
                 &mut self.proposals
             } else {
-                &mut self.changes
+                &mut self.conf_changes
             };
-            // Refused ones are lost, like a message is.
+            // Overflow is dropped, like a lost message.
             let _ = queue.push(None, entry, self.ticks);
         }
     }
 
-    /// A read of another member. Crate `raft` would ask everybody anew for each; here it joins the next round.
-    fn take_read(&mut self, mut message: eraftpb::Message) {
+    /// Handles another member's read index request. It joins the next ReadIndex round, whereas
+    /// `raft` would broadcast heartbeats for each request.
+    fn handle_remote_read(&mut self, mut message: eraftpb::Message) {
         let from = message.from;
-        // A removed leader takes the last voter for itself and would answer without asking. A request of our own that
-        // comes back was sent when somebody else led; whoever waited for it has heard of the change.
+        // A removed leader mistakes the last voter for itself and would respond without
+        // confirmation. A local request that comes back was sent under another leader; its waiters
+        // have already been notified of the change.
         if self.removed_leader() || from == self.config.id {
             return;
         }
@@ -100,24 +105,25 @@ impl Core {
         if is_recovering {
             self.forget_progress(from);
         }
-        let request = Foreign { from, context };
+        let request = RemoteRead { from, context };
         if !is_recovering && self.confirms_leader(from) {
-            self.answer_reads(vec![request], self.node.raft.raft_log.committed);
+            self.respond_to_remote_reads(vec![request], self.node.raft.raft_log.committed);
         } else {
-            self.reads.add_foreign(request);
+            self.reads.add_remote(request);
         }
     }
 
-    /// Whether a read of this member needs no heartbeats, because it and the leader are a quorum. When it asked, it had
-    /// taken part in no later term, so nobody else could have committed anything before that: the same that its answer
-    /// to a heartbeat would say.
+    /// Returns whether a read from `member` needs no heartbeats because `member` and the leader
+    /// form a quorum. The request proves what a heartbeat response would: when it was sent,
+    /// `member` had taken part in no later term, so no other leader could have committed anything.
     fn confirms_leader(&self, member: u64) -> bool {
         let raft = &self.node.raft;
         let both = [self.config.id, member].into_iter().collect();
         raft.commit_to_current_term() && !self.vote_unsynced() && raft.prs().has_quorum(&both)
     }
 
-    /// A leader cannot contradict what is committed here.
+    /// Rejects an append if too much is unpersisted, if it builds on lost entries, or if it
+    /// contradicts a committed entry.
     fn check_append(&self, message: &eraftpb::Message) -> Result<(), StepError> {
         if !message.entries.is_empty()
             && self.unpersisted_bytes >= self.config.max_unpersisted_bytes
@@ -125,16 +131,17 @@ impl Core {
             return Err(StepError::Full);
         }
         let log = &self.node.raft.raft_log;
-        // It never goes back behind what we once acknowledged, and would answer each refusal with the same append.
+        // The leader never resends acknowledged entries, so each rejection would trigger the same
+        // append again.
         let (commit, last) = (message.index, log.last_index());
         if message.term == self.lost_in_term && commit > last {
             return Err(StepError::LostLog { commit, last });
         }
-        let behind = message
+        let already_committed = message
             .entries
             .iter()
             .take_while(|entry| entry.index <= log.committed);
-        for entry in behind {
+        for entry in already_committed {
             if log
                 .term(entry.index)
                 .is_ok_and(|term| term != 0 && term != entry.term)
@@ -145,8 +152,9 @@ impl Core {
         Ok(())
     }
 
-    /// A leader commits nothing here that we did not acknowledge. If it does, this member lost a part of its log;
-    /// answering would make that part count as stored.
+    /// Rejects a heartbeat whose commit index is beyond the log. A leader only sends a commit index
+    /// that this member has acknowledged, so part of the log was lost, and responding would make it
+    /// count as stored.
     fn check_heartbeat(&mut self, message: &eraftpb::Message) -> Result<(), StepError> {
         let (commit, last) = (message.commit, self.node.raft.raft_log.last_index());
         if commit <= last {
@@ -172,8 +180,8 @@ impl Core {
         Ok(())
     }
 
-    /// Votes count only when our own vote and log are durable, which they are before anyone can answer, and only
-    /// for a voter.
+    /// Steps a vote response. A candidate ignores it unless it is a voter and its own vote and log
+    /// are durable, which they always are before a peer can respond.
     fn step_vote(&mut self, message: eraftpb::Message) {
         let raft = &self.node.raft;
         let candidate = matches!(raft.state, StateRole::Candidate | StateRole::PreCandidate);
@@ -193,19 +201,20 @@ impl Core {
         self.step_raft(message);
     }
 
-    /// An answer to entries we sent as leader.
+    /// Steps a follower's response to an append.
     fn step_append_response(&mut self, mut message: eraftpb::Message) -> Result<(), StepError> {
         if self.node.raft.state != StateRole::Leader {
             return Ok(());
         }
         if message.index > self.node.raft.raft_log.last_index() {
             return Err(StepError::Malformed(
-                "answer to an entry that was never sent",
+                "response to an entry that was never sent",
             ));
         }
         let from = message.from;
         if self.removed_leader() {
-            // Would commit, see there; the sender still counts as alive.
+            // Stepping could commit, which panics (see `removed_leader`). The sender still counts
+            // as active.
             if let Some(progress) = self.node.raft.mut_prs().get_mut(from) {
                 progress.recent_active = true;
             }
@@ -215,12 +224,13 @@ impl Core {
             return Ok(());
         }
         self.step_raft(message);
-        self.keep_next_behind_match(from);
+        self.clamp_next_above_match(from);
         Ok(())
     }
 
-    /// Rejections that were overtaken by an acknowledgement. Go never looks behind the acknowledged entry again;
-    /// `raft` 0.7 does, and may send a needless snapshot. Where only the hint is too low, it is raised.
+    /// Handles a rejection that an acknowledgement has superseded, and returns whether it was one.
+    /// etcd never probes below the match index; `raft` 0.7 does, and may send a needless snapshot.
+    /// If only the hint is too low, it is raised.
     fn is_stale_rejection(&mut self, message: &mut eraftpb::Message) -> bool {
         let raft = &mut self.node.raft;
         let hint = if message.log_term > 0 {

@@ -1,10 +1,10 @@
-//! What raft has to say after a step round: messages, things to write, things to apply.
+//! Ready handling: turns Raft's output into messages, persist jobs and apply batches.
 
 use api::raftpb::{HardState, Snapshot};
 use raft::{Ready, StateRole, eraftpb};
 
 use super::{Core, Unpersisted};
-use crate::reads::Foreign;
+use crate::reads::RemoteRead;
 use crate::storage::entry_size;
 use crate::{
     ApplyBatch, Leadership, LeadershipChange, Output, Persist, ReadError, Role, transitions,
@@ -12,7 +12,7 @@ use crate::{
 };
 
 impl Core {
-    /// Ends a step round: everything the inputs since the last call lead to.
+    /// Returns all output caused by the inputs since the last call.
     pub fn poll(&mut self) -> Output {
         self.try_campaign();
         loop {
@@ -23,15 +23,15 @@ impl Core {
                 self.handle_ready();
                 busy = true;
             }
-            self.note_leadership();
-            self.note_first_commit();
+            self.update_leadership();
+            self.detect_first_commit();
             if !busy {
                 break;
             }
         }
         self.acknowledge();
         self.refill();
-        self.save_old_commit();
+        self.flush_commit_index();
         std::mem::take(&mut self.out)
     }
 
@@ -55,7 +55,8 @@ impl Core {
         }
     }
 
-    /// Whether a proposal would be taken now. What raft would drop is held instead.
+    /// Returns whether `raft` would accept a proposal now. Proposals that it would drop are held
+    /// instead.
     fn can_propose(&self) -> bool {
         let raft = &self.node.raft;
         match raft.state {
@@ -69,17 +70,17 @@ impl Core {
         }
     }
 
-    /// Whether a change of the members would be taken now. While one before it is not applied, raft appends an empty
-    /// entry instead, and whoever asked for the change would wait in vain.
+    /// Returns whether `raft` would accept a conf change now. While an earlier one is unapplied,
+    /// `raft` appends an empty entry instead, and the request would time out.
     fn can_propose_change(&self) -> bool {
         let raft = &self.node.raft;
         self.can_propose() && (raft.state != StateRole::Leader || !raft.has_pending_conf())
     }
 
-    /// Everything that waits goes into few messages: one step and one append each.
+    /// Steps the held proposals in batches, one append per batch.
     fn flush_proposals(&mut self) {
-        while !self.changes.is_empty() && self.can_propose_change() {
-            let one = self.changes.take(0);
+        while !self.conf_changes.is_empty() && self.can_propose_change() {
+            let one = self.conf_changes.take(0);
             self.propose_entries(one);
         }
         while !self.proposals.is_empty() && self.can_propose() {
@@ -94,11 +95,11 @@ impl Core {
         message.from = self.config.id;
         message.set_entries(entries.into());
         if let Err(error) = self.node.raft.step(message) {
-            // `can_propose` says otherwise; the proposers' deadlines answer them.
+            // `can_propose` rules this out. Should it happen, the requests time out.
             tracing::warn!(target: "raft", %error, "proposals dropped");
         }
         if self.node.raft.state == StateRole::Leader {
-            // The unwritten bytes are known only after this.
+            // Updates `unpersisted_bytes`, which `can_propose` checks next.
             while self.node.has_ready() {
                 self.handle_ready();
             }
@@ -114,15 +115,15 @@ impl Core {
         }
     }
 
-    /// Tells other members the index they may read at.
-    pub(super) fn answer_reads(&mut self, requests: Vec<Foreign>, index: u64) {
+    /// Sends the read index to the members that requested it.
+    pub(super) fn respond_to_remote_reads(&mut self, requests: Vec<RemoteRead>, index: u64) {
         let raft = &self.node.raft;
-        // They ask again; a vote that could be forgotten is no base for an answer.
+        // Do not respond based on a vote that a crash could lose. The requesters retry.
         if requests.is_empty() || raft.state != StateRole::Leader || self.vote_unsynced() {
             return;
         }
         let (from, term) = (self.config.id, raft.term);
-        let answers = requests.into_iter().map(|request| {
+        let responses = requests.into_iter().map(|request| {
             let entry = eraftpb::Entry {
                 data: request.context.into(),
                 ..Default::default()
@@ -137,7 +138,7 @@ impl Core {
                 ..Default::default()
             }
         });
-        self.send(answers.collect());
+        self.send(responses.collect());
     }
 
     pub(super) fn send_read_index(&mut self, context: u64) {
@@ -146,7 +147,7 @@ impl Core {
         }
     }
 
-    fn note_leadership(&mut self) {
+    fn update_leadership(&mut self) {
         let raft = &self.node.raft;
         let now = Leadership {
             role: transitions::role(raft.state),
@@ -166,19 +167,19 @@ impl Core {
             before: self.leadership,
         };
         if now.role != Role::Leader {
-            self.reads.drop_foreign();
+            self.reads.drop_remote();
         }
         if step.new_leader() {
-            self.turn_reads_to_leader();
+            self.redirect_reads_to_new_leader();
         }
         self.leadership = now;
         self.out.leadership = Some(LeadershipChange { now, before });
     }
 
-    /// Reads under way fail with their leader, as etcd's do. Those that came before the first one was known have lost
-    /// nothing: it is asked at once.
-    fn turn_reads_to_leader(&mut self) {
-        if std::mem::replace(&mut self.met_leader, true) {
+    /// Fails in-flight reads on a leader change, as etcd does. Reads issued before the first leader
+    /// was known are resent to it instead.
+    fn redirect_reads_to_new_leader(&mut self) {
+        if std::mem::replace(&mut self.has_seen_leader, true) {
             let failed = self.reads.fail(ReadError::LeaderChanged);
             self.out.reads.extend(failed);
         } else if let Some(context) = self.reads.resend(self.ticks) {
@@ -186,8 +187,8 @@ impl Core {
         }
     }
 
-    /// The first commit of a term makes reads possible: raft dropped those that came before.
-    fn note_first_commit(&mut self) {
+    /// Reports the first commit of a term and resends pending reads, which `raft` drops until then.
+    fn detect_first_commit(&mut self) {
         let raft = &self.node.raft;
         if raft.term == self.committed_term || !raft.commit_to_current_term() {
             return;
@@ -203,9 +204,10 @@ impl Core {
     fn handle_ready(&mut self) {
         let mut ready = self.node.ready();
         let number = ready.number();
-        let vote = self.take_hard_state(&ready);
+        let vote_changed = self.update_hard_state(&ready);
         let snapshot = (!ready.snapshot().is_empty()).then(|| {
-            // Here that comes before the snapshot is written; nothing is applied or acknowledged on top of it until then.
+            // This happens before the snapshot is written. Nothing on top of it is applied or
+            // acknowledged until it is durable.
             failpoint::pass!(raftBeforeApplySnap);
             self.node.mut_store().restore(ready.snapshot());
             failpoint::pass!(raftAfterApplySnap);
@@ -218,22 +220,22 @@ impl Core {
         self.node.mut_store().append(entries);
 
         for state in ready.take_read_states() {
-            let answers = self.reads.answered(&state.request_ctx, state.index);
-            self.out.reads.extend(answers.own);
-            self.answer_reads(answers.foreign, state.index);
+            let completed = self.reads.on_response(&state.request_ctx, state.index);
+            self.out.reads.extend(completed.local);
+            self.respond_to_remote_reads(completed.remote, state.index);
         }
         let mut now = ready.take_messages();
         let mut later = ready.take_persisted_messages();
         let committed = ready.take_committed_entries();
         self.node.advance_append_async(ready);
 
-        // A leader may speak of entries it has not written, but not in a term it could forget: a sole voter wins
-        // its election before its vote is on disk.
-        if vote || self.vote_unsynced() {
+        // A leader may send entries that it has not persisted, but not in a term that a crash could
+        // lose. A sole voter wins its election before its vote is on disk.
+        if vote_changed || self.vote_unsynced() {
             later.append(&mut now);
         }
         self.send(now);
-        if vote || snapshot.is_some() || !written.is_empty() {
+        if vote_changed || snapshot.is_some() || !written.is_empty() {
             self.commit_unsaved = false;
             self.commit_saved_at = self.ticks;
             self.unpersisted_bytes += bytes;
@@ -256,9 +258,9 @@ impl Core {
                 ready: number,
                 messages,
                 snapshot,
-                vote,
+                vote_changed,
                 bytes,
-                since: self.ticks,
+                submitted_at: self.ticks,
             };
             self.unpersisted.push_back(job);
         } else if let Some(last) = self.unpersisted.back_mut() {
@@ -269,11 +271,12 @@ impl Core {
             self.acknowledge();
             self.send(later);
         }
-        self.hand_committed(committed);
+        self.deliver_committed(committed);
     }
 
-    /// A snapshot counts only when the log says that its index is committed. That must be written before
-    /// entries that continue it: without the snapshot, they would leave a hole in the log.
+    /// Returns the persist job for a received snapshot. Replay ignores a snapshot unless the log
+    /// shows its index as committed. That hard state must precede the entries after the snapshot,
+    /// or they would leave a gap in the log.
     fn persist_snapshot(&self, snapshot: Snapshot) -> Persist {
         let hard_state = HardState {
             commit: snapshot.metadata.index,
@@ -289,8 +292,9 @@ impl Core {
         }
     }
 
-    /// Keeps raft's hard state; whether term or vote changed, which must be durable before we speak of it.
-    fn take_hard_state(&mut self, ready: &Ready) -> bool {
+    /// Stores the Ready's hard state. Returns whether the term or vote changed, which must be
+    /// durable before any message reveals it.
+    fn update_hard_state(&mut self, ready: &Ready) -> bool {
         let Some(state) = ready.hs() else {
             return false;
         };
@@ -301,8 +305,9 @@ impl Core {
         vote
     }
 
-    /// Commit indexes ride on other writes. If none comes, one is written now and then, without a sync.
-    fn save_old_commit(&mut self) {
+    /// Writes the commit index, without a sync, if no other write has carried it for an election
+    /// timeout.
+    fn flush_commit_index(&mut self) {
         let due = self.commit_saved_at + u64::from(self.config.election_ticks);
         if !self.commit_unsaved || self.ticks < due || !self.unpersisted.is_empty() {
             return;
@@ -319,14 +324,15 @@ impl Core {
         });
     }
 
-    /// Gives committed entries to the apply thread as far as there is room; the rest stays in the log.
-    fn hand_committed(&mut self, mut entries: Vec<eraftpb::Entry>) {
+    /// Hands committed entries to the apply thread while the window has room. The rest stay in the
+    /// log.
+    fn deliver_committed(&mut self, mut entries: Vec<eraftpb::Entry>) {
         let Some((max_bytes, max_entries)) = self.window.room() else {
             return;
         };
         if entries
             .first()
-            .is_none_or(|first| first.index != self.window.handed() + 1)
+            .is_none_or(|first| first.index != self.window.delivered() + 1)
         {
             return;
         }
@@ -341,29 +347,30 @@ impl Core {
             count += 1;
         }
         entries.truncate(count);
-        self.hand(&entries, bytes);
+        self.deliver(&entries, bytes);
     }
 
-    /// Continues with entries that found no room earlier.
+    /// Delivers committed entries that did not fit into the apply window earlier.
     fn refill(&mut self) {
-        while self.window.handed() < self.committable() {
+        while self.window.delivered() < self.committable() {
             let Some((max_bytes, max_entries)) = self.window.room() else {
                 return;
             };
-            let (low, high) = (self.window.handed() + 1, self.committable() + 1);
+            let (low, high) = (self.window.delivered() + 1, self.committable() + 1);
             if low < self.node.store().first() {
-                // The log was replaced by a snapshot that is on its way to disk; it is handed over next.
+                // A snapshot that is still being persisted has replaced the log; it is delivered
+                // next.
                 return;
             }
             let entries = self.node.store().slice(low, high, max_bytes, max_entries);
             let bytes = entries.iter().map(entry_size).sum();
-            self.hand(&entries, bytes);
+            self.deliver(&entries, bytes);
         }
     }
 
-    fn hand(&mut self, entries: &[eraftpb::Entry], bytes: usize) {
+    fn deliver(&mut self, entries: &[eraftpb::Entry], bytes: usize) {
         let Some(last) = entries.last() else { return };
-        self.window.hand(last.index, bytes, entries.len());
+        self.window.record_delivery(last.index, bytes, entries.len());
         let entries = entries.iter().map(translate::entry_out);
         match self.out.apply.last_mut() {
             Some(batch) => batch.entries.extend(entries),
@@ -374,13 +381,14 @@ impl Core {
         }
     }
 
-    /// A received snapshot is durable: raft goes on behind it, the state machine takes it next.
-    pub(super) fn hand_snapshot(&mut self, snapshot: Snapshot) {
+    /// Advances Raft past a received snapshot that is now durable, and queues it for the apply
+    /// thread.
+    pub(super) fn deliver_snapshot(&mut self, snapshot: Snapshot) {
         let index = snapshot.metadata.index;
         self.advance_raft_applied(index);
-        if index > self.window.handed() {
+        if index > self.window.delivered() {
             let size = snapshot.data.len();
-            self.window.hand(index, size, 1);
+            self.window.record_delivery(index, size, 1);
             self.out.apply.push(ApplyBatch {
                 snapshot: Some(snapshot),
                 ..ApplyBatch::default()

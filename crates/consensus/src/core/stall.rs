@@ -1,15 +1,17 @@
-//! A leader whose disk does not answer. It still sends heartbeats and entries, since those do not wait for its disk, but
-//! it applies nothing and answers nobody; another member can do better.
+//! Leadership transfer on a stalled disk.
+//!
+//! Heartbeats and appends do not wait for the leader's disk, so followers do not notice the stall.
+//! The leader, however, applies nothing and responds to no request.
 
 use raft::{ProgressState, StateRole};
 
 use super::Core;
 
 impl Core {
-    /// Hands leadership on if the oldest write has not become durable within an election timeout and there is somebody
-    /// to take it. Called at every tick; it tries again after another election timeout.
-    pub(super) fn flee_stalled_disk(&mut self) {
-        let patience = u64::from(self.config.election_ticks);
+    /// Transfers leadership if the oldest write has not become durable within an election timeout
+    /// and a successor exists. Called on every tick; retries after another election timeout.
+    pub(super) fn transfer_if_disk_stalled(&mut self) {
+        let timeout = u64::from(self.config.election_ticks);
         let raft = &self.node.raft;
         if raft.state != StateRole::Leader
             || raft.lead_transferee.is_some()
@@ -17,15 +19,15 @@ impl Core {
         {
             return;
         }
-        let Some(since) = self.unpersisted.front().map(|job| job.since) else {
+        let Some(since) = self.unpersisted.front().map(|job| job.submitted_at) else {
             return;
         };
-        let waited = self.ticks - since.max(self.fled_at);
-        if waited < patience {
+        let waited = self.ticks - since.max(self.stall_transfer_at);
+        if waited < timeout {
             return;
         }
         let Some(to) = self.successor() else { return };
-        self.fled_at = self.ticks;
+        self.stall_transfer_at = self.ticks;
         tracing::warn!(
             target: "raft",
             to = %format_args!("{to:x}"),
@@ -35,11 +37,12 @@ impl Core {
         self.transfer_leader(to);
     }
 
-    /// The voter that is furthest, if it and the others can do without this member.
+    /// Returns the voter with the longest log, if the responsive voters form a quorum without this
+    /// member.
     fn successor(&self) -> Option<u64> {
         let prs = self.node.raft.prs();
         let voters: Vec<u64> = prs.conf().voters().ids().iter().collect();
-        let able: Vec<(u64, u64)> = voters
+        let candidates: Vec<(u64, u64)> = voters
             .iter()
             .copied()
             .filter(|id| *id != self.config.id)
@@ -49,10 +52,10 @@ impl Core {
             })
             .map(|(progress, id)| (progress.matched, id))
             .collect();
-        // Of those that are equally far the lowest id, so that all runs are alike.
-        let best = able
+        // Ties go to the lowest ID, for determinism.
+        let best = candidates
             .iter()
             .max_by_key(|(matched, id)| (*matched, std::cmp::Reverse(*id)))?;
-        (able.len() > voters.len() / 2).then_some(best.1)
+        (candidates.len() > voters.len() / 2).then_some(best.1)
     }
 }

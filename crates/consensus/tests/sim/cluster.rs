@@ -1,4 +1,4 @@
-//! The cluster and everything that goes wrong in it.
+//! Simulated cluster with fault injection.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,23 +16,25 @@ use crate::rng::Rng;
 /// Time units per tick.
 const TICK: u64 = 10;
 
-/// What a run is made of; "one in n" per time unit, 0 for never.
+/// Parameters of a run. Fault rates mean "one in n per time unit"; 0 means never.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    pub founders: u64,
+    pub initial_members: u64,
     /// Members that may join later.
     pub joiners: u64,
     pub steps: u64,
     pub crash: u64,
     pub partition: u64,
-    /// One in n messages is lost, doubled, late.
+    /// Message loss rate: one in n messages.
     pub drop: u64,
-    pub double: u64,
+    /// Message duplication rate: one in n messages.
+    pub duplicate: u64,
+    /// Message delay rate: one in n messages.
     pub late: u64,
     pub disk_stall: u64,
     pub apply_stall: u64,
     pub transfer: u64,
-    pub members_change: u64,
+    pub conf_change: u64,
     /// Learners may become voters.
     pub promote: bool,
 }
@@ -63,14 +65,14 @@ pub struct Cluster {
 
 impl Cluster {
     pub fn new(plan: Plan, seed: u64) -> Self {
-        let founders: Vec<_> = (1..=plan.founders)
+        let initial_members: Vec<_> = (1..=plan.initial_members)
             .map(|id| (id, Bytes::from_static(b"{}")))
             .collect();
         let mut rng = Rng::new(seed);
         let mut members = BTreeMap::new();
-        for (id, _) in &founders {
-            let start = Start::bootstrap(&founders);
-            let mut disk = Disk::founded(&start);
+        for (id, _) in &initial_members {
+            let start = Start::bootstrap(&initial_members);
+            let mut disk = Disk::bootstrapped(&start);
             disk.machine = Machine {
                 members: start.conf_state.clone(),
                 ..Machine::default()
@@ -89,7 +91,7 @@ impl Cluster {
             sides: BTreeMap::new(),
             healed_at: 0,
             next_id: 1,
-            history: History::new(plan.founders),
+            history: History::new(plan.initial_members),
         }
     }
 
@@ -106,16 +108,16 @@ impl Cluster {
         self.heal();
     }
 
-    /// The disk of the leader hangs for a long time; then everything is as before.
+    /// Stalls the leader's disk for a long time, then lets it recover.
     pub fn run_with_stalled_leader(&mut self) {
-        const LONG: u64 = 100 * TICK;
+        const STALL_DURATION: u64 = 100 * TICK;
         for _ in 0..60 * TICK {
             self.clients();
             self.step();
         }
         let leader = |cluster: &Self| cluster.members.values().find(|m| m.leads()).map(|m| m.id);
-        let stalled = leader(self).expect("a calm cluster has a leader");
-        let until = self.now + LONG;
+        let stalled = leader(self).expect("a fault-free cluster has a leader");
+        let until = self.now + STALL_DURATION;
         self.members.get_mut(&stalled).unwrap().disk_stalled_until = until;
         let before = self.history.acknowledged.len();
         let others: Vec<u64> = self.ids().into_iter().filter(|id| *id != stalled).collect();
@@ -130,7 +132,7 @@ impl Cluster {
         let done = self.history.acknowledged.len() - before;
         if others.len() > 1 {
             assert!(after.is_some() && after != Some(stalled), "{self}");
-            assert!(done > 50, "{done} proposals of {LONG} steps:{self}");
+            assert!(done > 50, "{done} proposals of {STALL_DURATION} steps:{self}");
         } else {
             assert_eq!(after, Some(stalled), "{self}");
         }
@@ -155,7 +157,7 @@ impl Cluster {
         }
     }
 
-    /// Whether another member has applied everything that this one has.
+    /// Returns whether another member has applied everything that member `id` has.
     fn known_elsewhere(&self, id: u64) -> bool {
         let here = self.members.get(&id).map_or(0, Member::applied);
         let mut others = self.members.values().filter(|member| member.id != id);
@@ -163,7 +165,8 @@ impl Cluster {
     }
 
     fn step_member(&mut self, id: u64) {
-        // A removed member goes on until another one has learned of it: that one may need its vote to commit the removal.
+        // A removed member keeps running until another has applied the removal, which may need its
+        // vote to commit.
         let needed = !self.known_elsewhere(id);
         let Some(member) = self.members.get_mut(&id) else {
             return;
@@ -226,7 +229,7 @@ impl Cluster {
             }
             return;
         }
-        if self.rng.one_in(self.plan.double) {
+        if self.rng.one_in(self.plan.duplicate) {
             let delay = delay + self.rng.below(30);
             self.schedule(delay, Event::Deliver(Box::new(message.clone())));
         }
@@ -246,9 +249,9 @@ impl Cluster {
                 };
                 if let Some(core) = &mut member.core {
                     match core.step(*message.clone()) {
-                        // The disk is far behind: as if it were lost.
+                        // `Full` means that the disk is lagging; the message counts as lost.
                         Ok(()) | Err(StepError::Full) => {}
-                        Err(error) => panic!("{} refused {message:?}: {error}", member.id),
+                        Err(error) => panic!("{} rejected {message:?}: {error}", member.id),
                     }
                 }
             }
@@ -317,7 +320,7 @@ impl Cluster {
         if self.rng.one_in(self.plan.transfer) {
             core.transfer_leader(*self.rng.pick(&ids));
         }
-        if self.rng.one_in(self.plan.members_change) {
+        if self.rng.one_in(self.plan.conf_change) {
             self.change_members();
         }
     }
@@ -337,12 +340,13 @@ impl Cluster {
         }
     }
 
-    /// Proposes a change at any member; it is forwarded, refused or lost like any other.
+    /// Proposes a conf change at a random member. Like any proposal, it may be forwarded, rejected
+    /// or lost.
     fn change_members(&mut self) {
         let ids = self.ids();
         let at = *self.rng.pick(&ids);
         let known = self.members[&at].members().clone();
-        let joiner = self.plan.founders + 1 + self.rng.below(self.plan.joiners);
+        let joiner = self.plan.initial_members + 1 + self.rng.below(self.plan.joiners);
         let used = self.members.contains_key(&joiner);
         let (kind, node_id) = match self.rng.below(4) {
             0 if self.plan.joiners > 0 && !used => (ConfChangeType::AddLearnerNode, joiner),
@@ -389,14 +393,15 @@ impl Cluster {
         }
     }
 
-    /// No more faults: one leader, equal states, everything acknowledged is there.
+    /// Stops all faults and checks convergence: one leader, equal states, and no acknowledged write
+    /// lost.
     fn heal(&mut self) {
         self.sides.clear();
         self.plan = Plan {
             crash: 0,
             partition: 0,
             drop: 0,
-            double: 0,
+            duplicate: 0,
             late: 0,
             ..self.plan
         };
@@ -404,7 +409,7 @@ impl Cluster {
             disk_stall: 0,
             apply_stall: 0,
             transfer: 0,
-            members_change: 0,
+            conf_change: 0,
             ..self.plan
         };
         for id in self.ids() {

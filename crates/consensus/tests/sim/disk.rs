@@ -1,4 +1,5 @@
-//! A member's WAL: records in order, of which a crash keeps a prefix, read back as etcd reads them.
+//! Simulated WAL: a sequence of records, of which a crash keeps a prefix. Replay follows etcd's
+//! rules.
 
 use api::raftpb::{ConfState, Entry, HardState, Snapshot};
 use consensus::{Persist, Position, Start};
@@ -10,7 +11,8 @@ use crate::rng::Rng;
 pub enum Record {
     Entry(Entry),
     State(HardState),
-    /// With the state machine's hash, which stands for the database that travels beside the snapshot.
+    /// The last field is the state machine's hash, which stands in for the database sent with a
+    /// snapshot.
     Snapshot(Position, ConfState, u64),
 }
 
@@ -24,7 +26,7 @@ impl Record {
     }
 }
 
-/// Written, but not synced, work; acknowledged when synced.
+/// A written but unsynced job, acknowledged when it is synced.
 #[derive(Debug)]
 pub struct Pending {
     pub records: Vec<Record>,
@@ -50,8 +52,8 @@ pub fn snapshot_record(snapshot: &Snapshot) -> Record {
 }
 
 impl Disk {
-    /// The log of a founding member.
-    pub fn founded(start: &Start) -> Self {
+    /// Returns the disk of an initial member.
+    pub fn bootstrapped(start: &Start) -> Self {
         let mut durable: Vec<_> = start.entries.iter().cloned().map(Record::Entry).collect();
         durable.push(Record::State(start.hard_state));
         Self {
@@ -71,9 +73,9 @@ impl Disk {
         });
     }
 
-    /// Records a snapshot of the own state, as the log thread does: never behind a newer one, which replay would
-    /// then not see.
-    pub fn save_own_snapshot(&mut self, state: HardState, snapshot: Record) {
+    /// Records a local snapshot. Like the log thread, it never writes one after a newer snapshot,
+    /// which replay would then miss.
+    pub fn save_local_snapshot(&mut self, state: HardState, snapshot: Record) {
         let index = |record: &Record| match record {
             Record::Snapshot(position, ..) => position.index,
             _ => 0,
@@ -95,7 +97,7 @@ impl Disk {
         }
     }
 
-    /// One sync for all that waits; what the core must be told.
+    /// Syncs all pending jobs. Returns the epoch and number to report to the core.
     pub fn sync(&mut self) -> Option<(u64, u64)> {
         let mut last = None;
         for pending in self.pending.drain(..) {
@@ -105,7 +107,7 @@ impl Disk {
         last
     }
 
-    /// Keeps a random part of what was not synced.
+    /// Keeps a random prefix of the unsynced records.
     pub fn crash(&mut self, rng: &mut Rng) {
         let unsynced: Vec<_> = self
             .pending
@@ -120,8 +122,8 @@ impl Disk {
         self.durable.extend(unsynced.into_iter().take(kept));
     }
 
-    /// What etcd's replay yields: from the last snapshot record the hard state covers, with every entry beyond it
-    /// that any record holds. Brings the database up to that snapshot if it is behind.
+    /// Replays the WAL as etcd does: from the last snapshot record that the hard state covers, with
+    /// all entries after it. Advances the database to that snapshot if it lags.
     pub fn replay(&mut self) -> Start {
         let hard_state = self
             .durable
@@ -162,7 +164,7 @@ impl Disk {
                 if entries.len() as u64 != entry.index - snapshot.index - 1 {
                     let shown: Vec<_> = self.durable.iter().map(Record::short).collect();
                     panic!(
-                        "hole in the log at {} behind {snapshot:?}: {}",
+                        "gap in the log at {} after {snapshot:?}: {}",
                         entry.index,
                         shown.join(" ")
                     );
@@ -181,7 +183,7 @@ impl Disk {
         }
     }
 
-    /// The log as written so far, synced or not, for comparison with others.
+    /// Returns the log as written so far, synced or not, for comparison with other members.
     pub fn log(&self) -> Vec<Entry> {
         let mut base = 0;
         let mut entries: Vec<Entry> = Vec::new();
@@ -197,7 +199,7 @@ impl Disk {
                 }
                 Record::Snapshot(position, ..) if position.index > base => {
                     base = position.index;
-                    // A received snapshot replaces what does not contain its last entry.
+                    // A received snapshot replaces a log that does not contain its last entry.
                     let fits = entries
                         .iter()
                         .any(|e| e.index == position.index && e.term == position.term);

@@ -1,4 +1,4 @@
-//! What happened in the cluster, and what must never happen.
+//! History of a simulated run, with the safety checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,25 +15,25 @@ pub struct History {
     applied: BTreeMap<u64, (u64, u64, ConfState)>,
     /// Index of every acknowledged proposal.
     pub acknowledged: BTreeMap<u64, u64>,
-    /// Ids applied anywhere.
+    /// Proposal IDs applied on any member.
     pub ids: BTreeSet<u64>,
-    /// Everything up to here was seen by some client: later reads must see it.
+    /// Highest index that any client has seen. Later reads must cover it.
     frontier: u64,
     reads: BTreeMap<u64, u64>,
     pub reads_done: u64,
-    pub reads_alone: u64,
+    pub sole_voter_reads: u64,
     pub elections: u64,
     pub snapshots: u64,
-    /// Number of entries that make the first configuration.
-    founders: u64,
+    /// Number of entries that form the initial configuration.
+    initial_members: u64,
     /// A fingerprint of the run.
     pub trace: u64,
 }
 
 impl History {
-    pub fn new(founders: u64) -> Self {
+    pub fn new(initial_members: u64) -> Self {
         Self {
-            founders,
+            initial_members,
             ..Self::default()
         }
     }
@@ -42,12 +42,12 @@ impl History {
         let known = *self.leaders.entry(term).or_insert(id);
         assert_eq!(known, id, "two leaders in term {term}");
         self.elections += 1;
-        self.note(&[1, term, id]);
+        self.add_to_trace(&[1, term, id]);
     }
 
     pub fn applied(&mut self, id: u64, entry: &Entry, machine: &Machine) {
-        // Founders begin with the configuration that their first entries lead to.
-        let members = if entry.index < self.founders {
+        // Initial members start with the configuration that their first entries produce.
+        let members = if entry.index < self.initial_members {
             ConfState::default()
         } else {
             machine.members.clone()
@@ -66,7 +66,7 @@ impl History {
             self.ids
                 .insert(u64::from_le_bytes(entry.data[..8].try_into().unwrap()));
         }
-        self.note(&[2, id, entry.index, machine.chain]);
+        self.add_to_trace(&[2, id, entry.index, machine.chain]);
     }
 
     pub fn installed(&mut self, machine: &Machine) {
@@ -74,10 +74,10 @@ impl History {
         assert_eq!(
             self.applied.get(&machine.applied),
             Some(&now),
-            "snapshot of a state nobody had"
+            "snapshot of a state that no member had"
         );
         self.snapshots += 1;
-        self.note(&[3, machine.applied, machine.chain]);
+        self.add_to_trace(&[3, machine.applied, machine.chain]);
     }
 
     pub fn acknowledged(&mut self, id: u64, index: u64) {
@@ -90,7 +90,7 @@ impl History {
     }
 
     pub fn read_done(&mut self, id: u64, index: Option<u64>) {
-        let needed = self.reads.remove(&id).expect("a read is answered once");
+        let needed = self.reads.remove(&id).expect("a read completes once");
         if let Some(index) = index {
             assert!(
                 index >= needed,
@@ -99,19 +99,19 @@ impl History {
             self.frontier = self.frontier.max(index);
             self.reads_done += 1;
         }
-        self.note(&[4, id, index.unwrap_or(0)]);
+        self.add_to_trace(&[4, id, index.unwrap_or(0)]);
     }
 
-    pub fn read_alone(&mut self, id: u64, index: u64) {
+    pub fn sole_voter_read(&mut self, id: u64, index: u64) {
         assert!(
             index >= self.frontier,
             "stale read without a round at {id}: {index} < {}",
             self.frontier
         );
-        self.reads_alone += 1;
+        self.sole_voter_reads += 1;
     }
 
-    /// Log matching: if two logs hold the same entry, they are equal up to it.
+    /// Checks log matching: if two logs hold the same entry, they are equal up to it.
     pub fn compare(a: &[Entry], b: &[Entry]) {
         let mut same_before = true;
         let (mut a, mut b) = (a.iter().peekable(), b.iter().peekable());
@@ -133,7 +133,7 @@ impl History {
         }
     }
 
-    fn note(&mut self, numbers: &[u64]) {
+    fn add_to_trace(&mut self, numbers: &[u64]) {
         for number in numbers {
             self.trace = mix(self.trace, &number.to_le_bytes());
         }

@@ -1,4 +1,4 @@
-//! The state machine: a hash chain over applied entries, and the members.
+//! Simulated state machine: a hash chain over the applied entries, and the membership.
 
 use api::raftpb::{ConfChange, ConfChangeType, ConfState, Entry, EntryType};
 use prost::Message as _;
@@ -13,20 +13,21 @@ pub struct Machine {
     pub members: ConfState,
 }
 
-/// A change of the members, or the reason why an entry is none.
+/// Decodes the entry's conf change, if it is one.
 pub fn conf_change(entry: &Entry) -> Option<ConfChange> {
     (entry.r#type == EntryType::ConfChange as i32)
         .then(|| ConfChange::decode(entry.data.clone()).unwrap())
 }
 
 impl Machine {
-    /// Whether the change makes sense for these members; the same answer everywhere.
+    /// Returns whether the change is valid for the current membership. Deterministic across
+    /// members.
     pub fn allows(&self, change: &ConfChange) -> bool {
         let id = change.node_id;
         let voter = self.members.voters.contains(&id);
         let learner = self.members.learners.contains(&id);
         match change.r#type() {
-            // Founders are added again when their log is applied.
+            // Initial members are added again when their bootstrap entries are applied.
             ConfChangeType::AddNode => true,
             ConfChangeType::AddLearnerNode => !voter && !learner,
             ConfChangeType::RemoveNode => learner || (voter && self.members.voters.len() > 1),
@@ -34,7 +35,7 @@ impl Machine {
         }
     }
 
-    /// Keeps the members as the server's membership does.
+    /// Applies a conf change to the membership, as the server does.
     pub fn change_members(&mut self, change: &ConfChange) {
         let id = change.node_id;
         let ConfState {

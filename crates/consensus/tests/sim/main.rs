@@ -1,8 +1,10 @@
-//! Whole clusters of cores in one thread: messages are lost, doubled, late and cut off; disks and state machines lag;
-//! members crash and lose what was not synced, hand over leadership, join and leave.
+//! Single-threaded simulation of whole clusters of cores.
 //!
-//! A failing seed is run again with `CONSENSUS_SIM_SEED=<n> cargo test -p consensus --test sim`; more seeds than the
-//! default with `CONSENSUS_SIM_SEEDS=<count>`.
+//! Messages are lost, duplicated, delayed and partitioned. Disks and state machines lag. Members
+//! crash and lose unsynced data, transfer leadership, join and leave.
+//!
+//! Rerun a failing seed with `CONSENSUS_SIM_SEED=<n> cargo test -p consensus --test
+//! sim`. `CONSENSUS_SIM_SEEDS=<count>` sets the number of seeds.
 
 mod cluster;
 mod disk;
@@ -13,33 +15,33 @@ mod rng;
 
 use cluster::{Cluster, Plan};
 
-const CALM: Plan = Plan {
-    founders: 3,
+const NO_FAULTS: Plan = Plan {
+    initial_members: 3,
     joiners: 0,
     steps: 3000,
     crash: 0,
     partition: 0,
     drop: 0,
-    double: 0,
+    duplicate: 0,
     late: 20,
     disk_stall: 0,
     apply_stall: 0,
     transfer: 0,
-    members_change: 0,
+    conf_change: 0,
     promote: true,
 };
 
-const ROUGH: Plan = Plan {
+const ALL_FAULTS: Plan = Plan {
     steps: 6000,
     crash: 250,
     partition: 800,
     drop: 25,
-    double: 30,
+    duplicate: 30,
     late: 8,
     disk_stall: 200,
     apply_stall: 200,
     transfer: 150,
-    ..CALM
+    ..NO_FAULTS
 };
 
 fn seeds(default: u64) -> std::ops::Range<u64> {
@@ -54,7 +56,7 @@ fn seeds(default: u64) -> std::ops::Range<u64> {
     0..number("CONSENSUS_SIM_SEEDS").unwrap_or(default)
 }
 
-/// Runs the plan with every seed; the seed of a failure is in the output.
+/// Runs the plan with every seed, printing each so that a failure can be reproduced.
 fn run(name: &str, plan: Plan, default_seeds: u64) {
     let mut total = (0, 0, 0, 0, 0);
     for seed in seeds(default_seeds) {
@@ -66,36 +68,37 @@ fn run(name: &str, plan: Plan, default_seeds: u64) {
         total.1 += history.elections;
         total.2 += history.reads_done;
         total.3 += history.snapshots;
-        total.4 += history.reads_alone;
+        total.4 += history.sole_voter_reads;
     }
     println!(
-        "{name}: {} acknowledged, {} elections, {} reads, {} snapshots, {} reads alone",
+        "{name}: {} acknowledged, {} elections, {} reads, {} snapshots, {} sole-voter reads",
         total.0, total.1, total.2, total.3, total.4
     );
 }
 
 #[test]
-fn a_calm_cluster_makes_progress() {
-    run("calm", CALM, 3);
+fn fault_free_cluster_makes_progress() {
+    run("calm", NO_FAULTS, 3);
 }
 
-/// A leader whose disk hangs, but whose process and network live, is followed by another, and the cluster goes on.
+/// A leader whose disk stalls while its process and network work is replaced, and the cluster keeps
+/// committing.
 #[test]
 fn leadership_leaves_a_member_whose_disk_stalls() {
-    for (founders, seed) in (0..10).map(|seed| (3 + 2 * (seed % 2), seed)) {
-        let mut cluster = Cluster::new(Plan { founders, ..CALM }, seed);
+    for (initial_members, seed) in (0..10).map(|seed| (3 + 2 * (seed % 2), seed)) {
+        let mut cluster = Cluster::new(Plan { initial_members, ..NO_FAULTS }, seed);
         cluster.run_with_stalled_leader();
     }
 }
 
-/// With only one other voter nobody could commit without the disk that hangs: leadership stays.
+/// With only one other voter, no quorum exists without the stalled disk, so leadership stays.
 #[test]
-fn leadership_stays_when_nobody_can_do_without_the_stalled_disk() {
+fn leadership_stays_when_quorum_needs_the_stalled_disk() {
     for seed in 0..5 {
         let mut cluster = Cluster::new(
             Plan {
-                founders: 2,
-                ..CALM
+                initial_members: 2,
+                ..NO_FAULTS
             },
             seed,
         );
@@ -104,48 +107,48 @@ fn leadership_stays_when_nobody_can_do_without_the_stalled_disk() {
 }
 
 #[test]
-fn three_members_survive_everything() {
-    run("three", ROUGH, 25);
+fn three_members_survive_all_faults() {
+    run("three", ALL_FAULTS, 25);
 }
 
 #[test]
-fn five_members_survive_everything() {
+fn five_members_survive_all_faults() {
     run(
         "five",
         Plan {
-            founders: 5,
-            ..ROUGH
+            initial_members: 5,
+            ..ALL_FAULTS
         },
         15,
     );
 }
 
 #[test]
-fn members_come_and_go() {
+fn membership_changes_under_faults() {
     run(
         "change",
         Plan {
             joiners: 3,
-            members_change: 100,
-            ..ROUGH
+            conf_change: 100,
+            ..ALL_FAULTS
         },
         25,
     );
 }
 
-/// A sole voter wins its election before its vote is on disk. If it told a learner about entries of that term
-/// first, a crash could give the same term other entries.
+/// A sole voter wins its election before its vote is on disk. If it sent entries of that term to a
+/// learner first, it could reuse the term for different entries after a crash.
 #[test]
 fn a_sole_voter_with_learners_never_reuses_a_term() {
     let plan = Plan {
-        founders: 1,
+        initial_members: 1,
         joiners: 2,
-        members_change: 60,
+        conf_change: 60,
         partition: 0,
         crash: 60,
         disk_stall: 25,
         promote: false,
-        ..ROUGH
+        ..ALL_FAULTS
     };
     run("sole voter", plan, 25);
 }
@@ -156,8 +159,8 @@ fn the_same_seed_gives_the_same_run() {
         let mut cluster = Cluster::new(
             Plan {
                 joiners: 2,
-                members_change: 100,
-                ..ROUGH
+                conf_change: 100,
+                ..ALL_FAULTS
             },
             seed,
         );

@@ -20,7 +20,7 @@ pub struct Member {
     pub disk: Disk,
     machine: Machine,
     queue: VecDeque<ApplyBatch>,
-    /// Ids proposed here since the last start, waiting for their application.
+    /// IDs proposed on this member since its last start and not yet applied.
     waiting: BTreeSet<u64>,
     /// Nothing is synced before this time.
     pub disk_stalled_until: u64,
@@ -31,7 +31,7 @@ pub struct Member {
 
 fn config(id: u64, seed: u64) -> Config {
     Config {
-        // Small bounds, so that they are met.
+        // Small limits, so that the simulation reaches them.
         max_size_per_message: 256,
         max_inflight_messages: 8,
         catchup_entries: 20,
@@ -62,21 +62,21 @@ impl Member {
     pub fn start(&mut self, rng: &mut Rng) {
         let mut start: Start = self.disk.replay();
         self.machine = self.disk.machine.clone();
-        // Either deliver again what the database has, as etcd does, or not.
+        // Randomly choose whether to redeliver the entries that the database has, as etcd does.
         if rng.one_in(2) {
             start.applied = self.machine.applied.max(start.snapshot.index);
         }
-        let alone = start.conf_state.voters == [self.id];
+        let is_sole_voter = start.conf_state.voters == [self.id];
         self.epoch += 1;
         let mut core = Core::new(config(self.id, rng.next()), start, self.epoch)
             .unwrap_or_else(|error| panic!("member {} cannot start: {error}", self.id));
-        if alone {
+        if is_sole_voter {
             core.campaign();
         }
         self.core = Some(core);
     }
 
-    /// Loses what is not durable.
+    /// Crashes the member, losing everything that is not durable.
     pub fn crash(&mut self, rng: &mut Rng) {
         self.core = None;
         self.disk.crash(rng);
@@ -109,14 +109,14 @@ impl Member {
         }
     }
 
-    /// Ends a step round: keeps what is for disk and state machine, gives back the rest.
+    /// Polls the core, queues its disk and apply work, and returns the messages to send.
     pub fn poll(&mut self, history: &mut History) -> Vec<Message> {
         let Some(core) = &mut self.core else {
             return Vec::new();
         };
         let out: Output = core.poll();
-        if let Some(index) = core.read_index_alone() {
-            history.read_alone(self.id, index);
+        if let Some(index) = core.sole_voter_read_index() {
+            history.sole_voter_read(self.id, index);
         }
         if let Some(change) = out.leadership
             && change.now.role == Role::Leader
@@ -147,7 +147,7 @@ impl Member {
         out.messages
     }
 
-    /// Applies one batch; the `MsgSnap` to send after it.
+    /// Applies one batch. Returns the `MsgSnap` messages to send after it.
     pub fn apply(&mut self, rng: &mut Rng, history: &mut History) -> Vec<Message> {
         let Some(batch) = self.queue.pop_front() else {
             return Vec::new();
@@ -193,7 +193,7 @@ impl Member {
     }
 
     fn apply_entry(&mut self, entry: &Entry, history: &mut History) {
-        // After a restart, what the database already has is delivered again.
+        // After a restart, entries that the database already has are redelivered.
         if entry.index <= self.machine.applied {
             return;
         }
@@ -220,7 +220,8 @@ impl Member {
         }
     }
 
-    /// The database is durable up to the applied entry: record that, as every ten thousand entries.
+    /// Records a snapshot at the applied index, at which the database is durable. The server does
+    /// this every 10,000 entries.
     fn save_snapshot(&mut self) {
         let Some(core) = &self.core else { return };
         let position = consensus::Position {
@@ -228,7 +229,7 @@ impl Member {
             term: self.machine.term,
         };
         let record = Record::Snapshot(position, self.machine.members.clone(), self.machine.chain);
-        self.disk.save_own_snapshot(core.hard_state(), record);
+        self.disk.save_local_snapshot(core.hard_state(), record);
     }
 
     fn fill_snapshot(&self, mut message: Message) -> Message {

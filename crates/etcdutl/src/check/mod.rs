@@ -405,7 +405,7 @@ impl Report {
             return;
         }
         let review = &found.review;
-        if let Some(refusal) = review.refusal() {
+        if let Some(refusal) = review.startup_error() {
             let text = format!("The membership is corrupt: {refusal}.");
             return self.problems.push(Problem::new(text));
         }

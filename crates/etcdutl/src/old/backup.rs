@@ -132,7 +132,7 @@ impl Backup {
             return false;
         }
         if let Some(request) = v2store::Request::in_entry(&entry.data) {
-            return !request.is_of_member();
+            return !request.is_member_attributes();
         }
         self.with_v3 && !is_of_member(entry)
     }

@@ -56,7 +56,7 @@ impl HashClient<'_> {
                 "failed hash kv request"
             );
             last = match error {
-                ForwardError::Answer(rejection) => Some(rejection),
+                ForwardError::Remote(rejection) => Some(rejection),
                 ForwardError::Failed(_) => None,
             };
         }

@@ -1,58 +1,58 @@
-//! How requests fail.
+//! Errors of requests to peers.
 
 use http::StatusCode;
 
 use crate::{LeaseError, PromoteError};
 
-/// Why a request to a member brought no answer that can be used.
+/// Why a request to a peer produced no usable response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
-    /// The URL cannot be dialled at all.
+    /// The URL is invalid.
     #[error("{0}")]
     Url(String),
-    /// No connection, or it broke, or no answer came in time.
+    /// The connection failed or broke, or the request timed out.
     #[error("{0}")]
     Io(String),
-    /// The answer has a status nobody expects here.
+    /// The response has an unexpected status.
     #[error("unexpected http status {status}: {body}", body = body.trim_end())]
     Status {
-        /// The status.
+        /// The HTTP status.
         status: StatusCode,
-        /// The body's beginning.
+        /// The start of the body.
         body: String,
     },
-    /// The answer is longer than it may be.
-    #[error("answer is too long")]
+    /// The response exceeds its size limit.
+    #[error("response is too large")]
     TooLong,
-    /// The answer cannot be read.
+    /// The response cannot be decoded or is invalid.
     #[error("{0}")]
-    Answer(String),
-    /// None of the members answered.
+    InvalidResponse(String),
+    /// No member responded.
     #[error("could not retrieve cluster information from the given URLs")]
-    NoAnswer,
+    NoResponse,
 }
 
-/// Why a request that was passed on to the leader failed.
+/// Why a request forwarded to the leader failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ForwardError<E> {
-    /// The leader answered with this.
+    /// The leader returned this error.
     #[error("{0}")]
-    Answer(E),
-    /// It did not answer; another try may help.
+    Remote(E),
+    /// There was no usable response; a retry may succeed.
     #[error("{0}")]
     Failed(ClientError),
 }
 
 impl From<LeaseError> for ForwardError<LeaseError> {
     fn from(error: LeaseError) -> Self {
-        Self::Answer(error)
+        Self::Remote(error)
     }
 }
 
 impl From<PromoteError> for ForwardError<PromoteError> {
     fn from(error: PromoteError) -> Self {
-        Self::Answer(error)
+        Self::Remote(error)
     }
 }
 
@@ -62,7 +62,7 @@ impl<E> From<ClientError> for ForwardError<E> {
     }
 }
 
-/// Why a raft message or snapshot was not taken, or a stream not opened. The texts are etcd's.
+/// Why sending a Raft message or snapshot, or opening a stream, failed. The messages are etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SendError {
     #[error("peer has no URL")]
@@ -84,8 +84,8 @@ pub(crate) enum SendError {
     #[error("unsupported stream type")]
     UnsupportedStream,
     #[error("{0}")]
-    UnknownHere(String),
-    /// The database could not be read, or was longer or shorter than announced.
+    UnknownToPeer(String),
+    /// The database could not be read, or its length differs from the announced one.
     #[error("{0}")]
     Source(String),
 }

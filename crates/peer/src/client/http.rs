@@ -1,4 +1,4 @@
-//! HTTP/1.1 requests over connections of a [`Dialer`].
+//! HTTP/1.1 client with a connection pool, on top of a [`Dialer`].
 
 use std::collections::HashMap;
 use std::io;
@@ -20,35 +20,35 @@ use super::ClientError;
 use crate::PeerUrl;
 use crate::io::{BoxIo, Deadlines, Dialer, dial_error};
 
-/// An idle connection is not used any more after this time: etcd's listener closes it after 5 s.
-const MAX_IDLE: Duration = Duration::from_secs(4);
-/// Idle connections kept for one URL.
-const MAX_IDLE_COUNT: usize = 8;
+/// Idle connections are not reused after this time, because etcd's listener closes them after 5 s.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
+/// Maximum number of idle connections per URL.
+const MAX_IDLE_CONNECTIONS: usize = 8;
 
-/// Body of a request.
-pub(crate) struct OutBody(Kind);
+/// A request body.
+pub(crate) struct RequestBody(Kind);
 
 enum Kind {
-    /// What there is, known at once.
+    /// A body that is entirely in memory.
     Full(Option<Bytes>),
-    /// What somebody sends; ends well only if that one says so with an empty piece.
-    Pieces(mpsc::Receiver<io::Result<Bytes>>),
+    /// A streamed body. It completes successfully only if the sender ends it with an empty chunk.
+    Chunks(mpsc::Receiver<io::Result<Bytes>>),
     Done,
 }
 
-/// A body that is there already.
-pub(crate) fn full(bytes: Bytes) -> OutBody {
-    OutBody(Kind::Full(Some(bytes)))
+/// Creates an in-memory body.
+pub(crate) fn full(bytes: Bytes) -> RequestBody {
+    RequestBody(Kind::Full(Some(bytes)))
 }
 
-impl OutBody {
-    /// A body that comes in pieces, the last one empty. Without that one, the request is cut off.
-    pub fn pieces(pieces: mpsc::Receiver<io::Result<Bytes>>) -> Self {
-        Self(Kind::Pieces(pieces))
+impl RequestBody {
+    /// Creates a streamed body. The last chunk must be empty, or the request is aborted.
+    pub fn chunked(chunked: mpsc::Receiver<io::Result<Bytes>>) -> Self {
+        Self(Kind::Chunks(chunked))
     }
 }
 
-impl Body for OutBody {
+impl Body for RequestBody {
     type Data = Bytes;
     type Error = io::Error;
 
@@ -56,17 +56,17 @@ impl Body for OutBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        let piece = match &mut self.0 {
+        let chunk = match &mut self.0 {
             Kind::Full(bytes) => {
                 return Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes))));
             }
             Kind::Done => return Poll::Ready(None),
-            Kind::Pieces(pieces) => match pieces.poll_recv(cx) {
+            Kind::Chunks(chunks) => match chunks.poll_recv(cx) {
                 Poll::Pending => return Poll::Pending,
-                Poll::Ready(piece) => piece,
+                Poll::Ready(chunk) => chunk,
             },
         };
-        match piece {
+        match chunk {
             Some(Ok(bytes)) if !bytes.is_empty() => {
                 return Poll::Ready(Some(Ok(Frame::data(bytes))));
             }
@@ -87,7 +87,7 @@ impl Body for OutBody {
     fn is_end_stream(&self) -> bool {
         match &self.0 {
             Kind::Full(bytes) => bytes.as_ref().is_none_or(Bytes::is_empty),
-            Kind::Pieces(_) => false,
+            Kind::Chunks(_) => false,
             Kind::Done => true,
         }
     }
@@ -95,23 +95,24 @@ impl Body for OutBody {
     fn size_hint(&self) -> SizeHint {
         match &self.0 {
             Kind::Full(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, Bytes::len) as u64),
-            Kind::Pieces(_) => SizeHint::default(),
+            Kind::Chunks(_) => SizeHint::default(),
             Kind::Done => SizeHint::with_exact(0),
         }
     }
 }
 
-/// A connection while it is driven by whoever reads from it.
-pub(crate) type Driver = Connection<TokioIo<Deadlines<BoxIo>>, OutBody>;
+/// A connection future, which its user must poll for I/O to make progress.
+pub(crate) type Driver = Connection<TokioIo<Deadlines<BoxIo>>, RequestBody>;
 
-/// Opens a connection for one use. Both deadlines are of single reads and writes.
+/// Opens an unpooled connection. The `read` and `write` timeouts apply to each individual
+/// operation.
 pub(crate) async fn open(
     dialer: &dyn Dialer,
     url: &PeerUrl,
     dial_timeout: Duration,
     read: Option<Duration>,
     write: Option<Duration>,
-) -> Result<(SendRequest<OutBody>, Driver), ClientError> {
+) -> Result<(SendRequest<RequestBody>, Driver), ClientError> {
     let dialled = tokio::time::timeout(dial_timeout, dialer.dial(url))
         .await
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
@@ -119,7 +120,7 @@ pub(crate) async fn open(
     let secured = dialer.secure(url, io).await;
     let io = secured.map_err(|error| ClientError::Io(gotext::os_error(&error)))?;
     let io = TokioIo::new(Deadlines::new(io, read, write));
-    // As Go writes them.
+    // Title-case header names, as Go writes them.
     Builder::new()
         .title_case_headers(true)
         .handshake(io)
@@ -127,9 +128,9 @@ pub(crate) async fn open(
         .map_err(|error| ClientError::Io(error_text(&error)))
 }
 
-/// Fills in where a request goes.
-pub(crate) fn address(
-    request: &mut Request<OutBody>,
+/// Sets the request's URI and `Host` header.
+pub(crate) fn set_target(
+    request: &mut Request<RequestBody>,
     url: &PeerUrl,
     path: &str,
 ) -> Result<(), ClientError> {
@@ -142,7 +143,7 @@ pub(crate) fn address(
     Ok(())
 }
 
-/// The innermost cause, which says what happened. Ends of connections are called as Go calls them.
+/// Describes an error by its root cause. A premature close uses Go's wording.
 pub(crate) fn error_text(error: &hyper::Error) -> String {
     let mut cause: &dyn std::error::Error = error;
     while let Some(next) = cause.source() {
@@ -160,19 +161,19 @@ pub(crate) fn error_text(error: &hyper::Error) -> String {
     cause.to_string()
 }
 
-/// Requests that are answered at once, over connections that are kept for a while.
-pub(crate) struct Http {
+/// An HTTP client for short requests, with pooled connections.
+pub(crate) struct HttpPool {
     pub dialer: Arc<dyn Dialer>,
     pub dial_timeout: Duration,
     idle: Mutex<HashMap<String, Vec<Idle>>>,
 }
 
 struct Idle {
-    sender: SendRequest<OutBody>,
+    sender: SendRequest<RequestBody>,
     since: Instant,
 }
 
-impl Http {
+impl HttpPool {
     pub fn new(dialer: Arc<dyn Dialer>, dial_timeout: Duration) -> Self {
         Self {
             dialer,
@@ -181,17 +182,17 @@ impl Http {
         }
     }
 
-    /// Sends a request to `path` and reads the whole answer, of at most `max` bytes. Must run on the runtime that
-    /// keeps the connections.
+    /// Sends a request to `path` and reads the whole response, of at most `max` bytes. Must run on
+    /// the runtime that owns the connections.
     pub async fn fetch(
         &self,
         url: &PeerUrl,
         path: &str,
-        mut request: Request<OutBody>,
+        mut request: Request<RequestBody>,
         timeout: Duration,
         max: usize,
     ) -> Result<Response<Bytes>, ClientError> {
-        address(&mut request, url, path)?;
+        set_target(&mut request, url, path)?;
         tokio::time::timeout(timeout, self.exchange(url, request, max))
             .await
             .unwrap_or_else(|_| Err(ClientError::Io("context deadline exceeded".to_owned())))
@@ -200,14 +201,14 @@ impl Http {
     async fn exchange(
         &self,
         url: &PeerUrl,
-        mut request: Request<OutBody>,
+        mut request: Request<RequestBody>,
         max: usize,
     ) -> Result<Response<Bytes>, ClientError> {
         while let Some(mut sender) = self.take_idle(url) {
             match sender.try_send_request(request).await {
                 Ok(response) => return self.finish(url, sender, response, max).await,
                 Err(mut failed) => match failed.take_message() {
-                    // It was closed before anything was sent: the next one may be better.
+                    // The connection closed before anything was sent; try the next one.
                     Some(unsent) => request = unsent,
                     None => return Err(ClientError::Io(error_text(failed.error()))),
                 },
@@ -229,7 +230,7 @@ impl Http {
     async fn finish(
         &self,
         url: &PeerUrl,
-        sender: SendRequest<OutBody>,
+        sender: SendRequest<RequestBody>,
         response: Response<Incoming>,
         max: usize,
     ) -> Result<Response<Bytes>, ClientError> {
@@ -239,26 +240,26 @@ impl Http {
         Ok(Response::from_parts(head, body))
     }
 
-    fn take_idle(&self, url: &PeerUrl) -> Option<SendRequest<OutBody>> {
+    fn take_idle(&self, url: &PeerUrl) -> Option<SendRequest<RequestBody>> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        let waiting = idle.get_mut(url.as_str())?;
-        waiting.retain(|idle| idle.since.elapsed() < MAX_IDLE && idle.sender.is_ready());
-        waiting.pop().map(|idle| idle.sender)
+        let connections = idle.get_mut(url.as_str())?;
+        connections.retain(|idle| idle.since.elapsed() < IDLE_TIMEOUT && idle.sender.is_ready());
+        connections.pop().map(|idle| idle.sender)
     }
 
-    fn put_idle(&self, url: &PeerUrl, sender: SendRequest<OutBody>) {
+    fn put_idle(&self, url: &PeerUrl, sender: SendRequest<RequestBody>) {
         if sender.is_closed() {
             return;
         }
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        // Connections to URLs that are not used any more must not stay.
-        idle.retain(|_, waiting| {
-            waiting.retain(|idle| idle.since.elapsed() < MAX_IDLE && !idle.sender.is_closed());
-            !waiting.is_empty()
+        // Also evict connections to URLs that are no longer used.
+        idle.retain(|_, connections| {
+            connections.retain(|idle| idle.since.elapsed() < IDLE_TIMEOUT && !idle.sender.is_closed());
+            !connections.is_empty()
         });
-        let waiting = idle.entry(url.as_str().to_owned()).or_default();
-        if waiting.len() < MAX_IDLE_COUNT {
-            waiting.push(Idle {
+        let connections = idle.entry(url.as_str().to_owned()).or_default();
+        if connections.len() < MAX_IDLE_CONNECTIONS {
+            connections.push(Idle {
                 sender,
                 since: Instant::now(),
             });

@@ -1,4 +1,4 @@
-//! Requests about data integrity, which only Stele members serve.
+//! Data integrity requests, which only Stele members serve.
 
 use std::time::Duration;
 
@@ -8,25 +8,25 @@ use bytes::Bytes;
 use gotext::Hex;
 use http::{HeaderValue, Method, Request, StatusCode, header};
 
-use super::queries::{MAX_ANSWER, unexpected};
+use super::queries::{MAX_RESPONSE_BYTES, unexpected};
 use super::{ClientError, PeerClient, full};
 use crate::{Condition, IntegrityReport, headers, integrity};
 
-/// Longest record that is fetched, in bytes. Far above any `--max-request-bytes` that etcd recommends.
+/// Maximum size of a fetched record. Far above any `--max-request-bytes` that etcd recommends.
 const MAX_RECORD_BYTES: usize = 256 << 20;
 
 impl PeerClient {
-    /// The digests and the condition of member `id`, from the first of its URLs that responds. An etcd member yields an
-    /// empty report.
+    /// Fetches the digests and condition of member `id` from the first of its URLs that responds.
+    /// An etcd member yields an empty report.
     pub async fn integrity(
         &self,
         id: u64,
         urls: &[String],
         timeout: Duration,
     ) -> Result<IntegrityReport, ClientError> {
-        self.first(urls, |url| async move {
+        self.try_urls(urls, |url| async move {
             let request = Request::new(full(Bytes::new()));
-            let fetched = self.fetch(&url, "/members/digests", request, timeout, MAX_ANSWER);
+            let fetched = self.fetch(&url, "/members/digests", request, timeout, MAX_RESPONSE_BYTES);
             let response = fetched.await?;
             match response.status() {
                 StatusCode::OK => {}
@@ -34,9 +34,9 @@ impl PeerClient {
                 _ => return Err(unexpected(&response)),
             }
             let (from, digests): (String, _) = serde_json::from_slice(response.body())
-                .map_err(|error| ClientError::Answer(error.to_string()))?;
+                .map_err(|error| ClientError::InvalidResponse(error.to_string()))?;
             if from != Hex(id).to_string() {
-                return Err(ClientError::Answer(format!("{url} is member {from}")));
+                return Err(ClientError::InvalidResponse(format!("{url} is member {from}")));
             }
             let condition = response.headers().get(integrity::HEADER);
             let condition = condition.map(|name| Condition::parse(name.as_bytes()));
@@ -45,8 +45,9 @@ impl PeerClient {
         .await
     }
 
-    /// The record at `position` of bucket `key` from a member of cluster `cluster`; `None` if that member has no record with
-    /// this checksum there. The caller must verify the bytes.
+    /// Fetches the record at `position` of bucket `key` from a member of cluster `cluster`. Returns
+    /// `None` if that member has no record with this checksum there. The caller must verify the
+    /// bytes.
     pub async fn record(
         &self,
         urls: &[String],
@@ -58,7 +59,7 @@ impl PeerClient {
             "/members/records/{}/{checksum}",
             URL_SAFE_NO_PAD.encode(position)
         );
-        self.first(urls, |url| async move {
+        self.try_urls(urls, |url| async move {
             let mut request = Request::new(full(Bytes::new()));
             let cluster = headers::value(&Hex(cluster));
             request.headers_mut().insert(headers::CLUSTER_ID, cluster);
@@ -74,7 +75,8 @@ impl PeerClient {
         .await
     }
 
-    /// Notifies a member of cluster `cluster` that member `id` shuts down because its data is corrupt.
+    /// Notifies a member of cluster `cluster` that member `id` is shutting down because its data is
+    /// corrupt.
     pub async fn notify_of_shutdown(
         &self,
         urls: &[String],
@@ -84,7 +86,7 @@ impl PeerClient {
     ) -> Result<(), ClientError> {
         // Strings always serialize.
         let body = serde_json::to_string(&(Hex(id).to_string(), reason)).unwrap_or_default();
-        self.first(urls, |url| {
+        self.try_urls(urls, |url| {
             let mut request = Request::new(full(body.clone().into()));
             *request.method_mut() = Method::POST;
             let headers = request.headers_mut();
@@ -92,7 +94,7 @@ impl PeerClient {
             let kind = HeaderValue::from_static("application/json");
             headers.insert(header::CONTENT_TYPE, kind);
             async move {
-                let sent = self.fetch(&url, "/members/given-up", request, timeout, MAX_ANSWER);
+                let sent = self.fetch(&url, "/members/given-up", request, timeout, MAX_RESPONSE_BYTES);
                 let response = sent.await?;
                 if response.status() == StatusCode::NO_CONTENT {
                     Ok(())

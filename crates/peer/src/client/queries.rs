@@ -1,4 +1,4 @@
-//! What the server asks other members.
+//! Client for the non-Raft peer endpoints.
 
 use std::str::FromStr as _;
 use std::sync::Arc;
@@ -18,40 +18,40 @@ use prost::Message as _;
 use serde_json::Value;
 use tokio::runtime::Handle;
 
-use super::{ClientError, ForwardError, Http, OutBody, full};
+use super::{ClientError, ForwardError, HttpPool, RequestBody, full};
 use crate::io::Dialer;
 use crate::runtime::{PeerRuntime, run_on};
 use crate::{HashKv, HashKvError, LeaseError, PeerUrl, PromoteError, Versions, headers};
 
-/// Longest answer that is read where etcd has no bound.
-pub(super) const MAX_ANSWER: usize = 16 << 20;
-/// etcd's bound for answers about leases, which may name all keys.
-const MAX_LEASE_ANSWER: usize = 100 << 20;
-/// How much of an unexpected answer is shown.
-const MAX_SHOWN: usize = 512;
+/// Maximum response size for endpoints where etcd has no limit.
+pub(super) const MAX_RESPONSE_BYTES: usize = 16 << 20;
+/// etcd's size limit for lease responses, which may list all attached keys.
+const MAX_LEASE_RESPONSE_BYTES: usize = 100 << 20;
+/// Maximum length of an unexpected response's body that is included in an error.
+const MAX_ERROR_BODY_BYTES: usize = 512;
 
-/// The cluster as one of its members knows it.
+/// A cluster as reported by one of its members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteCluster {
-    /// Its id.
+    /// The cluster ID.
     pub id: u64,
-    /// Its members.
+    /// The cluster's members.
     pub members: Vec<Member>,
 }
 
-/// Asks other members. Works before there is a [`crate::Transport`]; may be used on any runtime. Redirects are not
-/// followed.
+/// A client for requests to other members. It needs no [`crate::Transport`] and can be used from
+/// any runtime. Redirects are not followed.
 #[derive(Clone)]
 pub struct PeerClient {
-    http: Arc<Http>,
+    http: Arc<HttpPool>,
     runtime: Handle,
 }
 
 impl PeerClient {
-    /// A client that works on the threads of `runtime`.
+    /// Creates a client that runs its requests on `runtime`.
     pub fn new(runtime: &PeerRuntime, dialer: Arc<dyn Dialer>, dial_timeout: Duration) -> Self {
         Self {
-            http: Arc::new(Http::new(dialer, dial_timeout)),
+            http: Arc::new(HttpPool::new(dialer, dial_timeout)),
             runtime: runtime.handle().clone(),
         }
     }
@@ -60,7 +60,7 @@ impl PeerClient {
         &self,
         url: &str,
         path: &str,
-        request: Request<OutBody>,
+        request: Request<RequestBody>,
         timeout: Duration,
         max: usize,
     ) -> Result<Response<Bytes>, ClientError> {
@@ -78,19 +78,19 @@ impl PeerClient {
         path: &str,
         timeout: Duration,
     ) -> Result<Response<Bytes>, ClientError> {
-        let answer = self
+        let response = self
             .fetch(
                 url,
                 path,
                 Request::new(full(Bytes::new())),
                 timeout,
-                MAX_ANSWER,
+                MAX_RESPONSE_BYTES,
             )
             .await?;
-        if answer.status() == StatusCode::OK {
-            Ok(answer)
+        if response.status() == StatusCode::OK {
+            Ok(response)
         } else {
-            Err(unexpected(&answer))
+            Err(unexpected(&response))
         }
     }
 
@@ -105,13 +105,14 @@ impl PeerClient {
         *request.method_mut() = Method::POST;
         let kind = HeaderValue::from_static("application/protobuf");
         request.headers_mut().insert(header::CONTENT_TYPE, kind);
-        self.fetch(url, path, request, timeout, MAX_LEASE_ANSWER)
+        self.fetch(url, path, request, timeout, MAX_LEASE_RESPONSE_BYTES)
             .await
     }
 
-    /// The cluster as the first member knows it that answers with at least one member, in the order of the texts of `urls`.
-    /// All are asked at once: founders that start together accept connections long before they answer. What fails within
-    /// `timeout` is logged if `log` is set.
+    /// Returns the first non-empty member list, in the lexicographic order of `urls`.
+    ///
+    /// All URLs are queried concurrently, because initial members that start together accept
+    /// connections long before they respond. Failures are logged if `log` is set.
     pub async fn get_members(
         &self,
         urls: &[String],
@@ -120,23 +121,23 @@ impl PeerClient {
     ) -> Result<RemoteCluster, ClientError> {
         let mut urls = urls.to_vec();
         urls.sort_unstable();
-        let ask = async |url: String| {
-            let answer = self.members_of(&url, timeout).await;
-            (url, answer)
+        let query = async |url: String| {
+            let result = self.members_of(&url, timeout).await;
+            (url, result)
         };
-        let mut answers: FuturesOrdered<_> = urls.into_iter().map(ask).collect();
-        while let Some((url, answer)) = answers.next().await {
-            match answer {
+        let mut results: FuturesOrdered<_> = urls.into_iter().map(query).collect();
+        while let Some((url, result)) = results.next().await {
+            match result {
                 Ok(cluster) if !cluster.members.is_empty() => return Ok(cluster),
                 Ok(_) => {}
-                Err((what, error)) => {
+                Err((context, error)) => {
                     if log {
-                        tracing::warn!(address = format!("{url}/members"), %error, "{what}");
+                        tracing::warn!(address = format!("{url}/members"), %error, "{context}");
                     }
                 }
             }
         }
-        Err(ClientError::NoAnswer)
+        Err(ClientError::NoResponse)
     }
 
     async fn members_of(
@@ -144,63 +145,63 @@ impl PeerClient {
         url: &str,
         timeout: Duration,
     ) -> Result<RemoteCluster, (&'static str, ClientError)> {
-        let answer = self
+        let response = self
             .get(url, "/members", timeout)
             .await
             .map_err(|error| ("failed to get cluster response", error))?;
-        let members = Member::list_from_json(answer.body()).map_err(|error| {
+        let members = Member::list_from_json(response.body()).map_err(|error| {
             (
                 "failed to unmarshal cluster response",
-                ClientError::Answer(error),
+                ClientError::InvalidResponse(error),
             )
         })?;
-        let id = headers::text(answer.headers(), &headers::CLUSTER_ID);
+        let id = headers::text(response.headers(), &headers::CLUSTER_ID);
         let Some(id) = Hex::parse(id) else {
-            let error = ClientError::Answer(format!("no cluster ID: \"{id}\""));
+            let error = ClientError::InvalidResponse(format!("no cluster ID: \"{id}\""));
             return Err(("failed to parse cluster ID", error));
         };
         Ok(RemoteCluster { id, members })
     }
 
-    /// The versions of a member: the answer of the first of its URLs that gives one.
+    /// Fetches a member's versions from the first of its URLs that responds.
     pub async fn get_versions(
         &self,
         urls: &[String],
         timeout: Duration,
     ) -> Result<Versions, ClientError> {
-        self.first(urls, |url| async move {
-            let answer = self.get(&url, "/version", timeout).await?;
-            parse_versions(answer.body()).map_err(ClientError::Answer)
+        self.try_urls(urls, |url| async move {
+            let response = self.get(&url, "/version", timeout).await?;
+            parse_versions(response.body()).map_err(ClientError::InvalidResponse)
         })
         .await
     }
 
-    /// Whether a member knows of a running downgrade.
+    /// Returns whether a member reports a downgrade in progress.
     pub async fn downgrade_enabled(
         &self,
         urls: &[String],
         timeout: Duration,
     ) -> Result<bool, ClientError> {
-        self.first(urls, |url| async move {
-            let answer = self.get(&url, "/downgrade/enabled", timeout).await?;
-            match answer.body().as_ref() {
+        self.try_urls(urls, |url| async move {
+            let response = self.get(&url, "/downgrade/enabled", timeout).await?;
+            match response.body().as_ref() {
                 b"true" => Ok(true),
                 b"false" => Ok(false),
-                _ => Err(unexpected(&answer)),
+                _ => Err(unexpected(&response)),
             }
         })
         .await
     }
 
-    /// Tries URLs in turn; the last error if all fail.
-    pub(super) async fn first<T, F: Future<Output = Result<T, ClientError>>>(
+    /// Tries the URLs in order. Returns the last error if all fail.
+    pub(super) async fn try_urls<T, F: Future<Output = Result<T, ClientError>>>(
         &self,
         urls: &[String],
-        ask: impl Fn(String) -> F,
+        request: impl Fn(String) -> F,
     ) -> Result<T, ClientError> {
-        let mut result = Err(ClientError::NoAnswer);
+        let mut result = Err(ClientError::NoResponse);
         for url in urls {
-            result = ask(url.clone()).await;
+            result = request(url.clone()).await;
             if result.is_ok() {
                 break;
             }
@@ -208,7 +209,7 @@ impl PeerClient {
         result
     }
 
-    /// Asks the leader at `url` to promote a learner; returns the members after that.
+    /// Forwards a learner promotion to the leader at `url`. Returns the resulting member list.
     pub async fn promote(
         &self,
         url: &str,
@@ -222,11 +223,11 @@ impl PeerClient {
             request.headers_mut().insert(header::AUTHORIZATION, token);
         }
         let path = format!("/members/promote/{id}");
-        let answer = self.fetch(url, &path, request, timeout, MAX_ANSWER).await?;
-        let body = String::from_utf8_lossy(answer.body());
-        let error = match answer.status() {
+        let response = self.fetch(url, &path, request, timeout, MAX_RESPONSE_BYTES).await?;
+        let body = String::from_utf8_lossy(response.body());
+        let error = match response.status() {
             StatusCode::OK => {
-                let members = Member::list_from_json(answer.body()).map_err(ClientError::Answer)?;
+                let members = Member::list_from_json(response.body()).map_err(ClientError::InvalidResponse)?;
                 return Ok(members);
             }
             StatusCode::NOT_FOUND => PromoteError::NotFound,
@@ -242,13 +243,13 @@ impl PeerClient {
             }
             _ => {
                 let text = format!("member promote: unknown error({})", body.trim_end());
-                return Err(ClientError::Answer(text).into());
+                return Err(ClientError::InvalidResponse(text).into());
             }
         };
         Err(error.into())
     }
 
-    /// Asks the leader at `url` to renew a lease; returns its TTL in seconds.
+    /// Forwards a lease renewal to the leader at `url`. Returns the TTL in seconds.
     pub async fn renew_lease(
         &self,
         url: &str,
@@ -256,16 +257,16 @@ impl PeerClient {
         timeout: Duration,
     ) -> Result<i64, ForwardError<LeaseError>> {
         let body = LeaseKeepAliveRequest { id }.encode_to_vec();
-        let answer = self.post(url, "/leases", body, timeout).await?;
-        lease_status(&answer)?;
-        let answer = LeaseKeepAliveResponse::decode(answer.into_body()).map_err(malformed)?;
-        if answer.id != id {
-            return Err(ClientError::Answer("lease: renew id mismatch".to_owned()).into());
+        let response = self.post(url, "/leases", body, timeout).await?;
+        lease_status(&response)?;
+        let response = LeaseKeepAliveResponse::decode(response.into_body()).map_err(malformed)?;
+        if response.id != id {
+            return Err(ClientError::InvalidResponse("lease: renew id mismatch".to_owned()).into());
         }
-        Ok(answer.ttl)
+        Ok(response.ttl)
     }
 
-    /// Asks the leader at `url` what is left of a lease. The header of the result is empty.
+    /// Fetches a lease's remaining TTL from the leader at `url`. The response header is empty.
     pub async fn lease_time_to_live(
         &self,
         url: &str,
@@ -276,18 +277,18 @@ impl PeerClient {
         let body = LeaseInternalRequest {
             lease_time_to_live_request: Some(request),
         };
-        let answer = self
+        let response = self
             .post(url, "/leases/internal", body.encode_to_vec(), timeout)
             .await?;
-        lease_status(&answer)?;
-        let answer = LeaseInternalResponse::decode(answer.into_body()).map_err(malformed)?;
-        match answer.lease_time_to_live_response {
-            Some(answer) if answer.id == id => Ok(answer),
-            _ => Err(ClientError::Answer("lease: TTL id mismatch".to_owned()).into()),
+        lease_status(&response)?;
+        let response = LeaseInternalResponse::decode(response.into_body()).map_err(malformed)?;
+        match response.lease_time_to_live_response {
+            Some(response) if response.id == id => Ok(response),
+            _ => Err(ClientError::InvalidResponse("lease: TTL id mismatch".to_owned()).into()),
         }
     }
 
-    /// The checksum a member of cluster `cluster` has at `revision`.
+    /// Fetches the KV hash at `revision` from a member of cluster `cluster`.
     pub async fn hash_kv(
         &self,
         url: &str,
@@ -306,58 +307,58 @@ impl PeerClient {
         request
             .headers_mut()
             .insert(headers::CLUSTER_ID, headers::value(&Hex(cluster)));
-        let answer = self
-            .fetch(url, "/members/hashkv", request, timeout, MAX_ANSWER)
+        let response = self
+            .fetch(url, "/members/hashkv", request, timeout, MAX_RESPONSE_BYTES)
             .await?;
-        if answer.status() == StatusCode::OK {
-            return Ok(parse_hash_kv(answer.body()).map_err(ClientError::Answer)?);
+        if response.status() == StatusCode::OK {
+            return Ok(parse_hash_kv(response.body()).map_err(ClientError::InvalidResponse)?);
         }
-        let body = String::from_utf8_lossy(answer.body());
+        let body = String::from_utf8_lossy(response.body());
         let error = [HashKvError::Compacted, HashKvError::FutureRevision]
             .into_iter()
             .find(|error| body.contains(&error.to_string()));
         Err(match error {
-            Some(error) => ForwardError::Answer(error),
-            None => unexpected(&answer).into(),
+            Some(error) => ForwardError::Remote(error),
+            None => unexpected(&response).into(),
         })
     }
 }
 
-pub(super) fn unexpected(answer: &Response<Bytes>) -> ClientError {
-    let body = answer.body();
-    let shown = &body[..body.len().min(MAX_SHOWN)];
+pub(super) fn unexpected(response: &Response<Bytes>) -> ClientError {
+    let body = response.body();
+    let shown = &body[..body.len().min(MAX_ERROR_BODY_BYTES)];
     ClientError::Status {
-        status: answer.status(),
+        status: response.status(),
         body: String::from_utf8_lossy(shown).into_owned(),
     }
 }
 
 #[allow(clippy::needless_pass_by_value)] // for `map_err`
 fn malformed(error: prost::DecodeError) -> ClientError {
-    ClientError::Answer(error.to_string())
+    ClientError::InvalidResponse(error.to_string())
 }
 
-fn lease_status(answer: &Response<Bytes>) -> Result<(), ForwardError<LeaseError>> {
-    let body = String::from_utf8_lossy(answer.body());
-    let says = |error: &LeaseError| body.trim_end() == error.to_string();
-    Err(match answer.status() {
+fn lease_status(response: &Response<Bytes>) -> Result<(), ForwardError<LeaseError>> {
+    let body = String::from_utf8_lossy(response.body());
+    let body_matches = |error: &LeaseError| body.trim_end() == error.to_string();
+    Err(match response.status() {
         StatusCode::OK => return Ok(()),
-        StatusCode::REQUEST_TIMEOUT if says(&LeaseError::CatchUpTimeout) => {
+        StatusCode::REQUEST_TIMEOUT if body_matches(&LeaseError::CatchUpTimeout) => {
             LeaseError::CatchUpTimeout.into()
         }
-        StatusCode::NOT_FOUND if says(&LeaseError::NotFound) => LeaseError::NotFound.into(),
-        _ if says(&LeaseError::NotPrimary) => LeaseError::NotPrimary.into(),
-        _ => unexpected(answer).into(),
+        StatusCode::NOT_FOUND if body_matches(&LeaseError::NotFound) => LeaseError::NotFound.into(),
+        _ if body_matches(&LeaseError::NotPrimary) => LeaseError::NotPrimary.into(),
+        _ => unexpected(response).into(),
     })
 }
 
-/// Reads the answer of `/version`. Old members have no storage version.
+/// Parses a `/version` response. Older releases report no storage version.
 fn parse_versions(body: &[u8]) -> Result<Versions, String> {
     let value: Value = serde_json::from_slice(body).map_err(|error| error.to_string())?;
     let text = |key: &str| value.get(key).and_then(Value::as_str).map(str::to_owned);
     let known = |key: &str| text(key).filter(|text| Version::from_str(text).is_ok());
     Ok(Versions {
-        server: text("etcdserver").ok_or("no etcdserver in the answer")?,
+        server: text("etcdserver").ok_or("missing field etcdserver in the response")?,
         cluster: known("etcdcluster"),
         storage: known("storage"),
     })
@@ -367,9 +368,9 @@ fn parse_hash_kv(body: &[u8]) -> Result<HashKv, String> {
     let value: Value = serde_json::from_slice(body).map_err(|error| error.to_string())?;
     let number = |value: Option<&Value>| match value {
         None => Ok(0),
-        Some(value) => value.as_i64().ok_or("not a number in the answer"),
+        Some(value) => value.as_i64().ok_or("non-numeric field in the response"),
     };
-    let header = value.get("header").ok_or("no header in the answer")?;
+    let header = value.get("header").ok_or("missing header in the response")?;
     Ok(HashKv {
         revision: number(header.get("revision"))?,
         hash: u32::try_from(number(value.get("hash"))?).map_err(|error| error.to_string())?,

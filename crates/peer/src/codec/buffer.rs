@@ -1,13 +1,13 @@
-//! Bytes that were received and not decoded yet.
+//! Receive buffer of the stream decoders.
 
 use bytes::{Buf as _, BytesMut};
 
 use super::CodecError;
 
-/// Memory that is kept while nothing waits, in bytes.
-const KEEP: usize = 1 << 20;
+/// Maximum capacity that an empty buffer retains.
+const MAX_RETAINED_BYTES: usize = 1 << 20;
 
-/// A queue of bytes.
+/// Bytes received and not yet decoded.
 #[derive(Debug, Default)]
 pub(super) struct Buffer {
     bytes: BytesMut,
@@ -22,13 +22,14 @@ impl Buffer {
         self.bytes.first().copied()
     }
 
-    /// The integer that starts at `offset`, if it is there already.
+    /// Returns the big-endian integer at `offset`, if it has been received.
     pub fn u64_at(&self, offset: usize) -> Option<u64> {
         let bytes = self.bytes.get(offset..offset + 8)?;
         Some(u64::from_be_bytes(bytes.try_into().ok()?))
     }
 
-    /// What follows the length field at `offset`, as soon as all of it is there. Lengths beyond `limit` are an error.
+    /// Returns the length-prefixed payload at `offset` once it is complete. A length above `limit`
+    /// is an error.
     pub fn prefixed(&self, offset: usize, limit: u64) -> Result<Option<&[u8]>, CodecError> {
         let Some(length) = self.u64_at(offset) else {
             return Ok(None);
@@ -37,14 +38,14 @@ impl Buffer {
             return Err(CodecError::TooLong);
         }
         let start = offset + 8;
-        // Fits: `limit` does.
+        // The cast is lossless, because `limit` fits into `usize`.
         Ok(self.bytes.get(start..start + length as usize))
     }
 
-    /// Drops what was decoded.
+    /// Drops `count` decoded bytes.
     pub fn consume(&mut self, count: usize) {
         self.bytes.advance(count);
-        if self.bytes.is_empty() && self.bytes.capacity() > KEEP {
+        if self.bytes.is_empty() && self.bytes.capacity() > MAX_RETAINED_BYTES {
             self.bytes = BytesMut::new();
         }
     }

@@ -1,25 +1,25 @@
-//! The `message` stream: each message behind its length.
+//! The `message` stream: length-prefixed messages.
 
 use api::raftpb::MessageType;
 
 use super::buffer::Buffer;
-use super::{Decoded, Frame, MAX_MESSAGE, decode_message};
+use super::{Decoded, Frame, MAX_MESSAGE_BYTES, decode_message};
 
-/// Reads a `message` stream.
+/// Decoder for a `message` stream.
 #[derive(Debug, Default)]
 pub struct MessageDecoder {
     buffer: Buffer,
 }
 
 impl MessageDecoder {
-    /// Takes what was received.
+    /// Appends received bytes.
     pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.push(bytes);
     }
 
-    /// The next message. After an error the stream cannot be read on.
+    /// Decodes the next frame. After an error, the stream is unusable.
     pub fn decode(&mut self) -> Decoded {
-        let Some(bytes) = self.buffer.prefixed(0, MAX_MESSAGE)? else {
+        let Some(bytes) = self.buffer.prefixed(0, MAX_MESSAGE_BYTES)? else {
             return Ok(None);
         };
         let length = bytes.len();
@@ -34,7 +34,7 @@ impl MessageDecoder {
         }))
     }
 
-    /// Whether the stream may end here: no frame is half received.
+    /// Returns whether the stream may end here, that is, no partial frame is buffered.
     pub fn is_between_frames(&self) -> bool {
         self.buffer.len() == 0
     }

@@ -1,7 +1,7 @@
-//! What travels between members, byte for byte: raft messages and the frames around them.
+//! Wire format of the peer protocol: Raft messages and their framing.
 //!
-//! Decoders are fed with whatever arrives and give complete messages back. They hold at most what was received, never
-//! what a length field announces.
+//! Decoders accept arbitrary chunks and return complete messages. They buffer only what was
+//! received and never allocate based on a length field.
 
 mod buffer;
 mod message;
@@ -18,26 +18,28 @@ use api::raftpb::{Message, MessageType};
 use bytes::{BufMut as _, BytesMut};
 use prost::Message as _;
 
-/// Longest message on a stream or in a `POST /raft`, in bytes; etcd's own bound for the message stream.
-pub const MAX_MESSAGE: u64 = 512 << 20;
+/// Maximum size of a message on a stream or in a `POST /raft`. This is etcd's limit for the message
+/// stream.
+pub const MAX_MESSAGE_BYTES: u64 = 512 << 20;
 
-/// Longest message in front of a database snapshot, in bytes; the database itself has no bound.
-pub const MAX_SNAPSHOT_MESSAGE: u64 = 64 << 20;
+/// Maximum size of the message that precedes a database snapshot. The database itself is unbounded.
+pub const MAX_SNAPSHOT_MESSAGE_BYTES: u64 = 64 << 20;
 
-/// Most entries of one message. etcd cuts messages at 1 MiB, where less than 200,000 of the shortest entries fit.
+/// Maximum number of entries in a message. etcd splits messages at 1 MiB, which holds fewer than
+/// 200,000 entries.
 pub const MAX_ENTRIES: usize = 1 << 20;
 
-/// Why bytes of a peer are no message. The texts are etcd's where a peer gets to see them.
+/// Why data from a peer cannot be decoded. Messages that a peer can see are etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CodecError {
-    /// A length beyond the limit of its place.
+    /// A length or count exceeds its limit.
     #[error("rafthttp: error limit exceeded")]
     TooLong,
-    /// Not protobuf, or not of a raft message.
+    /// The data is not a valid protobuf Raft message.
     #[error("proto: cannot parse invalid wire-format data")]
     Malformed,
-    /// The first byte of a msgapp frame is none of the three.
+    /// The first byte of a msgapp frame is not a known frame type.
     #[error("unknown frame type {0} in msgappv2 stream")]
     FrameType(u64),
 }
@@ -45,13 +47,13 @@ pub enum CodecError {
 /// A frame of a stream.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Frame {
-    /// A message of raft; `None` if the frame only keeps the connection alive.
+    /// The Raft message, or `None` for a link heartbeat.
     pub message: Option<Message>,
-    /// How many bytes it had.
+    /// The size in bytes.
     pub bytes: usize,
 }
 
-/// The next frame; `None` if more bytes are needed.
+/// The result of decoding a frame; `Ok(None)` if more bytes are needed.
 pub type Decoded = Result<Option<Frame>, CodecError>;
 
 /// Appends a frame of the `message` stream: length and message.
@@ -59,11 +61,11 @@ pub fn encode_message(message: &Message, out: &mut BytesMut) {
     let length = message.encoded_len();
     out.reserve(8 + length);
     out.put_u64(length as u64);
-    // The buffer grows as needed, which is the only way this can fail.
+    // Encoding fails only for lack of capacity, and the buffer grows on demand.
     let _ = message.encode(out);
 }
 
-/// Appends the frame that keeps a `message` stream alive.
+/// Appends a link heartbeat of the `message` stream.
 pub fn encode_message_heartbeat(out: &mut BytesMut) {
     out.put_slice(&[0, 0, 0, 0, 0, 0, 0, 2, 8, MessageType::MsgHeartbeat as u8]);
 }

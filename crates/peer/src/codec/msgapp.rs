@@ -1,7 +1,7 @@
-//! The `msgapp` stream, version 2: entries without the message around them where the receiver can know it.
+//! The `msgapp` stream, version 2: a compact encoding for consecutive appends.
 //!
-//! Both sides remember term and index of the last entry that was sent. A message that continues exactly there, in the
-//! same term, is only its entries and the commit index.
+//! Both sides track the term and index of the last entry sent. A message that continues from there
+//! in the same term is encoded as only its entries and the commit index.
 
 use api::raftpb::{Entry, Message, MessageType};
 use bytes::{BufMut as _, BytesMut};
@@ -9,24 +9,25 @@ use prost::Message as _;
 
 use super::buffer::Buffer;
 use super::raft::decode_entry;
-use super::{CodecError, Decoded, Frame, MAX_ENTRIES, MAX_MESSAGE, decode_message};
+use super::{CodecError, Decoded, Frame, MAX_ENTRIES, MAX_MESSAGE_BYTES, decode_message};
 
 const LINK_HEARTBEAT: u8 = 0;
 const ENTRIES: u8 = 1;
 const MESSAGE: u8 = 2;
 
-/// Memory of an entry besides its data, in bytes: what a hostile frame of many empty entries costs.
-const ENTRY_COST: u64 = 64;
+/// Memory charged per entry in addition to its data, so that a frame of many empty entries is
+/// bounded too.
+const ENTRY_OVERHEAD_BYTES: u64 = 64;
 
-/// Where a stream stands: both sides begin at zero with each connection.
+/// The term and index that both sides track. Both are zero on a new connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Place {
+struct Position {
     term: u64,
     index: u64,
 }
 
-impl Place {
-    /// Behind a whole message.
+impl Position {
+    /// Returns the position after a complete message.
     fn after(message: &Message) -> Self {
         let last = message.entries.last();
         Self {
@@ -36,17 +37,17 @@ impl Place {
     }
 }
 
-/// Writes a `msgapp` stream.
+/// Encoder for a `msgapp` stream.
 #[derive(Debug, Default)]
 pub struct MsgAppEncoder {
-    place: Place,
+    position: Position,
 }
 
 impl MsgAppEncoder {
     /// Appends the frame of a message of type `MsgApp`.
     pub fn encode(&mut self, message: &Message, out: &mut BytesMut) {
-        let continues = self.place.index == message.index
-            && self.place.term == message.log_term
+        let continues = self.position.index == message.index
+            && self.position.term == message.log_term
             && message.log_term == message.term;
         if continues {
             self.encode_entries(message, out);
@@ -56,9 +57,9 @@ impl MsgAppEncoder {
         out.reserve(9 + length);
         out.put_u8(MESSAGE);
         out.put_u64(length as u64);
-        // The buffer grows as needed, which is the only way this can fail.
+        // Encoding fails only for lack of capacity, and the buffer grows on demand.
         let _ = message.encode(out);
-        self.place = Place::after(message);
+        self.position = Position::after(message);
     }
 
     fn encode_entries(&mut self, message: &Message, out: &mut BytesMut) {
@@ -71,56 +72,57 @@ impl MsgAppEncoder {
             let _ = entry.encode(out);
         }
         out.put_u64(message.commit);
-        self.place.index += message.entries.len() as u64;
+        self.position.index += message.entries.len() as u64;
     }
 
-    /// Appends the frame that keeps the stream alive.
+    /// Appends a link heartbeat.
     pub fn heartbeat(out: &mut BytesMut) {
         out.put_u8(LINK_HEARTBEAT);
     }
 }
 
-/// Entries of a frame that is half received.
+/// A partially received frame of entries.
 #[derive(Debug)]
-struct Collecting {
-    left: u64,
+struct PartialFrame {
+    remaining: u64,
     entries: Vec<Entry>,
     /// Bytes of the frame so far.
     bytes: usize,
-    /// Memory it may still take.
+    /// Memory that the remaining entries may use, in bytes.
     budget: u64,
 }
 
-/// Reads a `msgapp` stream.
+/// Decoder for a `msgapp` stream.
 #[derive(Debug)]
 pub struct MsgAppDecoder {
     buffer: Buffer,
-    place: Place,
+    position: Position,
     from: u64,
     to: u64,
-    collecting: Option<Collecting>,
+    partial: Option<PartialFrame>,
 }
 
 impl MsgAppDecoder {
-    /// A stream from the member `from` to the member `to`, which short frames do not name.
+    /// Creates a decoder for a stream from member `from` to member `to`. Compact frames omit these
+    /// IDs.
     pub fn new(from: u64, to: u64) -> Self {
         Self {
             buffer: Buffer::default(),
-            place: Place::default(),
+            position: Position::default(),
             from,
             to,
-            collecting: None,
+            partial: None,
         }
     }
 
-    /// Takes what was received.
+    /// Appends received bytes.
     pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.push(bytes);
     }
 
-    /// The next frame. After an error the stream cannot be read on.
+    /// Decodes the next frame. After an error, the stream is unusable.
     pub fn decode(&mut self) -> Decoded {
-        if self.collecting.is_some() {
+        if self.partial.is_some() {
             return self.next_entries();
         }
         match self.buffer.first() {
@@ -133,18 +135,18 @@ impl MsgAppDecoder {
                 }))
             }
             Some(ENTRIES) => {
-                let Some(left) = self.buffer.u64_at(1) else {
+                let Some(remaining) = self.buffer.u64_at(1) else {
                     return Ok(None);
                 };
-                if left > MAX_ENTRIES as u64 {
+                if remaining > MAX_ENTRIES as u64 {
                     return Err(CodecError::TooLong);
                 }
                 self.buffer.consume(9);
-                self.collecting = Some(Collecting {
-                    left,
+                self.partial = Some(PartialFrame {
+                    remaining,
                     entries: Vec::new(),
                     bytes: 9,
-                    budget: MAX_MESSAGE,
+                    budget: MAX_MESSAGE_BYTES,
                 });
                 self.next_entries()
             }
@@ -154,13 +156,13 @@ impl MsgAppDecoder {
     }
 
     fn next_message(&mut self) -> Decoded {
-        let Some(bytes) = self.buffer.prefixed(1, MAX_MESSAGE)? else {
+        let Some(bytes) = self.buffer.prefixed(1, MAX_MESSAGE_BYTES)? else {
             return Ok(None);
         };
         let length = bytes.len();
         let message = decode_message(bytes)?;
         self.buffer.consume(9 + length);
-        self.place = Place::after(&message);
+        self.position = Position::after(&message);
         Ok(Some(Frame {
             message: Some(message),
             bytes: 9 + length,
@@ -168,20 +170,20 @@ impl MsgAppDecoder {
     }
 
     fn next_entries(&mut self) -> Decoded {
-        let Some(frame) = &mut self.collecting else {
+        let Some(frame) = &mut self.partial else {
             return Ok(None);
         };
-        while frame.left > 0 {
+        while frame.remaining > 0 {
             let Some(bytes) = self.buffer.prefixed(0, frame.budget)? else {
                 return Ok(None);
             };
             let length = bytes.len();
             frame.entries.push(decode_entry(bytes)?);
             frame.bytes += 8 + length;
-            frame.left -= 1;
+            frame.remaining -= 1;
             frame.budget = frame
                 .budget
-                .checked_sub(length as u64 + ENTRY_COST)
+                .checked_sub(length as u64 + ENTRY_OVERHEAD_BYTES)
                 .ok_or(CodecError::TooLong)?;
             self.buffer.consume(8 + length);
         }
@@ -189,30 +191,30 @@ impl MsgAppDecoder {
             return Ok(None);
         };
         self.buffer.consume(8);
-        let Some(frame) = self.collecting.take() else {
+        let Some(frame) = self.partial.take() else {
             return Ok(None);
         };
         let message = Message {
             r#type: MessageType::MsgApp as i32,
             to: self.to,
             from: self.from,
-            term: self.place.term,
-            log_term: self.place.term,
-            index: self.place.index,
+            term: self.position.term,
+            log_term: self.position.term,
+            index: self.position.index,
             entries: frame.entries,
             commit,
             ..Message::default()
         };
         let count = message.entries.len() as u64;
-        self.place.index = self.place.index.wrapping_add(count);
+        self.position.index = self.position.index.wrapping_add(count);
         Ok(Some(Frame {
             message: Some(message),
             bytes: frame.bytes + 8,
         }))
     }
 
-    /// Whether the stream may end here: no frame is half received.
+    /// Returns whether the stream may end here, that is, no partial frame is buffered.
     pub fn is_between_frames(&self) -> bool {
-        self.buffer.len() == 0 && self.collecting.is_none()
+        self.buffer.len() == 0 && self.partial.is_none()
     }
 }

@@ -1,4 +1,4 @@
-//! Raft messages of all releases, read with bounds.
+//! Bounded decoding of Raft messages from all supported releases.
 
 use api::raftpb::{Entry, Message, MessageType};
 use prost::DecodeError;
@@ -8,11 +8,11 @@ use prost::encoding::{
 
 use super::{CodecError, MAX_ENTRIES};
 
-/// Decodes a message of etcd 3.5, 3.6 or 3.7. Each entry gets memory of its own, so that one entry that is kept does
-/// not hold all that arrived with it.
+/// Decodes a message from etcd 3.5, 3.6 or 3.7. Each entry gets its own allocation, so that
+/// retaining one entry does not retain the whole receive buffer.
 ///
-/// Left out are the fields that are local to Go's storage threads (13 and up), and the snapshot 3.5 writes into
-/// messages that have none.
+/// Skips the fields that are local to Go's storage threads (13 and up), and the empty snapshot that
+/// 3.5 writes into every message.
 pub fn decode_message(mut input: &[u8]) -> Result<Message, CodecError> {
     let mut message = Message::default();
     while !input.is_empty() {
@@ -25,7 +25,7 @@ pub fn decode_message(mut input: &[u8]) -> Result<Message, CodecError> {
     Ok(message)
 }
 
-/// Decodes an entry that stands alone.
+/// Decodes a standalone entry.
 pub(super) fn decode_entry(input: &[u8]) -> Result<Entry, CodecError> {
     prost::Message::decode(input).map_err(malformed)
 }
@@ -51,7 +51,8 @@ fn merge_field(
         6 => uint64::merge(wire_type, &mut into.index, input, context),
         7 => message::merge_repeated(wire_type, &mut into.entries, input, context),
         8 => uint64::merge(wire_type, &mut into.commit, input, context),
-        // Its list of members takes more memory than bytes on the wire; the place of real ones has a low limit.
+        // A snapshot's member list expands in memory, so decode it only for `MsgSnap`, whose
+        // endpoint has a lower size limit.
         9 if into.r#type == MessageType::MsgSnap as i32 => {
             let snapshot = into.snapshot.get_or_insert_default();
             message::merge(wire_type, snapshot, input, context)

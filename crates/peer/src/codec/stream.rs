@@ -1,4 +1,4 @@
-//! Either kind of stream.
+//! Encoder and decoder for either stream kind.
 
 use api::raftpb::Message;
 use bytes::BytesMut;
@@ -7,17 +7,17 @@ use super::{Decoded, MessageDecoder, MsgAppDecoder, MsgAppEncoder};
 use super::{encode_message, encode_message_heartbeat};
 use crate::kind::StreamKind;
 
-/// Writes the messages of a stream.
+/// Encoder for a stream of either kind.
 #[derive(Debug)]
 pub enum StreamEncoder {
-    /// Appends only.
+    /// The `msgapp` stream, which carries only appends.
     MsgApp(MsgAppEncoder),
-    /// Everything.
+    /// The `message` stream, which carries all message types.
     Message,
 }
 
 impl StreamEncoder {
-    /// For a connection that was just made.
+    /// Creates the encoder for a new connection.
     pub fn new(kind: StreamKind) -> Self {
         match kind {
             StreamKind::MsgApp => Self::MsgApp(MsgAppEncoder::default()),
@@ -33,7 +33,7 @@ impl StreamEncoder {
         }
     }
 
-    /// Appends the frame that keeps the connection alive.
+    /// Appends a link heartbeat.
     pub fn heartbeat(&self, out: &mut BytesMut) {
         match self {
             Self::MsgApp(_) => MsgAppEncoder::heartbeat(out),
@@ -42,17 +42,17 @@ impl StreamEncoder {
     }
 }
 
-/// Reads them.
+/// Decoder for a stream of either kind.
 #[derive(Debug)]
 pub enum StreamDecoder {
-    /// Appends only.
+    /// The `msgapp` stream, which carries only appends.
     MsgApp(MsgAppDecoder),
-    /// Everything.
+    /// The `message` stream, which carries all message types.
     Message(MessageDecoder),
 }
 
 impl StreamDecoder {
-    /// For a connection that was just made, between these members.
+    /// Creates the decoder for a new connection from member `from` to member `to`.
     pub fn new(kind: StreamKind, from: u64, to: u64) -> Self {
         match kind {
             StreamKind::MsgApp => Self::MsgApp(MsgAppDecoder::new(from, to)),
@@ -60,7 +60,7 @@ impl StreamDecoder {
         }
     }
 
-    /// Takes bytes, in whatever pieces they come.
+    /// Appends received bytes. Chunk boundaries are irrelevant.
     pub fn push(&mut self, bytes: &[u8]) {
         match self {
             Self::MsgApp(decoder) => decoder.push(bytes),
@@ -68,7 +68,7 @@ impl StreamDecoder {
         }
     }
 
-    /// The next frame.
+    /// Decodes the next frame.
     pub fn decode(&mut self) -> Decoded {
         match self {
             Self::MsgApp(decoder) => decoder.decode(),
@@ -76,7 +76,7 @@ impl StreamDecoder {
         }
     }
 
-    /// Whether nothing waits for its rest.
+    /// Returns whether no partial frame is buffered.
     pub fn is_between_frames(&self) -> bool {
         match self {
             Self::MsgApp(decoder) => decoder.is_between_frames(),

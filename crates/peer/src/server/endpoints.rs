@@ -1,4 +1,4 @@
-//! What members ask each other beside raft.
+//! Handlers for the non-Raft peer endpoints.
 
 use std::fmt::Write as _;
 
@@ -11,30 +11,30 @@ use http::{HeaderValue, Method, Request, StatusCode, header};
 use http_body::Body as HttpBody;
 
 use super::raft::next_data;
-use super::{PeerServer, Reply, reply, unless};
+use super::{PeerServer, Reply, reply, reject_wrong_method};
 use crate::body::Body;
 use crate::{HashKv, LeaseError, PromoteError, Versions, headers};
 
-/// Longest body that is read here.
-const MAX_BODY: usize = 64 << 10;
+/// Maximum size of a request body on these endpoints.
+const MAX_BODY_BYTES: usize = 64 << 10;
 
 impl PeerServer {
     /// `GET /version`.
     pub(super) fn versions<B>(&self, request: &Request<B>) -> Reply {
-        unless(request, &Method::GET)
+        reject_wrong_method(request, &Method::GET)
             .unwrap_or_else(|| reply::json(versions_json(&self.api.versions())))
     }
 
-    /// `GET /members`: all members as this one knows them.
+    /// `GET /members`: this member's view of the member list.
     pub(super) fn member_list<B>(&self, request: &Request<B>) -> Reply {
-        unless(request, &Method::GET)
-            .unwrap_or_else(|| self.identified(members_json(&self.api.members())))
+        reject_wrong_method(request, &Method::GET)
+            .unwrap_or_else(|| self.with_cluster_id(members_json(&self.api.members())))
     }
 
     /// `POST /members/promote/<id>`.
     pub(super) async fn promote<B: Send>(&self, request: &Request<B>) -> Reply {
-        if let Some(refusal) = unless(request, &Method::POST) {
-            return refusal;
+        if let Some(rejection) = reject_wrong_method(request, &Method::POST) {
+            return rejection;
         }
         let id = request
             .uri()
@@ -46,7 +46,7 @@ impl PeerServer {
             .and_then(|token| token.to_str().ok())
             .map(str::to_owned);
         let reply = self.promote_member(id, token).await;
-        self.identified(reply)
+        self.with_cluster_id(reply)
     }
 
     async fn promote_member(&self, text: &str, token: Option<String>) -> Reply {
@@ -72,22 +72,22 @@ impl PeerServer {
         reply::error(status, &error.to_string())
     }
 
-    /// `GET /members/hashkv`: checksum of the history.
+    /// `GET /members/hashkv`: the hash of the key-value history.
     pub(super) async fn hash_kv<B>(&self, request: Request<B>) -> Reply
     where
         B: HttpBody<Data = Bytes> + Send + Unpin,
         B::Error: std::fmt::Display,
     {
-        if let Some(refusal) = unless(&request, &Method::GET) {
-            return refusal;
+        if let Some(rejection) = reject_wrong_method(&request, &Method::GET) {
+            return rejection;
         }
-        let theirs = headers::text(request.headers(), &headers::CLUSTER_ID);
-        if !theirs.is_empty() && theirs != self.members.shared().config.cluster_text().to_string() {
+        let remote_cluster = headers::text(request.headers(), &headers::CLUSTER_ID);
+        if !remote_cluster.is_empty() && remote_cluster != self.members.shared().config.cluster_id_hex().to_string() {
             return reply::error(StatusCode::PRECONDITION_FAILED, headers::CLUSTER_MISMATCH);
         }
         let body = match read_body(request.into_body()).await {
             Ok(body) => body,
-            Err(refusal) => return refusal,
+            Err(rejection) => return rejection,
         };
         let revision = match revision_of(&body) {
             Ok(revision) => revision,
@@ -97,7 +97,7 @@ impl PeerServer {
             }
         };
         match self.api.hash_kv(revision).await {
-            Ok(hash) => self.identified(reply::json(hash_kv_json(&hash))),
+            Ok(hash) => self.with_cluster_id(reply::json(hash_kv_json(&hash))),
             Err(error) => {
                 tracing::warn!("requested-revision" = revision, %error, "failed to get hashKV");
                 reply::error(StatusCode::BAD_REQUEST, &error.to_string())
@@ -113,7 +113,7 @@ impl PeerServer {
     {
         let request: LeaseKeepAliveRequest = match read_message(request).await {
             Ok(request) => request,
-            Err(refusal) => return refusal,
+            Err(rejection) => return rejection,
         };
         let id = request.id;
         failpoint::pass_async!(beforeServeHTTPLeaseRenew);
@@ -127,7 +127,7 @@ impl PeerServer {
         }
     }
 
-    /// `POST /leases/internal`: what is left of a lease.
+    /// `POST /leases/internal`: the remaining TTL of a lease.
     pub(super) async fn lease_time_to_live<B>(&self, request: Request<B>) -> Reply
     where
         B: HttpBody<Data = Bytes> + Send + Unpin,
@@ -135,16 +135,16 @@ impl PeerServer {
     {
         let request: LeaseInternalRequest = match read_message(request).await {
             Ok(request) => request,
-            Err(refusal) => return refusal,
+            Err(rejection) => return rejection,
         };
         let Some(request) = request.lease_time_to_live_request else {
             return reply::error(StatusCode::BAD_REQUEST, "error unmarshalling request");
         };
         match self.api.lease_time_to_live(request).await {
-            Ok(mut answer) => {
-                answer.header = Some(ResponseHeader::default());
+            Ok(mut response) => {
+                response.header = Some(ResponseHeader::default());
                 reply::protobuf(&LeaseInternalResponse {
-                    lease_time_to_live_response: Some(answer),
+                    lease_time_to_live_response: Some(response),
                 })
             }
             Err(error) => lease_error(&error, StatusCode::INTERNAL_SERVER_ERROR),
@@ -153,10 +153,10 @@ impl PeerServer {
 
     /// `GET /downgrade/enabled`.
     pub(super) async fn downgrade_enabled<B: Send>(&self, request: &Request<B>) -> Reply {
-        if let Some(refusal) = unless(request, &Method::GET) {
-            return refusal;
+        if let Some(rejection) = reject_wrong_method(request, &Method::GET) {
+            return rejection;
         }
-        self.identified(match self.api.downgrade_enabled().await {
+        self.with_cluster_id(match self.api.downgrade_enabled().await {
             Ok(enabled) => reply::with_type(
                 Body::text(enabled.to_string()),
                 HeaderValue::from_static("text/plain"),
@@ -169,7 +169,7 @@ impl PeerServer {
     }
 }
 
-/// Reads a short body.
+/// Reads a body of at most [`MAX_BODY_BYTES`].
 pub(super) async fn read_body<B>(mut body: B) -> Result<Bytes, Reply>
 where
     B: HttpBody<Data = Bytes> + Unpin,
@@ -179,7 +179,7 @@ where
     loop {
         match next_data(&mut body).await {
             Ok(None) => return Ok(bytes.freeze()),
-            Ok(Some(data)) if bytes.len() + data.len() <= MAX_BODY => {
+            Ok(Some(data)) if bytes.len() + data.len() <= MAX_BODY_BYTES => {
                 bytes.extend_from_slice(&data);
             }
             Ok(Some(_)) => {
@@ -193,7 +193,7 @@ where
     }
 }
 
-/// Reads a message that was posted.
+/// Reads and decodes the protobuf body of a `POST`.
 async fn read_message<B, M>(request: Request<B>) -> Result<M, Reply>
 where
     B: HttpBody<Data = Bytes> + Unpin,
@@ -237,7 +237,7 @@ fn versions_json(versions: &Versions) -> String {
     json
 }
 
-/// Fields that are zero are left out.
+/// Formats a hash response, omitting zero fields.
 fn hash_kv_json(hash: &HashKv) -> String {
     let mut json = String::from("{\"header\":{");
     let number = |json: &mut String, name: &str, value: i64| {
@@ -245,7 +245,7 @@ fn hash_kv_json(hash: &HashKv) -> String {
             if !json.ends_with('{') {
                 json.push(',');
             }
-            // Writing to a string does not fail.
+            // Writing to a `String` cannot fail.
             let _ = write!(json, "\"{name}\":{value}");
         }
     };
@@ -258,7 +258,7 @@ fn hash_kv_json(hash: &HashKv) -> String {
     json
 }
 
-/// The revision in a request's JSON; absent means 0.
+/// Parses the revision from a JSON request; absent means 0.
 fn revision_of(body: &[u8]) -> Result<i64, String> {
     let value: serde_json::Value =
         serde_json::from_slice(body).map_err(|error| error.to_string())?;
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_versions_have_their_words() {
+    fn unknown_versions_use_placeholders() {
         let versions = Versions {
             server: "3.7.3".into(),
             cluster: None,

@@ -1,4 +1,4 @@
-//! Routes about data integrity, which etcd does not have.
+//! Handlers for the data integrity endpoints, which etcd does not have.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -8,22 +8,22 @@ use http::{HeaderValue, Method, Request, StatusCode};
 use http_body::Body as HttpBody;
 
 use super::endpoints::read_body;
-use super::{PeerServer, Reply, reply, unless};
+use super::{PeerServer, Reply, reply, reject_wrong_method};
 use crate::body::Body;
 use crate::{headers, integrity};
 
-/// Characters of a shutdown reason that are kept.
+/// Length to which a shutdown reason is truncated.
 const MAX_REASON_CHARS: usize = 1024;
 
 impl PeerServer {
-    /// `GET /members/digests`: what recent spans of the log changed here, and the member's condition.
+    /// `GET /members/digests`: the digests of recent log spans, and the member's condition.
     pub(super) fn digests<B>(&self, request: &Request<B>) -> Reply {
-        unless(request, &Method::GET).unwrap_or_else(|| {
+        reject_wrong_method(request, &Method::GET).unwrap_or_else(|| {
             let report = self.api.integrity();
-            let id = self.members.shared().config.id_text().to_string();
+            let id = self.members.shared().config.id_hex().to_string();
             // Numbers always serialize.
             let body = serde_json::to_string(&(id, report.digests)).unwrap_or_default();
-            let mut reply = self.identified(reply::json(body));
+            let mut reply = self.with_cluster_id(reply::json(body));
             if let Some(condition) = report.condition {
                 let name = HeaderValue::from_static(condition.name());
                 reply.headers_mut().insert(integrity::HEADER, name);
@@ -47,14 +47,14 @@ impl PeerServer {
         match self.api.record(position, checksum).await {
             Some(record) => {
                 let kind = HeaderValue::from_static("application/protobuf");
-                self.identified(reply::with_type(Body::text(record), kind))
+                self.with_cluster_id(reply::with_type(Body::text(record), kind))
             }
             None => reply::error(StatusCode::NOT_FOUND, "no record with this checksum"),
         }
     }
 
-    /// `POST /members/given-up`: the sender shuts down because its data is corrupt.
-    pub(super) async fn given_up<B>(&self, request: Request<B>) -> Reply
+    /// `POST /members/given-up`: the sender is shutting down because its data is corrupt.
+    pub(super) async fn corruption_notice<B>(&self, request: Request<B>) -> Reply
     where
         B: HttpBody<Data = Bytes> + Send + Unpin,
         B::Error: std::fmt::Display,
@@ -67,20 +67,20 @@ impl PeerServer {
             Err(rejection) => return rejection,
         };
         let notice = serde_json::from_slice::<(String, String)>(&body).ok();
-        let Some((id, reason)) = notice.and_then(|(id, why)| Some((Hex::parse(&id)?, why))) else {
+        let Some((id, reason)) = notice.and_then(|(id, text)| Some((Hex::parse(&id)?, text))) else {
             return reply::error(StatusCode::BAD_REQUEST, "error unmarshalling request");
         };
         self.api
-            .given_up(id, reason.chars().take(MAX_REASON_CHARS).collect());
+            .on_corruption_notice(id, reason.chars().take(MAX_REASON_CHARS).collect());
         reply::no_content()
     }
 
-    /// The rejection of a request with another method, or without this cluster's id.
+    /// Returns an error response if the request has the wrong method or lacks this cluster's ID.
     fn reject_foreign<B>(&self, request: &Request<B>, method: &Method) -> Option<Reply> {
-        let theirs = headers::text(request.headers(), &headers::CLUSTER_ID);
-        let is_foreign = theirs != self.members.shared().config.cluster_text().to_string();
+        let remote_cluster = headers::text(request.headers(), &headers::CLUSTER_ID);
+        let is_foreign = remote_cluster != self.members.shared().config.cluster_id_hex().to_string();
         let mismatch = || reply::error(StatusCode::PRECONDITION_FAILED, headers::CLUSTER_MISMATCH);
-        unless(request, method).or_else(|| is_foreign.then(mismatch))
+        reject_wrong_method(request, method).or_else(|| is_foreign.then(mismatch))
     }
 }
 

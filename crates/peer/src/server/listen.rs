@@ -1,4 +1,4 @@
-//! Listeners of the peer port, on the transport's own threads.
+//! Peer port listeners, which run on the transport's threads.
 
 use std::convert::Infallible;
 use std::io;
@@ -16,21 +16,21 @@ use super::PeerServer;
 use super::raft::READ_TIMEOUT;
 use crate::io::{Accepted, Acceptor, BoxIo, Deadlines, configure};
 
-/// Pause after a failed accept, most likely for want of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Delay after a failed accept, which most likely means that file descriptors have run out.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// A socket that takes connections of other members.
+/// A bound socket for peer connections.
 #[derive(Debug)]
 pub enum Listener {
-    /// At an address.
+    /// A TCP listener.
     Tcp(std::net::TcpListener),
-    /// In the file system.
+    /// A Unix domain socket listener.
     Unix(std::os::unix::net::UnixListener),
 }
 
-/// A listener at work.
+/// A handle to a running listener.
 #[derive(Debug)]
-pub struct Listening {
+pub struct ListenerHandle {
     stop: CancellationToken,
     connections: TaskTracker,
 }
@@ -46,7 +46,7 @@ impl Socket {
             Self::Tcp(listener) => {
                 let (stream, address) = listener.accept().await?;
                 configure(&stream);
-                // A listener of both families gives IPv4 addresses in the clothes of IPv6.
+                // A dual-stack listener reports IPv4 peers as IPv4-mapped IPv6 addresses.
                 let address = (address.ip().to_canonical(), address.port()).into();
                 Ok(Accepted::Tcp(stream, address))
             }
@@ -55,8 +55,8 @@ impl Socket {
     }
 }
 
-impl Listening {
-    /// Serves a listener from now on. Must be called on the runtime that shall do it.
+impl ListenerHandle {
+    /// Starts serving a listener on the current runtime.
     pub(crate) fn start(
         listener: Listener,
         acceptor: Arc<dyn Acceptor>,
@@ -82,13 +82,13 @@ impl Listening {
         Ok(listening)
     }
 
-    /// Takes no more connections and lets the requests under way be answered; streams end.
+    /// Stops accepting connections. Requests in flight complete, and streams close.
     pub fn stop(&self) {
         self.stop.cancel();
         self.connections.close();
     }
 
-    /// Waits until the connections have ended after [`Listening::stop`].
+    /// Waits until all connections have closed after [`ListenerHandle::stop`].
     pub async fn stopped(&self) {
         self.connections.wait().await;
     }
@@ -122,24 +122,26 @@ async fn accept(
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection of a peer");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
 }
 
 impl PeerServer {
-    /// Serves one connection until it ends; after `stop` was cancelled, until its request is answered.
+    /// Serves one connection until it closes or, once `stop` is cancelled, until its current
+    /// request completes.
     pub async fn serve_connection(&self, io: BoxIo, stop: CancellationToken) {
         let service = service_fn(|request| {
             let server = self.clone();
             async move { Ok::<_, Infallible>(server.handle(request).await) }
         });
-        // Reads are watched where they are expected: a stream's request side is silent for ever.
+        // No connection-level read timeout: a stream's request side is silent forever. Handlers
+        // time their own reads.
         let io = TokioIo::new(Deadlines::new(io, None, Some(READ_TIMEOUT)));
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
-            // As Go writes them.
+            // Title-case header names, as Go writes them.
             .title_case_headers(true)
             .header_read_timeout(READ_TIMEOUT)
             .serve_connection(io, service);

@@ -1,4 +1,4 @@
-//! The peer port: who may ask what, and the answers.
+//! Peer port server: request routing and handlers.
 
 mod endpoints;
 mod integrity;
@@ -15,37 +15,37 @@ use http::{Method, Request, Response};
 use http_body::Body as HttpBody;
 use tokio::sync::Semaphore;
 
-pub use listen::{Listener, Listening};
+pub use listen::{Listener, ListenerHandle};
 
 use crate::body::Body;
-use crate::transport::Members;
+use crate::transport::PeerRegistry;
 use crate::{PeerApi, text};
 
-/// An answer on its way to another member.
+/// A response to a peer.
 pub type Reply = Response<Body>;
 
-/// Snapshots that are received at the same time.
-const MAX_SNAPSHOTS: usize = 4;
+/// Maximum number of snapshots received concurrently.
+const MAX_CONCURRENT_SNAPSHOTS: usize = 4;
 
-/// Answers requests of other members. Clones are the same server. Needs HTTP/1.1 and a tokio runtime with timers; see
-/// [`crate::Transport::listen`] for one that fits.
+/// Handles requests from other members. Clones share the same state. Requires HTTP/1.1 and a tokio
+/// runtime with timers, which [`crate::Transport::listen`] provides.
 #[derive(Clone)]
 pub struct PeerServer {
-    members: Arc<Members>,
+    members: Arc<PeerRegistry>,
     api: Arc<dyn PeerApi>,
     receiving: Arc<Semaphore>,
 }
 
 impl PeerServer {
-    pub(crate) fn new(members: Arc<Members>, api: Arc<dyn PeerApi>) -> Self {
+    pub(crate) fn new(members: Arc<PeerRegistry>, api: Arc<dyn PeerApi>) -> Self {
         Self {
             members,
             api,
-            receiving: Arc::new(Semaphore::new(MAX_SNAPSHOTS)),
+            receiving: Arc::new(Semaphore::new(MAX_CONCURRENT_SNAPSHOTS)),
         }
     }
 
-    /// Answers one request. Paths that are not of the peer port get 404.
+    /// Handles one request. Unknown paths return 404.
     pub async fn handle<B>(&self, request: Request<B>) -> Reply
     where
         B: HttpBody<Data = Bytes> + Send + Unpin,
@@ -59,14 +59,14 @@ impl PeerServer {
             "/members" => self.member_list(&request),
             "/members/hashkv" => self.hash_kv(request).await,
             "/members/digests" => self.digests(&request),
-            "/members/given-up" => self.given_up(request).await,
+            "/members/given-up" => self.corruption_notice(request).await,
             "/leases" => self.renew_lease(request).await,
             "/leases/internal" => self.lease_time_to_live(request).await,
             "/downgrade/enabled" => self.downgrade_enabled(&request).await,
             "/version" => self.versions(&request),
             _ if path.starts_with("/raft/stream/") => {
                 let reply = self.stream(&request);
-                // Who asks was looked for among the members, those of today and those that were removed.
+                // The caller has been looked up among the current and the removed members.
                 failpoint::pass_async!(afterIsMemberExist);
                 reply
             }
@@ -77,13 +77,13 @@ impl PeerServer {
     }
 }
 
-/// The time, for whoever compares clocks. Any method does.
+/// Responds with the current time, for clock drift detection. Accepts any method.
 fn probing() -> Reply {
     let now = text::timestamp(SystemTime::now());
     reply::text(format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n"))
 }
 
-/// The refusal of other methods than the one; `None` when it is that.
-fn unless<B>(request: &Request<B>, method: &Method) -> Option<Reply> {
+/// Returns a 405 response unless the request uses `method`.
+fn reject_wrong_method<B>(request: &Request<B>, method: &Method) -> Option<Reply> {
     (request.method() != method).then(|| reply::not_allowed(Some(method)))
 }

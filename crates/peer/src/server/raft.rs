@@ -1,4 +1,4 @@
-//! Raft's own paths: messages one by one, and streams.
+//! Handlers for the Raft paths: individual messages and streams.
 
 use std::time::Duration;
 
@@ -8,17 +8,17 @@ use http::{HeaderMap, Method, Request, StatusCode};
 use http_body::Body as HttpBody;
 use http_body_util::BodyExt as _;
 
-use super::{PeerServer, Reply, reply, unless};
+use super::{PeerServer, Reply, reply, reject_wrong_method};
 use crate::body::Body;
-use crate::codec::{MAX_MESSAGE, decode_message};
+use crate::codec::{MAX_MESSAGE_BYTES, decode_message};
 use crate::headers;
 use crate::kind::StreamKind;
 use crate::writer::StreamWriter;
 
-/// How long the next bytes of a request may take, as on etcd's listener.
+/// Timeout for each read of a request, as on etcd's listener.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The next bytes of a request's body; `None` at its end.
+/// Returns the next chunk of a request body, or `None` at its end.
 pub(super) async fn next_data<B>(body: &mut B) -> Result<Option<Bytes>, String>
 where
     B: HttpBody<Data = Bytes> + Unpin,
@@ -38,30 +38,30 @@ where
 }
 
 impl PeerServer {
-    /// Puts the cluster's id on an answer.
-    pub(super) fn identified(&self, mut reply: Reply) -> Reply {
-        let id = self.members.shared().config.cluster_text();
+    /// Adds the cluster ID header to a response.
+    pub(super) fn with_cluster_id(&self, mut reply: Reply) -> Reply {
+        let id = self.members.shared().config.cluster_id_hex();
         reply
             .headers_mut()
             .insert(headers::CLUSTER_ID, headers::value(&id));
         reply
     }
 
-    /// What raft's paths demand of a request before anything else; the refusal if it is not so.
-    pub(super) fn refusal<B>(&self, request: &Request<B>, method: &Method) -> Option<Reply> {
-        unless(request, method).or_else(|| {
+    /// Returns an error response if the request's method, version or cluster ID is wrong.
+    pub(super) fn reject_invalid<B>(&self, request: &Request<B>, method: &Method) -> Option<Reply> {
+        reject_wrong_method(request, method).or_else(|| {
             let text = headers::check(&self.members.shared().config, request.headers()).err()?;
-            Some(self.identified(reply::error(StatusCode::PRECONDITION_FAILED, text)))
+            Some(self.with_cluster_id(reply::error(StatusCode::PRECONDITION_FAILED, text)))
         })
     }
 
-    /// Remembers where an unknown sender can be reached.
-    pub(super) fn note_sender(&self, sender: Option<u64>, headers: &HeaderMap) {
+    /// Registers an unknown sender as a remote, so that responses can reach it.
+    pub(super) fn register_sender(&self, sender: Option<u64>, headers: &HeaderMap) {
         let urls = headers::sender_urls(headers);
         if let Some(id) = sender
             && !urls.is_empty()
         {
-            self.members.meet(id, &urls);
+            self.members.add_remote(id, &urls);
         }
     }
 
@@ -71,12 +71,12 @@ impl PeerServer {
         B: HttpBody<Data = Bytes> + Send + Unpin,
         B::Error: std::fmt::Display,
     {
-        if let Some(refusal) = self.refusal(&request, &Method::POST) {
-            return refusal;
+        if let Some(rejection) = self.reject_invalid(&request, &Method::POST) {
+            return rejection;
         }
-        self.note_sender(headers::sender(request.headers()), request.headers());
+        self.register_sender(headers::sender(request.headers()), request.headers());
         let reply = self.raft_message(request.into_body()).await;
-        self.identified(reply)
+        self.with_cluster_id(reply)
     }
 
     async fn raft_message<B>(&self, mut body: B) -> Reply
@@ -85,12 +85,12 @@ impl PeerServer {
         B::Error: std::fmt::Display,
     {
         let shared = self.members.shared();
-        let local = shared.config.id_text();
+        let local = shared.config.id_hex();
         let mut bytes = BytesMut::new();
         loop {
             let error = match next_data(&mut body).await {
                 Ok(None) => break,
-                Ok(Some(data)) if (bytes.len() + data.len()) as u64 <= MAX_MESSAGE => {
+                Ok(Some(data)) if (bytes.len() + data.len()) as u64 <= MAX_MESSAGE_BYTES => {
                     bytes.extend_from_slice(&data);
                     continue;
                 }
@@ -118,17 +118,17 @@ impl PeerServer {
         reply::no_content()
     }
 
-    /// `GET /raft/stream/<kind>/<id>`: our messages for the member that asks.
+    /// `GET /raft/stream/<kind>/<id>`: streams this member's messages to the caller.
     pub(super) fn stream<B>(&self, request: &Request<B>) -> Reply {
-        if let Some(refusal) = unless(request, &Method::GET) {
-            return refusal;
+        if let Some(rejection) = reject_wrong_method(request, &Method::GET) {
+            return rejection;
         }
         let config = &self.members.shared().config;
         let reply = match headers::check(config, request.headers()) {
             Err(text) => reply::error(StatusCode::PRECONDITION_FAILED, text),
             Ok(()) => self.open_stream(request),
         };
-        let mut reply = self.identified(reply);
+        let mut reply = self.with_cluster_id(reply);
         reply
             .headers_mut()
             .insert(headers::SERVER_VERSION, headers::value(&config.version));
@@ -137,10 +137,10 @@ impl PeerServer {
 
     fn open_stream<B>(&self, request: &Request<B>) -> Reply {
         let shared = self.members.shared();
-        let local = shared.config.id_text();
+        let local = shared.config.id_hex();
         let path = request.uri().path().trim_end_matches('/');
         let path = path.strip_prefix("/raft/stream/").unwrap_or_default();
-        // The last part is the id; all before it is the kind.
+        // The last segment is the ID; everything before it is the kind.
         let (kind, id) = path.rsplit_once('/').unwrap_or((path, path));
         let Some(kind) = StreamKind::from_name(kind) else {
             tracing::debug!("local-member-id" = %local, path = request.uri().path(), "ignored unexpected streaming request path");
@@ -166,12 +166,12 @@ impl PeerServer {
             return reply::error(StatusCode::GONE, "removed member");
         }
         let Some(peer) = self.members.peer(from) else {
-            self.note_sender(Some(from), request.headers());
+            self.register_sender(Some(from), request.headers());
             tracing::warn!(
                 "local-member-id" = %local,
                 "remote-peer-id-stream-handler" = %local,
                 "remote-peer-id-from" = %Hex(from),
-                "cluster-id" = %shared.config.cluster_text(),
+                "cluster-id" = %shared.config.cluster_id_hex(),
                 "failed to find remote peer in cluster"
             );
             return reply::error(StatusCode::NOT_FOUND, "error sender not found");
@@ -183,7 +183,7 @@ impl PeerServer {
                 "remote-peer-id-stream-handler" = %local,
                 "remote-peer-id-header" = to,
                 "remote-peer-id-from" = %Hex(from),
-                "cluster-id" = %shared.config.cluster_text(),
+                "cluster-id" = %shared.config.cluster_id_hex(),
                 "ignored streaming request; ID mismatch"
             );
             return reply::error(StatusCode::PRECONDITION_FAILED, "to field mismatch");

@@ -1,4 +1,4 @@
-//! `POST /raft/snapshot`: a message, and the database of a leader.
+//! Snapshot receiver. `POST /raft/snapshot` carries a `MsgSnap` followed by the leader's database.
 
 use std::time::Instant;
 
@@ -10,12 +10,12 @@ use http_body::Body as HttpBody;
 
 use super::raft::next_data;
 use super::{PeerServer, Reply, reply};
-use crate::codec::{CodecError, MAX_SNAPSHOT_MESSAGE, decode_message};
+use crate::codec::{CodecError, MAX_SNAPSHOT_MESSAGE_BYTES, decode_message};
 use crate::shared::type_name;
 use crate::{BoxError, SnapshotFile, headers, text};
 
-/// Bytes handed to the disk at once.
-const PIECE: usize = 1 << 20;
+/// Number of bytes buffered before each write to disk.
+const WRITE_CHUNK_BYTES: usize = 1 << 20;
 
 impl PeerServer {
     pub(super) async fn snapshot<B>(&self, request: Request<B>) -> Reply
@@ -23,14 +23,14 @@ impl PeerServer {
         B: HttpBody<Data = Bytes> + Send + Unpin,
         B::Error: std::fmt::Display,
     {
-        if let Some(refusal) = self.refusal(&request, &Method::POST) {
-            self.members.shared().observer.snapshot_refused();
-            return refusal;
+        if let Some(rejection) = self.reject_invalid(&request, &Method::POST) {
+            self.members.shared().observer.snapshot_rejected();
+            return rejection;
         }
         let sender = headers::sender(request.headers());
-        self.note_sender(sender, request.headers());
+        self.register_sender(sender, request.headers());
         let reply = self.receive(request.into_body()).await;
-        self.identified(reply)
+        self.with_cluster_id(reply)
     }
 
     async fn receive<B>(&self, mut body: B) -> Reply
@@ -39,13 +39,13 @@ impl PeerServer {
         B::Error: std::fmt::Display,
     {
         let shared = self.members.shared();
-        let local = shared.config.id_text();
+        let local = shared.config.id_hex();
         let start = Instant::now();
         let (message, rest) = match read_head(&mut body).await {
             Ok(head) => head,
             Err(error) => {
                 tracing::warn!("local-member-id" = %local, "remote-snapshot-sender-id" = "0", error, "failed to decode Raft message");
-                shared.observer.snapshot_refused();
+                shared.observer.snapshot_rejected();
                 let text = format!("failed to decode raft message ({error})");
                 return reply::error(StatusCode::BAD_REQUEST, &text);
             }
@@ -58,7 +58,7 @@ impl PeerServer {
                 "message-type" = type_name(&message),
                 "unexpected Raft message type"
             );
-            shared.observer.snapshot_refused();
+            shared.observer.snapshot_rejected();
             return reply::error(StatusCode::BAD_REQUEST, "wrong raft message type");
         }
         shared.observer.snapshot_receiving(message.from);
@@ -85,7 +85,7 @@ impl PeerServer {
         B::Error: std::fmt::Display,
     {
         let shared = self.members.shared();
-        let (local, from) = (shared.config.id_text(), Hex(message.from));
+        let (local, from) = (shared.config.id_hex(), Hex(message.from));
         let index = message
             .snapshot
             .as_ref()
@@ -130,7 +130,7 @@ impl PeerServer {
         })
     }
 
-    /// Writes the database to disk; its length.
+    /// Writes the database to disk and returns its length.
     async fn save<B>(&self, index: u64, rest: Bytes, mut body: B) -> Result<u64, BoxError>
     where
         B: HttpBody<Data = Bytes> + Send + Unpin,
@@ -142,14 +142,14 @@ impl PeerServer {
             .map_err(|_| "too many snapshots are being received")?;
         let shared = self.members.shared_arc();
         let mut file = blocking(move || shared.receive_snapshot(index)).await?;
-        let mut piece = BytesMut::from(rest.as_ref());
+        let mut chunk = BytesMut::from(rest.as_ref());
         while let Some(data) = next_data(&mut body).await? {
-            piece.extend_from_slice(&data);
-            if piece.len() >= PIECE {
-                file = write(file, piece.split().freeze()).await?;
+            chunk.extend_from_slice(&data);
+            if chunk.len() >= WRITE_CHUNK_BYTES {
+                file = write(file, chunk.split().freeze()).await?;
             }
         }
-        let file = write(file, piece.freeze()).await?;
+        let file = write(file, chunk.freeze()).await?;
         blocking(move || file.finish()).await
     }
 }
@@ -161,14 +161,14 @@ async fn write(
     blocking(move || file.write(&bytes).map(|()| file)).await
 }
 
-/// Runs what blocks on a thread for that.
+/// Runs `work` on the blocking thread pool.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, BoxError> + Send + 'static,
 ) -> Result<T, BoxError> {
     tokio::task::spawn_blocking(work).await?
 }
 
-/// The message in front of the database, and what was received of that already.
+/// Reads the message that precedes the database. Also returns the database bytes received so far.
 async fn read_head<B>(body: &mut B) -> Result<(Message, Bytes), String>
 where
     B: HttpBody<Data = Bytes> + Unpin,
@@ -178,7 +178,7 @@ where
     loop {
         if let Some(length) = bytes.first_chunk::<8>() {
             let length = u64::from_be_bytes(*length);
-            if length > MAX_SNAPSHOT_MESSAGE {
+            if length > MAX_SNAPSHOT_MESSAGE_BYTES {
                 return Err(CodecError::TooLong.to_string());
             }
             let end = 8 + length as usize;

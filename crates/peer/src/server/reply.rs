@@ -1,4 +1,4 @@
-//! Answers as Go's HTTP library writes them.
+//! HTTP responses in the format of Go's `net/http`.
 
 use http::{HeaderValue, Method, StatusCode, header};
 use hyper::ext::ReasonPhrase;
@@ -43,12 +43,12 @@ pub(super) fn no_content() -> Reply {
     reply
 }
 
-/// An error: its text, and a line feed behind it.
+/// An error response whose body is `text` and a line feed.
 pub(super) fn error(status: StatusCode, text: &str) -> Reply {
     error_with(status, Body::text(format!("{text}\n")))
 }
 
-/// An error after which the connection ends.
+/// An error response after which the connection is aborted.
 pub(super) fn error_and_abort(status: StatusCode, text: &str) -> Reply {
     error_with(status, Body::abort_after(format!("{text}\n")))
 }
@@ -67,12 +67,12 @@ fn error_with(status: StatusCode, body: Body) -> Reply {
     reply
 }
 
-/// There is nothing at this path.
+/// 404 for an unknown path.
 pub(super) fn not_found() -> Reply {
     error(StatusCode::NOT_FOUND, "404 page not found")
 }
 
-/// Another method is wanted; some paths do not say which.
+/// 405, with an `Allow` header if `method` is given.
 pub(super) fn not_allowed(method: Option<&Method>) -> Reply {
     let mut reply = error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
     if let Some(method) = method.and_then(|method| HeaderValue::from_str(method.as_str()).ok()) {

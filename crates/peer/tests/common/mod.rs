@@ -1,6 +1,7 @@
-//! Whole members without a state machine worth the name: a consensus node, a transport, a list of what was applied.
+//! Test members: a consensus node and a transport, with a list of applied entries as the state
+//! machine.
 
-// Each test file uses its part; clocks and threads belong to tests.
+// Each test file uses only part of this module, and tests may use clocks and threads.
 #![allow(dead_code, clippy::disallowed_methods)]
 
 use std::collections::{HashMap, HashSet};
@@ -24,24 +25,24 @@ use consensus::{
     StoreError, Wiring,
 };
 use peer::{
-    BoxError, BoxFuture, Config, HashKv, HashKvError, LeaseError, Listener, Listening, NoObserver,
+    BoxError, BoxFuture, Config, HashKv, HashKvError, LeaseError, Listener, ListenerHandle, NoObserver,
     PeerApi, PeerRuntime, PlainAcceptor, PlainDialer, PromoteError, Sink, SnapshotFile,
     SnapshotToSend, Transport, Versions,
 };
 use prost::Message as _;
 
-pub const PATIENCE: Duration = Duration::from_secs(40);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 pub const CLUSTER: u64 = 0xc1;
 
-pub fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+pub fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !done() {
-        assert!(Instant::now() < deadline, "waited too long until {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(3));
     }
 }
 
-/// A port of this process, open from now on.
+/// Binds a free loopback port. Returns the listener and its URL.
 pub fn listener() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -52,10 +53,10 @@ pub fn peer_config(id: u64, cluster: u64, url: &str) -> Config {
     Config::new(id, cluster, Version::RELEASE, vec![url.to_owned()])
 }
 
-/// Begins the "database" of these members.
+/// Prefix of a test member's database image.
 const MAGIC: &[u8; 8] = b"testdata";
 
-/// What a member applied, and what else happened to it.
+/// A member's applied data and observed events.
 #[derive(Default)]
 pub struct State {
     /// Data of normal entries, in order.
@@ -64,12 +65,12 @@ pub struct State {
     pub files: Mutex<HashMap<u64, Vec<u8>>>,
     pub config: Mutex<ConfState>,
     pub removed: Mutex<HashSet<u64>>,
-    /// Another member said that this one was removed.
-    pub told_removed: AtomicBool,
+    /// Whether a peer reported that this member was removed.
+    pub removal_reported: AtomicBool,
     pub unreachable: Mutex<HashSet<u64>>,
     /// Results of sent snapshots.
     pub snapshots: Mutex<Vec<(u64, bool)>>,
-    /// Bytes that make the database longer.
+    /// Bytes of padding added to the database image.
     pub padding: AtomicU64,
 }
 
@@ -154,7 +155,7 @@ impl Sink for MemberSink {
     }
 
     fn removed(&self) {
-        self.state.told_removed.store(true, Ordering::SeqCst);
+        self.state.removal_reported.store(true, Ordering::SeqCst);
     }
 }
 
@@ -181,7 +182,7 @@ impl SnapshotFile for File {
     }
 }
 
-/// A log nobody will ever read.
+/// A log store that discards everything.
 struct NoLog;
 
 impl LogStore for NoLog {
@@ -207,19 +208,19 @@ impl Apply for ToApply {
     }
 }
 
-struct Nobody;
+struct NoListener;
 
-impl ReadSink for Nobody {
+impl ReadSink for NoListener {
     fn read_done(&self, _: ReadOutcome) {}
 }
 
-impl Events for Nobody {
+impl Events for NoListener {
     fn fatal(&self, error: &consensus::Error) {
         panic!("{error}");
     }
 }
 
-/// Answers like a member of a cluster that works.
+/// A peer API with canned responses.
 pub struct TestApi {
     pub members: Vec<cluster::Member>,
     pub cluster_version: &'static str,
@@ -289,7 +290,7 @@ impl PeerApi for TestApi {
         request: LeaseTimeToLiveRequest,
     ) -> BoxFuture<'_, Result<LeaseTimeToLiveResponse, LeaseError>> {
         let result = match request.id {
-            // A follower knows leases, too; that it may not answer for them comes second.
+            // A follower also knows the leases, so `NotFound` takes precedence over `NotPrimary`.
             0 | 2 => Err(LeaseError::NotFound),
             3 => Err(LeaseError::NotPrimary),
             id => Ok(LeaseTimeToLiveResponse {
@@ -312,35 +313,35 @@ impl PeerApi for TestApi {
     }
 }
 
-/// A member at work.
+/// A running test member.
 pub struct Member {
     pub id: u64,
     pub node: Node,
     pub transport: Transport,
     pub state: Arc<State>,
-    listening: Listening,
+    listening: ListenerHandle,
     runtime: Arc<PeerRuntime>,
     apply: Option<JoinHandle<()>>,
 }
 
-/// Who founds a cluster: ids, URLs and what the log says of them.
-pub struct Founder {
+/// An initial member: its ID, URL and bootstrap record.
+pub struct InitialMember {
     pub id: u64,
     pub url: String,
     pub json: Bytes,
 }
 
 impl Member {
-    /// Starts a founder of a new cluster on a listener that others know already.
+    /// Starts an initial member of a new cluster on a listener whose URL the others already know.
     pub fn start(
         listener: TcpListener,
         cluster: u64,
         config: consensus::Config,
-        founders: &[Founder],
+        initial_members: &[InitialMember],
         api: Arc<dyn PeerApi>,
     ) -> Self {
         let id = config.id;
-        let own = founders.iter().find(|founder| founder.id == id).unwrap();
+        let own = initial_members.iter().find(|initial| initial.id == id).unwrap();
         let runtime = Arc::new(PeerRuntime::start(1).unwrap());
         let transport = Transport::new(
             &runtime,
@@ -358,18 +359,18 @@ impl Member {
             log: Box::new(NoLog),
             transport: Box::new(transport.clone()),
             apply: Box::new(ToApply(to_apply)),
-            reads: Box::new(Nobody),
-            events: Arc::new(Nobody),
+            reads: Box::new(NoListener),
+            events: Arc::new(NoListener),
         };
-        let list: Vec<(u64, Bytes)> = founders
+        let list: Vec<(u64, Bytes)> = initial_members
             .iter()
-            .map(|founder| (founder.id, founder.json.clone()))
+            .map(|initial| (initial.id, initial.json.clone()))
             .collect();
         let node = Node::start(config, Start::bootstrap(&list), wiring).unwrap();
         assert!(sink.node.set(node.clone()).is_ok());
         transport.connect(sink);
-        for founder in founders {
-            transport.add_peer(founder.id, std::slice::from_ref(&founder.url));
+        for initial in initial_members {
+            transport.add_peer(initial.id, std::slice::from_ref(&initial.url));
         }
         let server = transport.server(api);
         let listening = transport
@@ -400,7 +401,7 @@ impl Member {
 
     pub fn propose(&self, number: u64) {
         let data = Bytes::copy_from_slice(&number.to_be_bytes());
-        // A member that stops takes nothing.
+        // A stopping member rejects proposals.
         let _ = self.node.propose(vec![Proposal { id: number, data }]);
     }
 
@@ -498,13 +499,13 @@ impl Applier {
     }
 }
 
-/// Members 1 to `count`, all founders, on ports of this process.
+/// Starts a new cluster of members 1 to `count` in this process.
 pub fn start_cluster(count: u64, configure: impl Fn(&mut consensus::Config)) -> Vec<Member> {
     let ports: Vec<(TcpListener, String)> = (0..count).map(|_| listener()).collect();
-    let founders: Vec<Founder> = ports
+    let initial_members: Vec<InitialMember> = ports
         .iter()
         .zip(1..)
-        .map(|((_, url), id)| Founder {
+        .map(|((_, url), id)| InitialMember {
             id,
             url: url.clone(),
             json: Bytes::from_static(b"{}"),
@@ -524,15 +525,15 @@ pub fn start_cluster(count: u64, configure: impl Fn(&mut consensus::Config)) -> 
                 ..consensus::Config::new(id)
             };
             configure(&mut config);
-            Member::start(listener, CLUSTER, config, &founders, Arc::clone(&api))
+            Member::start(listener, CLUSTER, config, &initial_members, Arc::clone(&api))
         })
         .collect()
 }
 
-/// The member all agree on.
+/// Waits until all members agree on a leader, and returns its ID.
 pub fn wait_leader(members: &[&Member]) -> u64 {
     let mut leader = 0;
-    until("a leader is known to all", || {
+    wait_until("a leader is known to all", || {
         leader = members[0].node.status().leader;
         leader != 0
             && members

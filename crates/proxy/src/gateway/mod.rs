@@ -9,7 +9,7 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::time::Duration;
 
 use cli::{Call, Command, Failure, Flag, exit};
-use discovery::Service;
+use discovery::SrvRecord;
 use net::Listener;
 
 use crate::members::{self, Domain};
@@ -76,13 +76,13 @@ fn start(call: &mut Call) -> Result<(), Failure> {
         .build()?;
     let found = runtime.block_on(members::discover(&domain));
     drop(runtime);
-    let mut services: Vec<Service> = match found {
+    let mut services: Vec<SrvRecord> = match found {
         Ok(found) => found.into_iter().map(|found| found.service).collect(),
         Err(error) => return Err(crate::fatal(call, &error)),
     };
     if services.is_empty() {
         let given = call.flags.get(&ENDPOINTS);
-        let parsed: Result<Vec<Service>, String> =
+        let parsed: Result<Vec<SrvRecord>, String> =
             given.iter().map(|endpoint| parse_endpoint(endpoint)).collect();
         services = parsed.or_else(|error| fail_on_stdout(call, &error))?;
     }
@@ -118,11 +118,11 @@ fn fail_on_stdout<T>(call: &mut Call, text: &str) -> Result<T, Failure> {
     Err(Failure::silent(exit::ERROR))
 }
 
-fn parse_endpoint(endpoint: &str) -> Result<Service, String> {
+fn parse_endpoint(endpoint: &str) -> Result<SrvRecord, String> {
     let address = members::host_port(endpoint);
     let parse_error = || format!("error parsing endpoint {}", gotext::quote(&address));
     let (host, port) = gotext::split_host_port(&address).ok_or_else(parse_error)?;
-    Ok(Service {
+    Ok(SrvRecord {
         priority: 0,
         weight: 0,
         target: host.to_owned(),
@@ -131,11 +131,11 @@ fn parse_endpoint(endpoint: &str) -> Result<Service, String> {
 }
 
 /// Rejects a listen address that is also a member's address, which would cause a forwarding loop.
-fn check_no_loop(listen: &str, services: &[Service]) -> Result<(), String> {
+fn check_no_loop(listen: &str, services: &[SrvRecord]) -> Result<(), String> {
     let (host, port) = gotext::split_host_port(listen)
         .ok_or_else(|| format!("failed to validate listen address: {listen}"))?;
     let own = lookup(host).ok_or_else(|| format!("failed to resolve listen host: {host}"))?;
-    for Service {
+    for SrvRecord {
         target,
         port: theirs,
         ..

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use discovery::Service;
+use discovery::SrvRecord;
 
 /// A member and its reachability.
 #[derive(Debug)]
@@ -15,7 +15,7 @@ pub(super) struct Remote {
 }
 
 impl Remote {
-    pub fn new(service: &Service) -> Self {
+    pub fn new(service: &SrvRecord) -> Self {
         Self {
             address: gotext::join_host_port(&service.target, &service.port.to_string()),
             priority: service.priority,
@@ -88,7 +88,7 @@ mod tests {
 
     fn picker(records: &[(u16, u16)]) -> Picker {
         let remote = |(at, &(priority, weight)): (usize, &(u16, u16))| {
-            Remote::new(&Service {
+            Remote::new(&SrvRecord {
                 priority,
                 weight,
                 target: format!("m{at}"),

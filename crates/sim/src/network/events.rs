@@ -94,7 +94,7 @@ impl Network {
             for kind in StreamKind::ALL {
                 let mine = &self.links[member * MAX_MEMBERS + other];
                 if let Some(outbox) = mine.streams.stuck(kind, STALL_TIMEOUT, instant)
-                    && mine.streams.lose(kind, &outbox)
+                    && mine.streams.close_failed(kind, &outbox)
                 {
                     self.break_stream(now, (member, other), kind, false);
                     self.report_unreachable(now, member, other);
@@ -262,7 +262,7 @@ impl Network {
             return;
         };
         let outbox = std::sync::Arc::clone(&connection.outbox);
-        if link.streams.lose(kind, &outbox) {
+        if link.streams.close_failed(kind, &outbox) {
             self.report_unreachable(now, from, to);
         }
     }

@@ -186,16 +186,16 @@ impl Network {
         let instant = self.instant(now);
         let link = &mut self.links[from * MAX_MEMBERS + to];
         match link.streams.send(message.clone(), || instant) {
-            Sent::Waits(kind) => {
+            Sent::Queued(kind) => {
                 if let Some(connection) = &mut link.connections[kind as usize] {
                     connection.accepted.push_back(message);
                 }
                 self.schedule_write(now, (from, to), kind);
             }
             Sent::Full(..) => self.report_unreachable(now, from, to),
-            Sent::Alone(message) => match link.posts.push(message) {
-                Posted::Waits | Posted::Closed => {}
-                Posted::Starts => {
+            Sent::NoStream(message) => match link.posts.push(message) {
+                Posted::Queued | Posted::Closed => {}
+                Posted::NeedsWorker => {
                     let incarnation = link.incarnation;
                     self.schedule(now + 20, TransportEvent::Post { from, to, incarnation });
                 }

@@ -95,7 +95,7 @@ impl Peers {
 
 /// Adapts a call whose response can itself be an error.
 fn forwarded<'a, T: 'a, E: 'a>(call: PeerFuture<'a, Result<T, E>>) -> PeerFuture<'a, T, ForwardError<E>> {
-    Box::pin(async move { call.await?.map_err(ForwardError::Answer) })
+    Box::pin(async move { call.await?.map_err(ForwardError::Remote) })
 }
 
 fn first(urls: &[String]) -> Option<&str> {
@@ -223,7 +223,7 @@ impl Network for Peers {
         let (id, reason) = (self.id, reason.to_owned());
         self.call(first(urls), timeout, async move |api, is_etcd| {
             if !is_etcd {
-                api.given_up(id, reason);
+                api.on_corruption_notice(id, reason);
             }
         })
     }

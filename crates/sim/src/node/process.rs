@@ -84,7 +84,7 @@ impl Process {
     /// joining threads.
     pub(crate) fn stop(&mut self) -> Result<(), backend::Error> {
         self.member.stop();
-        self.raft.turn();
+        self.raft.run_iteration();
         self.raft.write();
         while self.apply.waiting() > 0 {
             self.apply.step();
