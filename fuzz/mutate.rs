@@ -22,7 +22,7 @@ pub fn play(target: &str, rounds: usize, body: fn(&[u8])) {
     for seed in &seeds {
         run(seed, body);
     }
-    let mut numbers = Numbers(0x9e37_79b9_7f4a_7c15);
+    let mut numbers = Lcg(0x9e37_79b9_7f4a_7c15);
     for _ in 0..rounds {
         let mut input = seeds[numbers.below(seeds.len())].clone();
         for _ in 0..=numbers.below(4) {
@@ -41,7 +41,7 @@ fn run(input: &[u8], body: fn(&[u8])) {
     }
 }
 
-fn change(input: &mut Vec<u8>, seeds: &[Vec<u8>], numbers: &mut Numbers) {
+fn change(input: &mut Vec<u8>, seeds: &[Vec<u8>], numbers: &mut Lcg) {
     let at = numbers.below(input.len() + 1);
     let end = (at + numbers.below(16)).min(input.len());
     match numbers.below(6) {
@@ -63,9 +63,9 @@ fn change(input: &mut Vec<u8>, seeds: &[Vec<u8>], numbers: &mut Numbers) {
 }
 
 /// A xorshift pseudo-random number generator.
-struct Numbers(u64);
+struct Lcg(u64);
 
-impl Numbers {
+impl Lcg {
     /// Returns the next number below `limit`.
     fn below(&mut self, limit: usize) -> usize {
         self.0 ^= self.0 << 13;

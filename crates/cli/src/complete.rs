@@ -1,16 +1,16 @@
-//! What shells ask while somebody types: `__complete WORDS… PART`.
+//! Dynamic shell completion: cobra's `__complete WORDS… PARTIAL` protocol.
 
 use std::io::{self, Write};
 
 use crate::flag::{Hint, Spec};
 use crate::help::row_help;
-use crate::parse::{Misuse, command_word, specs};
+use crate::parse::{UsageError, command_word, specs};
 use crate::{Command, Output, Program, text};
 
-/// What a shell may do besides.
+/// Tells the shell what to offer in addition to the candidates.
 #[derive(Clone, Copy)]
 enum Directive {
-    /// Offer files when nothing fits.
+    /// Offer files if no candidate matches.
     Default = 0,
     NoFiles = 4,
     Directories = 16,
@@ -26,29 +26,30 @@ impl Directive {
     }
 }
 
-/// Candidates with what they mean.
+/// Completion candidates with their descriptions.
 type Candidates = Vec<(String, String)>;
 
 impl Program {
-    /// The words to complete if the command is `__complete` or `__completeNoDesc`, and whether to say what they mean.
-    pub(crate) fn asked_to_complete(&self, args: &[Vec<u8>]) -> Option<(Vec<Vec<u8>>, bool)> {
+    /// If the command is `__complete` or `__completeNoDesc`, returns the words to complete and
+    /// whether to include descriptions.
+    pub(crate) fn completion_request(&self, args: &[Vec<u8>]) -> Option<(Vec<Vec<u8>>, bool)> {
         let at = command_word(args, &specs(&[&self.root]))?;
-        let describes = match args[at].as_slice() {
+        let with_descriptions = match args[at].as_slice() {
             b"__complete" => true,
             b"__completeNoDesc" => false,
             _ => return None,
         };
         if at + 1 == args.len() {
-            return Some((Vec::new(), describes));
+            return Some((Vec::new(), with_descriptions));
         }
-        Some(([&args[..at], &args[at + 1..]].concat(), describes))
+        Some(([&args[..at], &args[at + 1..]].concat(), with_descriptions))
     }
 
-    /// Prints a candidate a line, then what else the shell may do.
+    /// Prints one candidate per line, followed by the directive.
     pub(crate) fn complete(
         &self,
         words: &[Vec<u8>],
-        describes: bool,
+        with_descriptions: bool,
         out: &mut Output,
         err: &mut Output,
     ) -> io::Result<()> {
@@ -59,10 +60,10 @@ impl Program {
                 (Vec::new(), Directive::Default)
             }
         };
-        for (candidate, about) in candidates {
-            let about = about.lines().next().unwrap_or_default();
-            if describes && !about.is_empty() {
-                writeln!(out, "{candidate}\t{about}")?;
+        for (candidate, description) in candidates {
+            let description = description.lines().next().unwrap_or_default();
+            if with_descriptions && !description.is_empty() {
+                writeln!(out, "{candidate}\t{description}")?;
             } else {
                 writeln!(out, "{candidate}")?;
             }
@@ -72,26 +73,26 @@ impl Program {
     }
 
     fn candidates(&self, words: &[Vec<u8>]) -> Result<(Candidates, Directive), String> {
-        let Some((part, before)) = words.split_last() else {
+        let Some((partial, before)) = words.split_last() else {
             return Ok((Vec::new(), Directive::Default));
         };
-        let part = text(part);
+        let partial = text(partial);
         let (path, rest) = self.root.locate(before);
         let flags = specs(&path);
-        if let Some(flag) = flag_of_value(&flags, &part, before) {
+        if let Some(flag) = flag_of_value(&flags, &partial, before) {
             return Ok(values(&flag));
         }
         let parsed = self.root.parse(before);
         let words = positional(&flags, &rest);
         let (given, args) = match &parsed {
             Ok(parsed) => (Some(&parsed.flags), parsed.args.as_slice()),
-            // What is missing may still come.
-            Err(Misuse {
+            // The line may just be incomplete.
+            Err(UsageError {
                 unknown: None,
                 message,
                 ..
             }) if !message.starts_with("unknown") => (None, words.as_slice()),
-            Err(Misuse {
+            Err(UsageError {
                 unknown: None,
                 message,
                 ..
@@ -109,19 +110,19 @@ impl Program {
             }
         };
         let command = path[path.len() - 1];
-        if part.starts_with('-') {
+        if partial.starts_with('-') {
             let hidden = if self.layout.hides_program_flags {
                 self.root.shared.as_slice()
             } else {
                 &[]
             };
             let is_open = |spec: &&Spec| {
-                let is_list = matches!(spec.default, crate::Preset::List(_));
+                let is_list = matches!(spec.default, crate::DefaultValue::List(_));
                 let is_given = given.is_some_and(|flags| flags.is_set(spec.name));
                 !hidden.iter().any(|hidden| hidden.name == spec.name) && (is_list || !is_given)
             };
             let open: Vec<&Spec> = flags.iter().filter(is_open).collect();
-            return Ok((flag_names(&open, &part, command.name()), Directive::NoFiles));
+            return Ok((flag_names(&open, &partial, command.name()), Directive::NoFiles));
         }
         let is_help = path.len() == 2 && command.name() == "help";
         let parent = if is_help {
@@ -130,18 +131,18 @@ impl Program {
             command
         };
         let names: Candidates = if args.is_empty() || is_help {
-            named(parent, &part)
+            matching_commands(parent, &partial)
         } else {
             Vec::new()
         };
         let words = command
-            .words
+            .valid_args
             .iter()
-            .filter(|word| word.starts_with(&part) && args.is_empty());
+            .filter(|word| word.starts_with(&partial) && args.is_empty());
         let words: Candidates = words
             .map(|word| ((*word).to_owned(), String::new()))
             .collect();
-        let closed = !parent.commands.is_empty() || !command.words.is_empty();
+        let closed = !parent.commands.is_empty() || !command.valid_args.is_empty();
         let directive = if closed {
             Directive::NoFiles
         } else {
@@ -151,15 +152,15 @@ impl Program {
     }
 }
 
-fn named(parent: &Command, part: &str) -> Candidates {
+fn matching_commands(parent: &Command, partial: &str) -> Candidates {
     let commands = parent.sorted().into_iter();
-    let fitting = commands.filter(|command| command.name().starts_with(part));
-    fitting
+    let matching = commands.filter(|command| command.name().starts_with(partial));
+    matching
         .map(|command| (command.name().to_owned(), command.short.to_owned()))
         .collect()
 }
 
-/// The words that are neither flags nor their values.
+/// Returns the words that are neither flags nor flag values.
 fn positional(flags: &[Spec], words: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let is_plain = |at: usize, word: &[u8]| {
         let is_flag = word.len() > 1 && word.starts_with(b"-");
@@ -172,14 +173,14 @@ fn positional(flags: &[Spec], words: &[Vec<u8>]) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// The flag whose value is being typed.
-fn flag_of_value(flags: &[Spec], part: &str, before: &[Vec<u8>]) -> Option<Spec> {
+/// Returns the flag whose value is being completed, if any.
+fn flag_of_value(flags: &[Spec], partial: &str, before: &[Vec<u8>]) -> Option<Spec> {
     if before.iter().any(|word| word == b"--") {
         return None;
     }
-    let (word, glued) = match part.split_once('=') {
-        Some((flag, _)) if part.starts_with('-') => (flag.to_owned(), true),
-        _ if part.starts_with('-') => return None,
+    let (word, is_inline) = match partial.split_once('=') {
+        Some((flag, _)) if partial.starts_with('-') => (flag.to_owned(), true),
+        _ if partial.starts_with('-') => return None,
         _ => (text(before.last()?), false),
     };
     let flag = flags.iter().find(|spec| match word.strip_prefix("--") {
@@ -191,7 +192,7 @@ fn flag_of_value(flags: &[Spec], part: &str, before: &[Vec<u8>]) -> Option<Spec>
                 .is_some_and(|last| spec.short == Some(last))
         }),
     });
-    flag.filter(|flag| glued || !flag.is_switch()).copied()
+    flag.filter(|flag| is_inline || !flag.is_switch()).copied()
 }
 
 fn values(flag: &Spec) -> (Candidates, Directive) {
@@ -205,18 +206,18 @@ fn values(flag: &Spec) -> (Candidates, Directive) {
     }
 }
 
-fn flag_names(flags: &[&Spec], part: &str, command: &str) -> Candidates {
+fn flag_names(flags: &[&Spec], partial: &str, command: &str) -> Candidates {
     let mut flags = flags.to_vec();
     flags.sort_by_key(|spec| spec.name);
     let names = flags.iter().flat_map(|spec| {
-        let about = row_help(spec, command);
+        let description = row_help(spec, command);
         let letter = spec
             .short
-            .map(|letter| (format!("-{letter}"), about.clone()));
-        [Some((format!("--{}", spec.name), about)), letter]
+            .map(|letter| (format!("-{letter}"), description.clone()));
+        [Some((format!("--{}", spec.name), description)), letter]
     });
     names
         .flatten()
-        .filter(|(name, _)| name.starts_with(part))
+        .filter(|(name, _)| name.starts_with(partial))
         .collect()
 }

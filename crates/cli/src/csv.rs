@@ -1,6 +1,6 @@
-//! One record of comma-separated values, quoted as spreadsheets do.
+//! CSV encoding of list flags, compatible with Go's `encoding/csv`.
 
-/// Fields as one line.
+/// Encodes fields as one CSV line.
 pub(crate) fn line(fields: &[String]) -> String {
     let field = |field: &String| {
         if field.starts_with(' ') || field.contains([',', '"', '\r', '\n']) {
@@ -12,7 +12,7 @@ pub(crate) fn line(fields: &[String]) -> String {
     fields.iter().map(field).collect::<Vec<_>>().join(",")
 }
 
-/// The items of a list flag, separated by commas or line breaks, without surrounding whitespace.
+/// Parses the items of a list flag, separated by commas or line breaks, and trims their whitespace.
 /// Empty items, as after a trailing comma, are dropped unless the list has no others.
 pub(crate) fn list(text: &str) -> Result<Vec<String>, String> {
     let mut items = Vec::new();
@@ -49,17 +49,17 @@ fn plain<'a>(text: &str, rest: &'a str) -> Result<(String, &'a str), String> {
     let end = rest.find([',', '\n']).unwrap_or(rest.len());
     let (field, after) = rest.split_at(end);
     match field.find('"') {
-        Some(at) => Err(fault(text, &rest[at..], "bare \" in non-quoted-field")),
+        Some(at) => Err(parse_error(text, &rest[at..], "bare \" in non-quoted-field")),
         None => Ok((field.trim_end_matches('\r').to_owned(), after)),
     }
 }
 
 fn quoted<'a>(text: &str, mut rest: &'a str) -> Result<(String, &'a str), String> {
-    const FAULT: &str = "extraneous or missing \" in quoted-field";
+    const QUOTE_ERROR: &str = "extraneous or missing \" in quoted-field";
     let mut field = String::new();
     loop {
         let Some(at) = rest.find('"') else {
-            return Err(fault(text, "", FAULT));
+            return Err(parse_error(text, "", QUOTE_ERROR));
         };
         field.push_str(&rest[..at]);
         let after = &rest[at + 1..];
@@ -69,17 +69,17 @@ fn quoted<'a>(text: &str, mut rest: &'a str) -> Result<(String, &'a str), String
                 rest = &after[1..];
             }
             None | Some(b',' | b'\n') => return Ok((field, after)),
-            Some(_) => return Err(fault(text, &rest[at..], FAULT)),
+            Some(_) => return Err(parse_error(text, &rest[at..], QUOTE_ERROR)),
         }
     }
 }
 
-/// `rest` begins with what is wrong.
-fn fault(text: &str, rest: &str, what: &str) -> String {
+/// Formats a parse error at the position in `text` where `rest` starts.
+fn parse_error(text: &str, rest: &str, message: &str) -> String {
     let before = &text[..text.len() - rest.len()];
     let line = before.matches('\n').count() + 1;
     let column = before.len() - before.rfind('\n').map_or(0, |at| at + 1) + 1;
-    format!("parse error on line {line}, column {column}: {what}")
+    format!("parse error on line {line}, column {column}: {message}")
 }
 
 #[cfg(test)]
@@ -87,7 +87,7 @@ mod tests {
     use super::{line, list, record};
 
     #[test]
-    fn a_line_is_read_as_it_was_written() {
+    fn line_round_trips() {
         let fields = ["a", " b", "c,d", "e\"f", ""].map(str::to_owned);
         let text = line(&fields);
         assert_eq!(text, "a,\" b\",\"c,d\",\"e\"\"f\",");

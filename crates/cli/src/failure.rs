@@ -1,39 +1,39 @@
-//! How a command fails: its message and exit code.
+//! Command errors and exit codes.
 
 use std::fmt::Display;
 use std::io;
 
 use gotext::os_error;
 
-/// The codes that the programs exit with.
+/// Exit codes, as in etcd's tools.
 pub mod exit {
-    /// The work failed.
+    /// General error.
     pub const ERROR: u8 = 1;
-    /// No client could be made, or no connection.
+    /// Client setup or connection failed.
     pub const BAD_CONNECTION: u8 = 2;
-    /// What was read from standard input makes no sense.
+    /// Invalid input on standard input.
     pub const INVALID_INPUT: u8 = 3;
-    /// A flag has a value that the command does not know.
+    /// Unsupported flag value.
     pub const BAD_FEATURE: u8 = 4;
-    /// Something that goes on for long was broken off.
+    /// A long-running operation was interrupted.
     pub const INTERRUPTED: u8 = 5;
-    /// Wrong arguments.
+    /// Invalid arguments.
     pub const BAD_ARGUMENTS: u8 = 128;
 }
 
-/// Why a command ends without success: what it says, and its exit code.
+/// A command's error: its message and exit code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// The exit code.
     pub code: u8,
-    /// Follows `Error: ` on standard error; nothing is printed when it is missing.
+    /// Printed after `Error: ` on standard error; `None` prints nothing.
     pub message: Option<String>,
-    /// The usage of the command follows.
+    /// Whether the command's usage is printed after the message.
     pub with_usage: bool,
 }
 
 impl Failure {
-    /// Ends with a code of [`exit`] and a message.
+    /// Creates a failure with a code from [`exit`] and a message.
     pub fn new(code: u8, message: impl Display) -> Self {
         Self {
             code,
@@ -42,17 +42,17 @@ impl Failure {
         }
     }
 
-    /// The work failed ([`exit::ERROR`]).
+    /// Creates a general failure ([`exit::ERROR`]).
     pub fn error(message: impl Display) -> Self {
         Self::new(exit::ERROR, message)
     }
 
-    /// Wrong arguments ([`exit::BAD_ARGUMENTS`]).
+    /// Creates a failure for invalid arguments ([`exit::BAD_ARGUMENTS`]).
     pub fn arguments(message: impl Display) -> Self {
         Self::new(exit::BAD_ARGUMENTS, message)
     }
 
-    /// Ends with a code alone: everything has been said.
+    /// Creates a failure without a message, for a command that has already printed its error.
     pub fn silent(code: u8) -> Self {
         Self {
             code,
@@ -61,7 +61,7 @@ impl Failure {
         }
     }
 
-    /// As if the parser had found it: the usage follows, the code is [`exit::ERROR`].
+    /// Creates a failure that is reported like a parser error: with the usage, and [`exit::ERROR`].
     pub fn usage(message: impl Display) -> Self {
         Self {
             with_usage: true,
@@ -70,7 +70,7 @@ impl Failure {
     }
 }
 
-/// Output that cannot be written.
+/// Converts an I/O error, typically from writing the output.
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         Self::error(os_error(&error))

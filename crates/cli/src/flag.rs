@@ -1,4 +1,4 @@
-//! The definition of a flag.
+//! Flag definitions.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -8,61 +8,61 @@ use gotext::{GoDuration, quote};
 
 use crate::Value;
 
-/// One flag, defined once: its name, type, default and help. The type parameter is what [`crate::Flags::get`] gives.
+/// A flag's name, type, default and help. `T` is the type that [`crate::Flags::get`] returns.
 ///
 /// ```
 /// use cli::Flag;
 ///
-/// const LIMIT: Flag<i64> = Flag::int("limit", 0, "How many keys at most");
+/// const LIMIT: Flag<i64> = Flag::int("limit", 0, "Maximum number of keys");
 /// const LEASE: Flag<String> = Flag::text("lease", "0", "Lease (hexadecimal) that the key belongs to");
 /// const ORDER: Flag<String> = Flag::text("order", "", "ASCEND or DESCEND").values(&["ASCEND", "DESCEND"]);
 /// ```
 #[derive(Clone, Copy, Debug)]
 pub struct Flag<T> {
     pub(crate) spec: Spec,
-    of: PhantomData<fn() -> T>,
+    value_type: PhantomData<fn() -> T>,
 }
 
-/// What is known about a flag of any type.
+/// The type-erased definition of a flag.
 #[derive(Clone, Copy, Debug)]
 pub struct Spec {
-    /// Without dashes.
+    /// The long name, without dashes.
     pub name: &'static str,
-    /// The letter that may stand for it behind one dash.
+    /// The single-letter shorthand.
     pub short: Option<char>,
-    /// The value without the flag; says the type, too.
-    pub default: Preset,
-    /// One sentence. A part in back-quotes names the value.
+    /// The default value, which also determines the type.
+    pub default: DefaultValue,
+    /// One-sentence help. A word in backticks becomes the value's placeholder.
     pub help: &'static str,
-    /// What shells offer as its value.
+    /// What shell completion offers for the value.
     pub hint: Hint,
-    /// The command does not run without it.
+    /// Whether the command fails without this flag.
     pub required: bool,
 }
 
-/// A default, written as constants can be.
+/// A flag's default value, in a form that can be a `const`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Preset {
-    /// A switch.
+pub enum DefaultValue {
+    /// A boolean.
     Bool(bool),
-    /// A signed number.
+    /// A signed integer.
     Int(i64),
-    /// An unsigned number.
+    /// An unsigned integer.
     Uint(u64),
-    /// An unsigned number of 32 bits.
+    /// An unsigned 32-bit integer.
     Uint32(u32),
-    /// A text.
+    /// A string.
     Text(&'static str),
-    /// Texts separated by commas; every use of the flag adds some.
+    /// A comma-separated list of strings. Repeating the flag appends to it.
     List(&'static [&'static str]),
-    /// A span of time.
+    /// A duration.
     Duration(Duration),
 }
 
-/// What a shell can offer when it completes a value.
+/// What shell completion offers for a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hint {
-    /// Files, for want of anything better.
+    /// No hint; the shell offers files.
     Any,
     /// One of these words.
     Words(&'static [&'static str]),
@@ -71,7 +71,7 @@ pub enum Hint {
 }
 
 impl<T> Flag<T> {
-    const fn new(name: &'static str, default: Preset, help: &'static str) -> Self {
+    const fn new(name: &'static str, default: DefaultValue, help: &'static str) -> Self {
         let spec = Spec {
             name,
             short: None,
@@ -82,112 +82,113 @@ impl<T> Flag<T> {
         };
         Self {
             spec,
-            of: PhantomData,
+            value_type: PhantomData,
         }
     }
 
-    /// The flag with a letter for it.
+    /// Sets the single-letter shorthand.
     pub const fn short(mut self, letter: char) -> Self {
         self.spec.short = Some(letter);
         self
     }
 
-    /// The flag with words that shells offer. Other values stay possible; the command refuses them.
+    /// Sets the values that shell completion offers. The parser accepts others too, so the command
+    /// must validate them.
     pub const fn values(mut self, words: &'static [&'static str]) -> Self {
         self.spec.hint = Hint::Words(words);
         self
     }
 
-    /// The flag whose value is a directory.
+    /// Makes shell completion offer directories.
     pub const fn directory(mut self) -> Self {
         self.spec.hint = Hint::Directory;
         self
     }
 
-    /// The flag, without which the command is refused.
+    /// Makes the flag required.
     pub const fn required(mut self) -> Self {
         self.spec.required = true;
         self
     }
 
-    /// What is known about it.
+    /// Returns the type-erased definition.
     pub const fn spec(&self) -> &Spec {
         &self.spec
     }
 }
 
 impl Flag<bool> {
-    /// A switch that is off until it is named.
+    /// Defines a boolean flag that defaults to false.
     pub const fn switch(name: &'static str, help: &'static str) -> Self {
         Self::boolean(name, false, help)
     }
 
-    /// A switch with any default; `--name=false` turns it off.
+    /// Defines a boolean flag with a default. `--name=false` turns it off.
     pub const fn boolean(name: &'static str, default: bool, help: &'static str) -> Self {
-        Self::new(name, Preset::Bool(default), help)
+        Self::new(name, DefaultValue::Bool(default), help)
     }
 }
 
 impl Flag<i64> {
-    /// A signed number.
+    /// Defines a signed integer flag.
     pub const fn int(name: &'static str, default: i64, help: &'static str) -> Self {
-        Self::new(name, Preset::Int(default), help)
+        Self::new(name, DefaultValue::Int(default), help)
     }
 }
 
 impl Flag<u64> {
-    /// An unsigned number.
+    /// Defines an unsigned integer flag.
     pub const fn uint(name: &'static str, default: u64, help: &'static str) -> Self {
-        Self::new(name, Preset::Uint(default), help)
+        Self::new(name, DefaultValue::Uint(default), help)
     }
 }
 
 impl Flag<u32> {
-    /// An unsigned number of 32 bits.
+    /// Defines an unsigned 32-bit integer flag.
     pub const fn uint32(name: &'static str, default: u32, help: &'static str) -> Self {
-        Self::new(name, Preset::Uint32(default), help)
+        Self::new(name, DefaultValue::Uint32(default), help)
     }
 }
 
 impl Flag<String> {
-    /// A text. Bytes that are no text are replaced; see [`Flag::bytes`].
+    /// Defines a string flag. Invalid UTF-8 is replaced; see [`Flag::bytes`].
     pub const fn text(name: &'static str, default: &'static str, help: &'static str) -> Self {
-        Self::new(name, Preset::Text(default), help)
+        Self::new(name, DefaultValue::Text(default), help)
     }
 }
 
 impl Flag<Vec<u8>> {
-    /// A key or the like: a text to the user, any bytes to the program.
+    /// Defines a string flag whose value is kept as raw bytes, such as a key.
     pub const fn bytes(name: &'static str, default: &'static str, help: &'static str) -> Self {
-        Self::new(name, Preset::Text(default), help)
+        Self::new(name, DefaultValue::Text(default), help)
     }
 }
 
 impl Flag<Vec<String>> {
-    /// Texts separated by commas.
+    /// Defines a flag for a comma-separated list of strings.
     pub const fn list(
         name: &'static str,
         default: &'static [&'static str],
         help: &'static str,
     ) -> Self {
-        Self::new(name, Preset::List(default), help)
+        Self::new(name, DefaultValue::List(default), help)
     }
 }
 
 impl Flag<Duration> {
-    /// A span of time. What a user gives below zero is zero.
+    /// Defines a duration flag. Negative values are read as zero.
     pub const fn duration(name: &'static str, default: Duration, help: &'static str) -> Self {
-        Self::new(name, Preset::Duration(default), help)
+        Self::new(name, DefaultValue::Duration(default), help)
     }
 }
 
 impl Spec {
-    /// Whether `--name` may stand alone.
+    /// Whether the flag is boolean, and so needs no value.
     pub(crate) fn is_switch(&self) -> bool {
-        matches!(self.default, Preset::Bool(_))
+        matches!(self.default, DefaultValue::Bool(_))
     }
 
-    /// `-w, --write-out` or `--limit`.
+    /// Returns the flag's names for messages: `-w, --write-out` or `--limit`.
     pub(crate) fn spelling(&self) -> String {
         match self.short {
             Some(letter) => format!("-{letter}, --{}", self.name),
@@ -195,7 +196,8 @@ impl Spec {
         }
     }
 
-    /// The word for the value and the help: what stands in back-quotes, or the type.
+    /// Returns the value's placeholder (the word in backticks, or else the type) and the help
+    /// without backticks.
     pub(crate) fn placeholder(&self) -> (&'static str, String) {
         let mut parts = self.help.splitn(3, '`');
         if let (Some(before), Some(name), Some(after)) = (parts.next(), parts.next(), parts.next())
@@ -203,34 +205,34 @@ impl Spec {
             return (name, format!("{before}{name}{after}"));
         }
         let kind = match self.default {
-            Preset::Bool(_) => "",
-            Preset::Int(_) => "int",
-            Preset::Uint(_) => "uint",
-            Preset::Uint32(_) => "uint32",
-            Preset::Text(_) => "string",
-            Preset::List(_) => "strings",
-            Preset::Duration(_) => "duration",
+            DefaultValue::Bool(_) => "",
+            DefaultValue::Int(_) => "int",
+            DefaultValue::Uint(_) => "uint",
+            DefaultValue::Uint32(_) => "uint32",
+            DefaultValue::Text(_) => "string",
+            DefaultValue::List(_) => "strings",
+            DefaultValue::Duration(_) => "duration",
         };
         (kind, self.help.to_owned())
     }
 
     pub(crate) fn value(&self) -> Value {
         match self.default {
-            Preset::Bool(on) => Value::Bool(on),
-            Preset::Int(number) => Value::Int(number),
-            Preset::Uint(number) => Value::Uint(number),
-            Preset::Uint32(number) => Value::Uint(number.into()),
-            Preset::Text(text) => Value::Text(text.into()),
-            Preset::List(items) => Value::List(items.iter().map(|&item| item.to_owned()).collect()),
-            Preset::Duration(span) => {
-                Value::Duration(i64::try_from(span.as_nanos()).unwrap_or(i64::MAX))
+            DefaultValue::Bool(on) => Value::Bool(on),
+            DefaultValue::Int(number) => Value::Int(number),
+            DefaultValue::Uint(number) => Value::Uint(number),
+            DefaultValue::Uint32(number) => Value::Uint(number.into()),
+            DefaultValue::Text(text) => Value::Text(text.into()),
+            DefaultValue::List(items) => Value::List(items.iter().map(|&item| item.to_owned()).collect()),
+            DefaultValue::Duration(duration) => {
+                Value::Duration(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX))
             }
         }
     }
 }
 
-/// As help shows a default; nothing when it is the empty value of its type.
-impl fmt::Display for Preset {
+/// Formats a default for the help. The zero value of a type prints nothing.
+impl fmt::Display for DefaultValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Bool(false)
@@ -246,7 +248,7 @@ impl fmt::Display for Preset {
             Self::Uint32(number) => write!(f, "{number}"),
             Self::Text(text) => f.write_str(&quote(text)),
             Self::List(items) => write!(f, "[{}]", items.join(",")),
-            Self::Duration(span) => GoDuration(*span).fmt(f),
+            Self::Duration(duration) => GoDuration(*duration).fmt(f),
         }
     }
 }

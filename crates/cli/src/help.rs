@@ -1,4 +1,4 @@
-//! Help texts.
+//! Help and usage output.
 
 use std::fmt::Write as _;
 
@@ -6,35 +6,35 @@ use crate::Command;
 use crate::flag::Spec;
 use crate::parse::HELP;
 
-/// What the help of all commands of a program has in common.
+/// Help settings that apply to all commands of a program.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Layout {
-    /// Headings under which the program lists its commands, in their order ([`Command::group`]).
+    /// The headings under which commands are listed, in order ([`Command::group`]).
     pub groups: &'static [&'static str],
-    /// Flags of the program itself stand in no help.
+    /// Omit the root command's flags from all help.
     pub hides_program_flags: bool,
-    /// Help begins with what the command does.
+    /// Start the help with the command's description.
     pub describes: bool,
-    /// Stands below every help.
+    /// Printed at the end of every help.
     pub footer: &'static str,
 }
 
 impl Layout {
-    /// What `--help` prints.
+    /// Returns the output of `--help`.
     pub(crate) fn help(&self, path: &[&Command]) -> String {
         let command = path[path.len() - 1];
-        let about = command.long.unwrap_or(command.short).trim_end();
+        let description = command.long.unwrap_or(command.short).trim_end();
         let mut out = String::new();
-        if self.describes && !about.is_empty() {
-            out = format!("{about}\n\n");
+        if self.describes && !description.is_empty() {
+            out = format!("{description}\n\n");
         }
         out.push_str(&self.usage(path, true));
         out.push_str(self.footer);
         out
     }
 
-    /// How a command is called, its commands and flags. The `--help` flag is there only once the command got as far as to
-    /// read its flags.
+    /// Returns a command's usage, subcommands and flags. `has_help` lists `--help`, which cobra
+    /// adds only once a command parses its flags.
     pub fn usage(&self, path: &[&Command], has_help: bool) -> String {
         let command = path[path.len() - 1];
         let name = names(path);
@@ -107,13 +107,14 @@ impl Layout {
     }
 }
 
-/// The names on the way to a command: `etcdctl member add`.
+/// Returns the full name of a command, such as `etcdctl member add`.
 pub(crate) fn names(path: &[&Command]) -> String {
     let names: Vec<&str> = path.iter().map(|command| command.name()).collect();
     names.join(" ")
 }
 
-/// A line for each flag, by name: letter, name, type, help, default. `command` is whom `--help` is about.
+/// Formats one line per flag, sorted by name: shorthand, name, type, help and default. `command` is
+/// the name used in the line for `--help`.
 pub fn flag_lines(specs: &[Spec], command: &str) -> String {
     let mut specs = specs.to_vec();
     specs.sort_by_key(|spec| spec.name);
@@ -127,7 +128,7 @@ pub fn flag_lines(specs: &[Spec], command: &str) -> String {
     })
 }
 
-/// What a flag does. `command` is whom `--help` is about.
+/// Returns a flag's help. `command` is the name used for `--help`.
 pub(crate) fn row_help(spec: &Spec, command: &str) -> String {
     if spec.name == HELP.spec.name {
         return format!("help for {command}");

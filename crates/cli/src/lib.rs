@@ -1,23 +1,24 @@
-//! What the command-line tools have in common: commands and their flags, help, completions, manual pages, output.
+//! Command-line framework for the tools: commands, flags, help, completions, man pages and output.
 //!
-//! A tool is a [`Program`]: a tree of [`Command`]s. Each flag is a constant ([`Flag`]) that says everything about it, and
-//! a command asks for its value by that constant, in its type. What the parser takes and says is what the tools of etcd
-//! take and say: names of commands may be shortened, flags stand anywhere before `--`, numbers and durations are Go's.
+//! A tool is a [`Program`]: a tree of [`Command`]s. Each flag is a constant ([`Flag`]) that holds
+//! its whole definition, and a handler reads the typed value through that constant. The parser's
+//! syntax and messages match etcd's tools: command names may be abbreviated, flags may appear
+//! anywhere before `--`, and numbers and durations use Go's syntax.
 //!
 //! ```
 //! use std::io::Write as _;
-//! use cli::{Call, Command, Failure, Flag, Layout, Output, Program};
+//! use cli::{Command, Failure, Flag, Invocation, Layout, Output, Program};
 //!
 //! const LOUD: Flag<bool> = Flag::switch("loud", "Shout").short('l');
 //!
-//! fn greet(call: &mut Call) -> Result<(), Failure> {
-//!     let name = call.texts().into_iter().next().ok_or_else(|| Failure::arguments("greet needs a name"))?;
+//! fn greet(call: &mut Invocation) -> Result<(), Failure> {
+//!     let name = call.string_args().into_iter().next().ok_or_else(|| Failure::arguments("greet needs a name"))?;
 //!     let name = if call.flags.get(&LOUD) { name.to_uppercase() } else { name };
 //!     writeln!(call.out, "Hello {name}")?;
 //!     Ok(())
 //! }
 //!
-//! let greet = Command::new("greet <name> [options]", "Greets somebody").flag(&LOUD).run(greet);
+//! let greet = Command::new("greet <name> [options]", "Prints a greeting").flag(&LOUD).run(greet);
 //! let program = Program::new(Command::new("polite", "Is polite").command(greet), Layout::default());
 //!
 //! let (out, err) = Output::memory();
@@ -28,9 +29,9 @@
 //! assert_eq!(err.written(), b"Error: greet needs a name\n");
 //! ```
 //!
-//! For what commands print there are [`Table`], [`human_size`] and `gotext::quote_bytes` (`%q`).
+//! [`Table`], [`human_size`] and `gotext::quote_bytes` (`%q`) help to format output.
 //!
-//! Architecture invariant: nothing here knows of etcd's data or of the network.
+//! Architecture invariant: this crate is independent of etcd's data and of the network.
 
 mod command;
 mod complete;
@@ -52,19 +53,19 @@ mod value;
 
 pub use command::Command;
 pub use failure::{Failure, exit};
-pub use flag::{Flag, Hint, Preset, Spec};
+pub use flag::{Flag, Hint, DefaultValue, Spec};
 pub use flags::Flags;
 pub use help::{Layout, flag_lines};
 pub use output::Output;
-pub use parse::{Misuse, Parsed};
-pub use program::{Call, Echo, Program};
+pub use parse::{UsageError, Parsed};
+pub use program::{Invocation, Echo, Program};
 pub use progress::{Progress, Step};
 pub use shells::{completion, completion_script};
 pub use size::human_size;
 pub use table::Table;
 pub use value::{FlagType, Value};
 
-/// Bytes of the command line as text; what is none is replaced.
+/// Converts command-line bytes to a string, replacing invalid UTF-8.
 pub fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

@@ -7,13 +7,14 @@ use crate::help::names;
 use crate::{Command, Program};
 
 impl Program {
-    /// The manual page, in roff: what the program does, the flags of all commands, and every command with its own.
+    /// Returns the man page in roff: the summary, the global flags, and every command with its
+    /// flags.
     pub fn manual(&self) -> String {
         let name = self.root.name();
-        let about = self.root.short.trim_end_matches('.');
+        let description = self.root.short.trim_end_matches('.');
         let mut out = format!(
             ".TH {name} 1\n.SH NAME\n{name} \\- {}\n.SH SYNOPSIS\n.B {name}\n[\\fIflags\\fR] \\fIcommand\\fR\n",
-            escaped(about)
+            escaped(description)
         );
         out.push_str(".SH OPTIONS\nAll commands take these.\n");
         push_flags(&mut out, &self.root.shared);
@@ -30,11 +31,11 @@ fn push_commands(out: &mut String, path: &[&Command]) {
             let above = names(&path[1..path.len() - 1]);
             let space = if above.is_empty() { "" } else { " " };
             let usage = escaped(&format!("{above}{space}{}", command.usage));
-            let about = escaped(command.long.unwrap_or(command.short));
+            let description = escaped(command.long.unwrap_or(command.short));
             // Writing to a string does not fail.
             let _ = writeln!(
                 out,
-                ".SS \"{}\"\n.nf\n{about}\n.fi",
+                ".SS \"{}\"\n.nf\n{description}\n.fi",
                 usage.replace('"', "\\(dq")
             );
         }
@@ -63,7 +64,7 @@ fn push_flags(out: &mut String, flags: &[Spec]) {
     }
 }
 
-/// Text that roff takes for text.
+/// Escapes text for roff.
 fn escaped(text: &str) -> String {
     let text = text.replace('\\', "\\e").replace('-', "\\-");
     let lines = text.lines().map(|line| match line.chars().next() {

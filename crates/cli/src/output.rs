@@ -6,17 +6,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use signal_hook::consts::SIGPIPE;
 use signal_hook::low_level::emulate_default_handler;
 
-/// Standard output or standard error of a command. Clones write to the same place.
+/// Standard output or standard error of a command. Clones share the destination.
 ///
-/// Standard output is collected and written when much of it is there, when something goes to standard error, and at the
-/// end. Call `flush` before waiting for something else to happen (an event, a signal, another program's output).
+/// Standard output is buffered. It is flushed when the buffer is full, before any write to standard
+/// error, and when the command finishes. Call `flush` before waiting for an event, a signal or
+/// another process's output.
 ///
-/// A reader that went away ends the program at once and without a word, as `SIGPIPE` does.
+/// A closed pipe terminates the process silently, as `SIGPIPE` does.
 #[derive(Clone)]
 pub struct Output {
     sink: Arc<Mutex<Sink>>,
-    /// Has to be written before anything here.
-    earlier: Option<Arc<Mutex<Sink>>>,
+    /// A sink that is flushed before each write to this one, to preserve ordering.
+    flush_first: Option<Arc<Mutex<Sink>>>,
 }
 
 struct Sink {
@@ -28,19 +29,19 @@ struct Sink {
 enum Target {
     Stdout,
     Stderr,
-    /// Remembers everything, for tests.
+    /// Captures the output, for tests.
     Memory(Vec<u8>),
 }
 
-const COLLECTED: usize = 64 << 10;
+const STDOUT_BUFFER_BYTES: usize = 64 << 10;
 
 impl Output {
-    /// Standard output and standard error of this process.
+    /// Returns the standard output and standard error of this process.
     pub fn standard() -> (Self, Self) {
         Self::pair(Target::Stdout, Target::Stderr)
     }
 
-    /// Two outputs that only remember, for [`Output::written`].
+    /// Returns two in-memory outputs, to be read with [`Output::written`].
     pub fn memory() -> (Self, Self) {
         Self::pair(Target::Memory(Vec::new()), Target::Memory(Vec::new()))
     }
@@ -54,19 +55,19 @@ impl Output {
                 limit,
             }))
         };
-        let out = sink(out, COLLECTED);
+        let out = sink(out, STDOUT_BUFFER_BYTES);
         let err = Self {
             sink: sink(err, 0),
-            earlier: Some(out.clone()),
+            flush_first: Some(out.clone()),
         };
         let out = Self {
             sink: out,
-            earlier: None,
+            flush_first: None,
         };
         (out, err)
     }
 
-    /// What was written to an output of [`Output::memory`] since the last call.
+    /// Returns what was written to an in-memory output since the last call.
     pub fn written(&self) -> Vec<u8> {
         let mut sink = lock(&self.sink);
         let mut all = match &mut sink.target {
@@ -90,8 +91,8 @@ impl Write for Output {
     }
 
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if let Some(earlier) = &self.earlier {
-            lock(earlier).flush()?;
+        if let Some(flush_first) = &self.flush_first {
+            lock(flush_first).flush()?;
         }
         let mut sink = lock(&self.sink);
         sink.pending.extend_from_slice(bytes);
@@ -101,7 +102,7 @@ impl Write for Output {
         Ok(())
     }
 
-    /// One write for one `writeln!`.
+    /// Formats first, so that each `writeln!` is a single write.
     fn write_fmt(&mut self, arguments: std::fmt::Arguments<'_>) -> io::Result<()> {
         match arguments.as_str() {
             Some(text) => self.write_all(text.as_bytes()),
@@ -128,7 +129,8 @@ impl Sink {
         };
         match written {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
-                // Ends the process. Signal 13 stays ignored until here: a lost connection must not kill anybody.
+                // Terminates the process. SIGPIPE is ignored until here, because a lost network
+                // connection must not be fatal.
                 emulate_default_handler(SIGPIPE).and(Err(error))
             }
             written => written,

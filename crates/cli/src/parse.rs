@@ -1,4 +1,4 @@
-//! Command lines by the rules of Go's `pflag`.
+//! Command-line parser that follows the rules of Go's `pflag`.
 
 use gotext::{quote, quote_bytes};
 
@@ -6,41 +6,41 @@ use crate::flag::{Flag, Spec};
 use crate::help::names;
 use crate::{Command, Flags, suggest, text};
 
-/// Every command has it.
+/// The `--help` flag, which every command has.
 pub(crate) const HELP: Flag<bool> = Flag::switch("help", "").short('h');
 
-/// A command line that was understood.
+/// A successfully parsed command line.
 pub struct Parsed<'a> {
-    /// The command and those above it, from the program down.
+    /// The commands from the root down to the selected one.
     pub path: Vec<&'a Command>,
-    /// The values of its flags.
+    /// The flag values.
     pub flags: Flags,
-    /// What is no flag.
+    /// The positional arguments.
     pub args: Vec<Vec<u8>>,
-    /// How many of the arguments stood before `--`.
+    /// The number of positional arguments before `--`, if it is present.
     pub dash: Option<usize>,
 }
 
-/// A command line that was not.
-pub struct Misuse<'a> {
-    /// The commands that were recognised.
+/// A command line that could not be parsed.
+pub struct UsageError<'a> {
+    /// The commands that were recognized.
     pub path: Vec<&'a Command>,
-    /// The parser's words.
+    /// The parser's error message.
     pub message: String,
-    /// No command has this name. Otherwise a flag is wrong.
+    /// The word that matches no command. `None` if the error is about flags or arguments.
     pub unknown: Option<String>,
 }
 
 impl Parsed<'_> {
-    /// Help was asked for.
+    /// Whether `--help` was given.
     pub fn wants_help(&self) -> bool {
         self.flags.get(&HELP)
     }
 }
 
 impl Command {
-    /// Takes a command line apart (without the program's name), as the commands below this one define it.
-    pub fn parse<'a>(&'a self, args: &[Vec<u8>]) -> Result<Parsed<'a>, Misuse<'a>> {
+    /// Parses a command line, without the program name, against this command tree.
+    pub fn parse<'a>(&'a self, args: &[Vec<u8>]) -> Result<Parsed<'a>, UsageError<'a>> {
         let (path, rest) = self.locate(args);
         if path.len() == 1
             && !self.commands.is_empty()
@@ -49,7 +49,7 @@ impl Command {
             let word = text(&rest[at]);
             let message = suggest::unknown(self, &word);
             let unknown = Some(word);
-            return Err(Misuse {
+            return Err(UsageError {
                 path,
                 message,
                 unknown,
@@ -70,7 +70,7 @@ impl Command {
                     dash,
                 })
             }
-            Err(message) => Err(Misuse {
+            Err(message) => Err(UsageError {
                 path,
                 message,
                 unknown: None,
@@ -78,7 +78,7 @@ impl Command {
         }
     }
 
-    /// The commands that the words name, and the arguments without those words.
+    /// Returns the path of the commands that `args` names, and the remaining arguments.
     pub(crate) fn locate(&self, args: &[Vec<u8>]) -> (Vec<&Command>, Vec<Vec<u8>>) {
         let mut path = vec![self];
         let mut rest = args.to_vec();
@@ -92,7 +92,7 @@ impl Command {
     }
 }
 
-/// All flags that the last command of a path has: its own, those shared from above, and help.
+/// Returns all flags of the last command in `path`: its own, the inherited ones and `--help`.
 pub(crate) fn specs(path: &[&Command]) -> Vec<Spec> {
     let own = path.last().into_iter().flat_map(|command| &command.flags);
     let shared = path.iter().flat_map(|command| &command.shared);
@@ -101,7 +101,8 @@ pub(crate) fn specs(path: &[&Command]) -> Vec<Spec> {
     specs
 }
 
-/// Where the first word is that is neither a flag nor the value of one. Flags that nobody knows are taken to have a value.
+/// Returns the index of the first word that is neither a flag nor a flag's value. Unknown flags are
+/// assumed to take a value.
 pub(crate) fn command_word(args: &[Vec<u8>], specs: &[Spec]) -> Option<usize> {
     let mut at = 0;
     while at < args.len() {
@@ -119,7 +120,7 @@ pub(crate) fn command_word(args: &[Vec<u8>], specs: &[Spec]) -> Option<usize> {
             }),
         };
         if has_value {
-            // The value is taken for one only when something follows it.
+            // No word remains after this flag's value.
             if args.len() - at <= 2 {
                 return None;
             }
@@ -150,14 +151,14 @@ impl Parser {
                     return Ok(());
                 }
                 [b'-', b'-', body @ ..] => self.long(arg, body, &mut args)?,
-                [b'-', letters @ ..] if !letters.is_empty() => self.letters(letters, &mut args)?,
+                [b'-', letters @ ..] if !letters.is_empty() => self.shorthands(letters, &mut args)?,
                 _ => self.args.push(arg.clone()),
             }
         }
         Ok(())
     }
 
-    /// `--name`, `--name=value` or `--name value`.
+    /// Parses `--name`, `--name=value` or `--name value`.
     fn long<'a>(
         &mut self,
         arg: &[u8],
@@ -180,58 +181,58 @@ impl Parser {
                 .next()
                 .ok_or_else(|| format!("flag needs an argument: --{name}"))?,
         };
-        self.take(&spec, value)
+        self.set_flag(&spec, value)
     }
 
-    /// `-hw json`, `-wjson`, `-w=json`.
-    fn letters<'a>(
+    /// Parses shorthands: `-hw json`, `-wjson`, `-w=json`.
+    fn shorthands<'a>(
         &mut self,
         mut letters: &[u8],
         rest: &mut impl Iterator<Item = &'a Vec<u8>>,
     ) -> Result<(), String> {
         while let Some((&first, after)) = letters.split_first() {
             let letter = char::from(first);
-            let place = || format!("{} in -{}", quote_letter(letter), text(letters));
+            let location = || format!("{} in -{}", quote_letter(letter), text(letters));
             let spec = self
                 .flags
                 .find(|spec| spec.short == Some(letter))
-                .ok_or_else(|| format!("unknown shorthand flag: {}", place()))?;
+                .ok_or_else(|| format!("unknown shorthand flag: {}", location()))?;
             let value = match after {
                 [b'=', value @ ..] if !value.is_empty() => value,
                 _ if spec.is_switch() => {
-                    self.take(&spec, b"true")?;
+                    self.set_flag(&spec, b"true")?;
                     letters = after;
                     continue;
                 }
                 [] => rest
                     .next()
-                    .ok_or_else(|| format!("flag needs an argument: {}", place()))?,
+                    .ok_or_else(|| format!("flag needs an argument: {}", location()))?,
                 value => value,
             };
-            return self.take(&spec, value);
+            return self.set_flag(&spec, value);
         }
         Ok(())
     }
 
-    fn take(&mut self, spec: &Spec, value: &[u8]) -> Result<(), String> {
+    fn set_flag(&mut self, spec: &Spec, value: &[u8]) -> Result<(), String> {
         self.flags.set(spec.name, value).map_err(|cause| {
             let (value, flag) = (quote_bytes(value), spec.spelling());
             format!("invalid argument {value} for \"{flag}\" flag: {cause}")
         })
     }
 
-    /// What the command demands of its arguments and flags.
+    /// Validates the positional arguments and the required flags.
     fn check(&self, path: &[&Command]) -> Result<(), String> {
         let command = path[path.len() - 1];
         if self.flags.get(&HELP) || command.handler.is_none() {
             return Ok(());
         }
         let given = self.args.len();
-        if let Some(wanted) = command.arity.filter(|&wanted| wanted != given) {
-            return Err(format!("accepts {wanted} arg(s), received {given}"));
+        if let Some(expected) = command.arity.filter(|&expected| expected != given) {
+            return Err(format!("accepts {expected} arg(s), received {given}"));
         }
-        let is_known = |arg: &&Vec<u8>| command.words.iter().any(|word| word.as_bytes() == **arg);
-        if !command.words.is_empty()
+        let is_known = |arg: &&Vec<u8>| command.valid_args.iter().any(|word| word.as_bytes() == **arg);
+        if !command.valid_args.is_empty()
             && let Some(other) = self.args.iter().find(|arg| !is_known(arg))
         {
             let (other, command) = (quote_bytes(other), quote(&names(path)));
@@ -245,7 +246,7 @@ impl Parser {
     }
 }
 
-/// As Go prints a character.
+/// Quotes a character as Go's `%q` does.
 fn quote_letter(letter: char) -> String {
     let quoted = quote(letter.encode_utf8(&mut [0; 4]));
     format!("'{}'", &quoted[1..quoted.len() - 1])

@@ -1,4 +1,4 @@
-//! A program: commands, and how it runs one.
+//! Program entry point: parses the command line, runs the command and reports errors.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -6,37 +6,37 @@ use std::os::unix::ffi::OsStringExt;
 
 use crate::failure::exit;
 use crate::help::names;
-use crate::parse::{Misuse, Parsed};
+use crate::parse::{UsageError, Parsed};
 use crate::{Command, Failure, Flags, Layout, Output, text};
 
-/// A program: its commands, and how it talks.
+/// A command tree with its help and error settings.
 pub struct Program {
-    /// The command that stands for the program, with everything below it. `help` comes by itself.
+    /// The root command. [`Program::new`] adds the `help` subcommand.
     pub root: Command,
-    /// How help looks.
+    /// The help settings.
     pub layout: Layout,
-    /// How a misused command line is told of once more, at the very end.
+    /// How a usage error is repeated after the usage.
     pub echo: Echo,
 }
 
-/// What follows the parser's message and the usage.
+/// What is printed after a usage error's message and the usage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Echo {
     /// Nothing.
     None,
     /// The message, after `Error: `.
     Error,
-    /// The message alone.
+    /// The message without a prefix.
     Message,
 }
 
-/// What a command works with.
-pub struct Call {
-    /// Its flags.
+/// The inputs and outputs of a command's handler.
+pub struct Invocation {
+    /// The flag values.
     pub flags: Flags,
-    /// What is no flag: keys, names, ids.
+    /// The positional arguments, such as keys, names and IDs.
     pub args: Vec<Vec<u8>>,
-    /// How many of the arguments stood before `--`.
+    /// The number of positional arguments before `--`, if it is present.
     pub dash: Option<usize>,
     /// Standard output.
     pub out: Output,
@@ -44,23 +44,24 @@ pub struct Call {
     pub err: Output,
 }
 
-impl Call {
-    /// The arguments as texts; what is no text is replaced.
-    pub fn texts(&self) -> Vec<String> {
+impl Invocation {
+    /// Returns the positional arguments as strings, replacing invalid UTF-8.
+    pub fn string_args(&self) -> Vec<String> {
         self.args.iter().map(|arg| text(arg)).collect()
     }
 }
 
 impl Program {
-    /// A program whose usage begins with its name.
+    /// Creates a program from its root command, and adds the `help` subcommand.
     pub fn new(root: Command, layout: Layout) -> Self {
         let help = Command::new("help [command]", "Help about any command")
-            .long("Shows the help of a command: name it as you would call it.");
+            .long("Shows the help for a command, given by its full path.");
         let help = match layout.groups.last() {
             Some(last) => help.group(last),
             None => help,
         };
-        // The program itself runs it, because it needs all the others.
+        // The handler is a stub: `Program` implements `help` itself, because it needs the whole
+        // tree.
         let root = root.command(help.run(|_| Ok(())));
         Self {
             root,
@@ -78,26 +79,26 @@ impl Program {
 
     /// Runs with these arguments (without the program's name) and returns the exit code.
     pub fn run(&self, args: &[Vec<u8>], mut out: Output, mut err: Output) -> u8 {
-        if let Some((words, describes)) = self.asked_to_complete(args) {
-            let ended = self.complete(&words, describes, &mut out, &mut err);
-            return u8::from(ended.and_then(|()| out.flush()).is_err());
+        if let Some((words, with_descriptions)) = self.completion_request(args) {
+            let result = self.complete(&words, with_descriptions, &mut out, &mut err);
+            return u8::from(result.and_then(|()| out.flush()).is_err());
         }
-        let ended = match self.root.parse(args) {
-            Ok(parsed) => self.call(parsed, out.clone(), &mut err),
-            Err(misuse) => self.refuse(&misuse, args, &mut err).map(|()| exit::ERROR),
+        let result = match self.root.parse(args) {
+            Ok(parsed) => self.dispatch(parsed, out.clone(), &mut err),
+            Err(usage_error) => self.report_usage_error(&usage_error, args, &mut err).map(|()| exit::ERROR),
         };
-        match ended.and_then(|code| out.flush().map(|()| code).map_err(Failure::from)) {
+        match result.and_then(|code| out.flush().map(|()| code).map_err(Failure::from)) {
             Ok(code) => code,
             Err(failure) => {
-                // Nobody is left to tell.
+                // A failure to write to standard error cannot be reported.
                 let _ = writeln!(err, "Error: {}", failure.message.unwrap_or_default());
                 failure.code
             }
         }
     }
 
-    /// Runs the command. An error is one of writing.
-    fn call(&self, parsed: Parsed<'_>, mut out: Output, err: &mut Output) -> Result<u8, Failure> {
+    /// Runs the command and returns its exit code. `Err` means that writing the output failed.
+    fn dispatch(&self, parsed: Parsed<'_>, mut out: Output, err: &mut Output) -> Result<u8, Failure> {
         let wants_help = parsed.wants_help();
         let Parsed {
             path,
@@ -107,7 +108,7 @@ impl Program {
         } = parsed;
         let command = path[path.len() - 1];
         if path.len() == 2 && command.name() == "help" && !wants_help {
-            self.help_about(&args, &mut out, err)?;
+            self.print_help_topic(&args, &mut out, err)?;
             return Ok(0);
         }
         let Some(handler) = command.handler.as_ref().filter(|_| !wants_help) else {
@@ -117,7 +118,7 @@ impl Program {
             }
             return Ok(0);
         };
-        let mut call = Call {
+        let mut call = Invocation {
             flags,
             args,
             dash,
@@ -129,7 +130,7 @@ impl Program {
         };
         if let Some(message) = &failure.message {
             if failure.with_usage {
-                self.explain(message, &path, err)?;
+                self.print_with_usage(message, &path, err)?;
             } else {
                 writeln!(err, "Error: {message}")?;
             }
@@ -137,41 +138,41 @@ impl Program {
         Ok(failure.code)
     }
 
-    fn help_about(
+    fn print_help_topic(
         &self,
         words: &[Vec<u8>],
         out: &mut Output,
         err: &mut Output,
     ) -> Result<(), Failure> {
         match self.root.parse(words) {
-            Err(Misuse {
+            Err(UsageError {
                 unknown: Some(_), ..
             }) => {
                 let words: Vec<String> = words.iter().map(|w| format!("`{}`", text(w))).collect();
                 let usage = self.layout.usage(&[&self.root], false);
                 write!(err, "Unknown help topic [{}]\n{usage}", words.join(" "))?;
             }
-            Ok(Parsed { path, .. }) | Err(Misuse { path, .. }) => {
+            Ok(Parsed { path, .. }) | Err(UsageError { path, .. }) => {
                 out.write_all(self.layout.help(&path).as_bytes())?;
             }
         }
         Ok(())
     }
 
-    fn refuse(
+    fn report_usage_error(
         &self,
-        misuse: &Misuse<'_>,
+        usage_error: &UsageError<'_>,
         args: &[Vec<u8>],
         err: &mut Output,
     ) -> Result<(), Failure> {
-        let Misuse {
+        let UsageError {
             path,
             message,
             unknown,
-        } = misuse;
+        } = usage_error;
         let Some(word) = unknown else {
-            self.explain(message, path, err)?;
-            // The flags of a command went with it.
+            self.print_with_usage(message, path, err)?;
+            // The unknown flag may belong to a retired subcommand.
             let command = path[path.len() - 1];
             if let Some(advice) = args.iter().find_map(|word| command.advice(&text(word))) {
                 writeln!(err, "{advice}")?;
@@ -190,8 +191,8 @@ impl Program {
         Ok(())
     }
 
-    /// A message with the usage below it.
-    fn explain(&self, message: &str, path: &[&Command], err: &mut Output) -> Result<(), Failure> {
+    /// Prints an error message followed by the usage.
+    fn print_with_usage(&self, message: &str, path: &[&Command], err: &mut Output) -> Result<(), Failure> {
         writeln!(err, "Error: {message}\n{}", self.layout.usage(path, true))?;
         self.echo(message, err)
     }

@@ -1,6 +1,6 @@
-//! How far long work is, as a bar or as log lines.
+//! Progress reporting for long operations, as a bar or as log lines.
 
-#![allow(clippy::disallowed_methods)] // The clock decides how often something is shown, nothing else.
+#![allow(clippy::disallowed_methods)] // The clock only limits how often progress is shown.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::sync::{Mutex, PoisonError};
@@ -8,45 +8,45 @@ use std::time::{Duration, Instant};
 
 use crate::Output;
 
-/// A bar is drawn at most this often.
-const FRAME: Duration = Duration::from_millis(100);
-/// Without a terminal a line is logged this often.
-const LINE: Duration = Duration::from_secs(5);
-/// Characters of the bar itself: the whole line fits into 80.
-const WIDTH: usize = 20;
+/// Minimum interval between redraws of the bar.
+const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval between log lines when standard error is not a terminal.
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
+/// Width of the bar in characters, chosen so that the whole line fits in 80 columns.
+const BAR_WIDTH: usize = 20;
 
 type Log = dyn Fn(&Step) + Send + Sync;
 
-/// How far long work is: a bar on standard error if that is a terminal, log lines otherwise. Short work shows nothing, and
-/// the bar goes away with this.
+/// A progress indicator: a bar if standard error is a terminal, and log lines otherwise. Short
+/// operations show nothing. Dropping it erases the bar.
 pub struct Progress {
     err: Output,
     log: Option<Box<Log>>,
-    begun: Instant,
+    started: Instant,
     state: Mutex<State>,
 }
 
-/// What has been done.
+/// The progress of one step.
 #[derive(Clone, Copy, Debug)]
 pub struct Step {
-    /// Of what.
+    /// Name of the step.
     pub what: &'static str,
-    /// So much.
+    /// Amount completed.
     pub done: u64,
-    /// Out of so much.
+    /// Total amount.
     pub total: u64,
-    /// How an amount reads.
+    /// Formats an amount.
     pub unit: fn(u64) -> String,
 }
 
 struct State {
     step: Step,
-    shown: Instant,
+    last_shown: Instant,
     is_drawn: bool,
 }
 
 impl Progress {
-    /// Of `what`, there is `total` to do. `log` writes a line where there is no terminal.
+    /// Starts the step `what`. `log` writes a log line if standard error is not a terminal.
     pub fn new(
         err: Output,
         what: &'static str,
@@ -59,7 +59,7 @@ impl Progress {
         Self {
             err,
             log: (!is_terminal).then(|| Box::new(log) as Box<Log>),
-            begun: now,
+            started: now,
             state: Mutex::new(State {
                 step: Step {
                     what,
@@ -67,27 +67,27 @@ impl Progress {
                     total,
                     unit,
                 },
-                shown: now,
+                last_shown: now,
                 is_drawn: false,
             }),
         }
     }
 
-    /// So much is done in all. Cheap: most calls show nothing.
+    /// Reports the total amount completed so far. Cheap, since most calls print nothing.
     pub fn reached(&self, done: u64) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.step.done = done.min(state.step.total);
-        let pause = if self.log.is_none() { FRAME } else { LINE };
-        if state.shown.elapsed() < pause {
+        let interval = if self.log.is_none() { REDRAW_INTERVAL } else { LOG_INTERVAL };
+        if state.last_shown.elapsed() < interval {
             return;
         }
-        state.shown = Instant::now();
+        state.last_shown = Instant::now();
         if let Some(log) = &self.log {
             return log(&state.step);
         }
         state.is_drawn = true;
-        let bar = state.step.bar(self.begun.elapsed());
-        // Nobody is left to tell.
+        let bar = state.step.bar(self.started.elapsed());
+        // A failure to write to standard error cannot be reported.
         let _ = write!(self.err.clone(), "\r{bar}\x1b[K");
     }
 }
@@ -96,7 +96,7 @@ impl Drop for Progress {
     fn drop(&mut self) {
         let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
         if state.is_drawn {
-            // Nobody is left to tell.
+            // A failure to write to standard error cannot be reported.
             let _ = self.err.write_all(b"\r\x1b[K");
         }
     }
@@ -109,14 +109,14 @@ impl std::fmt::Debug for Progress {
 }
 
 impl Step {
-    /// How much of a hundred is done.
+    /// Returns the completed percentage.
     pub fn percent(&self) -> u64 {
         (u128::from(self.done) * 100 / u128::from(self.total.max(1))) as u64
     }
 
-    fn bar(&self, took: Duration) -> String {
-        let full = (u128::from(self.done) * WIDTH as u128 / u128::from(self.total.max(1))) as usize;
-        let rate = self.done as f64 / took.as_secs_f64().max(0.001);
+    fn bar(&self, elapsed: Duration) -> String {
+        let full = (u128::from(self.done) * BAR_WIDTH as u128 / u128::from(self.total.max(1))) as usize;
+        let rate = self.done as f64 / elapsed.as_secs_f64().max(0.001);
         let left = ((self.total - self.done) as f64 / rate.max(1e-9)).ceil() as u64;
         let left = match left {
             0..100 => format!("{left}s"),
@@ -125,7 +125,7 @@ impl Step {
             _ => "?".to_owned(),
         };
         format!(
-            "{} [{:-<WIDTH$}] {:3}%  {} of {}  {left} left",
+            "{} [{:-<BAR_WIDTH$}] {:3}%  {} of {}  {left} left",
             self.what,
             "#".repeat(full),
             self.percent(),
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bar_says_how_much_is_done_and_left() {
+    fn bar_shows_progress_and_remaining_time() {
         let bar = |total, done, seconds| {
             let step = Step {
                 what: "copying",

@@ -1,35 +1,35 @@
-//! Completions for shells.
+//! Shell completion scripts.
 
 use std::io::Write as _;
 
-use crate::{Call, Command, Failure, text};
+use crate::{Invocation, Command, Failure, text};
 
-/// The command `completion`, which prints a script for a shell. The scripts ask the program itself what fits, so they
-/// never grow old.
+/// Builds the `completion` command, which prints a script for a shell. The scripts query the binary
+/// for candidates, so they never go out of date.
 pub fn completion(program: &'static str) -> Command {
     Command::new(
         "completion [bash|zsh|fish|powershell]",
         "Generate completion script",
     )
-    .long(HOW.replace("PROGRAM", program).leak())
+    .long(LONG_HELP.replace("PROGRAM", program).leak())
     .bare_usage()
     .exactly(1)
-    .words(&["bash", "zsh", "fish", "powershell"])
-    .run(move |call: &mut Call| -> Result<(), Failure> {
+    .valid_args(&["bash", "zsh", "fish", "powershell"])
+    .run(move |call: &mut Invocation| -> Result<(), Failure> {
         let script = completion_script(program, &text(&call.args[0]));
         call.out.write_all(script.as_bytes())?;
         Ok(())
     })
 }
 
-const HOW: &str = "Prints a script that completes commands, flags and values in your shell. Load it once to try it:\n\n  \
+const LONG_HELP: &str = "Prints a script that completes commands, flags and values in your shell. Load it once to try it:\n\n  \
      bash:        source <(PROGRAM completion bash)\n  \
      zsh:         source <(PROGRAM completion zsh)\n  \
      fish:        PROGRAM completion fish | source\n  \
      PowerShell:  PROGRAM completion powershell | Out-String | Invoke-Expression\n\n\
-     To have it in every session, write it to where your shell looks for completions.";
+     To load it in every session, save it in your shell's completion directory.";
 
-/// The script for `bash`, `zsh`, `fish` or `powershell`.
+/// Returns the script for `bash`, `zsh`, `fish` or `powershell`.
 pub fn completion_script(program: &str, shell: &str) -> String {
     let script = match shell {
         "bash" => BASH,
@@ -40,7 +40,7 @@ pub fn completion_script(program: &str, shell: &str) -> String {
     script.replace("PROGRAM", program)
 }
 
-/// Bash takes `--flag=value` for three words, and completes the last of them.
+/// Bash splits `--flag=value` into three words and completes the last one.
 const BASH: &str = r#"# bash completion for PROGRAM                              -*- shell-script -*-
 __PROGRAM_complete() {
     local words=() word part glue= line directive=0 candidates=()
@@ -80,7 +80,7 @@ _PROGRAM() {
         if [[ $line == :* ]]; then
             directive=${line#:}
         else
-            # A colon separates candidates from what they mean.
+            # A colon separates a candidate from its description.
             line=${line//:/\\:}
             candidates+=("${line/$'\t'/:}")
         fi

@@ -1,4 +1,4 @@
-//! What a mistyped command may have meant.
+//! Suggestions for mistyped commands.
 
 use std::fmt::Write as _;
 
@@ -6,7 +6,7 @@ use gotext::quote;
 
 use crate::Command;
 
-/// What somebody is told who called a command that `parent` lacks.
+/// Returns the error message for an unknown subcommand of `parent`, with suggestions.
 pub(crate) fn unknown(parent: &Command, word: &str) -> String {
     let mut message = format!(
         "unknown command {} for {}",
@@ -27,7 +27,7 @@ pub(crate) fn unknown(parent: &Command, word: &str) -> String {
     message
 }
 
-/// How many letters have to be added, dropped or changed to get from one to the other.
+/// Returns the Levenshtein distance.
 fn distance(from: &str, to: &str) -> usize {
     let to: Vec<char> = to.chars().collect();
     let mut row: Vec<usize> = (0..=to.len()).collect();

@@ -1,6 +1,6 @@
 //! Tables with borders.
 
-/// A table as the tools of etcd 3.7 draw it: cells to the right, headings in upper case and centred.
+/// A table in the style of etcd 3.7's tools: cells right-aligned, headings uppercase and centered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Table {
     headings: Vec<String>,
@@ -8,7 +8,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// Cells are texts of one line.
+    /// Creates a table. Each cell must be a single line.
     pub fn new<const N: usize>(
         headings: [&str; N],
         rows: impl IntoIterator<Item = [String; N]>,
@@ -20,7 +20,7 @@ impl Table {
         }
     }
 
-    /// The lines with their frame.
+    /// Renders the table with its borders.
     pub fn render(&self) -> String {
         let width = |column: usize| {
             let cells = self.rows.iter().map(|row| &row[column]);
@@ -32,9 +32,9 @@ impl Table {
             let bars: Vec<String> = widths.iter().map(|width| "─".repeat(width + 2)).collect();
             format!("{left}{}{right}\n", bars.join(middle))
         };
-        let line = |cells: &[String], place: fn(&str, usize) -> String| {
+        let line = |cells: &[String], align: fn(&str, usize) -> String| {
             let cells = cells.iter().zip(&widths);
-            let cells: Vec<String> = cells.map(|(cell, width)| place(cell, *width)).collect();
+            let cells: Vec<String> = cells.map(|(cell, width)| align(cell, *width)).collect();
             format!("│ {} │\n", cells.join(" │ "))
         };
         let mut out = rule('┌', "┬", '┐');
@@ -56,7 +56,7 @@ mod tests {
     use super::Table;
 
     #[test]
-    fn cells_are_right_headings_centred() {
+    fn right_aligns_cells_and_centers_headings() {
         let table = Table::new(
             ["short", "hash_kv"],
             [["a".to_owned(), "1234567890".to_owned()]],

@@ -1,4 +1,4 @@
-//! A small program, used as people do.
+//! End-to-end tests of the parser with a small example program.
 
 use std::io::Write as _;
 
@@ -19,7 +19,7 @@ fn program() -> Program {
             let size = call.flags.get(&SIZE);
             let loud = call.flags.get(&LOUD);
             let places = call.flags.get(&PLACES).join("+");
-            let words = call.texts().join(" ");
+            let words = call.string_args().join(" ");
             writeln!(call.out, "{size} {loud} {places} {words} {:?}", call.dash)?;
             Ok(())
         });
@@ -42,7 +42,7 @@ fn program() -> Program {
     Program::new(root, layout)
 }
 
-/// Exit code, standard output and standard error.
+/// Returns the exit code, standard output and standard error.
 fn run(program: &Program, line: &[&str]) -> (u8, String, String) {
     let (out, err) = Output::memory();
     let args: Vec<Vec<u8>> = line.iter().map(|word| word.as_bytes().to_vec()).collect();
@@ -52,7 +52,7 @@ fn run(program: &Program, line: &[&str]) -> (u8, String, String) {
 }
 
 #[test]
-fn flags_stand_anywhere_and_values_are_typed() {
+fn parses_typed_flags_in_any_position() {
     for (line, want) in [
         (&["show", "a"][..], "3 false here a None"),
         (&["sh", "-ls", "0x10", "a", "b"], "16 true here a b None"),
@@ -71,7 +71,7 @@ fn flags_stand_anywhere_and_values_are_typed() {
 }
 
 #[test]
-fn mistakes_are_named_as_go_names_them() {
+fn error_messages_match_pflag() {
     for (line, want) in [
         (&["show", "--foo"][..], "unknown flag: --foo"),
         (&["show", "-lx"], "unknown shorthand flag: 'x' in -x"),
@@ -104,7 +104,7 @@ fn mistakes_are_named_as_go_names_them() {
 }
 
 #[test]
-fn unknown_commands_get_suggestions_and_lost_ones_advice() {
+fn suggests_similar_commands_and_explains_retired_ones() {
     let mut program = program();
     program.echo = Echo::Error;
     let (code, _, err) = run(&program, &["shew"]);
@@ -125,7 +125,7 @@ fn unknown_commands_get_suggestions_and_lost_ones_advice() {
 }
 
 #[test]
-fn shells_are_told_what_fits() {
+fn completes_commands_flags_and_values() {
     let (_, out, _) = run(&program(), &["__complete", "show", "--way", ""]);
     assert_eq!(out, "fast\nslow\n:0\n");
     let (_, out, _) = run(&program(), &["__complete", "show", "--l"]);

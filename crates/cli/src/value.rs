@@ -1,4 +1,4 @@
-//! Types of flags and their values.
+//! Flag value types.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,43 +6,44 @@ use std::time::Duration;
 use gotext::{format_nanos, parse_bool, parse_duration, parse_int, parse_uint, quote};
 
 use crate::csv;
-use crate::flag::Preset;
+use crate::flag::DefaultValue;
 
-/// A parsed value of a flag. `Display` is how Go prints it.
+/// A parsed flag value. `Display` matches Go's formatting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
-    /// Yes or no.
+    /// A boolean.
     Bool(bool),
-    /// A signed number.
+    /// A signed integer.
     Int(i64),
-    /// An unsigned number.
+    /// An unsigned integer.
     Uint(u64),
-    /// A text; any bytes.
+    /// A string, as raw bytes.
     Text(Vec<u8>),
-    /// Texts.
+    /// A list of strings.
     List(Vec<String>),
-    /// Nanoseconds; a user can give less than none.
+    /// A duration in nanoseconds, which can be negative.
     Duration(i64),
 }
 
 impl Value {
-    /// Takes `text` as the value; a list grows when it was `given` before. The error is the cause alone.
-    pub(crate) fn take(&mut self, preset: Preset, text: &[u8], given: bool) -> Result<(), String> {
-        let words = String::from_utf8_lossy(text);
-        let new = match preset {
-            Preset::Bool(_) => Self::Bool(parse_bool(&words).ok_or_else(|| {
+    /// Parses `text` into this value. A list is appended to if the flag was `given` before. The
+    /// error is the bare cause.
+    pub(crate) fn assign(&mut self, default: DefaultValue, text: &[u8], given: bool) -> Result<(), String> {
+        let string = String::from_utf8_lossy(text);
+        let new = match default {
+            DefaultValue::Bool(_) => Self::Bool(parse_bool(&string).ok_or_else(|| {
                 format!(
                     "strconv.ParseBool: parsing {}: invalid syntax",
-                    quote(&words)
+                    quote(&string)
                 )
             })?),
-            Preset::Int(_) => Self::Int(parse_int(&words, 0).map_err(|e| e.to_string())?),
-            Preset::Uint(_) => Self::Uint(parse_uint(&words, 0, 64).map_err(|e| e.to_string())?),
-            Preset::Uint32(_) => Self::Uint(parse_uint(&words, 0, 32).map_err(|e| e.to_string())?),
-            Preset::Text(_) => Self::Text(text.to_vec()),
-            Preset::List(_) => Self::List(csv::list(&words)?),
-            Preset::Duration(_) => {
-                Self::Duration(parse_duration(&words).map_err(|e| e.to_string())?)
+            DefaultValue::Int(_) => Self::Int(parse_int(&string, 0).map_err(|e| e.to_string())?),
+            DefaultValue::Uint(_) => Self::Uint(parse_uint(&string, 0, 64).map_err(|e| e.to_string())?),
+            DefaultValue::Uint32(_) => Self::Uint(parse_uint(&string, 0, 32).map_err(|e| e.to_string())?),
+            DefaultValue::Text(_) => Self::Text(text.to_vec()),
+            DefaultValue::List(_) => Self::List(csv::list(&string)?),
+            DefaultValue::Duration(_) => {
+                Self::Duration(parse_duration(&string).map_err(|e| e.to_string())?)
             }
         };
         match (self, new) {
@@ -66,14 +67,14 @@ impl fmt::Display for Value {
     }
 }
 
-/// What a [`crate::Flag`] can be of.
+/// A type that a [`crate::Flag`] can have.
 pub trait FlagType: Sized {
     #[doc(hidden)]
-    fn of(value: &Value) -> Option<Self>;
+    fn from_value(value: &Value) -> Option<Self>;
 }
 
 impl FlagType for bool {
-    fn of(value: &Value) -> Option<Self> {
+    fn from_value(value: &Value) -> Option<Self> {
         match value {
             Value::Bool(on) => Some(*on),
             _ => None,
@@ -82,7 +83,7 @@ impl FlagType for bool {
 }
 
 impl FlagType for i64 {
-    fn of(value: &Value) -> Option<Self> {
+    fn from_value(value: &Value) -> Option<Self> {
         match value {
             Value::Int(number) => Some(*number),
             _ => None,
@@ -91,7 +92,7 @@ impl FlagType for i64 {
 }
 
 impl FlagType for u64 {
-    fn of(value: &Value) -> Option<Self> {
+    fn from_value(value: &Value) -> Option<Self> {
         match value {
             Value::Uint(number) => Some(*number),
             _ => None,
@@ -100,19 +101,19 @@ impl FlagType for u64 {
 }
 
 impl FlagType for u32 {
-    fn of(value: &Value) -> Option<Self> {
-        u64::of(value).and_then(|number| number.try_into().ok())
+    fn from_value(value: &Value) -> Option<Self> {
+        u64::from_value(value).and_then(|number| number.try_into().ok())
     }
 }
 
 impl FlagType for String {
-    fn of(value: &Value) -> Option<Self> {
-        Vec::of(value).map(|bytes| crate::text(&bytes))
+    fn from_value(value: &Value) -> Option<Self> {
+        Vec::from_value(value).map(|bytes| crate::text(&bytes))
     }
 }
 
 impl FlagType for Vec<u8> {
-    fn of(value: &Value) -> Option<Self> {
+    fn from_value(value: &Value) -> Option<Self> {
         match value {
             Value::Text(text) => Some(text.clone()),
             _ => None,
@@ -121,7 +122,7 @@ impl FlagType for Vec<u8> {
 }
 
 impl FlagType for Vec<String> {
-    fn of(value: &Value) -> Option<Self> {
+    fn from_value(value: &Value) -> Option<Self> {
         match value {
             Value::List(items) => Some(items.clone()),
             _ => None,
@@ -130,7 +131,7 @@ impl FlagType for Vec<String> {
 }
 
 impl FlagType for Duration {
-    fn of(value: &Value) -> Option<Self> {
+    fn from_value(value: &Value) -> Option<Self> {
         match value {
             Value::Duration(nanos) => Some(Self::from_nanos((*nanos).max(0).unsigned_abs())),
             _ => None,

@@ -1,9 +1,11 @@
-//! Keys, a transaction, a watch, a lock and an election: `cargo run -p client --example tour -- 127.0.0.1:2379`.
+//! A tour of the client: keys, a transaction, a watch, a lock and an election.
+//!
+//! Run it with `cargo run -p client --example tour -- 127.0.0.1:2379`.
 
 use client::api::etcdserverpb::WatchCreateRequest;
 use client::{Client, Config, Error, Session, Txn, get, key, put};
 
-/// Does all of it at one server and returns what the watch has seen.
+/// Runs the tour against one server and returns the values that the watch received.
 pub async fn run(endpoint: &str) -> Result<Vec<String>, Error> {
     let client = Client::new(Config::new([endpoint])).await?;
     let mut watch = client
@@ -21,13 +23,13 @@ pub async fn run(endpoint: &str) -> Result<Vec<String>, Error> {
         .commit(&client)
         .await?;
 
-    // What hangs on a session ends with it, at the latest ten seconds after its program.
+    // Locks and leaderships end with their session, at most ten seconds after the process exits.
     let session = Session::new(&client, 10).await?;
     let lock = session.lock("guide").await?;
     lock.unlock().await?;
-    let office = client.election("captain").campaign(&session, "me").await?;
-    office.proclaim("still me").await?;
-    office.resign().await?;
+    let leadership = client.election("captain").campaign(&session, "me").await?;
+    leadership.proclaim("still me").await?;
+    leadership.resign().await?;
     session.close().await?;
 
     let mut seen = Vec::new();

@@ -1,7 +1,8 @@
-//! Which member a call goes to.
+//! Load balancer: picks the connection for each call.
 //!
-//! Every endpoint has a slot with at most one connection, which a task keeps up. The first call of a client needs one
-//! connection only, so the others are made when that one takes long or when there are more calls.
+//! Every endpoint has a slot with at most one connection, maintained by a task. A client's first
+//! call needs only one connection, so the others are opened only if that one is slow or when more
+//! calls follow.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -17,38 +18,39 @@ use crate::endpoint::Endpoint;
 use crate::liveness::{self, Liveness};
 use crate::{Event, Observer};
 
-/// How long the first endpoint has the field for itself.
+/// Time that the first endpoint gets before the others are dialed as well.
 const HEAD_START: Duration = Duration::from_millis(50);
-/// Pauses between attempts to connect to one endpoint, from the start of one to the start of the next.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
-const GROWTH: f64 = 1.6;
-const JITTER: f64 = 0.2;
+/// Initial reconnect backoff for an endpoint, measured from the start of one attempt to the start
+/// of the next.
+const MIN_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
+const BACKOFF_MULTIPLIER: f64 = 1.6;
+const BACKOFF_JITTER: f64 = 0.2;
 
 /// Interval at which a request on a stalled member checks for another member.
 const FAILOVER_POLL: Duration = Duration::from_millis(100);
 
 /// How a connection is chosen. Either way, a suspect connection is the last resort.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Choice {
+pub(crate) enum PickStrategy {
     RoundRobin,
     /// The connection that received bytes last, which is the least likely to be frozen.
     LastActive,
 }
 
-/// Spreads calls over the endpoints that are connected.
+/// Distributes calls over the connected endpoints.
 pub(crate) struct Balancer {
     connector: Connector,
     slots: RwLock<Vec<Slot>>,
-    turn: AtomicUsize,
+    cursor: AtomicUsize,
     calls: AtomicUsize,
-    board: Arc<Board>,
-    /// Where the connections live, whoever makes calls over them.
+    events: Arc<ConnectionEvents>,
+    /// The runtime that runs the connection tasks, regardless of where calls are made.
     runtime: Handle,
 }
 
-/// What the tasks tell those who wait.
-struct Board {
+/// State that the connection tasks share with callers waiting for a connection.
+struct ConnectionEvents {
     observer: Arc<dyn Observer>,
     changed: Notify,
     last_error: Mutex<Option<String>>,
@@ -58,11 +60,12 @@ struct Slot {
     endpoint: Endpoint,
     started: std::sync::atomic::AtomicBool,
     connection: Arc<Mutex<Option<Connection>>>,
-    gone: CancellationToken,
+    removed: CancellationToken,
 }
 
 impl Balancer {
-    /// Connects when it is asked for a connection. Needs a runtime, which has to outlive the calls.
+    /// Creates a balancer that connects lazily. Must be called on a runtime that outlives all
+    /// calls.
     pub(crate) fn new(
         connector: Connector,
         endpoints: &[String],
@@ -71,12 +74,12 @@ impl Balancer {
         let balancer = Self {
             connector,
             slots: RwLock::default(),
-            turn: AtomicUsize::new(match endpoints.len() {
+            cursor: AtomicUsize::new(match endpoints.len() {
                 0 | 1 => 0,
                 count => rand::random_range(0..count),
             }),
             calls: AtomicUsize::new(0),
-            board: Arc::new(Board {
+            events: Arc::new(ConnectionEvents {
                 observer,
                 changed: Notify::new(),
                 last_error: Mutex::default(),
@@ -87,7 +90,8 @@ impl Balancer {
         balancer
     }
 
-    /// Replaces the endpoints; connections to those that stay are kept. Calls over others go on.
+    /// Replaces the endpoints. Connections to retained endpoints are kept, and in-flight calls to
+    /// removed ones complete.
     pub(crate) fn set_endpoints(&self, endpoints: &[String]) {
         let mut slots = self.slots.write().unwrap_or_else(PoisonError::into_inner);
         let mut old = std::mem::take(&mut *slots);
@@ -96,23 +100,23 @@ impl Balancer {
             slots.push(kept.map_or_else(|| Slot::new(text), |at| old.swap_remove(at)));
         }
         drop(slots);
-        self.board.changed.notify_waiters();
+        self.events.changed.notify_waiters();
     }
 
-    /// A connection, or the last error when the time is over.
+    /// Waits for a connection. At the deadline, returns the last connection error.
     pub(crate) async fn pick(
         &self,
-        choice: Choice,
+        strategy: PickStrategy,
         deadline: Option<Instant>,
     ) -> Result<Connection, String> {
         let first_call = self.calls.fetch_add(1, Ordering::Relaxed) == 0;
         if !first_call {
             self.connect_all();
         }
-        if let Some(connection) = self.ready(choice) {
+        if let Some(connection) = self.ready(strategy) {
             return Ok(connection);
         }
-        let late = async {
+        let timeout = async {
             match deadline {
                 Some(deadline) => tokio::time::sleep_until(deadline).await,
                 None => std::future::pending().await,
@@ -120,8 +124,8 @@ impl Balancer {
         };
         tokio::select! {
             connection = self.wait(first_call) => Ok(connection),
-            () = late => {
-                let error = self.board.last_error.lock().unwrap_or_else(PoisonError::into_inner);
+            () = timeout => {
+                let error = self.events.last_error.lock().unwrap_or_else(PoisonError::into_inner);
                 Err(match &*error {
                     Some(error) => format!("latest balancer error: {error}"),
                     None => "context deadline exceeded while waiting for connections to become ready".to_owned(),
@@ -133,20 +137,20 @@ impl Balancer {
     async fn wait(&self, first_call: bool) -> Connection {
         if first_call {
             self.start(1);
-            let changed = self.board.changed.notified();
+            let changed = self.events.changed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
-            if let Some(connection) = self.ready(Choice::RoundRobin) {
+            if let Some(connection) = self.ready(PickStrategy::RoundRobin) {
                 return connection;
             }
-            // Whether it was that one's failure or time: the others' turn has come.
+            // Dial the other endpoints as soon as the first one fails or its head start ends.
             let _ = tokio::time::timeout(HEAD_START, changed).await;
         }
         loop {
-            let changed = self.board.changed.notified();
+            let changed = self.events.changed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
-            if let Some(connection) = self.ready(Choice::RoundRobin) {
+            if let Some(connection) = self.ready(PickStrategy::RoundRobin) {
                 return connection;
             }
             self.connect_all();
@@ -154,17 +158,17 @@ impl Balancer {
         }
     }
 
-    /// An open connection, if there is one.
-    fn ready(&self, choice: Choice) -> Option<Connection> {
+    /// Returns an open connection, if there is one.
+    fn ready(&self, strategy: PickStrategy) -> Option<Connection> {
         let slots = self.slots.read().unwrap_or_else(PoisonError::into_inner);
-        let step = usize::from(choice == Choice::RoundRobin);
-        let turn = self.turn.fetch_add(step, Ordering::Relaxed);
+        let step = usize::from(strategy == PickStrategy::RoundRobin);
+        let cursor = self.cursor.fetch_add(step, Ordering::Relaxed);
         let mut open = (0..slots.len())
-            .filter_map(|offset| slots[turn.wrapping_add(offset) % slots.len()].open_connection());
+            .filter_map(|offset| slots[cursor.wrapping_add(offset) % slots.len()].open_connection());
         let is_trusted = |connection: &Connection| !connection.liveness.is_suspect();
-        match choice {
-            Choice::RoundRobin => open.clone().find(is_trusted).or_else(|| open.next()),
-            Choice::LastActive => open
+        match strategy {
+            PickStrategy::RoundRobin => open.clone().find(is_trusted).or_else(|| open.next()),
+            PickStrategy::LastActive => open
                 .max_by_key(|connection| (is_trusted(connection), connection.liveness.last_read())),
         }
     }
@@ -181,7 +185,7 @@ impl Balancer {
             // The sender is part of `liveness`, so the channel cannot close.
             let _ = stalled.wait_for(|stalled| *stalled).await;
             self.connect_all();
-            let best = self.ready(Choice::LastActive);
+            let best = self.ready(PickStrategy::LastActive);
             if best.is_some_and(|best| !best.liveness.is_suspect()) && *stalled.borrow() {
                 return;
             }
@@ -194,18 +198,18 @@ impl Balancer {
         self.start(usize::MAX);
     }
 
-    /// Has as many endpoints connected, at least.
+    /// Ensures that at least `count` endpoints have a connection task.
     fn start(&self, count: usize) {
         let slots = self.slots.read().unwrap_or_else(PoisonError::into_inner);
-        let turn = self.turn.load(Ordering::Relaxed);
+        let cursor = self.cursor.load(Ordering::Relaxed);
         for offset in 0..slots.len().min(count) {
-            let slot = &slots[turn.wrapping_add(offset) % slots.len()];
+            let slot = &slots[cursor.wrapping_add(offset) % slots.len()];
             if !slot.started.swap(true, Ordering::Relaxed) {
-                let (connector, board) = (self.connector.clone(), Arc::clone(&self.board));
-                let (endpoint, gone) = (slot.endpoint.clone(), slot.gone.clone());
-                let place = Arc::clone(&slot.connection);
+                let (connector, events) = (self.connector.clone(), Arc::clone(&self.events));
+                let (endpoint, removed) = (slot.endpoint.clone(), slot.removed.clone());
+                let shared_connection = Arc::clone(&slot.connection);
                 self.runtime
-                    .spawn(keep_connected(connector, endpoint, place, board, gone));
+                    .spawn(keep_connected(connector, endpoint, shared_connection, events, removed));
             }
         }
     }
@@ -223,81 +227,81 @@ impl Slot {
             endpoint: Endpoint::parse(text),
             started: false.into(),
             connection: Arc::default(),
-            gone: CancellationToken::new(),
+            removed: CancellationToken::new(),
         }
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.gone.cancel();
+        self.removed.cancel();
     }
 }
 
-/// Connects whenever there is no connection, until the slot is gone. Calls that go on then are seen to their end.
+/// Keeps an endpoint connected until its slot is removed. In-flight calls then still complete.
 async fn keep_connected(
     connector: Connector,
     endpoint: Endpoint,
-    place: Arc<Mutex<Option<Connection>>>,
-    board: Arc<Board>,
-    gone: CancellationToken,
+    shared_connection: Arc<Mutex<Option<Connection>>>,
+    events: Arc<ConnectionEvents>,
+    removed: CancellationToken,
 ) {
     let set = |connection: Option<Connection>| {
-        *place.lock().unwrap_or_else(PoisonError::into_inner) = connection;
+        *shared_connection.lock().unwrap_or_else(PoisonError::into_inner) = connection;
     };
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = MIN_BACKOFF;
     loop {
-        let began = Instant::now();
+        let started = Instant::now();
         let connected = tokio::select! {
             biased;
-            () = gone.cancelled() => return,
+            () = removed.cancelled() => return,
             connected = connector.connect(&endpoint) => connected,
         };
         match connected {
             Ok((connection, mut driver)) => {
-                board.observer.observe(&Event::Connected {
+                events.observer.observe(&Event::Connected {
                     endpoint: &endpoint.text,
                     peer: &connection.peer,
                 });
                 set(Some(connection.clone()));
-                board.changed.notify_waiters();
+                events.changed.notify_waiters();
                 let is_removed = tokio::select! {
                     () = &mut driver => false,
-                    () = gone.cancelled() => true,
+                    () = removed.cancelled() => true,
                     never = liveness::monitor(connection) => match never {},
                 };
                 set(None);
                 if is_removed {
                     return driver.await;
                 }
-                board.observer.observe(&Event::Disconnected {
+                events.observer.observe(&Event::Disconnected {
                     endpoint: &endpoint.text,
                 });
-                if began.elapsed() >= FIRST_PAUSE {
-                    pause = FIRST_PAUSE;
+                if started.elapsed() >= MIN_BACKOFF {
+                    backoff = MIN_BACKOFF;
                     continue;
                 }
             }
             Err(error) => {
-                board.observer.observe(&Event::ConnectFailed {
+                events.observer.observe(&Event::ConnectFailed {
                     endpoint: &endpoint.text,
                     error: &error,
                 });
                 let error = format!("connection error: desc = {}", gotext::quote(&error));
-                let mut last = board
+                let mut last = events
                     .last_error
                     .lock()
                     .unwrap_or_else(PoisonError::into_inner);
                 *last = Some(error);
             }
         }
-        board.changed.notify_waiters();
-        let jitter = rand::random_range(1.0 - JITTER..1.0 + JITTER);
-        let rest = pause.mul_f64(jitter).saturating_sub(began.elapsed());
+        events.changed.notify_waiters();
+        let jitter = rand::random_range(1.0 - BACKOFF_JITTER..1.0 + BACKOFF_JITTER);
+        let delay = backoff.mul_f64(jitter).saturating_sub(started.elapsed());
         tokio::select! {
-            () = gone.cancelled() => return,
-            () = sleep(rest) => {}
+            () = removed.cancelled() => return,
+            () = sleep(delay) => {}
         }
-        pause = pause.mul_f64(GROWTH).min(LONGEST_PAUSE);
+        backoff = backoff.mul_f64(BACKOFF_MULTIPLIER).min(MAX_BACKOFF);
     }
 }

@@ -1,4 +1,4 @@
-//! What a request carries.
+//! HTTP body of a gRPC request.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -8,11 +8,11 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use tokio::sync::mpsc;
 
-/// Framed messages on their way to the server.
+/// The framed messages of a request.
 pub(crate) enum RequestBody {
-    /// One message.
+    /// A single message.
     One(Option<Bytes>),
-    /// Any number of them; the request ends when the sender is dropped.
+    /// A stream of messages, which ends when the sender is dropped.
     Many(mpsc::Receiver<Bytes>),
 }
 

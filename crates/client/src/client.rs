@@ -1,4 +1,4 @@
-//! The client itself.
+//! The [`Client`] type: construction, endpoints and per-call options.
 
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
@@ -8,15 +8,15 @@ use tokio::time::Instant;
 
 use crate::balancer::Balancer;
 use crate::connection::Connector;
-use crate::endpoint::{Endpoint, Wanted, redact_credentials};
+use crate::endpoint::{Endpoint, TlsMode, redact_credentials};
 use crate::options::{Options, REQUIRE_LEADER};
 use crate::token::Token;
 use crate::{Config, ConfigError, Error, Tls};
 
-/// Connected to a cluster. Cheap to clone: all clones share the connections.
+/// A client for an etcd cluster. Cloning is cheap, and all clones share the connections.
 ///
-/// Every call of the API is a method that takes the request and gives the whole answer. What a call may take and carry
-/// is set for a clone:
+/// Each RPC is a method that takes the request message and returns the full response. Call options,
+/// such as timeouts and metadata, are set on a clone:
 ///
 /// ```no_run
 /// # async fn example(client: client::Client) -> Result<(), client::Error> {
@@ -29,35 +29,35 @@ use crate::{Config, ConfigError, Error, Tls};
 /// ```
 #[derive(Clone)]
 pub struct Client {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<ClientInner>,
     pub(crate) options: Options,
 }
 
-pub(crate) struct Shared {
+pub(crate) struct ClientInner {
     pub config: Config,
     pub tls: Option<tls::ClientTls>,
     pub balancer: Balancer,
     pub token: Arc<Token>,
     pub endpoints: RwLock<Vec<String>>,
-    /// Name of the connection in what is told to the observer.
+    /// The target name in observer events.
     pub target: String,
 }
 
 impl Client {
-    /// Checks the configuration, loads the files and logs in if there is a user. Connections are made when calls need
-    /// them: that a member is there is not known after this.
+    /// Validates the configuration, loads the TLS files, and logs in if a user is set. Connections
+    /// are opened lazily, so success does not prove that a member is reachable.
     pub async fn new(config: Config) -> Result<Self, Error> {
         config.check()?;
         let token = Arc::new(Token::new(&config)?);
-        let tls = config.tls.as_ref().map(load).transpose()?;
+        let tls = config.tls.as_ref().map(load_tls).transpose()?;
         let client = Self::connected_to(config.endpoints.clone(), config, tls, token, None)?;
         let limit = client.shared.config.dial_timeout;
-        let end = match limit {
+        let deadline = match limit {
             Duration::ZERO => None,
             limit => Instant::now().checked_add(limit),
         };
-        client.renew_token(client.shared.token.get(), end).await?;
-        client.sync_regularly();
+        client.renew_token(client.shared.token.get(), deadline).await?;
+        client.spawn_auto_sync();
         Ok(client)
     }
 
@@ -70,15 +70,15 @@ impl Client {
     ) -> Result<Self, Error> {
         let first = Endpoint::parse(&endpoints[0]);
         let used = match (first.tls, &tls) {
-            (Wanted::Never, _) => None,
-            (Wanted::Always, None) => Some(load(&Tls::default())?),
+            (TlsMode::Never, _) => None,
+            (TlsMode::Always, None) => Some(load_tls(&Tls::default())?),
             (_, tls) => tls.clone(),
         };
         let target = target.unwrap_or_else(|| {
             let id = Arc::as_ptr(&token);
             format!("etcd-endpoints://{id:p}/{}", first.target())
         });
-        let shared = Shared {
+        let shared = ClientInner {
             balancer: Balancer::new(
                 Connector::new(&config, used),
                 &endpoints,
@@ -96,8 +96,9 @@ impl Client {
         })
     }
 
-    /// A client of this endpoint alone, with the same user and settings: for calls that are about one member, as
-    /// [`Client::status`], [`Client::defragment`] and [`Client::hash_kv`].
+    /// Returns a client for a single endpoint, with the same user and settings. Use it for calls
+    /// that address one member, such as [`Client::status`], [`Client::defragment`] and
+    /// [`Client::hash_kv`].
     pub fn at(&self, endpoint: &str) -> Result<Self, Error> {
         let shared = &self.shared;
         let mut client = Self::connected_to(
@@ -111,13 +112,13 @@ impl Client {
         Ok(client)
     }
 
-    /// The endpoints that are in use.
+    /// Returns the current endpoints.
     pub fn endpoints(&self) -> Vec<String> {
         let endpoints = self.shared.endpoints.read();
         endpoints.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Uses these endpoints from now on, if there are any. Calls that are under way go on.
+    /// Replaces the endpoints, unless the list is empty. In-flight calls are not affected.
     pub fn set_endpoints(&self, endpoints: Vec<String>) {
         if endpoints.is_empty() {
             return;
@@ -131,28 +132,29 @@ impl Client {
         *current = endpoints;
     }
 
-    /// Every call has this much time.
+    /// Returns a clone that applies this timeout to each call.
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         let mut client = self.clone();
         client.options.timeout = Some(timeout);
         client
     }
 
-    /// All calls have to be over by then.
+    /// Returns a clone whose calls must all complete by `deadline`.
     pub fn with_deadline(&self, deadline: std::time::Instant) -> Self {
         let mut client = self.clone();
         client.options.deadline = Some(Instant::from_std(deadline));
         client
     }
 
-    /// Calls have as much time as they need.
+    /// Returns a clone without a timeout or deadline.
     pub fn without_deadline(&self) -> Self {
         let mut client = self.clone();
         (client.options.timeout, client.options.deadline) = (None, None);
         client
     }
 
-    /// Calls are refused by members that have no leader, and streams are ended when they lose it.
+    /// Returns a clone that requires a leader: a member without one rejects its calls and closes
+    /// its streams.
     pub fn with_leader(&self) -> Self {
         let name = HeaderName::from_static(REQUIRE_LEADER);
         self.with_metadata(name, HeaderValue::from_static("true"))
@@ -169,19 +171,20 @@ impl Client {
         client
     }
 
-    /// The settings for long-running work: move on from a member without a leader, and retry.
+    /// Returns a clone for long-running work, which leaves a member without a leader and retries.
     pub(crate) fn resilient(&self) -> Self {
         self.with_leader().idempotent()
     }
 
-    /// Every call carries these headers, in place of the client's own with the same names.
+    /// Returns a clone whose metadata is `headers`. They override the client's own headers of the
+    /// same names.
     pub fn with_headers(&self, headers: HeaderMap) -> Self {
         let mut client = self.clone();
         client.options.metadata = headers;
         client
     }
 
-    /// Every call carries this header, too.
+    /// Returns a clone that also sends this header with every call.
     pub fn with_metadata(&self, name: HeaderName, value: HeaderValue) -> Self {
         let mut client = self.clone();
         client.options.metadata.insert(name, value);
@@ -198,8 +201,8 @@ impl std::fmt::Debug for Client {
     }
 }
 
-/// Loads the files.
-fn load(tls: &Tls) -> Result<tls::ClientTls, Error> {
+/// Loads the TLS files.
+fn load_tls(tls: &Tls) -> Result<tls::ClientTls, Error> {
     let files = tls::TlsFiles {
         cert: tls.cert_file.clone(),
         key: tls.key_file.clone(),

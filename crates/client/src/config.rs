@@ -1,74 +1,76 @@
-//! How a client connects, and as whom.
+//! Client configuration: endpoints, TLS, credentials and limits.
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::endpoint::redact_credentials;
-use crate::observer::{Observer, Silent};
+use crate::observer::{Observer, NoopObserver};
 use crate::{ConfigError, Error};
 
-const DEFAULT_MAX_SEND: usize = 2 << 20;
-const DEFAULT_MAX_RECEIVE: usize = i32::MAX as usize;
+const DEFAULT_MAX_SEND_BYTES: usize = 2 << 20;
+const DEFAULT_MAX_RECEIVE_BYTES: usize = i32::MAX as usize;
 
-/// What a [`crate::Client`] is made of. [`Config::new`] has the defaults of etcd's own client; change its fields.
+/// Configuration of a [`crate::Client`]. Start from [`Config::new`], which has the defaults of
+/// etcd's Go client, and set the fields.
 ///
 /// `Debug` does not show the password or the token.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Config {
-    /// `host:port`, `http://host:port`, `https://host:port`, `unix:path` or `unixs:path`. The scheme of the first one
-    /// decides for all whether TLS is used; without a scheme it is used if `tls` is there.
+    /// Endpoints as `host:port`, `http://host:port`, `https://host:port`, `unix:path` or
+    /// `unixs:path`. The scheme of the first one decides for all whether TLS is used. Without a
+    /// scheme, TLS is used if `tls` is set.
     pub endpoints: Vec<String>,
-    /// Authorities, certificate and key; `None` means those of the system and none, and TLS only for `https` and
-    /// `unixs`.
+    /// TLS settings. With `None`, TLS is used only for `https` and `unixs`, with the system's CAs
+    /// and no client certificate.
     pub tls: Option<Tls>,
-    /// Name of the user. The client logs in with `password` and renews its token when that is needed; without a
+    /// The user name. The client logs in with `password` and renews its token as needed. Without a
     /// password it does not log in.
     pub user: String,
     /// The user's password.
     pub password: String,
     /// A token to send instead of logging in.
     pub token: String,
-    /// How long [`crate::Client::new`] may take to log in; zero means no limit.
+    /// Timeout for the login in [`crate::Client::new`]; zero means no limit.
     pub dial_timeout: Duration,
-    /// Pause between pings on a connection, at least 10 s; zero means no pings.
+    /// Interval between keepalive pings, raised to at least 10 s; zero disables them.
     pub keepalive_time: Duration,
-    /// A connection is given up when a ping has no answer for this long; zero means 20 s.
+    /// Time to wait for a ping response before closing the connection; zero means 20 s.
     pub keepalive_timeout: Duration,
-    /// Send pings while there are no calls, too. etcd closes connections that do this often.
+    /// Also send pings while no call is active. etcd closes connections that do this too often.
     pub keepalive_without_calls: bool,
-    /// Longest request in bytes; zero means 2 MiB.
+    /// Maximum request size in bytes; zero means 2 MiB.
     pub max_send_bytes: usize,
-    /// Longest answer in bytes; zero means 2 GiB.
+    /// Maximum response size in bytes; zero means 2 GiB.
     pub max_receive_bytes: usize,
-    /// Pause between updates of the endpoints from the list of members; zero means never.
+    /// Interval at which the endpoints are updated from the member list; zero disables this.
     pub sync_interval: Duration,
-    /// How often a call is tried at most.
+    /// Maximum number of attempts per call.
     pub max_attempts: u32,
-    /// Pause after as many members as make a quorum have failed a call.
+    /// Backoff after a call has failed on as many endpoints as form a quorum.
     pub retry_pause: Duration,
-    /// Told about failed attempts.
+    /// Receives events such as failed attempts and connection changes.
     pub observer: Arc<dyn Observer>,
 }
 
-/// Files and rules of TLS. Empty texts: not given.
+/// TLS settings. An empty string means that the setting is unset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tls {
-    /// File with the authorities in PEM; those of the system if not given.
+    /// PEM file with the trusted CAs; defaults to the system's CAs.
     pub ca_file: String,
-    /// File with the client's certificate in PEM.
+    /// PEM file with the client certificate.
     pub cert_file: String,
-    /// File with its key in PEM.
+    /// PEM file with the client's private key.
     pub key_file: String,
-    /// The name the server's certificate must have; the endpoint's if not given.
+    /// The name to verify the server's certificate against; defaults to the endpoint's host.
     pub server_name: String,
-    /// Accept any certificate.
+    /// Skip verification of the server's certificate.
     pub insecure_skip_verify: bool,
 }
 
 impl Config {
-    /// Connects to these endpoints, without TLS files and without a user.
+    /// Creates a configuration for these endpoints, without TLS files or credentials.
     pub fn new(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self {
             endpoints: endpoints.into_iter().map(Into::into).collect(),
@@ -85,7 +87,7 @@ impl Config {
             sync_interval: Duration::ZERO,
             max_attempts: 100,
             retry_pause: Duration::from_millis(25),
-            observer: Arc::new(Silent),
+            observer: Arc::new(NoopObserver),
         }
     }
 
@@ -106,14 +108,14 @@ impl Config {
 
     pub(crate) fn send_limit(&self) -> usize {
         match self.max_send_bytes {
-            0 => DEFAULT_MAX_SEND,
+            0 => DEFAULT_MAX_SEND_BYTES,
             limit => limit,
         }
     }
 
     pub(crate) fn receive_limit(&self) -> usize {
         match self.max_receive_bytes {
-            0 => DEFAULT_MAX_RECEIVE,
+            0 => DEFAULT_MAX_RECEIVE_BYTES,
             limit => limit,
         }
     }

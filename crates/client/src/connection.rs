@@ -1,4 +1,4 @@
-//! One connection to one member, and the calls over it.
+//! HTTP/2 connection to one member.
 
 use std::error::Error as _;
 use std::sync::Arc;
@@ -19,18 +19,20 @@ use crate::liveness::Liveness;
 use crate::preface::Preface;
 use crate::{Config, Peer, Status};
 
-/// Bytes a server may send ahead for one call, and for all of them.
-const STREAM_WINDOW: u32 = 2 << 20;
-const CONNECTION_WINDOW: u32 = 64 << 20;
-/// The longest piece of an answer. A message that comes in one piece is not copied.
-const FRAME: u32 = 64 << 10;
-/// gRPC's shortest pause between pings, and its patience.
-const SHORTEST_PING: Duration = Duration::from_secs(10);
-const PING_PATIENCE: Duration = Duration::from_secs(20);
-/// Longest time for a connection to be made.
-const CONNECT_LIMIT: Duration = Duration::from_secs(20);
+/// HTTP/2 receive window per stream.
+const STREAM_WINDOW_BYTES: u32 = 2 << 20;
+/// HTTP/2 receive window per connection.
+const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
+/// Maximum HTTP/2 frame size. A message that fits in one frame is not copied.
+const MAX_FRAME_BYTES: u32 = 64 << 10;
+/// gRPC's minimum interval between keepalive pings.
+const MIN_PING_INTERVAL: Duration = Duration::from_secs(10);
+/// gRPC's default timeout for a ping response.
+const DEFAULT_PING_TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeout for establishing a connection, including the handshakes.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How connections are made.
+/// Settings for opening connections.
 #[derive(Clone)]
 pub(crate) struct Connector {
     pub tls: Option<ClientTls>,
@@ -39,7 +41,7 @@ pub(crate) struct Connector {
     keepalive_without_calls: bool,
 }
 
-/// A connection over which calls can be made.
+/// An established connection.
 #[derive(Clone)]
 pub(crate) struct Connection {
     sender: SendRequest<RequestBody>,
@@ -49,9 +51,9 @@ pub(crate) struct Connection {
     pub liveness: Arc<Liveness>,
 }
 
-/// Why a request got no answer.
-pub(crate) struct Lost {
-    /// The server has not looked at the request: it can be sent again, whatever it is.
+/// A request that failed before the response headers arrived.
+pub(crate) struct SendFailure {
+    /// The server has not processed the request, so it is always safe to resend.
     pub unprocessed: bool,
     pub status: Status,
 }
@@ -62,14 +64,14 @@ impl Connector {
             tls,
             keepalive_time: config.keepalive_time,
             keepalive_timeout: match config.keepalive_timeout {
-                Duration::ZERO => PING_PATIENCE,
+                Duration::ZERO => DEFAULT_PING_TIMEOUT,
                 timeout => timeout,
             },
             keepalive_without_calls: config.keepalive_without_calls,
         }
     }
 
-    /// Connects. The future in the answer drives the connection until it ends.
+    /// Connects to an endpoint. The returned future drives the connection until it closes.
     pub(crate) async fn connect(
         &self,
         endpoint: &Endpoint,
@@ -79,7 +81,7 @@ impl Connector {
             let routes = routes(endpoint, true).await?;
             first_success(routes, |route| self.connect_over(endpoint, route)).await
         };
-        match tokio::time::timeout(CONNECT_LIMIT, connect).await {
+        match tokio::time::timeout(CONNECT_TIMEOUT, connect).await {
             Ok(result) => result,
             Err(_) => Err("transport: Error while dialing: i/o timeout".to_owned()),
         }
@@ -96,12 +98,12 @@ impl Connector {
         let mut builder = Builder::new(TokioExecutor::new());
         builder
             .timer(TokioTimer::new())
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_frame_size(FRAME);
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .max_frame_size(MAX_FRAME_BYTES);
         if !self.keepalive_time.is_zero() {
             builder
-                .keep_alive_interval(self.keepalive_time.max(SHORTEST_PING))
+                .keep_alive_interval(self.keepalive_time.max(MIN_PING_INTERVAL))
                 .keep_alive_timeout(self.keepalive_timeout)
                 .keep_alive_while_idle(self.keepalive_without_calls);
         }
@@ -110,18 +112,18 @@ impl Connector {
             .await
             .map_err(|error| error.to_string())?;
         let mut connection = Box::pin(async move {
-            // How it ended is told to those who had a call.
+            // In-flight calls receive the error themselves.
             let _ = connection.await;
         });
         tokio::select! {
             biased;
-            verdict = &mut ready => match verdict {
-                Ok(verdict) => verdict?,
+            preface = &mut ready => match preface {
+                Ok(preface) => preface?,
                 Err(_) => return Err("error reading server preface: EOF".to_owned()),
             },
             () = &mut connection => {
                 return Err(match ready.try_recv() {
-                    Ok(Err(text)) => text,
+                    Ok(Err(message)) => message,
                     _ => "error reading server preface: EOF".to_owned(),
                 });
             }
@@ -147,20 +149,20 @@ impl Connection {
         self.sender.is_closed()
     }
 
-    /// Sends a request and waits for the head of the answer.
+    /// Sends a request and waits for the response headers.
     pub(crate) fn send(
         &mut self,
         path: &'static str,
         headers: HeaderMap,
         body: RequestBody,
-    ) -> impl Future<Output = Result<Response<Incoming>, Lost>> + Send + use<> {
+    ) -> impl Future<Output = Result<Response<Incoming>, SendFailure>> + Send + use<> {
         let mut uri = http::uri::Parts::default();
         uri.scheme = Some(self.scheme.clone());
         uri.authority = Some(self.authority.clone());
         uri.path_and_query = Some(PathAndQuery::from_static(path));
         let mut request = Request::new(body);
         *request.method_mut() = http::Method::POST;
-        // All three parts are there, which is all that can be wrong.
+        // This fails only if a part is missing, and all three are set.
         *request.uri_mut() = Uri::from_parts(uri).unwrap_or_default();
         *request.headers_mut() = headers;
         let sent = self.sender.try_send_request(request);
@@ -168,9 +170,9 @@ impl Connection {
             sent.await.map_err(|mut error| {
                 let unsent = error.take_message().is_some();
                 let error = error.into_error();
-                Lost {
+                SendFailure {
                     unprocessed: unsent || was_not_processed(&error),
-                    status: broken(&error),
+                    status: transport_status(&error),
                 }
             })
         }
@@ -188,7 +190,7 @@ fn http2_error(error: &hyper::Error) -> Option<&h2::Error> {
     None
 }
 
-/// The server said that it had not begun with this request.
+/// Whether the server signalled that it has not started to process the request.
 fn was_not_processed(error: &hyper::Error) -> bool {
     http2_error(error).is_some_and(|error| {
         error.is_remote()
@@ -196,19 +198,19 @@ fn was_not_processed(error: &hyper::Error) -> bool {
     })
 }
 
-/// The status Go's gRPC gives a call whose connection or stream broke.
-pub(crate) fn broken(error: &hyper::Error) -> Status {
+/// Returns the status that grpc-go reports for a broken connection or stream.
+pub(crate) fn transport_status(error: &hyper::Error) -> Status {
     let Some(error) = http2_error(error) else {
         return Status::new(Code::Unavailable, "error reading from server: EOF");
     };
     if let Some(error) = error.get_io() {
-        let text = match error.kind() {
+        let message = match error.kind() {
             std::io::ErrorKind::UnexpectedEof | std::io::ErrorKind::BrokenPipe => "EOF".to_owned(),
             _ => gotext::os_error(error),
         };
         return Status::new(
             Code::Unavailable,
-            format!("error reading from server: {text}"),
+            format!("error reading from server: {message}"),
         );
     }
     match error.reason() {
@@ -222,8 +224,8 @@ pub(crate) fn broken(error: &hyper::Error) -> Status {
                 _ => Code::Internal,
             };
             let name = format!("{reason:?}");
-            let text = format!("stream terminated by RST_STREAM with error code: {name}");
-            Status::new(code, text)
+            let message = format!("stream terminated by RST_STREAM with error code: {name}");
+            Status::new(code, message)
         }
         _ => Status::new(Code::Unavailable, format!("connection error: {error}")),
     }

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
 use crate::Peer;
-use crate::endpoint::{Endpoint, Place};
+use crate::endpoint::{Endpoint, Address};
 use crate::http_proxy::HttpProxy;
 
 /// Head start of one address of a name before the next one is tried as well (RFC 8305).
@@ -29,7 +29,7 @@ pub(crate) type BoxIo = Box<dyn Io>;
 /// One way to reach an endpoint.
 pub(crate) enum Route {
     Tcp(SocketAddr),
-    /// The proxy and the `host:port` behind it.
+    /// An HTTP proxy and the `host:port` to reach through it.
     Proxy(HttpProxy, String),
     Unix(PathBuf),
 }
@@ -44,13 +44,13 @@ pub(crate) async fn dial(
     first_success(routes, |route| dial_route(endpoint, route, tls)).await
 }
 
-/// All routes to an endpoint, in order of preference.
+/// Returns all routes to an endpoint, in order of preference.
 pub(crate) async fn routes(endpoint: &Endpoint, by_proxy: bool) -> Result<Vec<Route>, String> {
-    let address = match &endpoint.place {
-        Place::Unix(path) => return Ok(vec![Route::Unix(path.clone())]),
-        Place::Tcp(address) => address,
+    let address = match &endpoint.address {
+        Address::Unix(path) => return Ok(vec![Route::Unix(path.clone())]),
+        Address::Tcp(address) => address,
     };
-    if let Some(proxy) = HttpProxy::before(address).filter(|_| by_proxy) {
+    if let Some(proxy) = HttpProxy::for_address(address).filter(|_| by_proxy) {
         return Ok(vec![Route::Proxy(proxy, address.clone())]);
     }
     match resolve(address).await {

@@ -1,31 +1,32 @@
-//! Elections between clients. Go's `concurrency.Election`, `etcdctl elect` and the Election service hold the same ones.
+//! Leader election, compatible with Go's `concurrency.Election`, `etcdctl elect` and the Election
+//! service.
 
 use api::etcdserverpb::{PutRequest, RangeResponse};
 use bytes::Bytes;
 
 use crate::keys::get_oldest;
-use crate::queue::{Claim, Place, key_of, queue_of, revision_of};
-use crate::txn::range_answer;
+use crate::queue::{Claim, QueueEntry, key_of, queue_of, revision_of};
+use crate::txn::range_kvs;
 use crate::{Client, Error, Observed, Session, Txn, get, key, put};
 
-/// An election, by its name.
+/// A named election.
 ///
 /// ```no_run
 /// # async fn example(client: client::Client) -> Result<(), client::Error> {
 /// let session = client::Session::new(&client, 10).await?;
-/// let office = client.election("captain").campaign(&session, "me").await?;
-/// office.proclaim("still me").await?;
-/// office.resign().await?;
+/// let leadership = client.election("captain").campaign(&session, "me").await?;
+/// leadership.proclaim("still me").await?;
+/// leadership.resign().await?;
 /// # Ok(()) }
 /// ```
 #[derive(Clone, Debug)]
 pub struct Election {
     client: Client,
-    /// Name with a slash.
+    /// The key prefix: the name followed by a slash.
     queue: Bytes,
 }
 
-/// An election that was won. The office is left by [`Leadership::resign`] or when the session ends.
+/// A won election. Leadership lasts until [`Leadership::resign`] is called or the session expires.
 #[derive(Clone, Debug)]
 pub struct Leadership {
     session: Session,
@@ -33,7 +34,7 @@ pub struct Leadership {
 }
 
 impl Client {
-    /// The election of this name.
+    /// Returns the election with this name.
     pub fn election(&self, name: impl AsRef<[u8]>) -> Election {
         Election {
             client: self.clone(),
@@ -43,8 +44,9 @@ impl Client {
 }
 
 impl Election {
-    /// Waits until this session is elected; others read `value` then. Giving up the wait gives up the candidacy.
-    /// Fails with [`Error::SessionExpired`] if the session or its key is gone by then.
+    /// Waits until this session is elected, with `value` as the leader's value. Dropping the future
+    /// withdraws the candidacy. Fails with [`Error::SessionExpired`] if the session or its key is
+    /// gone by then.
     pub async fn campaign(
         &self,
         session: &Session,
@@ -62,44 +64,44 @@ impl Election {
             .or_else(get(own.clone()))
             .commit(&client);
         let response = session.while_alive(enqueue).await?;
-        let existing = range_answer(&response, 0).first();
+        let existing = range_kvs(&response, 0).first();
         let revision = existing.map_or_else(
             || revision_of(response.header.as_ref()),
             api::RawKv::create_revision,
         );
-        let place = Place::new(client, session, own, revision);
+        let entry = QueueEntry::new(client, session, own, revision);
         let leadership = |claim| Leadership {
             session: session.clone(),
             claim,
         };
         if existing.is_some_and(|own| own.value() != value) {
-            leadership(place.claim.clone()).proclaim(value).await?;
+            leadership(entry.claim.clone()).proclaim(value).await?;
         }
         session
-            .while_alive(place.wait_for_turn(&self.queue))
+            .while_alive(entry.wait_for_turn(&self.queue))
             .await?;
-        Ok(leadership(place.keep()))
+        Ok(leadership(entry.keep()))
     }
 
-    /// The key of the one who is elected, if anybody is.
+    /// Reads the current leader's key. The response has no keys if there is no leader.
     pub async fn leader(&self) -> Result<RangeResponse, Error> {
         let oldest = get_oldest(self.queue.clone());
         self.client.range(oldest).await
     }
 
-    /// Follows who is elected and what they say.
+    /// Returns a stream of the leaders and their values.
     pub fn observe(&self) -> Observed {
         Observed::new(&self.client, self.queue.clone())
     }
 }
 
 impl Leadership {
-    /// The key that is there as long as the office is held.
+    /// Returns the key that exists for as long as this leadership lasts.
     pub fn key(&self) -> &Bytes {
         &self.claim.key
     }
 
-    /// The create revision of the key.
+    /// Returns the create revision of the key.
     pub fn revision(&self) -> i64 {
         self.claim.revision
     }
@@ -110,25 +112,25 @@ impl Leadership {
         self.claim.deleted().await;
     }
 
-    /// Says something else to those who watch.
+    /// Updates the leader's value without a new election.
     pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<(), Error> {
-        let say = PutRequest {
+        let update = PutRequest {
             lease: self.session.lease(),
             ..put(self.claim.key.clone(), value)
         };
-        let answer = self
+        let response = self
             .claim
             .if_exists()
-            .and_then(say)
+            .and_then(update)
             .commit(self.session.client());
-        if answer.await?.succeeded {
+        if response.await?.succeeded {
             Ok(())
         } else {
             Err(Error::NotElected)
         }
     }
 
-    /// Leaves the office; the next candidate has it then.
+    /// Gives up leadership, which passes to the next candidate.
     pub async fn resign(self) -> Result<(), Error> {
         self.claim.release().await
     }

@@ -1,4 +1,4 @@
-//! Calls whose messages nobody here has to understand.
+//! Pass-through calls with undecoded messages, for proxies.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use prost::encoding::{DecodeContext, WireType, skip_field};
 use crate::rpc::repeat_of;
 use crate::{Client, Duplex, Error, Messages};
 
-/// A message as it is on the wire, for proxies: it is handed on without being read.
+/// A message in wire format, which is forwarded without decoding.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Encoded(pub Bytes);
 
@@ -24,7 +24,7 @@ impl Message for Encoded {
         buffer.put_slice(&self.0);
     }
 
-    /// Only a message inside of another one is read by its fields, and this is in none.
+    /// Only nested messages are decoded field by field, and this type is never nested.
     fn merge_field(
         &mut self,
         tag: u32,
@@ -50,18 +50,18 @@ impl Message for Encoded {
     }
 }
 
-/// Methods are named as on the wire: `/etcdserverpb.KV/Range`. What is tried again is the same as with the methods for
-/// requests that are known.
+/// Methods are given by their gRPC path, such as `/etcdserverpb.KV/Range`. The retry policy is the
+/// same as for the typed methods.
 impl Client {
-    /// Makes a call with one request and one answer.
+    /// Makes a unary call.
     pub async fn relay(&self, method: &'static str, request: Bytes) -> Result<Bytes, Error> {
-        let answer: Encoded = self
+        let response: Encoded = self
             .unary(method, repeat_of(method), &Encoded(request))
             .await?;
-        Ok(answer.0)
+        Ok(response.0)
     }
 
-    /// Makes a call with one request and many answers.
+    /// Makes a server-streaming call.
     pub async fn relay_answers(
         &self,
         method: &'static str,
@@ -71,7 +71,7 @@ impl Client {
             .await
     }
 
-    /// Makes a call with many requests and answers, once.
+    /// Opens a bidirectional stream. It is not retried.
     pub async fn relay_both(
         &self,
         method: &'static str,
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_goes_through_as_it_is() {
+    fn round_trips_without_copying() {
         let put = PutRequest {
             key: "k".into(),
             lease: 7,
@@ -95,7 +95,7 @@ mod tests {
         };
         let bytes = Bytes::from(put.encode_to_vec());
         let encoded = Encoded::decode(bytes.clone()).unwrap();
-        assert_eq!(encoded.0.as_ptr(), bytes.as_ptr(), "nothing is copied");
+        assert_eq!(encoded.0.as_ptr(), bytes.as_ptr(), "decoding must not copy");
         assert_eq!(encoded.encode_to_vec(), bytes);
     }
 }

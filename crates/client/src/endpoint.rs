@@ -1,4 +1,4 @@
-//! Endpoints as etcd's client reads them.
+//! Endpoint parsing, compatible with etcd's Go client.
 
 use std::path::PathBuf;
 
@@ -6,62 +6,66 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::dial::dial;
 
-/// One endpoint as in [`crate::Config::endpoints`]: where to connect, and what its scheme says about TLS. Clients take
-/// texts; this is for those who speak something else than the API with a member, as HTTP for its metrics.
+/// A parsed entry of [`crate::Config::endpoints`]: the address, and what its scheme implies about
+/// TLS.
+///
+/// [`crate::Client`] takes strings. This type is for callers that use another protocol with a
+/// member, such as HTTP for its metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// As given.
+    /// The original string.
     pub(crate) text: String,
-    pub(crate) place: Place,
-    pub(crate) tls: Wanted,
+    pub(crate) address: Address,
+    pub(crate) tls: TlsMode,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum Address {
     /// `host:port`.
     Tcp(String),
     Unix(PathBuf),
 }
 
-/// Whether an endpoint's scheme asks for TLS.
+/// Whether an endpoint's scheme requires TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum TlsMode {
     Never,
-    /// No scheme: if the options give any reason to.
+    /// The scheme does not decide: TLS is used if it is configured.
     IfConfigured,
     Always,
 }
 
 impl Endpoint {
-    /// Reads `host:port`, a URL, or the path of a socket. Everything is accepted: what cannot be connected to shows then.
+    /// Parses `host:port`, a URL or a Unix socket endpoint. Parsing never fails; an invalid
+    /// endpoint fails when it is dialed.
     pub fn parse(text: &str) -> Self {
         let parts = text.split_once(':');
         let parts = parts.map(|(scheme, rest)| (scheme.to_ascii_lowercase(), rest));
         let parts = parts.as_ref().map(|(scheme, rest)| (&**scheme, *rest));
-        let (place, tls) = match parts {
-            Some(("http", rest)) if rest.starts_with("//") => (Place::tcp(rest), Wanted::Never),
-            Some(("https", rest)) if rest.starts_with("//") => (Place::tcp(rest), Wanted::Always),
-            Some(("unix", rest)) => (Place::unix(rest), Wanted::IfConfigured),
-            Some(("unixs", rest)) => (Place::unix(rest), Wanted::Always),
-            _ => (Place::Tcp(text.to_owned()), Wanted::IfConfigured),
+        let (address, tls) = match parts {
+            Some(("http", rest)) if rest.starts_with("//") => (Address::tcp(rest), TlsMode::Never),
+            Some(("https", rest)) if rest.starts_with("//") => (Address::tcp(rest), TlsMode::Always),
+            Some(("unix", rest)) => (Address::unix(rest), TlsMode::IfConfigured),
+            Some(("unixs", rest)) => (Address::unix(rest), TlsMode::Always),
+            _ => (Address::Tcp(text.to_owned()), TlsMode::IfConfigured),
         };
         Self {
             text: text.to_owned(),
-            place,
+            address,
             tls,
         }
     }
 
-    /// Whether the scheme asks for TLS; `None` if it does not say.
+    /// Returns whether the scheme requires TLS, or `None` if it does not decide.
     pub fn wants_tls(&self) -> Option<bool> {
         match self.tls {
-            Wanted::Never => Some(false),
-            Wanted::IfConfigured => None,
-            Wanted::Always => Some(true),
+            TlsMode::Never => Some(false),
+            TlsMode::IfConfigured => None,
+            TlsMode::Always => Some(true),
         }
     }
 
-    /// Connects directly, with TLS if there is some. The error is in Go's words.
+    /// Connects directly, with TLS if `tls` is given. Error messages match Go's.
     pub async fn connect(
         &self,
         tls: Option<&tls::ClientTls>,
@@ -69,7 +73,8 @@ impl Endpoint {
         dial(self, tls, false).await.map(|(io, _)| io)
     }
 
-    /// The same through the HTTP proxy that the environment names for this endpoint, if there is one.
+    /// Like [`Endpoint::connect`], but uses the environment's HTTP proxy if it applies to this
+    /// endpoint.
     pub async fn connect_by_proxy(
         &self,
         tls: Option<&tls::ClientTls>,
@@ -77,24 +82,25 @@ impl Endpoint {
         dial(self, tls, true).await.map(|(io, _)| io)
     }
 
-    /// The name a certificate is verified against. A socket can be named `host:port`, too.
+    /// Returns the name that a certificate is verified against. A socket file can also be named
+    /// `host:port`.
     pub(crate) fn host(&self) -> String {
         let name = self.server_name();
         let host = gotext::split_host_port(&name).map(|(host, _)| host.to_owned());
         host.unwrap_or(name)
     }
 
-    /// `host:port`, or the name of the socket: what a request names as the server.
+    /// Returns the authority for requests: `host:port`, or the socket's file name.
     pub fn server_name(&self) -> String {
-        match &self.place {
-            Place::Tcp(address) => address.clone(),
-            Place::Unix(path) => path
+        match &self.address {
+            Address::Tcp(address) => address.clone(),
+            Address::Unix(path) => path
                 .file_name()
                 .map_or_else(String::new, |name| name.to_string_lossy().into_owned()),
         }
     }
 
-    /// The endpoint without its scheme, as the target of a connection has it.
+    /// Returns the endpoint without its scheme, as it appears in the gRPC target.
     pub(crate) fn target(&self) -> &str {
         match self.text.split_once("://") {
             Some((_, rest)) => rest,
@@ -107,7 +113,7 @@ impl Endpoint {
     }
 }
 
-/// The endpoints without the `user:password@` that a URL can carry.
+/// Returns the endpoints with any `user:password@` redacted.
 pub(crate) fn redact_credentials(endpoints: &[String]) -> Vec<String> {
     let redact = |text: &String| match (text.split_once("://"), text.rsplit_once('@')) {
         (Some((scheme, _)), Some((_, host))) if !scheme.starts_with("unix") => {
@@ -118,21 +124,21 @@ pub(crate) fn redact_credentials(endpoints: &[String]) -> Vec<String> {
     endpoints.iter().map(redact).collect()
 }
 
-impl Place {
-    /// What follows `http:`; a path does not matter.
+impl Address {
+    /// Parses what follows `http:`, ignoring any path.
     fn tcp(rest: &str) -> Self {
         let rest = rest.strip_prefix("//").unwrap_or(rest);
         let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-        let place = &rest[..end];
+        let authority = &rest[..end];
         Self::Tcp(
-            place
+            authority
                 .rsplit_once('@')
-                .map_or(place, |(_, host)| host)
+                .map_or(authority, |(_, host)| host)
                 .to_owned(),
         )
     }
 
-    /// What follows `unix:`.
+    /// Parses what follows `unix:`.
     fn unix(rest: &str) -> Self {
         Self::Unix(rest.strip_prefix("//").unwrap_or(rest).into())
     }
@@ -143,11 +149,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoints_are_read_as_etcds_client_reads_them() {
-        use Wanted::{Always, IfConfigured, Never};
-        let tcp = |address: &str| Place::Tcp(address.into());
-        let unix = |path: &str| Place::Unix(path.into());
-        for (text, place, tls, host, target) in [
+    fn parses_endpoints_like_go_client() {
+        use TlsMode::{Always, IfConfigured, Never};
+        let tcp = |address: &str| Address::Tcp(address.into());
+        let unix = |path: &str| Address::Unix(path.into());
+        for (text, address, tls, host, target) in [
             ("h:1", tcp("h:1"), IfConfigured, "h", "h:1"),
             ("http://h:1", tcp("h:1"), Never, "h", "h:1"),
             ("HTTP://h:1", tcp("h:1"), Never, "h", "h:1"),
@@ -165,7 +171,7 @@ mod tests {
             ("http://", tcp(""), Never, "", ""),
         ] {
             let endpoint = Endpoint::parse(text);
-            assert_eq!((&endpoint.place, endpoint.tls), (&place, tls), "{text}");
+            assert_eq!((&endpoint.address, endpoint.tls), (&address, tls), "{text}");
             assert_eq!(endpoint.host(), host, "{text}");
             assert_eq!(endpoint.target(), target, "{text}");
             assert_eq!(endpoint.wants_tls().is_none(), tls == IfConfigured);

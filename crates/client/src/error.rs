@@ -1,4 +1,4 @@
-//! What can go wrong, in the words of Go's client.
+//! Error types, with the messages of etcd's Go client.
 
 use std::fmt;
 
@@ -6,56 +6,56 @@ use api::Code;
 
 use crate::WatchCanceled;
 
-/// Why a call failed. `Display` is the text Go's client has for it.
+/// An error from a call. `Display` matches the message of Go's client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The server refused, or the connection was lost. Errors of etcd are their bare text (`etcdserver: key not
-    /// found`), others have the code in front.
+    /// The server rejected the call, or the connection was lost. etcd errors display only their
+    /// message (`etcdserver: key not found`); others are prefixed with the status code.
     #[error("{}", .0.text())]
     Rpc(Status),
-    /// The time given for the call is over. Whether a change was made is not known.
+    /// The call's deadline passed. A write may or may not have been applied.
     #[error("context deadline exceeded")]
     DeadlineExceeded,
-    /// The client, the session or the watcher was closed meanwhile.
+    /// The client, the session or the watcher was closed.
     #[error("context canceled")]
     Canceled,
-    /// A server ended a watch.
+    /// The server canceled a watch.
     #[error(transparent)]
     Watch(#[from] WatchCanceled),
-    /// The session's lease is gone, and with it everything that was held.
+    /// The session's lease is gone, along with its locks and leaderships.
     #[error("session expired")]
     SessionExpired,
-    /// Another session has the lock.
+    /// Another session holds the lock.
     #[error("mutex: Locked by another session")]
     Locked,
-    /// Somebody else is elected, or nobody.
+    /// The session is no longer the election's leader.
     #[error("election: not leader")]
     NotElected,
-    /// No member knows as much as this client has seen already.
+    /// No member has reached the revision that this client has already seen.
     #[error(
         "etcdclient: no cluster members have a revision higher than the previously received revision"
     )]
     Behind,
-    /// The configuration cannot work.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
 }
 
-/// What is wrong with a [`crate::Config`].
+/// An invalid [`crate::Config`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// There is nothing to connect to.
+    /// The endpoint list is empty.
     #[error("etcdclient: no available endpoints")]
     NoEndpoints,
-    /// A token says already who the user is.
+    /// Both a token and a user name or password are set.
     #[error("Username/Password and Token configurations are mutually exclusive")]
     TokenAndUser,
-    /// A token that cannot be sent.
-    #[error("the token has characters that a header cannot have")]
+    /// The token is not a valid HTTP header value.
+    #[error("the token contains characters that are not valid in an HTTP header")]
     BadToken,
-    /// An answer has to be allowed at least the length of a request.
+    /// The receive limit is lower than the send limit.
     #[error(
         "gRPC message recv limit ({receive} bytes) must be greater than send limit ({send} bytes)"
     )]
@@ -65,22 +65,22 @@ pub enum ConfigError {
         /// `max_send_bytes`.
         send: usize,
     },
-    /// Certificates, keys or authorities cannot be used.
+    /// A certificate, key or CA file cannot be used.
     #[error("{0}")]
     Tls(String),
 }
 
-/// How a call ended as gRPC has it. `Display` is Go's text: `rpc error: code = NotFound desc = …`.
+/// The gRPC status of a failed call. `Display` matches Go: `rpc error: code = NotFound desc = …`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// The code as it came over the wire.
+    /// The gRPC status code.
     pub code: Code,
-    /// The description.
+    /// The status message.
     pub message: String,
 }
 
 impl Error {
-    /// The error of etcd this is, if it is one.
+    /// Returns the corresponding etcd error, if there is one.
     pub fn etcd(&self) -> Option<api::Error> {
         match self {
             Self::Rpc(status) => status.etcd(),
@@ -89,7 +89,7 @@ impl Error {
         }
     }
 
-    /// Whether this is that error of etcd.
+    /// Whether this is the given etcd error.
     pub fn is(&self, error: &api::Error) -> bool {
         match self {
             Self::Rpc(status) => status.message == error.text(),
@@ -98,7 +98,7 @@ impl Error {
         }
     }
 
-    /// The gRPC code a server would pass this on with.
+    /// Returns the gRPC code with which a proxy would forward this error.
     pub fn code(&self) -> Code {
         match self {
             Self::Rpc(status) => status.code,
@@ -122,7 +122,7 @@ impl From<api::Error> for Error {
     }
 }
 
-/// Code and text are kept, so that a proxy can pass the error on.
+/// Preserves the code and the message, so that a proxy can forward the error.
 impl From<Error> for api::Status {
     fn from(error: Error) -> Self {
         let code = error.code();
@@ -145,12 +145,13 @@ impl Status {
         Self::new(Code::DeadlineExceeded, "context deadline exceeded")
     }
 
-    /// The error of etcd with this text.
+    /// Returns the etcd error with this message, if there is one.
     pub fn etcd(&self) -> Option<api::Error> {
         api::Error::from_text(&self.message)
     }
 
-    /// The caller's time is over, or the caller's or server's patience.
+    /// Whether this is a context error in Go's sense: an exceeded deadline or a cancellation, on
+    /// either side.
     pub(crate) fn is_context(&self) -> bool {
         matches!(self.code, Code::DeadlineExceeded | Code::Cancelled)
             && !self.message.starts_with("stream terminated")
@@ -172,7 +173,8 @@ impl fmt::Display for Status {
     }
 }
 
-/// Errors of etcd that Go's client does not know by their text, and prints as any other.
+/// Whether Go's client recognizes this etcd error by its message. It prints the others as generic
+/// RPC errors.
 fn is_known_to_go(error: &api::Error) -> bool {
     use api::Error as E;
     error.text().starts_with("etcdserver: ")
@@ -189,7 +191,7 @@ fn is_known_to_go(error: &api::Error) -> bool {
         )
 }
 
-/// Codes as Go spells them.
+/// Returns Go's name for a status code.
 fn code_name(code: Code) -> &'static str {
     match code {
         Code::Ok => "OK",
@@ -217,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_read_as_those_of_gos_client() {
+    fn error_messages_match_go_client() {
         for (code, message, text) in [
             (
                 Code::InvalidArgument,

@@ -1,4 +1,4 @@
-//! Messages of gRPC as they lie in a body: a flag, the length, the message.
+//! gRPC message framing: a compression flag, a 4-byte length and the message.
 
 use api::Code;
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -6,9 +6,9 @@ use prost::Message;
 
 use crate::Status;
 
-const HEAD: usize = 5;
+const PREFIX_BYTES: usize = 5;
 
-/// A message with its head.
+/// Encodes a message with its length prefix.
 pub(crate) fn encode(message: &impl Message, limit: usize) -> Result<Bytes, Status> {
     let length = message.encoded_len();
     if length > limit || u32::try_from(length).is_err() {
@@ -17,7 +17,7 @@ pub(crate) fn encode(message: &impl Message, limit: usize) -> Result<Bytes, Stat
             format!("trying to send message larger than max ({length} vs. {limit})"),
         ));
     }
-    let mut buffer = BytesMut::with_capacity(HEAD + length);
+    let mut buffer = BytesMut::with_capacity(PREFIX_BYTES + length);
     buffer.put_u8(0);
     buffer.put_u32(length as u32);
     message
@@ -26,48 +26,48 @@ pub(crate) fn encode(message: &impl Message, limit: usize) -> Result<Bytes, Stat
     Ok(buffer.freeze())
 }
 
-/// Cuts a body into its messages. One that arrives whole is not copied.
+/// Splits a body into messages. A message that arrives in one chunk is not copied.
 pub(crate) struct Deframer {
-    /// What came last, while it has all that is there.
-    whole: Bytes,
-    /// Pieces put together; empty while `whole` has something.
-    pieces: BytesMut,
+    /// The last chunk, as long as it holds all buffered data.
+    single: Bytes,
+    /// Concatenated chunks; empty while `single` has data.
+    joined: BytesMut,
     limit: usize,
 }
 
 impl Deframer {
     pub(crate) fn new(limit: usize) -> Self {
         Self {
-            whole: Bytes::new(),
-            pieces: BytesMut::new(),
+            single: Bytes::new(),
+            joined: BytesMut::new(),
             limit,
         }
     }
 
     pub(crate) fn push(&mut self, data: Bytes) {
-        if self.whole.is_empty() && self.pieces.is_empty() {
-            self.whole = data;
+        if self.single.is_empty() && self.joined.is_empty() {
+            self.single = data;
             return;
         }
-        if !self.whole.is_empty() {
-            self.pieces.extend_from_slice(&self.whole);
-            self.whole = Bytes::new();
+        if !self.single.is_empty() {
+            self.joined.extend_from_slice(&self.single);
+            self.single = Bytes::new();
         }
-        self.pieces.extend_from_slice(&data);
+        self.joined.extend_from_slice(&data);
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.whole.is_empty() && self.pieces.is_empty()
+        self.single.is_empty() && self.joined.is_empty()
     }
 
-    /// The next message, if it is there completely.
+    /// Returns the next message if it is complete.
     pub(crate) fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        let buffer: &[u8] = if self.pieces.is_empty() {
-            &self.whole
+        let buffer: &[u8] = if self.joined.is_empty() {
+            &self.single
         } else {
-            &self.pieces
+            &self.joined
         };
-        let Some(&[flag, a, b, c, d]) = buffer.first_chunk::<HEAD>() else {
+        let Some(&[flag, a, b, c, d]) = buffer.first_chunk::<PREFIX_BYTES>() else {
             return Ok(None);
         };
         let length = u32::from_be_bytes([a, b, c, d]) as usize;
@@ -87,20 +87,20 @@ impl Deframer {
                 ),
             ));
         }
-        let end = HEAD + length;
+        let end = PREFIX_BYTES + length;
         if buffer.len() < end {
             return Ok(None);
         }
-        let message = if self.pieces.is_empty() {
-            self.whole.split_to(end)
+        let message = if self.joined.is_empty() {
+            self.single.split_to(end)
         } else {
-            self.pieces.split_to(end).freeze()
+            self.joined.split_to(end).freeze()
         };
-        Ok(Some(message.slice(HEAD..)))
+        Ok(Some(message.slice(PREFIX_BYTES..)))
     }
 }
 
-/// Reads a message.
+/// Decodes a message.
 pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
     M::decode(message).map_err(|error| {
         Status::new(
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_come_out_however_the_bytes_are_cut() {
+    fn deframes_at_any_chunk_size() {
         let messages = [message(0), message(3), message(300), message(1)];
         let all: Vec<u8> = messages
             .iter()
@@ -133,8 +133,8 @@ mod tests {
         for step in 1..=all.len() {
             let mut deframer = Deframer::new(1000);
             let mut got = Vec::new();
-            for piece in all.chunks(step) {
-                deframer.push(Bytes::copy_from_slice(piece));
+            for chunk in all.chunks(step) {
+                deframer.push(Bytes::copy_from_slice(chunk));
                 while let Some(message) = deframer.next().unwrap() {
                     got.push(decode::<PutRequest>(message).unwrap());
                 }
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn long_messages_are_refused_by_their_head() {
+    fn rejects_oversized_message_by_its_prefix() {
         let error = encode(&message(10), 9).unwrap_err();
         assert_eq!(
             error.to_string(),

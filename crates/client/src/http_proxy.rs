@@ -1,5 +1,6 @@
-//! The HTTP proxy that the environment names, by the rules of Go's programs: `HTTPS_PROXY` says where it is, whatever the
-//! connection carries, `NO_PROXY` what is reached without it. Small letters do as well.
+//! HTTP `CONNECT` proxy support, following Go's rules. `HTTPS_PROXY` names the proxy, with or
+//! without TLS on the connection, and `NO_PROXY` lists the exceptions. The lowercase names also
+//! work.
 
 use std::net::IpAddr;
 
@@ -11,29 +12,29 @@ use tokio::net::TcpStream;
 
 use crate::dial::connect_tcp;
 
-/// The port of a proxy that is named without one.
+/// The port used if the proxy's URL has none.
 const DEFAULT_PORT: &str = "443";
-/// Longest head of a proxy's answer, in bytes.
-const MAX_HEAD: u64 = 64 << 10;
+/// Maximum size of the proxy's response headers.
+const MAX_HEADER_BYTES: u64 = 64 << 10;
 
-/// A proxy that connects to others when asked to (`CONNECT`).
+/// An HTTP proxy that supports `CONNECT`.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct HttpProxy {
     /// `host:port`.
     address: String,
-    /// What shows that one may use it.
+    /// The value of the `Proxy-Authorization` header.
     authorization: Option<String>,
 }
 
 impl HttpProxy {
-    /// The proxy through which `host:port` is reached, if it is.
-    pub(crate) fn before(address: &str) -> Option<Self> {
+    /// Returns the proxy to use for `host:port`, if any.
+    pub(crate) fn for_address(address: &str) -> Option<Self> {
         let proxy = Self::parse(&variable("HTTPS_PROXY")?)?;
         let exceptions = variable("NO_PROXY").unwrap_or_default();
         is_used(address, &exceptions).then_some(proxy)
     }
 
-    /// Reads a URL, whose scheme may be missing and does not count. What is none names no proxy.
+    /// Parses a proxy URL, whose scheme is optional and ignored. Returns `None` if it is invalid.
     fn parse(text: &str) -> Option<Self> {
         let url = Url::parse(text).ok();
         let url = url.filter(|url| !url.scheme.is_empty() && !url.host.is_empty());
@@ -52,9 +53,9 @@ impl HttpProxy {
         })
     }
 
-    /// Connects to `address`. The name is looked up by the proxy.
+    /// Opens a tunnel to `address`. The proxy resolves the name.
     pub(crate) async fn connect(&self, address: &str) -> Result<BufReader<TcpStream>, String> {
-        // What follows the answer belongs to the connection and stays in the buffer.
+        // Bytes after the response headers belong to the tunnel and stay in the buffer.
         let mut stream = BufReader::new(connect_tcp(&self.address).await?);
         let failed = |error| {
             let error = gotext::os_error(&error);
@@ -62,7 +63,7 @@ impl HttpProxy {
         };
         let mut request = format!(
             "CONNECT {address} HTTP/1.1\r\nHost: {address}\r\nUser-Agent: {}\r\n",
-            crate::AGENT
+            crate::USER_AGENT
         );
         if let Some(authorization) = &self.authorization {
             request.extend(["Proxy-Authorization: ", authorization, "\r\n"]);
@@ -80,9 +81,9 @@ impl HttpProxy {
     }
 }
 
-/// Reads the answer up to its empty line.
+/// Reads the response headers up to the empty line.
 async fn read_head(stream: &mut BufReader<TcpStream>) -> std::io::Result<String> {
-    let mut stream = stream.take(MAX_HEAD);
+    let mut stream = stream.take(MAX_HEADER_BYTES);
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") && !head.ends_with(b"\n\n") {
         if stream.read_until(b'\n', &mut head).await? == 0 {
@@ -99,7 +100,7 @@ fn variable(name: &str) -> Option<String> {
         .find(|value| !value.is_empty())
 }
 
-/// Whether `host:port` is reached through the proxy. This machine never is.
+/// Whether `host:port` is reached through the proxy. Loopback addresses never are.
 fn is_used(address: &str, exceptions: &str) -> bool {
     let Some((host, port)) = split_host_port(address) else {
         return false;
@@ -115,8 +116,9 @@ fn is_used(address: &str, exceptions: &str) -> bool {
         .any(|exception| covers(exception.trim(), &host, port, ip))
 }
 
-/// Whether an item of `NO_PROXY` is about a place: `*`, a network, or an address or domain with or without a port. A domain
-/// stands for those below it, too; with a dot before it for those alone.
+/// Whether a `NO_PROXY` item matches a destination. An item is `*`, a CIDR network, or an address
+/// or domain with an optional port. A domain also matches its subdomains; with a leading dot it
+/// matches only those.
 fn covers(exception: &str, host: &str, port: &str, ip: Option<IpAddr>) -> bool {
     if exception == "*" {
         return true;
@@ -145,7 +147,7 @@ fn covers(exception: &str, host: &str, port: &str, ip: Option<IpAddr>) -> bool {
     }
 }
 
-/// Whether the first `length` bits of both addresses are the same.
+/// Whether the first `length` bits of both addresses are equal.
 fn is_within(ip: IpAddr, network: IpAddr, length: u32) -> bool {
     let (difference, bits) = match (ip, network) {
         (IpAddr::V4(ip), IpAddr::V4(network)) => {
@@ -162,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn exceptions_are_read_as_go_reads_them() {
+    fn no_proxy_follows_go_rules() {
         for (exceptions, address, expected) in [
             ("", "etcd.example:2379", true),
             ("", "localhost:2379", false),

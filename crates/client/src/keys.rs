@@ -1,11 +1,11 @@
-//! Ranges of keys, and requests made of a few words.
+//! Key ranges and shorthand request constructors.
 
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use bytes::Bytes;
 
-/// The end of the range of all keys that begin with `prefix`. All keys begin with the empty prefix; their range begins
-/// with the key `\0`, as [`prefix_range`] knows.
+/// Returns the range end for all keys with `prefix`. For the empty prefix the range must also start
+/// at `\0`, which [`prefix_range`] handles.
 pub fn prefix_end(prefix: &[u8]) -> Bytes {
     let kept = prefix.iter().rposition(|&byte| byte < u8::MAX);
     kept.map_or_else(
@@ -18,7 +18,7 @@ pub fn prefix_end(prefix: &[u8]) -> Bytes {
     )
 }
 
-/// Key and end of the range of all keys that begin with `prefix`.
+/// Returns the key and range end for all keys with `prefix`.
 pub fn prefix_range(prefix: impl Into<Bytes>) -> (Bytes, Bytes) {
     let prefix = prefix.into();
     let end = prefix_end(&prefix);
@@ -29,7 +29,7 @@ pub fn prefix_range(prefix: impl Into<Bytes>) -> (Bytes, Bytes) {
     }
 }
 
-/// Reads a key.
+/// Builds a request that reads a key.
 pub fn get(key: impl Into<Bytes>) -> RangeRequest {
     RangeRequest {
         key: key.into(),
@@ -37,7 +37,7 @@ pub fn get(key: impl Into<Bytes>) -> RangeRequest {
     }
 }
 
-/// Reads all keys that begin with `prefix`.
+/// Builds a request that reads all keys with `prefix`.
 pub fn get_prefix(prefix: impl Into<Bytes>) -> RangeRequest {
     let (key, range_end) = prefix_range(prefix);
     RangeRequest {
@@ -47,7 +47,7 @@ pub fn get_prefix(prefix: impl Into<Bytes>) -> RangeRequest {
     }
 }
 
-/// Writes a key.
+/// Builds a request that writes a key.
 pub fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> PutRequest {
     PutRequest {
         key: key.into(),
@@ -56,7 +56,7 @@ pub fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> PutRequest {
     }
 }
 
-/// Deletes a key.
+/// Builds a request that deletes a key.
 pub fn delete(key: impl Into<Bytes>) -> DeleteRangeRequest {
     DeleteRangeRequest {
         key: key.into(),
@@ -64,7 +64,7 @@ pub fn delete(key: impl Into<Bytes>) -> DeleteRangeRequest {
     }
 }
 
-/// Deletes all keys that begin with `prefix`.
+/// Builds a request that deletes all keys with `prefix`.
 pub fn delete_prefix(prefix: impl Into<Bytes>) -> DeleteRangeRequest {
     let (key, range_end) = prefix_range(prefix);
     DeleteRangeRequest {
@@ -74,7 +74,7 @@ pub fn delete_prefix(prefix: impl Into<Bytes>) -> DeleteRangeRequest {
     }
 }
 
-/// The key that has lived longest among those that begin with `prefix`.
+/// Builds a request for the key with the lowest create revision under `prefix`.
 pub(crate) fn get_oldest(prefix: Bytes) -> RangeRequest {
     RangeRequest {
         limit: 1,
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_of_prefixes_end_as_etcds_client_has_them() {
+    fn prefix_ranges_match_go_client() {
         for (prefix, key, end) in [
             (&b"a"[..], &b"a"[..], &b"b"[..]),
             (b"a\xff", b"a\xff", b"b"),

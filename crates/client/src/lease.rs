@@ -1,17 +1,17 @@
-//! Leases that are renewed for as long as somebody holds them.
+//! Automatic lease renewal.
 
 use std::time::Duration;
 
 use api::etcdserverpb::LeaseKeepAliveResponse;
 use tokio::sync::{mpsc, watch};
 
-use crate::call::before;
-use crate::lease_hub::{Hub, Keep, State, Term};
-use crate::retry::finished;
+use crate::response::with_deadline;
+use crate::lease_task::{RenewalTask, KeepRequest, State, Term};
+use crate::retry::final_error;
 use crate::{Client, Error};
 
-/// Renews any number of leases over one stream, each when a third of its time is over. The stream is opened again when it
-/// breaks.
+/// Renews any number of leases over one stream, each after a third of its TTL. The stream is
+/// reopened if it breaks.
 ///
 /// ```no_run
 /// # async fn example(client: client::Client) -> Result<(), client::Error> {
@@ -28,11 +28,11 @@ use crate::{Client, Error};
 #[derive(Clone, Debug)]
 pub struct LeaseKeeper {
     client: Client,
-    commands: mpsc::UnboundedSender<Keep>,
+    commands: mpsc::UnboundedSender<KeepRequest>,
 }
 
-/// A lease that is renewed until all clones of this are dropped. It runs out then; [`Client::lease_revoke`] ends it at
-/// once.
+/// A lease that is renewed until all clones of this handle are dropped. It then expires after its
+/// TTL; [`Client::lease_revoke`] ends it immediately.
 #[derive(Clone, Debug)]
 pub struct KeptLease {
     id: i64,
@@ -40,10 +40,10 @@ pub struct KeptLease {
 }
 
 impl Client {
-    /// Renews leases. Its stream is opened with the first one.
+    /// Creates a lease keeper. Its stream is opened for the first lease.
     pub fn lease_keeper(&self) -> LeaseKeeper {
         let (commands, received) = mpsc::unbounded_channel();
-        tokio::spawn(Hub::new(self, received).run());
+        tokio::spawn(RenewalTask::new(self, received).run());
         LeaseKeeper {
             client: self.clone(),
             commands,
@@ -52,13 +52,13 @@ impl Client {
 }
 
 impl LeaseKeeper {
-    /// Renews a lease now and from now on. Fails if there is no such lease.
+    /// Renews a lease now and keeps renewing it. Fails if the lease does not exist.
     pub async fn keep(&self, id: i64) -> Result<KeptLease, Error> {
-        let end = self.client.options.end();
+        let deadline = self.client.options.call_deadline();
         let mut lease = self.register(id, None, None);
-        match before(end, async { Ok(lease.renewed().await) }).await {
+        match with_deadline(deadline, async { Ok(lease.renewed().await) }).await {
             Ok(renewed) => renewed.map(|_| lease),
-            Err(status) => Err(finished(status, end)),
+            Err(status) => Err(final_error(status, deadline)),
         }
     }
 
@@ -78,8 +78,8 @@ impl LeaseKeeper {
 
     fn register(&self, id: i64, term: Option<Term>, grace: Option<Duration>) -> KeptLease {
         let (sender, state) = watch::channel(State::Waiting);
-        // Without a hub the sender is dropped, which `renewed` tells.
-        let _ = self.commands.send(Keep {
+        // If the task has exited, the sender is dropped and `renewed` reports that.
+        let _ = self.commands.send(KeepRequest {
             id,
             term,
             grace,
@@ -90,12 +90,13 @@ impl LeaseKeeper {
 }
 
 impl KeptLease {
-    /// The lease's id.
+    /// Returns the lease ID.
     pub fn id(&self) -> i64 {
         self.id
     }
 
-    /// Waits for the next renewal, or the last one if it has not been seen. Fails when the lease is gone.
+    /// Returns the latest renewal not yet seen, waiting for one if necessary. Fails once the lease
+    /// is gone.
     pub async fn renewed(&mut self) -> Result<LeaseKeepAliveResponse, Error> {
         loop {
             let changed = self.state.changed().await;
@@ -112,8 +113,8 @@ impl KeptLease {
     /// Waits until the lease is gone: it was revoked, or could not be renewed in time.
     pub async fn lost(&self) {
         let mut state = self.state.clone();
-        let over = |state: &State| matches!(state, State::Gone | State::Failed(_));
-        // Without a hub nobody renews it.
-        let _ = state.wait_for(over).await;
+        let is_lost = |state: &State| matches!(state, State::Gone | State::Failed(_));
+        // An error means that the task has exited, so the lease is no longer renewed.
+        let _ = state.wait_for(is_lost).await;
     }
 }

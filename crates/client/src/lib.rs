@@ -1,7 +1,8 @@
-//! A client of etcd.
+//! An async etcd client.
 //!
-//! [`Client`] has one method for every call of the [`api`]: it takes the request and gives the whole answer. Calls
-//! are spread over the members, tried again where that is safe, and find another member when one is gone.
+//! [`Client`] has one method per RPC of the [`api`], which takes the request message and returns
+//! the full response. Calls are load-balanced over the members, retried where that is safe, and
+//! fail over when a member becomes unavailable.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), client::Error> {
@@ -10,19 +11,20 @@
 //!
 //! let client = Client::new(Config::new(["127.0.0.1:2379"])).await?;
 //! let put = PutRequest { key: "name".into(), value: "value".into(), ..Default::default() };
-//! let answer = client.put(put).await?;
-//! println!("revision {}", answer.header.unwrap_or_default().revision);
+//! let response = client.put(put).await?;
+//! println!("revision {}", response.header.unwrap_or_default().revision);
 //! # Ok(()) }
 //! ```
 //!
-//! `examples/tour.rs` shows the rest. All of it needs a tokio runtime; the one of a single thread is enough.
+//! See `examples/tour.rs` for more. The client needs a tokio runtime; a current-thread runtime is
+//! enough.
 
-// A client waits for others: it has deadlines and pauses.
+// A network client needs the real clock for deadlines and backoff.
 #![allow(clippy::disallowed_methods)]
 
 mod balancer;
 mod body;
-mod call;
+mod response;
 mod client;
 mod config;
 mod connection;
@@ -35,7 +37,7 @@ mod frame;
 mod http_proxy;
 mod keys;
 mod lease;
-mod lease_hub;
+mod lease_task;
 mod lease_stream;
 mod liveness;
 mod lock;
@@ -54,7 +56,7 @@ mod streams;
 mod sync;
 mod token;
 mod txn;
-mod watch_hub;
+mod watch_task;
 mod watcher;
 
 pub use api;
@@ -78,5 +80,5 @@ pub use streams::{Duplex, Messages, Requests};
 pub use txn::{Key, Op, Operand, Txn, key, keys_with_prefix};
 pub use watcher::{Watch, WatchCanceled, Watcher};
 
-/// What this library calls itself to servers and proxies.
-const AGENT: &str = concat!("stele-client/", env!("CARGO_PKG_VERSION"));
+/// The `User-Agent` sent to servers and proxies.
+const USER_AGENT: &str = concat!("stele-client/", env!("CARGO_PKG_VERSION"));

@@ -1,14 +1,15 @@
-//! Locks between clients. Go's `concurrency.Mutex`, `etcdctl lock` and the Lock service take the same ones.
+//! Distributed locks, compatible with Go's `concurrency.Mutex`, `etcdctl lock` and the Lock
+//! service.
 
 use api::etcdserverpb::PutRequest;
 use bytes::Bytes;
 
 use crate::keys::get_oldest;
-use crate::queue::{Claim, Place, key_of, queue_of, revision_of};
-use crate::txn::range_answer;
+use crate::queue::{Claim, QueueEntry, key_of, queue_of, revision_of};
+use crate::txn::range_kvs;
 use crate::{Error, Session, Txn, get, key, put};
 
-/// A lock that this session has. It is given back by [`Lock::unlock`] or when the session ends, not by being dropped.
+/// A held lock. It is released by [`Lock::unlock`] or when the session expires, but not on drop.
 ///
 /// ```no_run
 /// # async fn example(client: client::Client) -> Result<(), client::Error> {
@@ -24,33 +25,34 @@ pub struct Lock {
 }
 
 impl Session {
-    /// Waits for a lock. Giving up the wait gives up the place in the queue. A session that has the lock gets it again.
+    /// Waits for a lock. Dropping the future removes the session from the queue. If the session
+    /// already holds the lock, this succeeds.
     pub async fn lock(&self, name: impl AsRef<[u8]>) -> Result<Lock, Error> {
         let queue = queue_of(name.as_ref());
-        let (place, is_first) = self.stand_in_line(&queue).await?;
+        let (entry, is_first) = self.join_queue(&queue).await?;
         if !is_first {
-            self.while_alive(place.wait_for_turn(&queue)).await?;
+            self.while_alive(entry.wait_for_turn(&queue)).await?;
         }
         Ok(Lock {
-            claim: place.keep(),
+            claim: entry.keep(),
         })
     }
 
-    /// Takes a lock if nobody has it; else the error is [`Error::Locked`].
+    /// Acquires a lock if it is free, and otherwise fails with [`Error::Locked`].
     pub async fn try_lock(&self, name: impl AsRef<[u8]>) -> Result<Lock, Error> {
-        let (place, is_first) = self.stand_in_line(&queue_of(name.as_ref())).await?;
+        let (entry, is_first) = self.join_queue(&queue_of(name.as_ref())).await?;
         if is_first {
             return Ok(Lock {
-                claim: place.keep(),
+                claim: entry.keep(),
             });
         }
-        self.while_alive(place.claim.release()).await?;
-        place.keep();
+        self.while_alive(entry.claim.release()).await?;
+        entry.keep();
         Err(Error::Locked)
     }
 
-    /// The session's place in the queue, and whether nobody is before it.
-    async fn stand_in_line(&self, queue: &Bytes) -> Result<(Place, bool), Error> {
+    /// Adds the session to the queue. Returns its entry and whether that is the first one.
+    async fn join_queue(&self, queue: &Bytes) -> Result<(QueueEntry, bool), Error> {
         let own = key_of(self, queue);
         let enter = PutRequest {
             lease: self.lease(),
@@ -64,27 +66,27 @@ impl Session {
             .or_else(get(own.clone()))
             .or_else(get_oldest(queue.clone()))
             .commit(&client);
-        let answer = self.while_alive(enqueue).await?;
-        let revision = if answer.succeeded {
-            revision_of(answer.header.as_ref())
+        let response = self.while_alive(enqueue).await?;
+        let revision = if response.succeeded {
+            revision_of(response.header.as_ref())
         } else {
-            let own = range_answer(&answer, 0).first();
+            let own = range_kvs(&response, 0).first();
             own.map_or(0, api::RawKv::create_revision)
         };
-        let oldest = range_answer(&answer, 1).first();
+        let oldest = range_kvs(&response, 1).first();
         let is_first = oldest.is_some_and(|oldest| oldest.create_revision() == revision);
-        Ok((Place::new(client, self, own, revision), is_first))
+        Ok((QueueEntry::new(client, self, own, revision), is_first))
     }
 }
 
 impl Lock {
-    /// The key that is there as long as the lock is held: compare its create revision with [`Lock::revision`] in
-    /// transactions that must not happen without the lock.
+    /// Returns the key that exists for as long as the lock is held. To guard a transaction with the
+    /// lock, compare the key's create revision with [`Lock::revision`].
     pub fn key(&self) -> &Bytes {
         &self.claim.key
     }
 
-    /// The create revision of the key.
+    /// Returns the create revision of the key.
     pub fn revision(&self) -> i64 {
         self.claim.revision
     }

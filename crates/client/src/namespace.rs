@@ -1,4 +1,4 @@
-//! Keys below a prefix as if there were no others.
+//! Key namespaces: a view of the keys under a prefix.
 
 use api::RawKv;
 use api::etcdserverpb as pb;
@@ -8,9 +8,9 @@ use bytes::Bytes;
 
 use crate::{Client, Error, Watch, prefix_end};
 
-/// A client that puts a prefix before all keys it sends and takes it from those it gets.
+/// A client that adds a prefix to the keys of requests and strips it from responses.
 ///
-/// The translations are public, for programs that pass on calls of others.
+/// The translation methods are public, for proxies that forward calls.
 #[derive(Clone, Debug)]
 pub struct Namespace {
     client: Client,
@@ -25,7 +25,7 @@ pub struct NamespaceWatch {
 }
 
 impl Client {
-    /// Only the keys below this prefix, without it.
+    /// Returns a view of the keys under `prefix`, with the prefix removed.
     pub fn namespace(&self, prefix: impl Into<Bytes>) -> Namespace {
         Namespace {
             client: self.clone(),
@@ -38,17 +38,17 @@ impl Namespace {
     /// See [`Client::range`].
     pub async fn range(&self, mut request: pb::RangeRequest) -> Result<pb::RangeResponse, Error> {
         self.add_to_range(&mut request)?;
-        let mut answer = self.client.range(request).await?;
-        self.take_from(&mut answer.kvs);
-        Ok(answer)
+        let mut response = self.client.range(request).await?;
+        self.take_from(&mut response.kvs);
+        Ok(response)
     }
 
     /// See [`Client::put`].
     pub async fn put(&self, mut request: pb::PutRequest) -> Result<pb::PutResponse, Error> {
         self.add_to_put(&mut request)?;
-        let mut answer = self.client.put(request).await?;
-        self.take_from(&mut answer.prev_kv);
-        Ok(answer)
+        let mut response = self.client.put(request).await?;
+        self.take_from(&mut response.prev_kv);
+        Ok(response)
     }
 
     /// See [`Client::delete_range`].
@@ -57,17 +57,17 @@ impl Namespace {
         mut request: pb::DeleteRangeRequest,
     ) -> Result<pb::DeleteRangeResponse, Error> {
         self.add_to_delete(&mut request)?;
-        let mut answer = self.client.delete_range(request).await?;
-        self.take_from(&mut answer.prev_kvs);
-        Ok(answer)
+        let mut response = self.client.delete_range(request).await?;
+        self.take_from(&mut response.prev_kvs);
+        Ok(response)
     }
 
     /// See [`Client::txn`].
     pub async fn txn(&self, mut request: pb::TxnRequest) -> Result<pb::TxnResponse, Error> {
         self.add_to_txn(&mut request)?;
-        let mut answer = self.client.txn(request).await?;
-        self.take_from_txn(&mut answer);
-        Ok(answer)
+        let mut response = self.client.txn(request).await?;
+        self.take_from_txn(&mut response);
+        Ok(response)
     }
 
     /// See [`Client::watch`].
@@ -82,46 +82,46 @@ impl Namespace {
         })
     }
 
-    /// See [`Client::lease_time_to_live`]. Keys of the lease elsewhere are left out.
+    /// See [`Client::lease_time_to_live`]. Keys outside the namespace are omitted.
     pub async fn lease_time_to_live(
         &self,
         request: pb::LeaseTimeToLiveRequest,
     ) -> Result<pb::LeaseTimeToLiveResponse, Error> {
-        let mut answer = self.client.lease_time_to_live(request).await?;
-        answer.keys.retain(|key| key.starts_with(&self.prefix));
-        for key in &mut answer.keys {
+        let mut response = self.client.lease_time_to_live(request).await?;
+        response.keys.retain(|key| key.starts_with(&self.prefix));
+        for key in &mut response.keys {
             *key = key.slice(self.prefix.len()..);
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    /// Puts the prefix before the keys of a request.
+    /// Adds the prefix to the key range of a range request.
     pub fn add_to_range(&self, request: &mut pb::RangeRequest) -> Result<(), Error> {
         self.check(&request.key)?;
         self.add(&mut request.key, &mut request.range_end);
         Ok(())
     }
 
-    /// Puts the prefix before the key of a request.
+    /// Adds the prefix to the key of a put request.
     pub fn add_to_put(&self, request: &mut pb::PutRequest) -> Result<(), Error> {
         self.check(&request.key)?;
         request.key = self.prefixed(&request.key);
         Ok(())
     }
 
-    /// Puts the prefix before the keys of a request.
+    /// Adds the prefix to the key range of a delete request.
     pub fn add_to_delete(&self, request: &mut pb::DeleteRangeRequest) -> Result<(), Error> {
         self.check(&request.key)?;
         self.add(&mut request.key, &mut request.range_end);
         Ok(())
     }
 
-    /// Puts the prefix before the keys of a request.
+    /// Adds the prefix to the key range of a watch request.
     pub fn add_to_watch(&self, request: &mut pb::WatchCreateRequest) {
         self.add(&mut request.key, &mut request.range_end);
     }
 
-    /// Puts the prefix before all keys of a transaction, nested ones included.
+    /// Adds the prefix to all keys of a transaction, including nested transactions.
     pub fn add_to_txn(&self, request: &mut pb::TxnRequest) -> Result<(), Error> {
         for compare in &mut request.compare {
             self.check(&compare.key)?;
@@ -139,7 +139,7 @@ impl Namespace {
         Ok(())
     }
 
-    /// Takes the prefix from pairs of an answer.
+    /// Strips the prefix from the key-value pairs of a response.
     pub fn take_from<'a>(&self, kvs: impl IntoIterator<Item = &'a mut RawKv>) {
         for kv in kvs {
             let mut parsed = kv.to_kv();
@@ -150,9 +150,9 @@ impl Namespace {
         }
     }
 
-    /// Takes the prefix from all pairs of a transaction's answer.
-    pub fn take_from_txn(&self, answer: &mut pb::TxnResponse) {
-        for op in &mut answer.responses {
+    /// Strips the prefix from all key-value pairs of a transaction's response.
+    pub fn take_from_txn(&self, response: &mut pb::TxnResponse) {
+        for op in &mut response.responses {
             match &mut op.response {
                 Some(Response::ResponseRange(range)) => self.take_from(&mut range.kvs),
                 Some(Response::ResponsePut(put)) => self.take_from(&mut put.prev_kv),
@@ -163,7 +163,7 @@ impl Namespace {
         }
     }
 
-    /// An empty key would become the prefix, which is none of the namespace's keys.
+    /// Rejects an empty key. It would become the bare prefix, which is not a key of the namespace.
     fn check(&self, key: &Bytes) -> Result<(), Error> {
         if key.is_empty() && !self.prefix.is_empty() {
             return Err(api::Error::EmptyKey.into());

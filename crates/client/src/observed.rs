@@ -46,9 +46,9 @@ impl Observed {
         }
     }
 
-    /// The key of the next leader, or of the same leader with its next value; `count` is not set.
-    /// Each change is reported once. Changes that were compacted before they could be read are
-    /// skipped, but the latest one never is. Cancel safe.
+    /// Returns the key of the next leader, or of the same leader with its next value; `count` is
+    /// not set. Each change is reported once. Changes that were compacted before they could be read
+    /// are skipped, but the latest one never is. Cancel safe.
     pub async fn next(&mut self) -> Result<RangeResponse, Error> {
         loop {
             if let Some(change) = self.unreported.pop_front() {

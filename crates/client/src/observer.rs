@@ -1,88 +1,88 @@
-//! What happens inside the client, for whoever logs it.
+//! Client events, for logging.
 
 use std::fmt;
 
-/// Told what happens behind the calls. Must return quickly.
+/// Receives client events. Implementations must return quickly.
 pub trait Observer: fmt::Debug + Send + Sync {
-    /// Something happened.
+    /// Handles an event.
     fn observe(&self, event: &Event<'_>);
 }
 
-/// Says nothing.
+/// An observer that ignores all events.
 #[derive(Debug)]
-pub(crate) struct Silent;
+pub(crate) struct NoopObserver;
 
-impl Observer for Silent {
+impl Observer for NoopObserver {
     fn observe(&self, _: &Event<'_>) {}
 }
 
-/// Something that happened behind a call. Errors are in full: `rpc error: code = … desc = …`.
+/// An event inside the client. Statuses display in full: `rpc error: code = … desc = …`.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum Event<'a> {
-    /// An attempt of a call begins, the first one, too.
+    /// An attempt of a unary call starts. This includes the first attempt.
     Attempt {
-        /// Whom the client is connected to: `etcd-endpoints://0x…/<first endpoint>`.
+        /// The client's target: `etcd-endpoints://0x…/<first endpoint>`.
         target: &'a str,
-        /// `/etcdserverpb.KV/Range`.
+        /// The gRPC method, such as `/etcdserverpb.KV/Range`.
         method: &'a str,
-        /// Counted from 0.
+        /// The attempt number, starting at 0.
         attempt: u32,
     },
-    /// One attempt of a call failed. It is not the last one for certain.
+    /// An attempt of a unary call failed. The call may still be retried.
     AttemptFailed {
-        /// As above.
+        /// The client's target.
         target: &'a str,
         /// The connection that was used.
         peer: &'a Peer,
-        /// As above.
+        /// The gRPC method.
         method: &'a str,
-        /// As above.
+        /// The attempt number, starting at 0.
         attempt: u32,
-        /// Why.
+        /// The status of the attempt.
         error: &'a crate::Status,
     },
-    /// There is a connection, over which calls can be made.
+    /// A connection was established.
     Connected {
-        /// As it was given.
+        /// The endpoint as configured.
         endpoint: &'a str,
-        /// Its two ends.
+        /// The addresses of the connection.
         peer: &'a Peer,
     },
-    /// The connection is gone. Another one is made as long as the endpoint is in use.
+    /// A connection was lost. The client reconnects as long as the endpoint is in use.
     Disconnected {
-        /// As it was given.
+        /// The endpoint as configured.
         endpoint: &'a str,
     },
-    /// An endpoint cannot be connected to. It is tried again, later and later.
+    /// A connection attempt failed. It is retried with exponential backoff.
     ConnectFailed {
-        /// As it was given.
+        /// The endpoint as configured.
         endpoint: &'a str,
-        /// Why, in Go's words.
+        /// The error, with Go's wording.
         error: &'a str,
     },
-    /// The token is not valid any more and no new one was to be had.
+    /// The token was rejected, and the login for a new one failed.
     TokenFailed {
-        /// As above.
+        /// The client's target.
         target: &'a str,
-        /// Why.
+        /// The status of the login.
         error: &'a crate::Status,
     },
-    /// A stream of answers could not be opened.
+    /// A stream could not be opened.
     StreamFailed {
-        /// As above.
+        /// The gRPC method.
         method: &'a str,
-        /// Why.
+        /// The cause.
         error: &'a crate::Status,
     },
 }
 
-/// The two ends of a connection. `Display` is the text Go's gRPC has for it.
+/// The addresses of a connection. `Display` matches grpc-go's format.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Peer {
     /// Address of the server; `None` while there is no connection.
     pub address: Option<String>,
-    /// Address of this side.
+    /// The client's own address.
     pub local_address: Option<String>,
     /// `insecure` or `tls`.
     pub security: Option<&'static str>,

@@ -1,4 +1,4 @@
-//! What one call may take and carries beside its request.
+//! Per-call options: deadlines and metadata.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 /// The header that makes a member without a leader reject a request.
 pub(crate) const REQUIRE_LEADER: &str = "hasleader";
 
-/// Kept by a [`crate::Client`] for its calls.
+/// The options that a [`crate::Client`] applies to its calls.
 #[derive(Clone, Default)]
 pub(crate) struct Options {
     pub timeout: Option<Duration>,
@@ -31,7 +31,7 @@ impl std::fmt::Debug for Options {
 }
 
 impl Options {
-    /// The options of a login on behalf of a call with these options.
+    /// Returns the options for a login on behalf of a call with these options.
     pub(crate) fn for_login(&self, deadline: Option<Instant>) -> Self {
         let mut metadata = HeaderMap::new();
         if let Some(value) = self.metadata.get(REQUIRE_LEADER) {
@@ -45,8 +45,8 @@ impl Options {
         }
     }
 
-    /// When a call that begins now has to be over.
-    pub(crate) fn end(&self) -> Option<Instant> {
+    /// Returns the deadline for a call that starts now.
+    pub(crate) fn call_deadline(&self) -> Option<Instant> {
         let end = self
             .timeout
             .and_then(|timeout| Instant::now().checked_add(timeout));
@@ -56,22 +56,22 @@ impl Options {
         }
     }
 
-    /// The headers of a call.
-    pub(crate) fn headers(&self, token: Option<HeaderValue>, end: Option<Instant>) -> HeaderMap {
+    /// Builds the request headers of a call.
+    pub(crate) fn headers(&self, token: Option<HeaderValue>, deadline: Option<Instant>) -> HeaderMap {
         let mut headers = HeaderMap::with_capacity(8);
         let fixed = |text| HeaderValue::from_static(text);
         headers.insert(http::header::CONTENT_TYPE, fixed("application/grpc"));
         headers.insert(http::header::TE, fixed("trailers"));
-        headers.insert(http::header::USER_AGENT, fixed(crate::AGENT));
+        headers.insert(http::header::USER_AGENT, fixed(crate::USER_AGENT));
         let version = HeaderName::from_static("client-api-version");
         headers.insert(version, fixed("3.7"));
         if let Some(token) = token {
             headers.insert(HeaderName::from_static("token"), token);
         }
-        if let Some(end) = end {
-            let left = end.saturating_duration_since(Instant::now());
+        if let Some(deadline) = deadline {
+            let remaining = deadline.saturating_duration_since(Instant::now());
             let name = HeaderName::from_static("grpc-timeout");
-            headers.insert(name, grpc_timeout(left));
+            headers.insert(name, grpc_timeout(remaining));
         }
         for name in self.metadata.keys() {
             headers.remove(name);
@@ -82,16 +82,17 @@ impl Options {
         headers
     }
 
-    /// Whether the caller says who they are: another token is not for the client to get then.
-    pub(crate) fn names_user(&self) -> bool {
+    /// Whether the metadata carries the caller's own credentials. The client must then not log in
+    /// for it.
+    pub(crate) fn has_credentials(&self) -> bool {
         self.metadata.contains_key("token") || self.metadata.contains_key("authorization")
     }
 }
 
-/// At most eight digits and a unit, rounded up.
-fn grpc_timeout(left: Duration) -> HeaderValue {
-    const DIGITS: u128 = 100_000_000;
-    let nanos = left.as_nanos();
+/// Encodes a `grpc-timeout` value: at most eight digits and a unit, rounded up.
+fn grpc_timeout(remaining: Duration) -> HeaderValue {
+    const VALUE_LIMIT: u128 = 100_000_000;
+    let nanos = remaining.as_nanos();
     let units = [
         (1, 'n'),
         (1_000, 'u'),
@@ -102,7 +103,7 @@ fn grpc_timeout(left: Duration) -> HeaderValue {
     let text = units
         .iter()
         .map(|&(unit, name)| (nanos.div_ceil(unit), name))
-        .find(|&(count, _)| count < DIGITS)
+        .find(|&(count, _)| count < VALUE_LIMIT)
         .map_or_else(
             || "99999999H".to_owned(),
             |(count, name)| format!("{count}{name}"),
@@ -115,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn metadata_takes_the_place_of_the_clients_own() {
+    fn metadata_overrides_default_headers() {
         let name = |text| HeaderName::from_static(text);
         let mut options = Options::default();
         for (name, value) in [("client-api-version", "3.5"), ("x", "1"), ("x", "2")] {
@@ -129,19 +130,19 @@ mod tests {
         assert_eq!(values("client-api-version"), ["3.5"]);
         assert_eq!(values("x"), ["1", "2"]);
         assert_eq!(values("token"), ["t"]);
-        assert!(!options.names_user());
+        assert!(!options.has_credentials());
     }
 
     #[test]
     fn timeouts_have_eight_digits_at_most() {
-        for (left, text) in [
+        for (remaining, text) in [
             (Duration::ZERO, "0n"),
             (Duration::from_nanos(99_999_999), "99999999n"),
             (Duration::from_nanos(100_000_001), "100001u"),
             (Duration::from_secs(5), "5000000u"),
             (Duration::from_secs(1 << 40), "99999999H"),
         ] {
-            assert_eq!(grpc_timeout(left), text);
+            assert_eq!(grpc_timeout(remaining), text);
         }
     }
 }

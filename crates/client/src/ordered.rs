@@ -1,4 +1,4 @@
-//! Reads that never go back.
+//! Monotonic reads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -7,11 +7,12 @@ use api::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader, TxnRequest,
 
 use crate::{Client, Error};
 
-/// How often each endpoint is asked before a read is given up.
-const ROUNDS: usize = 5;
+/// Attempts per endpoint before a read fails.
+const ATTEMPTS_PER_ENDPOINT: usize = 5;
 
-/// A client whose reads are never older than what it has seen already, whichever members answer. That is so for
-/// linearizable reads anyway; here it is for serializable ones, which cost a member less. Clones see the same.
+/// A client whose reads never return an older revision than it has already seen, whichever member
+/// responds. Linearizable reads guarantee that anyway; this extends it to the cheaper serializable
+/// reads. Clones share the last seen revision.
 #[derive(Clone, Debug)]
 pub struct Ordered {
     client: Client,
@@ -19,7 +20,7 @@ pub struct Ordered {
 }
 
 impl Client {
-    /// Reads that never go back, from now on.
+    /// Returns a client with monotonic reads.
     pub fn ordered(&self) -> Ordered {
         Ordered {
             client: self.clone(),
@@ -29,37 +30,38 @@ impl Client {
 }
 
 impl Ordered {
-    /// See [`Client::range`]. Asks other members while one is behind; if all are, the error is [`Error::Behind`].
+    /// See [`Client::range`]. Retries on other members if the response is stale, and fails with
+    /// [`Error::Behind`] if all of them lag.
     pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
         let mut attempt = 0;
         loop {
-            let answer = self.client.range(request.clone()).await?;
-            if self.is_new(answer.header.as_ref()) {
-                return Ok(answer);
+            let response = self.client.range(request.clone()).await?;
+            if self.observe_revision(response.header.as_ref()) {
+                return Ok(response);
             }
             attempt += 1;
-            if attempt as usize > ROUNDS * self.client.endpoints().len() {
+            if attempt as usize > ATTEMPTS_PER_ENDPOINT * self.client.endpoints().len() {
                 return Err(Error::Behind);
             }
             self.client
-                .pause(attempt, self.client.options.end())
+                .back_off(attempt, self.client.options.call_deadline())
                 .await?;
         }
     }
 
-    /// See [`Client::txn`]. What it changes or reads is the newest there is, and later reads are not older.
+    /// See [`Client::txn`]. Later reads are at least as recent as its response.
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Error> {
-        let answer = self.client.txn(request).await?;
-        self.is_new(answer.header.as_ref());
-        Ok(answer)
+        let response = self.client.txn(request).await?;
+        self.observe_revision(response.header.as_ref());
+        Ok(response)
     }
 
-    /// The latest revision seen.
+    /// Returns the highest revision seen.
     pub fn revision(&self) -> i64 {
         self.seen.load(Ordering::Acquire)
     }
 
-    fn is_new(&self, header: Option<&ResponseHeader>) -> bool {
+    fn observe_revision(&self, header: Option<&ResponseHeader>) -> bool {
         let revision = header.map_or(0, |header| header.revision);
         self.seen.fetch_max(revision, Ordering::AcqRel) <= revision
     }

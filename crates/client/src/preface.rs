@@ -1,4 +1,4 @@
-//! Whether the other side speaks HTTP/2 at all.
+//! Detection of the server's HTTP/2 connection preface.
 
 use std::io;
 use std::pin::Pin;
@@ -10,17 +10,18 @@ use tokio::sync::oneshot;
 
 use crate::liveness::Liveness;
 
-/// Length and kind of a frame.
-const ENOUGH: usize = 4;
-const SETTINGS: u8 = 4;
+/// The length and type fields of an HTTP/2 frame header.
+const PREFIX_BYTES: usize = 4;
+const SETTINGS_FRAME_TYPE: u8 = 4;
 
-/// Passes everything through and tells when the server's first frame has begun. Before that a connection is not
-/// ready: a request sent over it could not be tried again. Also records each read for the liveness monitor.
+/// An I/O wrapper that signals when the server's first SETTINGS frame starts. Until then the
+/// connection is not ready, because a request sent over it could not be retried. Also records each
+/// read for the liveness monitor.
 pub(crate) struct Preface<IO> {
     io: IO,
     liveness: Arc<Liveness>,
     start: Vec<u8>,
-    told: Option<oneshot::Sender<Result<(), String>>>,
+    ready_sender: Option<oneshot::Sender<Result<(), String>>>,
 }
 
 impl<IO> Preface<IO> {
@@ -28,23 +29,23 @@ impl<IO> Preface<IO> {
         io: IO,
         liveness: Arc<Liveness>,
     ) -> (Self, oneshot::Receiver<Result<(), String>>) {
-        let (told, arrived) = oneshot::channel();
+        let (ready_sender, ready_receiver) = oneshot::channel();
         let preface = Self {
             io,
             liveness,
-            start: Vec::with_capacity(ENOUGH),
-            told: Some(told),
+            start: Vec::with_capacity(PREFIX_BYTES),
+            ready_sender: Some(ready_sender),
         };
-        (preface, arrived)
+        (preface, ready_receiver)
     }
 
-    fn look_at(&mut self, new: &[u8]) {
-        let missing = ENOUGH - self.start.len();
+    fn inspect(&mut self, new: &[u8]) {
+        let missing = PREFIX_BYTES - self.start.len();
         self.start.extend(&new[..missing.min(new.len())]);
-        let verdict = match *self.start {
+        let result = match *self.start {
             _ if new.is_empty() => Err("error reading server preface: EOF".to_owned()),
-            [.., SETTINGS] if self.start.len() == ENOUGH => Ok(()),
-            [..] if self.start.len() < ENOUGH => return,
+            [.., SETTINGS_FRAME_TYPE] if self.start.len() == PREFIX_BYTES => Ok(()),
+            [..] if self.start.len() < PREFIX_BYTES => return,
             _ if self.start.starts_with(b"HTTP") => Err(
                 "error reading server preface: http2: failed reading the frame payload: http2: frame too large, \
                  note that the frame header looked like an HTTP/1.1 header"
@@ -52,13 +53,13 @@ impl<IO> Preface<IO> {
             ),
             _ => Err("error reading server preface: http2: frame too large".to_owned()),
         };
-        self.tell(verdict);
+        self.notify(result);
     }
 
-    fn tell(&mut self, verdict: Result<(), String>) {
-        if let Some(told) = self.told.take() {
-            // Nobody waits for a connection that was given up.
-            let _ = told.send(verdict);
+    fn notify(&mut self, result: Result<(), String>) {
+        if let Some(ready_sender) = self.ready_sender.take() {
+            // The receiver is gone if the connection attempt was abandoned.
+            let _ = ready_sender.send(result);
         }
     }
 }
@@ -75,10 +76,10 @@ impl<IO: AsyncRead + Unpin> AsyncRead for Preface<IO> {
             self.liveness.record_read();
         }
         match &result {
-            Poll::Ready(Ok(())) if self.told.is_some() => {
-                self.look_at(&buffer.filled()[before..]);
+            Poll::Ready(Ok(())) if self.ready_sender.is_some() => {
+                self.inspect(&buffer.filled()[before..]);
             }
-            Poll::Ready(Err(error)) => self.tell(Err(format!(
+            Poll::Ready(Err(error)) => self.notify(Err(format!(
                 "error reading server preface: {}",
                 gotext::os_error(error)
             ))),

@@ -8,7 +8,7 @@ use api::etcdserverpb::{RangeRequest, ResponseHeader, WatchCreateRequest};
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
 
-use crate::txn::range_answer;
+use crate::txn::range_kvs;
 use crate::{Client, Error, Session, Txn, delete, get, get_prefix, key};
 
 /// Delay before a key is checked again after a request was rejected.
@@ -25,31 +25,31 @@ pub(crate) struct Claim {
 }
 
 /// A claim that is still waiting. Dropping it deletes the key.
-pub(crate) struct Place {
+pub(crate) struct QueueEntry {
     pub claim: Claim,
     session: Session,
     is_kept: bool,
 }
 
-/// The key of a session in a queue.
+/// Returns the key of a session in a queue.
 pub(crate) fn key_of(session: &Session, queue: &[u8]) -> Bytes {
     [queue, format!("{:x}", session.lease()).as_bytes()]
         .concat()
         .into()
 }
 
-/// The prefix of all keys of a queue.
+/// Returns the prefix of all keys of a queue.
 pub(crate) fn queue_of(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
 }
 
-/// The revision of a response.
+/// Returns the revision of a response.
 pub(crate) fn revision_of(header: Option<&ResponseHeader>) -> i64 {
     header.map_or(0, |header| header.revision)
 }
 
 impl Claim {
-    /// A transaction that succeeds only while this claim exists.
+    /// Starts a transaction that succeeds only while this claim exists.
     pub(crate) fn if_exists(&self) -> Txn {
         let created = key(self.key.clone()).create_revision();
         Txn::new().when(created.equals(self.revision))
@@ -85,7 +85,7 @@ impl Claim {
     }
 }
 
-impl Place {
+impl QueueEntry {
     /// `client` must be [`Client::resilient`].
     pub(crate) fn new(client: Client, session: &Session, key: Bytes, revision: i64) -> Self {
         Self {
@@ -122,7 +122,7 @@ impl Place {
             if !response.succeeded {
                 return Err(Error::SessionExpired);
             }
-            let Some(predecessor) = range_answer(&response, 0).first() else {
+            let Some(predecessor) = range_kvs(&response, 0).first() else {
                 return Ok(());
             };
             let revision = revision_of(response.header.as_ref());
@@ -135,7 +135,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for QueueEntry {
     fn drop(&mut self) {
         if self.is_kept {
             return;

@@ -30,7 +30,7 @@ pub struct Reconnect {
 }
 
 impl Reconnect {
-    /// The policy for one stream of this client.
+    /// Creates the policy for one stream of this client.
     pub fn new(client: &Client) -> Self {
         Self {
             client: client.clone(),
@@ -56,7 +56,7 @@ impl Reconnect {
         Ok(())
     }
 
-    /// The delay before the next attempt; `None` if the error is final.
+    /// Returns the delay before the next attempt, or `None` if the error is final.
     pub(crate) fn delay(&mut self, error: &Error) -> Option<Duration> {
         if self.client.can_fix_by_login(error) {
             self.client.shared.token.invalidate();

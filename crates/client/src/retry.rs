@@ -1,4 +1,5 @@
-//! Which calls are tried again, and when. The rules are those of Go's client; `docs/reference/rust-client.md` has them in a table.
+//! Retry policy for unary calls. It follows Go's client; see the table in
+//! `docs/reference/rust-client.md`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,41 +9,42 @@ use bytes::Bytes;
 use prost::Message;
 use tokio::time::Instant;
 
-use crate::balancer::Choice;
+use crate::balancer::PickStrategy;
 use crate::body::RequestBody;
-use crate::call::{Answer, before};
+use crate::response::{ResponseReader, with_deadline};
 use crate::connection::Connection;
 use crate::frame::{decode, encode};
 use crate::liveness::Liveness;
 use crate::{Client, Error, Event, Peer, Status};
 
-/// Share by which pauses differ.
-const JITTER: f64 = 0.1;
-/// How often a request is sent that no server has looked at.
-const MAX_UNPROCESSED: usize = 10;
-/// Upper bound of the growing pause between retries of a [`Client::idempotent`] call.
-const MAX_IDEMPOTENT_PAUSE: Duration = Duration::from_millis(500);
+/// Relative jitter of the backoff.
+const BACKOFF_JITTER: f64 = 0.1;
+/// Maximum number of transparent resends of a request that no server has processed.
+const MAX_UNPROCESSED_RESENDS: usize = 10;
+/// Upper bound of the growing backoff between retries of a [`Client::idempotent`] call.
+const MAX_IDEMPOTENT_BACKOFF: Duration = Duration::from_millis(500);
 
-/// What a call's repetition would do.
+/// Whether a call is safe to repeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Repeat {
-    /// Nothing that matters: tried again while members are not available.
+    /// Repeating is harmless, so the call is retried while members are unavailable.
     Safe,
-    /// Change something a second time: tried again only if it cannot have been done.
+    /// Repeating could apply a change twice, so the call is retried only if it cannot have been
+    /// processed.
     Unsafe,
-    /// As `Safe`, but a token cannot help: this call gets one.
+    /// Like `Safe`, but never triggers a token renewal, because this call is the login.
     Login,
 }
 
 impl Client {
-    /// Makes a call, several times if need be.
+    /// Makes a unary call, with retries.
     pub(crate) async fn unary<Q: Message, A: Message + Default>(
         &self,
         method: &'static str,
         repeat: Repeat,
         request: &Q,
     ) -> Result<A, Error> {
-        let end = self.options.end();
+        let deadline = self.options.call_deadline();
         let body = encode(request, self.shared.config.send_limit());
         let repeat = match repeat {
             Repeat::Unsafe if self.options.idempotent => Repeat::Safe,
@@ -58,15 +60,15 @@ impl Client {
                 attempt,
             });
             // Other calls wait for a login, so it goes to a member that is known to respond.
-            let choice = match (repeat, attempt) {
-                (Repeat::Login, 0) => Choice::LastActive,
-                _ => Choice::RoundRobin,
+            let strategy = match (repeat, attempt) {
+                (Repeat::Login, 0) => PickStrategy::LastActive,
+                _ => PickStrategy::RoundRobin,
             };
-            let answer = self
-                .attempt(method, &body, repeat, choice, end, &mut peer)
+            let result = self
+                .attempt(method, &body, repeat, strategy, deadline, &mut peer)
                 .await;
-            let status = match answer.and_then(decode) {
-                Ok(answer) => return Ok(answer),
+            let status = match result.and_then(decode) {
+                Ok(result) => return Ok(result),
                 Err(status) => status,
             };
             self.shared.config.observer.observe(&Event::AttemptFailed {
@@ -77,47 +79,47 @@ impl Client {
                 error: &status,
             });
             let is_outage = self.options.idempotent && self.is_transient(&status);
-            let again = if is_outage || status.is_context() {
-                !is_over(end)
+            let should_retry = if is_outage || status.is_context() {
+                !has_passed(deadline)
             } else if repeat != Repeat::Login && self.is_token_cause_of(&status) {
-                self.renew_refused(token, end).await?;
+                self.renew_rejected(token, deadline).await?;
                 true
             } else {
-                self.may_repeat(&status, repeat)
+                self.may_retry(&status, repeat)
             };
             attempt = attempt.saturating_add(1);
             counted += u32::from(!is_outage);
-            if !again || counted >= self.shared.config.max_attempts {
-                return Err(finished(status, end));
+            if !should_retry || counted >= self.shared.config.max_attempts {
+                return Err(final_error(status, deadline));
             }
-            self.pause(attempt, end).await?;
+            self.back_off(attempt, deadline).await?;
         }
     }
 
-    /// Sends a request once; more often only while no server has looked at it.
+    /// Makes one attempt. The request is resent only as long as no server has processed it.
     async fn attempt(
         &self,
         method: &'static str,
         body: &Result<Bytes, Status>,
         repeat: Repeat,
-        choice: Choice,
-        end: Option<Instant>,
+        strategy: PickStrategy,
+        deadline: Option<Instant>,
         peer: &mut Arc<Peer>,
     ) -> Result<Bytes, Status> {
         let mut sent = 0;
         loop {
-            let mut connection = self.pick(choice, end).await?;
+            let mut connection = self.pick(strategy, deadline).await?;
             *peer = Arc::clone(&connection.peer);
             let body = RequestBody::One(Some(body.clone()?));
-            let headers = self.options.headers(self.shared.token.get(), end);
+            let headers = self.options.headers(self.shared.token.get(), deadline);
             let limit = self.shared.config.receive_limit();
             let liveness = Arc::clone(&connection.liveness);
-            let may_resend = sent < MAX_UNPROCESSED;
+            let may_resend = sent < MAX_UNPROCESSED_RESENDS;
             let exchange = std::pin::pin!(async {
                 match connection.send(method, headers, body).await {
-                    Ok(response) => Answer::new(response, limit).only().await.map(Some),
-                    Err(lost) if lost.unprocessed && may_resend => Ok(None),
-                    Err(lost) => Err(lost.status),
+                    Ok(response) => ResponseReader::new(response, limit).single_message().await.map(Some),
+                    Err(failure) if failure.unprocessed && may_resend => Ok(None),
+                    Err(failure) => Err(failure.status),
                 }
             });
             let exchange = async {
@@ -127,8 +129,8 @@ impl Client {
                     status = self.stalled(&liveness), if repeat != Repeat::Unsafe => Err(status),
                 }
             };
-            if let Some(answer) = before(end, exchange).await? {
-                return Ok(answer);
+            if let Some(message) = with_deadline(deadline, exchange).await? {
+                return Ok(message);
             }
             sent += 1;
             tokio::task::yield_now().await;
@@ -162,18 +164,18 @@ impl Client {
 
     pub(crate) async fn pick(
         &self,
-        choice: Choice,
-        end: Option<Instant>,
+        strategy: PickStrategy,
+        deadline: Option<Instant>,
     ) -> Result<Connection, Status> {
-        if is_over(end) {
+        if has_passed(deadline) {
             return Err(Status::deadline());
         }
-        let picked = self.shared.balancer.pick(choice, end).await;
+        let picked = self.shared.balancer.pick(strategy, deadline).await;
         picked.map_err(|error| Status::new(Code::DeadlineExceeded, error))
     }
 
-    /// Whether this call can be made again after this failure.
-    pub(crate) fn may_repeat(&self, status: &Status, repeat: Repeat) -> bool {
+    /// Whether the call may be retried after this failure.
+    pub(crate) fn may_retry(&self, status: &Status, repeat: Repeat) -> bool {
         let error = status.etcd();
         if error == Some(api::Error::NotSupportedForLearner) && self.endpoints().len() > 1 {
             // Another endpoint may be a voting member.
@@ -191,24 +193,24 @@ impl Client {
             }
     }
 
-    /// Pauses after each round over a quorum of the endpoints.
-    pub(crate) async fn pause(&self, attempt: u32, end: Option<Instant>) -> Result<(), Error> {
+    /// Sleeps for the backoff each time that a quorum's worth of endpoints has been tried.
+    pub(crate) async fn back_off(&self, attempt: u32, deadline: Option<Instant>) -> Result<(), Error> {
         let quorum = self.endpoints().len() as u32 / 2 + 1;
-        let mut pause = self.shared.config.retry_pause;
-        if !attempt.is_multiple_of(quorum) || pause == Duration::ZERO {
+        let mut backoff = self.shared.config.retry_pause;
+        if !attempt.is_multiple_of(quorum) || backoff == Duration::ZERO {
             return Ok(());
         }
         if self.options.idempotent {
             // These calls wait out a whole outage, and must not flood the members meanwhile.
-            pause = pause.max(
-                pause
+            backoff = backoff.max(
+                backoff
                     .saturating_mul(attempt / quorum)
-                    .min(MAX_IDEMPOTENT_PAUSE),
+                    .min(MAX_IDEMPOTENT_BACKOFF),
             );
         }
-        let pause = pause.mul_f64(rand::random_range(1.0 - JITTER..1.0 + JITTER));
-        before(end, async {
-            tokio::time::sleep(pause).await;
+        let backoff = backoff.mul_f64(rand::random_range(1.0 - BACKOFF_JITTER..1.0 + BACKOFF_JITTER));
+        with_deadline(deadline, async {
+            tokio::time::sleep(backoff).await;
             Ok(())
         })
         .await
@@ -216,13 +218,14 @@ impl Client {
     }
 }
 
-pub(crate) fn is_over(end: Option<Instant>) -> bool {
-    end.is_some_and(|end| Instant::now() >= end)
+pub(crate) fn has_passed(deadline: Option<Instant>) -> bool {
+    deadline.is_some_and(|deadline| Instant::now() >= deadline)
 }
 
-/// What the caller is told: the end of its own time as such.
-pub(crate) fn finished(status: Status, end: Option<Instant>) -> Error {
-    if status.is_context() && is_over(end) {
+/// Converts the final status to the caller's error. A context error after the caller's deadline
+/// becomes [`Error::DeadlineExceeded`].
+pub(crate) fn final_error(status: Status, deadline: Option<Instant>) -> Error {
+    if status.is_context() && has_passed(deadline) {
         Error::DeadlineExceeded
     } else {
         Error::Rpc(status)

@@ -1,4 +1,4 @@
-//! The calls of the API, each a method.
+//! One [`Client`] method per RPC.
 
 use api::etcdserverpb as pb;
 use api::{health, v3electionpb as election, v3lockpb as lock};
@@ -20,7 +20,7 @@ macro_rules! calls {
             )*
         }
 
-        /// What a repetition of a call would do; one that is not known may change something.
+        /// Returns whether a method is safe to repeat. Unknown methods are treated as unsafe.
         pub(crate) fn repeat_of(method: &str) -> Repeat {
             match method {
                 $($method => Repeat::$repeat,)*
@@ -38,24 +38,24 @@ calls! {
     put(pb::PutRequest) -> pb::PutResponse, Unsafe, "/etcdserverpb.KV/Put";
     /// Deletes a key or a range of keys.
     delete_range(pb::DeleteRangeRequest) -> pb::DeleteRangeResponse, Unsafe, "/etcdserverpb.KV/DeleteRange";
-    /// Compares, and does one of two lists of operations at once.
+    /// Evaluates the comparisons and atomically runs one of two lists of operations.
     txn(pb::TxnRequest) -> pb::TxnResponse, Unsafe, "/etcdserverpb.KV/Txn";
-    /// Forgets the history before a revision.
+    /// Compacts the history before a revision.
     compact(pb::CompactionRequest) -> pb::CompactionResponse, Unsafe, "/etcdserverpb.KV/Compact";
 
-    /// Makes a lease. A repetition may leave one more behind, which runs out.
+    /// Grants a lease. A retry may leave an extra lease behind, which expires.
     lease_grant(pb::LeaseGrantRequest) -> pb::LeaseGrantResponse, Safe, "/etcdserverpb.Lease/LeaseGrant";
-    /// Ends a lease and deletes its keys.
+    /// Revokes a lease and deletes its keys.
     lease_revoke(pb::LeaseRevokeRequest) -> pb::LeaseRevokeResponse, Safe, "/etcdserverpb.Lease/LeaseRevoke";
-    /// What is left of a lease, and its keys.
+    /// Returns the remaining TTL of a lease and, optionally, its keys.
     lease_time_to_live(pb::LeaseTimeToLiveRequest) -> pb::LeaseTimeToLiveResponse, Safe,
         "/etcdserverpb.Lease/LeaseTimeToLive";
-    /// All leases.
+    /// Lists all leases.
     lease_leases(pb::LeaseLeasesRequest) -> pb::LeaseLeasesResponse, Safe, "/etcdserverpb.Lease/LeaseLeases";
 
-    /// All members.
+    /// Lists all members.
     member_list(pb::MemberListRequest) -> pb::MemberListResponse, Safe, "/etcdserverpb.Cluster/MemberList";
-    /// Adds a member, which can be started then.
+    /// Adds a member, which can then be started.
     member_add(pb::MemberAddRequest) -> pb::MemberAddResponse, Unsafe, "/etcdserverpb.Cluster/MemberAdd";
     /// Removes a member.
     member_remove(pb::MemberRemoveRequest) -> pb::MemberRemoveResponse, Unsafe,
@@ -63,86 +63,88 @@ calls! {
     /// Changes the peer URLs of a member.
     member_update(pb::MemberUpdateRequest) -> pb::MemberUpdateResponse, Unsafe,
         "/etcdserverpb.Cluster/MemberUpdate";
-    /// Makes a learner a voting member.
+    /// Promotes a learner to a voting member.
     member_promote(pb::MemberPromoteRequest) -> pb::MemberPromoteResponse, Unsafe,
         "/etcdserverpb.Cluster/MemberPromote";
 
     /// Lists, raises or clears alarms.
     alarm(pb::AlarmRequest) -> pb::AlarmResponse, Safe, "/etcdserverpb.Maintenance/Alarm";
-    /// How the member is; see [`Client::at`].
+    /// Returns the status of a member; see [`Client::at`].
     status(pb::StatusRequest) -> pb::StatusResponse, Safe, "/etcdserverpb.Maintenance/Status";
-    /// Gives unused space of the member's database back; see [`Client::at`].
+    /// Defragments a member's database; see [`Client::at`].
     defragment(pb::DefragmentRequest) -> pb::DefragmentResponse, Unsafe, "/etcdserverpb.Maintenance/Defragment";
-    /// Checksum of the member's database; see [`Client::at`].
+    /// Returns the hash of a member's whole database; see [`Client::at`].
     hash(pb::HashRequest) -> pb::HashResponse, Safe, "/etcdserverpb.Maintenance/Hash";
-    /// Checksum of the member's keys up to a revision; see [`Client::at`].
+    /// Returns the hash of a member's key history up to a revision; see [`Client::at`].
     hash_kv(pb::HashKvRequest) -> pb::HashKvResponse, Safe, "/etcdserverpb.Maintenance/HashKV";
-    /// Makes another member the leader. Only the leader can do it; see [`Client::at`].
+    /// Transfers leadership to another member. Must be sent to the leader; see [`Client::at`].
     move_leader(pb::MoveLeaderRequest) -> pb::MoveLeaderResponse, Safe, "/etcdserverpb.Maintenance/MoveLeader";
-    /// Checks, begins or gives up a downgrade of the cluster.
+    /// Validates, enables or cancels a cluster downgrade.
     downgrade(pb::DowngradeRequest) -> pb::DowngradeResponse, Unsafe, "/etcdserverpb.Maintenance/Downgrade";
 
-    /// Demands users from now on.
+    /// Enables authentication.
     auth_enable(pb::AuthEnableRequest) -> pb::AuthEnableResponse, Unsafe, "/etcdserverpb.Auth/AuthEnable";
-    /// Demands no users from now on.
+    /// Disables authentication.
     auth_disable(pb::AuthDisableRequest) -> pb::AuthDisableResponse, Unsafe, "/etcdserverpb.Auth/AuthDisable";
-    /// Whether users are demanded.
+    /// Returns whether authentication is enabled.
     auth_status(pb::AuthStatusRequest) -> pb::AuthStatusResponse, Unsafe, "/etcdserverpb.Auth/AuthStatus";
-    /// Gets a token. The client does this by itself for the user of its [`crate::Config`].
+    /// Logs in and returns a token. The client does this automatically for the user in its
+    /// [`crate::Config`].
     authenticate(pb::AuthenticateRequest) -> pb::AuthenticateResponse, Login, "/etcdserverpb.Auth/Authenticate";
     /// Adds a user.
     user_add(pb::AuthUserAddRequest) -> pb::AuthUserAddResponse, Unsafe, "/etcdserverpb.Auth/UserAdd";
-    /// The roles of a user.
+    /// Returns the roles of a user.
     user_get(pb::AuthUserGetRequest) -> pb::AuthUserGetResponse, Safe, "/etcdserverpb.Auth/UserGet";
-    /// All users.
+    /// Lists all users.
     user_list(pb::AuthUserListRequest) -> pb::AuthUserListResponse, Safe, "/etcdserverpb.Auth/UserList";
     /// Deletes a user.
     user_delete(pb::AuthUserDeleteRequest) -> pb::AuthUserDeleteResponse, Unsafe, "/etcdserverpb.Auth/UserDelete";
-    /// Gives a user another password.
+    /// Changes a user's password.
     user_change_password(pb::AuthUserChangePasswordRequest) -> pb::AuthUserChangePasswordResponse, Unsafe,
         "/etcdserverpb.Auth/UserChangePassword";
-    /// Gives a user a role.
+    /// Grants a role to a user.
     user_grant_role(pb::AuthUserGrantRoleRequest) -> pb::AuthUserGrantRoleResponse, Unsafe,
         "/etcdserverpb.Auth/UserGrantRole";
-    /// Takes a role from a user.
+    /// Revokes a role from a user.
     user_revoke_role(pb::AuthUserRevokeRoleRequest) -> pb::AuthUserRevokeRoleResponse, Unsafe,
         "/etcdserverpb.Auth/UserRevokeRole";
     /// Adds a role.
     role_add(pb::AuthRoleAddRequest) -> pb::AuthRoleAddResponse, Unsafe, "/etcdserverpb.Auth/RoleAdd";
-    /// The permissions of a role.
+    /// Returns the permissions of a role.
     role_get(pb::AuthRoleGetRequest) -> pb::AuthRoleGetResponse, Safe, "/etcdserverpb.Auth/RoleGet";
-    /// All roles.
+    /// Lists all roles.
     role_list(pb::AuthRoleListRequest) -> pb::AuthRoleListResponse, Safe, "/etcdserverpb.Auth/RoleList";
     /// Deletes a role.
     role_delete(pb::AuthRoleDeleteRequest) -> pb::AuthRoleDeleteResponse, Unsafe, "/etcdserverpb.Auth/RoleDelete";
-    /// Gives a role a permission.
+    /// Grants a permission to a role.
     role_grant_permission(pb::AuthRoleGrantPermissionRequest) -> pb::AuthRoleGrantPermissionResponse, Unsafe,
         "/etcdserverpb.Auth/RoleGrantPermission";
-    /// Takes a permission from a role.
+    /// Revokes a permission from a role.
     role_revoke_permission(pb::AuthRoleRevokePermissionRequest) -> pb::AuthRoleRevokePermissionResponse, Unsafe,
         "/etcdserverpb.Auth/RoleRevokePermission";
 
-    /// Has a member wait for a lock. [`crate::Client`]s that lock by themselves notice when their lease is gone.
+    /// Acquires a lock through the Lock service. Unlike [`crate::Session::lock`], it does not
+    /// notice a lost lease.
     lock(lock::LockRequest) -> lock::LockResponse, Unsafe, "/v3lockpb.Lock/Lock";
-    /// Gives a lock back.
+    /// Releases a lock through the Lock service.
     unlock(lock::UnlockRequest) -> lock::UnlockResponse, Unsafe, "/v3lockpb.Lock/Unlock";
-    /// Has a member wait until this candidate is elected.
+    /// Waits until the candidate is elected, through the Election service.
     campaign(election::CampaignRequest) -> election::CampaignResponse, Unsafe, "/v3electionpb.Election/Campaign";
-    /// Changes what the elected one says.
+    /// Updates the value of an election's leader.
     proclaim(election::ProclaimRequest) -> election::ProclaimResponse, Unsafe, "/v3electionpb.Election/Proclaim";
-    /// Who is elected.
+    /// Returns the leader of an election.
     leader(election::LeaderRequest) -> election::LeaderResponse, Unsafe, "/v3electionpb.Election/Leader";
-    /// Gives the office back.
+    /// Gives up the leadership of an election.
     resign(election::ResignRequest) -> election::ResignResponse, Unsafe, "/v3electionpb.Election/Resign";
 
-    /// Whether a service of the member can be used; the empty name stands for all.
+    /// Returns the serving status of a service. The empty name means the whole server.
     health_check(health::HealthCheckRequest) -> health::HealthCheckResponse, Safe, "/grpc.health.v1.Health/Check";
-    /// All services of the member and whether they can be used.
+    /// Lists all services of a member with their serving status.
     health_list(health::HealthListRequest) -> health::HealthListResponse, Safe, "/grpc.health.v1.Health/List";
 }
 
 impl Client {
-    /// Reads a range of keys in pieces.
+    /// Reads a range of keys as a stream of chunks.
     pub async fn range_stream(
         &self,
         request: pb::RangeRequest,
@@ -151,7 +153,7 @@ impl Client {
             .await
     }
 
-    /// A copy of the member's database, in pieces, with its checksum at the end; see [`Client::at`].
+    /// Streams a snapshot of a member's database, followed by its checksum; see [`Client::at`].
     pub async fn snapshot(
         &self,
         request: pb::SnapshotRequest,
@@ -160,7 +162,7 @@ impl Client {
             .await
     }
 
-    /// Who is elected, now and whenever it changes.
+    /// Streams the current leader of an election and every change.
     pub async fn observe(
         &self,
         request: election::LeaderRequest,
@@ -168,7 +170,7 @@ impl Client {
         self.server_stream(OBSERVE, Repeat::Unsafe, &request).await
     }
 
-    /// Whether a service of the member can be used, now and whenever it changes.
+    /// Streams the current serving status of a service and every change.
     pub async fn health_watch(
         &self,
         request: health::HealthCheckRequest,
@@ -177,12 +179,12 @@ impl Client {
             .await
     }
 
-    /// A stream of watches as the API has it, which fails when its connection is lost or its member stalls.
+    /// Opens a raw watch stream, which fails when its connection is lost or its member stalls.
     pub async fn watch_stream(&self) -> Result<Duplex<pb::WatchRequest, pb::WatchResponse>, Error> {
         self.duplex("/etcdserverpb.Watch/Watch").await
     }
 
-    /// A stream on which leases are renewed, which fails when its connection is lost or its member stalls.
+    /// Opens a raw keep-alive stream, which fails when its connection is lost or its member stalls.
     pub async fn lease_keep_alive_stream(
         &self,
     ) -> Result<Duplex<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse>, Error> {

@@ -1,13 +1,14 @@
-//! A client that others can tell to be there.
+//! Sessions: leases that signal a client's liveness.
 
 use api::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 use tokio::time::Instant;
 
-use crate::lease_hub::Term;
+use crate::lease_task::Term;
 use crate::{Client, Error, KeptLease};
 
-/// A lease that is renewed: keys attached to it are there as long as this client is. Locks and elections are held by
-/// sessions. Clones are the same session; when the last one is dropped the lease runs out.
+/// A lease that is renewed automatically, so that attached keys exist as long as this client is
+/// alive. Locks and elections are held by sessions. Clones share the session, and the lease expires
+/// after the last one is dropped.
 #[derive(Clone, Debug)]
 pub struct Session {
     client: Client,
@@ -15,7 +16,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// Begins a session. If this client dies, others see it after `ttl` seconds.
+    /// Starts a session. If this client dies, its lease expires after `ttl` seconds.
     pub async fn new(client: &Client, ttl: i64) -> Result<Self, Error> {
         let request = LeaseGrantRequest { ttl, id: 0 };
         let requested = Instant::now();
@@ -32,7 +33,7 @@ impl Session {
         })
     }
 
-    /// Makes a session of a lease that is there.
+    /// Creates a session from an existing lease.
     pub async fn with_lease(client: &Client, id: i64) -> Result<Self, Error> {
         Ok(Self {
             client: client.clone(),
@@ -40,22 +41,22 @@ impl Session {
         })
     }
 
-    /// The client it was made with.
+    /// Returns the session's client.
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// The id of the lease.
+    /// Returns the lease ID.
     pub fn lease(&self) -> i64 {
         self.lease.id()
     }
 
-    /// Waits until the lease is gone, and everything the session held with it.
+    /// Waits until the lease is gone, along with everything that the session held.
     pub async fn expired(&self) {
         self.lease.lost().await;
     }
 
-    /// Ends the session at once.
+    /// Ends the session immediately by revoking its lease.
     pub async fn close(self) -> Result<(), Error> {
         let id = self.lease();
         let revoked = self.client.lease_revoke(LeaseRevokeRequest { id }).await;
@@ -65,7 +66,7 @@ impl Session {
         }
     }
 
-    /// Gives up what is being waited for when the lease is gone.
+    /// Runs `work`, but fails as soon as the session expires.
     pub(crate) async fn while_alive<T>(
         &self,
         work: impl Future<Output = Result<T, Error>>,

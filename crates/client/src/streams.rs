@@ -1,4 +1,4 @@
-//! Calls with any number of answers, and of requests.
+//! Server-streaming and bidirectional calls.
 
 use std::collections::VecDeque;
 use std::marker::PhantomData;
@@ -13,46 +13,46 @@ use prost::Message;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::balancer::Choice;
+use crate::balancer::PickStrategy;
 use crate::body::RequestBody;
-use crate::call::{Answer, before};
-use crate::connection::Lost;
+use crate::response::{ResponseReader, with_deadline};
+use crate::connection::SendFailure;
 use crate::frame::{decode, encode};
 use crate::liveness::Liveness;
-use crate::retry::{Repeat, finished};
+use crate::retry::{Repeat, final_error};
 use crate::rpc::{LEASE_KEEP_ALIVE, OBSERVE};
 use crate::{Client, Error, Event, Status};
 
-/// Requests of a stream that wait for the connection.
-const QUEUE: usize = 64;
+/// Capacity of a stream's queue of unsent requests.
+const MAX_QUEUED_REQUESTS: usize = 64;
 
-type Head = Pin<Box<dyn Future<Output = Result<Response<Incoming>, Lost>> + Send>>;
+type PendingHeaders = Pin<Box<dyn Future<Output = Result<Response<Incoming>, SendFailure>> + Send>>;
 
-/// The answers of a call that has many.
+/// The responses of a streaming call.
 pub struct Messages<A> {
     client: Client,
     state: State,
-    member: Member,
-    end: Option<Instant>,
-    /// For calls that can be made again while nothing has come.
-    again: Option<Again>,
-    answers: PhantomData<fn() -> A>,
+    member: ServingMember,
+    deadline: Option<Instant>,
+    /// Set while the call can still be retried, that is, until the first response.
+    retry: Option<RetryState>,
+    message_type: PhantomData<fn() -> A>,
 }
 
 enum State {
-    Waiting(Head),
-    Open(Answer),
+    Waiting(PendingHeaders),
+    Open(ResponseReader),
     Over(Option<Error>),
 }
 
 /// The member that serves a stream.
-struct Member {
+struct ServingMember {
     liveness: Arc<Liveness>,
     /// Completes when the stream should fail, so that its owner opens one to another member.
     stalled: Pin<Box<dyn Future<Output = Status> + Send>>,
 }
 
-impl Member {
+impl ServingMember {
     fn new(client: &Client, liveness: Arc<Liveness>, can_resume: bool) -> Self {
         let (client, monitored) = (client.clone(), Arc::clone(&liveness));
         let stalled = Box::pin(async move {
@@ -67,12 +67,12 @@ impl Member {
     /// Runs `work` until the deadline or a stall.
     async fn limit<T>(
         &mut self,
-        end: Option<Instant>,
+        deadline: Option<Instant>,
         work: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
         tokio::select! {
             biased;
-            result = before(end, work) => result,
+            result = with_deadline(deadline, work) => result,
             status = &mut self.stalled => {
                 // A completed future must not be polled again.
                 self.stalled = Box::pin(std::future::pending());
@@ -82,14 +82,14 @@ impl Member {
     }
 }
 
-struct Again {
+struct RetryState {
     method: &'static str,
     body: Bytes,
     attempt: u32,
-    repeat: bool,
+    is_safe: bool,
 }
 
-/// Sends the requests of a stream. The request side ends when it is dropped.
+/// The sending half of a stream. Dropping it half-closes the stream.
 pub struct Requests<Q> {
     queue: mpsc::Sender<Bytes>,
     limit: usize,
@@ -98,30 +98,30 @@ pub struct Requests<Q> {
     kind: PhantomData<fn(Q)>,
 }
 
-/// A stream in both directions.
+/// A bidirectional stream.
 pub struct Duplex<Q, A> {
     requests: Requests<Q>,
-    answers: Messages<A>,
+    responses: Messages<A>,
 }
 
 impl<A: Message + Default> Messages<A> {
-    /// The next answer; `None` when the server has ended the stream without an error. Giving this up halfway loses
-    /// nothing.
+    /// Returns the next response, or `None` if the server has ended the stream without an error.
+    /// Cancel safe.
     pub async fn message(&mut self) -> Result<Option<A>, Error> {
         loop {
             let next = match &mut self.state {
                 State::Waiting(head) => {
-                    match self.member.limit(self.end, async { Ok(head.await) }).await {
+                    match self.member.limit(self.deadline, async { Ok(head.await) }).await {
                         Ok(Ok(response)) => {
                             let limit = self.client.shared.config.receive_limit();
-                            self.state = State::Open(Answer::new(response, limit));
+                            self.state = State::Open(ResponseReader::new(response, limit));
                             continue;
                         }
-                        Ok(Err(lost)) => Err((lost.status, lost.unprocessed)),
+                        Ok(Err(failure)) => Err((failure.status, failure.unprocessed)),
                         Err(status) => Err((status, false)),
                     }
                 }
-                State::Open(answer) => match self.member.limit(self.end, answer.next()).await {
+                State::Open(reader) => match self.member.limit(self.deadline, reader.next()).await {
                     Ok(next) => Ok(next),
                     Err(status) => Err((status, false)),
                 },
@@ -129,13 +129,13 @@ impl<A: Message + Default> Messages<A> {
             };
             match next {
                 Ok(Some(message)) => {
-                    self.again = None;
+                    self.retry = None;
                     return decode(message).map(Some).map_err(Error::Rpc);
                 }
                 Ok(None) => self.state = State::Over(None),
-                Err((status, unprocessed)) => match self.again(&status, unprocessed).await {
+                Err((status, unprocessed)) => match self.try_retry(&status, unprocessed).await {
                     Ok(true) => {}
-                    Ok(false) => self.state = State::Over(Some(finished(status, self.end))),
+                    Ok(false) => self.state = State::Over(Some(final_error(status, self.deadline))),
                     Err(error) => self.state = State::Over(Some(error)),
                 },
             }
@@ -147,36 +147,38 @@ impl<A: Message + Default> Messages<A> {
         self.member.liveness.mark_suspect();
     }
 
-    /// Makes the call again if nothing has come yet and the failure allows it.
-    async fn again(&mut self, status: &Status, unprocessed: bool) -> Result<bool, Error> {
-        let Some(again) = &mut self.again else {
+    /// Retries the call if no response has arrived yet and the failure allows it. Returns whether
+    /// it did.
+    async fn try_retry(&mut self, status: &Status, unprocessed: bool) -> Result<bool, Error> {
+        let Some(retry) = &mut self.retry else {
             return Ok(false);
         };
-        again.attempt += 1;
-        if again.attempt >= self.client.shared.config.max_attempts {
+        retry.attempt += 1;
+        if retry.attempt >= self.client.shared.config.max_attempts {
             return Ok(false);
         }
-        let is_repeated = again.repeat && self.client.may_repeat(status, Repeat::Safe);
+        let may_retry = retry.is_safe && self.client.may_retry(status, Repeat::Safe);
         if self.client.is_token_cause_of(status) {
             let token = self.client.shared.token.get();
-            self.client.renew_token(token, self.end).await?;
-        } else if !unprocessed && !is_repeated {
+            self.client.renew_token(token, self.deadline).await?;
+        } else if !unprocessed && !may_retry {
             return Ok(false);
         }
-        self.client.pause(again.attempt, self.end).await?;
-        let body = RequestBody::One(Some(again.body.clone()));
-        let (head, member) = self.client.open(again.method, body, self.end).await?;
+        self.client.back_off(retry.attempt, self.deadline).await?;
+        let body = RequestBody::One(Some(retry.body.clone()));
+        let (head, member) = self.client.open(retry.method, body, self.deadline).await?;
         (self.state, self.member) = (State::Waiting(head), member);
         Ok(true)
     }
 }
 
 impl<Q: Message> Requests<Q> {
-    /// Sends a request; waits while many others do. Fails when the stream is over: its answers say why.
+    /// Sends a request, waiting while the queue is full. Fails if the stream has ended; the
+    /// response side then reports the cause.
     pub async fn send(&self, request: &Q) -> Result<(), Error> {
         let request = encode(request, self.limit)?;
-        let over = |_| Status::new(Code::Unavailable, "EOF");
-        self.queue.send(request).await.map_err(over)?;
+        let closed = |_| Status::new(Code::Unavailable, "EOF");
+        self.queue.send(request).await.map_err(closed)?;
         self.record_sent();
         Ok(())
     }
@@ -189,16 +191,18 @@ impl<Q: Message> Requests<Q> {
 }
 
 impl<Q: Message> Requests<Q> {
-    /// Sends the first of these as soon as there is room, and takes it out. Giving this up halfway loses nothing.
+    /// Removes the first request from `outbox` and sends it as soon as the queue has room. Cancel
+    /// safe.
     pub(crate) async fn send_first(&self, outbox: &mut VecDeque<Q>) {
-        // When the stream is over its answers say so, and nothing is lost: who sends begins anew then.
-        let Ok(room) = self.queue.reserve().await else {
+        // If the stream has ended, the response side reports it, and the caller resends on a new
+        // stream.
+        let Ok(permit) = self.queue.reserve().await else {
             return std::future::pending().await;
         };
         if let Some(request) = outbox.pop_front()
             && let Ok(request) = encode(&request, self.limit)
         {
-            room.send(request);
+            permit.send(request);
             self.record_sent();
         }
     }
@@ -212,87 +216,87 @@ impl<Q: Message, A: Message + Default> Duplex<Q, A> {
 
     /// See [`Messages::message`].
     pub async fn message(&mut self) -> Result<Option<A>, Error> {
-        self.answers.message().await
+        self.responses.message().await
     }
 
-    /// Both directions, to be used by two tasks.
+    /// Splits the stream into its halves, for use by two tasks.
     pub fn split(self) -> (Requests<Q>, Messages<A>) {
-        (self.requests, self.answers)
+        (self.requests, self.responses)
     }
 }
 
 impl Client {
-    /// Sends a request on a connection that is there in time. The answer's head is left to wait for: servers send it
-    /// with the first message.
+    /// Picks a connection before the deadline and sends the request. It does not wait for the
+    /// response headers, because servers send them with the first message.
     async fn open(
         &self,
         method: &'static str,
         body: RequestBody,
-        end: Option<Instant>,
-    ) -> Result<(Head, Member), Error> {
-        let mut connection = match self.pick(Choice::RoundRobin, end).await {
+        deadline: Option<Instant>,
+    ) -> Result<(PendingHeaders, ServingMember), Error> {
+        let mut connection = match self.pick(PickStrategy::RoundRobin, deadline).await {
             Ok(connection) => connection,
             Err(status) => {
                 self.shared.config.observer.observe(&Event::StreamFailed {
                     method,
                     error: &status,
                 });
-                return Err(finished(status, end));
+                return Err(final_error(status, deadline));
             }
         };
-        let headers = self.options.headers(self.shared.token.get(), end);
+        let headers = self.options.headers(self.shared.token.get(), deadline);
         // A download would have to start over, so it stays with its member.
         let can_resume = matches!(body, RequestBody::Many(_)) || method == OBSERVE;
-        let member = Member::new(self, Arc::clone(&connection.liveness), can_resume);
+        let member = ServingMember::new(self, Arc::clone(&connection.liveness), can_resume);
         Ok((Box::pin(connection.send(method, headers, body)), member))
     }
 
-    /// Makes a call with many answers.
+    /// Makes a server-streaming call.
     pub(crate) async fn server_stream<Q: Message, A>(
         &self,
         method: &'static str,
         repeat: Repeat,
         request: &Q,
     ) -> Result<Messages<A>, Error> {
-        let end = self.options.end();
-        self.freshen_token(end).await?;
+        let deadline = self.options.call_deadline();
+        self.refresh_token(deadline).await?;
         let body = encode(request, self.shared.config.send_limit())?;
         let (head, member) = self
-            .open(method, RequestBody::One(Some(body.clone())), end)
+            .open(method, RequestBody::One(Some(body.clone())), deadline)
             .await?;
         Ok(Messages {
             client: self.clone(),
             state: State::Waiting(head),
             member,
-            end,
-            again: Some(Again {
+            deadline,
+            retry: Some(RetryState {
                 method,
                 body,
                 attempt: 0,
-                repeat: repeat == Repeat::Safe,
+                is_safe: repeat == Repeat::Safe,
             }),
-            answers: PhantomData,
+            message_type: PhantomData,
         })
     }
 
-    /// Makes a call with many requests and answers.
+    /// Opens a bidirectional stream.
     pub(crate) async fn duplex<Q: Message, A>(
         &self,
         method: &'static str,
     ) -> Result<Duplex<Q, A>, Error> {
-        let end = self.options.end();
-        self.freshen_token(end).await?;
-        self.open_duplex(method, end).await
+        let deadline = self.options.call_deadline();
+        self.refresh_token(deadline).await?;
+        self.open_duplex(method, deadline).await
     }
 
-    /// As [`Self::duplex`], with the current token.
+    /// Like [`Self::duplex`], but uses the current token without refreshing it.
     pub(crate) async fn open_duplex<Q: Message, A>(
         &self,
         method: &'static str,
-        end: Option<Instant>,
+        deadline: Option<Instant>,
     ) -> Result<Duplex<Q, A>, Error> {
-        let (queue, requests) = mpsc::channel(QUEUE);
-        let (head, member) = self.open(method, RequestBody::Many(requests), end).await?;
+        let (queue, requests) = mpsc::channel(MAX_QUEUED_REQUESTS);
+        let (head, member) = self.open(method, RequestBody::Many(requests), deadline).await?;
         Ok(Duplex {
             requests: Requests {
                 queue,
@@ -300,13 +304,13 @@ impl Client {
                 urgent: (method == LEASE_KEEP_ALIVE).then(|| Arc::clone(&member.liveness)),
                 kind: PhantomData,
             },
-            answers: Messages {
+            responses: Messages {
                 client: self.clone(),
                 state: State::Waiting(head),
                 member,
-                end,
-                again: None,
-                answers: PhantomData,
+                deadline,
+                retry: None,
+                message_type: PhantomData,
             },
         })
     }

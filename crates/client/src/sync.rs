@@ -1,4 +1,4 @@
-//! Keeping the endpoints in step with the list of members.
+//! Endpoint synchronization with the member list.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,11 +8,11 @@ use api::etcdserverpb::MemberListRequest;
 use crate::options::Options;
 use crate::{Client, Error};
 
-/// How long one update may take.
-const LIMIT: Duration = Duration::from_secs(5);
+/// Timeout for one automatic update.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Client {
-    /// Replaces the endpoints by the client URLs of all members that have started and vote.
+    /// Replaces the endpoints with the client URLs of all started voting members.
     pub async fn sync(&self) -> Result<(), Error> {
         let request = MemberListRequest { linearizable: true };
         let members = self.member_list(request).await?.members;
@@ -25,21 +25,21 @@ impl Client {
         Ok(())
     }
 
-    /// Does that every now and then for as long as there is a client.
-    pub(crate) fn sync_regularly(&self) {
-        let pause = self.shared.config.sync_interval;
-        if pause.is_zero() {
+    /// Spawns a task that calls [`Client::sync`] periodically until the last clone is dropped.
+    pub(crate) fn spawn_auto_sync(&self) {
+        let interval = self.shared.config.sync_interval;
+        if interval.is_zero() {
             return;
         }
         let shared = Arc::downgrade(&self.shared);
         tokio::spawn(async move {
             loop {
-                tokio::time::sleep(pause).await;
+                tokio::time::sleep(interval).await;
                 let Some(shared) = shared.upgrade() else {
                     return;
                 };
                 let options = Options {
-                    timeout: Some(LIMIT),
+                    timeout: Some(SYNC_TIMEOUT),
                     ..Default::default()
                 };
                 if let Err(error) = (Client { shared, options }).sync().await {

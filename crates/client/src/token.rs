@@ -1,4 +1,4 @@
-//! Who the client is: a token, got with name and password and renewed when a server does not take it any more.
+//! Auth token: obtained by logging in, and renewed when a server rejects it.
 
 use std::pin::Pin;
 use std::sync::{PoisonError, RwLock};
@@ -9,26 +9,27 @@ use http::HeaderValue;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::call::before;
+use crate::response::with_deadline;
 use crate::retry::Repeat;
 use crate::{Client, Config, ConfigError, Error, Event, Status};
 
-/// A token of this age is good for a new stream. Streams are not opened again for a new token, so they begin with one.
-const YOUNG: Duration = Duration::from_secs(1);
+/// Maximum age of a token that a new stream may use. A stream keeps its token, so it should start
+/// with a fresh one.
+const MAX_STREAM_TOKEN_AGE: Duration = Duration::from_secs(1);
 
-/// The token of a client and of those made from it.
+/// The token shared by a client and the clients derived from it.
 pub(crate) struct Token {
-    /// Name and password.
+    /// User name and password.
     user: Option<(String, String)>,
-    /// The token was given, not got.
-    given: bool,
-    current: RwLock<Current>,
-    /// Held while a new one is asked for.
+    /// The token comes from the configuration and cannot be renewed.
+    is_static: bool,
+    current: RwLock<CurrentToken>,
+    /// Held during a login, so that only one runs at a time.
     renewal: Mutex<()>,
 }
 
 #[derive(Clone, Default)]
-struct Current {
+struct CurrentToken {
     value: Option<HeaderValue>,
     /// When the login completed; `None` before the first login and after a stream was rejected.
     since: Option<Instant>,
@@ -43,8 +44,8 @@ impl Token {
         let complete = !config.user.is_empty() && !config.password.is_empty();
         Ok(Self {
             user: complete.then(|| (config.user.clone(), config.password.clone())),
-            given: given.is_some(),
-            current: RwLock::new(Current {
+            is_static: given.is_some(),
+            current: RwLock::new(CurrentToken {
                 value: given,
                 since: None,
             }),
@@ -56,7 +57,7 @@ impl Token {
         self.current().value
     }
 
-    fn current(&self) -> Current {
+    fn current(&self) -> CurrentToken {
         let current = self.current.read();
         current.unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -67,10 +68,10 @@ impl Token {
         current.unwrap_or_else(PoisonError::into_inner).since = None;
     }
 
-    /// Whether another token, or the same one again, can make a refused call work.
+    /// Whether a rejected call can succeed when it is retried with a new or the same token.
     pub(crate) fn is_cause_of(&self, status: &Status) -> bool {
         match status.etcd() {
-            _ if self.given => false,
+            _ if self.is_static => false,
             Some(api::Error::UserEmpty) => self.user.is_some(),
             Some(api::Error::InvalidAuthToken | api::Error::AuthOldRevision) => true,
             _ => false,
@@ -79,9 +80,9 @@ impl Token {
 }
 
 impl Client {
-    /// Whether a call failed for want of a good token, and getting one is this client's business.
+    /// Whether a call failed because of its token, and this client manages that token.
     pub(crate) fn is_token_cause_of(&self, status: &Status) -> bool {
-        !self.options.names_user() && self.shared.token.is_cause_of(status)
+        !self.options.has_credentials() && self.shared.token.is_cause_of(status)
     }
 
     /// Whether a stream or a watch was rejected because of its token, and a login can replace it.
@@ -97,17 +98,18 @@ impl Client {
             api::Error::UserEmpty,
         ];
         self.shared.token.user.is_some()
-            && !self.options.names_user()
+            && !self.options.has_credentials()
             && causes.iter().any(|cause| message.ends_with(cause.text()))
     }
 
-    /// As [`Self::renew_token`], for a call that was refused because of `old`; the observer is told when that fails.
-    pub(crate) async fn renew_refused(
+    /// Like [`Self::renew_token`], for a call that was rejected because of `old`. Notifies the
+    /// observer on failure.
+    pub(crate) async fn renew_rejected(
         &self,
         old: Option<HeaderValue>,
-        end: Option<Instant>,
+        deadline: Option<Instant>,
     ) -> Result<(), Error> {
-        let renewed = self.renew_token(old, end).await;
+        let renewed = self.renew_token(old, deadline).await;
         if let Err(Error::Rpc(status)) = &renewed {
             self.shared.config.observer.observe(&Event::TokenFailed {
                 target: &self.shared.target,
@@ -117,34 +119,34 @@ impl Client {
         renewed
     }
 
-    /// Gets a token in place of `old`, unless somebody has done so meanwhile. Without a user there is nothing to do.
+    /// Logs in to replace `old`, unless another call already has. Does nothing without a user.
     pub(crate) fn renew_token(
         &self,
         old: Option<HeaderValue>,
-        end: Option<Instant>,
+        deadline: Option<Instant>,
     ) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send + '_>> {
         Box::pin(async move {
             let token = &self.shared.token;
             let Some((name, password)) = &token.user else {
                 return Ok(());
             };
-            let _renewing = before(end, async { Ok(token.renewal.lock().await) })
+            let _renewing = with_deadline(deadline, async { Ok(token.renewal.lock().await) })
                 .await
                 .map_err(|_| Error::DeadlineExceeded)?;
             if token.get() != old {
                 return Ok(());
             }
             let mut client = self.clone();
-            client.options = self.options.for_login(end);
+            client.options = self.options.for_login(deadline);
             let request = AuthenticateRequest {
                 name: name.clone(),
                 password: password.clone(),
             };
-            let answer: Result<AuthenticateResponse, Error> = client
+            let response: Result<AuthenticateResponse, Error> = client
                 .unary("/etcdserverpb.Auth/Authenticate", Repeat::Login, &request)
                 .await;
-            let value = match answer {
-                Ok(answer) => HeaderValue::from_str(&answer.token).ok(),
+            let value = match response {
+                Ok(response) => HeaderValue::from_str(&response.token).ok(),
                 Err(error) if error.is(&api::Error::AuthNotEnabled) => None,
                 Err(error) => return Err(error),
             };
@@ -152,7 +154,7 @@ impl Client {
                 .current
                 .write()
                 .unwrap_or_else(PoisonError::into_inner);
-            *current = Current {
+            *current = CurrentToken {
                 value,
                 since: Some(Instant::now()),
             };
@@ -165,16 +167,16 @@ impl Client {
         let current = self.shared.token.current();
         match current.since {
             Some(_) => Ok(()),
-            None => self.renew_refused(current.value, None).await,
+            None => self.renew_rejected(current.value, None).await,
         }
     }
 
-    /// Has a token that is young enough for a stream.
-    pub(crate) async fn freshen_token(&self, end: Option<Instant>) -> Result<(), Error> {
+    /// Renews the token if it is too old for a new stream.
+    pub(crate) async fn refresh_token(&self, deadline: Option<Instant>) -> Result<(), Error> {
         let current = self.shared.token.current();
-        if current.since.is_some_and(|since| since.elapsed() < YOUNG) {
+        if current.since.is_some_and(|since| since.elapsed() < MAX_STREAM_TOKEN_AGE) {
             return Ok(());
         }
-        self.renew_token(current.value, end).await
+        self.renew_token(current.value, deadline).await
     }
 }

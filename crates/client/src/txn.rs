@@ -1,4 +1,4 @@
-//! Transactions, word by word.
+//! Transaction builder.
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -7,77 +7,78 @@ use bytes::Bytes;
 
 use crate::{Client, Error};
 
-/// A transaction: if all comparisons hold, one list of operations is done, else the other.
+/// A transaction: runs one list of operations if all comparisons hold, and another list otherwise.
 ///
 /// ```no_run
 /// # async fn example(client: client::Client) -> Result<(), client::Error> {
 /// use client::{Txn, get, key, put};
 ///
-/// let answer = Txn::new()
+/// let response = Txn::new()
 ///     .when(key("owner").version().equals(0))
 ///     .and_then(put("owner", "me"))
 ///     .or_else(get("owner"))
 ///     .commit(&client)
 ///     .await?;
-/// println!("mine: {}", answer.succeeded);
+/// println!("mine: {}", response.succeeded);
 /// # Ok(()) }
 /// ```
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Txn(pb::TxnRequest);
 
-/// One operation of a transaction: made of the request that would do it alone.
+/// One operation of a transaction, converted from the corresponding request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Op(pb::RequestOp);
 
-/// A key to be compared; see [`key`].
+/// The key or key range of a comparison; see [`key`].
 #[derive(Clone, Debug)]
 pub struct Key(Bytes, Bytes);
 
-/// What of a key is compared.
+/// The numeric attribute of a key that is compared.
 #[derive(Clone, Debug)]
 pub struct Operand {
     key: Key,
     target: CompareTarget,
 }
 
-/// Begins a comparison with a key.
+/// Starts a comparison on a key.
 pub fn key(key: impl Into<Bytes>) -> Key {
     Key(key.into(), Bytes::new())
 }
 
-/// Begins a comparison with all keys that begin with `prefix`: it has to hold for each.
+/// Starts a comparison that must hold for every key with `prefix`.
 pub fn keys_with_prefix(prefix: impl Into<Bytes>) -> Key {
     let (key, end) = crate::prefix_range(prefix);
     Key(key, end)
 }
 
 impl Key {
-    /// How often the key was put since it came to life; 0 if it is not there.
+    /// Compares the version: the number of puts since the key was created, or 0 if it does not
+    /// exist.
     pub fn version(self) -> Operand {
         self.operand(CompareTarget::Version)
     }
 
-    /// The revision at which the key came to life; 0 if it is not there.
+    /// Compares the create revision, which is 0 if the key does not exist.
     pub fn create_revision(self) -> Operand {
         self.operand(CompareTarget::Create)
     }
 
-    /// The revision of the last change; 0 if the key is not there.
+    /// Compares the revision of the last change, which is 0 if the key does not exist.
     pub fn mod_revision(self) -> Operand {
         self.operand(CompareTarget::Mod)
     }
 
-    /// The lease; 0 if there is none.
+    /// Compares the lease ID, which is 0 if the key has no lease.
     pub fn lease(self) -> Operand {
         self.operand(CompareTarget::Lease)
     }
 
-    /// The value is this one.
+    /// Holds if the key's value equals `value`.
     pub fn has_value(self, value: impl Into<Bytes>) -> pb::Compare {
         self.value_compared(CompareResult::Equal, value)
     }
 
-    /// Compares the value by its bytes.
+    /// Compares the value bytewise.
     pub fn value_compared(self, result: CompareResult, value: impl Into<Bytes>) -> pb::Compare {
         let target = TargetUnion::Value(value.into());
         self.operand(CompareTarget::Value).compare(result, target)
@@ -89,22 +90,22 @@ impl Key {
 }
 
 impl Operand {
-    /// It is this number.
+    /// Holds if the operand equals `number`.
     pub fn equals(self, number: i64) -> pb::Compare {
         self.compared(CompareResult::Equal, number)
     }
 
-    /// It is another number.
+    /// Holds if the operand differs from `number`.
     pub fn differs_from(self, number: i64) -> pb::Compare {
         self.compared(CompareResult::NotEqual, number)
     }
 
-    /// It is a smaller number.
+    /// Holds if the operand is less than `number`.
     pub fn less_than(self, number: i64) -> pb::Compare {
         self.compared(CompareResult::Less, number)
     }
 
-    /// It is a greater number.
+    /// Holds if the operand is greater than `number`.
     pub fn greater_than(self, number: i64) -> pb::Compare {
         self.compared(CompareResult::Greater, number)
     }
@@ -132,30 +133,30 @@ impl Operand {
 }
 
 impl Txn {
-    /// Nothing to compare and nothing to do yet.
+    /// Creates an empty transaction.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// One more comparison, which has to hold as well.
+    /// Adds a comparison. All comparisons must hold.
     pub fn when(mut self, compare: pb::Compare) -> Self {
         self.0.compare.push(compare);
         self
     }
 
-    /// One more operation for when all comparisons hold.
+    /// Adds an operation to run if all comparisons hold.
     pub fn and_then(mut self, op: impl Into<Op>) -> Self {
         self.0.success.push(op.into().0);
         self
     }
 
-    /// One more operation for when one of them does not.
+    /// Adds an operation to run if any comparison fails.
     pub fn or_else(mut self, op: impl Into<Op>) -> Self {
         self.0.failure.push(op.into().0);
         self
     }
 
-    /// Does it.
+    /// Executes the transaction.
     pub async fn commit(self, client: &Client) -> Result<pb::TxnResponse, Error> {
         client.txn(self.0).await
     }
@@ -190,10 +191,10 @@ impl From<Txn> for Op {
     }
 }
 
-/// The answer to one operation that read a range.
-pub(crate) fn range_answer(answer: &pb::TxnResponse, at: usize) -> &[api::RawKv] {
+/// Returns the key-value pairs of the range operation at `index`, or none if it is not a range.
+pub(crate) fn range_kvs(response: &pb::TxnResponse, index: usize) -> &[api::RawKv] {
     use api::etcdserverpb::response_op::Response;
-    match answer.responses.get(at).map(|op| &op.response) {
+    match response.responses.get(index).map(|op| &op.response) {
         Some(Some(Response::ResponseRange(range))) => &range.kvs,
         _ => &[],
     }

@@ -1,4 +1,4 @@
-//! Watches that go on whatever happens to connections and members.
+//! Watches that survive connection failures and failovers.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,14 +7,14 @@ use api::Code;
 use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::call::before;
+use crate::response::with_deadline;
 use crate::frame::encode;
-use crate::retry::finished;
-use crate::watch_hub::{Command, Hub, NewWatch};
+use crate::retry::final_error;
+use crate::watch_task::{Command, WatchTask, NewWatch};
 use crate::{Client, Error, Status};
 
-/// Any number of watches over one stream, which is opened again when it breaks: each watch then goes on after the last
-/// revision it has got, without a gap and without anything twice.
+/// Multiplexes any number of watches over one stream. If the stream breaks, it is reopened and each
+/// watch resumes after the last revision it received, without gaps or duplicates.
 ///
 /// ```no_run
 /// # async fn example(client: client::Client) -> Result<(), client::Error> {
@@ -35,99 +35,100 @@ pub struct Watcher {
     commands: mpsc::UnboundedSender<Command>,
 }
 
-/// One watch. Dropping it ends it.
+/// A single watch. Dropping it cancels the watch.
 #[derive(Debug)]
 pub struct Watch {
     id: u64,
     revision: i64,
     responses: mpsc::Receiver<WatchResponse>,
-    side: Arc<Side>,
+    state: Arc<WatchState>,
     commands: mpsc::UnboundedSender<Command>,
 }
 
-/// What a watch and its stream know of each other beside the responses.
+/// State shared between a [`Watch`] and the watch task.
 #[derive(Debug, Default)]
-pub(crate) struct Side {
-    /// The watch was too slow and is off the stream until it has read everything.
+pub(crate) struct WatchState {
+    /// The watch was too slow, and is off the stream until it has read all queued responses.
     pub parked: AtomicBool,
-    /// Why there will be no more responses.
-    pub end: Mutex<Option<Error>>,
+    /// The error that ended the watch.
+    pub final_error: Mutex<Option<Error>>,
 }
 
-/// Why a server ended a watch. `Display` is the reason as Go's client has it.
+/// The cancellation of a watch by the server. `Display` matches the reason in Go's client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct WatchCanceled {
-    /// In the server's words.
+    /// The cancel reason.
     pub reason: String,
-    /// The history before this revision is gone, and with it what the watch would have got next; 0 if that is not why.
+    /// The compaction revision if the watch's next events were compacted; otherwise 0.
     pub compact_revision: i64,
 }
 
 impl Client {
-    /// A stream for watches. It is opened with the first one.
+    /// Creates a watcher. Its stream is opened for the first watch.
     pub fn watcher(&self) -> Watcher {
         let (commands, received) = mpsc::unbounded_channel();
-        tokio::spawn(Hub::new(self, received).run());
+        tokio::spawn(WatchTask::new(self, received).run());
         Watcher {
             client: self.clone(),
             commands,
         }
     }
 
-    /// A watch with a stream of its own; see [`Watcher::watch`].
+    /// Starts a watch on its own stream; see [`Watcher::watch`].
     pub async fn watch(&self, request: WatchCreateRequest) -> Result<Watch, Error> {
         self.watcher().watch(request).await
     }
 }
 
 impl Watcher {
-    /// Begins a watch and waits until a server has agreed. The id in the request does not matter; fragments are put
-    /// together.
+    /// Starts a watch and waits until the server has created it. The request's watch ID is ignored,
+    /// and fragmented responses are reassembled.
     pub async fn watch(&self, request: WatchCreateRequest) -> Result<Watch, Error> {
-        let end = self.client.options.end();
-        // What is too long to be sent is told here.
+        let deadline = self.client.options.call_deadline();
+        // Reject an oversized request here, where the error can be returned.
         encode(&request, self.client.shared.config.send_limit())?;
-        let (created, answer) = oneshot::channel();
+        let (created, result) = oneshot::channel();
         let new = NewWatch { request, created };
-        // Without a hub the answer fails, too.
+        // If the task has exited, waiting for the result fails below.
         let _ = self.commands.send(Command::Create(new));
-        let agreed = before(end, async { Ok(answer.await) }).await;
-        let agreed = agreed.map_err(|status| finished(status, end))?;
-        let agreed = agreed.map_err(|_| Error::Canceled)??;
+        let watch = with_deadline(deadline, async { Ok(result.await) }).await;
+        let watch = watch.map_err(|status| final_error(status, deadline))?;
+        let watch = watch.map_err(|_| Error::Canceled)??;
         Ok(Watch {
-            id: agreed.id,
-            revision: agreed.revision,
-            responses: agreed.responses,
-            side: agreed.side,
+            id: watch.id,
+            revision: watch.revision,
+            responses: watch.responses,
+            state: watch.state,
             commands: self.commands.clone(),
         })
     }
 
-    /// Asks how far the watches are. Each gets a response without events then, with the revision up to which it has
-    /// seen everything. A server does not answer while one of them has older events to come.
+    /// Requests a progress notification. Each watch then receives a response without events, with
+    /// the revision up to which it is complete. The server ignores the request while any of the
+    /// watches is unsynced.
     pub fn request_progress(&self) {
-        // Without a hub there is no watch either.
+        // If the task has exited, there are no watches.
         let _ = self.commands.send(Command::Progress);
     }
 }
 
 impl Watch {
-    /// The next events, or how far the watch is if that was asked for; `None` never comes before an error has. Giving
-    /// this up halfway loses nothing.
+    /// Returns the next events, or a progress notification if one was requested. `None` is returned
+    /// only after an error. Cancel safe.
     pub async fn next(&mut self) -> Result<Option<WatchResponse>, Error> {
-        if self.responses.is_empty() && self.side.parked.load(Ordering::SeqCst) {
-            // A hub that is gone shows below.
+        if self.responses.is_empty() && self.state.parked.load(Ordering::SeqCst) {
+            // If the task has exited, `recv` reports that below.
             let _ = self.commands.send(Command::Resume(self.id));
         }
         if let Some(response) = self.responses.recv().await {
             return Ok(Some(response));
         }
-        let mut end = self.side.end.lock().unwrap_or_else(PoisonError::into_inner);
-        end.take().map_or(Ok(None), Err)
+        let mut final_error = self.state.final_error.lock().unwrap_or_else(PoisonError::into_inner);
+        final_error.take().map_or(Ok(None), Err)
     }
 
-    /// The cluster's revision when the watch began.
+    /// Returns the cluster's revision when the watch was created.
     pub fn revision(&self) -> i64 {
         self.revision
     }
@@ -135,7 +136,7 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        // Without a hub it is over already.
+        // If the task has exited, the watch has already ended.
         let _ = self.commands.send(Command::Cancel(self.id));
     }
 }

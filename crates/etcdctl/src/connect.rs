@@ -1,9 +1,9 @@
-//! From flags to a client.
+//! Client construction from the global flags.
 
 use std::io::Write as _;
 use std::sync::Arc;
 
-use cli::{Call, Failure, Flag, Output, exit};
+use cli::{Invocation, Failure, Flag, Output, exit};
 use client::{Client, Config, ConfigError, Error, Event, Observer, Tls};
 use discovery::Dns;
 use discovery::clients::DiscoveredEndpoint;
@@ -11,10 +11,10 @@ use logging::{Format, Level, Record};
 
 use crate::{environment, globals, prompt};
 
-/// What the flags say about the connection.
-pub async fn config(call: &mut Call) -> Result<Config, Failure> {
+/// Builds the client configuration from the flags.
+pub async fn config(call: &mut Invocation) -> Result<Config, Failure> {
     if call.flags.get(&globals::DEBUG) {
-        dump(call)?;
+        dump_flags(call)?;
     }
     let flags = &call.flags;
     let mut config = Config::new(flags.get(&globals::ENDPOINTS));
@@ -33,7 +33,7 @@ pub async fn config(call: &mut Call) -> Result<Config, Failure> {
     Ok(config)
 }
 
-/// A client for this; logs in.
+/// Validates `ETCD_CLIENT_DEBUG`, creates a client and logs in.
 pub async fn client(config: Config) -> Result<Client, Failure> {
     if !config.endpoints.is_empty() {
         logging::check_client_level();
@@ -41,12 +41,12 @@ pub async fn client(config: Config) -> Result<Client, Failure> {
     quiet_client(config).await
 }
 
-/// A client whose log does not depend on the environment; logs in.
+/// Creates a client and logs in, without validating `ETCD_CLIENT_DEBUG`.
 pub async fn quiet_client(config: Config) -> Result<Client, Failure> {
     Client::new(config).await.map_err(failure)
 }
 
-/// The exit code and message for a client that could not be created.
+/// Returns the exit code and message for a client that could not be created.
 pub fn failure(error: Error) -> Failure {
     let code = match &error {
         Error::Config(ConfigError::Tls(_)) => exit::BAD_ARGUMENTS,
@@ -55,9 +55,10 @@ pub fn failure(error: Error) -> Failure {
     Failure::new(code, error)
 }
 
-/// `--discovery-srv`: the records of a domain take the place of `--endpoints`. Unless insecure ones are welcome, only
-/// those count that speak TLS, and their certificates have to be for the domain.
-async fn discover(call: &mut Call, config: &mut Config) -> Result<(), Failure> {
+/// Replaces `--endpoints` with the SRV records of `--discovery-srv`. With
+/// `--insecure-discovery=false`, only TLS endpoints are used, and their certificates must be valid
+/// for the domain.
+async fn discover(call: &mut Invocation, config: &mut Config) -> Result<(), Failure> {
     let domain = call.flags.get(&globals::DISCOVERY_SRV);
     if domain.is_empty() {
         return Ok(());
@@ -88,8 +89,8 @@ fn bytes(limit: i64) -> usize {
     usize::try_from(limit).unwrap_or(0)
 }
 
-/// `--debug`: all flags as the environment would have them, without secrets.
-fn dump(call: &mut Call) -> Result<(), Failure> {
+/// Prints all global flags as environment variables, with secrets redacted, for `--debug`.
+fn dump_flags(call: &mut Invocation) -> Result<(), Failure> {
     let mut names = environment::names();
     names.sort_unstable();
     for name in names {
@@ -108,7 +109,7 @@ fn dump(call: &mut Call) -> Result<(), Failure> {
     Ok(())
 }
 
-fn tls(call: &Call) -> Result<Option<Tls>, Failure> {
+fn tls(call: &Invocation) -> Result<Option<Tls>, Failure> {
     let file = |flag: &Flag<String>| {
         let file = call.flags.get(flag);
         if file.is_empty() && call.flags.is_given(flag) {
@@ -126,12 +127,12 @@ fn tls(call: &Call) -> Result<Option<Tls>, Failure> {
         insecure_skip_verify: call.flags.get(&globals::INSECURE_SKIP_TLS_VERIFY),
         ..Tls::default()
     };
-    let is_wanted = tls != Tls::default() || !call.flags.get(&globals::INSECURE_TRANSPORT);
-    Ok(is_wanted.then_some(tls))
+    let use_tls = tls != Tls::default() || !call.flags.get(&globals::INSECURE_TRANSPORT);
+    Ok(use_tls.then_some(tls))
 }
 
-/// Name and password; asks for the password that is missing.
-fn user(call: &mut Call) -> Result<(String, String), Failure> {
+/// Returns the user name and password. Prompts if the password is missing.
+fn user(call: &mut Invocation) -> Result<(String, String), Failure> {
     let user = call.flags.get(&globals::USER);
     if user.is_empty() {
         return Ok((user, String::new()));
@@ -149,44 +150,45 @@ fn user(call: &mut Call) -> Result<(String, String), Failure> {
     }
 }
 
-/// Tells on standard error what happens behind the calls, as etcd's client does.
+/// Logs client events to standard error, as etcd's client does.
 #[derive(Debug)]
 pub struct Log {
     err: Output,
     logger: &'static str,
-    /// `--debug`: connections, too.
-    is_talkative: bool,
-    /// Less than this is not told without `--debug`.
-    least: Level,
+    /// Set by `--debug`: also logs connection events.
+    is_verbose: bool,
+    /// Minimum level that is logged without `--debug`.
+    min_level: Level,
 }
 
 impl Log {
-    /// For most clients: `ETCD_CLIENT_DEBUG` says how much is told.
-    pub fn new(call: &Call) -> Self {
+    /// Creates the default log, whose level comes from `ETCD_CLIENT_DEBUG`.
+    pub fn new(call: &Invocation) -> Self {
         Self {
             err: call.err.clone(),
             logger: "etcd-client",
-            is_talkative: call.flags.get(&globals::DEBUG),
-            least: logging::client_level(),
+            is_verbose: call.flags.get(&globals::DEBUG),
+            min_level: logging::client_level(),
         }
     }
 
-    /// For clients of a single member in `endpoint health` and `snapshot save`, which that variable does not concern.
-    pub fn of_member(call: &Call) -> Self {
+    /// Creates the log for the single-member clients of `endpoint health` and `snapshot save`,
+    /// which ignores `ETCD_CLIENT_DEBUG`.
+    pub fn for_member(call: &Invocation) -> Self {
         Self {
             logger: "client",
-            least: Level::Info,
+            min_level: Level::Info,
             ..Self::new(call)
         }
     }
 
     /// Writes one line.
     pub fn write(&self, record: Record) {
-        if record.level() < self.least && !self.is_talkative {
+        if record.level() < self.min_level && !self.is_verbose {
             return;
         }
         let line = logging::line(&record.logger(self.logger), Format::Json);
-        // Nobody is left to tell.
+        // A failure to write to standard error cannot be reported.
         let _ = self.err.clone().write_all(line.as_bytes());
     }
 }
@@ -198,7 +200,7 @@ impl Observer for Log {
                 target,
                 method,
                 attempt,
-            } if self.least == Level::Debug => {
+            } if self.min_level == Level::Debug => {
                 Record::new(Level::Debug, "retrying of unary invoker")
                     .field("target", *target)
                     .field("method", *method)
@@ -222,20 +224,20 @@ impl Observer for Log {
             )
             .field("target", *target)
             .field("error", error.to_string()),
-            // Go's client tells of those alone that it would try again.
+            // Go's client logs this only for streams that it would retry.
             Event::StreamFailed { method, error } if method.ends_with("/Snapshot") => {
                 Record::new(Level::Error, "streamer failed to create ClientStream")
                     .field("error", error.to_string())
             }
-            Event::Connected { endpoint, peer } if self.is_talkative => {
+            Event::Connected { endpoint, peer } if self.is_verbose => {
                 Record::new(Level::Debug, "connected")
                     .field("endpoint", *endpoint)
                     .field("peer", peer.to_string())
             }
-            Event::Disconnected { endpoint } if self.is_talkative => {
+            Event::Disconnected { endpoint } if self.is_verbose => {
                 Record::new(Level::Debug, "connection lost").field("endpoint", *endpoint)
             }
-            Event::ConnectFailed { endpoint, error } if self.is_talkative => {
+            Event::ConnectFailed { endpoint, error } if self.is_verbose => {
                 Record::new(Level::Debug, "cannot connect")
                     .field("endpoint", *endpoint)
                     .field("error", *error)

@@ -1,45 +1,45 @@
-//! What a command works with: its flags, the cluster, and the output.
+//! Command context: flags, cluster access and output.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-use cli::{Call, Failure, FlagType, exit};
+use cli::{Invocation, Failure, FlagType, exit};
 use client::{Client, Config};
 
 use crate::globals::{COMMAND_TIMEOUT, HEX, WRITE_OUT};
-use crate::print::{Answer, Format, Style};
+use crate::print::{Printable, Format, Style};
 use crate::{connect, environment};
 
-/// One run of a command.
+/// The context of one command invocation.
 ///
-/// Read arguments and flags first and complain about them; then ask for a [`Ctl::client`], which is when the environment
-/// counts and the user logs in; then [`Ctl::print`] the answer.
+/// A handler first validates its arguments and flags. It then calls [`Ctl::client`], which applies
+/// the environment variables and logs in, and finally passes the response to [`Ctl::print`].
 pub struct Ctl<'a> {
     /// Flags, arguments, standard output and standard error.
-    pub call: &'a mut Call,
+    pub call: &'a mut Invocation,
     style: Style,
     config: Option<Config>,
-    /// Variables that are not told of as unknown.
+    /// Additional `ETCDCTL_*` variables that must not be reported as unrecognized.
     pub known_variables: &'static [&'static str],
 }
 
-/// Makes a handler of an asynchronous function: `Command::new(…).run(online(grant))`.
+/// Wraps an async function as a command handler: `Command::new(…).run(online(grant))`.
 pub fn online(
     work: impl AsyncFn(&mut Ctl<'_>) -> Result<(), Failure> + 'static,
-) -> impl Fn(&mut Call) -> Result<(), Failure> + 'static {
+) -> impl Fn(&mut Invocation) -> Result<(), Failure> + 'static {
     move |call| {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        let ended = runtime.block_on(work(&mut Ctl::new(call)));
-        // Somebody may still wait for standard input.
+        let result = runtime.block_on(work(&mut Ctl::new(call)));
+        // A blocking task may still be waiting for standard input.
         runtime.shutdown_background();
-        ended
+        result
     }
 }
 
 impl<'a> Ctl<'a> {
-    fn new(call: &'a mut Call) -> Self {
+    fn new(call: &'a mut Invocation) -> Self {
         Self {
             call,
             style: Style {
@@ -51,17 +51,19 @@ impl<'a> Ctl<'a> {
         }
     }
 
-    /// The value of a flag.
+    /// Returns the value of a flag.
     pub fn flag<T: FlagType>(&self, flag: &cli::Flag<T>) -> T {
         self.call.flags.get(flag)
     }
 
-    /// `--command-timeout`; the environment counts once a client was asked for.
+    /// Returns `--command-timeout`. Its environment variable applies only after [`Ctl::config`] has
+    /// run.
     pub fn timeout(&self) -> Duration {
         self.flag(&COMMAND_TIMEOUT)
     }
 
-    /// How to connect, after flags and environment. Asks for a password if need be, once.
+    /// Returns the client configuration from flags and environment. It is cached, so the password
+    /// prompt appears at most once.
     pub async fn config(&mut self) -> Result<Config, Failure> {
         if let Some(config) = &self.config {
             return Ok(config.clone());
@@ -70,7 +72,7 @@ impl<'a> Ctl<'a> {
         let format = self.flag(&WRITE_OUT);
         let unknown = || Failure::new(exit::BAD_FEATURE, "unsupported output format");
         self.style = Style {
-            format: Format::named(&format).ok_or_else(unknown)?,
+            format: Format::from_name(&format).ok_or_else(unknown)?,
             hex: self.flag(&HEX),
         };
         let config = connect::config(self.call).await?;
@@ -78,39 +80,39 @@ impl<'a> Ctl<'a> {
         Ok(config)
     }
 
-    /// A client whose calls take as long as they take.
+    /// Returns a client without a deadline.
     pub async fn client(&mut self) -> Result<Client, Failure> {
         let config = self.config().await?;
         connect::client(config).await
     }
 
-    /// A client for short commands: everything has to be over in `--command-timeout`, counted from now. The variable does
-    /// not count, as with etcd's own etcdctl.
-    pub async fn quick_client(&mut self) -> Result<Client, Failure> {
+    /// Returns a client for short commands, with a deadline of `--command-timeout` from now. As in
+    /// etcd's etcdctl, the flag's environment variable is ignored here.
+    pub async fn client_with_deadline(&mut self) -> Result<Client, Failure> {
         let deadline = Instant::now() + self.timeout();
         Ok(self.client().await?.with_deadline(deadline))
     }
 
-    /// How answers are printed. Known once there is a client.
+    /// Returns the output style. It is set by the first call of [`Ctl::config`].
     pub fn style(&self) -> Style {
         self.style
     }
 
-    /// Prints an answer in the form that was asked for.
-    pub fn print(&mut self, answer: &dyn Answer) -> Result<(), Failure> {
-        let bytes = self.style.print(answer);
+    /// Prints a response in the selected format.
+    pub fn print(&mut self, response: &dyn Printable) -> Result<(), Failure> {
+        let bytes = self.style.print(response);
         let bytes = bytes.map_err(|error| Failure::new(exit::BAD_FEATURE, error))?;
         Ok(self.call.out.write_all(&bytes)?)
     }
 
-    /// As [`Ctl::print`], for commands that go on: it is written when this returns.
-    pub fn print_now(&mut self, answer: &dyn Answer) -> Result<(), Failure> {
-        self.print(answer)?;
+    /// Like [`Ctl::print`], but flushes the output. For long-running commands.
+    pub fn print_and_flush(&mut self, response: &dyn Printable) -> Result<(), Failure> {
+        self.print(response)?;
         Ok(self.call.out.flush()?)
     }
 
-    /// Prints a line, whatever form was asked for.
-    pub fn say(&mut self, line: impl std::fmt::Display) -> Result<(), Failure> {
+    /// Prints a line regardless of the selected format.
+    pub fn print_line(&mut self, line: impl std::fmt::Display) -> Result<(), Failure> {
         Ok(writeln!(self.call.out, "{line}")?)
     }
 }

@@ -1,30 +1,32 @@
-//! `ETCDCTL_*`: flags of all commands from the environment.
+//! `ETCDCTL_*` environment variables, which set the global flags.
 
 use std::ffi::OsString;
 use std::io::Write as _;
 use std::os::unix::ffi::OsStringExt;
 
-use cli::{Call, Command, Failure, exit};
+use cli::{Invocation, Command, Failure, exit};
 use logging::{Format, Level, Record};
 
 use crate::globals;
 
 const PREFIX: &str = "ETCDCTL_";
 
-/// Names of the flags that have a variable.
+/// Returns the names of the flags that have an environment variable.
 pub fn names() -> Vec<&'static str> {
-    let root = globals::on(Command::new("etcdctl", ""));
+    let root = globals::add_to(Command::new("etcdctl", ""));
     root.shared_flags().iter().map(|spec| spec.name).collect()
 }
 
-/// `ETCDCTL_` and the name of the flag.
+/// Returns the name of a flag's environment variable.
 pub fn variable(flag: &str) -> String {
     format!("{PREFIX}{}", flag.to_uppercase().replace('-', "_"))
 }
 
-/// Takes flags that the command line left out from the environment. A variable beside its flag ends the program, one that
-/// nobody knows is told of; `known` lists others that are no mistake.
-pub fn apply(call: &mut Call, known: &[&str]) -> Result<(), Failure> {
+/// Sets the flags that are missing from the command line from the environment.
+///
+/// Setting both a flag and its variable is fatal. An unrecognized `ETCDCTL_*` variable causes a
+/// warning unless it is listed in `known`.
+pub fn apply(call: &mut Invocation, known: &[&str]) -> Result<(), Failure> {
     let flags: Vec<(&str, String, bool)> = names()
         .into_iter()
         .map(|name| (name, variable(name), call.flags.is_set(name)))
@@ -34,9 +36,9 @@ pub fn apply(call: &mut Call, known: &[&str]) -> Result<(), Failure> {
         let value = std::env::var_os(variable).map(OsString::into_vec);
         if let (false, Some(value)) = (given, value.filter(|value| !value.is_empty())) {
             used.push(variable);
-            // A shell that reads a file with Windows' line ends leaves half of one behind each value.
+            // Sourcing a file with CRLF line endings leaves a carriage return after each value.
             let value = value.strip_suffix(b"\r").unwrap_or(&value);
-            // A value that cannot be one is as good as none.
+            // An invalid value is ignored.
             let _ = call.flags.set(name, value);
         }
     }
@@ -62,7 +64,7 @@ pub fn apply(call: &mut Call, known: &[&str]) -> Result<(), Failure> {
             let record = Record::new(Level::Warn, "unrecognized environment variable");
             log(call, &record.field("environment-variable", entry))?;
             if variable == "ETCDCTL_API" && value == "2" {
-                let advice = "etcdctl speaks version 3 of the API only: unset ETCDCTL_API, and see `etcdctl help` for the commands";
+                let advice = "etcdctl supports only the v3 API: unset ETCDCTL_API and see `etcdctl help` for the commands";
                 writeln!(call.err, "{advice}")?;
             }
         }
@@ -70,7 +72,7 @@ pub fn apply(call: &mut Call, known: &[&str]) -> Result<(), Failure> {
     Ok(())
 }
 
-fn log(call: &mut Call, record: &Record) -> Result<(), Failure> {
+fn log(call: &mut Invocation, record: &Record) -> Result<(), Failure> {
     Ok(call
         .err
         .write_all(logging::line(record, Format::Json).as_bytes())?)

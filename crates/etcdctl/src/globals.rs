@@ -1,4 +1,4 @@
-//! Flags that every command has.
+//! Global flags, accepted by every command.
 
 use std::time::Duration;
 
@@ -7,98 +7,98 @@ use cli::{Command, Flag};
 pub const ENDPOINTS: Flag<Vec<String>> = Flag::list(
     "endpoints",
     &["127.0.0.1:2379"],
-    "where the members listen for clients, separated by commas",
+    "comma-separated client URLs or host:port addresses of the members",
 );
-pub const DEBUG: Flag<bool> = Flag::switch("debug", "tell on standard error what the client does");
+pub const DEBUG: Flag<bool> = Flag::switch("debug", "log client activity to standard error");
 pub const WRITE_OUT: Flag<String> = Flag::text(
     "write-out",
     "simple",
-    "form of the output: fields, json, protobuf, simple or table",
+    "output format: fields, json, protobuf, simple or table",
 )
 .short('w')
 .values(&["fields", "json", "protobuf", "simple", "table"]);
-pub const HEX: Flag<bool> = Flag::switch("hex", "show keys and values as hexadecimal escapes");
+pub const HEX: Flag<bool> = Flag::switch("hex", "print keys and values as hexadecimal escapes");
 pub const DIAL_TIMEOUT: Flag<Duration> = Flag::duration(
     "dial-timeout",
     Duration::from_secs(2),
-    "how long logging in may take",
+    "timeout for logging in, and for how long snapshot save tries to connect; 0 disables it",
 );
 pub const COMMAND_TIMEOUT: Flag<Duration> = Flag::duration(
     "command-timeout",
     Duration::from_secs(5),
-    "how long a short command may take",
+    "timeout for short-running commands",
 );
 pub const KEEPALIVE_TIME: Flag<Duration> = Flag::duration(
     "keepalive-time",
     Duration::from_secs(2),
-    "pause between pings on a connection",
+    "interval between keepalive pings, raised to at least 10s; 0 disables them",
 );
 pub const KEEPALIVE_TIMEOUT: Flag<Duration> = Flag::duration(
     "keepalive-timeout",
     Duration::from_secs(6),
-    "how long to wait for the answer to a ping",
+    "timeout for the response to a keepalive ping",
 );
 pub const MAX_REQUEST_BYTES: Flag<i64> = Flag::int(
     "max-request-bytes",
     0,
-    "longest request that is sent, in bytes; 0 means 2 MiB",
+    "maximum request size in bytes; 0 means 2 MiB",
 );
 pub const MAX_RECV_BYTES: Flag<i64> = Flag::int(
     "max-recv-bytes",
     0,
-    "longest answer that is taken, in bytes; 0 means 2 GiB",
+    "maximum response size in bytes; 0 means 2 GiB",
 );
 pub const INSECURE_TRANSPORT: Flag<bool> = Flag::boolean(
     "insecure-transport",
     true,
-    "connect without TLS unless endpoints or other flags ask for it",
+    "connect without TLS unless an endpoint URL or a TLS flag requires it",
 );
 pub const INSECURE_DISCOVERY: Flag<bool> = Flag::boolean(
     "insecure-discovery",
     true,
-    "take endpoints without TLS from SRV records, too",
+    "accept non-TLS endpoints from SRV records",
 );
 pub const INSECURE_SKIP_TLS_VERIFY: Flag<bool> = Flag::switch(
     "insecure-skip-tls-verify",
-    "accept any certificate of a server: for tests only",
+    "skip verification of server certificates (insecure; for testing only)",
 );
-pub const CERT: Flag<String> = Flag::text("cert", "", "file with the client's certificate");
+pub const CERT: Flag<String> = Flag::text("cert", "", "TLS client certificate file");
 pub const KEY: Flag<String> =
-    Flag::text("key", "", "file with the key of the client's certificate");
+    Flag::text("key", "", "TLS private key file for --cert");
 pub const CACERT: Flag<String> = Flag::text(
     "cacert",
     "",
-    "file with the authorities that may have signed the servers' certificates",
+    "CA bundle file for verifying server certificates",
 );
 pub const AUTH_JWT_TOKEN: Flag<String> = Flag::text(
     "auth-jwt-token",
     "",
-    "token to send instead of logging in with --user",
+    "JWT to authenticate with, instead of logging in with --user",
 );
 pub const USER: Flag<String> = Flag::text(
     "user",
     "",
-    "name[:password] to log in with; asks for a password that is missing",
+    "username[:password] for authentication; prompts if no password is given",
 );
 pub const PASSWORD: Flag<String> = Flag::text(
     "password",
     "",
-    "password to log in with; --user is the name alone then",
+    "password for authentication; --user must then be the username only",
 );
 pub const DISCOVERY_SRV: Flag<String> = Flag::text(
     "discovery-srv",
     "",
-    "domain whose SRV records name the endpoints",
+    "domain to query for SRV records that list the endpoints",
 )
 .short('d');
 pub const DISCOVERY_SRV_NAME: Flag<String> = Flag::text(
     "discovery-srv-name",
     "",
-    "suffix of the service that is looked up with --discovery-srv",
+    "suffix of the SRV service name queried with --discovery-srv",
 );
 
-/// Adds them all to the command that stands for the program.
-pub fn on(root: Command) -> Command {
+/// Adds the global flags to the root command.
+pub fn add_to(root: Command) -> Command {
     root.shared_flag(&ENDPOINTS)
         .shared_flag(&DEBUG)
         .shared_flag(&WRITE_OUT)

@@ -1,44 +1,44 @@
-//! Standard input as people and their programs write it.
+//! Line reader for standard input that handles byte order marks.
 
 use std::io::{self, BufRead, Cursor, Read as _};
 
-/// Lines of standard input. The mark that editors put before a text is no part of the first one; UTF-16, in which
-/// some shells save files, is read as what it says.
+/// Lines of standard input. A leading byte order mark is skipped, and UTF-16, which some shells
+/// write, is converted to UTF-8.
 pub struct Lines {
     /// Input that is already in memory; `None` reads standard input, whose buffer all readers share.
     memory: Option<Cursor<Vec<u8>>>,
-    begun: bool,
+    started: bool,
     /// A terminal reports the end of the input only once; another read would block.
-    ended: bool,
+    at_eof: bool,
 }
 
 impl Lines {
-    /// Nothing is read before it is asked for.
+    /// Creates the reader. Nothing is read until the first line is requested.
     pub fn new() -> Self {
         Self {
             memory: None,
-            begun: false,
-            ended: false,
+            started: false,
+            at_eof: false,
         }
     }
 
     #[cfg(test)]
-    pub fn of(input: impl Into<Vec<u8>>) -> Self {
+    pub fn from_bytes(input: impl Into<Vec<u8>>) -> Self {
         Self {
             memory: Some(Cursor::new(input.into())),
             ..Self::new()
         }
     }
 
-    /// The next line with its end; empty at the end of the input.
+    /// Returns the next line including its terminator, or an empty vector at EOF.
     pub fn next(&mut self) -> io::Result<Vec<u8>> {
-        if !std::mem::replace(&mut self.begun, true) {
-            self.ended = !self.begin()?;
+        if !std::mem::replace(&mut self.started, true) {
+            self.at_eof = !self.skip_bom()?;
         }
         let mut line = Vec::new();
-        if !self.ended {
+        if !self.at_eof {
             self.input().read_until(b'\n', &mut line)?;
-            self.ended = !line.ends_with(b"\n");
+            self.at_eof = !line.ends_with(b"\n");
         }
         Ok(line)
     }
@@ -50,8 +50,8 @@ impl Lines {
         }
     }
 
-    /// Passes over the mark; says whether there is any input.
-    fn begin(&mut self) -> io::Result<bool> {
+    /// Consumes the byte order mark, if any. Returns `false` if the input is empty.
+    fn skip_bom(&mut self) -> io::Result<bool> {
         let mut input = self.input();
         match input.fill_buf()? {
             [] => return Ok(false),
@@ -73,18 +73,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn marks_are_no_part_of_the_text() {
+    fn strips_bom_and_decodes_utf16() {
         let utf16: Vec<u8> = "\u{FEFF}ä\nb\n"
             .encode_utf16()
             .flat_map(u16::to_le_bytes)
             .collect();
         for text in ["ä\nb\n".into(), "\u{FEFF}ä\nb\n".into(), utf16] {
-            let mut lines = Lines::of(text);
+            let mut lines = Lines::from_bytes(text);
             assert_eq!(lines.next().unwrap(), "ä\n".as_bytes());
             assert_eq!(lines.next().unwrap(), b"b\n");
             assert_eq!(lines.next().unwrap(), b"");
         }
-        let mut latin = Lines::of(b"\xe4");
+        let mut latin = Lines::from_bytes(b"\xe4");
         assert_eq!(latin.next().unwrap(), b"\xe4");
     }
 }

@@ -1,12 +1,13 @@
-//! What `etcdctl` does: the commands of etcd 3.7's client, their output and their exit codes.
+//! `etcdctl`: the command-line client, with the commands, output and exit codes of etcd 3.7.
 //!
-//! `commands` has a file for each group of them; each gives a [`cli::Command`] whose handler gets a [`Ctl`]: flags and
-//! arguments, a client for the cluster that the flags name, and the output. What answers look like is in [`mod@print`].
+//! `commands` has one module per command group. Each builds a [`cli::Command`] whose handler
+//! receives a [`Ctl`], which provides the flags and arguments, a client for the selected cluster,
+//! and the output streams. [`mod@print`] formats the responses.
 //!
-//! Architecture invariant: everything about the cluster goes through the `client` crate; nothing here opens a
-//! connection, but for the metrics that `check datascale` reads.
+//! Architecture invariant: all cluster access goes through the `client` crate. The only connection
+//! opened here is the one that `check datascale` uses to read metrics.
 
-// A tool has deadlines.
+// A command-line tool needs the real clock for its deadlines.
 #![allow(clippy::disallowed_methods)]
 
 mod child;
@@ -26,10 +27,10 @@ mod words;
 pub use commands::program;
 pub use ctl::{Ctl, online};
 
-/// Seconds after which others see that a client with a lock or an office is gone, unless a flag says otherwise.
-const SESSION_TTL: i64 = 60;
+/// Default session TTL for `lock` and `elect`: other clients notice a dead holder after this time.
+const SESSION_TTL_SECS: i64 = 60;
 
-/// Runs with the arguments of this process and returns its exit code.
+/// Runs `etcdctl` with the arguments of this process and returns the exit code.
 pub fn main() -> u8 {
     logging::check_client_level();
     program().main()

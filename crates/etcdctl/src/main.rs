@@ -1,4 +1,4 @@
-//! The command-line client: arguments in, exit code out.
+//! Entry point of the `etcdctl` binary.
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

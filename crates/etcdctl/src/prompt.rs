@@ -1,10 +1,10 @@
-//! Asking for passwords.
+//! Password prompts.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
-use cli::{Call, Failure};
+use cli::{Invocation, Failure};
 
 use crate::input::Lines;
 
@@ -15,19 +15,19 @@ pub fn no_input() -> Failure {
 
 /// Prompts for a login password. Without this error for missing input, the request would be sent
 /// anonymously.
-pub fn password(call: &mut Call, question: &str) -> Result<String, Failure> {
-    ask(call, question)?.ok_or_else(no_input)
+pub fn password(call: &mut Invocation, prompt: &str) -> Result<String, Failure> {
+    read_secret(call, prompt)?.ok_or_else(no_input)
 }
 
-/// Prints `question` and reads one line, without echo on a terminal and without surrounding
-/// whitespace. `None` if the input ends first.
-pub fn ask(call: &mut Call, question: &str) -> Result<Option<String>, Failure> {
-    // First, or the beginning of what is typed at once would show.
-    let hidden = Hidden::new();
-    write!(call.out, "{question}")?;
+/// Prints `prompt` and reads one line, without echo on a terminal and without surrounding
+/// whitespace. Returns `None` at EOF.
+pub fn read_secret(call: &mut Invocation, prompt: &str) -> Result<Option<String>, Failure> {
+    // Disable echo before prompting, or input that arrives immediately would be visible.
+    let echo_guard = EchoGuard::new();
+    write!(call.out, "{prompt}")?;
     call.out.flush()?;
     let line = Lines::new().next();
-    drop(hidden);
+    drop(echo_guard);
     writeln!(call.out)?;
     call.out.flush()?;
     let line = line.map_err(|error| {
@@ -36,70 +36,70 @@ pub fn ask(call: &mut Call, question: &str) -> Result<Option<String>, Failure> {
             gotext::os_error(&error)
         ))
     })?;
-    // Passwords that differ must not become the same.
+    // A lossy conversion could map different passwords to the same string.
     let text = String::from_utf8(line);
     let text = text.map_err(|_| Failure::arguments("the password is not UTF-8"))?;
     Ok((!text.is_empty()).then(|| text.trim().to_owned()))
 }
 
-/// A terminal that does not show what is typed, until this is dropped or a signal ends the program. Without a terminal,
-/// `stty` says so, as users of etcd's tools know it.
-struct Hidden {
-    /// What was to happen at each of [`SIGNALS`].
-    before: [libc::sigaction; SIGNALS.len()],
+/// Disables terminal echo until it is dropped or a signal terminates the process. Without a
+/// terminal, `stty` prints an error, as it does with etcd's tools.
+struct EchoGuard {
+    /// The previous action for each of [`SIGNALS`].
+    previous: [libc::sigaction; SIGNALS.len()],
 }
 
 const SIGNALS: [libc::c_int; 2] = [libc::SIGINT, libc::SIGTERM];
 
-/// The terminal as it was.
-static TERMINAL: OnceLock<libc::termios> = OnceLock::new();
+/// The original terminal settings.
+static SAVED_TERMIOS: OnceLock<libc::termios> = OnceLock::new();
 
-impl Hidden {
+impl EchoGuard {
     fn new() -> Self {
-        // SAFETY: both structures are plain numbers, for which zeros are valid; each call gets pointers to values that
-        // live for its time, and the handler does only what a handler may.
-        let before = unsafe {
+        // SAFETY: both structs are plain data for which all zeros are valid. Each call gets
+        // pointers to values that outlive it, and the handler is async-signal-safe.
+        let previous = unsafe {
             let mut terminal: libc::termios = std::mem::zeroed();
             if libc::tcgetattr(libc::STDIN_FILENO, &raw mut terminal) == 0 {
-                let _ = TERMINAL.set(terminal);
+                let _ = SAVED_TERMIOS.set(terminal);
             }
             let mut action: libc::sigaction = std::mem::zeroed();
-            action.sa_sigaction = give_up as *const () as libc::sighandler_t;
+            action.sa_sigaction = restore_and_exit as *const () as libc::sighandler_t;
             SIGNALS.map(|signal| {
-                let mut before = std::mem::zeroed();
-                libc::sigaction(signal, &raw const action, &raw mut before);
-                before
+                let mut previous = std::mem::zeroed();
+                libc::sigaction(signal, &raw const action, &raw mut previous);
+                previous
             })
         };
-        echo("-echo");
-        Self { before }
+        stty("-echo");
+        Self { previous }
     }
 }
 
-impl Drop for Hidden {
+impl Drop for EchoGuard {
     fn drop(&mut self) {
-        echo("echo");
-        for (signal, before) in SIGNALS.iter().zip(&self.before) {
-            // SAFETY: the action was the one in force, and lives for the time of the call.
-            unsafe { libc::sigaction(*signal, before, std::ptr::null_mut()) };
+        stty("echo");
+        for (signal, previous) in SIGNALS.iter().zip(&self.previous) {
+            // SAFETY: the action was installed before, and it outlives the call.
+            unsafe { libc::sigaction(*signal, previous, std::ptr::null_mut()) };
         }
     }
 }
 
-/// Shows again what is typed and ends the program with the code that etcdctl has then.
-extern "C" fn give_up(_: libc::c_int) {
-    // SAFETY: both calls are allowed in handlers; the terminal's state was written before the handler was there and is
-    // only read.
+/// Signal handler that restores the terminal and exits with the same code as etcd's etcdctl.
+extern "C" fn restore_and_exit(_: libc::c_int) {
+    // SAFETY: both calls are async-signal-safe. The terminal settings were stored before the
+    // handler was installed and are only read here.
     unsafe {
-        if let Some(terminal) = TERMINAL.get() {
+        if let Some(terminal) = SAVED_TERMIOS.get() {
             libc::tcsetattr(libc::STDIN_FILENO, libc::TCSANOW, terminal);
         }
         libc::_exit(255);
     }
 }
 
-fn echo(mode: &str) {
-    // Without the program the password is seen and everything else works.
+fn stty(mode: &str) {
+    // If `stty` is missing, the password is echoed but the prompt still works.
     let _ = Command::new("stty")
         .arg(mode)
         .stdin(Stdio::inherit())

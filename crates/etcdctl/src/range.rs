@@ -1,6 +1,6 @@
-//! Ranges of keys as commands name them.
+//! Key ranges for `--prefix` and `--from-key`.
 
-/// The end of the range of all keys with this beginning.
+/// Returns the range end that covers all keys with this prefix.
 pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
@@ -9,11 +9,12 @@ pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
             return end;
         }
     }
-    // Nothing is greater than all of them.
+    // There is no upper bound; `\0` means the end of the keyspace.
     b"\0".to_vec()
 }
 
-/// Key and end of range with `--prefix` or `--from-key`. The empty key stands for the beginning of all keys.
+/// Returns the key and range end for `--prefix` or `--from-key`. An empty key means the start of
+/// the keyspace.
 pub fn open_range(mut key: Vec<u8>, is_prefix: bool) -> (Vec<u8>, Vec<u8>) {
     let end = if is_prefix && !key.is_empty() {
         prefix_end(&key)
@@ -31,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_prefix() {
+    fn computes_range_ends() {
         for (prefix, end) in [
             (&b"a"[..], &b"b"[..]),
             (b"a\xff", b"b"),

@@ -1,19 +1,19 @@
-//! Being asked to stop.
+//! Graceful shutdown on SIGINT and SIGTERM.
 
 use std::io;
 
 use signal_hook::low_level::emulate_default_handler;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// SIGINT and SIGTERM no longer end the program once this is there: the command has to ask. Who has been asked may take
-/// its time to clean up, but a second signal ends the program.
-pub struct Stop {
+/// Handlers for SIGINT and SIGTERM. Once they are installed, the command must wait on
+/// [`StopSignal::received`] and can then clean up. A second signal terminates the process.
+pub struct StopSignal {
     interrupt: Signal,
     terminate: Signal,
 }
 
-impl Stop {
-    /// Takes the signals over.
+impl StopSignal {
+    /// Installs the handlers.
     pub fn new() -> io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
@@ -21,13 +21,13 @@ impl Stop {
         })
     }
 
-    /// Waits until somebody wants an end; gives the number of the signal.
-    pub async fn asked(&mut self) -> i32 {
+    /// Waits for the first signal and returns its number.
+    pub async fn received(&mut self) -> i32 {
         let signal = self.next().await;
-        if let Ok(mut again) = Self::new() {
+        if let Ok(mut second) = Self::new() {
             tokio::spawn(async move {
-                // Ends the process.
-                let _ = emulate_default_handler(again.next().await);
+                // Terminates the process.
+                let _ = emulate_default_handler(second.next().await);
             });
         }
         signal

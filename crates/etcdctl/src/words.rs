@@ -1,4 +1,4 @@
-//! Words of a line, as `txn` and `watch -i` read them.
+//! Word splitting for the input lines of `txn` and `watch -i`.
 
 use cli::{Failure, exit};
 
@@ -27,14 +27,14 @@ impl From<SplitError> for Failure {
     }
 }
 
-/// Splits a line. Words in double quotes have Go's escapes, words in single quotes none; a quote inside a word is a
-/// letter like any other.
+/// Splits a line into words. Double-quoted words support Go's escapes, single-quoted words have
+/// none, and a quote inside a word is an ordinary character.
 pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, SplitError> {
     let mut words = Vec::new();
     let mut rest = line.trim_ascii_start();
     while let Some(first) = rest.first() {
         let length = match first {
-            b'"' => closing(rest),
+            b'"' => quoted_len(rest),
             b'\'' => position(&rest[1..], |byte| byte == b'\'').map(|at| at + 2),
             _ => Some(position(rest, |byte| byte.is_ascii_whitespace()).unwrap_or(rest.len())),
         };
@@ -50,31 +50,31 @@ pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, SplitError> {
     Ok(words)
 }
 
-/// Where the first such byte is.
-pub fn position(bytes: &[u8], is_it: impl Fn(u8) -> bool) -> Option<usize> {
-    bytes.iter().position(|byte| is_it(*byte))
+/// Returns the index of the first byte that matches `predicate`.
+pub fn position(bytes: &[u8], predicate: impl Fn(u8) -> bool) -> Option<usize> {
+    bytes.iter().position(|byte| predicate(*byte))
 }
 
-/// The length of the text in double quotes at the beginning.
-pub fn closing(text: &[u8]) -> Option<usize> {
+/// Returns the length of the leading double-quoted string, including both quotes.
+pub fn quoted_len(text: &[u8]) -> Option<usize> {
     let mut escaped = false;
     let end = text[1..].iter().position(|byte| {
-        let ends = *byte == b'"' && !escaped;
+        let is_closing = *byte == b'"' && !escaped;
         escaped = *byte == b'\\' && !escaped;
-        ends
+        is_closing
     });
     end.map(|at| at + 2)
 }
 
-/// What a text means that stands in quotes, with both of them. Bytes that are no UTF-8 stay what they are.
+/// Unquotes a string literal, given with both quotes. Invalid UTF-8 is preserved.
 pub fn unquote(quoted: &[u8]) -> Option<Vec<u8>> {
-    let (mark, inner) = (char::from(quoted[0]), &quoted[1..quoted.len() - 1]);
-    let mut meaning = Vec::new();
+    let (quote, inner) = (char::from(quoted[0]), &quoted[1..quoted.len() - 1]);
+    let mut unquoted = Vec::new();
     for chunk in inner.utf8_chunks() {
-        meaning.extend(gotext::unquote(&format!("{mark}{}{mark}", chunk.valid()))?);
-        meaning.extend_from_slice(chunk.invalid());
+        unquoted.extend(gotext::unquote(&format!("{quote}{}{quote}", chunk.valid()))?);
+        unquoted.extend_from_slice(chunk.invalid());
     }
-    Some(meaning)
+    Some(unquoted)
 }
 
 #[cfg(test)]
@@ -82,7 +82,7 @@ mod tests {
     use super::{SplitError, split};
 
     #[test]
-    fn quotes_hold_words_together() {
+    fn splits_quoted_words() {
         for (line, want) in [
             ("", vec![]),
             ("  put a  b ", vec!["put", "a", "b"]),

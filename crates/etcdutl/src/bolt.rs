@@ -1,4 +1,4 @@
-//! Work on single database files, whatever is in them: `bbolt`.
+//! Operations of `etcdutl bbolt`, which work on any bbolt file regardless of its content.
 
 pub mod bench;
 pub mod inspect;
@@ -16,12 +16,12 @@ use sha2::{Digest as _, Sha256};
 use crate::files::{self, Database};
 use crate::{Error, Interrupt, Progress};
 
-/// Bytes copied at a time.
-const CHUNK: usize = 1 << 20;
-/// Keys and values of one transaction of a compacted copy, in bytes.
-const STEP: usize = 16 << 20;
+/// Buffer size for copying a file.
+const COPY_CHUNK_BYTES: usize = 1 << 20;
+/// Bytes of keys and values after which a compacting copy commits its transaction.
+const MAX_TX_BYTES: usize = 16 << 20;
 
-/// A bucket within buckets.
+/// Returns the nested bucket at the path `names`.
 pub fn bucket<'d>(database: &'d Database, names: &[String]) -> Result<bbolt::Bucket<'d>, Error> {
     let missing = || Error::Other("bucket not found".to_owned());
     let (first, rest) = names.split_first().ok_or_else(missing)?;
@@ -32,7 +32,7 @@ pub fn bucket<'d>(database: &'d Database, names: &[String]) -> Result<bbolt::Buc
     Ok(bucket)
 }
 
-/// Two digits for each byte.
+/// Encodes bytes as lowercase hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len() * 2);
     for byte in bytes {
@@ -42,7 +42,7 @@ pub fn hex(bytes: &[u8]) -> String {
     text
 }
 
-/// The bytes behind such digits.
+/// Decodes hexadecimal, with Go's error messages.
 pub fn unhex(text: &str) -> Result<Vec<u8>, Error> {
     let digit = |c: char| {
         c.to_digit(16).map(|digit| digit as u8).ok_or_else(|| {
@@ -62,9 +62,9 @@ pub fn unhex(text: &str) -> Result<Vec<u8>, Error> {
         .collect())
 }
 
-/// Whether bytes are a text that can be shown as it is.
+/// Whether the bytes are printable UTF-8.
 fn is_printable(bytes: &[u8]) -> bool {
-    // What cannot be shown is escaped, as are these two.
+    // Quoting escapes every unprintable character, and otherwise only `"` and `\`.
     let quoted = gotext::quote_bytes(bytes);
     let escaped = bytes
         .iter()
@@ -73,7 +73,7 @@ fn is_printable(bytes: &[u8]) -> bool {
     quoted.len() == bytes.len() + escaped + 2
 }
 
-/// Bytes in a format of the command line. Fails for one that does not exist.
+/// Formats bytes as `--format` specifies. Fails for an unknown format.
 pub fn format(bytes: &[u8], format: &str) -> Result<Vec<u8>, Error> {
     Ok(match format {
         "auto" if is_printable(bytes) => bytes.to_vec(),
@@ -92,7 +92,8 @@ pub fn format(bytes: &[u8], format: &str) -> Result<Vec<u8>, Error> {
     })
 }
 
-/// How full the pages of a database are: the number of its buckets whose names begin with `prefix`, and the sum over them.
+/// Returns the number of top-level buckets whose names start with `prefix`, and the sum of their
+/// statistics.
 pub fn stats(database: &Database, prefix: &[u8]) -> Result<(u64, bbolt::BucketStats), Error> {
     let (mut count, mut sum) = (0, bbolt::BucketStats::default());
     for name in database.tx.buckets() {
@@ -109,9 +110,9 @@ pub fn stats(database: &Database, prefix: &[u8]) -> Result<(u64, bbolt::BucketSt
     Ok((count, sum))
 }
 
-/// Prints one page in lines of 16 bytes.
+/// Prints a hex dump of one page, 16 bytes per line.
 pub fn dump_page(path: &Path, id: u64, out: &mut dyn Write) -> Result<(), Error> {
-    const LINE: usize = 16;
+    const LINE_BYTES: usize = 16;
     let database = Database::open(files::real(), path, None)?;
     let size = u64::from(database.page_size());
     if id >= database.tx.size() / size {
@@ -127,10 +128,10 @@ pub fn dump_page(path: &Path, id: u64, out: &mut dyn Write) -> Result<(), Error>
         .map_err(Error::file("read", path))?;
     let mut skipping = false;
     let mut last: &[u8] = &[];
-    let lines = page.chunks(LINE);
+    let lines = page.chunks(LINE_BYTES);
     let end = lines.len() - 1;
     for (i, line) in lines.enumerate() {
-        let address = id * size + (i * LINE) as u64;
+        let address = id * size + (i * LINE_BYTES) as u64;
         if line == last && i != end {
             if !skipping {
                 writeln!(out, "{address:07x} *")?;
@@ -147,7 +148,7 @@ pub fn dump_page(path: &Path, id: u64, out: &mut dyn Write) -> Result<(), Error>
     Ok(())
 }
 
-/// Writes the content of `from` into a new database without holes. Returns both sizes.
+/// Copies the content of `from` into a new, compacted database. Returns the old and the new size.
 pub fn compact(from: &Path, to: &Path, interrupt: &Interrupt) -> Result<(u64, u64), Error> {
     files::must_exist(from)?;
     let fs = disk::for_file(to);
@@ -159,46 +160,46 @@ pub fn compact(from: &Path, to: &Path, interrupt: &Interrupt) -> Result<(u64, u6
         file.len().map_err(Error::file("stat", path))
     };
     let old = size(from)?;
-    build(fs.as_ref(), to, &|temporary| {
+    create_atomically(fs.as_ref(), to, &|temporary| {
         let options = bbolt::Options {
             page_size: source.page_size(),
             fill_percent: 0.9,
             ..bbolt::Options::default()
         };
         let target = bbolt::Db::open(fs.clone(), temporary, options)?;
-        let mut copy = Copy {
+        let mut compactor = Compactor {
             progress: Progress::new(interrupt, "compacting", source.tx.size()),
             target,
             tx: None,
             copied: 0,
-            pending: 0,
+            pending_bytes: 0,
         };
         for name in source.tx.buckets() {
             let name = name?;
             if let Some(bucket) = source.tx.bucket(name)? {
-                copy.bucket(&mut vec![name.to_vec()], &bucket)?;
+                compactor.bucket(&mut vec![name.to_vec()], &bucket)?;
             }
         }
-        copy.commit()?;
-        copy.target.close()?;
+        compactor.commit()?;
+        compactor.target.close()?;
         Ok(())
     })?;
     Ok((old, size(to)?))
 }
 
-struct Copy<'i> {
+struct Compactor<'i> {
     progress: Progress<'i>,
     target: bbolt::Db,
     /// The open transaction.
     tx: Option<bbolt::WriteTx>,
     copied: u64,
     /// Bytes in the open transaction.
-    pending: usize,
+    pending_bytes: usize,
 }
 
-impl Copy<'_> {
+impl Compactor<'_> {
     fn bucket(&mut self, path: &mut Vec<Vec<u8>>, from: &bbolt::Bucket<'_>) -> Result<(), Error> {
-        self.with(path, &mut |to| {
+        self.with_bucket(path, &mut |to| {
             to.set_sequence(from.sequence());
             Ok(())
         })?;
@@ -206,14 +207,14 @@ impl Copy<'_> {
         let mut item = cursor.first()?;
         while let Some((key, value)) = item {
             if let Some(value) = value {
-                self.with(path, &mut |to| to.put(key, value))?;
-                self.pending += key.len() + value.len();
+                self.with_bucket(path, &mut |to| to.put(key, value))?;
+                self.pending_bytes += key.len() + value.len();
             } else if let Some(nested) = from.bucket(key)? {
                 path.push(key.to_vec());
                 self.bucket(path, &nested)?;
                 path.pop();
             }
-            if self.pending >= STEP {
+            if self.pending_bytes >= MAX_TX_BYTES {
                 self.commit()?;
             }
             item = cursor.next()?;
@@ -225,39 +226,39 @@ impl Copy<'_> {
         if let Some(tx) = self.tx.take() {
             tx.commit()?;
         }
-        self.copied += std::mem::take(&mut self.pending) as u64;
+        self.copied += std::mem::take(&mut self.pending_bytes) as u64;
         self.progress.reached(self.copied)
     }
 
-    /// Does something to the copy of a bucket, which is made if it is missing.
-    fn with(
+    /// Runs `action` on the target bucket at `path`, creating the bucket if it is missing.
+    fn with_bucket(
         &mut self,
         path: &[Vec<u8>],
-        act: &mut dyn FnMut(&mut bbolt::BucketMut<'_>) -> Result<(), bbolt::Error>,
+        action: &mut dyn FnMut(&mut bbolt::BucketMut<'_>) -> Result<(), bbolt::Error>,
     ) -> Result<(), Error> {
         let tx = match &mut self.tx {
             Some(tx) => tx,
             none => none.insert(self.target.write()?),
         };
         let (first, rest) = path.split_first().ok_or(bbolt::Error::BucketNameRequired)?;
-        act_below(&mut tx.create_bucket_if_missing(first)?, rest, act)?;
+        with_nested_bucket(&mut tx.create_bucket_if_missing(first)?, rest, action)?;
         Ok(())
     }
 }
 
-fn act_below(
+fn with_nested_bucket(
     bucket: &mut bbolt::BucketMut<'_>,
     path: &[Vec<u8>],
-    act: &mut dyn FnMut(&mut bbolt::BucketMut<'_>) -> Result<(), bbolt::Error>,
+    action: &mut dyn FnMut(&mut bbolt::BucketMut<'_>) -> Result<(), bbolt::Error>,
 ) -> Result<(), bbolt::Error> {
     match path.split_first() {
-        Some((name, rest)) => act_below(&mut bucket.create_bucket_if_missing(name)?, rest, act),
-        None => act(bucket),
+        Some((name, rest)) => with_nested_bucket(&mut bucket.create_bucket_if_missing(name)?, rest, action),
+        None => action(bucket),
     }
 }
 
 fn copy(source: &dyn File, target: &dyn File) -> std::io::Result<()> {
-    let mut chunk = vec![0; CHUNK];
+    let mut chunk = vec![0; COPY_CHUNK_BYTES];
     let mut offset = 0;
     loop {
         let len = source.read_at(&mut chunk, offset)?;
@@ -269,25 +270,26 @@ fn copy(source: &dyn File, target: &dyn File) -> std::io::Result<()> {
     }
 }
 
-/// Lets `make` write a file under a temporary name, and gives it its name when it is complete. Nothing is overwritten.
-fn build(fs: &dyn Fs, path: &Path, make: &dyn Fn(&Path) -> Result<(), Error>) -> Result<(), Error> {
+/// Lets `make` write a file under a temporary name, then renames it to `path`. Fails if `path`
+/// exists.
+fn create_atomically(fs: &dyn Fs, path: &Path, make: &dyn Fn(&Path) -> Result<(), Error>) -> Result<(), Error> {
     if fs.exists(path) {
         return Err(Error::Other(format!("{} exists", path.display())));
     }
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".part");
     let temporary = Path::new(&temporary);
-    // Left by somebody who was killed.
+    // A killed run may have left it behind.
     let _ = fs.remove_file(temporary);
-    let named = make(temporary).and_then(|()| {
+    let renamed = make(temporary).and_then(|()| {
         fs.rename(temporary, path)
             .and_then(|()| fs.sync_dir(&disk::parent(path)))
             .map_err(Error::file("rename", path))
     });
-    if named.is_err() {
+    if renamed.is_err() {
         let _ = fs.remove_file(temporary);
     }
-    named
+    renamed
 }
 
 #[cfg(test)]
@@ -295,8 +297,8 @@ mod tests {
     use super::format;
 
     #[test]
-    fn bytes_are_shown_as_asked_for() {
-        for (how, bytes, want) in [
+    fn formats_bytes() {
+        for (format_name, bytes, want) in [
             ("auto", &b"key"[..], "key"),
             ("auto", b"\x00k", "006b"),
             ("auto", "\"ä\\".as_bytes(), "\"ä\\"),
@@ -304,7 +306,7 @@ mod tests {
             ("hex", b"key", "6b6579"),
             ("ascii-encoded", b"\x00k", "\"\\x00k\""),
         ] {
-            assert_eq!(format(bytes, how).unwrap(), want.as_bytes());
+            assert_eq!(format(bytes, format_name).unwrap(), want.as_bytes());
         }
         assert!(format(b"", "foo").is_err());
     }

@@ -1,10 +1,10 @@
 //! The wall clock. Only `check` reads it, to predict whether a start would be refused for unexpired v2 keys.
 
-#![allow(clippy::disallowed_methods)] // The edge: a tool runs once, and nothing is replayed.
+#![allow(clippy::disallowed_methods)] // The tool runs once and nothing is replayed, so it may read the clock.
 
 use std::time::SystemTime;
 
-/// Nanoseconds since 1970.
+/// Returns the nanoseconds since the Unix epoch.
 pub(crate) fn now() -> i64 {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     now.map_or(0, |now| i64::try_from(now.as_nanos()).unwrap_or(i64::MAX))

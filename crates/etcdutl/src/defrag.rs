@@ -1,4 +1,4 @@
-//! Rewriting the database of a stopped member without its holes: `defrag`.
+//! Offline defragmentation of a stopped member's database.
 
 use std::path::Path;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::files::{self, Layout};
 use crate::{Error, Interrupt, Progress};
 
-/// Rewrites the database below `data_dir`. The new file takes the old one's place when it is complete.
+/// Defragments the database in `data_dir`. The new file atomically replaces the old one.
 pub fn defragment(
     data_dir: &Path,
     timeout: Option<Duration>,

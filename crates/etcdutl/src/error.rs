@@ -1,78 +1,78 @@
-//! Why a command fails. Texts that etcd's tool has, too, are its texts.
+//! Errors of `etcdutl`. Messages that etcd's tool also has use its exact wording.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use gotext::{os_error, quote};
 
-/// Why a command fails.
+/// An error from an `etcdutl` operation.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A signal ended the work; what it had begun is cleared up.
+    /// A signal interrupted the operation, and its partial output was removed.
     #[error("interrupted")]
     Interrupted,
-    /// The system refused something about a file.
+    /// A file operation failed.
     #[error("{operation} {}: {}", path.display(), os_error(source))]
     File {
-        /// The call, as Go names it.
+        /// Go's name for the operation.
         operation: &'static str,
-        /// The file.
+        /// The affected path.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// Something else was given where the folder of a member is wanted.
-    #[error("{} is not a data directory: give the one that has the folder `member`", .0.display())]
+    /// The path is not a member's data directory.
+    #[error("{} is not a data directory: pass the directory that contains `member`", .0.display())]
     NoDataDir(PathBuf),
-    /// The database cannot be read or written.
-    #[error("{}", database_text(.0))]
+    /// An error from the bbolt file.
+    #[error("{}", database_message(.0))]
     Database(#[from] bbolt::Error),
-    /// The database cannot be read or written.
+    /// An error from the backend.
     #[error(transparent)]
     Backend(#[from] backend::Error),
-    /// The log cannot be read or written.
-    #[error("{}", log_text(.0))]
+    /// The WAL cannot be read or written.
+    #[error("{}", wal_message(.0))]
     Log(#[from] wal::Error),
-    /// The keys cannot be read.
+    /// The key-value store cannot be read.
     #[error(transparent)]
     Store(#[from] mvcc::Error),
-    /// The storage version cannot be told or changed.
+    /// The storage version cannot be detected or changed.
     #[error(transparent)]
     StorageVersion(#[from] cluster::StorageVersionError),
     /// The data of a `.snap` file cannot be read.
     #[error(transparent)]
     Document(#[from] v2store::DocumentError),
-    /// What a `.snap` file says about the cluster cannot be read.
+    /// The membership in a `.snap` file cannot be read.
     #[error(transparent)]
     OldCluster(#[from] v2store::ClusterError),
-    /// The list of founding members does not work.
+    /// The initial cluster configuration is invalid.
     #[error(transparent)]
     InitialCluster(#[from] cluster::InitialClusterError),
-    /// A URL cannot be used.
+    /// A URL is invalid.
     #[error(transparent)]
     Url(#[from] gotext::UrlError),
-    /// Pages of the database are damaged.
+    /// The database has corrupt pages.
     #[error("snapshot file integrity check failed. {} errors found.\n{}", .0.len(), .0.join("\n"))]
     Integrity(Vec<String>),
     /// The snapshot does not end with its checksum.
     #[error("snapshot missing hash but --skip-hash-check=false")]
     NoDigest,
-    /// The snapshot is not what was saved.
+    /// The snapshot's checksum does not match its content.
     #[error("expected sha256 {}, got {}", decimal(expected), decimal(got))]
     Digest {
-        /// What the file says.
+        /// The checksum stored in the file.
         expected: [u8; 32],
-        /// What its content gives.
+        /// The checksum computed from the content.
         got: [u8; 32],
     },
-    /// There is something where a new data directory belongs.
+    /// The destination data directory is not empty.
     #[error("data-dir {} not empty or could not be read", quote(&.0.display().to_string()))]
     DataDirInUse(PathBuf),
-    /// There is something where a new log belongs.
+    /// The destination WAL directory is already in use.
     #[error("wal-dir {} exists", quote(&.0.display().to_string()))]
     WalDirExists(PathBuf),
-    /// Whatever needs no kind of its own.
+    /// Any other error, as a message.
     #[error("{0}")]
     Other(String),
 }
@@ -90,30 +90,30 @@ impl Error {
     }
 }
 
-/// Output or a connection that failed.
+/// Converts an I/O error without a path, such as from standard output or a connection.
 impl From<io::Error> for Error {
     fn from(error: io::Error) -> Self {
         Self::Other(os_error(&error))
     }
 }
 
-/// Go's tools print the system's error alone, in Go's words.
-fn database_text(error: &bbolt::Error) -> String {
+/// Formats a bbolt error, with Go's wording for operating system errors.
+fn database_message(error: &bbolt::Error) -> String {
     match error {
         bbolt::Error::Io { context, source } => format!("{context}: {}", os_error(source)),
         other => other.to_string(),
     }
 }
 
-/// The same for the log.
-fn log_text(error: &wal::Error) -> String {
+/// Formats a WAL error, with Go's wording for operating system errors.
+fn wal_message(error: &wal::Error) -> String {
     match error {
         wal::Error::Io { path, source } => format!("{}: {}", path.display(), os_error(source)),
         other => other.to_string(),
     }
 }
 
-/// Bytes as Go prints a list of them.
+/// Formats bytes as Go prints a byte slice.
 fn decimal(bytes: &[u8]) -> String {
     let bytes: Vec<String> = bytes.iter().map(u8::to_string).collect();
     format!("[{}]", bytes.join(" "))

@@ -1,4 +1,4 @@
-//! The files of a member, and reading its database without changing it.
+//! Data directory layout, file helpers and read-only database access.
 
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
@@ -11,27 +11,27 @@ use disk::{Fs, RealFs};
 
 use crate::Error;
 
-/// The file system of this machine.
+/// Returns the real file system.
 pub fn real() -> Arc<dyn Fs> {
     Arc::new(RealFs)
 }
 
-/// Where the files of a member are.
+/// The paths of a member's files.
 #[derive(Clone, Debug)]
 pub struct Layout {
     /// The data directory.
     pub root: PathBuf,
     /// The directory of the database and of snapshot files.
     pub snap: PathBuf,
-    /// The directory of the log.
+    /// The WAL directory.
     pub wal: PathBuf,
 }
 
-/// Takes a key and its value.
+/// A callback that receives a key and its value.
 type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), Error> + 'a;
 
 impl Layout {
-    /// Below `root`, but for a log that has a place of its own.
+    /// Returns the layout under `root`, with an optional separate WAL directory.
     pub fn new(root: &Path, wal_dir: Option<&Path>) -> Self {
         let member = root.join("member");
         Self {
@@ -41,32 +41,33 @@ impl Layout {
         }
     }
 
-    /// The database.
+    /// Returns the path of the database file.
     pub fn db(&self) -> PathBuf {
         self.snap.join("db")
     }
 }
 
-/// Fails, as etcd's tool does, if there is nothing at `path`.
+/// Fails with the message of etcd's tool if `path` does not exist.
 pub fn must_exist(path: &Path) -> Result<(), Error> {
     std::fs::metadata(path)
         .map(|_| ())
         .map_err(Error::file("stat", path))
 }
 
-/// Puts the directory `new` durably in the place of `name`, whose old content is `old` afterwards. All of them lie in one
-/// directory, and what is in `new` is durable already.
+/// Durably replaces the directory `name` with `new`, and keeps the previous content as `old`. All
+/// three must have the same parent, and the content of `new` must already be durable.
 pub(crate) fn replace(fs: &dyn Fs, new: &Path, name: &Path, old: &Path) -> Result<(), Error> {
     let rename = |from: &Path, to: &Path| fs.rename(from, to).map_err(Error::file("rename", to));
     let parent = disk::parent(name);
     let sync = || fs.sync_dir(&parent).map_err(Error::file("sync", &parent));
-    // A name must not change to one that is not on the disk yet.
+    // The entry for `new` must be durable before it is swapped in.
     sync()?;
-    // A member that is started in between, or after a power failure, must not find nothing: it would found a new cluster.
-    // And after the exchange nothing is left to do: whoever is killed then has kept the old content under its last name.
+    // `name` must exist at all times: a member that starts and finds nothing would bootstrap a new
+    // cluster. Renaming `new` to `old` first makes the exchange the last step, so after a crash the
+    // previous content already has its final name.
     rename(new, old)?;
     if fs.exchange(old, name).is_err() {
-        // Not every file system can do that.
+        // Not every file system supports an atomic exchange.
         rename(old, new)?;
         rename(name, old)?;
         rename(new, name).inspect_err(|_| drop(rename(old, name)))?;
@@ -74,36 +75,37 @@ pub(crate) fn replace(fs: &dyn Fs, new: &Path, name: &Path, old: &Path) -> Resul
     sync()
 }
 
-/// Gives all of `path` to the owner of `owner`: whoever runs the member must be able to read what root has made for him.
-pub(crate) fn give_to_owner(path: &Path, owner: &Path) -> Result<(), Error> {
-    let wanted = std::fs::metadata(owner).map_err(Error::file("stat", owner))?;
-    let mut open = vec![path.to_path_buf()];
-    while let Some(path) = open.pop() {
+/// Recursively gives `path` the owner and group of `owner`, so that the member's user can access
+/// what root has created.
+pub(crate) fn chown_like(path: &Path, owner: &Path) -> Result<(), Error> {
+    let expected = std::fs::metadata(owner).map_err(Error::file("stat", owner))?;
+    let mut pending = vec![path.to_path_buf()];
+    while let Some(path) = pending.pop() {
         let found = std::fs::metadata(&path).map_err(Error::file("stat", &path))?;
-        if (found.uid(), found.gid()) != (wanted.uid(), wanted.gid()) {
-            chown(&path, Some(wanted.uid()), Some(wanted.gid()))
+        if (found.uid(), found.gid()) != (expected.uid(), expected.gid()) {
+            chown(&path, Some(expected.uid()), Some(expected.gid()))
                 .map_err(Error::file("chown", &path))?;
         }
         if found.is_dir() {
             let entries = std::fs::read_dir(&path).map_err(Error::file("open", &path))?;
-            open.extend(entries.flatten().map(|entry| entry.path()));
+            pending.extend(entries.flatten().map(|entry| entry.path()));
         }
     }
     Ok(())
 }
 
-/// A state of a database file, for reading.
+/// A read-only view of a database file.
 #[derive(Clone, Debug)]
 pub struct Database {
-    /// Everything in it.
+    /// The read transaction.
     pub tx: bbolt::ReadTx,
-    /// Keeps the lock.
+    /// Holds the file lock.
     db: bbolt::Db,
 }
 
 impl Database {
-    /// Opens a database or a snapshot with a shared lock. Waits as long as `timeout` for who writes to it (`None`: for
-    /// ever).
+    /// Opens a database or a snapshot with a shared lock. Waits up to `timeout` for a writer to
+    /// release its lock; `None` waits indefinitely.
     pub fn open(fs: Arc<dyn Fs>, path: &Path, timeout: Option<Duration>) -> Result<Self, Error> {
         if path.is_dir() {
             return Err(bbolt::Error::Invalid.into());
@@ -118,12 +120,12 @@ impl Database {
         Ok(Self { tx, db })
     }
 
-    /// Size of its pages in bytes.
+    /// Returns the page size in bytes.
     pub fn page_size(&self) -> u32 {
         self.db.page_size()
     }
 
-    /// The value of a key; a missing bucket counts as empty.
+    /// Returns the value of a key. A missing bucket counts as empty.
     pub fn value(&self, bucket: Bucket, key: &[u8]) -> Result<Option<&[u8]>, Error> {
         match self.tx.bucket(bucket.name().as_bytes())? {
             Some(bucket) => Ok(bucket.get(key)?),
@@ -131,7 +133,7 @@ impl Database {
         }
     }
 
-    /// Calls `visit` for each pair of a bucket, in order, until it fails.
+    /// Calls `visit` for each key-value pair of a bucket in key order, stopping at the first error.
     pub fn visit(&self, bucket: Bucket, visit: &mut Visit<'_>) -> Result<(), Error> {
         let Some(bucket) = self.tx.bucket(bucket.name().as_bytes())? else {
             return Ok(());
@@ -164,7 +166,8 @@ impl Source for Database {
     }
 }
 
-/// Says which database cannot be opened; one that a member uses is the usual reason.
+/// Maps an error from opening the backend to a message with the path. The usual cause is a running
+/// member's lock.
 pub fn cannot_open(path: &Path) -> impl FnOnce(backend::Error) -> Error + use<'_> {
     move |error| match &error {
         backend::Error::File(cause) if matches!(**cause, bbolt::Error::Timeout) => locked(path),
@@ -175,7 +178,7 @@ pub fn cannot_open(path: &Path) -> impl FnOnce(backend::Error) -> Error + use<'_
     }
 }
 
-/// Nobody gave the lock of a database up in time.
+/// Returns the error for a timeout on the database lock.
 pub fn locked(path: &Path) -> Error {
     Error::Other(format!(
         "failed to open database {}: timeout: another process has locked it; is etcd running on it?",
@@ -183,7 +186,7 @@ pub fn locked(path: &Path) -> Error {
     ))
 }
 
-/// Says what is being opened, as etcd's tool does.
+/// Logs the line that etcd's tool logs when it opens a database.
 pub fn log_opening(path: &Path, timeout: Option<Duration>) {
     let timeout = gotext::GoDuration(timeout.unwrap_or_default());
     tracing::info!(

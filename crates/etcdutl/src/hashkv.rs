@@ -1,4 +1,4 @@
-//! The hash over the history of keys that members compare: `hashkv`.
+//! Offline `HashKV`: the hash of the key history that members compare.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
@@ -11,15 +11,18 @@ use mvcc::{FINISHED_COMPACTION, HashKv, Revision, SCHEDULED_COMPACTION};
 use crate::files::{self, Database};
 use crate::{Error, Interrupt, Progress};
 
-/// After so many bytes the memory of what was read is given back.
-const STEP: u64 = 16 << 20;
-/// So many keys are told apart in one pass; a hash of each is in memory, 40 MB in all.
-const KEYS: usize = 3_500_000;
-/// The hash begins with the name of the bucket.
-const SEED: &[u8] = b"key";
+/// Interval, in bytes read, at which mapped memory is released.
+const RELEASE_INTERVAL_BYTES: u64 = 16 << 20;
+/// Maximum number of distinct keys per pass. Their hashes take about 40 MB of memory.
+const MAX_KEYS_PER_PASS: usize = 3_500_000;
+/// The name of the key bucket, which is also the first input of the hash.
+const KEY_BUCKET: &[u8] = b"key";
 
-/// Hashes the keys of a database or snapshot as a member does at `revision` (0: the last one). The file stays as it is, and
-/// memory does not grow with it: databases of many keys are read several times.
+/// Computes the hash that a member would report for a database or snapshot at `revision` (0: the
+/// latest).
+///
+/// The file is not modified. Memory use is bounded, so a database with many keys is read several
+/// times.
 pub fn hash_kv(
     path: &Path,
     revision: i64,
@@ -38,37 +41,38 @@ pub fn hash_kv(
         database: &database,
         interrupt,
     }
-    .hash(revision, KEYS)
+    .hash(revision, MAX_KEYS_PER_PASS)
 }
 
-/// Takes a change: its revision, whether it deletes, the key of its record and the record. Says whether to go on.
+/// A callback that receives a record's revision, tombstone flag, bucket key and value. Returns
+/// whether to continue.
 type Visit<'a> = dyn FnMut(Revision, bool, &[u8], &[u8]) -> Result<bool, Error> + 'a;
 
-/// The changes in a database.
+/// The records in the key bucket of a database.
 struct Records<'d> {
     database: &'d Database,
     interrupt: &'d Interrupt,
 }
 
-/// Which changes up to the last compaction are still seen at a revision.
+/// The records up to the compaction revision that are still visible at the hashed revision.
 #[derive(Default)]
-struct Seen {
-    /// A bit for each of them, the newest first.
+struct VisibleRecords {
+    /// One bit per record, newest first.
     bits: Vec<u64>,
     count: usize,
-    /// Whether there is any key at that revision at all.
+    /// Whether any key exists at the hashed revision.
     any: bool,
 }
 
-impl Seen {
-    fn mark(&mut self, at: usize) {
+impl VisibleRecords {
+    fn set(&mut self, at: usize) {
         if self.bits.len() <= at / 64 {
             self.bits.resize(at / 64 + 1, 0);
         }
         self.bits[at / 64] |= 1 << (at % 64);
     }
 
-    /// The change that was counted so from the oldest on.
+    /// Whether the record at this position, counted from the oldest, is visible.
     fn contains(&self, from_oldest: usize) -> bool {
         let at = self.count.checked_sub(from_oldest + 1);
         at.and_then(|at| Some(self.bits.get(at / 64)? >> (at % 64) & 1 == 1)) == Some(true)
@@ -76,22 +80,22 @@ impl Seen {
 }
 
 impl Records<'_> {
-    fn hash(&self, revision: i64, keys: usize) -> Result<HashKv, Error> {
+    fn hash(&self, revision: i64, max_keys: usize) -> Result<HashKv, Error> {
         let (finished, scheduled) = (
-            self.mark(FINISHED_COMPACTION)?,
-            self.mark(SCHEDULED_COMPACTION)?,
+            self.compaction_revision(FINISHED_COMPACTION)?,
+            self.compaction_revision(SCHEDULED_COMPACTION)?,
         );
-        // A compaction that was cut short counts.
+        // A compaction that is scheduled but unfinished also counts.
         let compacted = finished.max(scheduled);
-        let current = self.last()?.max(1).max(compacted);
-        let mut answer = HashKv {
-            hash: crc32c::crc32c(SEED),
+        let current = self.last_revision()?.max(1).max(compacted);
+        let mut result = HashKv {
+            hash: crc32c::crc32c(KEY_BUCKET),
             compact_revision: compacted,
             hash_revision: revision,
             current_revision: current,
         };
         if revision < 0 {
-            return Ok(answer);
+            return Ok(result);
         }
         let at = if revision == 0 { current } else { revision };
         if at > current {
@@ -100,23 +104,23 @@ impl Records<'_> {
         if at < compacted {
             return Err(mvcc::Error::Compacted.into());
         }
-        let seen = self.seen(compacted, at, keys)?;
-        answer.hash_revision = at;
-        answer.hash = self.sum(compacted, at, &seen)?;
-        Ok(answer)
+        let visible = self.find_visible(compacted, at, max_keys)?;
+        result.hash_revision = at;
+        result.hash = self.checksum(compacted, at, &visible)?;
+        Ok(result)
     }
 
-    /// The revision of a compaction; −1 if there was none.
-    fn mark(&self, key: &[u8]) -> Result<i64, Error> {
+    /// Returns the compaction revision stored under `key`, or -1 if there is none.
+    fn compaction_revision(&self, key: &[u8]) -> Result<i64, Error> {
         match self.database.value(Bucket::Meta, key)? {
             Some(value) => Ok(Revision::parse(value)?.0.main),
             None => Ok(-1),
         }
     }
 
-    /// The revision of the last change.
-    fn last(&self) -> Result<i64, Error> {
-        let Some(bucket) = self.database.tx.bucket(SEED)? else {
+    /// Returns the revision of the last record.
+    fn last_revision(&self) -> Result<i64, Error> {
+        let Some(bucket) = self.database.tx.bucket(KEY_BUCKET)? else {
             return Ok(0);
         };
         match bucket.cursor().last()? {
@@ -125,31 +129,32 @@ impl Records<'_> {
         }
     }
 
-    /// Finds the last change of each key up to `at`. Keys that are too many for one pass are dealt out to several.
-    fn seen(&self, compacted: i64, at: i64, keys: usize) -> Result<Seen, Error> {
+    /// Finds the latest record of each key up to `at`. If there are more than `max_keys` keys, they
+    /// are partitioned by hash over several passes.
+    fn find_visible(&self, compacted: i64, at: i64, max_keys: usize) -> Result<VisibleRecords, Error> {
         if compacted <= 0 {
-            // Everything counts.
-            return Ok(Seen::default());
+            // Without a compaction, every record is hashed.
+            return Ok(VisibleRecords::default());
         }
         let mut passes = 1;
         loop {
-            if let Some(seen) = self.seen_in(passes, compacted, at, keys)? {
-                return Ok(seen);
+            if let Some(visible) = self.find_visible_in_passes(passes, compacted, at, max_keys)? {
+                return Ok(visible);
             }
             passes *= 2;
         }
     }
 
-    /// `None` if there are too many keys for so few passes.
-    fn seen_in(
+    /// Returns `None` if a pass exceeds `max_keys`.
+    fn find_visible_in_passes(
         &self,
         passes: u64,
         compacted: i64,
         at: i64,
-        keys: usize,
-    ) -> Result<Option<Seen>, Error> {
+        max_keys: usize,
+    ) -> Result<Option<VisibleRecords>, Error> {
         let hasher = RandomState::new();
-        let mut seen = Seen::default();
+        let mut visible = VisibleRecords::default();
         for pass in 0..passes {
             let mut known = HashSet::new();
             let mut old = 0;
@@ -160,25 +165,25 @@ impl Records<'_> {
                 let is_old = revision.main <= compacted;
                 old += usize::from(is_old);
                 let hash = hasher.hash_one(mvcc::parse_record(value)?.key);
-                // What comes first is the last one: the newest comes first here.
+                // The scan runs backwards, so the first record seen for a key is its latest.
                 if hash % passes == pass && known.insert(hash) && !tombstone {
-                    seen.any = true;
+                    visible.any = true;
                     if is_old {
-                        seen.mark(old - 1);
+                        visible.set(old - 1);
                     }
                 }
-                Ok(known.len() <= keys)
+                Ok(known.len() <= max_keys)
             })?;
-            if known.len() > keys {
+            if known.len() > max_keys {
                 return Ok(None);
             }
-            seen.count = old;
+            visible.count = old;
         }
-        Ok(Some(seen))
+        Ok(Some(visible))
     }
 
-    fn sum(&self, compacted: i64, at: i64, seen: &Seen) -> Result<u32, Error> {
-        let mut hash = crc32c::crc32c(SEED);
+    fn checksum(&self, compacted: i64, at: i64, visible: &VisibleRecords) -> Result<u32, Error> {
+        let mut hash = crc32c::crc32c(KEY_BUCKET);
         let mut old = 0;
         self.visit(true, &mut |revision, tombstone, key, value| {
             if revision.main > at {
@@ -186,7 +191,7 @@ impl Records<'_> {
             }
             if revision.main <= compacted {
                 old += 1;
-                let is_gone = seen.any && !seen.contains(old - 1);
+                let is_gone = visible.any && !visible.contains(old - 1);
                 if is_gone || (revision.main == compacted && tombstone) {
                     return Ok(true);
                 }
@@ -198,9 +203,9 @@ impl Records<'_> {
         Ok(hash)
     }
 
-    /// Calls `visit` for the changes, the oldest or the newest first, as long as it says so.
+    /// Calls `visit` for each record, oldest first if `forward`, until it returns `false`.
     fn visit(&self, forward: bool, visit: &mut Visit<'_>) -> Result<(), Error> {
-        let Some(bucket) = self.database.tx.bucket(SEED)? else {
+        let Some(bucket) = self.database.tx.bucket(KEY_BUCKET)? else {
             return Ok(());
         };
         let progress = Progress::new(self.interrupt, "hashing", self.database.tx.size());
@@ -218,7 +223,7 @@ impl Records<'_> {
                 break;
             }
             read += (key.len() + value.len()) as u64;
-            if read - released >= STEP {
+            if read - released >= RELEASE_INTERVAL_BYTES {
                 released = read;
                 self.database.tx.release_memory();
                 progress.reached(read)?;
@@ -240,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_has_the_hash_that_its_member_tells() {
+    fn offline_hash_matches_store_hash() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("db");
         let (backend, mut log) = backend::open(files::real(), backend::Config::new(&path)).unwrap();
@@ -268,7 +273,7 @@ mod tests {
             backend.flush().unwrap();
             let copy = dir.path().join("copy");
             std::fs::copy(&path, &copy).unwrap();
-            // One that has no hashes of former compactions in memory.
+            // A freshly opened store has no cached hashes from earlier compactions.
             let mut config = backend::Config::new(&copy);
             config.bbolt.read_only = true;
             let (reader, _log) = backend::open(files::real(), config).unwrap();
@@ -279,12 +284,12 @@ mod tests {
                 interrupt: &Interrupt::default(),
             };
             for revision in -1..=member.store.current_revision() + 1 {
-                let wanted = store.hash_kv(revision).map_err(|error| error.to_string());
-                // So few keys in memory, too, that several passes are needed.
-                for keys in [KEYS, 9] {
-                    let got = records.hash(revision, keys);
+                let expected = store.hash_kv(revision).map_err(|error| error.to_string());
+                // The small limit forces several passes.
+                for max_keys in [MAX_KEYS_PER_PASS, 9] {
+                    let got = records.hash(revision, max_keys);
                     let got = got.map_err(|error| error.to_string());
-                    assert_eq!(got, wanted, "at {revision} with {keys} keys in a pass");
+                    assert_eq!(got, expected, "at {revision} with {max_keys} keys in a pass");
                 }
             }
         }

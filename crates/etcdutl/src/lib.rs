@@ -1,8 +1,9 @@
-//! What `etcdutl` does: it looks into the files of stopped members and snapshots, and changes them.
+//! `etcdutl`: inspects and modifies snapshots and the data directories of stopped members.
 //!
-//! The work is in functions that know no command line ([`status()`], [`Restore`], [`hash_kv`], [`defragment`],
-//! [`migrate()`]); `commands` puts flags before and formats behind them. What changes files builds the new ones beside the
-//! old and lets them take their place at the end, so that whoever is killed half-way leaves the old state or the new one.
+//! The operations ([`status()`], [`Restore`], [`hash_kv`], [`defragment`], [`migrate()`]) are
+//! independent of the command line; `commands` adds flag parsing and output formats. An operation
+//! that modifies files stages the new ones next to the old ones and swaps them in at the end, so a
+//! crash leaves either the old or the new state.
 
 pub mod bolt;
 pub mod check;
@@ -15,10 +16,10 @@ pub mod files;
 mod hashkv;
 mod live_keys;
 mod migrate;
-pub mod old;
+pub mod legacy;
 mod restore;
 mod status;
-mod work;
+mod interrupt;
 
 pub use commands::program;
 pub use defrag::defragment;
@@ -27,9 +28,9 @@ pub use hashkv::hash_kv;
 pub use migrate::{migrate, parse_target};
 pub use restore::Restore;
 pub use status::{Status, status};
-pub use work::{Interrupt, Progress};
+pub use interrupt::{Interrupt, Progress};
 
-/// Runs the program with the arguments of this process; returns its exit code.
+/// Runs `etcdutl` with the arguments of this process and returns the exit code.
 pub fn main() -> u8 {
     logging::check_client_level();
     let config = logging::Config {
@@ -37,7 +38,7 @@ pub fn main() -> u8 {
         ..logging::Config::default()
     };
     logging::init();
-    // Standard error is always there to be opened; without it nobody could be told either.
+    // The only output is standard error, so a failure could not be reported anyway.
     let _ = logging::reconfigure(&config);
     let code = program().main();
     logging::flush();

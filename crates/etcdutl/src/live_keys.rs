@@ -1,25 +1,27 @@
-//! Counting keys that live, out of records in the order they were made.
+//! Live key counter for a stream of records in revision order.
 
 use std::hash::{BuildHasher, RandomState};
 
-/// Keys are dealt out to so many lists, so that only a small one is sorted at a time.
-const LISTS: usize = 64;
-/// A list shorter than this is not worth sorting.
-const SHORT: usize = 4096;
+/// Number of hash partitions. Only one small partition is sorted at a time.
+const PARTITIONS: usize = 64;
+/// Minimum length at which a partition is deduplicated.
+const MIN_DEDUP_LEN: usize = 4096;
 
-/// Counts keys whose last record is no deletion. A key takes 8 to 12 bytes of memory, however long it is: what is kept of
-/// it is a hash with a random seed. Two keys of ten million fall together once in some hundred thousand runs.
+/// Counts the keys whose last record is not a tombstone.
+///
+/// Only a randomly seeded hash of each key is stored, which takes 8 to 12 bytes regardless of the
+/// key's length. With ten million keys, a collision occurs once in several hundred thousand runs.
 #[derive(Debug)]
 pub(crate) struct LiveKeys {
     hasher: RandomState,
-    lists: Vec<List>,
+    partitions: Vec<Partition>,
 }
 
-/// Hashes in the order of the records; the lowest bit says that the key was deleted.
+/// Key hashes in record order. The lowest bit marks a tombstone.
 #[derive(Debug, Default)]
-struct List {
+struct Partition {
     hashes: Vec<u64>,
-    /// How many there were after the last look.
+    /// Number of live keys after the last deduplication.
     live: usize,
 }
 
@@ -27,31 +29,31 @@ impl LiveKeys {
     pub fn new() -> Self {
         Self {
             hasher: RandomState::new(),
-            lists: (0..LISTS).map(|_| List::default()).collect(),
+            partitions: (0..PARTITIONS).map(|_| Partition::default()).collect(),
         }
     }
 
-    /// The next record is about `key`.
+    /// Adds the next record.
     pub fn record(&mut self, key: &[u8], deleted: bool) {
         let hash = self.hasher.hash_one(key);
-        let list = &mut self.lists[(hash >> 58) as usize];
-        list.hashes.push(hash & !1 | u64::from(deleted));
-        let limit = list.live + list.live / 2;
-        if list.hashes.len() > limit.max(SHORT) {
-            list.forget_old();
+        let partition = &mut self.partitions[(hash >> 58) as usize];
+        partition.hashes.push(hash & !1 | u64::from(deleted));
+        let limit = partition.live + partition.live / 2;
+        if partition.hashes.len() > limit.max(MIN_DEDUP_LEN) {
+            partition.deduplicate();
         }
     }
 
-    /// How many keys live after all records so far.
+    /// Returns the number of live keys after the records added so far.
     pub fn count(&mut self) -> u64 {
-        self.lists.iter_mut().for_each(List::forget_old);
-        self.lists.iter().map(|list| list.live as u64).sum()
+        self.partitions.iter_mut().for_each(Partition::deduplicate);
+        self.partitions.iter().map(|partition| partition.live as u64).sum()
     }
 }
 
-impl List {
-    /// Keeps the last record of each key, and none of the deleted ones.
-    fn forget_old(&mut self) {
+impl Partition {
+    /// Keeps only the last record of each key, and drops deleted keys.
+    fn deduplicate(&mut self) {
         // A stable sort keeps the records of a key in their order.
         self.hashes.sort_by_key(|hash| hash >> 1);
         let mut kept = 0;
@@ -79,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_record_of_a_key_counts() {
+    fn last_record_decides_whether_key_is_live() {
         let mut keys = LiveKeys::new();
         for (key, deleted) in [("a", false), ("b", false), ("a", true), ("c", true)] {
             keys.record(key.as_bytes(), deleted);
@@ -90,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn many_records_give_what_a_set_gives() {
+    fn count_matches_reference_set() {
         let (mut keys, mut set) = (LiveKeys::new(), BTreeSet::new());
         for i in 0..1_000_000_u64 {
             let key = i.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 46;

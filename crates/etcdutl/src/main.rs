@@ -1,4 +1,4 @@
-//! The tool for data directories and snapshots: arguments in, exit code out.
+//! Entry point of the `etcdutl` binary.
 
 use std::process::ExitCode;
 

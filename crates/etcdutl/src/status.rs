@@ -1,4 +1,4 @@
-//! What is in a snapshot: `snapshot status`.
+//! `etcdutl snapshot status`: verifies and summarizes a snapshot.
 
 use std::path::Path;
 use std::thread;
@@ -11,51 +11,52 @@ use crate::files::{self, Database};
 use crate::live_keys::LiveKeys;
 use crate::{Error, Interrupt, Progress};
 
-/// After so many bytes the memory of what was read is given back.
-const STEP: u64 = 16 << 20;
+/// Interval, in bytes read, at which mapped memory is released.
+const RELEASE_INTERVAL_BYTES: u64 = 16 << 20;
 
-/// What `snapshot status` says about a file.
+/// Summary of a snapshot or database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     /// CRC-32C over all buckets, keys and values.
     pub hash: u32,
     /// The last revision.
     pub revision: i64,
-    /// Keys that live at it.
+    /// Number of live keys at the last revision.
     pub total_keys: u64,
-    /// Bytes of the database, without the checksum behind it.
+    /// Size of the database in bytes, excluding the trailing checksum.
     pub total_size: u64,
     /// The storage version; empty before 3.6.
     pub version: String,
 }
 
-/// Checks a snapshot or a database and says what is in it. Memory does not grow with the file but with the number of
-/// its keys.
+/// Checks a snapshot or a database and summarizes it. Memory use grows with the number of keys, not
+/// with the file size.
 pub fn status(path: &Path, interrupt: &Interrupt) -> Result<Status, Error> {
     files::must_exist(path)?;
     let database = Database::open(files::real(), path, None)?;
     thread::scope(|scope| {
         let reading = scope.spawn(|| summary(&database, interrupt));
-        let damage = damage(&database, false, interrupt)?;
+        let errors = check_pages(&database, false, interrupt)?;
         let summary = reading
             .join()
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        if damage.is_empty() {
+        if errors.is_empty() {
             summary
         } else {
-            Err(Error::Integrity(damage))
+            Err(Error::Integrity(errors))
         }
     })
 }
 
-/// What the consistency check of the pages finds; `strictly` also what only a writer would stumble over.
-pub(crate) fn damage(
+/// Runs bbolt's page consistency check and returns its findings. `strict` also reports
+/// inconsistencies that affect only writers.
+pub(crate) fn check_pages(
     database: &Database,
-    strictly: bool,
+    strict: bool,
     interrupt: &Interrupt,
 ) -> Result<Vec<String>, Error> {
     let progress = Progress::new(interrupt, "checking", database.tx.size());
-    let found = database.tx.check_with_progress(strictly, &mut |done| {
+    let found = database.tx.check_with_progress(strict, &mut |done| {
         database.tx.release_memory();
         progress.reached(done).is_ok()
     });
@@ -67,7 +68,7 @@ fn summary(database: &Database, interrupt: &Interrupt) -> Result<Status, Error> 
     let version = database
         .value(Bucket::Meta, b"storageVersion")?
         .and_then(|text| std::str::from_utf8(text).ok()?.parse::<Version>().ok());
-    let mut pass = Pass {
+    let mut scan = FullScan {
         database,
         interrupt,
         hash: 0,
@@ -76,29 +77,29 @@ fn summary(database: &Database, interrupt: &Interrupt) -> Result<Status, Error> 
         read: 0,
     };
     for name in database.tx.buckets() {
-        pass.bucket(name?)?;
+        scan.bucket(name?)?;
     }
     Ok(Status {
-        hash: pass.hash,
-        revision: pass.revision,
-        total_keys: pass.keys.count(),
+        hash: scan.hash,
+        revision: scan.revision,
+        total_keys: scan.keys.count(),
         total_size: database.tx.size(),
         version: version.map_or_else(String::new, |version| version.to_string()),
     })
 }
 
-/// One pass over everything.
-struct Pass<'d> {
+/// State of a scan over all buckets.
+struct FullScan<'d> {
     database: &'d Database,
     interrupt: &'d Interrupt,
     hash: u32,
     revision: i64,
     keys: LiveKeys,
-    /// Bytes since memory was given back.
+    /// Bytes read since memory was last released.
     read: u64,
 }
 
-impl Pass<'_> {
+impl FullScan<'_> {
     fn bucket(&mut self, name: &[u8]) -> Result<(), Error> {
         self.hash = crc32c::crc32c_append(self.hash, name);
         let Some(bucket) = self.database.tx.bucket(name)? else {
@@ -115,7 +116,7 @@ impl Pass<'_> {
                 self.record(key, value)?;
             }
             self.read += (key.len() + value.len()) as u64;
-            if self.read >= STEP {
+            if self.read >= RELEASE_INTERVAL_BYTES {
                 self.read = 0;
                 self.database.tx.release_memory();
                 self.interrupt.check()?;

@@ -1,6 +1,7 @@
-//! `etcdutl bbolt` over a small file. What is expected is what the `bbolt` tool of bbolt 1.5 printed.
+//! Tests of `etcdutl bbolt` on a small file. The expected output is that of bbolt 1.5's `bbolt`
+//! tool.
 
-#![allow(clippy::disallowed_methods)] // a test is at the edge
+#![allow(clippy::disallowed_methods)] // tests may use the real file system
 
 use std::path::Path;
 use std::process::Command;
@@ -8,8 +9,8 @@ use std::sync::Arc;
 
 use disk::RealFs;
 
-/// Two buckets, one of them with another one in it.
-fn make(path: &Path) {
+/// Creates a database with two buckets, one of which has a nested bucket.
+fn create_database(path: &Path) {
     let options = bbolt::Options {
         page_size: 4096,
         ..bbolt::Options::default()
@@ -29,7 +30,7 @@ fn make(path: &Path) {
     db.close().unwrap();
 }
 
-/// Output of a command that succeeds, or its first complaint.
+/// Runs a command. Returns its output on success, or its first error line.
 fn run(dir: &Path, line: &str) -> Result<String, String> {
     let output = Command::new(env!("CARGO_BIN_EXE_etcdutl"))
         .arg("bbolt")
@@ -41,14 +42,14 @@ fn run(dir: &Path, line: &str) -> Result<String, String> {
     if output.status.success() {
         Ok(text(output.stdout))
     } else {
-        let complaint = text(output.stderr);
-        let mut lines = complaint.lines();
-        let complaint = lines.find(|line| !line.starts_with("starting "));
-        Err(complaint.unwrap_or_default().to_owned())
+        let error = text(output.stderr);
+        let mut lines = error.lines();
+        let error = lines.find(|line| !line.starts_with("starting "));
+        Err(error.unwrap_or_default().to_owned())
     }
 }
 
-/// The page where a key stands.
+/// Returns the ID of the leaf page that holds `key`.
 fn page_of(dir: &Path, key: &str) -> u64 {
     let pages = run(dir, "pages a.db").unwrap();
     let leaves = pages.lines().filter(|line| line.contains(" leaf "));
@@ -61,10 +62,10 @@ fn page_of(dir: &Path, key: &str) -> u64 {
 }
 
 #[test]
-fn a_file_is_shown_as_the_bbolt_tool_shows_it() {
+fn output_matches_bbolt_tool() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    make(&dir.join("a.db"));
+    create_database(&dir.join("a.db"));
     let ok = |line: &str| run(dir, line).unwrap();
     assert_eq!(
         ok("inspect a.db"),
@@ -116,7 +117,7 @@ fn a_file_is_shown_as_the_bbolt_tool_shows_it() {
 fn surgery_changes_a_copy() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    make(&dir.join("a.db"));
+    create_database(&dir.join("a.db"));
     let before = std::fs::read(dir.join("a.db")).unwrap();
     let page = page_of(dir, "k0100");
     let clear = "surgery clear-page-elements a.db --output b.db";
@@ -151,7 +152,7 @@ fn surgery_changes_a_copy() {
 }
 
 #[test]
-fn a_benchmark_writes_profiles() {
+fn bench_writes_profiles() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let bench = "bench --count 100 --batch-size 10 --profile-mode w";

@@ -1,8 +1,10 @@
-//! The power fails while a snapshot is restored. A member that is started then finds everything, or finds nothing, or
-//! refuses what there is; and unless everything is there, the restore can be run again. Or it fails while a log is
-//! replaced: then there is the old one, or the new one.
+//! Power failure tests for `snapshot restore` and `check --repair`.
+//!
+//! After a failure during a restore, a starting member finds everything, finds nothing, or rejects
+//! the directory; unless it finds everything, the restore can be repeated. After a failure during a
+//! WAL replacement, either the old or the new WAL is in place.
 
-#![allow(clippy::disallowed_methods)] // a test looks at files that nobody needs after it
+#![allow(clippy::disallowed_methods)] // test files need not be durable
 
 use std::io;
 use std::path::Path;
@@ -23,10 +25,10 @@ use tempfile::TempDir;
 /// Records of bucket `key`.
 type Records = Vec<(Bytes, Bytes)>;
 
-/// Nobody is asked: there is no other member.
-struct Nobody;
+/// A dialer that always fails, since there are no peers.
+struct NoPeers;
 
-impl Dialer for Nobody {
+impl Dialer for NoPeers {
     fn dial<'a>(&'a self, _: &'a PeerUrl) -> BoxFuture<'a, io::Result<BoxIo>> {
         Box::pin(std::future::ready(Err(
             io::ErrorKind::ConnectionRefused.into()
@@ -42,8 +44,8 @@ fn real() -> Arc<dyn Fs> {
     Arc::new(RealFs)
 }
 
-/// Files in memory, where syncs cost nothing, if there is such a place.
-fn home() -> TempDir {
+/// Creates a temporary directory, in memory if possible, where syncs are free.
+fn temp_dir() -> TempDir {
     let memory = Path::new("/dev/shm");
     if memory.is_dir() {
         tempfile::tempdir_in(memory).unwrap()
@@ -52,17 +54,17 @@ fn home() -> TempDir {
     }
 }
 
-/// A log that takes less than usual.
-fn small() -> wal::Options {
+/// Returns WAL options with small segments.
+fn small_wal() -> wal::Options {
     wal::Options {
         segment_size: 16 << 10,
         ..wal::Options::for_tools()
     }
 }
 
-/// Writes a snapshot as `etcdctl snapshot save` does, and tells what is in it.
+/// Writes a snapshot as `etcdctl snapshot save` does, and returns its records.
 fn save_snapshot(path: &Path) -> Records {
-    let home = home();
+    let home = temp_dir();
     let config = backend::Config::new(home.path().join("db"));
     let (backend, mut writer) = backend::open(real(), config).unwrap();
     for main in 2..12 {
@@ -82,13 +84,13 @@ fn save_snapshot(path: &Path) -> Records {
 
 /// The layout of a restore's destination, with paths relative to the test's directory.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct Scenario {
     /// Directories that exist beforehand, like mount points.
     existing: &'static [&'static str],
     wal_dir: Option<&'static str>,
 }
 
-impl Place {
+impl Scenario {
     fn restore(self, home: &Path) -> Restore {
         Restore {
             snapshot: home.join("snapshot"),
@@ -128,13 +130,13 @@ impl Place {
         }
     }
 
-    /// Whether a member would find anything.
+    /// Whether a member would find a database or a WAL.
     fn has_any(self, home: &Path) -> bool {
         let wal_dir = home.join(self.wal_dir.unwrap_or("data/member/wal"));
         home.join("data/member/snap/db").exists() || wal::exists(&RealFs, &wal_dir)
     }
 
-    /// What a member finds when it starts.
+    /// Bootstraps a member on the directory and returns its records.
     fn start(self, home: &Path) -> Result<Records, String> {
         let config = self.config(home);
         let observers = Observers {
@@ -144,131 +146,132 @@ impl Place {
         let bootstrap = Bootstrap {
             fs: &real(),
             config: &config,
-            log: small(),
-            dialer: &(Arc::new(Nobody) as Arc<dyn Dialer>),
+            log: small_wal(),
+            dialer: &(Arc::new(NoPeers) as Arc<dyn Dialer>),
             observers: &observers,
             initial_members: &|| configured_initial_members(&config),
         };
         let boot = bootstrap.run().map_err(|error| error.to_string())?;
-        assert!(boot.initialized, "it founds a cluster of its own");
+        assert!(boot.initialized, "the member bootstrapped a new cluster");
         assert_eq!(boot.membership.members().count(), 1);
         let records = boot.backend.range(Bucket::Key, b"", None, 0);
         Ok(records.unwrap())
     }
 }
 
-/// The directory after a power failure.
+/// Returns the state of the directory after a power failure at operation `ops`.
 fn image_after(fs: &RecordingFs, ops: usize, seed: u64) -> TempDir {
-    let image = home();
+    let image = temp_dir();
     fs.crash_image(ops, seed, image.path()).unwrap();
     image
 }
 
-/// `is_atomic` says that one rename publishes both the WAL and the database.
-fn restore_and_fail(
+/// Simulates a power failure at every operation of a restore. `is_atomic` means that one rename
+/// publishes both the WAL and the database.
+fn crash_during_restore(
     existing: &'static [&'static str],
     wal_dir: Option<&'static str>,
     is_atomic: bool,
 ) {
-    let place = Place { existing, wal_dir };
-    let root = home();
+    let scenario = Scenario { existing, wal_dir };
+    let root = temp_dir();
     let expected = save_snapshot(&root.path().join("snapshot"));
-    for dir in place.existing {
+    for dir in scenario.existing {
         std::fs::create_dir_all(root.path().join(dir)).unwrap();
     }
     let recorder = RecordingFs::new(root.path()).unwrap();
     let fs: Arc<dyn Fs> = Arc::new(recorder.clone());
-    let restore = place.restore(root.path());
+    let restore = scenario.restore(root.path());
     let interrupt = Interrupt::default();
-    restore.run_on(&fs, small(), &interrupt).unwrap();
-    let (mut whole, mut refused) = (0, 0);
+    restore.run_on(&fs, small_wal(), &interrupt).unwrap();
+    let (mut complete, mut rejected) = (0, 0);
     for ops in 0..=recorder.op_count() {
         for seed in [0, 1, 2 + ops as u64] {
-            let what = format!("{place:?}, operation {ops}, seed {seed}");
+            let context = format!("{scenario:?}, operation {ops}, seed {seed}");
             let image = image_after(&recorder, ops, seed);
-            if place.has_any(image.path()) {
-                match place.start(image.path()) {
+            if scenario.has_any(image.path()) {
+                match scenario.start(image.path()) {
                     Ok(found) => {
-                        assert_eq!(found, expected, "{what}");
-                        whole += 1;
+                        assert_eq!(found, expected, "{context}");
+                        complete += 1;
                         continue;
                     }
-                    Err(_) => refused += 1,
+                    Err(_) => rejected += 1,
                 }
             }
-            assert!(ops < recorder.op_count(), "{what}: it was restored");
-            // The start that was refused may have left something.
+            assert!(ops < recorder.op_count(), "{context}: a completed restore must be durable");
+            // Use a fresh image, because the rejected start may have left files behind.
             let image = image_after(&recorder, ops, seed);
-            let again = place.restore(image.path());
-            let again = again.run_on(&real(), small(), &interrupt);
-            again.unwrap_or_else(|error| panic!("{what}: {error}"));
-            assert_eq!(place.start(image.path()).as_ref(), Ok(&expected), "{what}");
+            let again = scenario.restore(image.path());
+            let again = again.run_on(&real(), small_wal(), &interrupt);
+            again.unwrap_or_else(|error| panic!("{context}: {error}"));
+            assert_eq!(scenario.start(image.path()).as_ref(), Ok(&expected), "{context}");
         }
     }
     println!(
-        "{place:?}: {} operations, {whole} times all was there, {refused} times refused",
+        "{scenario:?}: {} operations, {complete} images complete, {rejected} rejected",
         recorder.op_count()
     );
-    // Two names cannot be given at once.
-    assert!(whole > 0 && (refused == 0) == is_atomic);
+    // Two renames cannot be atomic, so some images must be rejected.
+    assert!(complete > 0 && (rejected == 0) == is_atomic);
 }
 
 #[test]
-fn a_restore_leaves_everything_or_can_be_run_again() {
-    restore_and_fail(&[], None, true);
+fn crashed_restore_is_complete_or_repeatable() {
+    crash_during_restore(&[], None, true);
 }
 
 #[test]
-fn a_restore_into_an_empty_directory_does_so_too() {
-    restore_and_fail(&["data"], None, true);
+fn restore_into_empty_directory_is_crash_safe() {
+    crash_during_restore(&["data"], None, true);
 }
 
 #[test]
-fn a_restore_with_the_log_elsewhere_does_so_too() {
-    restore_and_fail(&[], Some("log"), false);
+fn restore_with_separate_wal_dir_is_crash_safe() {
+    crash_during_restore(&[], Some("log"), false);
 }
 
 #[test]
 fn a_restore_accepts_volumes_with_lost_and_found() {
-    restore_and_fail(&["data/lost+found", "log/lost+found"], Some("log"), false);
+    crash_during_restore(&["data/lost+found", "log/lost+found"], Some("log"), false);
 }
 
 #[test]
 fn a_restore_accepts_a_wal_dir_inside_the_data_dir() {
-    restore_and_fail(&[], Some("data/wal"), true);
-    restore_and_fail(&["data"], Some("data/wal"), false);
+    crash_during_restore(&[], Some("data/wal"), true);
+    crash_during_restore(&["data"], Some("data/wal"), false);
 }
 
 #[test]
 fn a_restore_accepts_empty_member_directories() {
-    restore_and_fail(&["data/member/snap", "data/member/wal"], None, false);
+    crash_during_restore(&["data/member/snap", "data/member/wal"], None, false);
 }
 
 #[test]
 fn a_restore_into_existing_directories_does_not_write_to_their_parent() {
-    let root = home();
+    let root = temp_dir();
     let expected = save_snapshot(&root.path().join("snapshot"));
-    let place = Place {
+    let scenario = Scenario {
         existing: &["data", "log"],
         wal_dir: Some("log"),
     };
-    for dir in place.existing {
+    for dir in scenario.existing {
         std::fs::create_dir(root.path().join(dir)).unwrap();
     }
     // Permissions would not stop root; any new entry changes the modification time.
     let parent = std::fs::File::open(root.path()).unwrap();
     parent.set_modified(std::time::UNIX_EPOCH).unwrap();
-    let restore = place.restore(root.path());
-    let run = || restore.run_on(&real(), small(), &Interrupt::default());
+    let restore = scenario.restore(root.path());
+    let run = || restore.run_on(&real(), small_wal(), &Interrupt::default());
     run().unwrap();
     let modified = parent.metadata().unwrap().modified().unwrap();
     assert_eq!(modified, std::time::UNIX_EPOCH);
     assert!(matches!(run(), Err(etcdutl::Error::DataDirInUse(_))));
-    assert_eq!(place.start(root.path()), Ok(expected));
+    assert_eq!(scenario.start(root.path()), Ok(expected));
 }
 
-/// The database of a member gets entries that its log does not have. Returns what is in it then.
-fn go_on_without_log(db: &Path) -> Records {
+/// Advances a member's database beyond its WAL. Returns the resulting records.
+fn advance_database_past_wal(db: &Path) -> Records {
     let (backend, mut writer) = backend::open(real(), backend::Config::new(db)).unwrap();
     let key = mvcc::Revision::new(100, 0).key(false);
     let pair = RawKv::encode(b"late", 100, 100, 1, b"value", 0);
@@ -283,18 +286,18 @@ fn go_on_without_log(db: &Path) -> Records {
     records
 }
 
-fn replace_log_and_fail(place: Place) {
-    let root = home();
+fn crash_during_wal_replacement(scenario: Scenario) {
+    let root = temp_dir();
     save_snapshot(&root.path().join("snapshot"));
     let interrupt = Interrupt::default();
-    let restore = place.restore(root.path());
-    restore.run_on(&real(), small(), &interrupt).unwrap();
-    let expected = go_on_without_log(&root.path().join("data/member/snap/db"));
+    let restore = scenario.restore(root.path());
+    restore.run_on(&real(), small_wal(), &interrupt).unwrap();
+    let expected = advance_database_past_wal(&root.path().join("data/member/snap/db"));
     let repair = |fs: &Arc<dyn Fs>, home: &Path| {
-        // As a shell completes it.
-        let log = place.wal_dir.map(|_| home.join("log/"));
+        // With the trailing slash that shell completion adds.
+        let log = scenario.wal_dir.map(|_| home.join("log/"));
         let (data, log) = (home.join("data"), log.as_deref());
-        check::repair_on(fs, &small(), &data, log, None, &interrupt).unwrap()
+        check::repair_on(fs, &small_wal(), &data, log, None, &interrupt).unwrap()
     };
     let recorder = RecordingFs::new(root.path()).unwrap();
     let fs: Arc<dyn Fs> = Arc::new(recorder.clone());
@@ -303,26 +306,26 @@ fn replace_log_and_fail(place: Place) {
     let (mut old, mut new) = (0, 0);
     for ops in 0..=recorder.op_count() {
         for seed in [0, 1, 2 + ops as u64] {
-            let what = format!("{place:?}, operation {ops}, seed {seed}");
-            let image = home();
+            let context = format!("{scenario:?}, operation {ops}, seed {seed}");
+            let image = temp_dir();
             recorder.crash_image(ops, seed, image.path()).unwrap();
-            // A database without a log is nothing that a repair mends.
+            // A repair cannot fix a missing WAL, so this proves that one of the two is in place.
             let (done, report) = repair(&real(), image.path());
-            assert_eq!(report.problems, Vec::new(), "{what}");
-            assert!(done.is_empty() || ops < recorder.op_count(), "{what}");
+            assert_eq!(report.problems, Vec::new(), "{context}");
+            assert!(done.is_empty() || ops < recorder.op_count(), "{context}");
             let count = if done.is_empty() { &mut new } else { &mut old };
             *count += 1;
-            assert_eq!(place.start(image.path()).as_ref(), Ok(&expected), "{what}");
+            assert_eq!(scenario.start(image.path()).as_ref(), Ok(&expected), "{context}");
         }
     }
-    println!("{place:?}: {old} times the old log, {new} times the new one");
+    println!("{scenario:?}: {old} times the old log, {new} times the new one");
     assert!(old > 0 && new > 0);
 }
 
 #[test]
-fn a_log_that_is_replaced_is_the_old_one_or_the_new_one() {
+fn wal_replacement_is_atomic() {
     for wal_dir in [None, Some("log")] {
-        replace_log_and_fail(Place {
+        crash_during_wal_replacement(Scenario {
             existing: &[],
             wal_dir,
         });

@@ -1,6 +1,7 @@
-//! Files go from real etcd through this tool to real etcd, and processes are killed half-way.
+//! Round trips of files from etcd through `etcdutl` back to etcd, and tests that kill `etcdutl`
+//! midway.
 
-#![allow(clippy::disallowed_methods)] // a test looks at times and files that nobody needs after it
+#![allow(clippy::disallowed_methods)] // tests may use the real clock and file system
 
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
@@ -10,9 +11,9 @@ use std::time::Duration;
 use testkit::interop::{self, Version};
 use testkit::{Server, Skip, need, own};
 
-const OURS: &str = env!("CARGO_BIN_EXE_etcdutl");
+const ETCDUTL: &str = env!("CARGO_BIN_EXE_etcdutl");
 
-/// A snapshot of a real server with these values, and its hash of the keys.
+/// Saves a snapshot of an etcd server with `values` keys of `size` bytes, and returns its path.
 fn snapshot(version: Version, home: &Path, values: usize, size: usize) -> Result<PathBuf, Skip> {
     let etcdctl = interop::etcdctl(version)?;
     let mut server = Server::fresh(interop::etcd(version)?);
@@ -28,8 +29,8 @@ fn snapshot(version: Version, home: &Path, values: usize, size: usize) -> Result
     Ok(path)
 }
 
-fn run(program: impl AsRef<Path>, args: &[&str]) -> String {
-    let output = Command::new(program.as_ref()).args(args).output().unwrap();
+fn run(binary: impl AsRef<Path>, args: &[&str]) -> String {
+    let output = Command::new(binary.as_ref()).args(args).output().unwrap();
     let err = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{args:?}: {err}");
     String::from_utf8_lossy(&output.stdout).into_owned()
@@ -41,13 +42,13 @@ fn snapshots_of_all_releases_are_restored_and_served_by_them() {
         let home = tempfile::tempdir().unwrap();
         let file = need!(snapshot(version, home.path(), 12, 100));
         let file = file.to_str().unwrap();
-        let hash = run(OURS, &["hashkv", file]);
+        let hash = run(ETCDUTL, &["hashkv", file]);
         let dir = home.path().join("m1");
         let dir_text = dir.to_str().unwrap();
         let peer = "http://127.0.0.1:2380";
         let cluster = format!("m1={peer}");
         run(
-            OURS,
+            ETCDUTL,
             &[
                 "snapshot",
                 "restore",
@@ -62,9 +63,9 @@ fn snapshots_of_all_releases_are_restored_and_served_by_them() {
                 peer,
             ],
         );
-        assert!(run(OURS, &["check", dir_text]).contains("leads alone"));
-        let program = need!(interop::etcd(version));
-        let mut server = Server::builder(program).data_dir(&dir).start().unwrap();
+        assert!(run(ETCDUTL, &["check", dir_text]).contains("becomes the leader"));
+        let binary = need!(interop::etcd(version));
+        let mut server = Server::builder(binary).data_dir(&dir).start().unwrap();
         let tool = server.etcdctl(need!(interop::etcdctl(version)));
         assert_eq!(
             tool.ok(&["get", "k11", "--print-value-only"]).trim(),
@@ -72,11 +73,11 @@ fn snapshots_of_all_releases_are_restored_and_served_by_them() {
         );
         tool.ok(&["put", "after", "restore"]);
         server.stop();
-        let report = run(OURS, &["check", dir_text]);
+        let report = run(ETCDUTL, &["check", dir_text]);
         assert!(report.contains("sound"), "{report}");
         assert_ne!(
             run(
-                OURS,
+                ETCDUTL,
                 &["hashkv", dir.join("member/snap/db").to_str().unwrap()]
             ),
             hash
@@ -84,24 +85,25 @@ fn snapshots_of_all_releases_are_restored_and_served_by_them() {
     }
 }
 
-/// Kills the tool after more and more time, until it comes to its end. What it leaves is looked at each time.
-fn kill_at_many_times(args: &[&str], look: &mut dyn FnMut(bool)) {
-    let mut patience = Duration::from_millis(1);
+/// Runs the tool repeatedly and kills it after increasing delays, until a run completes. Calls
+/// `verify` after each run, with whether it completed.
+fn kill_after_increasing_delays(args: &[&str], verify: &mut dyn FnMut(bool)) {
+    let mut delay = Duration::from_millis(1);
     loop {
-        let mut child = Command::new(OURS)
+        let mut child = Command::new(ETCDUTL)
             .args(args)
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        std::thread::sleep(patience);
-        let ended = child.try_wait().unwrap().is_some();
+        std::thread::sleep(delay);
+        let completed = child.try_wait().unwrap().is_some();
         let _ = child.kill();
         child.wait().unwrap();
-        look(ended);
-        if ended {
+        verify(completed);
+        if completed {
             return;
         }
-        patience += patience / 3 + Duration::from_millis(1);
+        delay += delay / 3 + Duration::from_millis(1);
     }
 }
 
@@ -113,33 +115,33 @@ fn a_killed_process_leaves_the_old_state_or_the_new_one() {
     let dir = home.path().join("default.etcd");
     let text = dir.to_str().unwrap();
     let restore = ["snapshot", "restore", file, "--data-dir", text];
-    kill_at_many_times(&restore, &mut |ended| {
-        // What is there under its name is whole, and what is not there does not keep anybody from trying again.
+    kill_after_increasing_delays(&restore, &mut |completed| {
+        // The directory is either complete or absent, and leftovers do not block the next attempt.
         if dir.exists() {
-            assert!(run(OURS, &["check", text]).contains("sound"));
-            if !ended {
+            assert!(run(ETCDUTL, &["check", text]).contains("sound"));
+            if !completed {
                 std::fs::remove_dir_all(&dir).unwrap();
             }
         }
     });
     let db = dir.join("member/snap/db");
-    let hash = run(OURS, &["hashkv", db.to_str().unwrap()]);
-    kill_at_many_times(&["defrag", "--data-dir", text], &mut |_| {
-        assert_eq!(run(OURS, &["hashkv", db.to_str().unwrap()]), hash);
+    let hash = run(ETCDUTL, &["hashkv", db.to_str().unwrap()]);
+    kill_after_increasing_delays(&["defrag", "--data-dir", text], &mut |_| {
+        assert_eq!(run(ETCDUTL, &["hashkv", db.to_str().unwrap()]), hash);
     });
     for target in ["3.5", "3.7"] {
         let migrate = ["migrate", "--data-dir", text, "--target-version", target];
-        kill_at_many_times(&migrate, &mut |_| {
-            assert!(run(OURS, &["check", text]).contains("sound"));
+        kill_after_increasing_delays(&migrate, &mut |_| {
+            assert!(run(ETCDUTL, &["check", text]).contains("sound"));
         });
     }
 }
 
 #[test]
-fn an_old_log_of_a_single_member_is_found_and_replaced() {
-    let program = need!(interop::etcd(Version::V37));
+fn check_detects_and_repairs_stale_wal_of_single_member() {
+    let binary = need!(interop::etcd(Version::V37));
     let etcdctl = need!(interop::etcdctl(Version::V37));
-    let mut server = Server::fresh(&program);
+    let mut server = Server::fresh(&binary);
     let tool = server.etcdctl(&etcdctl);
     tool.ok(&["put", "early", "1"]);
     server.stop();
@@ -155,15 +157,15 @@ fn an_old_log_of_a_single_member_is_found_and_replaced() {
     std::fs::remove_dir_all(&log).unwrap();
     std::fs::rename(&old, &log).unwrap();
 
-    let output = Command::new(OURS).args(["check", text]).output().unwrap();
+    let output = Command::new(ETCDUTL).args(["check", text]).output().unwrap();
     let report = String::from_utf8_lossy(&output.stdout).into_owned();
     assert_eq!(output.status.code(), Some(1), "{report}");
     assert!(report.contains("before the database"), "{report}");
-    // Root may mend what another user runs.
+    // Root may repair a directory that belongs to another user.
     let snapshots = dir.join("member/snap");
     let is_root = [&log, &snapshots].map(|dir| chown(dir, Some(1), Some(1)).is_ok()) == [true; 2];
-    let repaired = run(OURS, &["check", text, "--repair"]);
-    assert!(repaired.contains("began a new log"), "{repaired}");
+    let repaired = run(ETCDUTL, &["check", text, "--repair"]);
+    assert!(repaired.contains("started a new WAL"), "{repaired}");
     assert!(dir.join("member/wal.old.1").is_dir());
     let files = [&log, &snapshots].map(|dir| std::fs::read_dir(dir).unwrap());
     for file in files.into_iter().flatten() {
@@ -189,12 +191,12 @@ fn etcd_3_6_starts_on_a_migrated_directory() {
     server.stop();
     let data_flag = format!("--data-dir={}", server.data_dir().display());
     let migrate = ["migrate", &data_flag, &wal_flag, "--target-version=3.6"];
-    let output = testkit::etcdctl::Etcdctl::offline(OURS).run(migrate);
+    let output = testkit::etcdctl::Etcdctl::offline(ETCDUTL).run(migrate);
     let err = output.err();
     assert!(err.contains("updated storage version"), "{err}");
     output.ok();
-    for program in [old, own::etcd()] {
-        server.restart_as(program).unwrap();
+    for binary in [old, own::etcd()] {
+        server.restart_as(binary).unwrap();
         assert_eq!(tool.ok(&["get", "key"]), "key\nvalue\n");
         tool.ok(&["put", "other", "value"]);
         server.stop();
@@ -243,7 +245,7 @@ fn files_that_root_creates_keep_the_owner_of_the_data_directory() {
         &["migrate", &dir, "--target-version=3.6"],
         &["bbolt", "compact", &copy, &db],
     ] {
-        run(OURS, args);
+        run(ETCDUTL, args);
         assert_owner(&restored, owner);
     }
 }

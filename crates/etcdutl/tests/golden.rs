@@ -1,7 +1,7 @@
-//! The same command lines go to this `etcdutl` and to the real one of 3.7, over the same files: output, errors and exit
-//! codes must be the same.
+//! Differential tests against etcd 3.7's `etcdutl`: the same command lines on the same files must
+//! give the same output, errors and exit codes.
 
-#![allow(clippy::disallowed_methods)] // a test copies files that nobody needs after it
+#![allow(clippy::disallowed_methods)] // test files need not be durable
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,25 +9,25 @@ use std::process::Command;
 use testkit::interop::{self, Version};
 use testkit::{Server, need};
 
-/// A directory with a snapshot, a database and a data directory in it.
-struct Scene {
+/// A directory that contains a snapshot, a data directory, and a data directory without a WAL.
+struct Fixture {
     home: tempfile::TempDir,
     real: PathBuf,
 }
 
-/// What a run left for its caller.
+/// The exit code and output of a run.
 #[derive(Debug, PartialEq, Eq)]
-struct Said {
+struct RunOutput {
     code: Option<i32>,
     out: String,
     err: String,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Result<Self, testkit::Skip> {
         let real = interop::etcdutl(Version::V37)?;
         let etcdctl = interop::etcdctl(Version::V37)?;
-        let home = tempfile::tempdir().expect("temporary files can be made");
+        let home = tempfile::tempdir().expect("failed to create a temporary directory");
         let mut server = Server::fresh(interop::etcd(Version::V37)?);
         let tool = server.etcdctl(&etcdctl);
         for i in 0..30 {
@@ -41,24 +41,24 @@ impl Scene {
         server.stop();
         let member = home.path().join("m1");
         testkit::files::copy_dir(server.data_dir(), &member);
-        cut_reserve(&testkit::files::last_wal(&member), 4096);
-        cut_reserve(&member.join("member/snap/db"), 1 << 20);
+        truncate_preallocation(&testkit::files::last_wal(&member), 4096);
+        truncate_preallocation(&member.join("member/snap/db"), 1 << 20);
         let no_log = home.path().join("no-log");
         testkit::files::copy_dir(&member, &no_log);
         std::fs::remove_dir_all(no_log.join("member/wal")).unwrap();
         Ok(Self { home, real })
     }
 
-    /// Runs a tool in a copy of the scene, so that no run sees what another one has done.
-    fn run(&self, program: &Path, args: &[&str]) -> Said {
+    /// Runs a tool in a copy of the fixture, so that runs are isolated.
+    fn run(&self, binary: &Path, args: &[&str]) -> RunOutput {
         let dir = tempfile::tempdir().unwrap();
         testkit::files::copy_dir(self.home.path(), dir.path());
-        let output = Command::new(program)
+        let output = Command::new(binary)
             .args(args)
             .current_dir(dir.path())
             .output()
             .unwrap();
-        Said {
+        RunOutput {
             code: output.status.code(),
             out: String::from_utf8_lossy(&output.stdout).into_owned(),
             err: errors(&String::from_utf8_lossy(&output.stderr)),
@@ -69,7 +69,7 @@ impl Scene {
         let mut ours = self.run(Path::new(env!("CARGO_BIN_EXE_etcdutl")), args);
         ours.err = without_added_flags(args[0], &ours.err);
         let mut real = self.run(&self.real, args);
-        // Only in some file systems does a folder have an end, from which the real tool wants to read.
+        // etcd's tool seeks to the end of a directory, which fails only on some file systems.
         real.err = real
             .err
             .replace("seek m1: invalid argument", "read m1: is a directory");
@@ -84,8 +84,8 @@ fn without_added_flags(command: &str, text: &str) -> String {
     lines.filter(|line| !is_added(line)).collect()
 }
 
-/// Cuts off most of the zeros that a file ends with, which are reserved space: the scene is copied often.
-fn cut_reserve(path: &Path, unit: usize) {
+/// Truncates most of a file's preallocated trailing zeros, because the fixture is copied often.
+fn truncate_preallocation(path: &Path, unit: usize) {
     let content = std::fs::read(path).unwrap();
     let used = content
         .iter()
@@ -95,7 +95,7 @@ fn cut_reserve(path: &Path, unit: usize) {
     file.set_len(used.next_multiple_of(unit) as u64).unwrap();
 }
 
-/// Everything but log lines, which begin with a time, and the stack below those of errors.
+/// Returns standard error without timestamped log lines and their Go stack traces.
 fn errors(text: &str) -> String {
     let is_logged = |line: &str| {
         line.starts_with("20") && line.contains("Z\t")
@@ -112,19 +112,19 @@ fn errors(text: &str) -> String {
 }
 
 #[test]
-fn every_command_and_format_answers_as_the_real_tool() {
-    let scene = need!(Scene::new());
+fn commands_and_formats_match_etcd() {
+    let fixture = need!(Fixture::new());
     for format in ["simple", "json", "fields", "table", "protobuf", "foo", ""] {
-        scene.compare(&["snapshot", "status", "s.db", "-w", format]);
-        scene.compare(&["-w", format, "hashkv", "s.db"]);
-        scene.compare(&["snapshot", "status", "missing", "-w", format]);
-        scene.compare(&["hashkv", "missing", "-w", format]);
+        fixture.compare(&["snapshot", "status", "s.db", "-w", format]);
+        fixture.compare(&["-w", format, "hashkv", "s.db"]);
+        fixture.compare(&["snapshot", "status", "missing", "-w", format]);
+        fixture.compare(&["hashkv", "missing", "-w", format]);
     }
     for revision in [
         "0", "1", "19", "20", "21", "25", "30", "31", "32", "1000", "-1", "0x1a",
     ] {
-        scene.compare(&["hashkv", "--rev", revision, "s.db"]);
-        scene.compare(&["hashkv", "--rev", revision, "m1/member/snap/db"]);
+        fixture.compare(&["hashkv", "--rev", revision, "s.db"]);
+        fixture.compare(&["hashkv", "--rev", revision, "m1/member/snap/db"]);
     }
     for line in [
         "snapshot status m1/member/snap/db",
@@ -191,15 +191,15 @@ fn every_command_and_format_answers_as_the_real_tool() {
         "snapshot status -w",
         "defrag -x",
     ] {
-        scene.compare(&line.split(' ').collect::<Vec<_>>());
+        fixture.compare(&line.split(' ').collect::<Vec<_>>());
     }
 }
 
 #[test]
-fn help_of_the_real_commands_is_the_real_help() {
+fn help_matches_etcd() {
     let real = need!(interop::etcdutl(Version::V37));
-    let run = |program: &Path, args: &[&str]| {
-        let output = Command::new(program).args(args).output().unwrap();
+    let run = |binary: &Path, args: &[&str]| {
+        let output = Command::new(binary).args(args).output().unwrap();
         String::from_utf8_lossy(&output.stdout).into_owned()
     };
     for line in [

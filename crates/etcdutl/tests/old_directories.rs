@@ -1,7 +1,7 @@
-//! Directories that real servers of old releases have left: what `check` says about them, what `migrate-v2` makes of them,
-//! and that our server and the real one of today go on with the result.
+//! Tests on data directories written by old etcd releases: the report of `check`, the result of
+//! `migrate-v2`, and that both Stele and etcd 3.7 serve that result.
 
-#![allow(clippy::disallowed_methods)] // a test looks at times and files that nobody needs after it
+#![allow(clippy::disallowed_methods)] // tests may use the real clock and file system
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -12,26 +12,26 @@ use std::time::{Duration, SystemTime};
 use testkit::interop::{self, Version};
 use testkit::{Etcdctl, Server, need, old, own};
 
-const OURS: &str = env!("CARGO_BIN_EXE_etcdutl");
+const ETCDUTL: &str = env!("CARGO_BIN_EXE_etcdutl");
 
-/// When `/ttl` ends in all archives, or a little before.
-const END_OF_TTL: u64 = 1_797_890_000;
+/// A Unix time at or shortly before the expiry of `/ttl` in all archives.
+const TTL_EXPIRY_UNIX_SECS: u64 = 1_797_890_000;
 
-struct Said {
+struct RunOutput {
     code: i32,
     out: String,
     err: String,
 }
 
-fn run(args: &[&str]) -> Said {
+fn run(args: &[&str]) -> RunOutput {
     run_with(args, &[])
 }
 
-fn run_with(args: &[&str], variables: &[(&str, &str)]) -> Said {
-    let mut command = Command::new(OURS);
+fn run_with(args: &[&str], variables: &[(&str, &str)]) -> RunOutput {
+    let mut command = Command::new(ETCDUTL);
     command.args(args).envs(variables.iter().copied());
     let output = command.output().unwrap();
-    Said {
+    RunOutput {
         code: output.status.code().unwrap_or(-1),
         out: String::from_utf8_lossy(&output.stdout).into_owned(),
         err: String::from_utf8_lossy(&output.stderr).into_owned(),
@@ -39,16 +39,16 @@ fn run_with(args: &[&str], variables: &[(&str, &str)]) -> Said {
 }
 
 fn ok(args: &[&str]) -> String {
-    let said = run(args);
-    assert_eq!(said.code, 0, "{args:?}: {}{}", said.out, said.err);
-    said.out
+    let output = run(args);
+    assert_eq!(output.code, 0, "{args:?}: {}{}", output.out, output.err);
+    output.out
 }
 
 fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-/// The line of a report that begins with a heading.
+/// Returns the rest of the report line that starts with `heading`.
 fn line<'r>(report: &'r str, heading: &str) -> &'r str {
     let mut lines = report.lines().filter_map(|line| line.strip_prefix(heading));
     lines.next().map_or("", str::trim_start)
@@ -56,10 +56,10 @@ fn line<'r>(report: &'r str, heading: &str) -> &'r str {
 
 fn has_ttl() -> bool {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    now.unwrap() < Duration::from_secs(END_OF_TTL)
+    now.unwrap() < Duration::from_secs(TTL_EXPIRY_UNIX_SECS)
 }
 
-/// How a report counts the keys of the v2 API.
+/// Returns the expected report line for the v2 keys.
 fn v2_line() -> &'static str {
     if has_ttl() {
         "14 keys of the v2 API, 1 of them with a time to live"
@@ -68,7 +68,7 @@ fn v2_line() -> &'static str {
     }
 }
 
-/// Length, time of the last change and number of every file.
+/// Returns the length, modification time and inode of every file.
 fn stamps(dir: &Path) -> BTreeMap<PathBuf, (u64, SystemTime, u64)> {
     let (mut stamps, mut open) = (BTreeMap::new(), vec![dir.to_path_buf()]);
     while let Some(path) = open.pop() {
@@ -133,7 +133,7 @@ fn check_explains_every_directory() {
 }
 
 #[test]
-fn a_report_reads_like_this() {
+fn check_report_matches_golden_text() {
     let unpacked = old::unpack("3.4.15-mixed");
     let dir = unpacked.member("m1");
     let report = ok(&["check", text(&dir)]);
@@ -142,10 +142,10 @@ fn a_report_reads_like_this() {
 Member      m1 8f59cd1760a9c05d of cluster a8237a807b5f9915
 Members     1: m1 8f59cd1760a9c05d at http://127.0.0.1:24380
 Written by  release 3.4, in a cluster of version 3.4
-Database    25 kB, revision 31, compacted at 20, 20 keys in 31 records, 2 leases, 0 users; has the log up to entry 55 of term 0
-Log         entries 1 to 55, committed up to 55 in term 2; begins at the snapshot of entry 55
+Database    25 kB, revision 31, compacted at 20, 20 keys in 31 records, 2 leases, 0 users; applied up to entry 55 of term 0
+Log         entries 1 to 55, committed up to 55 in term 2; latest snapshot at entry 55
 v2 store    {v2}
-A start     is refused, since no release from 3.6 on serves the {n} keys of the v2 API: 'etcdutl migrate-v2 {dir}' turns them into keys of v3, --v2-deprecation=write-only-drop-data drops them
+A start     is refused, since 3.6 and later do not serve the {n} keys of the v2 API: 'etcdutl migrate-v2 {dir}' converts them to v3, --v2-deprecation=write-only-drop-data drops them
 Verdict     sound
 ",
         v2 = v2_line(),
@@ -155,7 +155,7 @@ Verdict     sound
     assert_eq!(report, want);
 }
 
-/// Keys of the v2 API in the archives, without `/ttl`.
+/// Returns the v2 keys in the archives, except `/ttl`.
 fn v2_keys() -> Vec<(String, String)> {
     let numbered = (1..=12)
         .filter(|n| *n != 3)
@@ -168,7 +168,7 @@ fn v2_keys() -> Vec<(String, String)> {
     numbered.chain(others).collect()
 }
 
-/// What the archives' README calls "Keys".
+/// Returns the v3 keys that the archives' README lists under "Keys".
 fn v3_keys() -> Vec<(String, String)> {
     let as_written = [2, 3, 4].into_iter().chain(10..=20);
     let numbered = as_written.map(|n| (format!("k{n}"), format!("v{n}")));
@@ -184,7 +184,7 @@ fn v3_keys() -> Vec<(String, String)> {
     numbered.chain(others).collect()
 }
 
-/// All keys and values, in order.
+/// Returns all keys and values, in key order.
 fn stored(tool: &Etcdctl) -> Vec<(String, String)> {
     let text = tool.ok(&["get", "", "--prefix"]);
     let lines: Vec<&str> = text.lines().collect();
@@ -204,11 +204,11 @@ fn expected(name: &str) -> Vec<(String, String)> {
     keys
 }
 
-/// Starts a server on a directory, compares all keys, and lets it go on working.
-fn serves(program: &Path, etcdctl: &Path, dir: &Path, want: &[(String, String)]) {
-    let mut server = Server::builder(program).data_dir(dir).start().unwrap();
+/// Starts a server on a directory, compares all keys, and checks that it accepts writes.
+fn assert_serves(binary: &Path, etcdctl: &Path, dir: &Path, want: &[(String, String)]) {
+    let mut server = Server::builder(binary).data_dir(dir).start().unwrap();
     let tool = server.etcdctl(etcdctl);
-    assert_eq!(stored(&tool), want, "{}", program.display());
+    assert_eq!(stored(&tool), want, "{}", binary.display());
     tool.ok(&["put", "zz", "new"]);
     tool.ok(&["del", "zz"]);
     server.stop();
@@ -218,14 +218,14 @@ fn serves(program: &Path, etcdctl: &Path, dir: &Path, want: &[(String, String)])
 fn migrated_directories_are_served_by_our_server_and_the_real_one() {
     let real = need!(interop::etcd(Version::V37));
     let etcdctl = need!(interop::etcdctl(Version::V37));
-    let mut turn = [own::etcd(), real];
+    let mut binaries = [own::etcd(), real];
     for name in old::names() {
         let unpacked = old::unpack(&name);
         let dir = unpacked.member("m1");
         let before = stamps(&dir.join("member"));
-        let said = ok(&["migrate-v2", text(&dir)]);
+        let output = ok(&["migrate-v2", text(&dir)]);
         if !(name.ends_with("-mixed") || name.ends_with("-v2only")) {
-            assert_eq!(said, "no v2 keys to migrate\n", "{name}");
+            assert_eq!(output, "no v2 keys to migrate\n", "{name}");
             assert_eq!(stamps(&dir.join("member")), before, "{name}");
             continue;
         }
@@ -233,7 +233,7 @@ fn migrated_directories_are_served_by_our_server_and_the_real_one() {
         let report = ok(&["check", text(&dir)]);
         assert_eq!(line(&report, "Verdict"), "sound", "{name}: {report}");
         assert!(
-            line(&report, "A start").contains("leads alone"),
+            line(&report, "A start").contains("becomes the leader"),
             "{name}: {report}"
         );
         assert_eq!(
@@ -242,15 +242,15 @@ fn migrated_directories_are_served_by_our_server_and_the_real_one() {
             "{name}"
         );
         let want = expected(&name);
-        for program in &turn {
-            serves(program, &etcdctl, &dir, &want);
+        for binary in &binaries {
+            assert_serves(binary, &etcdctl, &dir, &want);
         }
-        turn.reverse();
+        binaries.reverse();
     }
 }
 
 #[test]
-fn keys_keep_their_order_and_leases_their_time() {
+fn migration_preserves_key_order_and_leases() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
     for (name, offset) in [
         ("2.3.8-v2only", 0),
@@ -319,9 +319,9 @@ fn a_migration_does_not_depend_on_the_clock() {
             "077622d25b649021",
         ),
     ] {
-        let said = migrate_with_leases(name, &[]);
-        assert!(line(&said, "Leases").ends_with(time), "{name}: {said}");
-        assert_eq!(line(&said, "Hash"), hash, "{name}");
+        let output = migrate_with_leases(name, &[]);
+        assert!(line(&output, "Leases").ends_with(time), "{name}: {output}");
+        assert_eq!(line(&output, "Hash"), hash, "{name}");
     }
 }
 
@@ -337,10 +337,10 @@ fn the_migration_hash_covers_the_ttls_of_leases() {
 }
 
 #[test]
-fn what_is_chosen_is_left_out_or_taken_along() {
+fn no_ttl_omits_keys_and_bad_arguments_fail() {
     let unpacked = old::unpack("3.5.35-mixed");
     let dir = unpacked.member("m1");
-    let said = ok(&["migrate-v2", text(&dir), "--no-ttl"]);
+    let output = ok(&["migrate-v2", text(&dir), "--no-ttl"]);
     let want = format!(
         "\
 Migrated    13 keys of the v2 API, at revisions 35 to 50
@@ -350,9 +350,9 @@ Kept        the old data, as {0}/member.v2
 Next        start etcd on {0}
 ",
         dir.display(),
-        line(&said, "Hash")
+        line(&output, "Hash")
     );
-    assert_eq!(said, want);
+    assert_eq!(output, want);
     assert_eq!(run(&["migrate-v2"]).code, 128);
     let missing = run(&["migrate-v2", "/nowhere"]);
     assert_eq!(missing.code, 1);
@@ -366,7 +366,7 @@ Next        start etcd on {0}
 }
 
 #[test]
-fn a_log_with_a_place_of_its_own_changes_with_the_rest() {
+fn migration_replaces_separate_wal_dir() {
     let unpacked = old::unpack("3.3.27-v2only");
     let (dir, log) = (unpacked.member("m1"), unpacked.root().join("log"));
     std::fs::rename(dir.join("member/wal"), &log).unwrap();
@@ -376,20 +376,20 @@ fn a_log_with_a_place_of_its_own_changes_with_the_rest() {
         "{}",
         without.err
     );
-    let said = ok(&["migrate-v2", text(&dir), "--wal-dir", text(&log)]);
+    let output = ok(&["migrate-v2", text(&dir), "--wal-dir", text(&log)]);
     assert!(
-        said.contains("log.v2") && said.contains("member.v2"),
-        "{said}"
+        output.contains("log.v2") && output.contains("member.v2"),
+        "{output}"
     );
     let report = ok(&["check", text(&dir), "--wal-dir", text(&log)]);
-    assert!(line(&report, "A start").contains("leads alone"), "{report}");
+    assert!(line(&report, "A start").contains("becomes the leader"), "{report}");
     assert!(!dir.join("member/wal").exists());
 }
 
 #[test]
-fn a_running_member_is_left_alone() {
-    let program = need!(interop::etcd(Version::V35));
-    let server = Server::builder(program)
+fn migration_rejects_running_member() {
+    let binary = need!(interop::etcd(Version::V35));
+    let server = Server::builder(binary)
         .args(&["--enable-v2=true"])
         .start()
         .unwrap();
@@ -400,33 +400,33 @@ fn a_running_member_is_left_alone() {
         .unwrap();
     assert!(put.status.success(), "{put:?}");
     let dir = server.data_dir();
-    let said = run(&["migrate-v2", text(dir), "--timeout", "1s"]);
-    assert_eq!(said.code, 1);
+    let output = run(&["migrate-v2", text(dir), "--timeout", "1s"]);
+    assert_eq!(output.code, 1);
     assert!(
-        said.err.contains("another process has locked"),
+        output.err.contains("another process has locked"),
         "{}",
-        said.err
+        output.err
     );
     let entries = std::fs::read_dir(dir).unwrap().count();
     assert_eq!(entries, 1);
 }
 
 #[test]
-fn a_damaged_log_without_a_database_is_not_sound() {
+fn check_reports_corrupt_wal_without_database() {
     let unpacked = old::unpack("2.3.8-v2only");
     let dir = unpacked.member("m1");
     let log = testkit::files::last_wal(&dir);
     let mut bytes = std::fs::read(&log).unwrap();
     bytes[1341] ^= 1;
     std::fs::write(&log, bytes).unwrap();
-    let said = run(&["check", text(&dir)]);
-    assert_eq!(said.code, 1);
-    assert!(said.out.contains("The log is damaged: "), "{}", said.out);
+    let output = run(&["check", text(&dir)]);
+    assert_eq!(output.code, 1);
+    assert!(output.out.contains("The WAL is corrupt: "), "{}", output.out);
     assert_eq!(run(&["migrate-v2", text(&dir)]).code, 1);
 }
 
 #[test]
-fn the_script_of_kubernetes_is_one_command() {
+fn migrate_kubernetes_validates_target_and_writes_version_file() {
     let unpacked = old::unpack("2.3.8-v2only");
     let dir = unpacked.member("m1");
     let environment = |storage, version| {
@@ -438,24 +438,24 @@ fn the_script_of_kubernetes_is_one_command() {
     };
     let back = run_with(&["migrate-kubernetes"], &environment("etcd2", "2.2.1"));
     assert_eq!(back.code, 1);
-    assert!(back.err.contains("not offered"), "{}", back.err);
+    assert!(back.err.contains("is not supported"), "{}", back.err);
     let future = run_with(&["migrate-kubernetes"], &environment("etcd3", "3.9.0"));
     assert!(
-        future.err.contains("this program belongs to etcd"),
+        future.err.contains("newer than this release"),
         "{}",
         future.err
     );
     assert!(!dir.join("version.txt").exists());
 
     for first in [true, false] {
-        let said = run_with(&["migrate-kubernetes"], &environment("etcd3", "3.0.17"));
-        assert_eq!(said.code, 0, "{}", said.err);
+        let output = run_with(&["migrate-kubernetes"], &environment("etcd3", "3.0.17"));
+        assert_eq!(output.code, 0, "{}", output.err);
         assert_eq!(
-            said.out
+            output.out
                 .contains("keys of the v2 API, at revisions 4 to 19"),
             first,
             "{}",
-            said.out
+            output.out
         );
         let version = std::fs::read_to_string(dir.join("version.txt")).unwrap();
         assert!(
@@ -466,7 +466,7 @@ fn the_script_of_kubernetes_is_one_command() {
 }
 
 #[test]
-fn a_backup_starts_alone_with_everything_in_it() {
+fn backup_starts_as_single_member_with_all_keys() {
     let real = need!(interop::etcd(Version::V35));
     let etcdctl = need!(interop::etcdctl(Version::V35));
     for name in ["3.4.15-mixed", "3.5.16-two-members", "3.3.27-v3"] {

@@ -1,4 +1,4 @@
-//! The server's command line, as manual pages and completions describe it.
+//! The server's command line, described for the man page.
 
 use std::io;
 
@@ -6,7 +6,8 @@ use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgAction, Command, ValueHint};
 use config::{Flag, Kind, Section};
 
-/// The command line as clap describes one. It is never parsed with: etcd's rules are Go's (`config::parse`).
+/// Builds a clap description of the server's command line. It is used only for documentation:
+/// parsing follows Go's rules (`config::parse`).
 pub fn command() -> Command {
     let mut command = Command::new("etcd")
         .about("Distributed key-value store, compatible with etcd 3.7")
@@ -27,12 +28,12 @@ pub fn command() -> Command {
     command
 }
 
-/// Whether the help lists it.
+/// Whether the flag appears in the help.
 pub(crate) fn is_listed(flag: &Flag) -> bool {
     !matches!(flag.section, Section::Hidden | Section::FileOnly)
 }
 
-/// What an option does, in one line.
+/// Returns a flag's help as one line.
 pub(crate) fn help_of(flag: &Flag) -> String {
     let mut help = flag.help.replace('\n', " ");
     if flag.kind == Kind::Gates {
@@ -44,7 +45,7 @@ pub(crate) fn help_of(flag: &Flag) -> String {
     help
 }
 
-/// The name of a flag's type in the manual page and the reference.
+/// Returns the name of a flag's type for the man page and the reference.
 pub(crate) fn type_name(kind: Kind) -> &'static str {
     match kind {
         Kind::Text | Kind::Ignored => "string",
@@ -80,7 +81,7 @@ fn argument(flag: &'static Flag) -> Arg {
         .value_name(type_name(flag.kind))
         .help(help);
     let arg = match flag.kind {
-        // The value follows after `=` only, so that none is completed for the next word.
+        // A boolean takes its value only after `=`, so the next word is not completed as one.
         Kind::Bool => arg
             .num_args(0..=1)
             .require_equals(true)
@@ -98,7 +99,7 @@ fn argument(flag: &'static Flag) -> Arg {
     }
 }
 
-/// The value is the path of a file.
+/// Whether the flag's value is a file path.
 pub(crate) fn is_file(name: &str) -> bool {
     name.ends_with("-file")
         || matches!(
@@ -107,13 +108,13 @@ pub(crate) fn is_file(name: &str) -> bool {
         )
 }
 
-/// The manual page, in roff.
+/// Renders the man page in roff.
 pub fn page() -> io::Result<Vec<u8>> {
     let mut out = Vec::new();
     let man = clap_mangen::Man::new(command()).section("8");
     man.render_title(&mut out)?;
     man.render_name_section(&mut out)?;
-    // A list of all flags would fill the first page.
+    // The default synopsis lists all flags and would fill the first page.
     out.extend_from_slice(b".SH SYNOPSIS\n\\fBetcd\\fR [\\fIflags\\fR]\n");
     man.render_description_section(&mut out)?;
     man.render_options_section(&mut out)?;

@@ -1,4 +1,4 @@
-//! Completions for the server.
+//! Shell completion scripts for the server.
 
 use std::fmt::Write as _;
 
@@ -7,17 +7,17 @@ use config::{Flag, Kind};
 
 use crate::command::{help_of, is_file, is_listed};
 
-/// What stands behind an option.
+/// The kind of value that a flag takes.
 enum Value {
-    /// Nothing.
+    /// No value.
     None,
     /// `=true`, `=false` or nothing.
     Switch,
-    /// One of these.
+    /// One of a fixed set.
     Words(&'static [&'static str]),
     File,
     Directory,
-    /// Something nobody can guess.
+    /// Free text, which cannot be completed.
     Text,
 }
 
@@ -37,7 +37,7 @@ impl Entry {
             _ => Value::Text,
         };
         let name = flag.name;
-        // The first sentence; the rest is for the manual page.
+        // Use only the first sentence; the man page has the rest.
         let help = help_of(flag);
         let help = help.split(['.', ';']).next().unwrap_or_default().to_owned();
         Self { name, help, value }
@@ -66,10 +66,10 @@ fn entries() -> Vec<Entry> {
     entries
 }
 
-/// The completion for a shell, and the name under which it looks for it.
+/// Returns the file name that a shell expects, and its completion script.
 ///
-/// Options are completed with one dash and with two; both mean the same to etcd. A value is completed behind `=` and, but
-/// for switches, as the next word.
+/// Flags are completed with one or two dashes, which etcd treats alike. A value is completed after
+/// `=` and, except for boolean flags, as the next word.
 pub fn completion(shell: Shell) -> (&'static str, String) {
     let entries = entries();
     match shell {
@@ -79,13 +79,14 @@ pub fn completion(shell: Shell) -> (&'static str, String) {
     }
 }
 
-/// Where bash's function finds out about values; the option is `$flag`, with one dash.
+/// Generates the bash script, with one `case` arm per flag that takes a value. `$flag` is matched
+/// with one dash.
 fn bash(entries: &[Entry]) -> String {
     let names: Vec<&str> = entries.iter().map(|entry| entry.name).collect();
     let mut cases = String::new();
     for Entry { name, value, .. } in entries {
-        let found = match value {
-            // A word of its own is no value of theirs.
+        let action = match value {
+            // A boolean flag does not take the next word as its value.
             Value::Switch => "[[ $glued ]] && { _etcd_words 'true false'; return; }",
             Value::Words(words) => &format!("_etcd_words '{}'; return", words.join(" ")),
             Value::File => "_etcd_paths -f; return",
@@ -94,14 +95,14 @@ fn bash(entries: &[Entry]) -> String {
         };
         if !matches!(value, Value::None) {
             // Writing to a string does not fail.
-            let _ = writeln!(cases, "        -{name}) {found} ;;");
+            let _ = writeln!(cases, "        -{name}) {action} ;;");
         }
     }
     BASH.replace("NAMES", &names.join(" "))
         .replace("CASES\n", &cases)
 }
 
-/// Bash takes `--flag=value` for three words.
+/// Bash splits `--flag=value` into three words.
 const BASH: &str = r#"# Completion of etcd for bash
 _etcd_words() {
     COMPREPLY=($(compgen -W "$1" -- "$word"))
@@ -160,7 +161,7 @@ fn fish(entries: &[Entry]) -> String {
     for Entry { name, help, value } in entries {
         let value = match value {
             Value::None => String::new(),
-            // Without -r the value is one behind `=` only.
+            // Without `-r`, fish completes the value only after `=`.
             Value::Switch => " -a 'true false'".to_owned(),
             Value::Words(words) => format!(" -x -a '{}'", words.join(" ")),
             Value::File => " -r -F".to_owned(),

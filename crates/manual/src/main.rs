@@ -1,7 +1,7 @@
 //! `manual DIR` writes the manual pages and completions of `etcd`, `etcdctl` and `etcdutl` into a
 //! directory. When run from the repository root, it also updates the pages in `docs/reference`.
 
-// A tool that writes a few files and ends.
+// The generated files need not be durable.
 #![allow(clippy::disallowed_methods)]
 
 use std::path::PathBuf;

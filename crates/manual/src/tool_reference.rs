@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 
-use cli::{Layout, Output, Preset, Program, Spec};
+use cli::{Layout, Output, DefaultValue, Program, Spec};
 
 use crate::markdown::{code, row};
 
@@ -85,7 +85,7 @@ fn local_flags(program: &Program, path: &[String]) -> Vec<Spec> {
     let parsed = program
         .root
         .parse(&as_args(&with_help_flag(path)))
-        .unwrap_or_else(|misuse| panic!("{} --help: {}", path.join(" "), misuse.message));
+        .unwrap_or_else(|error| panic!("{} --help: {}", path.join(" "), error.message));
     // A command may define its own flag under the name of a global flag.
     let is_global = |spec: &Spec| {
         let mut globals = program.root.shared_flags().iter();
@@ -110,21 +110,21 @@ fn push_flags(out: &mut String, mut flags: Vec<Spec>) {
         };
         let default = match flag.default {
             _ if flag.required => "required".to_owned(),
-            Preset::Text(string) => code(string),
-            Preset::List(items) => code(&items.join(",")),
+            DefaultValue::Text(string) => code(string),
+            DefaultValue::List(items) => code(&items.join(",")),
             other => code(&other.to_string()),
         };
         out.push_str(&row(&[&name, type_name(flag.default), &default, flag.help]));
     }
 }
 
-fn type_name(default: Preset) -> &'static str {
+fn type_name(default: DefaultValue) -> &'static str {
     match default {
-        Preset::Bool(_) => "boolean",
-        Preset::Int(_) | Preset::Uint(_) | Preset::Uint32(_) => "integer",
-        Preset::Text(_) => "string",
-        Preset::List(_) => "list",
-        Preset::Duration(_) => "duration",
+        DefaultValue::Bool(_) => "boolean",
+        DefaultValue::Int(_) | DefaultValue::Uint(_) | DefaultValue::Uint32(_) => "integer",
+        DefaultValue::Text(_) => "string",
+        DefaultValue::List(_) => "list",
+        DefaultValue::Duration(_) => "duration",
     }
 }
 

@@ -2,8 +2,8 @@
 
 use cli::{Program, completion_script};
 
-/// Names and contents of the files about `etcdctl` and `etcdutl`: a manual page for each, and completions, which ask the
-/// programs themselves.
+/// Returns the file names and contents of the man pages and completion scripts for `etcdctl` and
+/// `etcdutl`.
 pub fn tools() -> Vec<(String, String)> {
     let tools: [(&str, Program); 2] = [
         ("etcdctl", etcdctl::program()),

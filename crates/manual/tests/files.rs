@@ -1,4 +1,5 @@
-//! What is written about options tells of all of them, in a form that its readers take.
+//! Tests that the generated documentation and completions are current, cover every flag, and are
+//! valid.
 
 #![allow(clippy::disallowed_methods)] // Tests read and write files directly.
 
@@ -65,7 +66,7 @@ fn tool_references_list_every_command_and_flag() {
 }
 
 #[test]
-fn the_page_tells_of_every_option() {
+fn man_page_lists_every_flag() {
     let page = String::from_utf8(manual::page().unwrap()).unwrap();
     let plain = page.replace("\\-", "-");
     for name in listed() {
@@ -79,7 +80,8 @@ fn the_page_tells_of_every_option() {
     );
 }
 
-/// What bash offers for a line that ends with these words; it takes `=` for a word.
+/// Returns bash's completions for a line that ends with `words`. Bash treats `=` as a separate
+/// word.
 fn complete(words: &[&str]) -> Vec<String> {
     let dir = tempfile::tempdir().unwrap();
     let (name, script) = manual::completion(Shell::Bash);
@@ -121,7 +123,7 @@ fn bash_completes_options_with_one_dash_and_two() {
     for name in listed() {
         assert!(all.contains(&format!("--{name}")), "{name}");
     }
-    // A switch takes no word.
+    // A boolean flag does not consume the next word.
     assert_eq!(complete(&["--pre-vote", "--vers"]), ["--version"]);
 }
 
@@ -138,9 +140,9 @@ fn bash_completes_values() {
     assert_eq!(complete(&["--name", ""]), [""; 0]);
 }
 
-/// Where the shell is there, it also reads its script.
+/// Also checks the script's syntax if the shell is installed.
 #[test]
-fn other_shells_know_every_option() {
+fn zsh_and_fish_scripts_list_every_flag() {
     for (shell, program) in [(Shell::Zsh, "zsh"), (Shell::Fish, "fish")] {
         let (file, script) = manual::completion(shell);
         for name in listed() {
@@ -162,9 +164,9 @@ fn other_shells_know_every_option() {
     }
 }
 
-/// A page that `man` can set, and every command in it.
+/// The man pages have a roff header and list the commands.
 #[test]
-fn the_tools_have_pages_and_completions() {
+fn tools_have_man_pages_and_completions() {
     let files = manual::tools();
     let content = |name: &str| {
         let file = files.iter().find(|(file, _)| file == name);

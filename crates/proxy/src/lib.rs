@@ -54,7 +54,7 @@ fn listen(address: &str) -> Result<net::Listener, String> {
 }
 
 /// Prints a fatal error as etcd does: the bare message on stderr.
-fn fatal(call: &mut cli::Call, text: &str) -> cli::Failure {
+fn fatal(call: &mut cli::Invocation, text: &str) -> cli::Failure {
     use std::io::Write as _;
     // Flush the log first, so that the fatal message comes last.
     logging::flush();

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 /// Capacity of the queue of signals that are not forwarded yet.
 const MAX_QUEUED_SIGNALS: usize = 16;
 
-/// Receives the signals that would otherwise end this process and leave the command running.
+/// Receives the signals that would otherwise terminate this process and leave the command running.
 pub struct Forwarded(mpsc::Receiver<Received>);
 
 /// A signal that this process received.
@@ -59,7 +59,8 @@ impl Forwarded {
 }
 
 impl Received {
-    /// Whether the signal asks for termination, as opposed to having a meaning for one program.
+    /// Whether the signal requests termination, as opposed to having an application-defined
+    /// meaning.
     pub(super) fn is_termination(self) -> bool {
         self.signal != Signal::USR1 && self.signal != Signal::USR2
     }

@@ -43,7 +43,7 @@ impl ChildError {
     }
 }
 
-/// The file that a name refers to: the first executable one, or else the first one.
+/// Resolves a name in `$PATH` to the first executable file, or else to the first file.
 fn find_in_path(name: &OsStr) -> Option<PathBuf> {
     let directories = std::env::var_os("PATH")?;
     let files = std::env::split_paths(&directories).filter_map(|directory| {
@@ -81,7 +81,7 @@ impl std::fmt::Display for ChildError {
     }
 }
 
-/// Signals in Go's words, as far as somebody sends them.
+/// Returns Go's description of a signal. Only the common signals are covered.
 fn signal_name(signal: i32) -> &'static str {
     match signal {
         1 => "hangup",
@@ -98,9 +98,10 @@ fn signal_name(signal: i32) -> &'static str {
     }
 }
 
-/// Runs a command to its end, with this process's standard output and error, and no standard input.
-pub async fn run(words: &[Vec<u8>], variables: Variables) -> Result<(), ChildError> {
-    let mut command = command(words, variables);
+/// Runs a command to completion with this process's standard output and error, and no standard
+/// input.
+pub async fn run(argv: &[Vec<u8>], variables: Variables) -> Result<(), ChildError> {
+    let mut command = command(argv, variables);
     let child = command.spawn();
     let mut child = child.map_err(|error| ChildError::start(&command, error))?;
     let exit = tokio::task::spawn_blocking(move || child.wait()).await;
@@ -108,10 +109,10 @@ pub async fn run(words: &[Vec<u8>], variables: Variables) -> Result<(), ChildErr
     check(status.map_err(ChildError::Wait)?)
 }
 
-fn command(words: &[Vec<u8>], variables: Variables) -> Command {
-    let mut words = words.iter().cloned().map(OsString::from_vec);
-    let mut command = Command::new(words.next().unwrap_or_default());
-    command.args(words).stdin(Stdio::null());
+fn command(argv: &[Vec<u8>], variables: Variables) -> Command {
+    let mut argv = argv.iter().cloned().map(OsString::from_vec);
+    let mut command = Command::new(argv.next().unwrap_or_default());
+    command.args(argv).stdin(Stdio::null());
     for (name, value) in variables {
         command.env(name, OsString::from_vec(value));
     }

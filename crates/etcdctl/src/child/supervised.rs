@@ -15,8 +15,8 @@ use super::{ChildError, Forwarded, Variables, check, command};
 
 /// Time between SIGTERM and SIGKILL. It is short because another client may hold the lock already.
 const KILL_DELAY: Duration = Duration::from_secs(2);
-/// Interval at which processes that were signalled are checked for their exit.
-const EXIT_POLL: Duration = Duration::from_millis(20);
+/// Interval at which signalled processes are polled for their exit.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running command and the processes it has started.
 pub struct Supervised {
@@ -27,9 +27,9 @@ pub struct Supervised {
 
 impl Supervised {
     /// Starts a command with this process's standard output and error, and no standard input.
-    pub fn spawn(words: &[Vec<u8>], variables: Variables) -> Result<Self, ChildError> {
+    pub fn spawn(argv: &[Vec<u8>], variables: Variables) -> Result<Self, ChildError> {
         let descendants = Descendants::track();
-        let mut command = command(words, variables);
+        let mut command = command(argv, variables);
         let child = command.spawn();
         let child = child.map_err(|error| ChildError::start(&command, error))?;
         let pid = Pid::from_child(&child);
@@ -40,7 +40,7 @@ impl Supervised {
         })
     }
 
-    /// Forwards signals until the command exits. If a signal ended it, this also stops what it
+    /// Forwards signals until the command exits. If a signal terminated it, this also stops what it
     /// left running, such as the current step of a shell script.
     pub async fn wait(&mut self, signals: &mut Forwarded) -> Result<(), ChildError> {
         let mut was_interrupted = false;
@@ -81,7 +81,7 @@ impl Supervised {
             if started.elapsed() >= KILL_DELAY {
                 send(processes, Signal::KILL);
             }
-            sleep(EXIT_POLL).await;
+            sleep(EXIT_POLL_INTERVAL).await;
         }
     }
 

@@ -19,14 +19,14 @@ pub(super) fn command() -> Command {
 
 async fn list(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [] = exactly(ctl, "alarm list command accepts no arguments")?;
-    let client = ctl.quick_client().await?;
-    let answer = client.alarm(AlarmRequest::default()).await;
-    ctl.print(&answer.map_err(Failure::error)?)
+    let client = ctl.client_with_deadline().await?;
+    let response = client.alarm(AlarmRequest::default()).await;
+    ctl.print(&response.map_err(Failure::error)?)
 }
 
 async fn disarm(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [] = exactly(ctl, "alarm disarm command accepts no arguments")?;
-    let client = ctl.quick_client().await?;
+    let client = ctl.client_with_deadline().await?;
     let raised = client.alarm(AlarmRequest::default()).await;
     let mut disarmed = AlarmResponse::default();
     for alarm in raised.map_err(Failure::error)?.alarms {
@@ -35,8 +35,8 @@ async fn disarm(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
             member_id: alarm.member_id,
             alarm: alarm.alarm,
         };
-        let answer = client.alarm(request).await.map_err(Failure::error)?;
-        disarmed.alarms.extend(answer.alarms);
+        let response = client.alarm(request).await.map_err(Failure::error)?;
+        disarmed.alarms.extend(response.alarms);
     }
     ctl.print(&disarmed)
 }

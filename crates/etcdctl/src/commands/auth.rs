@@ -10,7 +10,7 @@ use client::{Client, Error};
 use super::arguments::exactly;
 use crate::{Ctl, online};
 
-/// Name of the user and of the role that may do everything.
+/// Name of the superuser and of its role.
 const ROOT: &str = "root";
 
 pub(super) fn command() -> Command {
@@ -26,17 +26,17 @@ pub(super) fn command() -> Command {
 
 async fn enable(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [] = exactly(ctl, "auth enable command does not accept any arguments")?;
-    let client = ctl.quick_client().await?;
+    let client = ctl.client_with_deadline().await?;
     let enabled = match client.auth_enable(AuthEnableRequest {}).await {
-        Err(error) if error.is(&api::Error::RootRoleNotExist) => enable_with_role(&client).await,
+        Err(error) if error.is(&api::Error::RootRoleNotExist) => enable_with_root_role(&client).await,
         enabled => enabled.map(drop),
     };
     enabled.map_err(Failure::error)?;
-    ctl.say("Authentication Enabled")
+    ctl.print_line("Authentication Enabled")
 }
 
-/// Makes the user `root` what it has to be first.
-async fn enable_with_role(client: &Client) -> Result<(), Error> {
+/// Creates the `root` role, grants it to the `root` user, and then enables authentication.
+async fn enable_with_root_role(client: &Client) -> Result<(), Error> {
     client
         .role_add(AuthRoleAddRequest {
             name: ROOT.to_owned(),
@@ -53,17 +53,17 @@ async fn enable_with_role(client: &Client) -> Result<(), Error> {
 
 async fn disable(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [] = exactly(ctl, "auth disable command does not accept any arguments")?;
-    let client = ctl.quick_client().await?;
+    let client = ctl.client_with_deadline().await?;
     client
         .auth_disable(AuthDisableRequest {})
         .await
         .map_err(Failure::error)?;
-    ctl.say("Authentication Disabled")
+    ctl.print_line("Authentication Disabled")
 }
 
 async fn status(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [] = exactly(ctl, "auth status command does not accept any arguments")?;
-    let client = ctl.quick_client().await?;
-    let answer = client.auth_status(AuthStatusRequest {}).await;
-    ctl.print(&answer.map_err(Failure::error)?)
+    let client = ctl.client_with_deadline().await?;
+    let response = client.auth_status(AuthStatusRequest {}).await;
+    ctl.print(&response.map_err(Failure::error)?)
 }

@@ -5,7 +5,7 @@ use cli::{Command, Failure, Flag};
 
 use crate::{Ctl, online};
 
-const PHYSICAL: Flag<bool> = Flag::switch("physical", "wait until the old revisions are deleted");
+const PHYSICAL: Flag<bool> = Flag::switch("physical", "wait until the compacted revisions are removed from the database");
 
 pub(super) fn command() -> Command {
     Command::new(
@@ -17,7 +17,7 @@ pub(super) fn command() -> Command {
 }
 
 async fn compact(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
-    let [revision] = <[String; 1]>::try_from(ctl.call.texts())
+    let [revision] = <[String; 1]>::try_from(ctl.call.string_args())
         .map_err(|_| Failure::arguments("compaction command needs 1 argument"))?;
     let revision = gotext::parse_int(&revision, 10).map_err(Failure::error)?;
     let client = ctl.client().await?.with_timeout(ctl.timeout());
@@ -26,5 +26,5 @@ async fn compact(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         physical: ctl.flag(&PHYSICAL),
     };
     client.compact(request).await.map_err(Failure::error)?;
-    ctl.say(format_args!("compacted revision {revision}"))
+    ctl.print_line(format_args!("compacted revision {revision}"))
 }

@@ -19,18 +19,18 @@ pub(super) fn command() -> Command {
     .run(online(defrag))
 }
 
-/// One member after the other, so that the others can serve.
+/// Defragments one member at a time, so that the others keep serving.
 async fn defrag(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let mut failed = false;
     let all = endpoints(ctl).await?;
     for endpoint in &all {
         let client = client_of(ctl, endpoint, &all).await?;
-        let begun = Instant::now();
-        let answer = async { client?.defragment(DefragmentRequest {}).await }.await;
-        let took = GoDuration(begun.elapsed());
-        match answer {
+        let started = Instant::now();
+        let result = async { client?.defragment(DefragmentRequest {}).await }.await;
+        let took = GoDuration(started.elapsed());
+        match result {
             Ok(_) => {
-                ctl.say(format_args!(
+                ctl.print_line(format_args!(
                     "Finished defragmenting etcd member[{endpoint}]. took {took}"
                 ))?;
                 ctl.call.out.flush()?;

@@ -3,20 +3,20 @@
 use std::time::Duration;
 
 use api::etcdserverpb::DeleteRangeRequest;
-use cli::{Call, Command, Failure, Flag, Flags};
+use cli::{Invocation, Command, Failure, Flag, Flags};
 use std::io::Write as _;
 
 use super::get::{FROM_KEY_AND_PREFIX, ONE_KEY_ONLY};
 use crate::range::open_range;
 use crate::{Ctl, online};
 
-const PREFIX: Flag<bool> = Flag::switch("prefix", "delete all keys with this beginning");
-const PREV_KV: Flag<bool> = Flag::switch("prev-kv", "show the keys and values that are deleted");
-const FROM_KEY: Flag<bool> = Flag::switch("from-key", "delete this key and all that are greater");
-const RANGE: Flag<bool> = Flag::switch("range", "delete the keys between two without a pause");
+const PREFIX: Flag<bool> = Flag::switch("prefix", "delete all keys with the given prefix");
+const PREV_KV: Flag<bool> = Flag::switch("prev-kv", "print the deleted key-value pairs");
+const FROM_KEY: Flag<bool> = Flag::switch("from-key", "delete all keys greater than or equal to the given key");
+const RANGE: Flag<bool> = Flag::switch("range", "delete a key range without the 2-second safety delay");
 
-/// Time to think about a range that may be a mistake.
-const PAUSE: Duration = Duration::from_secs(2);
+/// Time that the user gets to cancel a range delete without `--range`.
+const RANGE_DELETE_DELAY: Duration = Duration::from_secs(2);
 
 pub(super) fn command() -> Command {
     Command::new(
@@ -31,16 +31,17 @@ pub(super) fn command() -> Command {
 }
 
 async fn del(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
-    let Call {
+    let Invocation {
         flags, args, err, ..
     } = ctl.call;
     let request = request(flags, args, err)?;
-    let client = ctl.quick_client().await?;
-    let answer = client.delete_range(request).await.map_err(Failure::error)?;
-    ctl.print(&answer)
+    let client = ctl.client_with_deadline().await?;
+    let response = client.delete_range(request).await.map_err(Failure::error)?;
+    ctl.print(&response)
 }
 
-/// The request that arguments and flags mean. Waits before it gives a range that nobody asked for explicitly.
+/// Builds the request from arguments and flags. For a range without `--range`, it first warns and
+/// sleeps for [`RANGE_DELETE_DELAY`].
 pub(super) fn request(
     flags: &Flags,
     args: &[Vec<u8>],
@@ -84,6 +85,6 @@ fn warn(key: &[u8], end: &[u8], err: &mut cli::Output) -> Result<(), Failure> {
         "Warning: Keys between {key} and {end} will be deleted. Please interrupt the command within next 2 seconds to \
          cancel. You can provide `--range` flag to avoid the delay."
     )?;
-    std::thread::sleep(PAUSE);
+    std::thread::sleep(RANGE_DELETE_DELAY);
     Ok(())
 }

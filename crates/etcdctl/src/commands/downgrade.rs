@@ -35,20 +35,20 @@ pub(super) fn command() -> Command {
 
 async fn validate(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let version = target(ctl)?;
-    ask(ctl, DowngradeAction::Validate, "validate", version).await
+    send_request(ctl, DowngradeAction::Validate, "validate", version).await
 }
 
 async fn enable(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let version = target(ctl)?;
-    ask(ctl, DowngradeAction::Enable, "enable", version).await
+    send_request(ctl, DowngradeAction::Enable, "enable", version).await
 }
 
 async fn cancel(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
-    ask(ctl, DowngradeAction::Cancel, "cancel", String::new()).await
+    send_request(ctl, DowngradeAction::Cancel, "cancel", String::new()).await
 }
 
 fn target(ctl: &Ctl<'_>) -> Result<String, Failure> {
-    let message = match &ctl.call.texts()[..] {
+    let message = match &ctl.call.string_args()[..] {
         [] => "TARGET_VERSION not provided",
         [version] if version.is_empty() => "target version not provided",
         [version] => return Ok(version.clone()),
@@ -57,17 +57,17 @@ fn target(ctl: &Ctl<'_>) -> Result<String, Failure> {
     Err(Failure::arguments(message))
 }
 
-async fn ask(
+async fn send_request(
     ctl: &mut Ctl<'_>,
-    wanted: DowngradeAction,
-    action: &str,
+    request_action: DowngradeAction,
+    action_name: &str,
     version: String,
 ) -> Result<(), Failure> {
-    let client = ctl.quick_client().await?;
+    let client = ctl.client_with_deadline().await?;
     let request = DowngradeRequest {
-        action: wanted.into(),
+        action: request_action.into(),
         version,
     };
     let response = &client.downgrade(request).await.map_err(Failure::error)?;
-    ctl.print(&Downgraded { action, response })
+    ctl.print(&Downgraded { action: action_name, response })
 }

@@ -4,11 +4,11 @@ use cli::{Command, Failure, Flag};
 use client::{Client, Error, Session};
 
 use super::hold::{close, lost, read_held, while_alive};
-use crate::signals::Stop;
-use crate::{Ctl, SESSION_TTL, online};
+use crate::signals::StopSignal;
+use crate::{Ctl, SESSION_TTL_SECS, online};
 
 const LISTEN: Flag<bool> =
-    Flag::switch("listen", "show who is elected instead of standing").short('l');
+    Flag::switch("listen", "observe the election instead of campaigning").short('l');
 
 pub(super) fn command() -> Command {
     Command::new(
@@ -40,17 +40,18 @@ async fn elect(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
 
 async fn observe(ctl: &mut Ctl<'_>, client: &Client, name: &[u8]) -> Result<(), Failure> {
     let election = client.election(name);
-    // Who is interrupted before a member has answered has observed nothing. What went wrong shows below.
+    // Wait for a first response before handling signals, so that an interrupt before any member has
+    // responded is not reported as success. The loop below reports errors.
     let _ = election.leader().await;
-    let mut stop = Stop::new()?;
+    let mut stop = StopSignal::new()?;
     let mut elected = election.observe();
     loop {
         tokio::select! {
-            answer = elected.next() => {
-                let answer = answer.map_err(|_| Failure::error("elect: observer lost"))?;
-                ctl.print_now(&answer)?;
+            response = elected.next() => {
+                let response = response.map_err(|_| Failure::error("elect: observer lost"))?;
+                ctl.print_and_flush(&response)?;
             }
-            _ = stop.asked() => return Ok(()),
+            _ = stop.received() => return Ok(()),
         }
     }
 }
@@ -61,14 +62,14 @@ async fn campaign(
     name: &[u8],
     proposal: Vec<u8>,
 ) -> Result<(), Failure> {
-    let session = Session::new(client, SESSION_TTL)
+    let session = Session::new(client, SESSION_TTL_SECS)
         .await
         .map_err(Failure::error)?;
     // Signal handlers are installed only now: until here there is nothing to release.
-    let mut stop = Stop::new()?;
-    let led = lead(ctl, &session, name, proposal, &mut stop).await;
+    let mut stop = StopSignal::new()?;
+    let result = lead(ctl, &session, name, proposal, &mut stop).await;
     close(session).await;
-    led
+    result
 }
 
 /// Waits for the election, prints the result and leads until a signal arrives.
@@ -77,7 +78,7 @@ async fn lead(
     session: &Session,
     name: &[u8],
     proposal: Vec<u8>,
-    stop: &mut Stop,
+    stop: &mut StopSignal,
 ) -> Result<(), Failure> {
     let elected = Box::pin(async {
         let election = session.client().election(name);
@@ -87,11 +88,11 @@ async fn lead(
     });
     let (leadership, held) = tokio::select! {
         elected = elected => elected.map_err(failure)?,
-        _ = stop.asked() => return Err(failure(Error::Canceled)),
+        _ = stop.received() => return Err(failure(Error::Canceled)),
     };
-    ctl.print_now(&held)?;
+    ctl.print_and_flush(&held)?;
     tokio::select! {
-        _ = stop.asked() => {}
+        _ = stop.received() => {}
         () = lost(session, leadership.deleted()) => return Err(failure(Error::SessionExpired)),
     }
     while_alive(session, leadership.resign())

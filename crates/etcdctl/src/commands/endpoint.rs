@@ -18,7 +18,7 @@ use crate::{Ctl, online};
 const REV: Flag<i64> = Flag::int(
     "rev",
     0,
-    "hash the history up to this revision; 0 means all",
+    "hash the history up to this revision; 0 means the latest",
 );
 
 pub(super) fn command() -> Command {
@@ -41,8 +41,8 @@ pub(super) fn command() -> Command {
             "Prints out the status of endpoints specified in `--endpoints` flag",
         )
         .long(
-            "Prints out the status of endpoints. In the simple form each line has the columns of `--write-out=table`, \
-             separated by commas.",
+            "Prints the status of each endpoint. In the simple format, each line has the \
+             columns of `--write-out=table`, separated by commas.",
         )
         .run(online(status)),
     )
@@ -58,23 +58,23 @@ pub(super) fn command() -> Command {
 
 async fn health(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let mut config = ctl.config().await?;
-    config.observer = Arc::new(Log::of_member(ctl.call));
+    config.observer = Arc::new(Log::for_member(ctl.call));
     let mut checks = JoinSet::new();
     for endpoint in endpoints(ctl).await? {
         let mut config = config.clone();
         config.endpoints = vec![endpoint];
         checks.spawn(check(config, ctl.timeout()));
     }
-    let mut found = Vec::new();
+    let mut results = Vec::new();
     while let Some(checked) = checks.join_next().await {
-        found.push(
+        results.push(
             checked
                 .map_err(Failure::error)?
                 .map_err(Failure::arguments)?,
         );
     }
     if ctl.style().format == Format::Simple {
-        for health in &found {
+        for health in &results {
             if health.error.is_empty() {
                 writeln!(ctl.call.out, "{}", health.line())?;
             } else {
@@ -82,16 +82,17 @@ async fn health(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
             }
         }
     } else {
-        ctl.print(&found)?;
+        ctl.print(&results)?;
     }
-    if found.iter().all(|health| health.error.is_empty()) {
+    if results.iter().all(|health| health.error.is_empty()) {
         Ok(())
     } else {
         Err(Failure::error("unhealthy cluster"))
     }
 }
 
-/// Reads a key through the quorum and looks for alarms. Fails if the files for TLS cannot be used.
+/// Performs a linearizable read and checks for alarms. Returns `Err` only for an invalid client
+/// configuration, such as unusable TLS files.
 async fn check(config: Config, timeout: Duration) -> Result<EndpointHealth, Error> {
     let mut health = EndpointHealth {
         endpoint: config.endpoints.concat(),
@@ -105,17 +106,17 @@ async fn check(config: Config, timeout: Duration) -> Result<EndpointHealth, Erro
             return Ok(health);
         }
     };
-    let begun = Instant::now();
-    let client = client.with_deadline(begun + timeout);
+    let started = Instant::now();
+    let client = client.with_deadline(started + timeout);
     // Any key will do.
     let request = RangeRequest {
         key: "health".into(),
         ..Default::default()
     };
     let read = client.range(request).await;
-    health.took = GoDuration(begun.elapsed()).to_string();
+    health.took = GoDuration(started.elapsed()).to_string();
     health.error = match read {
-        // The quorum has answered all the same.
+        // `PermissionDenied` also proves that the quorum responded.
         Err(error) if !error.is(&api::Error::PermissionDenied) => error.to_string(),
         _ => alarms(&client).await,
     };
@@ -123,12 +124,12 @@ async fn check(config: Config, timeout: Duration) -> Result<EndpointHealth, Erro
     Ok(health)
 }
 
-/// What is wrong according to the alarms, or nothing.
+/// Returns a description of the active alarms, or an empty string if there are none.
 async fn alarms(client: &Client) -> String {
-    let Ok(answer) = client.alarm(AlarmRequest::default()).await else {
+    let Ok(response) = client.alarm(AlarmRequest::default()).await else {
         return "Unable to fetch the alarm list".to_owned();
     };
-    let names = answer.alarms.iter().map(|alarm| match alarm.alarm() {
+    let names = response.alarms.iter().map(|alarm| match alarm.alarm() {
         AlarmType::Nospace => "NOSPACE ",
         AlarmType::Corrupt => "CORRUPT ",
         AlarmType::None => "UNKNOWN ",
@@ -142,13 +143,13 @@ async fn alarms(client: &Client) -> String {
 }
 
 async fn status(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
-    let mut found = Vec::new();
+    let mut results = Vec::new();
     let mut failed = false;
     let all = endpoints(ctl).await?;
     for endpoint in all.clone() {
         let client = client_of(ctl, &endpoint, &all).await?;
         match async { client?.status(StatusRequest {}).await }.await {
-            Ok(status) => found.push(EndpointStatus { endpoint, status }),
+            Ok(status) => results.push(EndpointStatus { endpoint, status }),
             Err(error) => {
                 failed = true;
                 writeln!(
@@ -158,7 +159,7 @@ async fn status(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
             }
         }
     }
-    ctl.print(&found)?;
+    ctl.print(&results)?;
     if failed {
         return Err(Failure::silent(exit::ERROR));
     }
@@ -167,13 +168,13 @@ async fn status(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
 
 async fn hash_kv(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let revision = ctl.flag(&REV);
-    let mut found = Vec::new();
+    let mut results = Vec::new();
     let mut failure = None;
     let all = endpoints(ctl).await?;
     for endpoint in all.clone() {
         let client = client_of(ctl, &endpoint, &all).await?;
         match async { client?.hash_kv(HashKvRequest { revision }).await }.await {
-            Ok(hash) => found.push(EndpointHash { endpoint, hash }),
+            Ok(hash) => results.push(EndpointHash { endpoint, hash }),
             Err(error) => {
                 writeln!(
                     ctl.call.err,
@@ -183,6 +184,6 @@ async fn hash_kv(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
             }
         }
     }
-    ctl.print(&found)?;
+    ctl.print(&results)?;
     failure.map_or(Ok(()), Err)
 }

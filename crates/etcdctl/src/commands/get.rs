@@ -12,26 +12,26 @@ use crate::{Ctl, online};
 const CONSISTENCY: Flag<String> = Flag::text(
     "consistency",
     "l",
-    "l: what a quorum has agreed on (linearizable); s: what the member has (serializable)",
+    "read consistency: l (linearizable) or s (serializable, may be stale)",
 )
 .values(&["l", "s"]);
 const ORDER: Flag<String> =
-    Flag::text("order", "", "ASCEND or DESCEND").values(&["ASCEND", "DESCEND"]);
-const SORT_BY: Flag<String> = Flag::text("sort-by", "", "CREATE, KEY, MODIFY, VALUE or VERSION")
+    Flag::text("order", "", "ASCEND or DESCEND").values(&["ASCEND", "sort order: ASCEND or DESCEND"]);
+const SORT_BY: Flag<String> = Flag::text("sort-by", "", "sort field: CREATE, KEY, MODIFY, VALUE or VERSION")
     .values(&["CREATE", "KEY", "MODIFY", "VALUE", "VERSION"]);
-const LIMIT: Flag<i64> = Flag::int("limit", 0, "how many keys at most");
-const PREFIX: Flag<bool> = Flag::switch("prefix", "get all keys with this beginning");
-const FROM_KEY: Flag<bool> = Flag::switch("from-key", "get this key and all that are greater");
-const REV: Flag<i64> = Flag::int("rev", 0, "get what was there at this revision");
-const KEYS_ONLY: Flag<bool> = Flag::switch("keys-only", "get no values");
-const COUNT_ONLY: Flag<bool> = Flag::switch("count-only", "get how many keys there are");
+const LIMIT: Flag<i64> = Flag::int("limit", 0, "maximum number of keys to return; 0 means no limit");
+const PREFIX: Flag<bool> = Flag::switch("prefix", "get all keys with the given prefix");
+const FROM_KEY: Flag<bool> = Flag::switch("from-key", "get all keys greater than or equal to the given key");
+const REV: Flag<i64> = Flag::int("rev", 0, "revision to read at; 0 means the latest");
+const KEYS_ONLY: Flag<bool> = Flag::switch("keys-only", "return keys without their values");
+const COUNT_ONLY: Flag<bool> = Flag::switch("count-only", "return only the number of keys; requires --write-out=fields");
 const PRINT_VALUE_ONLY: Flag<bool> =
-    Flag::switch("print-value-only", "print no keys in the simple form");
-const MIN_CREATE_REV: Flag<i64> = Flag::int("min-create-rev", 0, "get no keys created earlier");
-const MAX_CREATE_REV: Flag<i64> = Flag::int("max-create-rev", 0, "get no keys created later");
-const MIN_MOD_REV: Flag<i64> = Flag::int("min-mod-rev", 0, "get no keys changed earlier");
-const MAX_MOD_REV: Flag<i64> = Flag::int("max-mod-rev", 0, "get no keys changed later");
-const STREAM: Flag<bool> = Flag::switch("stream", "have the answer sent in pieces");
+    Flag::switch("print-value-only", "print only the values; requires --write-out=simple");
+const MIN_CREATE_REV: Flag<i64> = Flag::int("min-create-rev", 0, "return only keys created at or after this revision");
+const MAX_CREATE_REV: Flag<i64> = Flag::int("max-create-rev", 0, "return only keys created at or before this revision");
+const MIN_MOD_REV: Flag<i64> = Flag::int("min-mod-rev", 0, "return only keys last modified at or after this revision");
+const MAX_MOD_REV: Flag<i64> = Flag::int("max-mod-rev", 0, "return only keys last modified at or before this revision");
+const STREAM: Flag<bool> = Flag::switch("stream", "receive the result in chunks, using the RangeStream RPC");
 
 pub(super) const FROM_KEY_AND_PREFIX: &str =
     "`--prefix` and `--from-key` cannot be set at the same time, choose one";
@@ -63,13 +63,13 @@ pub(super) fn command() -> Command {
 
 async fn get(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let request = request(&ctl.call.flags, &ctl.call.args)?;
-    let client = ctl.quick_client().await?;
-    let answer = if ctl.flag(&STREAM) {
-        in_pieces(&client, request).await
+    let client = ctl.client_with_deadline().await?;
+    let response = if ctl.flag(&STREAM) {
+        range_streamed(&client, request).await
     } else {
         client.range(request).await
     };
-    let answer = answer.map_err(Failure::error)?;
+    let response = response.map_err(Failure::error)?;
     if ctl.flag(&COUNT_ONLY) && ctl.style().format != Format::Fields {
         return Err(Failure::arguments(
             "--count-only is only for `--write-out=fields`",
@@ -81,28 +81,28 @@ async fn get(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
                 "print-value-only is only for `--write-out=simple`",
             ));
         }
-        return ctl.print(&ValuesOnly(&answer));
+        return ctl.print(&ValuesOnly(&response));
     }
-    ctl.print(&answer)
+    ctl.print(&response)
 }
 
-/// The pieces of an answer as the one it would have been.
-async fn in_pieces(client: &Client, request: RangeRequest) -> Result<RangeResponse, client::Error> {
-    let mut pieces = client.range_stream(request).await?;
-    let mut whole = RangeResponse::default();
-    while let Some(piece) = pieces.message().await? {
-        let Some(mut piece) = piece.range_response else {
+/// Calls `RangeStream` and merges the chunks into one response.
+async fn range_streamed(client: &Client, request: RangeRequest) -> Result<RangeResponse, client::Error> {
+    let mut chunks = client.range_stream(request).await?;
+    let mut merged = RangeResponse::default();
+    while let Some(chunk) = chunks.message().await? {
+        let Some(mut chunk) = chunk.range_response else {
             continue;
         };
-        whole.header = piece.header.or(whole.header);
-        whole.kvs.append(&mut piece.kvs);
-        whole.more |= piece.more;
-        whole.count += piece.count;
+        merged.header = chunk.header.or(merged.header);
+        merged.kvs.append(&mut chunk.kvs);
+        merged.more |= chunk.more;
+        merged.count += chunk.count;
     }
-    Ok(whole)
+    Ok(merged)
 }
 
-/// The request that arguments and flags mean.
+/// Builds the request from arguments and flags.
 pub(super) fn request(flags: &Flags, args: &[Vec<u8>]) -> Result<RangeRequest, Failure> {
     let Some(key) = args.first() else {
         return Err(Failure::arguments(
@@ -126,7 +126,7 @@ pub(super) fn request(flags: &Flags, args: &[Vec<u8>]) -> Result<RangeRequest, F
         None => (key.clone(), Vec::new()),
     };
     let (order, target) = sorting(flags)?;
-    // Members would look for keys that are older than the first.
+    // The server would treat a negative bound as a filter instead of as unset.
     let bound = |flag| flags.get::<i64>(flag).max(0);
     let request = RangeRequest {
         key: key.into(),
@@ -160,7 +160,7 @@ pub(super) fn request(flags: &Flags, args: &[Vec<u8>]) -> Result<RangeRequest, F
     Ok(request)
 }
 
-/// Whether a `--consistency` means what one member has.
+/// Parses `--consistency`. Returns `true` for a serializable read.
 pub(super) fn serializable(consistency: &str) -> Result<bool, Failure> {
     match consistency {
         "l" => Ok(false),
@@ -198,7 +198,7 @@ fn sorting(flags: &Flags) -> Result<(SortOrder, SortTarget), Failure> {
             ));
         }
     };
-    // Keys come in this order anyhow, and cheaper.
+    // Keys are returned in this order anyway, and an explicit sort costs more.
     if (order, target) == (SortOrder::Ascend, SortTarget::Key) {
         return Ok((SortOrder::None, target));
     }

@@ -12,11 +12,11 @@ use tokio::time::timeout;
 
 use super::arguments::exactly;
 use crate::globals::DIAL_TIMEOUT;
-use crate::print::{Done, Format, LeaseId, LeaseTimeToLive};
+use crate::print::{Acknowledged, Format, LeaseId, LeaseTimeToLive};
 use crate::{Ctl, online};
 
-const KEYS: Flag<bool> = Flag::switch("keys", "show the keys of the lease, too");
-const ONCE: Flag<bool> = Flag::switch("once", "renew the lease once instead of again and again");
+const KEYS: Flag<bool> = Flag::switch("keys", "also list the keys attached to the lease");
+const ONCE: Flag<bool> = Flag::switch("once", "renew the lease once and exit");
 
 /// Time that the first renewal gets in addition to `--dial-timeout`.
 const FIRST_RENEWAL_MARGIN: Duration = Duration::from_secs(1);
@@ -53,23 +53,23 @@ async fn grant(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [ttl] = exactly(ctl, "lease grant command needs TTL argument")?;
     let ttl = gotext::parse_int(&ttl, 10)
         .map_err(|error| Failure::arguments(format!("bad TTL ({error})")))?;
-    let client = ctl.quick_client().await?;
-    let answer = client.lease_grant(LeaseGrantRequest { ttl, id: 0 }).await;
-    let answer =
-        answer.map_err(|error| Failure::error(format!("failed to grant lease ({error})")))?;
-    ctl.print(&answer)
+    let client = ctl.client_with_deadline().await?;
+    let response = client.lease_grant(LeaseGrantRequest { ttl, id: 0 }).await;
+    let response =
+        response.map_err(|error| Failure::error(format!("failed to grant lease ({error})")))?;
+    ctl.print(&response)
 }
 
 async fn revoke(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [id] = exactly(ctl, "lease revoke command needs 1 argument")?;
     let id = lease_id(&id)?;
-    let client = ctl.quick_client().await?;
-    let answer = client.lease_revoke(LeaseRevokeRequest { id }).await;
-    let answer =
-        answer.map_err(|error| Failure::error(format!("failed to revoke lease ({error})")))?;
-    ctl.print(&Done::new(
+    let client = ctl.client_with_deadline().await?;
+    let response = client.lease_revoke(LeaseRevokeRequest { id }).await;
+    let response =
+        response.map_err(|error| Failure::error(format!("failed to revoke lease ({error})")))?;
+    ctl.print(&Acknowledged::new(
         format!("lease {} revoked", LeaseId(id)),
-        answer.header,
+        response.header,
     ))
 }
 
@@ -78,15 +78,15 @@ async fn time_to_live(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let id = lease_id(&id)?;
     let client = ctl.client().await?;
     let keys = ctl.flag(&KEYS);
-    let answer = client.lease_time_to_live(LeaseTimeToLiveRequest { id, keys });
-    let response = &answer.await.map_err(bad_connection)?;
+    let pending = client.lease_time_to_live(LeaseTimeToLiveRequest { id, keys });
+    let response = &pending.await.map_err(bad_connection)?;
     ctl.print(&LeaseTimeToLive { response, keys })
 }
 
 async fn list(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let client = ctl.client().await?;
-    let answer = client.lease_leases(LeaseLeasesRequest {}).await;
-    ctl.print(&answer.map_err(bad_connection)?)
+    let response = client.lease_leases(LeaseLeasesRequest {}).await;
+    ctl.print(&response.map_err(bad_connection)?)
 }
 
 async fn keep_alive(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
@@ -106,14 +106,14 @@ async fn keep_alive(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let mut renewal = first.unwrap_or_else(|_| Err(api::Error::LeaseNotFound.into()));
     loop {
         match renewal {
-            Ok(renewal) => ctl.print_now(&renewal)?,
+            Ok(renewal) => ctl.print_and_flush(&renewal)?,
             Err(error) if error.is(&api::Error::LeaseNotFound) => break,
             Err(error) => return Err(bad_connection(error)),
         }
         renewal = lease.renewed().await;
     }
     if ctl.style().format == Format::Simple {
-        ctl.say(format_args!("lease {} expired or revoked.", LeaseId(id)))?;
+        ctl.print_line(format_args!("lease {} expired or revoked.", LeaseId(id)))?;
     }
     Ok(())
 }
@@ -137,7 +137,7 @@ async fn renew_now(client: &Client, id: i64) -> Result<LeaseKeepAliveResponse, E
     let mut stream = client.lease_keep_alive_stream().await?;
     stream.send(&LeaseKeepAliveRequest { id }).await?;
     match stream.message().await? {
-        Some(answer) if answer.ttl > 0 => Ok(answer),
+        Some(response) if response.ttl > 0 => Ok(response),
         Some(_) => Err(api::Error::LeaseNotFound.into()),
         None => Err(api::Error::other(Code::Unavailable, "the member ended the stream").into()),
     }

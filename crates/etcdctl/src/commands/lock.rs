@@ -10,13 +10,13 @@ use logging::{Level, Record};
 use super::hold::{close, lost, read_held, while_alive};
 use crate::child::{ChildError, Forwarded, Supervised};
 use crate::connect::Log;
-use crate::signals::Stop;
-use crate::{Ctl, SESSION_TTL, online};
+use crate::signals::StopSignal;
+use crate::{Ctl, SESSION_TTL_SECS, online};
 
 const TTL: Flag<i64> = Flag::int(
     "ttl",
     10,
-    "seconds after which others can have the lock if this client dies",
+    "session TTL in seconds; the lock expires after this time if the client dies",
 );
 
 /// Time that the release of the lock still gets after a signal arrives.
@@ -32,23 +32,23 @@ pub(super) fn command() -> Command {
 }
 
 async fn lock(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
-    let Some((name, program)) = ctl.call.args.split_first() else {
+    let Some((name, argv)) = ctl.call.args.split_first() else {
         return Err(Failure::arguments(
             "lock takes a lock name argument and an optional command to execute",
         ));
     };
-    let (name, program) = (name.clone(), program.to_vec());
+    let (name, argv) = (name.clone(), argv.to_vec());
     let client = ctl.client().await?;
     let session = Session::new(&client, ttl(ctl)).await;
     let session = session.map_err(Failure::error)?;
     // Signal handlers are installed only now: until here there is nothing to release.
-    if program.is_empty() {
+    if argv.is_empty() {
         let held = hold_until_signal(ctl, &session, &name).await;
         close(session).await;
         return held;
     }
     let mut signals = Forwarded::new()?;
-    let finished = run_locked(&session, &name, &program, &mut signals).await;
+    let finished = run_locked(&session, &name, &argv, &mut signals).await;
     unless_interrupted(&mut signals, close(session)).await;
     finished
 }
@@ -78,11 +78,11 @@ async fn hold_until_signal(
     session: &Session,
     name: &[u8],
 ) -> Result<(), Failure> {
-    let mut stop = Stop::new()?;
-    let (lock, held) = acquire(session, name, stop.asked()).await?;
-    ctl.print_now(&held)?;
+    let mut stop = StopSignal::new()?;
+    let (lock, held) = acquire(session, name, stop.received()).await?;
+    ctl.print_and_flush(&held)?;
     tokio::select! {
-        _ = stop.asked() => {}
+        _ = stop.received() => {}
         () = lost(session, lock.deleted()) => return Err(Failure::error(Error::SessionExpired)),
     }
     let released = while_alive(session, lock.unlock()).await;
@@ -93,7 +93,7 @@ async fn hold_until_signal(
 async fn run_locked(
     session: &Session,
     name: &[u8],
-    program: &[Vec<u8>],
+    argv: &[Vec<u8>],
     signals: &mut Forwarded,
 ) -> Result<(), Failure> {
     let (lock, held) = acquire(session, name, signals.next()).await?;
@@ -102,8 +102,8 @@ async fn run_locked(
         ("ETCD_LOCK_KEY", lock.key().to_vec()),
         ("ETCD_LOCK_REV", revision.into_bytes()),
     ];
-    let failure = |error: ChildError| Failure::new(status(&error), error);
-    let mut child = Supervised::spawn(program, variables).map_err(failure)?;
+    let failure = |error: ChildError| Failure::new(exit_code(&error), error);
+    let mut child = Supervised::spawn(argv, variables).map_err(failure)?;
     let finished = tokio::select! {
         finished = child.wait(signals) => finished,
         () = lost(session, lock.deleted()) => {
@@ -142,22 +142,22 @@ async fn unless_interrupted<T>(
     }
 }
 
-/// `--ttl`, or that of other sessions if it is no time.
+/// Returns `--ttl`, or the default session TTL if the value is not positive.
 fn ttl(ctl: &Ctl<'_>) -> i64 {
     let ttl = ctl.flag(&TTL);
     if ttl > 0 {
         return ttl;
     }
     let message = "WithTTL(): TTL should be > 0, preserving current TTL";
-    let record = Record::new(Level::Warn, message).field("current-session-ttl", SESSION_TTL);
+    let record = Record::new(Level::Warn, message).field("current-session-ttl", SESSION_TTL_SECS);
     Log::new(ctl.call).write(record);
-    SESSION_TTL
+    SESSION_TTL_SECS
 }
 
-/// The exit code is that of the program; 255 if a signal ended it.
-fn status(error: &ChildError) -> u8 {
+/// Returns the command's exit code, or 255 if a signal terminated it.
+fn exit_code(error: &ChildError) -> u8 {
     match error {
         ChildError::NotInPath(_) | ChildError::Start(..) | ChildError::Wait(_) => exit::ERROR,
-        ChildError::Status(status) => status.code().map_or(u8::MAX, |code| code as u8),
+        ChildError::Status(exit_code) => exit_code.code().map_or(u8::MAX, |code| code as u8),
     }
 }

@@ -18,51 +18,51 @@ use super::mirror_writer::Writer;
 use crate::range::open_range;
 use crate::{Ctl, connect, online, prompt};
 
-const PREFIX: Flag<Vec<u8>> = Flag::bytes("prefix", "", "mirror keys with this beginning only");
+const PREFIX: Flag<Vec<u8>> = Flag::bytes("prefix", "", "mirror only keys with this prefix");
 const REV: Flag<i64> = Flag::int(
     "rev",
     0,
-    "mirror the changes from this revision on; 0 means what is there now, too",
+    "first revision to mirror; 0 copies the current keys and then mirrors changes",
 );
 const MAX_TXN_OPS: Flag<u64> = Flag::uint(
     "max-txn-ops",
     128,
-    "how many changes the destination takes at once",
+    "maximum number of operations per transaction at the destination",
 );
 const DEST_PREFIX: Flag<Vec<u8>> =
-    Flag::bytes("dest-prefix", "", "what keys begin with at the destination");
+    Flag::bytes("dest-prefix", "", "prefix that replaces --prefix at the destination");
 const NO_DEST_PREFIX: Flag<bool> =
-    Flag::switch("no-dest-prefix", "leave the prefix out at the destination");
+    Flag::switch("no-dest-prefix", "strip --prefix from keys at the destination");
 const DEST_CERT: Flag<String> = Flag::text(
     "dest-cert",
     "",
-    "file with the certificate for the destination",
+    "TLS client certificate file for the destination",
 );
-const DEST_KEY: Flag<String> = Flag::text("dest-key", "", "file with the key of --dest-cert");
+const DEST_KEY: Flag<String> = Flag::text("dest-key", "", "TLS private key file for --dest-cert");
 const DEST_CACERT: Flag<String> = Flag::text(
     "dest-cacert",
     "",
-    "file with the authorities that may have signed the destination's certificates",
+    "CA bundle file for verifying the destination's server certificates",
 );
 const DEST_INSECURE_TRANSPORT: Flag<bool> = Flag::boolean(
     "dest-insecure-transport",
     true,
-    "connect to the destination without TLS unless other flags ask for it",
+    "connect to the destination without TLS unless its URL or a TLS flag requires it",
 );
 const DEST_USER: Flag<String> = Flag::text(
     "dest-user",
     "",
-    "name[:password] at the destination; asks for a password that is missing",
+    "username[:password] for the destination; prompts if no password is given",
 );
 const DEST_PASSWORD: Flag<String> = Flag::text(
     "dest-password",
     "",
-    "password at the destination; --dest-user is the name alone then",
+    "password for the destination; --dest-user must then be the username only",
 );
 
-/// Keys that are read at once.
-const PAGE: i64 = 1000;
-const REPORT: Duration = Duration::from_secs(30);
+/// Keys per range request during the initial copy.
+const PAGE_KEYS: i64 = 1000;
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) fn command() -> Command {
     Command::new(
@@ -89,23 +89,23 @@ async fn make_mirror(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let source = ctl.config().await?;
     let to = connect::client(config(ctl, &source, destination, user)).await?;
     let from = ctl.client().await?;
-    let (prefix, mut wanted) = (ctl.flag(&PREFIX), ctl.flag(&DEST_PREFIX));
-    if !wanted.is_empty() && ctl.flag(&NO_DEST_PREFIX) {
+    let (prefix, mut dest_prefix) = (ctl.flag(&PREFIX), ctl.flag(&DEST_PREFIX));
+    if !dest_prefix.is_empty() && ctl.flag(&NO_DEST_PREFIX) {
         return Err(Failure::arguments(
             "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one",
         ));
     }
-    if wanted.is_empty() && !ctl.flag(&NO_DEST_PREFIX) {
+    if dest_prefix.is_empty() && !ctl.flag(&NO_DEST_PREFIX) {
         // etcd strips the prefix when `--rev` is given, and so overwrites unrelated keys.
-        wanted.clone_from(&prefix);
+        dest_prefix.clone_from(&prefix);
     }
-    let begins_at = ctl.flag(&REV).max(1) - 1;
+    let base_revision = ctl.flag(&REV).max(1) - 1;
     let mut mirror = Mirror {
-        from: from.with_leader().idempotent(),
-        to: Writer::new(&to),
+        source: from.with_leader().idempotent(),
+        destination: Writer::new(&to),
         prefix,
-        wanted,
-        most: usize::try_from(ctl.flag(&MAX_TXN_OPS))
+        dest_prefix,
+        max_txn_ops: usize::try_from(ctl.flag(&MAX_TXN_OPS))
             .unwrap_or(usize::MAX)
             .max(1),
         total: Arc::default(),
@@ -113,18 +113,18 @@ async fn make_mirror(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let (total, mut out) = (Arc::clone(&mirror.total), ctl.call.out.clone());
     let report = async {
         loop {
-            tokio::time::sleep(REPORT).await;
+            tokio::time::sleep(REPORT_INTERVAL).await;
             writeln!(out, "{}", total.load(Ordering::Relaxed))?;
             out.flush()?;
         }
     };
     tokio::select! {
-        ended = mirror.run(begins_at) => ended.map_err(Failure::error),
-        ended = report => ended,
+        result = mirror.run(base_revision) => result.map_err(Failure::error),
+        result = report => result,
     }
 }
 
-/// Name and password for the destination; asks for the password that is missing.
+/// Returns the user name and password for the destination. Prompts if the password is missing.
 fn user(ctl: &mut Ctl<'_>) -> Result<(String, String), Failure> {
     let (user, password) = (ctl.flag(&DEST_USER), ctl.flag(&DEST_PASSWORD));
     if user.is_empty() || !password.is_empty() {
@@ -149,29 +149,29 @@ fn config(
         ca_file: ctl.flag(&DEST_CACERT),
         ..Tls::default()
     };
-    let is_wanted = tls != Tls::default() || !ctl.flag(&DEST_INSECURE_TRANSPORT);
+    let use_tls = tls != Tls::default() || !ctl.flag(&DEST_INSECURE_TRANSPORT);
     let mut config = source.clone();
     config.endpoints = vec![destination];
-    config.tls = is_wanted.then_some(tls);
+    config.tls = use_tls.then_some(tls);
     (config.user, config.password) = (user, password);
     config.token = String::new();
     config
 }
 
-/// Two clusters, and how keys of the one are called in the other.
+/// The source and destination clusters, and the prefix mapping between them.
 struct Mirror {
-    from: Client,
-    to: Writer,
+    source: Client,
+    destination: Writer,
     prefix: Vec<u8>,
-    wanted: Vec<u8>,
-    /// Changes in one transaction.
-    most: usize,
+    dest_prefix: Vec<u8>,
+    /// Maximum number of changes per destination transaction.
+    max_txn_ops: usize,
     /// Keys mirrored so far.
     total: Arc<AtomicU64>,
 }
 
 impl Mirror {
-    /// Goes on until something fails.
+    /// Mirrors until an error occurs. If `revision` is 0, it first copies the existing keys.
     async fn run(&mut self, mut revision: i64) -> Result<(), Error> {
         if revision == 0 {
             revision = self.copy().await?;
@@ -183,23 +183,23 @@ impl Mirror {
             start_revision: revision.saturating_add(1),
             ..Default::default()
         };
-        let mut watch = self.from.watch(request).await?;
+        let mut watch = self.source.watch(request).await?;
         while let Some(response) = watch.next().await? {
-            // What happened at once at the source happens at once at the destination.
+            // Changes of one source revision share a destination transaction, up to `max_txn_ops`.
             let revision_of = |event: &Event| event.kv.as_ref().map(api::RawKv::mod_revision);
-            for same in response
+            for revision_events in response
                 .events
                 .chunk_by(|a, b| revision_of(a) == revision_of(b))
             {
-                for changes in same.chunks(self.most) {
-                    self.repeat(changes).await?;
+                for changes in revision_events.chunks(self.max_txn_ops) {
+                    self.replay(changes).await?;
                 }
             }
         }
         Ok(())
     }
 
-    /// Copies what there is; returns the revision it is of.
+    /// Copies the existing keys and returns the revision at which they were read.
     async fn copy(&mut self) -> Result<i64, Error> {
         let (mut key, range_end) = open_range(self.prefix.clone(), true);
         let mut revision = 0;
@@ -207,41 +207,41 @@ impl Mirror {
             let request = RangeRequest {
                 key: key.into(),
                 range_end: range_end.clone().into(),
-                limit: PAGE,
+                limit: PAGE_KEYS,
                 revision,
                 ..Default::default()
             };
-            let page = self.from.range(request).await?;
+            let page = self.source.range(request).await?;
             if revision == 0 {
                 revision = page.header.map_or(0, |header| header.revision);
             }
             for kv in &page.kvs {
                 let put = Request::RequestPut(self.put(kv));
-                self.to.write(vec![put]).await?;
+                self.destination.write(vec![put]).await?;
                 self.total.fetch_add(1, Ordering::Relaxed);
             }
             let Some(last) = page.kvs.last().filter(|_| page.more) else {
                 return Ok(revision);
             };
-            // The smallest key behind it.
+            // Continue at the smallest key after it.
             key = last.key().to_vec();
             key.push(0);
         }
     }
 
-    async fn repeat(&mut self, changes: &[Event]) -> Result<(), Error> {
+    async fn replay(&mut self, changes: &[Event]) -> Result<(), Error> {
         let operation = |event: &Event| {
             let kv = event.kv.clone().unwrap_or_default();
             match event.r#type() {
                 EventType::Put => Request::RequestPut(self.put(&kv)),
                 EventType::Delete => Request::RequestDeleteRange(DeleteRangeRequest {
-                    key: self.renamed(kv.key_slice()),
+                    key: self.dest_key(kv.key_slice()),
                     ..Default::default()
                 }),
             }
         };
         let operations = changes.iter().map(operation).collect();
-        self.to.write(operations).await?;
+        self.destination.write(operations).await?;
         self.total
             .fetch_add(changes.len() as u64, Ordering::Relaxed);
         Ok(())
@@ -249,14 +249,14 @@ impl Mirror {
 
     fn put(&self, kv: &api::RawKv) -> PutRequest {
         PutRequest {
-            key: self.renamed(kv.key_slice()),
+            key: self.dest_key(kv.key_slice()),
             value: kv.value(),
             ..Default::default()
         }
     }
 
-    fn renamed(&self, key: &[u8]) -> Bytes {
+    fn dest_key(&self, key: &[u8]) -> Bytes {
         let rest = key.strip_prefix(&self.prefix[..]).unwrap_or(key);
-        [&self.wanted, rest].concat().into()
+        [&self.dest_prefix, rest].concat().into()
     }
 }

@@ -15,13 +15,13 @@ use crate::{Ctl, online};
 const PEER_URLS: Flag<String> = Flag::text(
     "peer-urls",
     "",
-    "where the member listens for others, separated by commas",
+    "comma-separated peer URLs of the member",
 );
-const LEARNER: Flag<bool> = Flag::switch("learner", "add the member without a vote");
+const LEARNER: Flag<bool> = Flag::switch("learner", "add the member as a learner (non-voting member)");
 const CONSISTENCY: Flag<String> = Flag::text(
     "consistency",
     "l",
-    "l: what a quorum has agreed on (linearizable); s: what the member knows (serializable)",
+    "read consistency: l (linearizable) or s (serializable, may be stale)",
 )
 .values(&["l", "s"]);
 
@@ -48,8 +48,8 @@ pub(super) fn command() -> Command {
     .command(
         Command::new("list", "Lists all members in the cluster")
             .long(
-                "Lists all members in the cluster. In the simple form each line has the ID, the status (started or \
-                 unstarted), the name, the URLs for members and for clients, and whether the member is a learner.",
+                "Lists all members in the cluster. In the simple format, each line has the ID, status \
+                 (started or unstarted), name, peer URLs, client URLs, and whether the member is a learner.",
             )
             .flag(&CONSISTENCY)
             .run(online(list)),
@@ -59,13 +59,13 @@ pub(super) fn command() -> Command {
             "promote <memberID>",
             "Promotes a non-voting member in the cluster",
         )
-        .long("Gives a learner that has caught up with the leader a vote.")
+        .long("Promotes a learner to a voting member. The learner must have caught up with the leader.")
         .run(online(promote)),
     )
 }
 
 async fn add(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
-    let mut names = ctl.call.texts();
+    let mut names = ctl.call.string_args();
     if names.len() > 1 {
         let mut message = String::from("too many arguments");
         for name in &names {
@@ -79,24 +79,24 @@ async fn add(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let name = names
         .pop()
         .ok_or_else(|| Failure::arguments("member name not provided"))?;
-    let wanted = peer_urls(ctl)?;
-    let client = ctl.quick_client().await?;
+    let urls = peer_urls(ctl)?;
+    let client = ctl.client_with_deadline().await?;
     let request = MemberAddRequest {
-        peer_urls: checked(&wanted)?,
+        peer_urls: validated_urls(&urls)?,
         is_learner: ctl.flag(&LEARNER),
     };
-    let answer = client.member_add(request).await.map_err(Failure::error)?;
-    ctl.print(&answer)?;
+    let response = client.member_add(request).await.map_err(Failure::error)?;
+    ctl.print(&response)?;
     if ctl.style().format == Format::Simple {
-        ctl.say(settings(&name, &wanted, &answer))?;
+        ctl.print_line(startup_env(&name, &urls, &response))?;
     }
     Ok(())
 }
 
-/// The environment to start the new member with.
-fn settings(name: &str, urls: &str, answer: &MemberAddResponse) -> String {
-    let new = answer.member.as_ref().map_or(0, |member| member.id);
-    let members = answer.members.iter().flat_map(|member| {
+/// Returns the environment variables to start the new member with.
+fn startup_env(name: &str, urls: &str, response: &MemberAddResponse) -> String {
+    let new = response.member.as_ref().map_or(0, |member| member.id);
+    let members = response.members.iter().flat_map(|member| {
         let name = if member.id == new { name } else { &member.name };
         member
             .peer_urls
@@ -115,37 +115,37 @@ fn settings(name: &str, urls: &str, answer: &MemberAddResponse) -> String {
 
 async fn remove(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let id = member_id(ctl)?;
-    let client = ctl.quick_client().await?;
-    let answer = client.member_remove(MemberRemoveRequest { id }).await;
-    ctl.print(&MemberChanged::removed(id, answer.map_err(Failure::error)?))
+    let client = ctl.client_with_deadline().await?;
+    let response = client.member_remove(MemberRemoveRequest { id }).await;
+    ctl.print(&MemberChanged::removed(id, response.map_err(Failure::error)?))
 }
 
 async fn update(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let id = member_id(ctl)?;
-    let wanted = peer_urls(ctl)?;
-    let client = ctl.quick_client().await?;
-    let peer_urls = checked(&wanted)?;
-    let answer = client
+    let urls = peer_urls(ctl)?;
+    let client = ctl.client_with_deadline().await?;
+    let peer_urls = validated_urls(&urls)?;
+    let response = client
         .member_update(MemberUpdateRequest { id, peer_urls })
         .await;
-    ctl.print(&MemberChanged::updated(id, answer.map_err(Failure::error)?))
+    ctl.print(&MemberChanged::updated(id, response.map_err(Failure::error)?))
 }
 
 async fn promote(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let id = member_id(ctl)?;
-    let client = ctl.quick_client().await?;
-    let answer = client.member_promote(MemberPromoteRequest { id }).await;
+    let client = ctl.client_with_deadline().await?;
+    let response = client.member_promote(MemberPromoteRequest { id }).await;
     ctl.print(&MemberChanged::promoted(
         id,
-        answer.map_err(Failure::error)?,
+        response.map_err(Failure::error)?,
     ))
 }
 
 async fn list(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let linearizable = !serializable(&ctl.flag(&CONSISTENCY))?;
-    let client = ctl.quick_client().await?;
-    let answer = client.member_list(MemberListRequest { linearizable }).await;
-    ctl.print(&answer.map_err(Failure::error)?)
+    let client = ctl.client_with_deadline().await?;
+    let response = client.member_list(MemberListRequest { linearizable }).await;
+    ctl.print(&response.map_err(Failure::error)?)
 }
 
 fn member_id(ctl: &Ctl<'_>) -> Result<u64, Failure> {
@@ -163,8 +163,8 @@ fn peer_urls(ctl: &Ctl<'_>) -> Result<String, Failure> {
     Ok(urls)
 }
 
-/// The URLs as they were given, if they are some.
-fn checked(urls: &str) -> Result<Vec<String>, Failure> {
+/// Validates a comma-separated URL list and returns the URLs without normalizing them.
+fn validated_urls(urls: &str) -> Result<Vec<String>, Failure> {
     gotext::parse_url_list(urls.split(',')).map_err(Failure::error)?;
     Ok(urls.split(',').map(|url| url.trim().to_owned()).collect())
 }

@@ -1,4 +1,4 @@
-//! The commands, a file for each group of them.
+//! Command tree, with one module per command group.
 
 mod alarm;
 mod arguments;
@@ -37,11 +37,11 @@ const CONCURRENCY: &str = "Concurrency commands";
 const USERS: &str = "Authentication commands";
 const UTILITY: &str = "Utility commands";
 
-/// All of `etcdctl`.
+/// Builds the `etcdctl` command tree.
 pub fn program() -> Program {
     let root = Command::new("etcdctl", "A simple command line client for etcd3.");
-    // Whoever mistypes a command is shown similar ones in this order.
-    let root = globals::on(root)
+    // Suggestions for a mistyped command are listed in this order.
+    let root = globals::add_to(root)
         .command(get::command().group(KEYS))
         .command(put::command().group(KEYS))
         .command(del::command().group(KEYS))

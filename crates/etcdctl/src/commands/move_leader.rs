@@ -19,7 +19,7 @@ pub(super) fn command() -> Command {
     .run(online(move_leader))
 }
 
-/// Looks for the leader among the endpoints: nobody else can do it.
+/// Finds the leader among the endpoints and sends it the request, which only the leader accepts.
 async fn move_leader(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [target] = exactly(ctl, "move-leader command needs 1 argument")?;
     let to = gotext::parse_uint(&target, 16, 64).map_err(Failure::arguments)?;
@@ -52,7 +52,7 @@ async fn move_leader(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     }))
 }
 
-/// The client and the ID of its member, if that member is the leader.
+/// Returns the client and its member's ID if that member is the leader.
 async fn leader(client: Client) -> Result<Option<(Client, u64)>, Error> {
     let status = client.status(StatusRequest {}).await?;
     let id = status.header.map(|header| header.member_id);

@@ -10,11 +10,11 @@ use crate::{Ctl, online};
 const LEASE: Flag<String> = Flag::text(
     "lease",
     "0",
-    "ID (in hexadecimal) of the lease that the key goes with",
+    "ID of the lease to attach to the key, in hexadecimal",
 );
-const PREV_KV: Flag<bool> = Flag::switch("prev-kv", "show key and value as they were");
-const IGNORE_VALUE: Flag<bool> = Flag::switch("ignore-value", "leave the value as it is");
-const IGNORE_LEASE: Flag<bool> = Flag::switch("ignore-lease", "leave the lease as it is");
+const PREV_KV: Flag<bool> = Flag::switch("prev-kv", "print the previous key-value pair");
+const IGNORE_VALUE: Flag<bool> = Flag::switch("ignore-value", "keep the key's current value");
+const IGNORE_LEASE: Flag<bool> = Flag::switch("ignore-lease", "keep the key's current lease");
 
 pub(super) fn command() -> Command {
     Command::new(
@@ -22,8 +22,8 @@ pub(super) fn command() -> Command {
         "Puts the given key into the store",
     )
     .long(
-        "Puts the given key into the store. Without a value on the command line, standard input is the value, to the last \
-         byte.\n\nA key or value that begins with '-' has to stand behind '--':\n\n$ etcdctl put -- <key> <value>",
+        "Puts the given key into the store. If no value is given, it is read from standard input, including any trailing \
+         newline.\n\nUse '--' before a key or value that begins with '-':\n\n$ etcdctl put -- <key> <value>",
     )
     .flag(&LEASE)
     .flag(&PREV_KV)
@@ -38,16 +38,17 @@ async fn put(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         io::stdin().lock().read_to_end(&mut value)?;
         Ok(value)
     })?;
-    let client = ctl.quick_client().await?;
-    let answer = client.put(request).await.map_err(Failure::error)?;
-    ctl.print(&answer)
+    let client = ctl.client_with_deadline().await?;
+    let response = client.put(request).await.map_err(Failure::error)?;
+    ctl.print(&response)
 }
 
-/// The request that arguments and flags mean. `rest` has the value when no argument is one.
+/// Builds the request from arguments and flags. `read_value` supplies the value if no argument
+/// does.
 pub(super) fn request(
     flags: &Flags,
     args: &[Vec<u8>],
-    rest: impl FnOnce() -> io::Result<Vec<u8>>,
+    read_value: impl FnOnce() -> io::Result<Vec<u8>>,
 ) -> Result<PutRequest, Failure> {
     const MISSING: &str = "put command needs 1 argument and input from stdin or 2 arguments";
     let key = args.first().ok_or_else(|| Failure::arguments(MISSING))?;
@@ -66,7 +67,7 @@ pub(super) fn request(
         Some(value) => value.clone(),
         None if ignore_value => Vec::new(),
         None => {
-            let value = rest().unwrap_or_default();
+            let value = read_value().unwrap_or_default();
             if value.is_empty() {
                 return Err(Failure::arguments(MISSING));
             }

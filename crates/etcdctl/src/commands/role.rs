@@ -8,13 +8,13 @@ use api::etcdserverpb::{
 };
 use cli::{Command, Failure, Flag};
 
-use super::arguments::{names, sendable};
-use crate::print::{Done, RoleAnswer, permission_revoked};
+use super::arguments::{names, proto_string};
+use crate::print::{Acknowledged, RoleInfo, permission_revoked};
 use crate::range::prefix_end;
 use crate::{Ctl, online};
 
-const PREFIX: Flag<bool> = Flag::switch("prefix", "mean all keys with this beginning");
-const FROM_KEY: Flag<bool> = Flag::switch("from-key", "mean this key and all that are greater");
+const PREFIX: Flag<bool> = Flag::switch("prefix", "apply to all keys with the given prefix");
+const FROM_KEY: Flag<bool> = Flag::switch("from-key", "apply to all keys greater than or equal to the given key");
 
 pub(super) fn command() -> Command {
     Command::new(
@@ -51,9 +51,9 @@ pub(super) fn command() -> Command {
 async fn add(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [name] = names(ctl, "role add command requires role name as its argument")?;
     let client = ctl.client().await?;
-    let text = format!("Role {name} created");
-    let answer = client.role_add(AuthRoleAddRequest { name }).await;
-    ctl.print(&Done::new(text, answer.map_err(Failure::error)?.header))
+    let message = format!("Role {name} created");
+    let response = client.role_add(AuthRoleAddRequest { name }).await;
+    ctl.print(&Acknowledged::new(message, response.map_err(Failure::error)?.header))
 }
 
 async fn delete(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
@@ -62,9 +62,9 @@ async fn delete(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         "role delete command requires role name as its argument",
     )?;
     let client = ctl.client().await?;
-    let text = format!("Role {role} deleted");
-    let answer = client.role_delete(AuthRoleDeleteRequest { role }).await;
-    ctl.print(&Done::new(text, answer.map_err(Failure::error)?.header))
+    let message = format!("Role {role} deleted");
+    let response = client.role_delete(AuthRoleDeleteRequest { role }).await;
+    ctl.print(&Acknowledged::new(message, response.map_err(Failure::error)?.header))
 }
 
 async fn get(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
@@ -72,7 +72,7 @@ async fn get(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let client = ctl.client().await?;
     let request = AuthRoleGetRequest { role: name.clone() };
     let response = &client.role_get(request).await.map_err(Failure::error)?;
-    ctl.print(&RoleAnswer {
+    ctl.print(&RoleInfo {
         name: &name,
         response,
     })
@@ -81,8 +81,8 @@ async fn get(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
 async fn list(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [] = names(ctl, "role list command requires no arguments")?;
     let client = ctl.client().await?;
-    let answer = client.role_list(AuthRoleListRequest {}).await;
-    ctl.print(&answer.map_err(Failure::error)?)
+    let response = client.role_list(AuthRoleListRequest {}).await;
+    ctl.print(&response.map_err(Failure::error)?)
 }
 
 async fn grant_permission(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
@@ -96,22 +96,22 @@ async fn grant_permission(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
             "role grant command requires role name, permission type, and key",
         ));
     }
-    let (name, kind) = (sendable(role)?, cli::text(kind));
+    let (name, kind) = (proto_string(role)?, cli::text(kind));
     let kind = Type::from_str_name(&kind.to_uppercase())
         .ok_or_else(|| Failure::arguments(format!("invalid permission type: {kind}")))?;
-    let (key, range_end) = permitted(ctl, keys)?;
+    let (key, range_end) = permission_range(ctl, keys)?;
     let permission = Permission {
         perm_type: kind.into(),
         key: key.into(),
         range_end: range_end.into(),
     };
     let client = ctl.client().await?;
-    let text = format!("Role {name} updated");
+    let message = format!("Role {name} updated");
     let perm = Some(permission);
-    let answer = client
+    let response = client
         .role_grant_permission(AuthRoleGrantPermissionRequest { name, perm })
         .await;
-    ctl.print(&Done::new(text, answer.map_err(Failure::error)?.header))
+    ctl.print(&Acknowledged::new(message, response.map_err(Failure::error)?.header))
 }
 
 async fn revoke_permission(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
@@ -120,43 +120,44 @@ async fn revoke_permission(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
             "role revoke-permission command requires role name and key",
         ));
     };
-    let Some(named) = keys.first().cloned() else {
+    let Some(given_key) = keys.first().cloned() else {
         return Err(missing(
             "role revoke-permission command requires role name and key",
         ));
     };
-    let role = sendable(role)?;
-    let (key, range_end) = permitted(ctl, keys)?;
+    let role = proto_string(role)?;
+    let (key, range_end) = permission_range(ctl, keys)?;
     let client = ctl.client().await?;
-    let text = permission_revoked(&role, &named, &range_end);
+    let message = permission_revoked(&role, &given_key, &range_end);
     let request = AuthRoleRevokePermissionRequest {
         role,
         key: key.into(),
         range_end: range_end.into(),
     };
-    let answer = client.role_revoke_permission(request).await;
-    ctl.print(&Done::new(text, answer.map_err(Failure::error)?.header))
+    let response = client.role_revoke_permission(request).await;
+    ctl.print(&Acknowledged::new(message, response.map_err(Failure::error)?.header))
 }
 
 fn missing(what: &str) -> Failure {
     Failure::arguments(format!("{what} [endkey] as its argument"))
 }
 
-/// Key and end of range that arguments and flags mean. The empty key stands for the beginning of all keys.
-fn permitted(ctl: &Ctl<'_>, keys: &[Vec<u8>]) -> Result<(Vec<u8>, Vec<u8>), Failure> {
-    const TO_THE_END: &[u8] = b"\0";
+/// Returns the key and range end selected by arguments and flags. An empty key means the start of
+/// the keyspace.
+fn permission_range(ctl: &Ctl<'_>, keys: &[Vec<u8>]) -> Result<(Vec<u8>, Vec<u8>), Failure> {
+    const OPEN_RANGE_END: &[u8] = b"\0";
     let (prefix, from_key) = (ctl.flag(&PREFIX), ctl.flag(&FROM_KEY));
-    let both = "--from-key and --prefix flags are mutually exclusive";
+    let conflict = "--from-key and --prefix flags are mutually exclusive";
     let range_end = match keys {
         [] => return Err(missing("the command requires a key")),
-        [key, ..] if key.is_empty() && prefix && from_key => return Err(Failure::arguments(both)),
+        [key, ..] if key.is_empty() && prefix && from_key => return Err(Failure::arguments(conflict)),
         [key, ..] if key.is_empty() => {
-            let range_end = if prefix || from_key { TO_THE_END } else { b"" };
-            return Ok((TO_THE_END.to_vec(), range_end.to_vec()));
+            let range_end = if prefix || from_key { OPEN_RANGE_END } else { b"" };
+            return Ok((OPEN_RANGE_END.to_vec(), range_end.to_vec()));
         }
-        [_] if prefix && from_key => return Err(Failure::arguments(both)),
+        [_] if prefix && from_key => return Err(Failure::arguments(conflict)),
         [key] if prefix => prefix_end(key),
-        [_] if from_key => TO_THE_END.to_vec(),
+        [_] if from_key => OPEN_RANGE_END.to_vec(),
         [_] => Vec::new(),
         _ if prefix => {
             return Err(Failure::arguments(

@@ -8,7 +8,7 @@ use crate::{Ctl, connect, globals};
 
 pub(super) const CLUSTER: Flag<bool> = Flag::switch(
     "cluster",
-    "ask all members of the cluster instead of the given endpoints",
+    "use all members of the cluster instead of only the given endpoints",
 );
 
 /// The given endpoints or, with `--cluster`, the client URLs of all members.

@@ -10,10 +10,10 @@ use cli::{Command, Failure, Flag, Layout, exit};
 
 use super::{del, get, put};
 use crate::input::Lines;
-use crate::words::{SplitError, closing, position, split, unquote};
+use crate::words::{SplitError, quoted_len, position, split, unquote};
 use crate::{Ctl, online};
 
-const INTERACTIVE: Flag<bool> = Flag::switch("interactive", "say what comes next").short('i');
+const INTERACTIVE: Flag<bool> = Flag::switch("interactive", "print a prompt before each section").short('i');
 
 /// How long to wait for the end of the input after a complete transaction. The writer may keep the
 /// pipe open until it has read the response.
@@ -25,11 +25,11 @@ pub(super) fn command() -> Command {
         "Txn processes all the requests in one transaction",
     )
     .long(
-        "Reads a transaction from standard input and does it at once. It has three parts, each ended by an empty line:\n\n\
-         1) conditions, one a line: TARGET(\"key\") OPERATOR \"value\"\n   \
+        "Reads a transaction from standard input and executes it atomically. An empty line terminates each of its three sections:\n\n\
+         1) conditions, one per line: TARGET(\"key\") OPERATOR \"value\"\n   \
             targets: version, create, mod, value, lease; operators: = != < >\n\
-         2) what to do if all of them hold: put, get and del with their flags\n\
-         3) what to do otherwise\n\n\
+         2) requests to run if all conditions hold: put, get and del with their flags\n\
+         3) requests to run otherwise\n\n\
          Example:\n\n  \
          mod(\"name\") = \"0\"\n\n  \
          put name \"is new\"\n\n  \
@@ -50,7 +50,7 @@ async fn txn(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     };
     let prompt = |ctl: &mut Ctl<'_>, text| -> Result<(), Failure> {
         if ctl.flag(&INTERACTIVE) {
-            ctl.say(text)?;
+            ctl.print_line(text)?;
             ctl.call.out.flush()?;
         }
         Ok(())
@@ -72,8 +72,8 @@ async fn txn(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         success,
         failure,
     };
-    let answer = client.txn(request).await.map_err(Failure::error)?;
-    ctl.print(&answer)
+    let response = client.txn(request).await.map_err(Failure::error)?;
+    ctl.print(&response)
 }
 
 fn invalid(message: String) -> Failure {
@@ -144,7 +144,7 @@ impl Input {
     }
 }
 
-/// `mod("key") = "0"`.
+/// Parses a condition such as `mod("key") = "0"`.
 fn compare(source: Line<'_>) -> Result<Compare, Failure> {
     let line = source.text;
     let shown = cli::text(line);
@@ -194,7 +194,7 @@ fn compare(source: Line<'_>) -> Result<Compare, Failure> {
     })
 }
 
-/// What follows the target, as far as it makes sense.
+/// The part of a condition after its target, as far as it could be parsed.
 #[derive(Default)]
 struct Parts<'a> {
     key: Vec<u8>,
@@ -205,7 +205,7 @@ struct Parts<'a> {
 }
 
 impl<'a> Parts<'a> {
-    /// `"key") OPERATOR "value"`.
+    /// Parses `"key") OPERATOR "value"`.
     fn scan(text: &'a [u8]) -> Self {
         let mut parts = Self::default();
         let Some((key, rest)) = literal(text) else {
@@ -229,11 +229,11 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// A quoted text and what follows.
+/// Parses a leading quoted string. Returns its value and the remaining input.
 fn literal(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     let text = text.trim_ascii_start();
     let length = match text.first()? {
-        b'"' => closing(text)?,
+        b'"' => quoted_len(text)?,
         b'`' => position(&text[1..], |byte| byte == b'`')? + 2,
         _ => return None,
     };
@@ -241,7 +241,7 @@ fn literal(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     Some((unquote(literal)?, rest))
 }
 
-/// `put key value`, `get key`, `del key`, with the flags of those commands.
+/// Parses `put key value`, `get key` or `del key`, with the flags of those commands.
 fn operation(ctl: &mut Ctl<'_>, source: Line<'_>) -> Result<RequestOp, Failure> {
     let rejected = |cause| source.rejected("invalid txn request", cause);
     let words = split(source.text).map_err(|error| match error {
@@ -259,8 +259,8 @@ fn operation(ctl: &mut Ctl<'_>, source: Line<'_>) -> Result<RequestOp, Failure> 
     let unknown = || invalid(format!("invalid txn request: {line}"));
     let parsed = match commands.parse(&words) {
         Ok(parsed) if parsed.path.len() == 2 && !parsed.wants_help() => parsed,
-        Err(misuse) if misuse.unknown.is_none() => {
-            let usage = Layout::default().usage(&misuse.path, true);
+        Err(usage_error) if usage_error.unknown.is_none() => {
+            let usage = Layout::default().usage(&usage_error.path, true);
             writeln!(ctl.call.err, "{usage}")?;
             return Err(unknown());
         }
@@ -273,7 +273,7 @@ fn operation(ctl: &mut Ctl<'_>, source: Line<'_>) -> Result<RequestOp, Failure> 
                 "too many arguments; quote a key or value that contains spaces",
             ));
         }
-        // Standard input is the transaction.
+        // Standard input holds the transaction, so it cannot supply a value.
         "put" => Request::RequestPut(put::request(flags, args, || Ok(Vec::new()))?),
         "get" => Request::RequestRange(get::request(flags, args)?),
         _ => Request::RequestDeleteRange(del::request(flags, args, &mut ctl.call.err)?),
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_are_read_or_refused_with_what_was_understood() {
+    fn parses_conditions_and_reports_partial_parse() {
         for (line, want) in [
             ("mod(\"k\")= \"0\"", "; got mod(\"k\")  \"\""),
             ("mod(\"k\") =\"0\"", "; got mod(\"k\") =\"0\" \"\""),

@@ -7,26 +7,26 @@ use api::etcdserverpb::{
 };
 use cli::{Command, Failure, Flag};
 
-use super::arguments::{names, sendable};
+use super::arguments::{names, proto_string};
 use crate::input::Lines;
-use crate::print::{Done, RoleAnswer, UserAnswer};
+use crate::print::{Acknowledged, RoleInfo, UserInfo};
 use crate::{Ctl, online, prompt};
 
 const INTERACTIVE: Flag<bool> = Flag::boolean(
     "interactive",
     true,
-    "ask for the password twice; if false, read it once from standard input",
+    "prompt twice for the password; if false, read it once from standard input",
 );
 const NEW_USER_PASSWORD: Flag<String> = Flag::text(
     "new-user-password",
     "",
-    "the password: others on this machine can see it",
+    "password of the new user; other local users can see it in the process list",
 );
 const NO_PASSWORD: Flag<bool> = Flag::switch(
     "no-password",
-    "create a user who is known by the common name of a certificate alone",
+    "create a user without a password, for authentication by certificate common name",
 );
-const DETAIL: Flag<bool> = Flag::switch("detail", "show what each role may do");
+const DETAIL: Flag<bool> = Flag::switch("detail", "also show the permissions of each role");
 
 pub(super) fn command() -> Command {
     Command::new(
@@ -89,7 +89,7 @@ async fn add(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         }
         (name.to_owned(), password.to_owned())
     } else {
-        let password = ask_password(ctl, &user)?;
+        let password = read_new_password(ctl, &user)?;
         (user, password)
     };
     let client = ctl.client().await?;
@@ -99,8 +99,8 @@ async fn add(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         options: Some(UserAddOptions { no_password }),
         ..Default::default()
     };
-    let answer = client.user_add(request).await.map_err(Failure::error)?;
-    ctl.print(&Done::new(format!("User {name} created"), answer.header))
+    let response = client.user_add(request).await.map_err(Failure::error)?;
+    ctl.print(&Acknowledged::new(format!("User {name} created"), response.header))
 }
 
 async fn delete(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
@@ -110,8 +110,8 @@ async fn delete(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     )?;
     let client = ctl.client().await?;
     let request = AuthUserDeleteRequest { name: name.clone() };
-    let answer = client.user_delete(request).await.map_err(Failure::error)?;
-    ctl.print(&Done::new(format!("User {name} deleted"), answer.header))
+    let response = client.user_delete(request).await.map_err(Failure::error)?;
+    ctl.print(&Acknowledged::new(format!("User {name} deleted"), response.header))
 }
 
 async fn get(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
@@ -120,17 +120,17 @@ async fn get(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let request = AuthUserGetRequest { name: name.clone() };
     let user = &client.user_get(request).await.map_err(Failure::error)?;
     if !ctl.flag(&DETAIL) {
-        return ctl.print(&UserAnswer {
+        return ctl.print(&UserInfo {
             name: &name,
             response: user,
         });
     }
-    ctl.say(format_args!("User: {name}"))?;
+    ctl.print_line(format_args!("User: {name}"))?;
     for role in &user.roles {
-        ctl.say("")?;
+        ctl.print_line("")?;
         let request = AuthRoleGetRequest { role: role.clone() };
         let response = &client.role_get(request).await.map_err(Failure::error)?;
-        ctl.print(&RoleAnswer {
+        ctl.print(&RoleInfo {
             name: role,
             response,
         })?;
@@ -141,8 +141,8 @@ async fn get(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
 async fn list(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [] = names(ctl, "user list command requires no arguments")?;
     let client = ctl.client().await?;
-    let answer = client.user_list(AuthUserListRequest {}).await;
-    ctl.print(&answer.map_err(Failure::error)?)
+    let response = client.user_list(AuthUserListRequest {}).await;
+    ctl.print(&response.map_err(Failure::error)?)
 }
 
 async fn passwd(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
@@ -150,55 +150,55 @@ async fn passwd(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         ctl,
         "user passwd command requires user name as its argument",
     )?;
-    let password = ask_password(ctl, &name)?;
+    let password = read_new_password(ctl, &name)?;
     let client = ctl.client().await?;
     let request = AuthUserChangePasswordRequest {
         name,
         password,
         ..Default::default()
     };
-    let answer = client.user_change_password(request).await;
-    let header = answer.map_err(Failure::error)?.header;
-    ctl.print(&Done::new("Password updated", header))
+    let response = client.user_change_password(request).await;
+    let header = response.map_err(Failure::error)?.header;
+    ctl.print(&Acknowledged::new("Password updated", header))
 }
 
 async fn grant_role(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let message = "user grant command requires user name and role name as its argument";
     let [user, role] = names(ctl, message)?;
     let client = ctl.client().await?;
-    let text = format!("Role {role} is granted to user {user}");
-    let answer = client
+    let output_line = format!("Role {role} is granted to user {user}");
+    let response = client
         .user_grant_role(AuthUserGrantRoleRequest { user, role })
         .await;
-    ctl.print(&Done::new(text, answer.map_err(Failure::error)?.header))
+    ctl.print(&Acknowledged::new(output_line, response.map_err(Failure::error)?.header))
 }
 
 async fn revoke_role(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let message = "user revoke-role requires user name and role name as its argument";
     let [name, role] = names(ctl, message)?;
     let client = ctl.client().await?;
-    let text = format!("Role {role} is revoked from user {name}");
-    let answer = client
+    let output_line = format!("Role {role} is revoked from user {name}");
+    let response = client
         .user_revoke_role(AuthUserRevokeRoleRequest { name, role })
         .await;
-    ctl.print(&Done::new(text, answer.map_err(Failure::error)?.header))
+    ctl.print(&Acknowledged::new(output_line, response.map_err(Failure::error)?.header))
 }
 
-/// A new password: prompted for twice, or the whole first line of standard input.
-fn ask_password(ctl: &mut Ctl<'_>, user: &str) -> Result<String, Failure> {
+/// Reads a new password: prompts twice, or takes the whole first line of standard input.
+fn read_new_password(ctl: &mut Ctl<'_>, user: &str) -> Result<String, Failure> {
     if !ctl.flag(&INTERACTIVE) {
-        let line = sendable(&Lines::new().next()?)?;
+        let line = proto_string(&Lines::new().next()?)?;
         if line.is_empty() {
             return Err(prompt::no_input());
         }
         return Ok(line.trim_end_matches(['\r', '\n']).to_owned());
     }
-    let first = prompt::ask(ctl.call, &format!("Password of {user}: "))?.unwrap_or_default();
+    let first = prompt::read_secret(ctl.call, &format!("Password of {user}: "))?.unwrap_or_default();
     if first.is_empty() {
         return Err(Failure::arguments("empty password"));
     }
-    let again = format!("Type password of {user} again for confirmation: ");
-    if prompt::ask(ctl.call, &again)?.as_ref() != Some(&first) {
+    let confirm_prompt = format!("Type password of {user} again for confirmation: ");
+    if prompt::read_secret(ctl.call, &confirm_prompt)?.as_ref() != Some(&first) {
         return Err(Failure::arguments("given passwords are different"));
     }
     Ok(first)

@@ -1,4 +1,4 @@
-//! Commands that ask no member.
+//! Commands that do not contact the cluster.
 
 use cli::{Command, flag_lines};
 
@@ -21,7 +21,7 @@ pub(super) fn completion() -> Command {
 pub(super) fn options() -> Command {
     Command::new("options", "Show the global command-line flags").run(|call| {
         use std::io::Write as _;
-        let root = globals::on(Command::new("etcdctl", ""));
+        let root = globals::add_to(Command::new("etcdctl", ""));
         let flags = flag_lines(root.shared_flags(), "");
         write!(
             call.out,

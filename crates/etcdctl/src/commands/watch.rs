@@ -18,17 +18,17 @@ use crate::words::split;
 use crate::{Ctl, child, online};
 
 const INTERACTIVE: Flag<bool> =
-    Flag::switch("interactive", "read watches from standard input").short('i');
-const PREFIX: Flag<bool> = Flag::switch("prefix", "watch all keys with this beginning");
-const REV: Flag<i64> = Flag::int("rev", 0, "begin with the changes of this revision");
-const PREV_KV: Flag<bool> = Flag::switch("prev-kv", "show key and value as they were, too");
+    Flag::switch("interactive", "read watch commands from standard input").short('i');
+const PREFIX: Flag<bool> = Flag::switch("prefix", "watch all keys with the given prefix");
+const REV: Flag<i64> = Flag::int("rev", 0, "revision to start watching from; 0 means future changes only");
+const PREV_KV: Flag<bool> = Flag::switch("prev-kv", "also print the previous key-value pair");
 const PROGRESS_NOTIFY: Flag<bool> = Flag::switch(
     "progress-notify",
-    "have the member say now and then how far it is",
+    "request periodic progress notifications from the server",
 );
 
-const KEY: &str = "ETCDCTL_WATCH_KEY";
-const RANGE_END: &str = "ETCDCTL_WATCH_RANGE_END";
+const KEY_VAR: &str = "ETCDCTL_WATCH_KEY";
+const RANGE_END_VAR: &str = "ETCDCTL_WATCH_RANGE_END";
 
 pub(super) fn command() -> Command {
     Command::new(
@@ -44,17 +44,17 @@ pub(super) fn command() -> Command {
 }
 
 async fn watch(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
-    ctl.known_variables = &[KEY, RANGE_END];
+    ctl.known_variables = &[KEY_VAR, RANGE_END_VAR];
     if ctl.flag(&INTERACTIVE) {
         return interactive(ctl).await;
     }
-    let wanted = Wanted::new(&ctl.call.flags, &ctl.call.args, ctl.call.dash)?;
-    let request = wanted.request().map_err(Failure::arguments)?;
+    let watch_args = WatchArgs::new(&ctl.call.flags, &ctl.call.args, ctl.call.dash)?;
+    let request = watch_args.request().map_err(Failure::arguments)?;
     let client = ctl.client().await?.with_leader();
-    // Nobody asks for progress.
-    let (_asking, asked) = broadcast::channel(1);
-    Watcher::new(ctl, wanted.program)
-        .follow(client, request, asked)
+    // Only interactive mode sends progress requests.
+    let (_progress_sender, progress_requests) = broadcast::channel(1);
+    Watcher::new(ctl, watch_args.exec_argv)
+        .watch(client, request, progress_requests)
         .await?;
     Err(Failure::new(
         exit::INTERRUPTED,
@@ -62,30 +62,30 @@ async fn watch(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     ))
 }
 
-/// What somebody wants to watch.
-struct Wanted {
+/// The parsed arguments of one watch.
+struct WatchArgs {
     key: Vec<u8>,
     range_end: Option<Vec<u8>>,
-    /// Runs for each event.
-    program: Vec<Vec<u8>>,
+    /// Command to run for each event; empty if there is none.
+    exec_argv: Vec<Vec<u8>>,
     flags: Flags,
 }
 
-impl Wanted {
-    /// Keys are arguments or variables; the program stands behind `--`.
+impl WatchArgs {
+    /// Takes the keys from the arguments or the environment, and the command from after `--`.
     fn new(flags: &Flags, args: &[Vec<u8>], dash: Option<usize>) -> Result<Self, Failure> {
         use std::os::unix::ffi::OsStringExt;
         let variable = |name| std::env::var_os(name).unwrap_or_default().into_vec();
-        let (keys, program) = args.split_at(dash.unwrap_or(args.len()));
-        if dash.is_some() && program.is_empty() {
+        let (keys, exec_argv) = args.split_at(dash.unwrap_or(args.len()));
+        if dash.is_some() && exec_argv.is_empty() {
             return Err(Failure::arguments(
                 "bad number of arguments (found separator --, but no commands)",
             ));
         }
-        let (key, range_end) = (variable(KEY), variable(RANGE_END));
+        let (key, range_end) = (variable(KEY_VAR), variable(RANGE_END_VAR));
         if key.is_empty() && !range_end.is_empty() {
             let range_end = gotext::quote_bytes(&range_end);
-            let message = format!("{KEY} is empty but got {RANGE_END}={range_end}");
+            let message = format!("{KEY_VAR} is empty but got {RANGE_END_VAR}={range_end}");
             return Err(Failure::arguments(message));
         }
         let (key, range_end) = match keys {
@@ -102,7 +102,7 @@ impl Wanted {
         Ok(Self {
             key,
             range_end,
-            program: program.to_vec(),
+            exec_argv: exec_argv.to_vec(),
             flags: flags.clone(),
         })
     }
@@ -127,38 +127,39 @@ impl Wanted {
     }
 }
 
-/// Prints what happens to some keys, and runs a program for each event.
+/// Prints the events of one watch and runs the command for each.
 struct Watcher {
     style: Style,
     out: Output,
     err: Output,
-    program: Vec<Vec<u8>>,
+    exec_argv: Vec<Vec<u8>>,
 }
 
 impl Watcher {
-    fn new(ctl: &Ctl<'_>, program: Vec<Vec<u8>>) -> Self {
+    fn new(ctl: &Ctl<'_>, exec_argv: Vec<Vec<u8>>) -> Self {
         Self {
             style: ctl.style(),
             out: ctl.call.out.clone(),
             err: ctl.call.err.clone(),
-            program,
+            exec_argv,
         }
     }
 
-    /// Goes on until the server ends it, over as many connections as it takes. Asks for progress whenever `asked` says so.
-    async fn follow(
+    /// Runs the watch until the server cancels or closes it, reconnecting as needed. Sends a
+    /// progress request for each message on `progress_requests`.
+    async fn watch(
         mut self,
         client: Client,
         mut request: WatchCreateRequest,
-        mut asked: broadcast::Receiver<()>,
+        mut progress_requests: broadcast::Receiver<()>,
     ) -> Result<(), Failure> {
         let mut reconnect = Reconnect::new(&client);
         loop {
-            let stream = self.stream(&client, &mut request, &mut asked, &mut reconnect);
+            let stream = self.stream(&client, &mut request, &mut progress_requests, &mut reconnect);
             let (error, canceled) = match stream.await? {
-                End::Closed => return Ok(()),
-                End::Failed(error) => (error, None),
-                End::Canceled(response) => {
+                StreamEnd::Closed => return Ok(()),
+                StreamEnd::Failed(error) => (error, None),
+                StreamEnd::Canceled(response) => {
                     let canceled = WatchCanceled {
                         reason: response.cancel_reason.clone(),
                         compact_revision: response.compact_revision,
@@ -171,10 +172,10 @@ impl Watcher {
             };
             return match canceled {
                 Some(response) if !is_rejection(&response) => {
-                    let reason = reason(&response);
-                    self.show(response, &reason).await
+                    let reason = cancel_reason(&response);
+                    self.print_response(response, &reason).await
                 }
-                _ => self.refused(&error.to_string()).await,
+                _ => self.print_rejection(&error.to_string()).await,
             };
         }
     }
@@ -184,76 +185,78 @@ impl Watcher {
         &mut self,
         client: &Client,
         request: &mut WatchCreateRequest,
-        asked: &mut broadcast::Receiver<()>,
+        progress_requests: &mut broadcast::Receiver<()>,
         reconnect: &mut Reconnect,
-    ) -> Result<End, Failure> {
-        let (requests, mut answers) = match client.watch_stream().await {
+    ) -> Result<StreamEnd, Failure> {
+        let (requests, mut responses) = match client.watch_stream().await {
             Ok(stream) => stream.split(),
-            Err(error) => return Ok(End::Failed(error)),
+            Err(error) => return Ok(StreamEnd::Failed(error)),
         };
         let mut next = Some(RequestUnion::CreateRequest(request.clone()));
         loop {
             if next.is_some() {
                 let request_union = next.take();
-                // When the connection is lost, its answers say why.
+                // If the connection is lost, the response stream reports the error.
                 let _ = requests.send(&WatchRequest { request_union }).await;
             }
-            let answer = tokio::select! {
-                answer = answers.message() => answer,
-                Ok(()) = asked.recv() => {
+            let response = tokio::select! {
+                response = responses.message() => response,
+                Ok(()) = progress_requests.recv() => {
                     next = Some(RequestUnion::ProgressRequest(WatchProgressRequest {}));
                     continue;
                 }
             };
-            let answer = match answer {
-                Ok(Some(answer)) => answer,
-                Ok(None) => return Ok(End::Closed),
-                Err(error) => return Ok(End::Failed(error)),
+            let response = match response {
+                Ok(Some(response)) => response,
+                Ok(None) => return Ok(StreamEnd::Closed),
+                Err(error) => return Ok(StreamEnd::Failed(error)),
             };
-            if answer.canceled || is_rejection(&answer) {
-                return Ok(End::Canceled(answer));
+            if response.canceled || is_rejection(&response) {
+                return Ok(StreamEnd::Canceled(response));
             }
             reconnect.succeeded();
-            request.start_revision = go_on_at(request.start_revision, &answer);
-            if !answer.created {
-                self.show(answer, "").await?;
+            request.start_revision = resume_revision(request.start_revision, &response);
+            if !response.created {
+                self.print_response(response, "").await?;
             }
         }
     }
 
-    /// The watch was never there. Go's client tells that without the server's answer.
-    async fn refused(&mut self, reason: &str) -> Result<(), Failure> {
-        let answer = WatchResponse {
+    /// Reports a watch that could not be created. Like Go's client, it prints a synthetic response
+    /// instead of the server's.
+    async fn print_rejection(&mut self, reason: &str) -> Result<(), Failure> {
+        let response = WatchResponse {
             header: Some(ResponseHeader::default()),
             canceled: true,
             ..Default::default()
         };
-        self.show(answer, reason).await
+        self.print_response(response, reason).await
     }
 
-    /// `reason` is why the server has ended it, if it has.
-    async fn show(&mut self, answer: WatchResponse, reason: &str) -> Result<(), Failure> {
-        if answer.canceled {
+    /// Prints a response and runs the command for its events. `reason` is used only if the watch
+    /// was canceled.
+    async fn print_response(&mut self, response: WatchResponse, reason: &str) -> Result<(), Failure> {
+        if response.canceled {
             writeln!(self.err, "watch was canceled ({reason})")?;
         }
-        let revision = answer.header.as_ref().map_or(0, |header| header.revision);
-        if answer.events.is_empty() && !answer.canceled {
+        let revision = response.header.as_ref().map_or(0, |header| header.revision);
+        if response.events.is_empty() && !response.canceled {
             writeln!(self.out, "progress notify: {revision}")?;
         }
-        let printed = self.style.print(&answer);
+        let printed = self.style.print(&response);
         let printed = printed.map_err(|error| Failure::new(exit::BAD_FEATURE, error))?;
         self.out.write_all(&printed)?;
         self.out.flush()?;
-        if self.program.is_empty() {
+        if self.exec_argv.is_empty() {
             return Ok(());
         }
-        for event in &answer.events {
-            self.run(revision, event).await?;
+        for event in &response.events {
+            self.run_command(revision, event).await?;
         }
         Ok(())
     }
 
-    async fn run(&mut self, revision: i64, event: &api::mvccpb::Event) -> Result<(), Failure> {
+    async fn run_command(&mut self, revision: i64, event: &api::mvccpb::Event) -> Result<(), Failure> {
         let kv = event.kv.clone().unwrap_or_default();
         let kind = EventType::try_from(event.r#type).unwrap_or_default();
         let quoted = |bytes: &[u8]| gotext::quote_bytes(bytes).into_bytes();
@@ -266,11 +269,11 @@ impl Watcher {
             ("ETCD_WATCH_KEY", quoted(kv.key_slice())),
             ("ETCD_WATCH_VALUE", quoted(kv.value_slice())),
         ];
-        let Err(error) = child::run(&self.program, variables).await else {
+        let Err(error) = child::run(&self.exec_argv, variables).await else {
             return Ok(());
         };
         let words: Vec<String> = self
-            .program
+            .exec_argv
             .iter()
             .map(|word| gotext::quote_bytes(word))
             .collect();
@@ -280,7 +283,7 @@ impl Watcher {
 }
 
 /// How a watch stream ended.
-enum End {
+enum StreamEnd {
     /// The server closed the stream without an error.
     Closed,
     Failed(Error),
@@ -292,41 +295,43 @@ fn is_rejection(response: &WatchResponse) -> bool {
     response.created && (response.watch_id == -1 || !response.cancel_reason.is_empty())
 }
 
-/// The revision at which a watch that was to go on at `before` goes on after an answer.
-fn go_on_at(before: i64, answer: &WatchResponse) -> i64 {
-    let last = answer.events.last().and_then(|event| event.kv.as_ref());
+/// Returns the revision at which to resume after `response`. `before` is the previous resume
+/// revision.
+fn resume_revision(before: i64, response: &WatchResponse) -> i64 {
+    let last = response.events.last().and_then(|event| event.kv.as_ref());
     if let Some(kv) = last {
         return kv.mod_revision().saturating_add(1);
     }
-    // Progress counts, too: what nothing happened in may be compacted before the watch goes on.
-    let is_progress = !answer.created && !answer.canceled;
-    if is_progress || answer.created && before == 0 {
-        let revision = answer.header.as_ref().map_or(0, |header| header.revision);
+    // Progress notifications also advance it, because revisions without events may be compacted
+    // before the watch resumes.
+    let is_progress = !response.created && !response.canceled;
+    if is_progress || response.created && before == 0 {
+        let revision = response.header.as_ref().map_or(0, |header| header.revision);
         return before.max(revision.saturating_add(1));
     }
     before
 }
 
-/// Why a server ended a watch.
-fn reason(answer: &WatchResponse) -> String {
-    if answer.compact_revision != 0 {
+/// Returns the reason why the server canceled a watch.
+fn cancel_reason(response: &WatchResponse) -> String {
+    if response.compact_revision != 0 {
         return api::Error::Compacted.text().to_owned();
     }
-    if answer.cancel_reason.is_empty() {
+    if response.cancel_reason.is_empty() {
         return api::Error::FutureRev.text().to_owned();
     }
     let status = Status {
         code: Code::FailedPrecondition,
-        message: answer.cancel_reason.clone(),
+        message: response.cancel_reason.clone(),
     };
     Error::from(status).to_string()
 }
 
-/// `watch -i`: every line is a watch of its own, or asks all of them for their progress.
+/// `watch -i`: each input line starts a watch or requests progress from all watches.
 async fn interactive(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let client = ctl.client().await?.with_leader();
     let mut lines = lines()?;
-    let (ask, _) = broadcast::channel(16);
+    let (progress_sender, _) = broadcast::channel(16);
     let (failed, mut failures) = mpsc::unbounded_channel();
     loop {
         let line = tokio::select! {
@@ -341,25 +346,25 @@ async fn interactive(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         };
         let words = split(&line)?;
         let line = cli::text(line.trim_ascii());
-        let wanted = match words.split_first() {
+        let watch_args = match words.split_first() {
             None => Err("Invalid command:  (watch and progress supported)".to_owned()),
             Some((name, _)) if name == b"progress" => {
-                // Without a watch there is nobody to ask.
-                let _ = ask.send(());
+                // Fails only if there is no watch yet.
+                let _ = progress_sender.send(());
                 continue;
             }
             Some((name, rest)) => {
-                parse(name, rest)?.map_err(|why| format!("Invalid command {line} ({why})"))
+                parse(name, rest)?.map_err(|reason| format!("Invalid command {line} ({reason})"))
             }
         };
-        match wanted {
+        match watch_args {
             Err(message) => writeln!(ctl.call.err, "{message}")?,
-            Ok((program, request)) => {
-                let watcher = Watcher::new(ctl, program);
-                let (client, asked, failed) = (client.clone(), ask.subscribe(), failed.clone());
+            Ok((exec_argv, request)) => {
+                let watcher = Watcher::new(ctl, exec_argv);
+                let (client, progress_requests, failed) = (client.clone(), progress_sender.subscribe(), failed.clone());
                 tokio::spawn(async move {
-                    if let Err(failure) = watcher.follow(client, request, asked).await {
-                        // The program is at its end.
+                    if let Err(failure) = watcher.watch(client, request, progress_requests).await {
+                        // Fails only if the process is already exiting.
                         let _ = failed.send(failure);
                     }
                 });
@@ -370,26 +375,26 @@ async fn interactive(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
 
 type Parsed = Result<(Vec<Vec<u8>>, WatchCreateRequest), &'static str>;
 
-/// A line of `watch -i`. What is wrong with it ends the program, or is told (the inner error).
+/// Parses a line of `watch -i`. The outer error is fatal; the inner error is only printed.
 fn parse(name: &[u8], rest: &[Vec<u8>]) -> Result<Parsed, Failure> {
     if name != b"watch" {
         return Ok(Err("only support watch"));
     }
-    if rest.is_empty() && std::env::var_os(KEY).is_none_or(|key| key.is_empty()) {
+    if rest.is_empty() && std::env::var_os(KEY_VAR).is_none_or(|key| key.is_empty()) {
         return Ok(Err("command type or key is not provided"));
     }
     let command = command();
     let parsed = command
         .parse(rest)
-        .map_err(|misuse| Failure::arguments(misuse.message))?;
+        .map_err(|usage_error| Failure::arguments(usage_error.message))?;
     if parsed.wants_help() {
         return Err(Failure::arguments("pflag: help requested"));
     }
-    let wanted = Wanted::new(&parsed.flags, &parsed.args, parsed.dash)?;
-    Ok(wanted.request().map(|request| (wanted.program, request)))
+    let watch_args = WatchArgs::new(&parsed.flags, &parsed.args, parsed.dash)?;
+    Ok(watch_args.request().map(|request| (watch_args.exec_argv, request)))
 }
 
-/// Lines of standard input, until it ends.
+/// Reads lines from standard input on a separate thread until EOF.
 fn lines() -> io::Result<mpsc::Receiver<Vec<u8>>> {
     let (line, lines) = mpsc::channel(1);
     let read = move || {

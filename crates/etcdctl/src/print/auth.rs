@@ -1,4 +1,4 @@
-//! Answers about users, roles and permissions.
+//! Output of the user, role and auth commands.
 
 use api::authpb::Permission;
 use api::authpb::permission::Type;
@@ -8,12 +8,12 @@ use api::etcdserverpb::{
 };
 use prost::Message as _;
 
-use super::{Answer, Fields, Json, Lines, as_message};
+use super::{Printable, Fields, Json, Lines, as_message};
 
-/// `range_end` of a permission for all keys from one on.
-const TO_THE_END: &[u8] = b"\0";
+/// The `range_end` of a permission that extends to the end of the keyspace.
+const OPEN_RANGE_END: &[u8] = b"\0";
 
-impl Answer for AuthStatusResponse {
+impl Printable for AuthStatusResponse {
     fn simple(&self, lines: &mut Lines) {
         lines.line(format_args!("Authentication Status: {}", self.enabled));
         lines.line(format_args!("AuthRevision: {}", self.auth_revision));
@@ -22,7 +22,7 @@ impl Answer for AuthStatusResponse {
     as_message!();
 }
 
-impl Answer for AuthUserListResponse {
+impl Printable for AuthUserListResponse {
     fn simple(&self, lines: &mut Lines) {
         for user in &self.users {
             lines.line(user);
@@ -32,7 +32,7 @@ impl Answer for AuthUserListResponse {
     as_message!();
 }
 
-impl Answer for AuthRoleListResponse {
+impl Printable for AuthRoleListResponse {
     fn simple(&self, lines: &mut Lines) {
         for role in &self.roles {
             lines.line(role);
@@ -48,16 +48,16 @@ impl Answer for AuthRoleListResponse {
     as_message!();
 }
 
-/// The answer to `user get`.
+/// The output of `user get`.
 #[derive(Clone, Copy, Debug)]
-pub struct UserAnswer<'a> {
-    /// The user asked for.
+pub struct UserInfo<'a> {
+    /// Name of the user.
     pub name: &'a str,
-    /// What the member said.
+    /// The server's response.
     pub response: &'a AuthUserGetResponse,
 }
 
-impl Answer for UserAnswer<'_> {
+impl Printable for UserInfo<'_> {
     fn simple(&self, lines: &mut Lines) {
         lines.line(format_args!("User: {}", self.name));
         let roles: String = self
@@ -79,23 +79,23 @@ impl Answer for UserAnswer<'_> {
     }
 }
 
-/// The answer to `role get`.
+/// The output of `role get`.
 #[derive(Clone, Copy, Debug)]
-pub struct RoleAnswer<'a> {
-    /// The role asked for.
+pub struct RoleInfo<'a> {
+    /// Name of the role.
     pub name: &'a str,
-    /// What the member said.
+    /// The server's response.
     pub response: &'a AuthRoleGetResponse,
 }
 
-impl Answer for RoleAnswer<'_> {
+impl Printable for RoleInfo<'_> {
     fn simple(&self, lines: &mut Lines) {
         lines.line(format_args!("Role {}", self.name));
-        // What the role `root` may do is nowhere written: everything.
+        // The `root` role has no stored permissions, but implicitly has all of them.
         let all = [Permission {
             perm_type: Type::Readwrite.into(),
             key: bytes::Bytes::new(),
-            range_end: TO_THE_END.into(),
+            range_end: OPEN_RANGE_END.into(),
         }];
         let permissions = match &self.response.perm[..] {
             [] if self.name == "root" => &all,
@@ -116,8 +116,8 @@ impl Answer for RoleAnswer<'_> {
         for permission in &self.response.perm {
             let kind = permission.perm_type().as_str_name();
             fields.value("PermType", format_args!(" {kind}"));
-            fields.text("Key", &permission.key);
-            fields.text("RangeEnd", &permission.range_end);
+            fields.quoted("Key", &permission.key);
+            fields.quoted("RangeEnd", &permission.range_end);
         }
         true
     }
@@ -152,7 +152,7 @@ fn push_interval(key: &[u8], end: &[u8], lines: &mut Lines) {
     lines.bytes(b"[");
     lines.bytes(key);
     lines.bytes(b", ");
-    if end == TO_THE_END {
+    if end == OPEN_RANGE_END {
         lines.bytes(b"<open ended>");
     } else {
         lines.bytes(end);
@@ -160,7 +160,7 @@ fn push_interval(key: &[u8], end: &[u8], lines: &mut Lines) {
     }
 }
 
-/// What `role revoke-permission` tells people. `range_end` is that of the request.
+/// Returns the message of `role revoke-permission`. `range_end` is the one in the request.
 pub fn permission_revoked(role: &str, key: &[u8], range_end: &[u8]) -> Vec<u8> {
     let mut lines = Lines::new(false);
     lines.bytes(b"Permission of ");

@@ -1,26 +1,27 @@
-//! What was learnt about single endpoints.
+//! Output of the `endpoint` commands.
 
 use api::etcdserverpb::{HashKvResponse, StatusResponse};
 use cli::{Table, human_size};
 use gotext::Hex;
 
-use super::{Answer, Fields, Json, Lines, Members, Object};
+use super::{Printable, Fields, Json, Lines, JsonFields, Object};
 
-/// Whether an endpoint serves.
+/// The result of a health check of one endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EndpointHealth {
-    /// As the user gave it.
+    /// The endpoint as the user gave it.
     pub endpoint: String,
-    /// Whether a read got an answer and no alarm is raised.
+    /// Whether the read succeeded and no alarm is active.
     pub health: bool,
-    /// How long the read took; empty if there was none.
+    /// Duration of the read; empty if no read was attempted.
     pub took: String,
-    /// Why it is not healthy, or empty.
+    /// Why the endpoint is unhealthy; empty if it is healthy.
     pub error: String,
 }
 
 impl EndpointHealth {
-    /// The line for people; that of an endpoint with an error belongs on standard error.
+    /// Returns the line in the `simple` format. For an unhealthy endpoint, it goes to standard
+    /// error.
     pub fn line(&self) -> String {
         let Self {
             endpoint,
@@ -36,7 +37,7 @@ impl EndpointHealth {
     }
 }
 
-impl Answer for Vec<EndpointHealth> {
+impl Printable for Vec<EndpointHealth> {
     fn simple(&self, lines: &mut Lines) {
         for health in self {
             lines.line(health.line());
@@ -45,11 +46,11 @@ impl Answer for Vec<EndpointHealth> {
 
     fn fields(&self, fields: &mut Fields) -> bool {
         for health in self {
-            fields.text("Endpoint", &health.endpoint);
+            fields.quoted("Endpoint", &health.endpoint);
             fields.value("Health", health.health);
             fields.value("Took", &health.took);
             fields.value("Error", &health.error);
-            fields.gap();
+            fields.blank_line();
         }
         true
     }
@@ -73,7 +74,7 @@ impl Answer for Vec<EndpointHealth> {
     }
 }
 
-impl Members for EndpointHealth {
+impl JsonFields for EndpointHealth {
     fn members(&self, object: &mut Object<'_>) {
         object.always("endpoint", &self.endpoint);
         object.always("health", &self.health);
@@ -82,12 +83,12 @@ impl Members for EndpointHealth {
     }
 }
 
-/// State of the member behind an endpoint.
+/// The status of the member at an endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndpointStatus {
-    /// As the user gave it.
+    /// The endpoint as the user gave it.
     pub endpoint: String,
-    /// What the member said.
+    /// The member's response.
     pub status: StatusResponse,
 }
 
@@ -121,7 +122,7 @@ impl EndpointStatus {
     }
 }
 
-impl Answer for Vec<EndpointStatus> {
+impl Printable for Vec<EndpointStatus> {
     fn simple(&self, lines: &mut Lines) {
         for status in self {
             lines.line(status.row().join(", "));
@@ -132,8 +133,8 @@ impl Answer for Vec<EndpointStatus> {
         for EndpointStatus { endpoint, status } in self {
             let downgrade = status.downgrade_info.clone().unwrap_or_default();
             fields.header(status.header.as_ref());
-            fields.text("Version", &status.version);
-            fields.text("StorageVersion", &status.storage_version);
+            fields.quoted("Version", &status.version);
+            fields.quoted("StorageVersion", &status.storage_version);
             fields.value("DBSize", status.db_size);
             fields.value("DBSizeInUse", status.db_size_in_use);
             fields.value("DBSizeQuota", status.db_size_quota);
@@ -142,16 +143,16 @@ impl Answer for Vec<EndpointStatus> {
             fields.value("RaftIndex", status.raft_index);
             fields.value("RaftAppliedIndex", status.raft_applied_index);
             fields.value("Errors", format_args!("[{}]", status.errors.join(" ")));
-            fields.text("Endpoint", endpoint);
-            fields.text("DowngradeTargetVersion", downgrade.target_version);
+            fields.quoted("Endpoint", endpoint);
+            fields.quoted("DowngradeTargetVersion", downgrade.target_version);
             fields.value("DowngradeEnabled", downgrade.enabled);
-            fields.gap();
+            fields.blank_line();
         }
         true
     }
 
     fn json(&self, _hex: bool, out: &mut String) -> bool {
-        super::json::Lazy(self).write(out);
+        super::json::NullIfEmpty(self).write(out);
         true
     }
 
@@ -178,19 +179,19 @@ impl Answer for Vec<EndpointStatus> {
     }
 }
 
-impl Members for EndpointStatus {
+impl JsonFields for EndpointStatus {
     fn members(&self, object: &mut Object<'_>) {
         object.always("Endpoint", &self.endpoint);
         object.always("Status", &self.status);
     }
 }
 
-/// Hash of the history of the member behind an endpoint.
+/// The history hash of the member at an endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndpointHash {
-    /// As the user gave it.
+    /// The endpoint as the user gave it.
     pub endpoint: String,
-    /// What the member said.
+    /// The member's response.
     pub hash: HashKvResponse,
 }
 
@@ -204,7 +205,7 @@ impl EndpointHash {
     }
 }
 
-impl Answer for Vec<EndpointHash> {
+impl Printable for Vec<EndpointHash> {
     fn simple(&self, lines: &mut Lines) {
         for hash in self {
             lines.line(hash.row().join(", "));
@@ -214,16 +215,16 @@ impl Answer for Vec<EndpointHash> {
     fn fields(&self, fields: &mut Fields) -> bool {
         for EndpointHash { endpoint, hash } in self {
             fields.header(hash.header.as_ref());
-            fields.text("Endpoint", endpoint);
+            fields.quoted("Endpoint", endpoint);
             fields.value("Hash", hash.hash);
             fields.value("HashRevision", hash.hash_revision);
-            fields.gap();
+            fields.blank_line();
         }
         true
     }
 
     fn json(&self, _hex: bool, out: &mut String) -> bool {
-        super::json::Lazy(self).write(out);
+        super::json::NullIfEmpty(self).write(out);
         true
     }
 
@@ -233,7 +234,7 @@ impl Answer for Vec<EndpointHash> {
     }
 }
 
-impl Members for EndpointHash {
+impl JsonFields for EndpointHash {
     fn members(&self, object: &mut Object<'_>) {
         object.always("Endpoint", &self.endpoint);
         object.always("HashKV", &self.hash);

@@ -1,4 +1,4 @@
-//! The format `fields`: one `"Name" : value` a line.
+//! The `fields` output format: one `"Name" : value` per line.
 
 use std::fmt::Display;
 use std::io::Write as _;
@@ -9,7 +9,7 @@ use gotext::{Hex, quote_bytes};
 
 use super::LeaseId;
 
-/// Lines that are being written.
+/// Output buffer for the `fields` format.
 #[derive(Debug)]
 pub struct Fields {
     pub(super) out: Vec<u8>,
@@ -17,7 +17,7 @@ pub struct Fields {
 }
 
 impl Fields {
-    /// `hex` concerns the ids of clusters, members and leases.
+    /// Creates an empty buffer. `hex` applies to cluster, member and lease IDs.
     pub const fn new(hex: bool) -> Self {
         Self {
             out: Vec::new(),
@@ -25,18 +25,18 @@ impl Fields {
         }
     }
 
-    /// Numbers, truth values and whatever else stands without quotes.
+    /// Adds an unquoted value, such as a number or a boolean.
     pub fn value(&mut self, name: &str, value: impl Display) {
         // Writing to memory does not fail.
         let _ = writeln!(self.out, "\"{name}\" : {value}");
     }
 
-    /// Text in quotes.
-    pub fn text(&mut self, name: &str, text: impl AsRef<[u8]>) {
-        self.value(name, quote_bytes(text.as_ref()));
+    /// Adds a quoted string.
+    pub fn quoted(&mut self, name: &str, quoted: impl AsRef<[u8]>) {
+        self.value(name, quote_bytes(quoted.as_ref()));
     }
 
-    /// Texts in one line.
+    /// Adds several quoted strings on one line.
     pub fn list(&mut self, name: &str, texts: &[String]) {
         let texts: Vec<_> = texts.iter().map(|text| gotext::quote(text)).collect();
         let texts = texts.iter().flat_map(|text| [" ", text]);
@@ -44,7 +44,7 @@ impl Fields {
         let _ = writeln!(self.out, "\"{name}\" :{}", texts.collect::<String>());
     }
 
-    /// The id of a cluster or member.
+    /// Adds a cluster or member ID.
     pub fn id(&mut self, name: &str, id: u64) {
         if self.hex {
             self.value(name, Hex(id));
@@ -53,7 +53,7 @@ impl Fields {
         }
     }
 
-    /// The id of a lease.
+    /// Adds a lease ID.
     pub fn lease(&mut self, name: &str, id: i64) {
         if self.hex {
             self.value(name, LeaseId(id));
@@ -62,7 +62,7 @@ impl Fields {
         }
     }
 
-    /// What most answers begin with. A revision of 0 says that there is none.
+    /// Adds the response header. A revision of 0 is omitted.
     pub fn header(&mut self, header: Option<&ResponseHeader>) {
         let header = header.copied().unwrap_or_default();
         self.id("ClusterID", header.cluster_id);
@@ -73,19 +73,19 @@ impl Fields {
         self.value("RaftTerm", header.raft_term);
     }
 
-    /// A pair; each of its names begins with `prefix`.
+    /// Adds a key-value pair, with `prefix` before each field name.
     pub fn kv(&mut self, prefix: &str, kv: &RawKv) {
         let kv = kv.to_kv();
-        self.text(&format!("{prefix}Key"), &kv.key);
+        self.quoted(&format!("{prefix}Key"), &kv.key);
         self.value(&format!("{prefix}CreateRevision"), kv.create_revision);
         self.value(&format!("{prefix}ModRevision"), kv.mod_revision);
         self.value(&format!("{prefix}Version"), kv.version);
-        self.text(&format!("{prefix}Value"), &kv.value);
+        self.quoted(&format!("{prefix}Value"), &kv.value);
         self.lease(&format!("{prefix}Lease"), kv.lease);
     }
 
-    /// Ends a group of lines.
-    pub fn gap(&mut self) {
+    /// Adds an empty line, which ends a group of fields.
+    pub fn blank_line(&mut self) {
         self.out.push(b'\n');
     }
 }

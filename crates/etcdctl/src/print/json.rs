@@ -1,5 +1,6 @@
-//! JSON as Go writes a message: names and order of the `.proto` files, zeros left out, numbers as numbers, bytes as
-//! Base64, `<`, `>` and `&` escaped.
+//! The `json` output format, as Go encodes protobuf messages: field names and order from the
+//! `.proto` files, zero values omitted, numbers unquoted, bytes in Base64, and `<`, `>` and `&`
+//! escaped.
 
 use api::RawKv;
 use api::authpb::Permission;
@@ -10,9 +11,9 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use gotext::{Escape, push_json_string};
 
-/// What can stand behind a name or in a list.
+/// A JSON value.
 pub trait Json {
-    /// Whether a field that may be left out is left out.
+    /// Whether this is a zero value, which an optional field omits.
     fn is_zero(&self) -> bool {
         false
     }
@@ -21,9 +22,9 @@ pub trait Json {
     fn write(&self, out: &mut String);
 }
 
-/// Fields of an object, in their order.
-pub trait Members {
-    /// Adds them to an object that is being written.
+/// A type that is encoded as a JSON object.
+pub trait JsonFields {
+    /// Adds the fields to `object`, in output order.
     fn members(&self, object: &mut Object<'_>);
 }
 
@@ -35,7 +36,7 @@ pub struct Object<'a> {
 }
 
 impl Object<'_> {
-    /// Writes a whole object; `fields` adds what is in it.
+    /// Writes a complete object whose content `fields` adds.
     pub fn write(out: &mut String, fields: impl FnOnce(&mut Object<'_>)) {
         out.push('{');
         let mut object = Object { out, empty: true };
@@ -50,7 +51,7 @@ impl Object<'_> {
         }
     }
 
-    /// Adds a field, whatever its value.
+    /// Adds a field even if it is zero.
     pub fn always(&mut self, name: &str, value: &impl Json) {
         if !self.empty {
             self.out.push(',');
@@ -63,7 +64,7 @@ impl Object<'_> {
     }
 }
 
-impl<T: Members> Json for T {
+impl<T: JsonFields> Json for T {
     fn write(&self, out: &mut String) {
         Object::write(out, |object| self.members(object));
     }
@@ -119,7 +120,7 @@ impl Json for Bytes {
     }
 }
 
-/// A message inside another is there or not, whatever is in it.
+/// A nested message is omitted only if it is absent, not if it is empty.
 impl<T: Json> Json for Option<T> {
     fn is_zero(&self) -> bool {
         self.is_none()
@@ -140,8 +141,8 @@ impl<T: Json> Json for Vec<T> {
 
     fn write(&self, out: &mut String) {
         out.push('[');
-        for (at, value) in self.iter().enumerate() {
-            if at > 0 {
+        for (index, value) in self.iter().enumerate() {
+            if index > 0 {
                 out.push(',');
             }
             value.write(out);
@@ -150,10 +151,10 @@ impl<T: Json> Json for Vec<T> {
     }
 }
 
-/// A list that Go does not make until something is in it: `null` while empty.
-pub struct Lazy<'a, T>(pub &'a Vec<T>);
+/// A list that is encoded as `null` when empty, like a nil slice in Go.
+pub struct NullIfEmpty<'a, T>(pub &'a Vec<T>);
 
-impl<T: Json> Json for Lazy<'_, T> {
+impl<T: Json> Json for NullIfEmpty<'_, T> {
     fn write(&self, out: &mut String) {
         if self.0.is_empty() {
             out.push_str("null");
@@ -163,8 +164,8 @@ impl<T: Json> Json for Lazy<'_, T> {
     }
 }
 
-/// A pair is parsed only here, on its way to the text.
-impl Members for RawKv {
+/// The key-value pair is decoded only here, for printing.
+impl JsonFields for RawKv {
     fn members(&self, object: &mut Object<'_>) {
         let kv = self.to_kv();
         object.field("key", &kv.key);
@@ -176,10 +177,10 @@ impl Members for RawKv {
     }
 }
 
-/// Messages whose JSON is no more than their fields.
+/// Implements [`JsonFields`] for messages whose JSON consists of just their fields.
 macro_rules! messages {
     ($($message:ty { $($name:literal $field:ident),* })*) => {$(
-        impl Members for $message {
+        impl JsonFields for $message {
             fn members(&self, object: &mut Object<'_>) {
                 $(object.field($name, &self.$field);)*
             }
@@ -225,16 +226,16 @@ messages! {
     Permission { "permType" perm_type, "key" key, "range_end" range_end }
 }
 
-/// The choice of a `oneof` stands under the name Go gave its field.
-impl Members for pb::ResponseOp {
+/// A `oneof` is nested under the name of its Go struct field.
+impl JsonFields for pb::ResponseOp {
     fn members(&self, object: &mut Object<'_>) {
-        object.always("Response", &Choice(self.response.as_ref()));
+        object.always("Response", &ResponseOneof(self.response.as_ref()));
     }
 }
 
-struct Choice<'a>(Option<&'a pb::response_op::Response>);
+struct ResponseOneof<'a>(Option<&'a pb::response_op::Response>);
 
-impl Members for Choice<'_> {
+impl JsonFields for ResponseOneof<'_> {
     fn members(&self, object: &mut Object<'_>) {
         use pb::response_op::Response;
         match self.0 {

@@ -1,4 +1,4 @@
-//! Answers about keys: get, put, del, txn, watch.
+//! Output of `get`, `put`, `del`, `txn` and `watch`.
 
 use api::etcdserverpb::response_op::Response;
 use api::etcdserverpb::{
@@ -7,10 +7,10 @@ use api::etcdserverpb::{
 use api::mvccpb::event::EventType;
 use prost::Message as _;
 
-use super::json::Lazy;
-use super::{Answer, Fields, Lines, Object, as_message};
+use super::json::NullIfEmpty;
+use super::{Printable, Fields, Lines, Object, as_message};
 
-impl Answer for RangeResponse {
+impl Printable for RangeResponse {
     fn simple(&self, lines: &mut Lines) {
         for kv in &self.kvs {
             lines.pair(kv);
@@ -30,11 +30,11 @@ impl Answer for RangeResponse {
     as_message!();
 }
 
-/// The answer to `get --print-value-only`.
+/// The output of `get --print-value-only`.
 #[derive(Clone, Copy, Debug)]
 pub struct ValuesOnly<'a>(pub &'a RangeResponse);
 
-impl Answer for ValuesOnly<'_> {
+impl Printable for ValuesOnly<'_> {
     fn simple(&self, lines: &mut Lines) {
         for kv in &self.0.kvs {
             lines.data(kv.value_slice());
@@ -42,7 +42,7 @@ impl Answer for ValuesOnly<'_> {
     }
 }
 
-impl Answer for PutResponse {
+impl Printable for PutResponse {
     fn simple(&self, lines: &mut Lines) {
         lines.line("OK");
         if let Some(previous) = &self.prev_kv {
@@ -61,7 +61,7 @@ impl Answer for PutResponse {
     as_message!();
 }
 
-impl Answer for DeleteRangeResponse {
+impl Printable for DeleteRangeResponse {
     fn simple(&self, lines: &mut Lines) {
         lines.line(self.deleted);
         for previous in &self.prev_kvs {
@@ -81,10 +81,10 @@ impl Answer for DeleteRangeResponse {
     as_message!();
 }
 
-impl Answer for TxnResponse {
+impl Printable for TxnResponse {
     fn simple(&self, lines: &mut Lines) {
         lines.line(if self.succeeded { "SUCCESS" } else { "FAILURE" });
-        for response in self.responses.iter().filter_map(answer) {
+        for response in self.responses.iter().filter_map(op_response) {
             lines.line("");
             response.simple(lines);
         }
@@ -95,24 +95,24 @@ impl Answer for TxnResponse {
         fields.value("Succeeded", self.succeeded);
         self.responses
             .iter()
-            .filter_map(answer)
+            .filter_map(op_response)
             .all(|response| response.fields(fields))
     }
 
     as_message!();
 }
 
-/// The answer to one operation of a txn.
-fn answer(operation: &api::etcdserverpb::ResponseOp) -> Option<&dyn Answer> {
+/// Returns the response to one operation of a txn.
+fn op_response(operation: &api::etcdserverpb::ResponseOp) -> Option<&dyn Printable> {
     operation.response.as_ref().map(|response| match response {
-        Response::ResponseRange(range) => range as &dyn Answer,
+        Response::ResponseRange(range) => range as &dyn Printable,
         Response::ResponsePut(put) => put,
         Response::ResponseDeleteRange(delete) => delete,
         Response::ResponseTxn(txn) => txn,
     })
 }
 
-impl Answer for WatchResponse {
+impl Printable for WatchResponse {
     fn simple(&self, lines: &mut Lines) {
         for event in &self.events {
             lines.line(event.r#type().as_str_name());
@@ -136,11 +136,11 @@ impl Answer for WatchResponse {
         true
     }
 
-    /// Not the message's own form, but that of Go's client.
+    /// Uses the layout of the Go client's `WatchResponse`, not that of the protobuf message.
     fn json(&self, _hex: bool, out: &mut String) -> bool {
         Object::write(out, |object| {
             object.always("Header", &self.header);
-            object.always("Events", &Lazy(&self.events));
+            object.always("Events", &NullIfEmpty(&self.events));
             object.always("CompactRevision", &self.compact_revision);
             object.always("Canceled", &self.canceled);
             object.always("Created", &self.created);
@@ -149,7 +149,7 @@ impl Answer for WatchResponse {
         true
     }
 
-    /// Neither the number of the watcher nor the reason of its end is in it.
+    /// Omits the watch ID and the cancel reason.
     fn protobuf(&self) -> Option<Vec<u8>> {
         let printed = Self {
             watch_id: 0,

@@ -1,7 +1,7 @@
-//! Answers about leases.
+//! Output of the `lease` commands.
 //!
-//! In Go's client these are types of their own that hold the header's fields beside their own, which JSON shows, and
-//! whose encoded form is no more than the header.
+//! Go's client has its own types for these responses, which embed the header. Their JSON therefore
+//! has the header's fields at the top level, and their protobuf encoding is only the header.
 
 use std::fmt;
 
@@ -11,10 +11,10 @@ use api::etcdserverpb::{
 };
 use prost::Message as _;
 
-use super::json::Lazy;
-use super::{Answer, Fields, Lines, Members, Object};
+use super::json::NullIfEmpty;
+use super::{Printable, Fields, Lines, JsonFields, Object};
 
-/// The id of a lease as people see and type it: 16 places of hexadecimal digits, in which a minus sign takes one.
+/// A lease ID as users see and type it: 16 characters of hexadecimal, including any minus sign.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseId(pub i64);
 
@@ -37,7 +37,7 @@ fn encoded(header: Option<&ResponseHeader>) -> Vec<u8> {
     header.copied().unwrap_or_default().encode_to_vec()
 }
 
-impl Answer for LeaseGrantResponse {
+impl Printable for LeaseGrantResponse {
     fn simple(&self, lines: &mut Lines) {
         let (id, ttl) = (LeaseId(self.id), self.ttl);
         lines.line(format_args!("lease {id} granted with TTL({ttl}s)"));
@@ -65,7 +65,7 @@ impl Answer for LeaseGrantResponse {
     }
 }
 
-impl Answer for LeaseKeepAliveResponse {
+impl Printable for LeaseKeepAliveResponse {
     fn simple(&self, lines: &mut Lines) {
         let (id, ttl) = (LeaseId(self.id), self.ttl);
         lines.line(format_args!("lease {id} keepalived with TTL({ttl})"));
@@ -92,16 +92,16 @@ impl Answer for LeaseKeepAliveResponse {
     }
 }
 
-/// The answer to `lease timetolive`.
+/// The output of `lease timetolive`.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaseTimeToLive<'a> {
-    /// What the member said.
+    /// The server's response.
     pub response: &'a LeaseTimeToLiveResponse,
-    /// Whether keys were asked for.
+    /// Whether the attached keys were requested.
     pub keys: bool,
 }
 
-impl Answer for LeaseTimeToLive<'_> {
+impl Printable for LeaseTimeToLive<'_> {
     fn simple(&self, lines: &mut Lines) {
         let response = self.response;
         let (id, ttl, granted) = (LeaseId(response.id), response.ttl, response.granted_ttl);
@@ -125,7 +125,7 @@ impl Answer for LeaseTimeToLive<'_> {
         fields.value("TTL", self.response.ttl);
         fields.value("GrantedTTL", self.response.granted_ttl);
         for key in &self.response.keys {
-            fields.text("Key", key);
+            fields.quoted("Key", key);
         }
         true
     }
@@ -136,7 +136,7 @@ impl Answer for LeaseTimeToLive<'_> {
             object.always("id", &self.response.id);
             object.always("ttl", &self.response.ttl);
             object.always("granted-ttl", &self.response.granted_ttl);
-            object.always("keys", &Lazy(&self.response.keys));
+            object.always("keys", &NullIfEmpty(&self.response.keys));
         });
         true
     }
@@ -146,7 +146,7 @@ impl Answer for LeaseTimeToLive<'_> {
     }
 }
 
-impl Answer for LeaseLeasesResponse {
+impl Printable for LeaseLeasesResponse {
     fn simple(&self, lines: &mut Lines) {
         lines.line(format_args!("found {} leases", self.leases.len()));
         for lease in &self.leases {
@@ -175,7 +175,7 @@ impl Answer for LeaseLeasesResponse {
     }
 }
 
-impl Members for api::etcdserverpb::LeaseStatus {
+impl JsonFields for api::etcdserverpb::LeaseStatus {
     fn members(&self, object: &mut Object<'_>) {
         object.always("id", &self.id);
     }

@@ -1,11 +1,11 @@
-//! The format `simple`: text for people.
+//! The `simple` output format: human-readable text.
 
 use std::fmt::Display;
 use std::io::Write as _;
 
 use api::RawKv;
 
-/// Lines that are being written.
+/// Output buffer for the `simple` format.
 #[derive(Debug)]
 pub struct Lines {
     pub(super) out: Vec<u8>,
@@ -13,7 +13,7 @@ pub struct Lines {
 }
 
 impl Lines {
-    /// `hex` concerns keys and values.
+    /// Creates an empty buffer. `hex` applies to keys and values.
     pub const fn new(hex: bool) -> Self {
         Self {
             out: Vec::new(),
@@ -27,7 +27,7 @@ impl Lines {
         let _ = writeln!(self.out, "{text}");
     }
 
-    /// Adds bytes as they are.
+    /// Adds raw bytes.
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.out.extend_from_slice(bytes);
     }

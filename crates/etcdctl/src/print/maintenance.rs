@@ -1,4 +1,4 @@
-//! Answers about alarms, leadership and downgrades, and those that say no more than that something was done.
+//! Output for alarms, leadership transfers, downgrades and plain acknowledgements.
 
 use api::etcdserverpb::{
     AlarmMember, AlarmResponse, AlarmType, DowngradeResponse, MoveLeaderResponse, ResponseHeader,
@@ -6,12 +6,12 @@ use api::etcdserverpb::{
 use gotext::Hex;
 use prost::Message as _;
 
-use super::{Answer, Fields, Json, Lines, Object, as_message};
+use super::{Printable, Fields, Json, Lines, Object, as_message};
 
-impl Answer for AlarmResponse {
+impl Printable for AlarmResponse {
     fn simple(&self, lines: &mut Lines) {
         for alarm in &self.alarms {
-            lines.line(text(alarm));
+            lines.line(proto_text(alarm));
         }
     }
 
@@ -20,7 +20,7 @@ impl Answer for AlarmResponse {
         for alarm in &self.alarms {
             fields.id("MemberID", alarm.member_id);
             fields.value("AlarmType", name(alarm));
-            fields.gap();
+            fields.blank_line();
         }
         true
     }
@@ -36,26 +36,26 @@ fn name(alarm: &AlarmMember) -> String {
     )
 }
 
-/// An alarm in protobuf's text form, which leaves zeros out.
-fn text(alarm: &AlarmMember) -> String {
+/// Formats an alarm in the protobuf text format, which omits zero values.
+fn proto_text(alarm: &AlarmMember) -> String {
     let member = (alarm.member_id != 0).then(|| format!("memberID:{}", alarm.member_id));
     let kind = (alarm.alarm != 0).then(|| format!("alarm:{}", name(alarm)));
     let parts: Vec<_> = member.into_iter().chain(kind).collect();
     parts.join(" ")
 }
 
-/// The answer to `move-leader`.
+/// The output of `move-leader`.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaderMoved {
     /// The old leader.
     pub from: u64,
     /// The new leader.
     pub to: u64,
-    /// What the old leader said.
+    /// The old leader's response.
     pub response: MoveLeaderResponse,
 }
 
-impl Answer for LeaderMoved {
+impl Printable for LeaderMoved {
     fn simple(&self, lines: &mut Lines) {
         lines.line(format_args!(
             "Leadership transferred from {} to {}",
@@ -74,16 +74,16 @@ impl Answer for LeaderMoved {
     }
 }
 
-/// The answer to a sub-command of `downgrade`.
+/// The output of a `downgrade` subcommand.
 #[derive(Clone, Copy, Debug)]
 pub struct Downgraded<'a> {
-    /// Name of the sub-command.
+    /// Name of the subcommand.
     pub action: &'a str,
-    /// What the member said.
+    /// The server's response.
     pub response: &'a DowngradeResponse,
 }
 
-impl Answer for Downgraded<'_> {
+impl Printable for Downgraded<'_> {
     fn simple(&self, lines: &mut Lines) {
         lines.line(format_args!(
             "Downgrade {} success, cluster version {}",
@@ -101,24 +101,24 @@ impl Answer for Downgraded<'_> {
     }
 }
 
-/// The answer to a change that has no result but a header.
+/// The output of a request whose response has only a header.
 #[derive(Clone, Debug)]
-pub struct Done {
-    text: Vec<u8>,
+pub struct Acknowledged {
+    message: Vec<u8>,
     header: Option<ResponseHeader>,
 }
 
-impl Done {
-    /// `text` is the line for people, `header` what the member said.
-    pub fn new(text: impl Into<Vec<u8>>, header: Option<ResponseHeader>) -> Self {
-        let text = text.into();
-        Self { text, header }
+impl Acknowledged {
+    /// Creates the output from the line for the `simple` format and the response header.
+    pub fn new(message: impl Into<Vec<u8>>, header: Option<ResponseHeader>) -> Self {
+        let message = message.into();
+        Self { message, header }
     }
 }
 
-impl Answer for Done {
+impl Printable for Acknowledged {
     fn simple(&self, lines: &mut Lines) {
-        lines.bytes(&self.text);
+        lines.bytes(&self.message);
         lines.bytes(b"\n");
     }
 
@@ -132,7 +132,7 @@ impl Answer for Done {
         true
     }
 
-    /// All such messages have the header as their first field.
+    /// All such responses have the header as their first field, so any of their types encodes it.
     fn protobuf(&self) -> Option<Vec<u8>> {
         let header = self.header;
         Some(MoveLeaderResponse { header }.encode_to_vec())

@@ -1,4 +1,4 @@
-//! Answers about members of the cluster.
+//! Output of the `member` commands.
 
 use api::etcdserverpb::{
     Member, MemberAddResponse, MemberListResponse, MemberPromoteResponse, MemberRemoveResponse,
@@ -8,9 +8,9 @@ use cli::Table;
 use gotext::Hex;
 use prost::Message as _;
 
-use super::{Answer, Fields, Json, Lines, Members, Object};
+use super::{Printable, Fields, Json, Lines, JsonFields, Object};
 
-impl Answer for MemberListResponse {
+impl Printable for MemberListResponse {
     fn simple(&self, lines: &mut Lines) {
         for member in &self.members {
             lines.line(row(member).join(", "));
@@ -21,15 +21,15 @@ impl Answer for MemberListResponse {
         fields.header(self.header.as_ref());
         for member in &self.members {
             fields.id("ID", member.id);
-            fields.text("Name", &member.name);
+            fields.quoted("Name", &member.name);
             for url in &member.peer_urls {
-                fields.text("PeerURL", url);
+                fields.quoted("PeerURL", url);
             }
             for url in &member.client_urls {
-                fields.text("ClientURL", url);
+                fields.quoted("ClientURL", url);
             }
             fields.value("IsLearner", member.is_learner);
-            fields.gap();
+            fields.blank_line();
         }
         true
     }
@@ -77,7 +77,7 @@ fn row(member: &Member) -> [String; 6] {
     ]
 }
 
-impl Answer for MemberAddResponse {
+impl Printable for MemberAddResponse {
     fn simple(&self, lines: &mut Lines) {
         let member = self.member.clone().unwrap_or_default();
         let role = if member.is_learner { "as learner " } else { "" };
@@ -105,23 +105,23 @@ impl Answer for MemberAddResponse {
     }
 }
 
-/// What was done to a member.
+/// The kind of a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberChange {
-    /// By `member remove`.
+    /// `member remove`.
     Removed,
-    /// By `member update`.
+    /// `member update`.
     Updated,
-    /// By `member promote`.
+    /// `member promote`.
     Promoted,
 }
 
-/// The answer to a change of a member that was there.
+/// The output of a change to an existing member.
 #[derive(Clone, Debug)]
 pub struct MemberChanged {
     change: MemberChange,
     id: u64,
-    /// All answers to such changes have the form of a list.
+    /// The responses to all of these changes have the same fields as a member list.
     list: MemberListResponse,
 }
 
@@ -136,17 +136,17 @@ impl MemberChanged {
         Self { change, id, list }
     }
 
-    /// The member is gone.
+    /// Creates the output of `member remove`.
     pub fn removed(id: u64, response: MemberRemoveResponse) -> Self {
         Self::new(MemberChange::Removed, id, response.header, response.members)
     }
 
-    /// The member has other peer URLs.
+    /// Creates the output of `member update`.
     pub fn updated(id: u64, response: MemberUpdateResponse) -> Self {
         Self::new(MemberChange::Updated, id, response.header, response.members)
     }
 
-    /// The member has a vote.
+    /// Creates the output of `member promote`.
     pub fn promoted(id: u64, response: MemberPromoteResponse) -> Self {
         Self::new(
             MemberChange::Promoted,
@@ -157,7 +157,7 @@ impl MemberChanged {
     }
 }
 
-impl Answer for MemberChanged {
+impl Printable for MemberChanged {
     fn simple(&self, lines: &mut Lines) {
         let change = match self.change {
             MemberChange::Removed => "removed from",
@@ -184,7 +184,7 @@ fn cluster(header: Option<&ResponseHeader>) -> u64 {
     header.map_or(0, |header| header.cluster_id)
 }
 
-/// JSON with ids as people know them. `added` writes what an answer has between header and members.
+/// Writes JSON with hexadecimal IDs. `added` writes the fields between the header and the members.
 fn write_hex(
     header: Option<&ResponseHeader>,
     added: impl FnOnce(&mut Object<'_>),
@@ -201,7 +201,7 @@ fn write_hex(
 
 struct HexHeader<'a>(&'a ResponseHeader);
 
-impl Members for HexHeader<'_> {
+impl JsonFields for HexHeader<'_> {
     fn members(&self, object: &mut Object<'_>) {
         object.always("cluster_id", &Hex(self.0.cluster_id).to_string());
         object.always("member_id", &Hex(self.0.member_id).to_string());
@@ -212,7 +212,7 @@ impl Members for HexHeader<'_> {
 
 struct HexMember<'a>(&'a Member);
 
-impl Members for HexMember<'_> {
+impl JsonFields for HexMember<'_> {
     fn members(&self, object: &mut Object<'_>) {
         object.always("ID", &Hex(self.0.id).to_string());
         object.field("name", &self.0.name);

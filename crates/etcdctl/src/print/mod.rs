@@ -1,7 +1,8 @@
-//! Answers as etcdctl prints them: `--write-out` and `--hex`.
+//! Output formats, selected with `--write-out` and `--hex`.
 //!
-//! Everything here is a function from an answer to bytes. An answer is a message of the API where that is enough, else
-//! a type of this module that adds what the message does not say.
+//! This module only converts responses to bytes and does no I/O. [`Printable`] is implemented
+//! directly for an API message where that suffices, and otherwise for a wrapper that adds the
+//! missing context.
 
 mod auth;
 mod endpoint;
@@ -17,33 +18,33 @@ mod tests;
 
 use std::fmt;
 
-pub use auth::{RoleAnswer, UserAnswer, permission_revoked};
+pub use auth::{RoleInfo, UserInfo, permission_revoked};
 pub use endpoint::{EndpointHash, EndpointHealth, EndpointStatus};
 pub use fields::Fields;
-pub use json::{Json, Members, Object};
+pub use json::{Json, JsonFields, Object};
 pub use kv::ValuesOnly;
 pub use lease::{LeaseId, LeaseTimeToLive};
 pub use lines::Lines;
-pub use maintenance::{Done, Downgraded, LeaderMoved};
+pub use maintenance::{Acknowledged, Downgraded, LeaderMoved};
 pub use member::{MemberChange, MemberChanged};
 
-/// What `--write-out` can say.
+/// A value of `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// For people, and for most scripts.
+    /// Plain text, for people and for most scripts.
     Simple,
-    /// One `"Name" : value` a line.
+    /// One `"Name" : value` per line.
     Fields,
-    /// One object or list in one line.
+    /// One JSON object or array on a single line.
     Json,
-    /// The encoded message and nothing else.
+    /// The raw protobuf encoding.
     Protobuf,
-    /// Columns in a frame.
+    /// A table with borders.
     Table,
 }
 
 impl Format {
-    /// All of them, by name.
+    /// All formats with their names.
     pub const ALL: [(&'static str, Self); 5] = [
         ("fields", Self::Fields),
         ("json", Self::Json),
@@ -52,8 +53,8 @@ impl Format {
         ("table", Self::Table),
     ];
 
-    /// The format of this name.
-    pub fn named(name: &str) -> Option<Self> {
+    /// Returns the format with this name.
+    pub fn from_name(name: &str) -> Option<Self> {
         let found = Self::ALL.iter().find(|(known, _)| *known == name);
         found.map(|(_, format)| *format)
     }
@@ -66,19 +67,19 @@ impl fmt::Display for Format {
     }
 }
 
-/// The format that was asked for does not exist for this answer.
+/// The error for a response that cannot be printed in the selected format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Unsupported(pub Format);
+pub struct UnsupportedFormat(pub Format);
 
-impl fmt::Display for Unsupported {
+impl fmt::Display for UnsupportedFormat {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} not supported as output format", self.0)
     }
 }
 
-impl std::error::Error for Unsupported {}
+impl std::error::Error for UnsupportedFormat {}
 
-/// How answers are printed.
+/// Output options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Style {
     /// `--write-out`
@@ -88,59 +89,59 @@ pub struct Style {
 }
 
 impl Style {
-    /// The bytes for standard output.
-    pub fn print(self, answer: &dyn Answer) -> Result<Vec<u8>, Unsupported> {
+    /// Returns the bytes to write to standard output.
+    pub fn print(self, response: &dyn Printable) -> Result<Vec<u8>, UnsupportedFormat> {
         let printed = match self.format {
             Format::Simple => {
                 let mut lines = Lines::new(self.hex);
-                answer.simple(&mut lines);
+                response.simple(&mut lines);
                 Some(lines.out)
             }
             Format::Fields => {
                 let mut fields = Fields::new(self.hex);
-                answer.fields(&mut fields).then_some(fields.out)
+                response.fields(&mut fields).then_some(fields.out)
             }
             Format::Json => {
                 let mut text = String::new();
-                answer.json(self.hex, &mut text).then(|| {
+                response.json(self.hex, &mut text).then(|| {
                     text.push('\n');
                     text.into_bytes()
                 })
             }
-            Format::Protobuf => answer.protobuf(),
-            Format::Table => answer.table().map(|table| table.render().into_bytes()),
+            Format::Protobuf => response.protobuf(),
+            Format::Table => response.table().map(|table| table.render().into_bytes()),
         };
-        printed.ok_or(Unsupported(self.format))
+        printed.ok_or(UnsupportedFormat(self.format))
     }
 }
 
-/// Something that can be printed. What is not overridden is a format that the answer does not have.
-pub trait Answer {
-    /// For people.
+/// A response that can be printed. A format whose method is not overridden is unsupported.
+pub trait Printable {
+    /// Appends the `simple` format.
     fn simple(&self, lines: &mut Lines);
 
-    /// Whether there is a form with fields; if so, it has been added.
+    /// Appends the `fields` format. Returns `false` if it is unsupported.
     fn fields(&self, _fields: &mut Fields) -> bool {
         false
     }
 
-    /// Whether there is a form in JSON; if so, it has been added, without a line break.
+    /// Appends the `json` format, without a newline. Returns `false` if it is unsupported.
     fn json(&self, _hex: bool, _out: &mut String) -> bool {
         false
     }
 
-    /// The encoded message.
+    /// Returns the `protobuf` format, if supported.
     fn protobuf(&self) -> Option<Vec<u8>> {
         None
     }
 
-    /// Head and rows.
+    /// Returns the `table` format, if supported.
     fn table(&self) -> Option<cli::Table> {
         None
     }
 }
 
-/// For answers that are a message: JSON and protobuf are the message's own.
+/// Implements the `json` and `protobuf` formats for a type that is itself a protobuf message.
 macro_rules! as_message {
     () => {
         fn json(&self, _hex: bool, out: &mut String) -> bool {

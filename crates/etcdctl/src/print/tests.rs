@@ -1,4 +1,4 @@
-//! The expected texts are what etcdctl 3.7.3 printed for these messages.
+//! Output format tests. The expected strings are what etcdctl 3.7.3 printed for these messages.
 
 use api::RawKv;
 use api::authpb::Permission;
@@ -20,8 +20,8 @@ const FIELDS_HEADER: &str = r#""ClusterID" : 324952591200643719
 "RaftTerm" : 2
 "#;
 
-fn print(answer: &dyn Answer, format: Format, hex: bool) -> String {
-    let printed = Style { format, hex }.print(answer);
+fn print(response: &dyn Printable, format: Format, hex: bool) -> String {
+    let printed = Style { format, hex }.print(response);
     String::from_utf8(printed.unwrap()).unwrap()
 }
 
@@ -367,7 +367,7 @@ fn alarms_and_changes() {
         "Leadership transferred from a to b\n"
     );
     assert_eq!(print(&moved, Format::Json, false), "{}\n");
-    let done = Done::new("User u created", Some(HEADER));
+    let done = Acknowledged::new("User u created", Some(HEADER));
     assert_eq!(print(&done, Format::Simple, false), "User u created\n");
     assert_eq!(print(&done, Format::Fields, false), FIELDS_HEADER);
 }
@@ -388,7 +388,7 @@ fn roles() {
             permission(0, "z", "\0"),
         ],
     };
-    let role = RoleAnswer {
+    let role = RoleInfo {
         name: "r1",
         response: &response,
     };
@@ -399,7 +399,7 @@ fn roles() {
     assert!(print(&role, Format::Fields, false).contains(
         "\"PermType\" :  READ\n\"Key\" : \"a\"\n\"RangeEnd\" : \"b\"\n\"PermType\" :  READWRITE\n"
     ));
-    let root = RoleAnswer {
+    let root = RoleInfo {
         name: "root",
         response: &pb::AuthRoleGetResponse::default(),
     };

@@ -1,66 +1,66 @@
-//! How fast databases are written and read here.
+//! Write and read benchmark for bbolt files.
 
-#![allow(clippy::disallowed_methods)] // Time is what is measured.
+#![allow(clippy::disallowed_methods)] // A benchmark needs the real clock.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bbolt::{BucketMut, Db, Options};
 
-use super::profiles::{Profiles, Running};
+use super::profiles::{Profiles, ActiveProfiles};
 use crate::{Error, files};
 
 const BUCKET: &[u8] = b"bench";
-/// How long is read.
-const READING: Duration = Duration::from_secs(1);
+/// Duration of the read phase.
+const READ_DURATION: Duration = Duration::from_secs(1);
 
-/// What is written and read.
+/// Benchmark parameters.
 #[derive(Clone, Debug)]
 pub struct Bench {
-    /// Keys in all.
+    /// Total number of keys.
     pub count: u64,
-    /// Keys of one transaction.
+    /// Keys per transaction.
     pub batch: u64,
-    /// Bytes of a key, at least 4.
-    pub key: usize,
-    /// Bytes of a value.
-    pub value: usize,
-    /// Write keys in any order instead of ascending.
+    /// Key size in bytes; at least 4.
+    pub key_bytes: usize,
+    /// Value size in bytes.
+    pub value_bytes: usize,
+    /// Write keys in random instead of ascending order.
     pub random_writes: bool,
-    /// Each transaction writes to a bucket of its own.
+    /// Write each transaction to its own nested bucket.
     pub nested: bool,
-    /// Read keys in any order.
+    /// Read keys with point lookups instead of a cursor scan.
     pub random_reads: bool,
 }
 
-/// So many operations in so much time.
+/// The result of one benchmark phase.
 #[derive(Clone, Copy, Debug)]
-pub struct Speed {
-    /// Operations.
+pub struct Measurement {
+    /// Number of operations.
     pub count: u64,
-    /// Time for all of them.
-    pub took: Duration,
+    /// Total duration of the operations.
+    pub elapsed: Duration,
 }
 
-impl Speed {
-    /// Nanoseconds of one operation.
+impl Measurement {
+    /// Returns the mean nanoseconds per operation.
     pub fn nanos(&self) -> u64 {
-        (self.took.as_nanos() / u128::from(self.count.max(1))) as u64
+        (self.elapsed.as_nanos() / u128::from(self.count.max(1))) as u64
     }
 
-    /// Operations in a second.
+    /// Returns the operations per second.
     pub fn rate(&self) -> u64 {
         1_000_000_000 / self.nanos().max(1)
     }
 }
 
-/// The buckets of keys, named by their first one, and the keys.
+/// Written keys, each with the first index of its batch, which names its nested bucket.
 type Keys = Vec<(u64, Vec<u8>)>;
 
-/// Numbers that look like chance and are the same each time.
-struct Numbers(u32);
+/// Deterministic linear congruential generator.
+struct Lcg(u32);
 
-impl Numbers {
+impl Lcg {
     fn next(&mut self) -> u32 {
         self.0 = self.0.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
         self.0
@@ -68,54 +68,54 @@ impl Numbers {
 }
 
 impl Bench {
-    /// Writes, then reads for a second. `told` gets a line when something begins.
+    /// Runs the write phase, then reads for one second. `log` receives progress messages.
     pub fn run(
         &self,
         path: &Path,
         options: Options,
         profiles: &Profiles,
-        told: &mut dyn FnMut(&str) -> Result<(), Error>,
-    ) -> Result<(Speed, Speed), Error> {
+        log: &mut dyn FnMut(&str) -> Result<(), Error>,
+    ) -> Result<(Measurement, Measurement), Error> {
         let db = Db::open(files::real(), path, options)?;
-        told("starting write benchmark.")?;
+        log("starting write benchmark.")?;
         let mut profile = profiles.writes.then(|| profiles.start()).transpose()?;
-        let (written, keys) = self.write(&db, told)?;
+        let (written, keys) = self.write(&db, log)?;
         if !profiles.reads {
-            profile.take().map(Running::finish).transpose()?;
+            profile.take().map(ActiveProfiles::finish).transpose()?;
         }
-        told("starting read benchmark.")?;
+        log("starting read benchmark.")?;
         if profiles.reads && profile.is_none() {
             profile = Some(profiles.start()?);
         }
         let read = self.read(&db, &keys)?;
-        profile.map(Running::finish).transpose()?;
+        profile.map(ActiveProfiles::finish).transpose()?;
         db.close()?;
         Ok((written, read))
     }
 
-    /// Returns the keys with their batches, too.
+    /// Runs the write phase. Also returns the written keys if reads are random.
     fn write(
         &self,
         db: &Db,
-        told: &mut dyn FnMut(&str) -> Result<(), Error>,
-    ) -> Result<(Speed, Keys), Error> {
-        let mut numbers = Numbers(1);
+        log: &mut dyn FnMut(&str) -> Result<(), Error>,
+    ) -> Result<(Measurement, Keys), Error> {
+        let mut rng = Lcg(1);
         let mut keys = Vec::new();
-        let value = vec![0; self.value];
-        let mut took = Duration::ZERO;
+        let value = vec![0; self.value_bytes];
+        let mut elapsed = Duration::ZERO;
         for start in (0..self.count).step_by(self.batch as usize) {
-            told(&format!("Starting write iteration {start}"))?;
-            let begun = Instant::now();
+            log(&format!("Starting write iteration {start}"))?;
+            let started = Instant::now();
             let mut tx = db.write()?;
             let mut top = tx.create_bucket_if_missing(BUCKET)?;
             let mut put = |bucket: &mut BucketMut<'_>| -> Result<(), bbolt::Error> {
                 for i in start..start + self.batch {
                     let number = if self.random_writes {
-                        numbers.next()
+                        rng.next()
                     } else {
                         i as u32
                     };
-                    let mut key = vec![0; self.key];
+                    let mut key = vec![0; self.key_bytes];
                     key[..4].copy_from_slice(&number.to_be_bytes());
                     bucket.put(&key, &value)?;
                     if self.random_reads {
@@ -130,20 +130,20 @@ impl Bench {
                 put(&mut top)?;
             }
             tx.commit()?;
-            took += begun.elapsed();
-            told(&format!("Finished write iteration {start}"))?;
+            elapsed += started.elapsed();
+            log(&format!("Finished write iteration {start}"))?;
         }
         let count = self.count;
-        Ok((Speed { count, took }, keys))
+        Ok((Measurement { count, elapsed }, keys))
     }
 
-    fn read(&self, db: &Db, keys: &[(u64, Vec<u8>)]) -> Result<Speed, Error> {
+    fn read(&self, db: &Db, keys: &[(u64, Vec<u8>)]) -> Result<Measurement, Error> {
         let tx = db.read()?;
         let missing = || Error::Database(bbolt::Error::BucketNotFound);
         let top = tx.bucket(BUCKET)?.ok_or_else(missing)?;
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut count = 0;
-        while begun.elapsed() < READING {
+        while started.elapsed() < READ_DURATION {
             if self.random_reads {
                 for (batch, key) in keys {
                     let bucket = if self.nested {
@@ -172,7 +172,7 @@ impl Bench {
                 }
             }
         }
-        let took = begun.elapsed();
-        Ok(Speed { count, took })
+        let elapsed = started.elapsed();
+        Ok(Measurement { count, elapsed })
     }
 }

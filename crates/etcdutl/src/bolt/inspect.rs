@@ -1,4 +1,4 @@
-//! Which buckets lie in each other.
+//! Bucket tree for `bbolt inspect`.
 
 use std::io::Write;
 
@@ -8,26 +8,26 @@ use gotext::{Escape, push_json_string};
 use crate::Error;
 use crate::files::Database;
 
-/// Buckets can lie as deep in each other as this.
-const DEEPEST: usize = 100;
+/// Maximum nesting depth of buckets.
+const MAX_DEPTH: usize = 100;
 
-/// A bucket.
+/// A bucket and its nested buckets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Branch {
+pub struct BucketTree {
     name: String,
-    /// Keys beside the buckets in it.
+    /// Number of keys, excluding nested buckets.
     keys: u64,
-    buckets: Vec<Branch>,
+    buckets: Vec<BucketTree>,
 }
 
-impl Branch {
-    /// All buckets of a database.
+impl BucketTree {
+    /// Reads the tree of all buckets in a database.
     pub fn root(database: &Database) -> Result<Self, Error> {
         let mut root = Self::named(b"root");
         for name in database.tx.buckets() {
             let name = name?;
             if let Some(bucket) = database.tx.bucket(name)? {
-                root.buckets.push(Self::of(name, &bucket, DEEPEST)?);
+                root.buckets.push(Self::read(name, &bucket, MAX_DEPTH)?);
             }
         }
         Ok(root)
@@ -41,35 +41,35 @@ impl Branch {
         }
     }
 
-    fn of(name: &[u8], bucket: &Bucket<'_>, levels: usize) -> Result<Self, Error> {
+    fn read(name: &[u8], bucket: &Bucket<'_>, levels: usize) -> Result<Self, Error> {
         let levels = levels
             .checked_sub(1)
             .ok_or_else(|| Error::Other("buckets too deep".to_owned()))?;
-        let mut branch = Self::named(name);
+        let mut tree = Self::named(name);
         let mut cursor = bucket.cursor();
         let mut item = cursor.first()?;
         while let Some((key, value)) = item {
             if value.is_some() {
-                branch.keys += 1;
+                tree.keys += 1;
             } else if let Some(inner) = bucket.bucket(key)? {
-                branch.buckets.push(Self::of(key, &inner, levels)?);
+                tree.buckets.push(Self::read(key, &inner, levels)?);
             }
             item = cursor.next()?;
         }
-        Ok(branch)
+        Ok(tree)
     }
 
-    /// Prints it as JSON for people.
+    /// Prints the tree as indented JSON.
     pub fn print(&self, out: &mut dyn Write) -> Result<(), Error> {
-        self.print_within(0, out)?;
+        self.print_indented(0, out)?;
         writeln!(out)?;
         Ok(())
     }
 
-    fn print_within(&self, indent: usize, out: &mut dyn Write) -> Result<(), Error> {
+    fn print_indented(&self, indent: usize, out: &mut dyn Write) -> Result<(), Error> {
         let mut name = String::new();
         push_json_string(&mut name, &self.name, Escape::Html);
-        // What was no text in the name is told as Go tells it.
+        // Go prints invalid UTF-8 as an escaped replacement character.
         let name = name.replace('\u{fffd}', "\\ufffd");
         let (outer, inner) = (" ".repeat(indent), " ".repeat(indent + 4));
         write!(
@@ -82,7 +82,7 @@ impl Branch {
             for (i, bucket) in self.buckets.iter().enumerate() {
                 let comma = if i == 0 { "" } else { "," };
                 write!(out, "{comma}\n{inner}    ")?;
-                bucket.print_within(indent + 8, out)?;
+                bucket.print_indented(indent + 8, out)?;
             }
             write!(out, "\n{inner}]")?;
         }

@@ -1,4 +1,4 @@
-//! Pages of a file for people, whatever state the rest of it is in.
+//! Human-readable output of single pages. It also works on corrupt files.
 
 use std::io::Write;
 use std::path::Path;
@@ -10,30 +10,30 @@ use disk::{File, OpenOptions};
 use super::{format, hex, is_printable};
 use crate::{Error, files};
 
-/// A file whose pages are looked at one by one.
+/// A database file, read page by page.
 #[derive(Debug)]
 pub struct Pages {
     file: Arc<dyn File>,
-    size: u32,
+    page_size: u32,
 }
 
 impl Pages {
-    /// Opens a file; one of its meta pages must say how long pages are.
+    /// Opens a file. At least one meta page must hold a valid page size.
     pub fn open(path: &Path) -> Result<Self, Error> {
         let file = files::real()
             .open(path, OpenOptions::read())
             .map_err(Error::file("open", path))?;
         Ok(Self {
-            size: bbolt::page_size(file.as_ref())?,
+            page_size: bbolt::page_size(file.as_ref())?,
             file,
         })
     }
 
-    /// The first page that the newest state of the file does not know.
-    pub fn end(&self) -> Result<u64, Error> {
+    /// Returns the high-water mark of the newest valid meta page: the first unallocated page ID.
+    pub fn high_water(&self) -> Result<u64, Error> {
         let mut newest = None;
         for id in 0..2 {
-            let page = RawPage::read(self.file.as_ref(), id, self.size)?;
+            let page = RawPage::read(self.file.as_ref(), id, self.page_size)?;
             if page.check_meta().is_ok() {
                 newest = newest.max(page.meta().map(|meta| (meta.txid, meta.high_water)));
             }
@@ -41,9 +41,9 @@ impl Pages {
         Ok(newest.map_or(0, |(_, end)| end))
     }
 
-    /// A page that names itself.
+    /// Reads a page and verifies the ID in its header.
     pub fn read(&self, id: u64) -> Result<RawPage, Error> {
-        let page = RawPage::read(self.file.as_ref(), id, self.size)?;
+        let page = RawPage::read(self.file.as_ref(), id, self.page_size)?;
         if page.id() == id {
             return Ok(page);
         }
@@ -53,13 +53,14 @@ impl Pages {
         )))
     }
 
-    /// Prints a page with all its elements, values in this format. Returns how many pages belong to it.
-    pub fn show(&self, id: u64, values: &str, out: &mut dyn Write) -> Result<u64, Error> {
+    /// Prints a page and its elements, with values in `value_format`. Returns the number of pages
+    /// it spans, including overflow.
+    pub fn show(&self, id: u64, value_format: &str, out: &mut dyn Write) -> Result<u64, Error> {
         let page = self.read(id)?;
         let pages = u64::from(page.overflow()) + 1;
         writeln!(out, "Page ID:    {id}")?;
-        writeln!(out, "Page Type:  {}", name(&page))?;
-        writeln!(out, "Total Size: {} bytes", pages * u64::from(self.size))?;
+        writeln!(out, "Page Type:  {}", type_name(&page))?;
+        writeln!(out, "Total Size: {} bytes", pages * u64::from(self.page_size))?;
         writeln!(out, "Overflow pages: {}", page.overflow())?;
         match page.kind() {
             Some(PageKind::Meta) => show_meta(&page, out)?,
@@ -74,20 +75,20 @@ impl Pages {
                     writeln!(out, "{free}")?;
                 }
             }
-            Some(PageKind::Leaf | PageKind::Branch) => show_items(&page, values, out)?,
+            Some(PageKind::Leaf | PageKind::Branch) => show_items(&page, value_format, out)?,
             Some(PageKind::Free) | None => {}
         }
         writeln!(out)?;
         Ok(pages)
     }
 
-    /// Key and value of an element of a leaf page.
+    /// Returns the key and value of an element of a leaf page.
     pub fn leaf_item(&self, id: u64, index: u64) -> Result<(Vec<u8>, Vec<u8>), Error> {
         let page = self.read(id)?;
-        let wrong = |text| Err(Error::Other(format!("leafPageElement: {text}")));
+        let fail = |text| Err(Error::Other(format!("leafPageElement: {text}")));
         if index >= page.count() {
             let count = page.count();
-            return wrong(format!(
+            return fail(format!(
                 "expected item index less than {count}, but got {index}"
             ));
         }
@@ -98,16 +99,16 @@ impl Pages {
                 }
                 RawItem::Child { key, .. } => Ok((key.to_vec(), Vec::new())),
             },
-            _ => wrong(format!(
+            _ => fail(format!(
                 "expected page type of 'leaf', but got '{}'",
-                name(&page)
+                type_name(&page)
             )),
         }
     }
 }
 
-/// What a page says it is.
-pub(super) fn name(page: &RawPage) -> String {
+/// Returns the name of the page type in the page's header.
+pub(super) fn type_name(page: &RawPage) -> String {
     match page.kind() {
         Some(PageKind::Meta) => "meta".to_owned(),
         Some(PageKind::Branch) => "branch".to_owned(),
@@ -132,11 +133,11 @@ fn show_meta(page: &RawPage, out: &mut dyn Write) -> Result<(), Error> {
     Ok(())
 }
 
-fn show_items(page: &RawPage, values: &str, out: &mut dyn Write) -> Result<(), Error> {
+fn show_items(page: &RawPage, value_format: &str, out: &mut dyn Write) -> Result<(), Error> {
     writeln!(out, "Item Count: {}\n", page.count())?;
     for index in 0..page.count() as usize {
         let (key, shown) = match page.item(index)? {
-            RawItem::Value { key, value } => (key, format(value, values)?),
+            RawItem::Value { key, value } => (key, format(value, value_format)?),
             RawItem::Bucket {
                 key,
                 root,

@@ -1,6 +1,6 @@
-//! What a benchmark's time and memory go to, as files for `go tool pprof`.
+//! CPU, memory and blocking profiles of the benchmark, for `go tool pprof`.
 
-#![allow(clippy::disallowed_methods)] // Time is what is measured, and nobody misses a profile after a crash.
+#![allow(clippy::disallowed_methods)] // Profiling needs the real clock, and profiles need not be durable.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -13,61 +13,62 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::Error;
 
-/// Which profiles are wanted, and of what.
+/// Which profiles to write, and for which phases.
 #[derive(Clone, Debug, Default)]
 pub struct Profiles {
-    /// They have the time of writing.
+    /// Profile the write phase.
     pub writes: bool,
-    /// They have the time of reading.
+    /// Profile the read phase.
     pub reads: bool,
-    /// File for what the threads computed.
+    /// Output file for the CPU profile.
     pub cpu: Option<PathBuf>,
-    /// File for what is in memory at the end.
+    /// Output file for the heap profile, taken at the end.
     pub memory: Option<PathBuf>,
-    /// File for how long was waited, for the disk above all.
-    pub waiting: Option<PathBuf>,
+    /// Output file for the blocking profile, which is mostly time spent waiting for the disk.
+    pub block: Option<PathBuf>,
 }
 
-/// Profiles in the making. Their files are there, so that nobody waits for one that cannot be written.
-pub(super) struct Running {
+/// Profiles that are being recorded. Their files are created first, so that an unwritable path
+/// fails early.
+pub(super) struct ActiveProfiles {
     cpu: Option<(File, Recording)>,
     memory: Option<File>,
-    waiting: Option<(File, Instant, Duration)>,
+    block: Option<(File, Instant, Duration)>,
 }
 
 impl Profiles {
-    pub(super) fn start(&self) -> Result<Running, Error> {
+    pub(super) fn start(&self) -> Result<ActiveProfiles, Error> {
         let file = |path: &Option<PathBuf>, kind| {
             let path = path.as_deref();
             path.map(|path| create(path, kind)).transpose()
         };
         let (cpu, memory) = (file(&self.cpu, "cpu")?, file(&self.memory, "memory")?);
-        let waiting = file(&self.waiting, "block")?;
+        let block = file(&self.block, "block")?;
         let recording = |file| match Recording::start() {
             Ok(recording) => Ok((file, recording)),
             Err(error) => Err(Error::Other(format!(
                 "bench: could not start cpu profile: {error}"
             ))),
         };
-        Ok(Running {
+        Ok(ActiveProfiles {
             cpu: cpu.map(recording).transpose()?,
             memory,
-            waiting: waiting.map(|file| (file, Instant::now(), computed())),
+            block: block.map(|file| (file, Instant::now(), thread_cpu_time())),
         })
     }
 }
 
-impl Running {
-    /// Writes the profiles of the time since the start.
+impl ActiveProfiles {
+    /// Stops recording and writes the profiles.
     pub(super) fn finish(self) -> Result<(), Error> {
         let failed = |error| Error::Other(format!("bench: could not write profile: {error}"));
         let write = |mut file: File, profile: &[u8]| {
             let written = file.write_all(profile);
             written.map_err(|error| failed(os_error(&error)))
         };
-        if let Some((file, started, before)) = self.waiting {
-            let computed = computed().saturating_sub(before);
-            let waited = started.elapsed().saturating_sub(computed);
+        if let Some((file, started, before)) = self.block {
+            let cpu_time = thread_cpu_time().saturating_sub(before);
+            let waited = started.elapsed().saturating_sub(cpu_time);
             let mut table = Table::new("delay", "nanoseconds");
             table.add(&["process", "waiting"], waited.as_nanos() as u64);
             write(file, &table.finish())?;
@@ -91,8 +92,8 @@ fn create(path: &Path, kind: &str) -> Result<File, Error> {
     })
 }
 
-/// CPU time of this thread, which does all of the work.
-fn computed() -> Duration {
+/// Returns the CPU time of this thread, which runs the whole benchmark.
+fn thread_cpu_time() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }

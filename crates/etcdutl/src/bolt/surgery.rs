@@ -1,4 +1,4 @@
-//! Changes to pages of copies of damaged files.
+//! Page-level edits on a copy of a corrupt file.
 
 use std::cell::Cell;
 use std::cmp::Ordering;
@@ -8,11 +8,11 @@ use std::path::Path;
 use bbolt::{MetaFields, PageKind, RawPage};
 use disk::{File, OpenOptions};
 
-use super::page::name;
-use super::{build, copy};
+use super::page::type_name;
+use super::{create_atomically, copy};
 use crate::{Error, files};
 
-/// Copies a database and lets `operate` change the copy, which has pages of the given size.
+/// Copies a database and calls `operate` with the copy and its page size.
 fn on_copy(
     from: &Path,
     to: &Path,
@@ -20,7 +20,7 @@ fn on_copy(
 ) -> Result<(), Error> {
     files::must_exist(from)?;
     let fs = disk::for_file(to);
-    build(fs.as_ref(), to, &|temporary| {
+    create_atomically(fs.as_ref(), to, &|temporary| {
         let source = fs
             .open(from, OpenOptions::read())
             .map_err(Error::file("open", from))?;
@@ -32,21 +32,21 @@ fn on_copy(
     })
 }
 
-/// Undoes the last transaction.
+/// Reverts the last transaction.
 pub fn revert_meta_page(from: &Path, to: &Path) -> Result<(), Error> {
     on_copy(from, to, &|file, _| {
         Ok(bbolt::revert_last_transaction(file)?)
     })
 }
 
-/// Forgets the list of free pages.
+/// Removes the freelist from both meta pages.
 pub fn abandon_freelist(from: &Path, to: &Path) -> Result<(), Error> {
     on_copy(from, to, &|file, _| Ok(bbolt::abandon_freelist(file)?))
 }
 
-/// Writes a list of free pages into a file that has none.
+/// Writes a freelist for a file that has none.
 pub fn rebuild_freelist(from: &Path, to: &Path) -> Result<(), Error> {
-    const MARK: &[u8] = b"\0freelist";
+    const TEMPORARY_BUCKET: &[u8] = b"\0freelist";
     files::must_exist(from)?;
     if files::Database::open(files::real(), from, None)?
         .tx
@@ -58,7 +58,7 @@ pub fn rebuild_freelist(from: &Path, to: &Path) -> Result<(), Error> {
         ));
     }
     let fs = disk::for_file(to);
-    build(fs.as_ref(), to, &|temporary| {
+    create_atomically(fs.as_ref(), to, &|temporary| {
         let source = fs
             .open(from, OpenOptions::read())
             .map_err(Error::file("open", from))?;
@@ -72,18 +72,18 @@ pub fn rebuild_freelist(from: &Path, to: &Path) -> Result<(), Error> {
             ..bbolt::Options::default()
         };
         let db = bbolt::Db::open(fs.clone(), temporary, options)?;
-        // Only a transaction that changes something writes the list.
+        // Only a transaction that changes something writes the freelist.
         let mut tx = db.write()?;
-        tx.create_bucket(MARK)?;
-        tx.delete_bucket(MARK)?;
+        tx.create_bucket(TEMPORARY_BUCKET)?;
+        tx.delete_bucket(TEMPORARY_BUCKET)?;
         tx.commit()?;
         db.close()?;
         Ok(())
     })
 }
 
-/// Puts a copy of one page in the place of another one. Says whether the file has a list of free pages, which may be
-/// wrong now.
+/// Overwrites page `target` with a copy of page `source`. Returns whether the file has a freelist,
+/// which may now be wrong.
 pub fn copy_page(from: &Path, to: &Path, source: u64, target: u64) -> Result<bool, Error> {
     let has_freelist = Cell::new(false);
     on_copy(from, to, &|file, size| {
@@ -100,7 +100,8 @@ pub fn copy_page(from: &Path, to: &Path, source: u64, target: u64) -> Result<boo
     Ok(has_freelist.get())
 }
 
-/// The elements from `start` up to, but not including, `end` (−1: the end of the page) of a page with `count` of them.
+/// Validates the element range `start..end` for a page with `count` elements. An `end` of -1 means
+/// the end of the page.
 fn elements(start: i64, end: i64, count: u64) -> Result<Range<usize>, String> {
     let last = if end == -1 { count as i64 } else { end };
     if !(0..count as i64).contains(&start) {
@@ -124,27 +125,27 @@ fn elements(start: i64, end: i64, count: u64) -> Result<Range<usize>, String> {
     }
 }
 
-/// Takes the elements from `start` up to, but not including, `end` (−1: the end of the page) out of a page. Says whether
-/// pages were left behind that nobody uses now.
+/// Removes the elements `start..end` from a page; an `end` of -1 means the end of the page. Returns
+/// whether pages became unreachable.
 pub fn clear(from: &Path, to: &Path, id: u64, start: i64, end: i64) -> Result<bool, Error> {
-    let lost = Cell::new(false);
+    let leaked_pages = Cell::new(false);
     on_copy(from, to, &|file, size| {
         let mut page = RawPage::read(file, id, size)?;
         let kind = page.kind();
         if !matches!(kind, Some(PageKind::Branch | PageKind::Leaf)) {
-            let name = gotext::quote(&name(&page));
+            let name = gotext::quote(&type_name(&page));
             return Err(Error::Other(format!("can't clear elements in {name} page")));
         }
         let elements = elements(start, end, page.count()).map_err(Error::Other)?;
         let overflow = page.overflow();
         page.remove_items(elements.start, elements.end)?;
-        lost.set(kind == Some(PageKind::Branch) || page.overflow() < overflow);
+        leaked_pages.set(kind == Some(PageKind::Branch) || page.overflow() < overflow);
         Ok(page.write(file, id)?)
     })?;
-    Ok(lost.get())
+    Ok(leaked_pages.get())
 }
 
-/// Changes what a meta page says.
+/// Modifies the fields of a meta page.
 pub fn update_meta(
     from: &Path,
     to: &Path,
@@ -161,7 +162,7 @@ pub fn update_meta(
     })
 }
 
-/// What is wrong with each of the two meta pages.
+/// Validates each of the two meta pages.
 pub fn check_metas(path: &Path) -> Result<[Result<(), bbolt::Error>; 2], Error> {
     files::must_exist(path)?;
     let file = files::real()

@@ -1,4 +1,4 @@
-//! What the database says.
+//! Database summary for `check`.
 
 use backend::{Bucket, Position};
 use cluster::Version;
@@ -8,17 +8,17 @@ use crate::files::Database;
 use crate::live_keys::LiveKeys;
 use crate::{Error, Interrupt};
 
-/// After so many records memory is given back and signals are looked at.
-const STEP: u64 = 50_000;
+/// Interval, in records, at which mapped memory is released and interrupts are checked.
+const RELEASE_INTERVAL_RECORDS: u64 = 50_000;
 
-/// Figures of a database.
+/// Summary of a database's content.
 #[derive(Clone, Debug)]
 pub(super) struct Content {
     pub position: Position,
-    /// The storage version, or what it must be.
+    /// The stored or inferred storage version.
     pub release: Version,
-    /// Whether the release is only known to be this one or an older one.
-    is_at_most: bool,
+    /// Whether `release` is only an upper bound.
+    is_upper_bound: bool,
     size: u64,
     revision: i64,
     keys: u64,
@@ -39,7 +39,7 @@ impl Content {
             revision = at.main;
             live.record(mvcc::parse_record(value)?.key, deleted);
             records += 1;
-            if records % STEP == 0 {
+            if records % RELEASE_INTERVAL_RECORDS == 0 {
                 database.tx.release_memory();
                 interrupt.check()?;
             }
@@ -53,7 +53,7 @@ impl Content {
             })?;
             Ok::<u64, Error>(count)
         };
-        let mark = |key| {
+        let compaction_revision = |key| {
             let value = database.value(Bucket::Meta, key)?;
             let revision = value.map(Revision::parse).transpose()?;
             Ok::<_, Error>(revision.map(|(revision, _)| revision.main))
@@ -61,7 +61,7 @@ impl Content {
         let detected = cluster::detect_storage_version(database);
         Ok(Self {
             position: backend::read_position(&database.tx)?.unwrap_or_default(),
-            is_at_most: detected
+            is_upper_bound: detected
                 .as_ref()
                 .map_or(true, |version| *version == Version::V3_5),
             release: detected.unwrap_or(Version::V3_5),
@@ -69,8 +69,8 @@ impl Content {
             revision,
             keys: live.count(),
             records,
-            compacted: mark(FINISHED_COMPACTION)?,
-            scheduled: mark(SCHEDULED_COMPACTION)?,
+            compacted: compaction_revision(FINISHED_COMPACTION)?,
+            scheduled: compaction_revision(SCHEDULED_COMPACTION)?,
             leases: count(Bucket::Lease)?,
             users: count(Bucket::AuthUsers)?,
             auth: database.value(Bucket::Auth, b"authEnabled")? == Some(&[1]),
@@ -78,19 +78,19 @@ impl Content {
         })
     }
 
-    /// Whether a v2 store can be beside it that means anything.
+    /// Whether the database predates 3.6, so that its v2 store is still relevant.
     pub fn is_before_3_6(&self) -> bool {
-        self.is_at_most
+        self.is_upper_bound
     }
 
-    /// What the database itself says about its release: 3.5 has begun to leave traces there.
+    /// Returns the release if the database proves it. Only 3.5 and later store the term.
     pub fn recorded_release(&self) -> Option<Version> {
         Some(self.release).filter(|_| self.position.term > 0)
     }
 
     pub fn release_text(&self) -> String {
         let version = self.release.short();
-        if self.is_at_most {
+        if self.is_upper_bound {
             format!("{version} or older")
         } else {
             version
@@ -102,7 +102,7 @@ impl Content {
             .compacted
             .map_or(String::new(), |at| format!(", compacted at {at}"));
         format!(
-            "{}, revision {}{compacted}, {} keys in {} records, {} leases, {} users; has the log up to entry {} of term {}",
+            "{}, revision {}{compacted}, {} keys in {} records, {} leases, {} users; applied up to entry {} of term {}",
             cli::human_size(self.size),
             self.revision.max(1),
             self.keys,
@@ -114,21 +114,21 @@ impl Content {
         )
     }
 
-    /// What is no fault and worth knowing.
-    pub fn remarks(&self) -> impl Iterator<Item = String> {
+    /// Returns notes that are worth reporting but are not problems.
+    pub fn notes(&self) -> impl Iterator<Item = String> {
         let compaction = self
             .scheduled
             .filter(|at| Some(*at) > self.compacted)
             .map(|at| {
-                format!("the compaction at revision {at} was cut short; a start goes on with it")
+                format!("the compaction at revision {at} was interrupted and resumes at startup")
             });
         let alarms = (self.alarms > 0).then(|| {
             format!(
-                "{} alarms are raised (etcdctl alarm list); while one is, writes may be refused",
+                "{} alarms are active (etcdctl alarm list); writes may be rejected until they are disarmed",
                 self.alarms
             )
         });
-        let auth = self.auth.then(|| "authentication is on".to_owned());
+        let auth = self.auth.then(|| "authentication is enabled".to_owned());
         compaction.into_iter().chain(alarms).chain(auth)
     }
 }

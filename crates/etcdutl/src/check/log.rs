@@ -1,4 +1,4 @@
-//! What the log says.
+//! WAL summary for `check`.
 
 use std::path::Path;
 
@@ -10,10 +10,10 @@ use wal::{LogRecord, Scan, WalSnapshot};
 
 use crate::{Error, Interrupt};
 
-/// Signals are looked at after so many records.
-const STEP: u64 = 10_000;
+/// Interval, in records, at which interrupts are checked.
+const INTERRUPT_CHECK_RECORDS: u64 = 10_000;
 
-/// What a log holds, without its entries.
+/// Summary of a WAL, without its entries.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Log {
     pub member_id: u64,
@@ -22,17 +22,17 @@ pub(super) struct Log {
     pub term: u64,
     /// Vote of the last hard state.
     pub vote: u64,
-    /// Up to where entries are known to be committed.
+    /// Commit index of the last hard state.
     pub commit: u64,
     first: Option<u64>,
     last: u64,
     snapshots: Vec<WalSnapshot>,
-    /// The entries that concern the membership.
+    /// The entries that affect the membership.
     pub members: MemberLog,
-    /// It ends inside a record.
+    /// Whether the WAL ends inside a record.
     pub torn: bool,
-    /// Why it cannot be read to its end.
-    pub damage: Option<String>,
+    /// The error that prevents reading the WAL to its end, if any.
+    pub corruption: Option<String>,
 }
 
 impl Log {
@@ -42,7 +42,7 @@ impl Log {
         let mut records = 0;
         loop {
             match scan.next() {
-                Ok(Some(record)) => log.take(record),
+                Ok(Some(record)) => log.observe(record),
                 Ok(None) => break,
                 Err(error @ wal::Error::Io { .. }) => return Err(error.into()),
                 Err(error) if error.is_unexpected_eof() => {
@@ -50,26 +50,26 @@ impl Log {
                     break;
                 }
                 Err(error) => {
-                    log.damage = Some(error.to_string());
+                    log.corruption = Some(error.to_string());
                     break;
                 }
             }
             records += 1;
-            if records % STEP == 0 {
+            if records % INTERRUPT_CHECK_RECORDS == 0 {
                 interrupt.check()?;
             }
         }
         let commit = log.commit;
         log.snapshots.retain(|snapshot| snapshot.index <= commit);
-        if log.damage.is_none()
+        if log.corruption.is_none()
             && let Err(error) = Scan::from_index(fs, dir, log.snapshot().index)
         {
-            log.damage = Some(error.to_string());
+            log.corruption = Some(error.to_string());
         }
         Ok(log)
     }
 
-    fn take(&mut self, record: LogRecord) {
+    fn observe(&mut self, record: LogRecord) {
         match record {
             LogRecord::Checksum(_) => {}
             LogRecord::Metadata(bytes) => match Metadata::decode(&bytes[..]) {
@@ -77,7 +77,7 @@ impl Log {
                     self.member_id = metadata.node_id;
                     self.cluster_id = metadata.cluster_id;
                 }
-                Err(error) => self.damage = Some(format!("no member in its head: {error}")),
+                Err(error) => self.corruption = Some(format!("invalid metadata record: {error}")),
             },
             LogRecord::Entry(entry) => {
                 self.first.get_or_insert(entry.index);
@@ -91,12 +91,12 @@ impl Log {
         }
     }
 
-    /// The last one that a member can start from.
+    /// Returns the latest snapshot that the member can start from.
     pub fn snapshot(&self) -> WalSnapshot {
         self.snapshots.last().cloned().unwrap_or_default()
     }
 
-    /// Index of the last entry, or of a snapshot beyond it.
+    /// Returns the index of the last entry, or of the snapshot if that is higher.
     pub fn last_index(&self) -> u64 {
         self.last.max(self.snapshot().index)
     }
@@ -107,7 +107,7 @@ impl Log {
             None => "no entries".to_owned(),
         };
         format!(
-            "{entries}, committed up to {} in term {}; begins at the snapshot of entry {}",
+            "{entries}, committed up to {} in term {}; latest snapshot at entry {}",
             self.commit,
             self.term,
             self.snapshot().index

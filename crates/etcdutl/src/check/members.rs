@@ -6,11 +6,12 @@ use v2store::Store;
 use super::Log;
 use crate::files::{self, Layout};
 
-/// Compares the database with the snapshot and the log. Without a usable log, the database stands as it is.
+/// Compares the database with the snapshot and the WAL. Without a usable WAL, the database is
+/// accepted as it is.
 pub(super) fn review(layout: &Layout, log: &Log, stored: &StoredMembers) -> Review {
     // A received database that is not installed yet leaves a gap between the old database and the log.
     let at = log.snapshot();
-    if log.damage.is_some() || at.index > stored.index {
+    if log.corruption.is_some() || at.index > stored.index {
         return Review {
             members: stored.members.clone(),
             disputed: Vec::new(),

@@ -1,11 +1,11 @@
-//! Whether a data directory is sound, in plain words: `check`.
+//! `etcdutl check`: verifies a data directory and explains the result.
 //!
-//! Nothing is changed unless a repair is asked for; what a repair replaces is kept beside it.
+//! Nothing is modified unless a repair is requested. A repair keeps the files that it replaces.
 
 mod content;
 mod log;
 mod members;
-mod old;
+mod v2;
 mod repair;
 
 use std::path::Path;
@@ -21,41 +21,41 @@ use crate::files::{self, Database, Layout};
 use crate::{Error, Interrupt, status};
 use content::Content;
 use log::Log;
-use old::Old;
+use v2::V2Summary;
 
-/// What was found out about a data directory.
+/// The result of checking a data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// A heading and a sentence about each part.
+    /// A heading and a one-line description for each part of the directory.
     pub facts: Vec<(&'static str, String)>,
-    /// What is wrong.
+    /// The problems that were found.
     pub problems: Vec<Problem>,
-    /// What a member that is started here would do.
+    /// What a member would do if it were started on this directory.
     pub start: String,
 }
 
-/// Something that is wrong.
+/// A problem in a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// What, and what to do about it.
-    pub text: String,
-    /// What `--repair` would do.
+    /// Description of the problem and how to resolve it.
+    pub description: String,
+    /// The repair that `--repair` would apply, if there is one.
     pub repair: Option<Repair>,
 }
 
-/// A change that loses nothing that anybody was promised.
+/// A repair that cannot lose anything acknowledged to a client or peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repair {
-    /// Cut the log behind its last whole record.
-    CutLog,
-    /// Begin a new log where the database ends. Only for the one voter of a cluster.
-    NewLog,
+    /// Truncate the WAL after its last complete record.
+    TruncateWal,
+    /// Start a new WAL at the database's consistent index. Only for a single-member cluster.
+    NewWal,
 }
 
 impl Problem {
     fn new(text: impl Into<String>) -> Self {
         Self {
-            text: text.into(),
+            description: text.into(),
             repair: None,
         }
     }
@@ -66,17 +66,17 @@ struct Findings {
     layout: Layout,
     content: Content,
     log: Log,
-    /// What the database says of the cluster.
+    /// The membership stored in the database.
     stored: StoredMembers,
-    /// How that compares with the snapshot and the log.
+    /// The stored membership compared with the snapshot and the WAL.
     review: Review,
-    /// What is right about it: before 3.6 that is the log.
+    /// The authoritative membership. Before 3.6, it comes from the WAL.
     cluster: Cluster,
-    /// Only of releases before 3.6.
-    old: Option<Old>,
+    /// The v2 store; only for releases before 3.6.
+    v2: Option<V2Summary>,
 }
 
-/// Looks at the files below `data_dir`. An error means that they could not be looked at.
+/// Checks the files in `data_dir`. Returns `Err` only if the check itself could not run.
 pub fn check(
     data_dir: &Path,
     wal_dir: Option<&Path>,
@@ -86,7 +86,8 @@ pub fn check(
     inspect(data_dir, wal_dir, timeout, interrupt).map(|(report, _)| report)
 }
 
-/// [`check`], then mends what can be mended without losing anything; gives what was done, and the report after it.
+/// Runs [`check`] and applies the lossless repairs. Returns a description of each repair and the
+/// report afterwards.
 pub fn repair(
     data_dir: &Path,
     wal_dir: Option<&Path>,
@@ -98,7 +99,7 @@ pub fn repair(
     repair_on(&fs, &log, data_dir, wal_dir, timeout, interrupt)
 }
 
-/// The same with changes on any file system, and a new log of any size.
+/// Like [`repair()`], but writes through `fs` and creates a new WAL with the given options.
 pub fn repair_on(
     fs: &Arc<dyn Fs>,
     log: &wal::Options,
@@ -113,7 +114,7 @@ pub fn repair_on(
         return Ok((done, report));
     };
     for repair in report.problems.iter().filter_map(|problem| problem.repair) {
-        done.push(repair::carry_out(repair, &findings, fs, log)?);
+        done.push(repair::apply(repair, &findings, fs, log)?);
     }
     if done.is_empty() {
         return Ok((done, report));
@@ -136,7 +137,7 @@ fn inspect(
     if !data_dir.is_dir() || is_inside && !data_dir.join("member").exists() {
         return Err(Error::NoDataDir(data_dir.to_path_buf()));
     }
-    // An empty file is what 2.3 has, and what a start that was cut short leaves.
+    // etcd 2.3 has an empty database file, and so does an interrupted first start.
     let has_db = std::fs::metadata(layout.db()).is_ok_and(|file| file.len() > 0);
     let has_log = wal::exists(fs.as_ref(), &layout.wal);
     let mut report = Report::default();
@@ -144,7 +145,7 @@ fn inspect(
         report
             .facts
             .push(("Content", "no member has ever run here".to_owned()));
-        report.start = "founds a new cluster or joins one, as the flags say".into();
+        report.start = "bootstraps or joins a cluster, depending on the flags".into();
         return Ok((report, None));
     }
     let log = if has_log {
@@ -153,22 +154,22 @@ fn inspect(
         Log::default()
     };
     if !has_db {
-        let old = Old::read(fs.as_ref(), &layout, None).ok();
-        report.without_database(&layout, &log, old.as_ref());
+        let v2 = V2Summary::read(fs.as_ref(), &layout, None).ok();
+        report.without_database(&layout, &log, v2.as_ref());
         return Ok((report, None));
     }
     let database = Database::open(fs, &layout.db(), timeout);
     let read = report.read(database, &layout, &log, interrupt)?;
     let Some((content, stored)) = read else {
-        report.end();
+        report.predict_start();
         return Ok((report, None));
     };
     let review = members::review(&layout, &log, &stored);
-    // What cannot be read of it is no reason to say less about the rest.
-    let old = Some(()).filter(|()| has_log && content.is_before_3_6());
-    let old = old.and_then(|()| Old::read(files::real().as_ref(), &layout, Some(&stored)).ok());
-    let cluster = match &old {
-        Some(old) => old.cluster.clone(),
+    // An unreadable v2 store must not prevent the report on the rest.
+    let v2 = Some(()).filter(|()| has_log && content.is_before_3_6());
+    let v2 = v2.and_then(|()| V2Summary::read(files::real().as_ref(), &layout, Some(&stored)).ok());
+    let cluster = match &v2 {
+        Some(v2) => v2.cluster.clone(),
         None => Cluster::from(&review.members),
     };
     let findings = Findings {
@@ -178,24 +179,24 @@ fn inspect(
         stored,
         review,
         cluster,
-        old,
+        v2,
     };
     report.problems.extend(marked_problems(data_dir));
     report.compare(&findings, has_log);
     Ok((report, Some(findings)))
 }
 
-/// What the member has recorded about its own data in marker files.
+/// Returns the problems that the member has recorded in marker files.
 fn marked_problems(data_dir: &Path) -> Vec<Problem> {
     let read = |name: &str| {
         let content = std::fs::read(data_dir.join("member").join(name)).ok()?;
         Some(String::from_utf8_lossy(&content).into_owned())
     };
     let stopped = read("differs").map(|reason| {
-        format!("This member has given its data up, and does not start with them: {reason}. Remove it and add it anew.")
+        format!("This member shut down because its data is corrupt, and refuses to restart: {reason}. Remove it and re-add it.")
     });
     let quarantined = read("quarantined").map(|reason| {
-        format!("This member is quarantined, so it votes but serves no data: {reason}. Remove it and add it anew.")
+        format!("This member is quarantined, so it votes but serves no data: {reason}. Remove it and re-add it.")
     });
     let corrupt = read("corrupt-records").map(|_| {
         "The database has corrupt records. Start the member so that a peer can repair them, or overwrite their keys and \
@@ -207,7 +208,7 @@ fn marked_problems(data_dir: &Path) -> Vec<Problem> {
 }
 
 impl Report {
-    /// What the database says; `None` if that cannot be read, which is told then.
+    /// Reads the database. If it is corrupt, records the problem and returns `None`.
     fn read(
         &mut self,
         database: Result<Database, Error>,
@@ -223,15 +224,15 @@ impl Report {
             Err(Error::Database(error @ bbolt::Error::Io { .. })) => return Err(error.into()),
             Err(error) => {
                 self.problems.push(Problem::new(format!(
-                    "The database {} cannot be opened: {error}. Restore a snapshot, or remove this member and add it anew.",
+                    "The database {} cannot be opened: {error}. Restore a snapshot, or remove this member and re-add it.",
                     layout.db().display()
                 )));
                 return Ok(None);
             }
         };
-        let damage = status::damage(&database, true, interrupt)?;
-        if !damage.is_empty() {
-            self.damaged_pages(&damage);
+        let corruption = status::check_pages(&database, true, interrupt)?;
+        if !corruption.is_empty() {
+            self.add_page_errors(&corruption);
             return Ok(None);
         }
         let content = match Content::read(&database, interrupt) {
@@ -239,7 +240,7 @@ impl Report {
             Err(Error::Interrupted) => return Err(Error::Interrupted),
             Err(error) => {
                 self.problems.push(Problem::new(format!(
-                    "The database holds records that are none of etcd's: {error}. Restore a snapshot."
+                    "The database contains invalid records: {error}. Restore a snapshot."
                 )));
                 return Ok(None);
             }
@@ -248,7 +249,7 @@ impl Report {
             local_id: log.member_id,
             cluster_id: log.cluster_id,
             max_learners: 1,
-            // Whether a release may open it is said by the storage version.
+            // Compatibility is checked separately, using the storage version.
             server_version: Version::new(u32::MAX, 0, 0),
         };
         let membership = match Membership::load(settings, &database) {
@@ -264,147 +265,149 @@ impl Report {
         Ok(Some((content, stored)))
     }
 
-    fn without_database(&mut self, layout: &Layout, log: &Log, old: Option<&Old>) {
-        if let Some(old) = old {
-            self.describe_member(log, &old.cluster.members);
+    fn without_database(&mut self, layout: &Layout, log: &Log, v2: Option<&V2Summary>) {
+        if let Some(v2) = v2 {
+            self.describe_member(log, &v2.cluster.members);
             self.facts
-                .push(("Members", describe_members(&old.cluster.members)));
-            let release = old
+                .push(("Members", describe_members(&v2.cluster.members)));
+            let release = v2
                 .release(None)
                 .map_or("unknown".to_owned(), Version::short);
             self.facts
                 .push(("Written by", format!("release {release}")));
             self.facts
-                .extend(old.describe().map(|text| ("v2 store", text)));
+                .extend(v2.describe().map(|text| ("v2 store", text)));
         }
         self.facts.push(("Log", log.describe()));
-        let is_of_v2_times = |old: &&Old| {
-            old.release(None)
+        let predates_v3 = |v2: &&V2Summary| {
+            v2.release(None)
                 .is_some_and(|version| version < Version::MIN_CLUSTER)
         };
-        if let Some(old) = old.filter(is_of_v2_times) {
-            self.start = match old.keys {
-                0 => "makes a database, which is empty: there are no keys to take along".to_owned(),
-                keys => refusal(&layout.root, keys),
+        if let Some(v2) = v2.filter(predates_v3) {
+            self.start = match v2.keys {
+                0 => "creates an empty database, since there are no keys to migrate".to_owned(),
+                keys => v2_rejection(&layout.root, keys),
             };
-        } else if log.damage.is_none() && log.snapshot().index > 0 {
+        } else if log.corruption.is_none() && log.snapshot().index > 0 {
             self.problems.push(Problem::new(format!(
-                "The database {} is missing, and the log begins behind entry {}: what was before is lost here. Restore a \
-                 snapshot, or remove this member and add it anew.",
+                "The database {} is missing, and the WAL starts after entry {}, so the earlier entries are lost. Restore a \
+                 snapshot, or remove this member and re-add it.",
                 layout.db().display(),
                 log.snapshot().index
             )));
         }
-        self.problems.extend(log.damage.as_ref().map(|damage| {
+        self.problems.extend(log.corruption.as_ref().map(|corruption| {
             Problem::new(format!(
-                "The log is damaged: {damage}. Nothing else has what stands behind this place. Use a backup, or remove this member \
-                 and add it anew."
+                "The WAL is corrupt: {corruption}. The entries after that point cannot be recovered from this directory. Restore a \
+                 backup, or remove this member and re-add it."
             ))
         }));
-        self.end();
+        self.predict_start();
     }
 
-    fn damaged_pages(&mut self, damage: &[String]) {
-        const SHOWN: usize = 5;
-        let mut shown = damage[..damage.len().min(SHOWN)].join("; ");
-        if damage.len() > SHOWN {
+    fn add_page_errors(&mut self, corruption: &[String]) {
+        const MAX_SHOWN_ERRORS: usize = 5;
+        let mut shown = corruption[..corruption.len().min(MAX_SHOWN_ERRORS)].join("; ");
+        if corruption.len() > MAX_SHOWN_ERRORS {
             shown.push_str("; …");
         }
         self.problems.push(Problem::new(format!(
-            "The pages of the database are damaged in {} places ({shown}). Restore a snapshot, or remove this member and \
-             add it anew.",
-            damage.len()
+            "The database has {} page errors ({shown}). Restore a snapshot, or remove this member and \
+             re-add it.",
+            corruption.len()
         )));
     }
 
-    /// Says what is there and whether the parts fit together.
-    fn compare(&mut self, found: &Findings, has_log: bool) {
-        self.describe(found, has_log);
-        let (content, log) = (&found.content, &found.log);
+    /// Describes the directory and checks that the database, the WAL and the membership are
+    /// consistent.
+    fn compare(&mut self, findings: &Findings, has_log: bool) {
+        self.describe(findings, has_log);
+        let (content, log) = (&findings.content, &findings.log);
         let position = content.position;
         if !has_log {
             self.problems.push(Problem::new(format!(
-                "There is a database with entries up to {}, but no log in {}. Is the log elsewhere (--wal-dir)? Otherwise \
-                 make a new member of the database: etcdutl snapshot restore --skip-hash-check.",
+                "The database has applied up to entry {}, but there is no WAL in {}. If the WAL is elsewhere, pass --wal-dir. \
+                 Otherwise restore the database as a new member: etcdutl snapshot restore --skip-hash-check.",
                 position.index,
-                found.layout.wal.display()
+                findings.layout.wal.display()
             )));
-            return self.end();
+            return self.predict_start();
         }
-        self.check_log(found);
+        self.check_log(findings);
         let snapshot = log.snapshot();
         if position.index != 0 && position.index < snapshot.index {
-            let received = found
+            let received = findings
                 .layout
                 .snap
                 .join(format!("{:016x}.snap.db", snapshot.index));
             if !files::real().exists(&received) {
                 self.problems.push(Problem::new(format!(
-                    "The database ends at entry {}, but the log begins behind entry {}: what lies between is lost here. Remove \
-                     this member and add it anew.",
+                    "The database ends at entry {}, but the WAL starts after entry {}, so the entries in between are lost. Remove \
+                     this member and re-add it.",
                     position.index, snapshot.index
                 )));
             }
         }
         if let Err(error) = cluster::check_storage_version(content.release, Version::RELEASE) {
             self.problems.push(Problem::new(format!(
-                "The data were written by a newer release ({}): {error}. Start that release, or see etcdutl migrate.",
+                "The data was written by a newer release ({}): {error}. Start that release, or see etcdutl migrate.",
                 content.release.short()
             )));
         }
-        self.check_members(found);
+        self.check_members(findings);
         if self.problems.is_empty() {
-            self.start = healthy_start(found);
+            self.start = healthy_start(findings);
         }
-        self.end();
+        self.predict_start();
     }
 
-    fn check_log(&mut self, found: &Findings) {
-        let (log, position) = (&found.log, found.content.position);
-        if let Some(damage) = &log.damage {
+    fn check_log(&mut self, findings: &Findings) {
+        let (log, position) = (&findings.log, findings.content.position);
+        if let Some(corruption) = &log.corruption {
             self.problems.push(Problem::new(format!(
-                "The log is damaged: {damage}. Entries behind this place may have been acknowledged. With other members: \
-                 remove this one and add it anew. Alone: make a new member of the database, which has everything up to entry \
+                "The WAL is corrupt: {corruption}. Entries after that point may have been acknowledged. In a multi-member cluster, \
+                 remove this member and re-add it. In a single-member cluster, restore the database, which is complete up to entry \
                  {}: etcdutl snapshot restore --skip-hash-check.",
                 position.index
             )));
             return;
         }
-        // A damaged length in the middle looks like a torn end, too: then acknowledged entries lie behind it.
+        // A corrupt length field in the middle also looks like a torn tail, but then acknowledged
+        // entries follow it.
         if log.torn && position.index.max(log.commit) <= log.last_index() {
             self.problems.push(Problem {
-                text: "The log ends inside a record, as a crash during a write leaves it. Nobody was told of that write; a \
-                       start cuts it off, too."
+                description: "The WAL ends inside a record, as after a crash during a write. That write was never \
+                       acknowledged, and the next start also truncates it."
                     .to_owned(),
-                repair: Some(Repair::CutLog),
+                repair: Some(Repair::TruncateWal),
             });
         }
         if position.index > log.last_index() {
-            let alone = found.is_alone();
-            let way_out = if alone {
-                "This member is the only voter, so that a new log can begin where the database ends (--repair)."
+            let single_member = findings.is_single_member();
+            let advice = if single_member {
+                "This member is the only voter, so --repair can start a new WAL where the database ends."
             } else {
                 "The member starts, but does not vote until a leader has sent it the missing entries. The other voters must \
                  form a quorum without it."
             };
             self.problems.push(Problem {
-                text: format!(
-                    "The log ends at entry {}, before the database, which ends at entry {}. {way_out}",
+                description: format!(
+                    "The WAL ends at entry {}, before the database, which ends at entry {}. {advice}",
                     log.last_index(),
                     position.index
                 ),
-                repair: alone.then_some(Repair::NewLog),
+                repair: single_member.then_some(Repair::NewWal),
             });
         }
     }
 
-    /// Members are recorded three times: in the database, in its conf state, and in the log.
-    fn check_members(&mut self, found: &Findings) {
-        // Before the first entry is applied there are none.
-        if found.content.position.index == 0 {
+    /// Compares the three records of the membership: the database, its conf state and the WAL.
+    fn check_members(&mut self, findings: &Findings) {
+        // There are no members until the first entry is applied.
+        if findings.content.position.index == 0 {
             return;
         }
-        let review = &found.review;
+        let review = &findings.review;
         if let Some(refusal) = review.startup_error() {
             let text = format!("The membership is corrupt: {refusal}.");
             return self.problems.push(Problem::new(text));
@@ -416,41 +419,41 @@ impl Report {
                 .map(|id| Hex(*id).to_string())
                 .collect();
             self.problems.push(Problem::new(format!(
-                "The database and the log disagree about the members [{}], and a start leaves their records unchanged. \
+                "The database and the WAL disagree about the members [{}], and a start leaves their records unchanged. \
                  Compare with 'etcdctl member list' on the other members; if this member is wrong, remove it and re-add it \
                  with an empty data directory.",
                 ids.join(" ")
             )));
         }
-        if review.members.conf_state() != found.stored.members.conf_state() {
-            let text = "the database has other members than the log, as some releases up to 3.5 leave them. Those above are \
-                        right, and a start corrects the database";
+        if review.members.conf_state() != findings.stored.members.conf_state() {
+            let text = "the members in the database differ from those in the WAL, as after some releases up to 3.5. The list above is \
+                        correct, and a start corrects the database";
             self.facts.push(("Note", text.to_owned()));
         }
-        let own = found.log.member_id;
-        if found.old.is_none() && review.members.member(own).is_none() {
+        let own = findings.log.member_id;
+        if findings.v2.is_none() && review.members.member(own).is_none() {
             let text = if review.members.is_removed(own) {
-                "This member was removed from its cluster. Its data are of no more use to it."
+                "This member was removed from its cluster. Its data can no longer be used."
             } else {
-                "The database does not know the member that the log belongs to. Are they from the same directory?"
+                "The database does not list the member that the WAL belongs to. Are they from the same directory?"
             };
             self.problems.push(Problem::new(text));
         }
     }
 
-    fn describe(&mut self, found: &Findings, has_log: bool) {
-        let (content, log) = (&found.content, &found.log);
-        let old = found.old.as_ref();
-        let members = &found.cluster.members;
+    fn describe(&mut self, findings: &Findings, has_log: bool) {
+        let (content, log) = (&findings.content, &findings.log);
+        let v2 = findings.v2.as_ref();
+        let members = &findings.cluster.members;
         if has_log {
             self.describe_member(log, members);
         }
         self.facts.push(("Members", describe_members(members)));
-        let cluster = found
+        let cluster = findings
             .cluster
             .version
             .map_or("not yet set".to_owned(), Version::short);
-        let release = old.and_then(|old| old.release(content.recorded_release()));
+        let release = v2.and_then(|v2| v2.release(content.recorded_release()));
         let release = release.map_or_else(|| content.release_text(), Version::short);
         self.facts.push((
             "Written by",
@@ -460,13 +463,13 @@ impl Report {
         if has_log {
             self.facts.push(("Log", log.describe()));
         }
-        let texts = old.and_then(Old::describe);
+        let texts = v2.and_then(V2Summary::describe);
         self.facts.extend(texts.map(|text| ("v2 store", text)));
         self.facts
-            .extend(content.remarks().map(|remark| ("Note", remark)));
+            .extend(content.notes().map(|remark| ("Note", remark)));
     }
 
-    /// Whose log it is.
+    /// Adds the member and cluster that the WAL belongs to.
     fn describe_member(&mut self, log: &Log, members: &[cluster::Member]) {
         let own = members.iter().find(|member| member.id == log.member_id);
         let name = own.map_or("", |member| member.name.as_str());
@@ -476,55 +479,55 @@ impl Report {
             .push(("Member", format!("{name} {member} of cluster {cluster}")));
     }
 
-    fn end(&mut self) {
+    fn predict_start(&mut self) {
         if !self.problems.is_empty() {
-            let harmless = |problem: &Problem| problem.repair == Some(Repair::CutLog);
+            let harmless = |problem: &Problem| problem.repair == Some(Repair::TruncateWal);
             self.start = if self.problems.iter().all(harmless) {
-                "cuts the log behind its last whole record and goes on".to_owned()
+                "truncates the WAL after its last complete record and continues".to_owned()
             } else {
-                "fails, or goes on with what is wrong; do not start this member before it is mended"
+                "fails or runs on inconsistent data; do not start this member until it is repaired"
                     .to_owned()
             };
         } else if self.start.is_empty() {
-            self.start = "builds the database from the log".into();
+            self.start = "rebuilds the database from the WAL".into();
         }
     }
 }
 
 impl Findings {
-    /// Whether this member decides alone, so that nobody else can have been promised anything.
-    fn is_alone(&self) -> bool {
+    /// Whether this is the cluster's only member, so that no peer relies on its WAL.
+    fn is_single_member(&self) -> bool {
         let mut members = self.cluster.members.iter().map(|member| member.id);
         let is_only = members.next() == Some(self.log.member_id) && members.next().is_none();
         is_only && self.review.lost_voters.is_empty()
     }
 }
 
-/// What a start says about keys of the v2 API.
-fn refusal(data_dir: &Path, keys: usize) -> String {
+/// Returns the description of a start that is refused because of v2 keys.
+fn v2_rejection(data_dir: &Path, keys: usize) -> String {
     format!(
-        "is refused, since no release from 3.6 on serves the {keys} keys of the v2 API: 'etcdutl migrate-v2 {}' turns them into \
-         keys of v3, --v2-deprecation=write-only-drop-data drops them",
+        "is refused, since 3.6 and later do not serve the {keys} keys of the v2 API: 'etcdutl migrate-v2 {}' converts them \
+         to v3, --v2-deprecation=write-only-drop-data drops them",
         data_dir.display()
     )
 }
 
-fn healthy_start(found: &Findings) -> String {
-    let keys = found.old.as_ref().map_or(0, |old| old.keys);
-    // A release without that store has worked here already: the user has gone on without these keys.
-    if keys > 0 && found.content.release < Version::V3_6 {
-        return refusal(&found.layout.root, keys);
+fn healthy_start(findings: &Findings) -> String {
+    let keys = findings.v2.as_ref().map_or(0, |v2| v2.keys);
+    // If 3.6 or later has already run here, the user has accepted the loss of these keys.
+    if keys > 0 && findings.content.release < Version::V3_6 {
+        return v2_rejection(&findings.layout.root, keys);
     }
-    let (log, position) = (&found.log, found.content.position);
-    let behind = log.commit.saturating_sub(position.index);
-    let replay = match behind {
-        0 => "has nothing to catch up with".to_owned(),
-        1 => "applies one entry that the database lacks".to_owned(),
-        n => format!("applies {n} entries that the database lacks"),
+    let (log, position) = (&findings.log, findings.content.position);
+    let unapplied = log.commit.saturating_sub(position.index);
+    let replay = match unapplied {
+        0 => "has no entries to replay".to_owned(),
+        1 => "replays one entry".to_owned(),
+        n => format!("replays {n} entries"),
     };
-    let voters = found.cluster.conf_state().voters.len();
+    let voters = findings.cluster.conf_state().voters.len();
     let quorum = match voters {
-        0 | 1 => "leads alone".to_owned(),
+        0 | 1 => "becomes the leader".to_owned(),
         n => format!("needs {} of {n} voters to elect a leader", n / 2 + 1),
     };
     format!("{replay}, then {quorum}")

@@ -1,4 +1,4 @@
-//! Repairs that lose nothing that anybody was promised.
+//! Repairs that cannot lose acknowledged writes or votes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,49 +12,50 @@ use wal::WalSnapshot;
 use super::{Findings, Repair};
 use crate::Error;
 use crate::files;
-use crate::old::{begin_log as write_log, save_snapshot};
+use crate::legacy::{create_empty_wal as write_log, save_snapshot};
 
-/// Carries a repair out; says what was done and where the old state is.
-pub(super) fn carry_out(
+/// Applies a repair. Returns a description of what was done and where the old files are kept.
+pub(super) fn apply(
     repair: Repair,
-    found: &Findings,
+    findings: &Findings,
     fs: &Arc<dyn Fs>,
     options: &wal::Options,
 ) -> Result<String, Error> {
     match repair {
-        Repair::CutLog => {
-            wal::repair(fs.as_ref(), &found.layout.wal)?;
+        Repair::TruncateWal => {
+            wal::repair(fs.as_ref(), &findings.layout.wal)?;
             Ok(
-                "cut the log behind its last whole record; the old segment is kept as *.wal.broken"
+                "truncated the WAL after its last complete record; the old segment is kept as *.wal.broken"
                     .to_owned(),
             )
         }
-        Repair::NewLog => {
-            let kept = begin_log(fs, found, options)?;
+        Repair::NewWal => {
+            let kept = replace_wal(fs, findings, options)?;
             Ok(format!(
-                "began a new log at entry {}; the old one is kept as {}",
-                found.content.position.index,
+                "started a new WAL at entry {}; the old one is kept as {}",
+                findings.content.position.index,
                 kept.display()
             ))
         }
     }
 }
 
-/// Puts a log that begins where the database ends in the place of the old one. Returns where that is now.
-fn begin_log(fs: &Arc<dyn Fs>, found: &Findings, options: &wal::Options) -> Result<PathBuf, Error> {
-    let (log, position) = (&found.log, found.content.position);
-    let dir = &found.layout.wal;
+/// Replaces the WAL with one that starts at the database's consistent index. Returns the new path
+/// of the old WAL.
+fn replace_wal(fs: &Arc<dyn Fs>, findings: &Findings, options: &wal::Options) -> Result<PathBuf, Error> {
+    let (log, position) = (&findings.log, findings.content.position);
+    let dir = &findings.layout.wal;
     let snapshot = WalSnapshot {
         index: position.index,
         term: position.term,
-        conf_state: Some(found.cluster.conf_state()),
+        conf_state: Some(findings.cluster.conf_state()),
     };
     let metadata = Metadata {
         node_id: log.member_id,
         cluster_id: log.cluster_id,
     };
-    let new = beside(fs.as_ref(), dir, "new");
-    save_snapshot(fs, &found.layout.snap, &found.cluster, &snapshot)?;
+    let new = unused_sibling(fs.as_ref(), dir, "new");
+    save_snapshot(fs, &findings.layout.snap, &findings.cluster, &snapshot)?;
     let state = HardState {
         term: log.term,
         vote: log.vote,
@@ -62,20 +63,20 @@ fn begin_log(fs: &Arc<dyn Fs>, found: &Findings, options: &wal::Options) -> Resu
     };
     let metadata = metadata.encode_to_vec();
     write_log(fs, &new, &metadata, &snapshot, &state, options.clone())?;
-    files::give_to_owner(&new, dir)?;
-    files::give_to_owner(&found.layout.snap, &found.layout.snap)?;
-    let kept = beside(fs.as_ref(), dir, "old");
+    files::chown_like(&new, dir)?;
+    files::chown_like(&findings.layout.snap, &findings.layout.snap)?;
+    let kept = unused_sibling(fs.as_ref(), dir, "old");
     files::replace(fs.as_ref(), &new, dir, &kept)?;
     Ok(kept)
 }
 
-/// A name beside `dir` that nothing has.
-fn beside(fs: &dyn Fs, dir: &Path, word: &str) -> PathBuf {
-    // `dir/` names the same as `dir`.
+/// Returns an unused sibling path of `dir`, of the form `dir.SUFFIX.N`.
+fn unused_sibling(fs: &dyn Fs, dir: &Path, suffix: &str) -> PathBuf {
+    // Removes a trailing slash.
     let dir: PathBuf = dir.components().collect();
     let name = |n: u32| {
         let mut name = dir.as_os_str().to_owned();
-        name.push(format!(".{word}.{n}"));
+        name.push(format!(".{suffix}.{n}"));
         PathBuf::from(name)
     };
     let mut names = (1..).map(name);

@@ -1,15 +1,15 @@
 //! `etcdutl backup`.
 
-#![allow(clippy::disallowed_methods)] // The edge: the copy's member gets an id that nobody has.
+#![allow(clippy::disallowed_methods)] // The member in the copy needs a random ID.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::PathBuf;
 
-use cli::{Call, Command, Failure, Flag};
+use cli::{Invocation, Command, Failure, Flag};
 
 use super::migrate_v2::{WAL_DIR, path};
 use super::{interruptible, lock_timeout};
-use crate::old::Backup;
+use crate::legacy::Backup;
 
 const DATA_DIR: Flag<String> = Flag::text("data-dir", "", "Path to the etcd data dir")
     .required()
@@ -20,19 +20,19 @@ const BACKUP_DIR: Flag<String> = Flag::text("backup-dir", "", "Path to the backu
 const BACKUP_WAL_DIR: Flag<String> = Flag::text(
     "backup-wal-dir",
     "",
-    "Path to the WAL directory of the backup, if it is not to be below the backup dir",
+    "Path to the WAL directory of the backup (use --backup-dir if none given)",
 )
 .directory();
-const WITH_V3: Flag<bool> = Flag::boolean("with-v3", true, "Copy the keys of the v3 API, too");
+const WITH_V3: Flag<bool> = Flag::boolean("with-v3", true, "Also copy the v3 keys");
 
 pub(super) fn command() -> Command {
     Command::new(
         "backup",
-        "Copies the data of a stopped member of etcd 2.3 to 3.5, without its cluster",
+        "Copies a stopped member of etcd 2.3 to 3.5, without its cluster membership",
     )
     .long(
-        "Copies the data of a stopped member of etcd 2.3 to 3.5, without its cluster. Start a member from the copy with \
-         --force-new-cluster. 'etcdctl snapshot save' is the way to back up what runs, and all that has no keys of the v2 API.",
+        "Copies a stopped member of etcd 2.3 to 3.5, without its cluster membership. Start a member from the copy with \
+         --force-new-cluster. For a running cluster, or for data without v2 keys, use 'etcdctl snapshot save' instead.",
     )
     .flag(&DATA_DIR)
     .flag(&BACKUP_DIR)
@@ -42,7 +42,7 @@ pub(super) fn command() -> Command {
     .run(run)
 }
 
-fn run(call: &mut Call) -> Result<(), Failure> {
+fn run(call: &mut Invocation) -> Result<(), Failure> {
     let backup = Backup {
         data_dir: PathBuf::from(call.flags.get(&DATA_DIR)),
         wal_dir: path(call, &WAL_DIR),

@@ -7,10 +7,10 @@ mod surgery;
 use std::io::Write as _;
 use std::path::Path;
 
-use cli::{Call, Command, Failure, Flag};
+use cli::{Invocation, Command, Failure, Flag};
 
 use super::interruptible;
-use crate::bolt::{self, inspect::Branch};
+use crate::bolt::{self, inspect::BucketTree};
 use crate::files::{self, Database};
 
 const FORMATS: &[&str] = &["auto", "ascii-encoded", "hex", "bytes", "redacted"];
@@ -31,30 +31,30 @@ const OUTPUT: Flag<String> = Flag::text("output", "", "path to the new file")
     .short('o')
     .required();
 
-/// A command about one file.
-fn about(
+/// Builds a command that takes exactly one argument, the database file.
+fn file_command(
     usage: &'static str,
     short: &'static str,
-    run: fn(&mut Call) -> Result<(), Failure>,
+    run: fn(&mut Invocation) -> Result<(), Failure>,
 ) -> Command {
     Command::new(usage, short).exactly(1).run(run)
 }
 
 pub(super) fn command() -> Command {
-    Command::new("bbolt <subcommand>", "Looks into single database files")
+    Command::new("bbolt <subcommand>", "Inspects and repairs bbolt database files")
         .command(bench::command())
-        .command(about(
+        .command(file_command(
             "buckets <bbolt-file>",
             "print a list of buckets in bbolt database",
             buckets,
         ))
-        .command(about(
+        .command(file_command(
             "check <bbolt-file>",
             "verify integrity of bbolt database data",
             check,
         ))
         .command(
-            about(
+            file_command(
                 "compact [options] -o <dst-bbolt-file> <src-bbolt-file>",
                 "creates a compacted copy of the database from source path to the destination path, preserving the original.",
                 compact,
@@ -77,12 +77,12 @@ pub(super) fn command() -> Command {
             .flag(&PARSE_FORMAT)
             .run(get),
         )
-        .command(about(
+        .command(file_command(
             "info <bbolt-file>",
             "prints basic information about the bbolt database.",
             info,
         ))
-        .command(about(
+        .command(file_command(
             "inspect <bbolt-file>",
             "inspect the structure of the database",
             inspect,
@@ -97,7 +97,7 @@ pub(super) fn command() -> Command {
         )
         .command(page::command())
         .command(page::item_command())
-        .command(about(
+        .command(file_command(
             "pages <bbolt-file>",
             "print a list of pages in bbolt database",
             pages,
@@ -111,12 +111,12 @@ pub(super) fn command() -> Command {
         )
         .command(surgery::command())
         .command(
-            Command::new("version", "print the version of the file format and of this program")
+            Command::new("version", "print the versions of the file format and of etcdutl")
                 .run(version),
         )
 }
 
-/// Fails in bbolt's words if there is no such file.
+/// Fails with bbolt's message if the file does not exist.
 fn must_exist(path: &str) -> Result<(), Failure> {
     if Path::new(path).exists() {
         return Ok(());
@@ -132,28 +132,28 @@ fn open(path: &str) -> Result<Database, Failure> {
     Database::open(files::real(), Path::new(path), None).map_err(Failure::error)
 }
 
-fn check(call: &mut Call) -> Result<(), Failure> {
-    let database = open(&call.texts()[0])?;
-    let found = interruptible(|interrupt| crate::status::damage(&database, false, interrupt))?;
-    for finding in &found {
-        writeln!(call.out, "{finding}")?;
+fn check(call: &mut Invocation) -> Result<(), Failure> {
+    let database = open(&call.string_args()[0])?;
+    let errors = interruptible(|interrupt| crate::status::check_pages(&database, false, interrupt))?;
+    for error in &errors {
+        writeln!(call.out, "{error}")?;
     }
-    if found.is_empty() {
+    if errors.is_empty() {
         writeln!(call.out, "OK")?;
         return Ok(());
     }
-    writeln!(call.out, "{} errors found", found.len())?;
+    writeln!(call.out, "{} errors found", errors.len())?;
     Err(Failure::error("invalid value"))
 }
 
-fn info(call: &mut Call) -> Result<(), Failure> {
-    let database = open(&call.texts()[0])?;
+fn info(call: &mut Invocation) -> Result<(), Failure> {
+    let database = open(&call.string_args()[0])?;
     writeln!(call.out, "Page Size: {}", database.page_size())?;
     Ok(())
 }
 
-fn buckets(call: &mut Call) -> Result<(), Failure> {
-    let database = open(&call.texts()[0])?;
+fn buckets(call: &mut Invocation) -> Result<(), Failure> {
+    let database = open(&call.string_args()[0])?;
     for name in database.tx.buckets() {
         call.out.write_all(name.map_err(Failure::error)?)?;
         writeln!(call.out)?;
@@ -161,9 +161,9 @@ fn buckets(call: &mut Call) -> Result<(), Failure> {
     Ok(())
 }
 
-fn pages(call: &mut Call) -> Result<(), Failure> {
+fn pages(call: &mut Invocation) -> Result<(), Failure> {
     use ::bbolt::PageKind;
-    let database = open(&call.texts()[0])?;
+    let database = open(&call.string_args()[0])?;
     writeln!(call.out, "ID       TYPE       ITEMS  OVRFLW")?;
     writeln!(call.out, "======== ========== ====== ======")?;
     for page in database.tx.pages().map_err(Failure::error)? {
@@ -191,13 +191,13 @@ fn pages(call: &mut Call) -> Result<(), Failure> {
     Ok(())
 }
 
-fn shown(call: &Call, bytes: &[u8]) -> Result<Vec<u8>, Failure> {
+fn formatted(call: &Invocation, bytes: &[u8]) -> Result<Vec<u8>, Failure> {
     bolt::format(bytes, &call.flags.get(&FORMAT)).map_err(Failure::error)
 }
 
-fn keys(call: &mut Call) -> Result<(), Failure> {
-    let texts = call.texts();
-    let [path, names @ ..] = &texts[..] else {
+fn keys(call: &mut Invocation) -> Result<(), Failure> {
+    let args = call.string_args();
+    let [path, names @ ..] = &args[..] else {
         return Err(Failure::usage(
             "requires at least 2 arg(s), only received 0",
         ));
@@ -212,7 +212,7 @@ fn keys(call: &mut Call) -> Result<(), Failure> {
     let mut cursor = bucket.cursor();
     let mut item = cursor.first().map_err(Failure::error)?;
     while let Some((key, _)) = item {
-        let line = shown(call, key)?;
+        let line = formatted(call, key)?;
         call.out.write_all(&line)?;
         writeln!(call.out)?;
         item = cursor.next().map_err(Failure::error)?;
@@ -220,15 +220,15 @@ fn keys(call: &mut Call) -> Result<(), Failure> {
     Ok(())
 }
 
-fn get(call: &mut Call) -> Result<(), Failure> {
-    let texts = call.texts();
-    let [path, names @ .., last] = &texts[..] else {
+fn get(call: &mut Invocation) -> Result<(), Failure> {
+    let args = call.string_args();
+    let [path, names @ .., last] = &args[..] else {
         return Err(Failure::usage(
             "requires at least 3 arg(s), only received 0",
         ));
     };
     if names.is_empty() {
-        let count = texts.len();
+        let count = args.len();
         return Err(Failure::usage(format!(
             "requires at least 3 arg(s), only received {count}"
         )));
@@ -251,15 +251,15 @@ fn get(call: &mut Call) -> Result<(), Failure> {
             "Error key not found for key: {text} hex: \"{hex}\""
         ))
     })?;
-    let line = shown(call, value)?;
+    let line = formatted(call, value)?;
     call.out.write_all(&line)?;
     writeln!(call.out)?;
     Ok(())
 }
 
-fn dump(call: &mut Call) -> Result<(), Failure> {
-    let texts = call.texts();
-    let [path, ids @ ..] = &texts[..] else {
+fn dump(call: &mut Invocation) -> Result<(), Failure> {
+    let args = call.string_args();
+    let [path, ids @ ..] = &args[..] else {
         return Err(Failure::usage(
             "requires at least 2 arg(s), only received 0",
         ));
@@ -271,14 +271,14 @@ fn dump(call: &mut Call) -> Result<(), Failure> {
         }
         let id = id
             .parse()
-            .map_err(|_| Failure::error(format!("{id} is no number of a page")))?;
+            .map_err(|_| Failure::error(format!("invalid page ID {id}")))?;
         bolt::dump_page(Path::new(path), id, &mut call.out).map_err(Failure::error)?;
     }
     Ok(())
 }
 
-fn compact(call: &mut Call) -> Result<(), Failure> {
-    let from = call.texts().remove(0);
+fn compact(call: &mut Invocation) -> Result<(), Failure> {
+    let from = call.string_args().remove(0);
     let to = call.flags.get(&OUTPUT);
     let (old, new) =
         interruptible(|interrupt| bolt::compact(Path::new(&from), Path::new(&to), interrupt))?;
@@ -287,19 +287,19 @@ fn compact(call: &mut Call) -> Result<(), Failure> {
     Ok(())
 }
 
-fn inspect(call: &mut Call) -> Result<(), Failure> {
-    let database = open(&call.texts()[0])?;
-    Branch::root(&database)
+fn inspect(call: &mut Invocation) -> Result<(), Failure> {
+    let database = open(&call.string_args()[0])?;
+    BucketTree::root(&database)
         .and_then(|root| root.print(&mut call.out))
         .map_err(Failure::error)
 }
 
-/// What is counted, the number, and its share of the whole in percent.
-type Figure = (&'static str, u64, Option<u64>);
+/// One line of `stats`: label, value and optional percentage.
+type StatLine = (&'static str, u64, Option<u64>);
 
-fn stats(call: &mut Call) -> Result<(), Failure> {
-    let texts = call.texts();
-    let (path, prefix) = match &texts[..] {
+fn stats(call: &mut Invocation) -> Result<(), Failure> {
+    let args = call.string_args();
+    let (path, prefix) = match &args[..] {
         [path] => (path, ""),
         [path, prefix] => (path, prefix.as_str()),
         others => {
@@ -313,7 +313,7 @@ fn stats(call: &mut Call) -> Result<(), Failure> {
     let (count, stats) = bolt::stats(&database, prefix.as_bytes()).map_err(Failure::error)?;
     let percent = |part: u64, whole: u64| (part * 100).checked_div(whole).unwrap_or(0);
     writeln!(call.out, "Aggregate statistics for {count} buckets\n")?;
-    let groups: [(&str, &[Figure]); 4] = [
+    let groups: [(&str, &[StatLine]); 4] = [
         (
             "Page count statistics",
             &[
@@ -380,19 +380,19 @@ fn stats(call: &mut Call) -> Result<(), Failure> {
             ],
         ),
     ];
-    for (title, figures) in groups {
+    for (title, lines) in groups {
         writeln!(call.out, "{title}")?;
-        for (what, number, share) in figures {
+        for (label, number, share) in lines {
             match share {
-                Some(share) => writeln!(call.out, "\t{what}: {number} ({share}%)")?,
-                None => writeln!(call.out, "\t{what}: {number}")?,
+                Some(share) => writeln!(call.out, "\t{label}: {number} ({share}%)")?,
+                None => writeln!(call.out, "\t{label}: {number}")?,
             }
         }
     }
     Ok(())
 }
 
-fn version(call: &mut Call) -> Result<(), Failure> {
+fn version(call: &mut Invocation) -> Result<(), Failure> {
     writeln!(
         call.out,
         "bbolt file format: 2\netcdutl version: {}",

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::path::Path;
 
-use cli::{Call, Command, Failure, Flag, exit};
+use cli::{Invocation, Command, Failure, Flag, exit};
 
 use super::{interruptible, lock_timeout};
 use crate::check;
@@ -11,26 +11,26 @@ use crate::check;
 const WAL_DIR: Flag<String> = Flag::text(
     "wal-dir",
     "",
-    "Path to the WAL directory, if it is not below the data directory",
+    "Path to the WAL directory, if it is outside the data directory",
 )
 .directory();
 const REPAIR: Flag<bool> = Flag::switch(
     "repair",
-    "Mend what can be mended without losing anything; what is replaced is kept",
+    "Apply the repairs that cannot lose data; replaced files are kept",
 );
 
 pub(super) fn command() -> Command {
     Command::new(
         "check <data-dir> [options]",
-        "Says whether the files of a stopped member are sound",
+        "Checks the data directory of a stopped member",
     )
     .flag(&WAL_DIR)
     .flag(&REPAIR)
     .run(run)
 }
 
-fn run(call: &mut Call) -> Result<(), Failure> {
-    let [dir] = &call.texts()[..] else {
+fn run(call: &mut Invocation) -> Result<(), Failure> {
+    let [dir] = &call.string_args()[..] else {
         return Err(Failure::arguments("check requires exactly one argument"));
     };
     let dir = Path::new(dir);
@@ -52,7 +52,7 @@ fn run(call: &mut Call) -> Result<(), Failure> {
         writeln!(call.out, "{heading:<12}{text}")?;
     }
     for problem in &report.problems {
-        writeln!(call.out, "{:<12}{}", "PROBLEM", problem.text)?;
+        writeln!(call.out, "{:<12}{}", "PROBLEM", problem.description)?;
     }
     writeln!(call.out, "{:<12}{}", "A start", report.start)?;
     if report.problems.is_empty() {
@@ -64,7 +64,7 @@ fn run(call: &mut Call) -> Result<(), Failure> {
         .iter()
         .all(|problem| problem.repair.is_some());
     let hint = if repairable {
-        "; --repair mends it"
+        "; --repair can fix it"
     } else {
         ""
     };

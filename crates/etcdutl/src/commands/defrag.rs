@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use cli::{Call, Command, Failure, Flag};
+use cli::{Invocation, Command, Failure, Flag};
 
 use super::{interruptible, lock_timeout};
 use crate::Error;
@@ -21,7 +21,7 @@ pub(super) fn command() -> Command {
         .run(run)
 }
 
-fn run(call: &mut Call) -> Result<(), Failure> {
+fn run(call: &mut Invocation) -> Result<(), Failure> {
     let dir = call.flags.get(&DATA_DIR);
     let timeout = lock_timeout(call);
     interruptible(|interrupt| {

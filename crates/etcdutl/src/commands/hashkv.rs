@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use cli::{Call, Command, Failure, Flag};
+use cli::{Invocation, Command, Failure, Flag};
 
-use super::print::{Figure, Format};
+use super::print::{OutputValue, Format};
 use super::{interruptible, lock_timeout};
 
 const REV: Flag<i64> = Flag::int(
@@ -23,31 +23,31 @@ pub(super) fn command() -> Command {
     .run(run)
 }
 
-fn run(call: &mut Call) -> Result<(), Failure> {
-    let format = Format::of(call)?;
-    // Nobody asked for a story about the way there.
+fn run(call: &mut Invocation) -> Result<(), Failure> {
+    let format = Format::from_flags(call)?;
+    // Print only the result and errors.
     logging::set_level(logging::Level::Error);
-    let file = &call.texts()[0];
+    let file = &call.string_args()[0];
     let (revision, timeout) = (call.flags.get(&REV), lock_timeout(call));
-    let found =
+    let result =
         interruptible(|interrupt| crate::hash_kv(Path::new(file), revision, timeout, interrupt))?;
-    let figures = [
-        ("hash", "Hash", "hash", i64::from(found.hash)),
+    let columns = [
+        ("hash", "Hash", "hash", i64::from(result.hash)),
         (
             "hash revision",
             "Hash revision",
             "hashRevision",
-            found.hash_revision,
+            result.hash_revision,
         ),
         (
             "compact revision",
             "Compact revision",
             "compactRevision",
-            found.compact_revision,
+            result.compact_revision,
         ),
     ];
-    let figures = figures.map(|(column, field, key, number)| {
-        Figure::from((column, field, key, number.to_string(), number.into()))
+    let columns = columns.map(|(column, field, key, number)| {
+        OutputValue::from((column, field, key, number.to_string(), number.into()))
     });
-    format.print(call, figures)
+    format.print(call, columns)
 }

@@ -3,33 +3,33 @@
 use std::io::Write as _;
 use std::path::PathBuf;
 
-use cli::{Call, Command, Failure, Flag};
+use cli::{Invocation, Command, Failure, Flag};
 
 use super::migrate_v2::{self, AS_OF, WAL_DIR, as_of, path};
 use super::{interruptible, lock_timeout};
-use crate::old::{Kubernetes, MigrateV2};
+use crate::legacy::{Kubernetes, MigrateV2};
 
 const TARGET_VERSION: Flag<String> = Flag::text(
     "target-version",
     "",
-    "The release to migrate to, at least; also as TARGET_VERSION in the environment (default: this one)",
+    "Minimum release to migrate to; also read from TARGET_VERSION (default: this release)",
 );
 const TARGET_STORAGE: Flag<String> = Flag::text(
     "target-storage",
     "",
-    "etcd3, the only storage there is; also as TARGET_STORAGE in the environment",
+    "Storage backend, which must be etcd3; also read from TARGET_STORAGE",
 );
 
 pub(super) fn command() -> Command {
     Command::new(
         "migrate-kubernetes [data-dir] [options]",
-        "Does what the migration script in the etcd images of Kubernetes did",
+        "Replaces the migration script of the Kubernetes etcd images",
     )
     .long(
-        "Does what the migration script in the etcd images of Kubernetes did, for a cluster of one member: brings its data to \
-         this release, in one step from any other, turns keys of the v2 API into keys of v3 with their times to live, and \
-         keeps version.txt. The data directory may also be given as DATA_DIRECTORY in the environment.\n\n\
-         Not offered: the way back to etcd 2 (TARGET_STORAGE=etcd2).",
+        "Replaces the migration script of the Kubernetes etcd images, for a single-member cluster. Migrates the data \
+         from any earlier release in one step, converts v2 keys to v3 with their TTLs, and \
+         updates version.txt. The data directory can also be set with the DATA_DIRECTORY environment variable.\n\n\
+         Rolling back to etcd 2 (TARGET_STORAGE=etcd2) is not supported.",
     )
     .flag(&TARGET_VERSION)
     .flag(&TARGET_STORAGE)
@@ -38,9 +38,9 @@ pub(super) fn command() -> Command {
     .run(run)
 }
 
-fn run(call: &mut Call) -> Result<(), Failure> {
+fn run(call: &mut Invocation) -> Result<(), Failure> {
     let variable = |name| std::env::var(name).unwrap_or_default();
-    let data_dir = match &call.texts()[..] {
+    let data_dir = match &call.string_args()[..] {
         [] => variable("DATA_DIRECTORY"),
         [dir] => dir.clone(),
         _ => String::new(),
@@ -55,7 +55,7 @@ fn run(call: &mut Call) -> Result<(), Failure> {
             .filter(|text| !text.is_empty())
             .unwrap_or_else(|| variable(name))
     };
-    let work = Kubernetes {
+    let migration = Kubernetes {
         target_version: given(&TARGET_VERSION, "TARGET_VERSION"),
         target_storage: given(&TARGET_STORAGE, "TARGET_STORAGE"),
         migration: MigrateV2 {
@@ -67,7 +67,7 @@ fn run(call: &mut Call) -> Result<(), Failure> {
             ..MigrateV2::default()
         },
     };
-    let outcome = interruptible(|interrupt| work.run(interrupt))?;
+    let outcome = interruptible(|interrupt| migration.run(interrupt))?;
     let before = outcome.before.as_deref().unwrap_or("missing");
     writeln!(
         call.out,
@@ -78,7 +78,7 @@ fn run(call: &mut Call) -> Result<(), Failure> {
         Some(migrated) => migrate_v2::print(migrated, &mut call.out)?,
         None => writeln!(
             call.out,
-            "{:<12}no keys of the v2 API; a start does the rest",
+            "{:<12}no keys of the v2 API; the server upgrades the rest at startup",
             "Data"
         )?,
     }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use cli::{Call, Command, Failure, Flag};
+use cli::{Invocation, Command, Failure, Flag};
 
 use super::lock_timeout;
 
@@ -38,7 +38,7 @@ pub(super) fn command() -> Command {
     .run(run)
 }
 
-fn run(call: &mut Call) -> Result<(), Failure> {
+fn run(call: &mut Invocation) -> Result<(), Failure> {
     let target = crate::parse_target(&call.flags.get(&TARGET)).map_err(Failure::arguments)?;
     let dir = call.flags.get(&DATA_DIR);
     let force = call.flags.get(&FORCE);

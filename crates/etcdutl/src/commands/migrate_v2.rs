@@ -3,51 +3,51 @@
 use std::io::Write;
 use std::path::PathBuf;
 
-use cli::{Call, Command, Failure, Flag};
+use cli::{Invocation, Command, Failure, Flag};
 
 use super::{interruptible, lock_timeout};
-use crate::old::{MigrateV2, Migrated};
+use crate::legacy::{MigrateV2, Migrated};
 
 pub(super) const WAL_DIR: Flag<String> = Flag::text(
     "wal-dir",
     "",
-    "Path to the WAL directory, if it is not below the data directory",
+    "Path to the WAL directory, if it is outside the data directory",
 )
 .directory();
 const OUTPUT: Flag<String> = Flag::text(
     "output",
     "",
-    "Put the new data into this directory and leave the old ones alone",
+    "Write the result to this directory and leave the data directory unchanged",
 )
 .directory();
 const LEASES: Flag<bool> = Flag::switch(
     "leases",
-    "Give keys with a time to live a lease for what is left of it; otherwise they stay for ever",
+    "Attach a lease with the remaining TTL to each key that has a TTL; otherwise they never expire",
 );
 pub(super) const AS_OF: Flag<String> = Flag::text(
     "as-of",
     "",
-    "Count TTLs from this RFC 3339 time and leave out keys that have expired by then; use the same value on every member \
-     (default: the time at the end of the log)",
+    "Count TTLs from this RFC 3339 time and omit keys that have expired by then; use the same value on every member \
+     (default: the last timestamp in the WAL)",
 );
-const NO_TTL: Flag<bool> = Flag::switch("no-ttl", "Leave out keys with a time to live");
+const NO_TTL: Flag<bool> = Flag::switch("no-ttl", "Omit keys that have a TTL");
 const HIDDEN: Flag<bool> = Flag::switch(
     "hidden",
-    "Take along hidden keys, which have a name that begins with _",
+    "Also migrate hidden keys, whose names begin with _",
 );
 const REPLACE: Flag<bool> = Flag::switch(
     "replace",
-    "Give keys that are in both stores their values of the v2 store",
+    "Overwrite existing v3 keys with the values of v2 keys of the same name",
 );
 
 pub(super) fn command() -> Command {
     Command::new(
         "migrate-v2 <data-dir> [options]",
-        "Turns the keys of the v2 API into keys of v3, in the data of a stopped member",
+        "Converts the v2 keys of a stopped member to v3",
     )
     .long(
-        "Turns the keys of the v2 API into keys of v3, in the data of a stopped member of any release from 2.3 to 3.5. Keys \
-         of v3, leases and users stay. The old data are kept, as member.v2 in the data directory.",
+        "Converts the v2 keys of a stopped member to v3, for any release from 2.3 to 3.5. Existing v3 keys, leases \
+         and users are preserved. The old data is kept as member.v2 in the data directory.",
     )
     .flag(&WAL_DIR)
     .flag(&OUTPUT)
@@ -59,8 +59,8 @@ pub(super) fn command() -> Command {
     .run(run)
 }
 
-fn run(call: &mut Call) -> Result<(), Failure> {
-    let [dir] = &call.texts()[..] else {
+fn run(call: &mut Invocation) -> Result<(), Failure> {
+    let [dir] = &call.string_args()[..] else {
         return Err(Failure::arguments(
             "migrate-v2 requires exactly one argument",
         ));
@@ -83,8 +83,8 @@ fn run(call: &mut Call) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The value of `--as-of` in nanoseconds since 1970.
-pub(super) fn as_of(call: &Call) -> Result<Option<i64>, Failure> {
+/// Returns `--as-of` in nanoseconds since the Unix epoch.
+pub(super) fn as_of(call: &Invocation) -> Result<Option<i64>, Failure> {
     let text = call.flags.get(&AS_OF);
     if text.is_empty() {
         return Ok(None);
@@ -96,14 +96,14 @@ pub(super) fn as_of(call: &Call) -> Result<Option<i64>, Failure> {
     })
 }
 
-/// A path that was given.
-pub(super) fn path(call: &Call, flag: &Flag<String>) -> Option<PathBuf> {
+/// Returns the value of a path flag, or `None` if it is empty.
+pub(super) fn path(call: &Invocation, flag: &Flag<String>) -> Option<PathBuf> {
     Some(call.flags.get(flag))
         .filter(|dir| !dir.is_empty())
         .map(PathBuf::from)
 }
 
-/// Says what was done and what comes next.
+/// Prints a summary of the migration and the next step.
 pub(super) fn print(migrated: &Migrated, out: &mut dyn Write) -> std::io::Result<()> {
     let mut line = |heading: &str, text: String| writeln!(out, "{heading:<12}{text}");
     let at = match migrated.revisions {
@@ -129,13 +129,13 @@ pub(super) fn print(migrated: &Migrated, out: &mut dyn Write) -> std::io::Result
     }
     let notes = [
         (
-            migrated.lasting,
-            "with a time to live made lasting (--leases keeps the time)",
+            migrated.made_permanent,
+            "with a time to live made permanent (--leases preserves the TTL)",
         ),
-        (migrated.ended, "with a time to live left out"),
+        (migrated.expired, "with a time to live left out"),
         (
             migrated.hidden,
-            "with a hidden name left out (--hidden takes them along)",
+            "with a hidden name left out (--hidden migrates them)",
         ),
     ];
     for (number, what) in notes.into_iter().filter(|(number, _)| *number > 0) {
@@ -159,7 +159,7 @@ pub(super) fn print(migrated: &Migrated, out: &mut dyn Write) -> std::io::Result
         line(
             "Next",
             format!(
-                "migrate the other members, too, before any is started. All must end at entry {} and print the same hash; \
+                "migrate the other members before starting any. All must end at entry {} and print the same hash; \
                  remove and re-add a member that does not",
                 migrated.entry
             ),

@@ -1,4 +1,4 @@
-//! The commands: flags in front of the work, formats behind it.
+//! Command tree: flag parsing and output formatting for each operation.
 
 mod backup;
 mod bbolt;
@@ -16,7 +16,7 @@ mod version;
 
 use std::time::Duration;
 
-use cli::{Call, Command, Echo, Failure, Flag, Layout, Program, exit};
+use cli::{Invocation, Command, Echo, Failure, Flag, Layout, Program, exit};
 
 use crate::{Error, Interrupt};
 
@@ -26,7 +26,7 @@ const TIMEOUT: Flag<Duration> = Flag::duration(
     "time to wait to obtain a file lock on db file, 0 to block indefinitely",
 );
 
-/// The program with all its commands.
+/// Builds the `etcdutl` command tree.
 pub fn program() -> Program {
     let snapshot = Command::new("snapshot <subcommand>", "Manages etcd node snapshots")
         .command(restore::command())
@@ -51,17 +51,18 @@ pub fn program() -> Program {
     program
 }
 
-/// How long to wait for a lock; `None` for ever.
-fn lock_timeout(call: &Call) -> Option<Duration> {
+/// Returns the timeout for the database lock; `None` waits indefinitely.
+fn lock_timeout(call: &Invocation) -> Option<Duration> {
     Some(call.flags.get(&TIMEOUT)).filter(|timeout| !timeout.is_zero())
 }
 
-/// Does work that a signal can end: it clears up first, and then the process ends as by the signal.
+/// Runs work that a signal can interrupt. The work cleans up first, and the signal then terminates
+/// the process.
 fn interruptible<T>(work: impl FnOnce(&Interrupt) -> Result<T, Error>) -> Result<T, Failure> {
     let interrupt = Interrupt::on_signals();
     work(&interrupt).map_err(|error| {
         if matches!(error, Error::Interrupted) {
-            interrupt.end_process();
+            interrupt.terminate_process();
         }
         Failure::new(exit::ERROR, error)
     })

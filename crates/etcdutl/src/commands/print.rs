@@ -1,8 +1,8 @@
-//! The formats of `--write-out`.
+//! Output formats of `--write-out`.
 
 use std::io::Write as _;
 
-use cli::{Call, Failure, Flag, Table, exit};
+use cli::{Invocation, Failure, Flag, Table, exit};
 
 const FORMATS: &[&str] = &["fields", "json", "protobuf", "simple", "table"];
 
@@ -14,7 +14,7 @@ pub(super) const WRITE_OUT: Flag<String> = Flag::text(
 .short('w')
 .values(FORMATS);
 
-/// A format that exists.
+/// A value of `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
     Fields,
@@ -24,22 +24,22 @@ pub(super) enum Format {
     Table,
 }
 
-/// One figure of an answer in all its forms.
-pub(super) struct Figure {
-    /// Heading of its column.
+/// One value of a result, with its name and representation in each format.
+pub(super) struct OutputValue {
+    /// Column heading in the `table` format.
     pub column: &'static str,
-    /// What it is called among fields.
+    /// Name in the `fields` format.
     pub field: &'static str,
-    /// Its key in JSON.
+    /// Key in the `json` format.
     pub key: &'static str,
-    /// For people.
+    /// Value in the `simple` and `table` formats.
     pub text: String,
-    /// For programs; texts are quoted in JSON only.
+    /// Value in the `json` and `fields` formats. Strings are quoted only in JSON.
     pub value: serde_json::Value,
 }
 
 impl Format {
-    pub fn of(call: &Call) -> Result<Self, Failure> {
+    pub fn from_flags(call: &Invocation) -> Result<Self, Failure> {
         match call.flags.get(&WRITE_OUT).as_str() {
             "fields" => Ok(Self::Fields),
             "json" => Ok(Self::Json),
@@ -50,30 +50,30 @@ impl Format {
         }
     }
 
-    /// Prints an answer of some figures.
+    /// Prints a result.
     pub fn print<const N: usize>(
         self,
-        call: &mut Call,
-        figures: [Figure; N],
+        call: &mut Invocation,
+        values: [OutputValue; N],
     ) -> Result<(), Failure> {
         match self {
             Self::Fields => {
-                for figure in figures {
-                    let value = match &figure.value {
+                for item in values {
+                    let value = match &item.value {
                         serde_json::Value::String(text) => text.clone(),
                         other => other.to_string(),
                     };
-                    writeln!(call.out, "\"{}\" : {value}", figure.field)?;
+                    writeln!(call.out, "\"{}\" : {value}", item.field)?;
                 }
             }
             Self::Json => {
-                let pairs = figures.map(|f| format!("\"{}\":{}", f.key, f.value));
+                let pairs = values.map(|f| format!("\"{}\":{}", f.key, f.value));
                 writeln!(call.out, "{{{}}}", pairs.join(","))?;
             }
-            Self::Simple => writeln!(call.out, "{}", figures.map(|f| f.text).join(", "))?,
+            Self::Simple => writeln!(call.out, "{}", values.map(|f| f.text).join(", "))?,
             Self::Table => {
-                let headings = figures.each_ref().map(|f| f.column);
-                let table = Table::new(headings, [figures.map(|f| f.text)]);
+                let headings = values.each_ref().map(|f| f.column);
+                let table = Table::new(headings, [values.map(|f| f.text)]);
                 call.out.write_all(table.render().as_bytes())?;
             }
             Self::Protobuf => {
@@ -87,7 +87,7 @@ impl Format {
     }
 }
 
-/// Column, field, key, text and value.
+/// Converts from `(column, field, key, text, value)`.
 impl
     From<(
         &'static str,
@@ -95,7 +95,7 @@ impl
         &'static str,
         String,
         serde_json::Value,
-    )> for Figure
+    )> for OutputValue
 {
     fn from(
         (column, field, key, text, value): (

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use cli::{Call, Command, Failure, Flag};
+use cli::{Invocation, Command, Failure, Flag};
 
 use super::interruptible;
 use crate::Restore;
@@ -69,8 +69,8 @@ pub(super) fn command() -> Command {
     .run(run)
 }
 
-fn run(call: &mut Call) -> Result<(), Failure> {
-    let [file] = &call.texts()[..] else {
+fn run(call: &mut Invocation) -> Result<(), Failure> {
+    let [file] = &call.string_args()[..] else {
         return Err(Failure::arguments(
             "snapshot restore requires exactly one argument",
         ));

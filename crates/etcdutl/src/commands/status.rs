@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use cli::{Call, Command, Failure};
+use cli::{Invocation, Command, Failure};
 
 use super::interruptible;
-use super::print::{Figure, Format};
+use super::print::{OutputValue, Format};
 use crate::files;
 
 pub(super) fn command() -> Command {
@@ -20,17 +20,17 @@ pub(super) fn command() -> Command {
     .run(run)
 }
 
-fn run(call: &mut Call) -> Result<(), Failure> {
-    let [file] = &call.texts()[..] else {
+fn run(call: &mut Invocation) -> Result<(), Failure> {
+    let [file] = &call.string_args()[..] else {
         return Err(Failure::arguments(
             "snapshot status requires exactly one argument",
         ));
     };
     let path = Path::new(file);
     files::must_exist(path).map_err(Failure::error)?;
-    let format = Format::of(call)?;
+    let format = Format::from_flags(call)?;
     let status = interruptible(|interrupt| crate::status(path, interrupt))?;
-    let figures = [
+    let columns = [
         (
             "hash",
             "Hash",
@@ -67,5 +67,5 @@ fn run(call: &mut Call) -> Result<(), Failure> {
             status.version.into(),
         ),
     ];
-    format.print(call, figures.map(Figure::from))
+    format.print(call, columns.map(OutputValue::from))
 }

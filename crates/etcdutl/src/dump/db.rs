@@ -1,4 +1,4 @@
-//! Records of a database.
+//! `dump db`: prints the records of a database.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -15,8 +15,8 @@ use prost::Message as _;
 use crate::Error;
 use crate::files::{self, Database, Layout};
 
-/// The database that an argument names: a file, or that of a data directory.
-pub fn file_of(argument: &Path) -> Result<PathBuf, Error> {
+/// Resolves an argument, either a database file or a data directory, to the database file.
+pub fn resolve_file(argument: &Path) -> Result<PathBuf, Error> {
     files::must_exist(argument)?;
     let path = if argument.is_dir() {
         Layout::new(argument, None).db()
@@ -29,16 +29,16 @@ pub fn file_of(argument: &Path) -> Result<PathBuf, Error> {
 
 /// Opens the database that an argument names.
 pub fn open(argument: &Path, timeout: Option<Duration>) -> Result<Database, Error> {
-    Database::open(files::real(), &file_of(argument)?, timeout)
+    Database::open(files::real(), &resolve_file(argument)?, timeout)
 }
 
-/// The names of all buckets.
+/// Returns the names of all buckets.
 pub fn buckets(database: &Database) -> Result<Vec<String>, Error> {
     let names = database.tx.buckets().map(|name| Ok(cli::text(name?)));
     names.collect()
 }
 
-/// Prints the newest records of a bucket first, at most `limit` (0: all), as they are or decoded.
+/// Prints up to `limit` records of a bucket (0: all) in reverse key order, raw or decoded.
 pub fn iterate(
     database: &Database,
     name: &str,
@@ -56,7 +56,7 @@ pub fn iterate(
     let mut shown = 0;
     while let Some((key, value)) = item {
         let value = value.unwrap_or_default();
-        line(kind, key, value, out)?;
+        print_record(kind, key, value, out)?;
         shown += 1;
         if shown == limit {
             break;
@@ -66,7 +66,7 @@ pub fn iterate(
     Ok(())
 }
 
-/// Prints the changes from a revision on.
+/// Prints the key changes starting at `revision`.
 pub fn scan(database: &Database, revision: i64, out: &mut dyn Write) -> Result<(), Error> {
     let Some(bucket) = database.tx.bucket(Bucket::Key.name().as_bytes())? else {
         return Ok(());
@@ -74,13 +74,13 @@ pub fn scan(database: &Database, revision: i64, out: &mut dyn Write) -> Result<(
     let mut cursor = bucket.cursor();
     let mut item = cursor.seek(Revision::new(revision.max(0), 0).key(false).as_ref())?;
     while let Some((key, value)) = item {
-        line(Some(Bucket::Key), key, value.unwrap_or_default(), out)?;
+        print_record(Some(Bucket::Key), key, value.unwrap_or_default(), out)?;
         item = cursor.next()?;
     }
     Ok(())
 }
 
-fn line(
+fn print_record(
     bucket: Option<Bucket>,
     key: &[u8],
     value: &[u8],
@@ -93,7 +93,7 @@ fn line(
     Ok(())
 }
 
-/// A record for people; `None` if it is not what belongs there.
+/// Decodes a record for display. Returns `None` if it does not have the bucket's format.
 fn decode(bucket: Bucket, key: &[u8], value: &[u8]) -> Option<String> {
     match bucket {
         Bucket::Key => {
@@ -146,8 +146,8 @@ fn decode(bucket: Bucket, key: &[u8], value: &[u8]) -> Option<String> {
         Bucket::AuthUsers => {
             let user = User::decode(value).ok()?;
             let roles: Vec<String> = user.roles.iter().map(|role| quote(role)).collect();
-            let without = user.options.is_some_and(|options| options.no_password);
-            let option = if without { "no_password:true" } else { "" };
+            let no_password = user.options.is_some_and(|options| options.no_password);
+            let option = if no_password { "no_password:true" } else { "" };
             Some(format!(
                 "user={}, roles=[{}], option={option}",
                 quote_bytes(&user.name),

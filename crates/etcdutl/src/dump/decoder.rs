@@ -1,4 +1,4 @@
-//! A program of the user's that explains the data of entries.
+//! External decoder for the data of WAL entries (`--stream-decoder`).
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -6,50 +6,50 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use crate::Error;
 use crate::bolt::{hex, unhex};
 
-/// The program, running. It gets a line of hexadecimal digits for each entry and answers each with a line of its own:
-/// `STATUS|digits`.
+/// A running decoder process. It reads one hex-encoded line per entry and writes one `STATUS|hex`
+/// line for each.
 pub struct Decoder {
     name: String,
     child: Child,
-    questions: Option<ChildStdin>,
-    answers: BufReader<ChildStdout>,
+    stdin: Option<ChildStdin>,
+    stdout: BufReader<ChildStdout>,
 }
 
 impl Decoder {
-    /// Starts the program.
+    /// Starts the decoder process.
     pub fn start(name: &str) -> Result<Self, Error> {
         let mut child = Command::new(name)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
             .map_err(|error| Error::Other(format!("{name}: {}", gotext::os_error(&error))))?;
-        let (Some(questions), Some(answers)) = (child.stdin.take(), child.stdout.take()) else {
+        let (Some(stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
             return Err(Error::Other(format!("{name}: no pipes")));
         };
         Ok(Self {
             name: name.to_owned(),
             child,
-            questions: Some(questions),
-            answers: BufReader::new(answers),
+            stdin: Some(stdin),
+            stdout: BufReader::new(stdout),
         })
     }
 
-    /// What it says about the data of an entry: the status and the text.
+    /// Sends the data of an entry to the decoder. Returns the status and the decoded text.
     pub fn decode(&mut self, data: &[u8]) -> Result<(String, String), Error> {
-        if let Some(questions) = &mut self.questions {
-            writeln!(questions, "{}", hex(data))?;
-            questions.flush()?;
+        if let Some(stdin) = &mut self.stdin {
+            writeln!(stdin, "{}", hex(data))?;
+            stdin.flush()?;
         }
         let mut line = String::new();
-        if self.answers.read_line(&mut line)? == 0 {
+        if self.stdout.read_line(&mut line)? == 0 {
             return Err(Error::Other(format!(
-                "{} has ended before the log",
+                "{} exited before all entries were decoded",
                 self.name
             )));
         }
         let line = line.trim_end();
-        let odd = "decoder output format is not right, print output anyway";
-        let (status, digits) = line.split_once('|').unwrap_or((odd, line));
+        let malformed_status = "decoder output format is not right, print output anyway";
+        let (status, digits) = line.split_once('|').unwrap_or((malformed_status, line));
         let text = unhex(digits).map_or_else(|_| digits.to_owned(), |text| cli::text(&text));
         Ok((status.to_owned(), text))
     }
@@ -57,8 +57,8 @@ impl Decoder {
 
 impl Drop for Decoder {
     fn drop(&mut self) {
-        // The end of its input is the end of its work.
-        drop(self.questions.take());
+        // Closing its standard input makes the decoder exit.
+        drop(self.stdin.take());
         let _ = self.child.wait();
     }
 }

@@ -1,4 +1,4 @@
-//! The metrics that a server has, without their values.
+//! `dump metrics`: lists a server's metric families without their values.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use crate::Error;
 
-/// How long a server may be silent.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// More than any server's metrics take.
-const LONGEST: u64 = 256 << 20;
+/// Timeout for connecting and for each read.
+const IO_TIMEOUT: Duration = Duration::from_secs(10);
+/// Size limit for the input, far above any real server's metrics.
+const MAX_INPUT_BYTES: u64 = 256 << 20;
 
 /// Reads the text of `/metrics` from `http://host:port[/path]`, a file, or standard input (`-`).
 pub fn read(from: &str) -> Result<String, Error> {
@@ -18,42 +18,42 @@ pub fn read(from: &str) -> Result<String, Error> {
     let Some(address) = from.strip_prefix("http://") else {
         if from.starts_with("https://") {
             return Err(Error::Other(
-                "https is not spoken here: curl the metrics and pipe them to 'etcdutl dump metrics -'".to_owned(),
+                "https is not supported: fetch the metrics with curl and pipe them to 'etcdutl dump metrics -'".to_owned(),
             ));
         }
         if from == "-" {
-            std::io::stdin().take(LONGEST).read_to_string(&mut text)?;
+            std::io::stdin().take(MAX_INPUT_BYTES).read_to_string(&mut text)?;
         } else {
             let path = std::path::Path::new(from);
             let file = std::fs::File::open(path).map_err(Error::file("open", path))?;
-            file.take(LONGEST).read_to_string(&mut text)?;
+            file.take(MAX_INPUT_BYTES).read_to_string(&mut text)?;
         }
         return Ok(text);
     };
     let (host, path) = address.split_once('/').unwrap_or((address, "metrics"));
     let path = if path.is_empty() { "metrics" } else { path };
     let mut stream = connect(host)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    // The old version is answered in one piece, until the connection ends.
+    stream.set_read_timeout(Some(IO_TIMEOUT))?;
+    // With HTTP/1.0, the response is not chunked and ends at EOF.
     write!(
         stream,
         "GET /{path} HTTP/1.0\r\nHost: {host}\r\nConnection: close\r\n\r\n"
     )?;
-    let mut answer = BufReader::new(stream.take(LONGEST));
+    let mut response = BufReader::new(stream.take(MAX_INPUT_BYTES));
     let mut line = String::new();
-    answer.read_line(&mut line)?;
+    response.read_line(&mut line)?;
     if line.split(' ').nth(1) != Some("200") {
-        return Err(Error::Other(format!("{from} answered {}", line.trim_end())));
+        return Err(Error::Other(format!("{from} returned {}", line.trim_end())));
     }
     while !line.trim_end().is_empty() {
         line.clear();
-        answer.read_line(&mut line)?;
+        response.read_line(&mut line)?;
     }
-    answer.read_to_string(&mut text)?;
+    response.read_to_string(&mut text)?;
     Ok(text)
 }
 
-/// Prints name, type and help of every family, by name.
+/// Prints the name, help and type of every metric family, sorted by name.
 pub fn show(text: &str, out: &mut dyn Write) -> Result<(), Error> {
     let mut families: BTreeMap<&str, (&str, &str)> = BTreeMap::new();
     for line in text.lines() {
@@ -81,7 +81,7 @@ pub fn show(text: &str, out: &mut dyn Write) -> Result<(), Error> {
 fn connect(host: &str) -> Result<TcpStream, Error> {
     let mut failure = Error::Other(format!("{host} has no address"));
     for address in host.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&address, PATIENCE) {
+        match TcpStream::connect_timeout(&address, IO_TIMEOUT) {
             Ok(stream) => return Ok(stream),
             Err(error) => failure = error.into(),
         }

@@ -1,4 +1,4 @@
-//! Showing what files and servers hold, record by record: `dump`.
+//! `etcdutl dump`: prints databases, WALs, snapshot files and metrics.
 
 pub mod db;
 pub mod decoder;

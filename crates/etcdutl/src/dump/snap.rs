@@ -1,4 +1,4 @@
-//! Snapshot files.
+//! `dump snap`: prints Raft snapshot files.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -9,8 +9,9 @@ use gotext::Hex;
 use crate::Error;
 use crate::files::{self, Layout};
 
-/// The `.snap` files that an argument names: one, or all of a data directory, the oldest first.
-pub fn files_of(fs: &dyn Fs, argument: &Path) -> Result<Vec<PathBuf>, Error> {
+/// Resolves an argument to `.snap` files: the file itself, or all of a data directory, oldest
+/// first.
+pub fn resolve_files(fs: &dyn Fs, argument: &Path) -> Result<Vec<PathBuf>, Error> {
     files::must_exist(argument)?;
     if !argument.is_dir() {
         return Ok(vec![argument.to_path_buf()]);
@@ -25,7 +26,7 @@ pub fn files_of(fs: &dyn Fs, argument: &Path) -> Result<Vec<PathBuf>, Error> {
         .collect())
 }
 
-/// Prints what a `.snap` file says.
+/// Prints the metadata and membership in a `.snap` file.
 pub fn show(fs: &dyn Fs, path: &Path, out: &mut dyn Write) -> Result<(), Error> {
     let snapshot = wal::snap::read(fs, path)?;
     let at = &snapshot.metadata;

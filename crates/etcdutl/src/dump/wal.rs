@@ -1,4 +1,4 @@
-//! Records of a log.
+//! `dump wal`: prints the records of a WAL.
 
 use std::io::Write;
 
@@ -16,18 +16,19 @@ use crate::files::Layout;
 /// Which entries to show.
 #[derive(Clone, Debug)]
 pub struct Selection {
-    /// The first one; 0 for those behind the newest snapshot.
+    /// First index to show; 0 starts after the snapshot.
     pub start: u64,
-    /// All before this one; 0 for all.
+    /// Exclusive end index; 0 for no limit.
     pub end: u64,
-    /// Only of these kinds: `Normal`, `ConfigChange`, or the names of requests (`put`, `txn`, …); empty for all.
+    /// Entry types to show: `Normal`, `ConfigChange`, or request names (`put`, `txn`, …). Empty for
+    /// all.
     pub kinds: Vec<String>,
-    /// Begin behind the snapshot of this `.snap` file instead of the newest one.
+    /// Name of the `.snap` file to start after, instead of the latest snapshot.
     pub snapshot: Option<String>,
 }
 
-/// The snapshot record that belongs to a `.snap` file, named with or without its ending.
-fn snapshot_of(all: Vec<WalSnapshot>, name: &str) -> Result<WalSnapshot, Error> {
+/// Finds the snapshot record for a `.snap` file name, with or without the extension.
+fn find_snapshot(all: Vec<WalSnapshot>, name: &str) -> Result<WalSnapshot, Error> {
     let stem = name.strip_suffix(".snap").unwrap_or(name);
     let numbers = stem.split_once('-').and_then(|(term, index)| {
         let number = |text| u64::from_str_radix(text, 16).ok();
@@ -39,7 +40,7 @@ fn snapshot_of(all: Vec<WalSnapshot>, name: &str) -> Result<WalSnapshot, Error> 
     found.ok_or_else(|| Error::Other(format!("the log has no snapshot {}", quote(name))))
 }
 
-/// Prints the snapshot, the head and the entries of a log.
+/// Prints the snapshot, the metadata and the entries of a WAL.
 pub fn show(
     fs: &dyn Fs,
     layout: &Layout,
@@ -49,7 +50,7 @@ pub fn show(
 ) -> Result<(), Error> {
     let mut snapshots = wal::valid_snapshots(fs, &layout.wal)?;
     let newest = match &selection.snapshot {
-        Some(name) => snapshot_of(snapshots, name)?,
+        Some(name) => find_snapshot(snapshots, name)?,
         None => snapshots.pop().unwrap_or_default(),
     };
     writeln!(out, "Snapshot:")?;
@@ -88,11 +89,11 @@ pub fn show(
     if count > 0 {
         writeln!(out, "lastIndex={last}")?;
     }
-    let more = match &decoder {
+    let decoder_columns = match &decoder {
         Some(_) => "\tdecoder_status\tdecoded_data",
         None => "",
     };
-    writeln!(out, "{:4}\t{:>10}\ttype\tdata{more}", "term", "index")?;
+    writeln!(out, "{:4}\t{:>10}\ttype\tdata{decoder_columns}", "term", "index")?;
     let shown = show_entries(fs, layout, selection, start, decoder, out)?;
     let kinds = if selection.kinds.is_empty() {
         "Normal,ConfigChange".to_owned()
@@ -103,7 +104,7 @@ pub fn show(
     Ok(())
 }
 
-/// Prints the entries from `start` on that are wanted; returns how many.
+/// Prints the selected entries starting at `start`. Returns their number.
 fn show_entries(
     fs: &dyn Fs,
     layout: &Layout,
@@ -122,16 +123,16 @@ fn show_entries(
             continue;
         }
         let (kind, text) = describe(&entry);
-        let is_wanted = |wanted: &String| {
+        let matches_type = |selected: &String| {
             let class = if kind == "norm" {
                 "Normal"
             } else {
                 "ConfigChange"
             };
-            wanted.eq_ignore_ascii_case(class)
-                || text.contains(&format!("{}:", wanted.to_lowercase()))
+            selected.eq_ignore_ascii_case(class)
+                || text.contains(&format!("{}:", selected.to_lowercase()))
         };
-        if selection.kinds.is_empty() || selection.kinds.iter().any(is_wanted) {
+        if selection.kinds.is_empty() || selection.kinds.iter().any(matches_type) {
             write!(out, "{:4}\t{:10}\t{kind}\t{text}", entry.term, entry.index)?;
             if let Some(decoder) = &mut decoder {
                 let (status, data) = decoder.decode(&entry.data)?;
@@ -144,7 +145,7 @@ fn show_entries(
     Ok(shown)
 }
 
-/// Prints every record as it was written, those that later ones replace, too.
+/// Prints every record in write order, including entries that later ones overwrite.
 pub fn show_raw(fs: &dyn Fs, layout: &Layout, out: &mut dyn Write) -> Result<(), Error> {
     let mut scan = Scan::all(fs, &layout.wal)?;
     while let Some(record) = next(&mut scan)? {
@@ -186,7 +187,7 @@ pub fn show_raw(fs: &dyn Fs, layout: &Layout, out: &mut dyn Write) -> Result<(),
     Ok(())
 }
 
-/// A torn end counts as the end.
+/// Returns the next record. A torn tail is treated as the end of the WAL.
 fn next(scan: &mut Scan) -> Result<Option<LogRecord>, Error> {
     match scan.next() {
         Err(error) if error.is_unexpected_eof() => Ok(None),
@@ -194,7 +195,7 @@ fn next(scan: &mut Scan) -> Result<Option<LogRecord>, Error> {
     }
 }
 
-/// What has to be known before the first entry is shown.
+/// WAL totals that are printed before the first entry.
 #[derive(Default)]
 struct Summary {
     metadata: Metadata,
@@ -263,15 +264,15 @@ fn describe(entry: &Entry) -> (&'static str, String) {
     )
 }
 
-/// A request with what matters of it; passwords are left out.
+/// Summarizes a request, omitting passwords.
 fn request_text(request: &InternalRaftRequest) -> String {
     let id = request
         .header
         .as_ref()
         .map_or(request.id, |header| header.id);
     let mut text = format!("ID:{id}");
-    let mut add = |name: &str, what: String| {
-        for part in [" ", name, ":<", &what, ">"] {
+    let mut add = |name: &str, details: String| {
+        for part in [" ", name, ":<", &details, ">"] {
             text.push_str(part);
         }
     };
@@ -381,7 +382,7 @@ fn request_text(request: &InternalRaftRequest) -> String {
             request.auth_role_revoke_permission.is_some(),
         ),
     ];
-    for (name, _) in auth.into_iter().filter(|(_, is_it)| *is_it) {
+    for (name, _) in auth.into_iter().filter(|(_, is_set)| *is_set) {
         add(name, String::new());
     }
     text

@@ -1,4 +1,4 @@
-//! Making a stopped member's data fit for another release: `migrate`.
+//! `etcdutl migrate`: changes the storage version of a stopped member.
 
 mod cluster_version;
 
@@ -15,7 +15,7 @@ use wal::{LogRecord, Scan, WalSnapshot};
 use crate::Error;
 use crate::files::{self, Layout};
 
-/// Reads `X.Y`; the error is the one of a wrong argument.
+/// Parses a target version of the form `X.Y`. The error is a message for an invalid argument.
 pub fn parse_target(text: &str) -> Result<Version, String> {
     let [major, minor] = text.split('.').collect::<Vec<_>>()[..] else {
         let text = quote(text);
@@ -42,8 +42,8 @@ pub fn parse_target(text: &str) -> Result<Version, String> {
     Ok(version)
 }
 
-/// Brings the storage version below `data_dir` to `target`, and lowers a higher cluster version with it.
-/// With `force`, only the storage version is set where the rules forbid a migration.
+/// Migrates the storage version in `data_dir` to `target`, and lowers the cluster version if it is
+/// higher. If the migration fails and `force` is set, only the storage version is changed.
 pub fn migrate(
     data_dir: &Path,
     wal_dir: Option<&Path>,
@@ -79,7 +79,7 @@ pub fn migrate(
         Ok(plan) => plan,
         Err(error) if force => {
             tracing::info!(%error, "normal migrate failed, trying with force");
-            backend.background(vec![forced(target)]).wait()?;
+            backend.background(vec![force_version(target)]).wait()?;
             backend.close()?;
             return Ok(());
         }
@@ -99,7 +99,8 @@ pub fn migrate(
     Ok(())
 }
 
-/// The steps from `current` to `target`; `needed` is the lowest version that can replay the WAL.
+/// Returns the steps from `current` to `target`. `needed` is the lowest version that can replay the
+/// WAL.
 fn plan(
     current: Version,
     target: Version,
@@ -108,11 +109,11 @@ fn plan(
     if current == target {
         return Ok(Vec::new());
     }
-    cluster::plan_storage_migration(current, target, Version::RELEASE, needed).map_err(planned)
+    cluster::plan_storage_migration(current, target, Version::RELEASE, needed).map_err(plan_error)
 }
 
-/// Rules that are not known have a text of their own in etcd.
-fn planned(error: StorageVersionError) -> Error {
+/// Adds etcd's prefix to the errors for versions that have no migration plan.
+fn plan_error(error: StorageVersionError) -> Error {
     match error {
         StorageVersionError::Unsupported(_) | StorageVersionError::MajorChange => {
             Error::Other(format!("cannot create migration plan: {error}"))
@@ -121,8 +122,8 @@ fn planned(error: StorageVersionError) -> Error {
     }
 }
 
-/// The storage version without any plan.
-fn forced(target: Version) -> Op {
+/// Returns the operation that sets the storage version without any migration steps.
+fn force_version(target: Version) -> Op {
     let (bucket, key) = (Bucket::Meta, Bytes::from_static(b"storageVersion"));
     if target < Version::V3_6 {
         tracing::warn!("forcefully cleared storage version");
@@ -133,7 +134,7 @@ fn forced(target: Version) -> Op {
     Op::Put { bucket, key, value }
 }
 
-/// What the entries behind the last snapshot need.
+/// Returns the lowest version that can replay the entries after the last snapshot.
 fn wal_version(fs: &dyn Fs, dir: &Path) -> Result<Option<Version>, Error> {
     let snapshots = wal::valid_snapshots(fs, dir).map_err(|error| {
         let operation = match &error {
@@ -171,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn targets_are_a_major_and_a_minor() {
+    fn target_must_be_major_dot_minor() {
         assert_eq!(parse_target("3.6"), Ok(Version::V3_6));
         for (text, want) in [
             (

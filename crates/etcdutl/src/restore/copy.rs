@@ -1,4 +1,4 @@
-//! Copying a snapshot and checking it on the way.
+//! Snapshot copy with checksum verification.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,23 +10,23 @@ use sha2::{Digest as _, Sha256};
 use super::stage::Stage;
 use crate::{Error, Interrupt, Progress};
 
-/// A saved snapshot ends with its SHA-256.
-const DIGEST: u64 = 32;
-/// Databases end at a multiple of this.
-const SECTOR: u64 = 512;
-/// Bytes copied at a time. Some file systems take long writes at half of what short ones cost.
-const CHUNK: usize = 1 << 20;
+/// Length of the SHA-256 checksum at the end of a saved snapshot.
+const DIGEST_BYTES: u64 = 32;
+/// The size of a database is a multiple of this.
+const SECTOR_BYTES: u64 = 512;
+/// Buffer size for copying. On some file systems, large writes cost half as much as small ones.
+const CHUNK_BYTES: usize = 1 << 20;
 
-/// What is known about the copy.
+/// Whether the copy's checksum was verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Digest {
-    /// It is what the server has sent.
-    Checked,
-    /// Nobody vouches for it.
-    Unknown,
+    /// The copy is identical to what the server sent.
+    Verified,
+    /// The check was skipped.
+    Unverified,
 }
 
-/// Copies the database of a snapshot to its place in `stage`, without the digest behind it.
+/// Copies the database of a snapshot into `stage`, without the trailing checksum.
 pub(super) fn copy(
     fs: &dyn Fs,
     from: &Path,
@@ -38,26 +38,26 @@ pub(super) fn copy(
         .open(from, OpenOptions::read())
         .map_err(Error::file("open", from))?;
     let len = source.len().map_err(Error::file("stat", from))?;
-    if len < DIGEST {
+    if len < DIGEST_BYTES {
         return Err(Error::Other(format!(
             "seek {}: invalid argument",
             from.display()
         )));
     }
-    // A folder can be opened and has a length.
+    // A directory can be opened and has a length, but fails on read.
     source
         .read_exact_at(&mut [0], 0)
         .map_err(Error::file("read", from))?;
-    let has_digest = len % SECTOR == DIGEST;
+    let has_digest = len % SECTOR_BYTES == DIGEST_BYTES;
     if !has_digest && !skip_check {
         return Err(Error::NoDigest);
     }
-    let body = if has_digest { len - DIGEST } else { len };
+    let body = if has_digest { len - DIGEST_BYTES } else { len };
     let path = stage.layout().db();
     let target = fs
         .open(&path, OpenOptions::create())
         .map_err(Error::file("open", &path))?;
-    let job = Job {
+    let job = CopyJob {
         from,
         to: &path,
         source: source.as_ref(),
@@ -68,38 +68,38 @@ pub(super) fn copy(
     };
     if skip_check {
         job.copy()?;
-        return Ok(Digest::Unknown);
+        return Ok(Digest::Unverified);
     }
     let got = job.copy_and_hash()?;
-    let mut expected = [0; DIGEST as usize];
+    let mut expected = [0; DIGEST_BYTES as usize];
     source
         .read_exact_at(&mut expected, body)
         .map_err(Error::file("read", from))?;
     if got == expected {
-        Ok(Digest::Checked)
+        Ok(Digest::Verified)
     } else {
         Err(Error::Digest { expected, got })
     }
 }
 
-struct Job<'j> {
+struct CopyJob<'j> {
     from: &'j Path,
     to: &'j Path,
     source: &'j dyn File,
     target: &'j Arc<dyn File>,
-    /// Length of the database.
+    /// Length of the database in bytes.
     body: u64,
     interrupt: &'j Interrupt,
     progress: Progress<'j>,
 }
 
-/// Takes a piece of the file and where it stands.
+/// A callback that receives a chunk's offset and content.
 type Visit<'a> = dyn FnMut(u64, &[u8]) -> Result<(), Error> + 'a;
 
-impl Job<'_> {
-    /// Hashes on a second thread while the first one copies. Each reads by itself: the second to come finds everything
-    /// in the cache.
-    fn copy_and_hash(&self) -> Result<[u8; DIGEST as usize], Error> {
+impl CopyJob<'_> {
+    /// Hashes on a second thread while this one copies. Each thread reads the file itself, and the
+    /// slower one hits the page cache.
+    fn copy_and_hash(&self) -> Result<[u8; DIGEST_BYTES as usize], Error> {
         thread::scope(|scope| {
             let hashing = scope.spawn(|| {
                 let mut hash = Sha256::new();
@@ -118,25 +118,25 @@ impl Job<'_> {
     }
 
     fn copy(&self) -> Result<(), Error> {
-        let behind = WriteBehind::new(Arc::clone(self.target));
-        let mut behind = behind.map_err(Error::file("write", self.to))?;
+        let write_behind = WriteBehind::new(Arc::clone(self.target));
+        let mut write_behind = write_behind.map_err(Error::file("write", self.to))?;
         self.each_chunk(&mut |offset, chunk| {
             self.target
                 .write_all_at(chunk, offset)
                 .map_err(Error::file("write", self.to))?;
             let done = offset + chunk.len() as u64;
-            behind.on_progress(done);
+            write_behind.on_progress(done);
             self.progress.reached(done)
         })?;
-        behind.finish().map_err(Error::file("sync", self.to))
+        write_behind.finish().map_err(Error::file("sync", self.to))
     }
 
-    /// Reads the database from beginning to end.
+    /// Reads the database sequentially, chunk by chunk.
     fn each_chunk(&self, visit: &mut Visit<'_>) -> Result<(), Error> {
-        let mut buffer = vec![0; CHUNK];
+        let mut buffer = vec![0; CHUNK_BYTES];
         let mut offset = 0;
         while offset < self.body {
-            let len = CHUNK.min(usize::try_from(self.body - offset).unwrap_or(CHUNK));
+            let len = CHUNK_BYTES.min(usize::try_from(self.body - offset).unwrap_or(CHUNK_BYTES));
             let chunk = &mut buffer[..len];
             self.source
                 .read_exact_at(chunk, offset)

@@ -64,7 +64,7 @@ pub(super) struct Destination {
 impl Destination {
     pub fn new(data_dir: &Path, wal_dir: Option<&Path>) -> Self {
         let given = Layout::new(data_dir, wal_dir);
-        // `dir/` names the same as `dir`.
+        // Removes a trailing slash.
         let data: PathBuf = data_dir.components().collect();
         let in_data_dir = |rest: &Path| Target {
             dir: data.join(rest).components().collect(),

@@ -1,7 +1,7 @@
-//! A data directory out of a snapshot: `snapshot restore`.
+//! `etcdutl snapshot restore`: creates a data directory from a snapshot.
 //!
-//! Everything is made under names that no member looks at, synced, and gets its name in one step at the end. Whoever is
-//! interrupted, killed or finds a damaged snapshot leaves what was there before.
+//! All files are written to staging directories that a member ignores, synced, and renamed at the
+//! end. An interrupt, a kill or a corrupt snapshot therefore leaves the destination as it was.
 
 mod copy;
 mod destination;
@@ -26,12 +26,12 @@ use crate::files::Layout;
 use crate::{Error, Interrupt};
 use stage::Stage;
 
-/// The term of everything that a restored log begins with.
-const TERM: u64 = 1;
+/// The term of the initial entries in a restored WAL.
+const INITIAL_TERM: u64 = 1;
 
-/// What `snapshot restore` is asked for; the fields are its flags.
+/// Options of `snapshot restore`. The fields correspond to its flags.
 #[derive(Clone, Debug)]
-#[allow(missing_docs)] // the flags of the same names
+#[allow(missing_docs)] // documented by the flags of the same names
 pub struct Restore {
     pub snapshot: PathBuf,
     pub data_dir: PathBuf,
@@ -41,34 +41,34 @@ pub struct Restore {
     pub initial_cluster_token: String,
     pub initial_advertise_peer_urls: String,
     pub skip_hash_check: bool,
-    /// Only named in the log: no more of a file is mapped than it has.
+    /// Only logged: the memory map is never larger than the file.
     pub initial_memory_map_size: u64,
-    /// Added to the last revision, which then counts as compacted; 0 leaves both as they are.
+    /// Added to the last revision, which is then marked as compacted; 0 does neither.
     pub bump_revision: u64,
 }
 
-/// The cluster that the new member founds.
-struct Founding {
+/// The initial configuration of the new cluster.
+struct NewCluster {
     members: Vec<Member>,
     own_id: u64,
     cluster_id: u64,
 }
 
 impl Restore {
-    /// Makes the data directory.
+    /// Creates the data directory.
     pub fn run(&self, interrupt: &Interrupt) -> Result<(), Error> {
         let fs = disk::for_member(&self.data_dir, self.wal_dir.as_deref());
         self.run_on(&fs, wal::Options::for_tools(), interrupt)
     }
 
-    /// The same on any file system, with a log of any size.
+    /// Like [`Restore::run`], but uses `fs` and creates the WAL with the given options.
     pub fn run_on(
         &self,
         fs: &Arc<dyn Fs>,
         log: wal::Options,
         interrupt: &Interrupt,
     ) -> Result<(), Error> {
-        let founding = self.founding()?;
+        let new_cluster = self.validate_cluster()?;
         let stage = Stage::begin(fs.as_ref(), &self.data_dir, self.wal_dir.as_deref())?;
         self.log("restoring snapshot");
         let digest = copy::copy(
@@ -79,27 +79,27 @@ impl Restore {
             interrupt,
         )?;
         let position = WalSnapshot {
-            index: founding.members.len() as u64,
-            term: TERM,
-            conf_state: Some(founding.conf_state()),
+            index: new_cluster.members.len() as u64,
+            term: INITIAL_TERM,
+            conf_state: Some(new_cluster.conf_state()),
         };
         let change = rewrite::Change {
-            members: &founding.members,
-            cluster_id: founding.cluster_id,
+            members: &new_cluster.members,
+            cluster_id: new_cluster.cluster_id,
             position: &position,
             bump: self.bump_revision,
-            is_sound: digest == copy::Digest::Checked,
+            is_verified: digest == copy::Digest::Verified,
         };
         let membership = rewrite::rewrite(fs, &stage.layout().db(), &change, interrupt)?;
-        write_log(fs, log, stage.layout(), &founding, &position, &membership)?;
+        write_log(fs, log, stage.layout(), &new_cluster, &position, &membership)?;
         interrupt.check()?;
         stage.finish()?;
         self.log("restored snapshot");
         Ok(())
     }
 
-    /// Checks the cluster's configuration as a member that founds it would.
-    fn founding(&self) -> Result<Founding, Error> {
+    /// Validates the cluster configuration, as a bootstrapping member would.
+    fn validate_cluster(&self) -> Result<NewCluster, Error> {
         let advertised: Vec<Url> = parse_url_list(self.initial_advertise_peer_urls.split(','))?;
         let cluster = InitialCluster::parse(&self.initial_cluster)?;
         cluster.verify_bootstrap(&self.name, &advertised, false, &mut resolve::same_urls())?;
@@ -110,7 +110,7 @@ impl Restore {
             .map_or(0, |member| member.id);
         members.sort_unstable_by_key(|member| member.id);
         let ids: Vec<u64> = members.iter().map(|member| member.id).collect();
-        Ok(Founding {
+        Ok(NewCluster {
             members,
             own_id,
             cluster_id: cluster::cluster_id(&ids),
@@ -130,7 +130,7 @@ impl Restore {
     }
 }
 
-impl Founding {
+impl NewCluster {
     fn conf_state(&self) -> ConfState {
         ConfState {
             voters: self.members.iter().map(|member| member.id).collect(),
@@ -138,7 +138,7 @@ impl Founding {
         }
     }
 
-    /// The members as the first entries of the log, in the order of their ids.
+    /// Returns the initial WAL entries: one conf change per member, ordered by ID.
     fn entries(&self) -> Vec<Entry> {
         let change = |member: &Member| ConfChange {
             r#type: ConfChangeType::AddNode as i32,
@@ -148,7 +148,7 @@ impl Founding {
         };
         let entry = |(member, index)| Entry {
             r#type: EntryType::ConfChange as i32,
-            term: TERM,
+            term: INITIAL_TERM,
             index,
             data: change(member).encode_to_vec().into(),
         };
@@ -156,27 +156,27 @@ impl Founding {
     }
 }
 
-/// Writes the log of a founder that has applied all its members, and the snapshot file that releases before 3.7 start
-/// from.
+/// Writes the WAL of an initial member that has applied all conf changes, and the `.snap` file that
+/// releases before 3.7 start from.
 fn write_log(
     fs: &Arc<dyn Fs>,
     options: wal::Options,
     layout: &Layout,
-    founding: &Founding,
+    new_cluster: &NewCluster,
     position: &WalSnapshot,
     membership: &Membership,
 ) -> Result<(), Error> {
     let metadata = Metadata {
-        node_id: founding.own_id,
-        cluster_id: founding.cluster_id,
+        node_id: new_cluster.own_id,
+        cluster_id: new_cluster.cluster_id,
     };
     let mut log = wal::Wal::create(fs.clone(), &layout.wal, &metadata.encode_to_vec(), options)?;
     let state = HardState {
-        term: TERM,
-        vote: founding.members.first().map_or(0, |member| member.id),
+        term: INITIAL_TERM,
+        vote: new_cluster.members.first().map_or(0, |member| member.id),
         commit: position.index,
     };
-    log.save(Some(&state), &founding.entries())?;
+    log.save(Some(&state), &new_cluster.entries())?;
     save_snapshot_file(fs, &layout.snap, position, membership)?;
     log.save_snapshot(position)?;
     log.close()?;

@@ -1,4 +1,4 @@
-//! Making the database of a snapshot that of a new cluster.
+//! Rewrite of a snapshot's database for a new cluster.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,17 +13,17 @@ use wal::WalSnapshot;
 use crate::files::Database;
 use crate::{Error, Interrupt, status};
 
-/// What becomes of a snapshot's database.
+/// The changes to make to a snapshot's database.
 pub(super) struct Change<'c> {
-    /// The new members; the old ones are forgotten.
+    /// The new members, which replace the old ones.
     pub members: &'c [Member],
     pub cluster_id: u64,
-    /// Where the new log begins.
+    /// The position at which the new WAL starts.
     pub position: &'c WalSnapshot,
-    /// Added to the last revision, which then counts as compacted; 0 for neither.
+    /// Added to the last revision, which is then marked as compacted; 0 does neither.
     pub bump: u64,
-    /// Whether the file is known to be what a member has sent.
-    pub is_sound: bool,
+    /// Whether the snapshot's checksum was verified. If not, its pages are checked.
+    pub is_verified: bool,
 }
 
 /// Changes the database in one commit. Returns the new membership.
@@ -33,11 +33,11 @@ pub(super) fn rewrite(
     change: &Change<'_>,
     interrupt: &Interrupt,
 ) -> Result<Membership, Error> {
-    if !change.is_sound {
+    if !change.is_verified {
         let database = Database::open(fs.clone(), path, None)?;
-        let damage = status::damage(&database, false, interrupt)?;
-        if !damage.is_empty() {
-            return Err(Error::Integrity(damage));
+        let errors = status::check_pages(&database, false, interrupt)?;
+        if !errors.is_empty() {
+            return Err(Error::Integrity(errors));
         }
     }
     let options = bbolt::Options {
@@ -54,11 +54,11 @@ pub(super) fn rewrite(
         tx.delete_bucket(bucket.name().as_bytes())?;
         tx.create_bucket(bucket.name().as_bytes())?;
     }
-    let mut records = Pending::default();
+    let mut records = PendingWrites::default();
     if change.bump > 0 {
         bump(&tx, change.bump, &mut records)?;
     }
-    let membership = found(change, &mut records);
+    let membership = add_initial_members(change, &mut records);
     let position = Position {
         index: change.position.index,
         term: change.position.term,
@@ -74,10 +74,10 @@ pub(super) fn rewrite(
     Ok(membership)
 }
 
-/// Adds the founders.
-fn found(change: &Change<'_>, records: &mut Pending) -> Membership {
+/// Adds the initial members and returns the resulting membership.
+fn add_initial_members(change: &Change<'_>, records: &mut PendingWrites) -> Membership {
     let mut membership = Membership::new(Settings {
-        // As etcd's tool, which is nobody.
+        // As in etcd's tool, there is no local member.
         local_id: 0,
         cluster_id: change.cluster_id,
         max_learners: 0,
@@ -93,8 +93,8 @@ fn found(change: &Change<'_>, records: &mut Pending) -> Membership {
     membership
 }
 
-/// Leaps over revisions that clients may have seen after the snapshot was taken.
-fn bump(tx: &bbolt::WriteTx, bump: u64, records: &mut Pending) -> Result<(), Error> {
+/// Skips past revisions that clients may have seen after the snapshot was taken.
+fn bump(tx: &bbolt::WriteTx, bump: u64, records: &mut PendingWrites) -> Result<(), Error> {
     let keys = tx
         .view(Bucket::Key.name().as_bytes())?
         .ok_or(bbolt::Error::BucketNotFound)?;
@@ -104,7 +104,7 @@ fn bump(tx: &bbolt::WriteTx, bump: u64, records: &mut Pending) -> Result<(), Err
     };
     let new = last.checked_add_unsigned(bump).ok_or_else(|| {
         Error::Other(format!(
-            "--bump-revision={bump} leads beyond the last possible revision"
+            "--bump-revision={bump} exceeds the maximum revision"
         ))
     })?;
     tracing::info!(
@@ -121,11 +121,11 @@ fn bump(tx: &bbolt::WriteTx, bump: u64, records: &mut Pending) -> Result<(), Err
     Ok(())
 }
 
-/// Records on their way into one transaction.
+/// Buffered puts and deletes for one transaction.
 #[derive(Default)]
-struct Pending(Vec<(Bucket, Bytes, Option<Bytes>)>);
+struct PendingWrites(Vec<(Bucket, Bytes, Option<Bytes>)>);
 
-impl Pending {
+impl PendingWrites {
     fn write(self, tx: &mut bbolt::WriteTx) -> Result<(), Error> {
         for (bucket, key, value) in self.0 {
             let mut bucket = tx
@@ -140,7 +140,7 @@ impl Pending {
     }
 }
 
-impl Records for Pending {
+impl Records for PendingWrites {
     fn put(&mut self, bucket: Bucket, key: &[u8], value: Bytes) {
         self.0
             .push((bucket, Bytes::copy_from_slice(key), Some(value)));

@@ -15,9 +15,10 @@ use super::destination::{Destination, Target};
 use crate::Error;
 use crate::files::Layout;
 
-/// In a staging directory: the tree that is published.
+/// Name of the tree to publish, inside a staging directory.
 const CONTENT: &str = "new";
-/// In the database's staging directory: a copy of the start of the staged WAL segment.
+/// Name of the marker in the database's staging directory: a copy of the start of the staged WAL
+/// segment.
 const MARKER: &str = "wal-prefix";
 /// Length of the marker. It covers all records of a restored WAL and the place where a member
 /// appends the next ones, so a WAL that has been used no longer matches.
@@ -117,7 +118,7 @@ impl<'f> Stage<'f> {
         Ok(stage)
     }
 
-    /// The directories as they are named now.
+    /// Returns the staged directories.
     pub fn layout(&self) -> &Layout {
         &self.layout
     }
@@ -257,22 +258,22 @@ mod tests {
 
     #[test]
     fn a_second_restore_to_the_same_place_is_rejected_and_removes_nothing() {
-        let home = tempfile::tempdir().unwrap();
-        let (data, log) = (home.path().join("data"), home.path().join("log"));
+        let dir_root = tempfile::tempdir().unwrap();
+        let (data, log) = (dir_root.path().join("data"), dir_root.path().join("log"));
         let first = Stage::begin(&RealFs, &data, Some(&log)).unwrap();
         let error = Stage::begin(&RealFs, &data, None).unwrap_err();
         assert!(error.to_string().starts_with("another restore"), "{error}");
         assert!(first.layout.snap.is_dir());
         drop(first);
-        assert_eq!(RealFs.read_dir(home.path()).unwrap(), []);
+        assert_eq!(RealFs.read_dir(dir_root.path()).unwrap(), []);
     }
 
     #[test]
     #[allow(clippy::disallowed_methods)] // the files need not be durable
     fn only_the_unused_wal_of_an_interrupted_restore_is_removed() {
-        let home = tempfile::tempdir().unwrap();
-        let (data, log) = (home.path().join("data"), home.path().join("log"));
-        let staging = home.path().join("data.restoring");
+        let dir_root = tempfile::tempdir().unwrap();
+        let (data, log) = (dir_root.path().join("data"), dir_root.path().join("log"));
+        let staging = dir_root.path().join("data.restoring");
         for dir in [&log, &staging] {
             std::fs::create_dir(dir).unwrap();
         }

@@ -8,7 +8,7 @@ use std::io::Write as _;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::time::Duration;
 
-use cli::{Call, Command, Failure, Flag, exit};
+use cli::{Invocation, Command, Failure, Flag, exit};
 use discovery::SrvRecord;
 use net::Listener;
 
@@ -60,7 +60,7 @@ pub fn command() -> Command {
     Command::new("gateway <subcommand>", "gateway related command").command(start)
 }
 
-fn start(call: &mut Call) -> Result<(), Failure> {
+fn start(call: &mut Invocation) -> Result<(), Failure> {
     let args: Vec<String> = std::env::args_os()
         .map(|arg| arg.to_string_lossy().into_owned())
         .collect();
@@ -113,7 +113,7 @@ fn start(call: &mut Call) -> Result<(), Failure> {
 }
 
 /// Reports a configuration error on stdout, as etcd does.
-fn fail_on_stdout<T>(call: &mut Call, text: &str) -> Result<T, Failure> {
+fn fail_on_stdout<T>(call: &mut Invocation, text: &str) -> Result<T, Failure> {
     call.out.write_all(text.as_bytes())?;
     Err(Failure::silent(exit::ERROR))
 }

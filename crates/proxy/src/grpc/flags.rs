@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cli::{Call, Command, Failure, Flag, Flags};
+use cli::{Invocation, Command, Failure, Flag, Flags};
 use tls::{Protocol, TlsFiles};
 
 use super::registry;
@@ -87,7 +87,7 @@ pub fn command() -> Command {
     Command::new("grpc-proxy <subcommand>", "grpc-proxy related command").command(start)
 }
 
-fn run(call: &mut Call) -> Result<(), Failure> {
+fn run(call: &mut Invocation) -> Result<(), Failure> {
     let started = config(&call.flags).and_then(|config| {
         if call.flags.get(&DEBUG) {
             logging::set_level(logging::Level::Debug);

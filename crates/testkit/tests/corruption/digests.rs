@@ -78,7 +78,7 @@ async fn a_contradicted_voter_stops_while_the_others_are_a_quorum_and_otherwise_
         .unwrap();
     let stdout = String::from_utf8_lossy(&check.stdout).into_owned();
     assert!(
-        !check.status.success() && stdout.contains("given its data up"),
+        !check.status.success() && stdout.contains("because its data is corrupt"),
         "{stdout}"
     );
     let notice = format!(

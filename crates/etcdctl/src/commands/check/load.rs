@@ -1,4 +1,4 @@
-//! Many clients that put keys.
+//! Write load generator: concurrent clients that put random keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,36 +10,37 @@ use client::Client;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
-/// What is put.
+/// The keys and values of a workload.
 #[derive(Clone, Debug)]
 pub struct Load {
-    /// Beginning of all keys.
+    /// Prefix of all keys.
     pub prefix: String,
-    /// Bytes behind the prefix.
-    pub key: usize,
-    /// Bytes of a value.
-    pub value: usize,
+    /// Key size in bytes, excluding the prefix.
+    pub key_bytes: usize,
+    /// Value size in bytes.
+    pub value_bytes: usize,
 }
 
-/// How it went.
+/// Results of a run.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Of the requests that succeeded.
+    /// Latencies of the successful requests.
     pub latencies: Vec<Duration>,
-    /// How often each error came.
+    /// Number of occurrences of each error message.
     pub errors: BTreeMap<String, u64>,
-    /// From the first request to the last answer.
-    pub took: Duration,
+    /// Time from the first request to the last response.
+    pub elapsed: Duration,
 }
 
 impl Load {
-    /// Each client puts a key, then the next one, as long as `wanted` gives something.
-    pub async fn run(&self, clients: &[Client], wanted: mpsc::Receiver<()>) -> Report {
-        let begun = Instant::now();
-        let wanted = Arc::new(Mutex::new(wanted));
+    /// Puts one key per message from `permits` until the channel closes. Each client has one
+    /// request in flight at a time.
+    pub async fn run(&self, clients: &[Client], permits: mpsc::Receiver<()>) -> Report {
+        let started = Instant::now();
+        let permits = Arc::new(Mutex::new(permits));
         let mut workers = JoinSet::new();
         for client in clients {
-            workers.spawn(self.clone().put(client.clone(), Arc::clone(&wanted)));
+            workers.spawn(self.clone().put(client.clone(), Arc::clone(&permits)));
         }
         let mut report = Report::default();
         while let Some(part) = workers.join_next().await {
@@ -49,25 +50,25 @@ impl Load {
                 *report.errors.entry(error).or_default() += count;
             }
         }
-        report.took = begun.elapsed();
+        report.elapsed = started.elapsed();
         report
     }
 
-    async fn put(self, client: Client, wanted: Arc<Mutex<mpsc::Receiver<()>>>) -> Report {
-        let value = Bytes::from(vec![0; self.value]);
+    async fn put(self, client: Client, permits: Arc<Mutex<mpsc::Receiver<()>>>) -> Report {
+        let value = Bytes::from(vec![0; self.value_bytes]);
         let mut report = Report::default();
-        while wanted.lock().await.recv().await.is_some() {
+        while permits.lock().await.recv().await.is_some() {
             let mut key = self.prefix.clone().into_bytes();
             key.extend(rand::random::<u64>().to_be_bytes());
-            key.resize(self.prefix.len() + self.key, 0);
+            key.resize(self.prefix.len() + self.key_bytes, 0);
             let request = PutRequest {
                 key: key.into(),
                 value: value.clone(),
                 ..Default::default()
             };
-            let begun = Instant::now();
+            let started = Instant::now();
             match client.put(request).await {
-                Ok(_) => report.latencies.push(begun.elapsed()),
+                Ok(_) => report.latencies.push(started.elapsed()),
                 Err(error) => *report.errors.entry(error.to_string()).or_default() += 1,
             }
         }
@@ -76,12 +77,12 @@ impl Load {
 }
 
 impl Report {
-    /// Successful requests in a second.
+    /// Returns the successful requests per second.
     pub fn rate(&self) -> f64 {
-        self.latencies.len() as f64 / self.took.as_secs_f64().max(f64::EPSILON)
+        self.latencies.len() as f64 / self.elapsed.as_secs_f64().max(f64::EPSILON)
     }
 
-    /// The longest time a request took, in seconds.
+    /// Returns the maximum latency in seconds.
     pub fn slowest(&self) -> f64 {
         self.latencies
             .iter()
@@ -89,8 +90,8 @@ impl Report {
             .map_or(0.0, Duration::as_secs_f64)
     }
 
-    /// Standard deviation of the times, in seconds.
-    pub fn deviation(&self) -> f64 {
+    /// Returns the standard deviation of the latencies in seconds.
+    pub fn stddev(&self) -> f64 {
         let count = self.latencies.len().max(1) as f64;
         let seconds = || self.latencies.iter().map(Duration::as_secs_f64);
         let mean = seconds().sum::<f64>() / count;
@@ -104,13 +105,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_sums_up() {
+    fn report_computes_rate_maximum_and_stddev() {
         let report = Report {
             latencies: [1, 3].map(Duration::from_secs).to_vec(),
-            took: Duration::from_secs(4),
+            elapsed: Duration::from_secs(4),
             ..Report::default()
         };
-        let summary = [report.rate(), report.slowest(), report.deviation()];
+        let summary = [report.rate(), report.slowest(), report.stddev()];
         assert_eq!(summary.map(|number| (number * 10.0) as u64), [5, 30, 10]);
         assert_eq!(Report::default().slowest().to_bits(), 0);
     }

@@ -1,14 +1,14 @@
-//! How much memory a member has, from its metrics.
+//! Resident memory of a member, read from its `/metrics` endpoint.
 
 use client::{Config, Endpoint, Tls};
 use tls::{ClientOptions, ClientTls, Protocol, TlsFiles};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 const METRIC: &str = "process_resident_memory_bytes";
-/// Longer metrics are not read to their end.
-const MOST: u64 = 64 << 20;
+/// The metrics response is truncated at this size.
+const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 
-/// Resident memory of the member behind the first endpoint.
+/// Returns the resident memory of the member at the first endpoint.
 pub async fn resident_bytes(config: &Config) -> Result<f64, String> {
     let endpoint = config.endpoints.first().map_or("", String::as_str);
     let member = Endpoint::parse(endpoint);
@@ -17,7 +17,8 @@ pub async fn resident_bytes(config: &Config) -> Result<f64, String> {
         Some(true) => Some(client_tls(config.tls.as_ref().unwrap_or(&Tls::default()))?),
         _ => None,
     };
-    // Calls take `HTTPS_PROXY` whatever they carry, as Go does; this is plain HTTP, which only takes it for `https`.
+    // As in Go, gRPC calls use `HTTPS_PROXY` with or without TLS, but a plain HTTP request like
+    // this one uses it only for `https`.
     let (host, failed_to_connect) = (member.server_name(), |error: String| failed(&error));
     let metrics = if tls.is_some() {
         let stream = member.connect_by_proxy(tls.as_ref()).await;
@@ -42,16 +43,16 @@ fn client_tls(tls: &Tls) -> Result<ClientTls, String> {
         .map_err(|error| format!("client certificate error: {error}"))
 }
 
-/// HTTP 1.0: the answer ends with the connection and comes in one piece.
+/// Fetches the metrics over HTTP/1.0, so that the response is not chunked and ends at EOF.
 async fn fetch(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     host: &str,
 ) -> std::io::Result<String> {
     let request = format!("GET /metrics HTTP/1.0\r\nHost: {host}\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
-    let mut answer = Vec::new();
-    stream.take(MOST).read_to_end(&mut answer).await?;
-    Ok(cli::text(&answer))
+    let mut response = Vec::new();
+    stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut response).await?;
+    Ok(cli::text(&response))
 }
 
 fn find(metrics: &str) -> Option<f64> {
@@ -64,7 +65,7 @@ mod tests {
     use super::find;
 
     #[test]
-    fn the_metric_is_found_among_others() {
+    fn finds_metric_in_response() {
         let metrics = "HTTP/1.0 200 OK\r\n\r\n# TYPE process_resident_memory_bytes gauge\n\
                        process_resident_memory_bytes 4.5236224e+07\n";
         assert_eq!(find(metrics).map(|bytes| bytes as u64), Some(45_236_224));

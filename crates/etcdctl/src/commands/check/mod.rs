@@ -1,4 +1,4 @@
-//! What a cluster can bear.
+//! `etcdctl check`: load tests for a cluster.
 
 mod datascale;
 mod load;
@@ -19,15 +19,15 @@ use crate::{Ctl, connect, online};
 const LOAD: Flag<String> = Flag::text(
     "load",
     "s",
-    "how much: s (small), m (medium), l (large) or xl (xLarge)",
+    "workload size: s (small), m (medium), l (large) or xl (xLarge)",
 )
 .values(&["small", "medium", "large", "xLarge"]);
 const AUTO_COMPACT: Flag<bool> =
-    Flag::switch("auto-compact", "forget the history of the keys at the end");
-const AUTO_DEFRAG: Flag<bool> = Flag::switch("auto-defrag", "give unused space back at the end");
+    Flag::switch("auto-compact", "compact the history after the test");
+const AUTO_DEFRAG: Flag<bool> = Flag::switch("auto-defrag", "defragment the endpoints after the test");
 
-/// Deleting, compacting and defragmenting may take this long each.
-const CLEANING: Duration = Duration::from_secs(30);
+/// Timeout for each cleanup step: delete, compact and defragment.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn command() -> Command {
     Command::new(
@@ -48,7 +48,7 @@ pub(super) fn command() -> Command {
             "datascale [options]",
             "Check the memory usage of holding data for different workloads on a given server endpoint.",
         )
-        .long("Checks how much memory a member needs for keys. The first endpoint is the one that is asked.")
+        .long("Measures how much memory a member needs to store a workload. Only the first endpoint is measured.")
         .flag(&LOAD)
         .flag(&datascale::PREFIX)
         .flag(&AUTO_COMPACT)
@@ -57,8 +57,8 @@ pub(super) fn command() -> Command {
     )
 }
 
-/// Which of four loads is wanted, from the smallest on.
-fn size(ctl: &Ctl<'_>) -> Result<usize, Failure> {
+/// Returns the index of the workload that `--load` selects; 0 is the smallest.
+fn load_index(ctl: &Ctl<'_>) -> Result<usize, Failure> {
     let load = ctl.flag(&LOAD);
     let names = [
         ["s", "small"],
@@ -70,7 +70,7 @@ fn size(ctl: &Ctl<'_>) -> Result<usize, Failure> {
     found.ok_or_else(|| Failure::new(exit::BAD_FEATURE, format!("unknown load option {load}")))
 }
 
-/// Clients with connections of their own.
+/// Creates `count` clients, each with its own connections.
 async fn clients(ctl: &mut Ctl<'_>, count: usize) -> Result<Vec<Client>, Failure> {
     let config = ctl.config().await?;
     let mut clients = Vec::with_capacity(count);
@@ -80,7 +80,8 @@ async fn clients(ctl: &mut Ctl<'_>, count: usize) -> Result<Vec<Client>, Failure
     Ok(clients)
 }
 
-/// Fails if there are keys that would be deleted at the end. `quotes` stand around the advice.
+/// Fails if keys exist under `prefix`, because the cleanup would delete them. `quotes` surrounds
+/// the command that the error suggests.
 async fn expect_no_keys(client: &Client, prefix: &str, quotes: &str) -> Result<(), Failure> {
     let (key, range_end) = open_range(prefix.as_bytes().to_vec(), true);
     let request = RangeRequest {
@@ -100,7 +101,7 @@ async fn expect_no_keys(client: &Client, prefix: &str, quotes: &str) -> Result<(
     Err(Failure::new(exit::INVALID_INPUT, message))
 }
 
-/// Deletes the keys of a check; returns the revision after that.
+/// Deletes the test keys and returns the resulting revision.
 async fn delete(client: &Client, prefix: &str) -> Result<i64, Error> {
     let (key, range_end) = open_range(prefix.as_bytes().to_vec(), true);
     let request = DeleteRangeRequest {
@@ -108,23 +109,23 @@ async fn delete(client: &Client, prefix: &str) -> Result<i64, Error> {
         range_end: range_end.into(),
         ..Default::default()
     };
-    let answer = client.delete_range(request).await?;
-    Ok(answer.header.map_or(0, |header| header.revision))
+    let response = client.delete_range(request).await?;
+    Ok(response.header.map_or(0, |header| header.revision))
 }
 
 async fn compact(ctl: &mut Ctl<'_>, client: &Client, revision: i64) -> Result<(), Failure> {
     if !ctl.flag(&AUTO_COMPACT) {
         return Ok(());
     }
-    ctl.say(format_args!("Compacting with revision {revision}"))?;
+    ctl.print_line(format_args!("Compacting with revision {revision}"))?;
     ctl.call.out.flush()?;
     let request = CompactionRequest {
         revision,
         physical: true,
     };
-    let answer = client.with_timeout(CLEANING).compact(request).await;
-    answer.map_err(Failure::error)?;
-    ctl.say(format_args!("Compacted with revision {revision}"))
+    let response = client.with_timeout(CLEANUP_TIMEOUT).compact(request).await;
+    response.map_err(Failure::error)?;
+    ctl.print_line(format_args!("Compacted with revision {revision}"))
 }
 
 async fn defragment(ctl: &mut Ctl<'_>, client: &Client) -> Result<(), Failure> {
@@ -135,14 +136,14 @@ async fn defragment(ctl: &mut Ctl<'_>, client: &Client) -> Result<(), Failure> {
     for endpoint in client.endpoints() {
         let member = client.at(&endpoint).map_err(Failure::error)?;
         let endpoint = quote(&endpoint);
-        ctl.say(format_args!("Defragmenting {endpoint}"))?;
+        ctl.print_line(format_args!("Defragmenting {endpoint}"))?;
         ctl.call.out.flush()?;
-        let answer = member
-            .with_timeout(CLEANING)
+        let response = member
+            .with_timeout(CLEANUP_TIMEOUT)
             .defragment(DefragmentRequest {})
             .await;
-        match answer {
-            Ok(_) => ctl.say(format_args!("Defragmented {endpoint}"))?,
+        match response {
+            Ok(_) => ctl.print_line(format_args!("Defragmented {endpoint}"))?,
             Err(error) => {
                 writeln!(ctl.call.err, "Failed to defragment {endpoint} ({error})")?;
                 failure = Some(Failure::error(error));
@@ -152,13 +153,13 @@ async fn defragment(ctl: &mut Ctl<'_>, client: &Client) -> Result<(), Failure> {
     failure.map_or(Ok(()), Err)
 }
 
-/// Tells which requests failed, if any did.
-fn tell_errors(ctl: &mut Ctl<'_>, report: &load::Report) -> Result<bool, Failure> {
+/// Prints the request errors. Returns `true` if there were none.
+fn print_errors(ctl: &mut Ctl<'_>, report: &load::Report) -> Result<bool, Failure> {
     if !report.errors.is_empty() {
-        ctl.say("FAIL: too many errors")?;
+        ctl.print_line("FAIL: too many errors")?;
     }
     for (error, count) in &report.errors {
-        ctl.say(format_args!("FAIL: ERROR({error}) -> {count}"))?;
+        ctl.print_line(format_args!("FAIL: ERROR({error}) -> {count}"))?;
     }
     Ok(report.errors.is_empty())
 }

@@ -22,21 +22,21 @@ use super::arguments::exactly;
 use crate::connect::{self, Log};
 use crate::globals::COMMAND_TIMEOUT;
 use crate::progress::progress;
-use crate::signals::Stop;
+use crate::signals::StopSignal;
 use crate::{Ctl, online};
-use part::{Part, unsynced};
+use part::{Part, sync_error};
 use stream::{DialLog, Stream};
 
-/// Pieces that wait for the disk.
-const QUEUE: usize = 64;
+/// Capacity of the queue between the download and the writer thread.
+const MAX_QUEUED_CHUNKS: usize = 64;
 
-const EXAMPLES: &str = "  # Save what the local member has
+const EXAMPLES: &str = "  # Save a snapshot of the local member
   etcdctl snapshot save backup.db
 
-  # Save what another member has, with certificates
+  # Save a snapshot of a remote member over TLS
   etcdctl --endpoints=https://10.0.0.1:2379 --cacert=ca.crt --cert=client.crt --key=client.key snapshot save backup.db
 
-  # Look at the result
+  # Verify the snapshot
   etcdutl snapshot status backup.db -w table";
 
 pub(super) fn command() -> Command {
@@ -59,7 +59,7 @@ pub(super) fn command() -> Command {
 
 async fn save(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [path] = exactly(ctl, "snapshot save expects one argument <filename>")?;
-    // The snapshot gets its name when it is complete, and would take the place of a device.
+    // The final rename would replace a device or other special file.
     if std::fs::metadata(&path).is_ok_and(|found| !found.is_file()) {
         return Err(interrupted(format!("{path} is not a regular file")));
     }
@@ -72,13 +72,13 @@ async fn save(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     };
     let endpoint = endpoint.clone();
     let dial_timeout = config.dial_timeout;
-    let dial_log = DialLog::new(Log::of_member(ctl.call));
+    let dial_log = DialLog::new(Log::for_member(ctl.call));
     config.observer = dial_log.clone();
     let mut client = connect::quiet_client(config).await?;
     if ctl.call.flags.is_given(&COMMAND_TIMEOUT) {
         client = client.with_timeout(ctl.timeout());
     }
-    let mut stop = Stop::new()?;
+    let mut stop = StopSignal::new()?;
     let err = ctl.call.err.clone();
     let work = async {
         let part = Part::new(disk::for_file(Path::new(&path)), &path).map_err(interrupted)?;
@@ -96,15 +96,15 @@ async fn save(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     };
     let version = tokio::select! {
         version = work => version?,
-        signal = stop.asked() => {
-            // The temporary file is gone. Ends the process, as somebody wants.
+        signal = stop.received() => {
+            // The temporary file is removed, so the signal can now terminate the process.
             let _ = emulate_default_handler(signal);
             return Err(Failure::silent(exit::INTERRUPTED));
         }
     };
-    ctl.say(format_args!("Snapshot saved at {path}"))?;
+    ctl.print_line(format_args!("Snapshot saved at {path}"))?;
     if !version.is_empty() {
-        ctl.say(format_args!("Server version {version}"))?;
+        ctl.print_line(format_args!("Server version {version}"))?;
     }
     Ok(())
 }
@@ -120,14 +120,14 @@ async fn download(
     endpoint: String,
     err: &Output,
 ) -> Result<String, Failure> {
-    let begun = Instant::now();
+    let started = Instant::now();
     let opened = Record::new(Level::Info, "opened snapshot stream; downloading");
     log(err, &opened.logger("client"))?;
     let first = match stream.next().await {
         Ok(first) => first.unwrap_or_default(),
         Err(error) => {
-            let text = "failed to receive from snapshot stream; closing";
-            let record = Record::new(Level::Warn, text).field("error", error.clone());
+            let message = "failed to receive from snapshot stream; closing";
+            let record = Record::new(Level::Warn, message).field("error", error.clone());
             log(err, &record.logger("client"))?;
             return Err(interrupted(error));
         }
@@ -141,7 +141,7 @@ async fn download(
     let fetched = Record::new(Level::Info, "fetched snapshot")
         .field("endpoint", endpoint)
         .field("size", human_size(size))
-        .field("took", GoDuration(begun.elapsed()).to_string())
+        .field("took", GoDuration(started.elapsed()).to_string())
         .field("etcd-version", version.clone());
     log(err, &fetched)?;
     Ok(version)
@@ -152,7 +152,7 @@ fn log(err: &Output, record: &Record) -> io::Result<()> {
     err.clone().write_all(line.as_bytes())
 }
 
-/// Writes all pieces while the next ones arrive. Returns the size in bytes.
+/// Downloads the chunks while another thread writes them. Returns the size in bytes.
 async fn fetch(
     first: SnapshotResponse,
     mut stream: Stream,
@@ -163,15 +163,15 @@ async fn fetch(
         .remaining_bytes
         .saturating_add(first.blob.len() as u64);
     let progress = progress(err, "saving", total, human_size);
-    let (queue, waiting) = mpsc::channel(QUEUE);
+    let (queue, receiver) = mpsc::channel(MAX_QUEUED_CHUNKS);
     let file = Arc::clone(&part.file);
-    let writer = spawn_blocking(move || write(&file, waiting));
+    let writer = spawn_blocking(move || write(&file, receiver));
     let mut size = 0;
     let mut next = Some(first);
-    while let Some(piece) = next {
-        size += piece.blob.len() as u64;
-        if queue.send(piece.blob).await.is_err() {
-            // The writer has failed and says why below.
+    while let Some(chunk) = next {
+        size += chunk.blob.len() as u64;
+        if queue.send(chunk.blob).await.is_err() {
+            // The writer has failed; its error is returned below.
             break;
         }
         progress.reached(size);
@@ -184,25 +184,26 @@ async fn fetch(
     let written = writer
         .await
         .unwrap_or_else(|error| Err(io::Error::other(error)));
-    let synced = written.map_err(|error| part.unwritten(&error))?;
-    synced.map_err(unsynced)?;
-    // Pages are multiples of a sector; a checksum follows them.
+    let synced = written.map_err(|error| part.write_error(&error))?;
+    synced.map_err(sync_error)?;
+    // The database size is a multiple of 512 bytes, and a 32-byte SHA-256 checksum follows.
     if size % 512 != 32 {
         return Err(format!("sha256 checksum not found [bytes: {size}]"));
     }
     Ok(size)
 }
 
-/// Writes all pieces, one behind the other; then, what the disk says of them.
-fn write(file: &Arc<dyn File>, mut waiting: mpsc::Receiver<Bytes>) -> io::Result<io::Result<()>> {
-    let mut behind = WriteBehind::new(Arc::clone(file))?;
+/// Writes the chunks sequentially. The outer error is a failed write, the inner one a failed
+/// writeback.
+fn write(file: &Arc<dyn File>, mut receiver: mpsc::Receiver<Bytes>) -> io::Result<io::Result<()>> {
+    let mut write_behind = WriteBehind::new(Arc::clone(file))?;
     let mut offset = 0;
-    while let Some(piece) = waiting.blocking_recv() {
-        file.write_all_at(&piece, offset)?;
-        offset += piece.len() as u64;
-        behind.on_progress(offset);
+    while let Some(chunk) = receiver.blocking_recv() {
+        file.write_all_at(&chunk, offset)?;
+        offset += chunk.len() as u64;
+        write_behind.on_progress(offset);
     }
-    Ok(behind.finish())
+    Ok(write_behind.finish())
 }
 
 #[cfg(test)]
@@ -211,21 +212,21 @@ mod tests {
 
     use super::*;
 
-    /// Power may fail at any moment: under its name is the whole snapshot, or the one from before, and the whole one once it
-    /// counts as saved.
+    /// After a power failure at any point, the target is either the previous file or the complete
+    /// snapshot. Once the save has succeeded, it is always the complete snapshot.
     #[test]
-    fn a_snapshot_has_its_name_only_when_it_is_complete() {
-        let home = tempfile::tempdir().unwrap();
-        std::fs::write(home.path().join("db"), "older").unwrap();
-        let fs = RecordingFs::new(home.path()).unwrap();
-        let path = home.path().join("db");
+    fn save_is_atomic_and_durable_across_power_failure() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("db"), "older").unwrap();
+        let fs = RecordingFs::new(dir.path()).unwrap();
+        let path = dir.path().join("db");
         let part = Part::new(Arc::new(fs.clone()), path.to_str().unwrap()).unwrap();
-        let (queue, waiting) = mpsc::channel(QUEUE);
-        let pieces = (0..3).map(|piece| vec![piece; 4500]);
-        let expected: Vec<u8> = pieces.clone().flatten().collect();
-        pieces.for_each(|piece| queue.try_send(Bytes::from(piece)).unwrap());
+        let (queue, receiver) = mpsc::channel(MAX_QUEUED_CHUNKS);
+        let chunks = (0..3).map(|chunk| vec![chunk; 4500]);
+        let expected: Vec<u8> = chunks.clone().flatten().collect();
+        chunks.for_each(|chunk| queue.try_send(Bytes::from(chunk)).unwrap());
         drop(queue);
-        write(&part.file, waiting).unwrap().unwrap();
+        write(&part.file, receiver).unwrap().unwrap();
         part.finish(&path).unwrap();
         for ops in 0..=fs.op_count() {
             for seed in 0..8 {
@@ -234,7 +235,7 @@ mod tests {
                 let found = std::fs::read(image.path().join("db")).unwrap();
                 let is_new = found == expected;
                 assert!(is_new || found == b"older", "operation {ops}, seed {seed}");
-                assert!(is_new || ops < fs.op_count(), "it was saved");
+                assert!(is_new || ops < fs.op_count(), "a completed save must be durable");
             }
         }
     }

@@ -36,7 +36,7 @@ impl Part {
         let part = Self { fs, path, file };
         part.file
             .set_len(0)
-            .map_err(|error| part.unwritten(&error))?;
+            .map_err(|error| part.write_error(&error))?;
         Ok(part)
     }
 
@@ -52,7 +52,7 @@ impl Part {
 
     /// Renames the file to `target`. Content and name are durable afterwards.
     pub fn finish(self, target: &Path) -> Result<(), String> {
-        self.file.sync_all().map_err(unsynced)?;
+        self.file.sync_all().map_err(sync_error)?;
         if !has_name(self.fs.as_ref(), self.file.as_ref(), &self.path) {
             let path = self.path.display();
             return Err(format!("{path} was removed or replaced by another process"));
@@ -65,12 +65,12 @@ impl Part {
         match self.fs.sync_dir(&disk::parent(target)) {
             // A drop-box directory can be written but not opened.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
-            synced => synced.map_err(unsynced),
+            synced => synced.map_err(sync_error),
         }
     }
 
     /// The message for a failed write.
-    pub fn unwritten(&self, error: &io::Error) -> String {
+    pub fn write_error(&self, error: &io::Error) -> String {
         let (path, error) = (self.path.display(), os_error(error));
         format!("could not write snapshot: write {path}: {error}")
     }
@@ -98,7 +98,7 @@ fn open(fs: &dyn Fs, path: &Path, options: OpenOptions) -> Result<Arc<dyn File>,
 
 /// The message for a failed fsync.
 #[allow(clippy::needless_pass_by_value)] // for `map_err`
-pub(super) fn unsynced(error: io::Error) -> String {
+pub(super) fn sync_error(error: io::Error) -> String {
     format!("could not fsync snapshot: {}", os_error(&error))
 }
 
@@ -110,10 +110,10 @@ mod tests {
 
     #[test]
     fn overlapping_saves_never_share_a_file() {
-        let home = tempfile::tempdir().unwrap();
-        let target = home.path().join("db");
+        let dir = tempfile::tempdir().unwrap();
+        let target = dir.path().join("db");
         let begin = || Part::new(Arc::new(RealFs), target.to_str().unwrap());
-        std::fs::write(home.path().join("db.part"), "left by a killed run").unwrap();
+        std::fs::write(dir.path().join("db.part"), "left by a killed run").unwrap();
         let first = begin().unwrap();
         first.file.write_all_at(b"first", 0).unwrap();
         let rejected = begin().err().unwrap();

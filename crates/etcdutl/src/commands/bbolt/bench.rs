@@ -1,75 +1,75 @@
-//! `bench`: how fast databases are written and read here.
+//! `etcdutl bbolt bench`.
 
 use std::io::Write as _;
 use std::path::PathBuf;
 
-use cli::{Call, Command, Failure, Flag};
+use cli::{Invocation, Command, Failure, Flag};
 
-use crate::bolt::bench::{Bench, Speed};
+use crate::bolt::bench::{Bench, Measurement};
 use crate::bolt::profiles::Profiles;
 
-const BATCH: Flag<u64> = Flag::uint("batch-size", 0, "keys of one transaction (0: all)");
-const BLOCK_PROFILE: Flag<String> = Flag::text("blockprofile", "", "file for a profile of waiting");
-const COUNT: Flag<u64> = Flag::uint("count", 1000, "keys to write");
-const CPU_PROFILE: Flag<String> = Flag::text("cpuprofile", "", "file for a profile of computing");
-const FILL: Flag<String> = Flag::text("fill-percent", "0.5", "how full pages are made, 0.1 to 1");
+const BATCH_SIZE: Flag<u64> = Flag::uint("batch-size", 0, "keys per transaction; 0 means all");
+const BLOCK_PROFILE: Flag<String> = Flag::text("blockprofile", "", "write a blocking profile to this file");
+const COUNT: Flag<u64> = Flag::uint("count", 1000, "number of keys to write");
+const CPU_PROFILE: Flag<String> = Flag::text("cpuprofile", "", "write a CPU profile to this file");
+const FILL_PERCENT: Flag<String> = Flag::text("fill-percent", "0.5", "target page fill ratio, from 0.1 to 1");
 const GOBENCH: Flag<bool> = Flag::switch(
     "gobench-output",
-    "print the result as Go's benchmarks print theirs",
+    "print the result in Go's benchmark format",
 );
-const MMAP: Flag<u64> = Flag::uint(
+const MMAP_SIZE: Flag<u64> = Flag::uint(
     "initial-mmap-size",
     0,
     "Set initial mmap size in bytes for database file.",
 );
-const KEY: Flag<u64> = Flag::uint("key-size", 8, "bytes of a key, 4 at least");
-const MEMORY_PROFILE: Flag<String> = Flag::text("memprofile", "", "file for a profile of memory");
-const NO_SYNC: Flag<bool> = Flag::switch("no-sync", "do not wait for the disk");
-const PAGE: Flag<u64> = Flag::uint("page-size", 4096, "Set page size in bytes.");
-const PATH: Flag<String> = Flag::text("path", "", "the file; a temporary one if not given");
-const PROFILED: Flag<String> = Flag::text(
+const KEY_SIZE: Flag<u64> = Flag::uint("key-size", 8, "key size in bytes, at least 4");
+const MEMORY_PROFILE: Flag<String> = Flag::text("memprofile", "", "write a memory profile to this file");
+const NO_SYNC: Flag<bool> = Flag::switch("no-sync", "skip fsync on commit");
+const PAGE_SIZE: Flag<u64> = Flag::uint("page-size", 4096, "Set page size in bytes.");
+const PATH: Flag<String> = Flag::text("path", "", "database file; a temporary file by default");
+const PROFILE_MODE: Flag<String> = Flag::text(
     "profile-mode",
     "rw",
-    "what is profiled: rw, w (writing only) or r (reading only)",
+    "phases to profile: rw (both), w (write) or r (read)",
 )
 .values(&["rw", "w", "r"]);
-const READ: Flag<String> =
-    Flag::text("read-mode", "seq", "order of reading: seq or rnd").values(&["seq", "rnd"]);
-const VALUE: Flag<u64> = Flag::uint("value-size", 32, "bytes of a value");
-const WORK: Flag<bool> = Flag::switch("work", "tell where the file is, and keep it");
-const WRITE: Flag<String> = Flag::text(
+const READ_MODE: Flag<String> =
+    Flag::text("read-mode", "seq", "order of reading: seq or rnd").values(&["seq", "read order: seq or rnd"]);
+const VALUE_SIZE: Flag<u64> = Flag::uint("value-size", 32, "value size in bytes");
+const WORK: Flag<bool> = Flag::switch("work", "print the database path and keep the file");
+const WRITE_MODE: Flag<String> = Flag::text(
     "write-mode",
     "seq",
-    "order of writing: seq or rnd; seq-nest and rnd-nest put each transaction into a bucket of its own",
+    "write order: seq or rnd; seq-nest and rnd-nest use one nested bucket per transaction",
 )
 .values(&["seq", "rnd", "seq-nest", "rnd-nest"]);
 
 pub(super) fn command() -> Command {
     Command::new("bench", "run synthetic benchmark against bbolt")
-        .flag(&BATCH)
+        .flag(&BATCH_SIZE)
         .flag(&BLOCK_PROFILE)
         .flag(&COUNT)
         .flag(&CPU_PROFILE)
-        .flag(&FILL)
+        .flag(&FILL_PERCENT)
         .flag(&GOBENCH)
-        .flag(&MMAP)
-        .flag(&KEY)
+        .flag(&MMAP_SIZE)
+        .flag(&KEY_SIZE)
         .flag(&MEMORY_PROFILE)
         .flag(&NO_SYNC)
-        .flag(&PAGE)
+        .flag(&PAGE_SIZE)
         .flag(&PATH)
-        .flag(&PROFILED)
-        .flag(&READ)
-        .flag(&VALUE)
+        .flag(&PROFILE_MODE)
+        .flag(&READ_MODE)
+        .flag(&VALUE_SIZE)
         .flag(&WORK)
-        .flag(&WRITE)
+        .flag(&WRITE_MODE)
         .run(run)
 }
 
-fn bench(call: &Call) -> Result<Bench, Failure> {
+fn bench(call: &Invocation) -> Result<Bench, Failure> {
     let flags = &call.flags;
     let count = flags.get(&COUNT);
-    let batch = match flags.get(&BATCH) {
+    let batch = match flags.get(&BATCH_SIZE) {
         0 => count,
         batch => batch,
     };
@@ -78,7 +78,7 @@ fn bench(call: &Call) -> Result<Bench, Failure> {
             "the number of iterations must be divisible by the batch size",
         ));
     }
-    let (write, read) = (flags.get(&WRITE), flags.get(&READ));
+    let (write, read) = (flags.get(&WRITE_MODE), flags.get(&READ_MODE));
     if !["seq", "rnd", "seq-nest", "rnd-nest"].contains(&write.as_str()) {
         return Err(Failure::usage(
             "the write mode should be one of seq, rnd, seq-nest, or rnd-nest",
@@ -87,23 +87,23 @@ fn bench(call: &Call) -> Result<Bench, Failure> {
     if !["seq", "rnd"].contains(&read.as_str()) {
         return Err(Failure::usage(format!("invalid read mode: {read}")));
     }
-    let (key, value) = (flags.get(&KEY) as usize, flags.get(&VALUE) as usize);
+    let (key, value) = (flags.get(&KEY_SIZE) as usize, flags.get(&VALUE_SIZE) as usize);
     if !(4..=::bbolt::MAX_KEY_LEN).contains(&key) || value > ::bbolt::MAX_VALUE_LEN {
-        return Err(Failure::usage("keys or values cannot have this size"));
+        return Err(Failure::usage("key or value size is out of range"));
     }
     Ok(Bench {
         count,
         batch,
-        key,
-        value,
+        key_bytes: key,
+        value_bytes: value,
         random_writes: write.starts_with("rnd"),
         nested: write.ends_with("nest"),
         random_reads: read == "rnd",
     })
 }
 
-fn profiles(call: &Call) -> Result<Profiles, Failure> {
-    let mode = call.flags.get(&PROFILED);
+fn profiles(call: &Invocation) -> Result<Profiles, Failure> {
+    let mode = call.flags.get(&PROFILE_MODE);
     if !["rw", "w", "r"].contains(&mode.as_str()) {
         return Err(Failure::usage(format!("invalid profile mode: {mode}")));
     }
@@ -116,20 +116,20 @@ fn profiles(call: &Call) -> Result<Profiles, Failure> {
         reads: mode.contains('r'),
         cpu: file(&CPU_PROFILE),
         memory: file(&MEMORY_PROFILE),
-        waiting: file(&BLOCK_PROFILE),
+        block: file(&BLOCK_PROFILE),
     })
 }
 
-fn run(call: &mut Call) -> Result<(), Failure> {
+fn run(call: &mut Invocation) -> Result<(), Failure> {
     let (bench, profiles) = (bench(call)?, profiles(call)?);
-    let fill = call.flags.get(&FILL);
+    let fill = call.flags.get(&FILL_PERCENT);
     let options = ::bbolt::Options {
         no_sync: call.flags.get(&NO_SYNC),
-        initial_mmap: call.flags.get(&MMAP),
-        page_size: call.flags.get(&PAGE) as u32,
+        initial_mmap: call.flags.get(&MMAP_SIZE),
+        page_size: call.flags.get(&PAGE_SIZE) as u32,
         fill_percent: fill
             .parse()
-            .map_err(|_| Failure::usage(format!("{} is no number", gotext::quote(&fill))))?,
+            .map_err(|_| Failure::usage(format!("{} is not a number", gotext::quote(&fill))))?,
         ..::bbolt::Options::default()
     };
     let given = call.flags.get(&PATH);
@@ -139,39 +139,39 @@ fn run(call: &mut Call) -> Result<(), Failure> {
     } else {
         PathBuf::from(&given)
     };
-    let keeps = call.flags.get(&WORK);
-    if keeps {
+    let keep_file = call.flags.get(&WORK);
+    if keep_file {
         writeln!(call.err, "work: {}", path.display())?;
     }
     let mut err = call.err.clone();
-    let told = &mut |line: &str| Ok(writeln!(err, "{line}")?);
-    let measured = bench.run(&path, options, &profiles, told);
-    // A file that was there before is not ours to remove.
-    if !keeps && given.is_empty() {
+    let log = &mut |line: &str| Ok(writeln!(err, "{line}")?);
+    let measured = bench.run(&path, options, &profiles, log);
+    // Never remove a file that the user named.
+    if !keep_file && given.is_empty() {
         std::fs::remove_file(&path)?;
     }
     let (written, read) = measured.map_err(Failure::error)?;
     if call.flags.get(&GOBENCH) {
-        for (name, speed) in [("Write", written), ("Read ", read)] {
-            let (count, nanos) = (speed.count, speed.nanos());
+        for (name, measurement) in [("Write", written), ("Read ", read)] {
+            let (count, nanos) = (measurement.count, measurement.nanos());
             writeln!(call.out, "Benchmark{name}\t{count:>8}\t{nanos:>10} ns/op")?;
         }
         return Ok(());
     }
-    for (name, speed) in [("Write", written), ("Read", read)] {
-        print(call, name, speed)?;
+    for (name, measurement) in [("Write", written), ("Read", read)] {
+        print(call, name, measurement)?;
     }
     Ok(writeln!(call.out)?)
 }
 
-fn print(call: &mut Call, name: &str, speed: Speed) -> Result<(), Failure> {
-    let each = gotext::format_nanos(speed.nanos() as i64);
-    let took = gotext::GoDuration(speed.took);
+fn print(call: &mut Invocation, name: &str, measurement: Measurement) -> Result<(), Failure> {
+    let per_op = gotext::format_nanos(measurement.nanos() as i64);
+    let took = gotext::GoDuration(measurement.elapsed);
     writeln!(
         call.out,
-        "# {name}\t{}(ops)\t{took}\t({each}/op)\t({} op/sec)",
-        speed.count,
-        speed.rate()
+        "# {name}\t{}(ops)\t{took}\t({per_op}/op)\t({} op/sec)",
+        measurement.count,
+        measurement.rate()
     )?;
     Ok(())
 }

@@ -1,16 +1,16 @@
-//! `page` and `page-item`: what stands in single pages.
+//! `etcdutl bbolt page` and `page-item`.
 
 use std::io::Write as _;
 use std::path::Path;
 
-use cli::{Call, Command, Failure, Flag};
+use cli::{Invocation, Command, Failure, Flag};
 
 use super::{FORMAT, FORMATS, must_exist};
 use crate::bolt;
 use crate::bolt::page::Pages;
 
 const ALL: Flag<bool> = Flag::switch("all", "List all pages.");
-const VALUES: Flag<String> = Flag::text(
+const VALUE_FORMAT: Flag<String> = Flag::text(
     "format-value",
     "auto",
     "Output format one of: auto|ascii-encoded|hex|bytes|redacted. Applies to values on the leaf page.",
@@ -19,7 +19,7 @@ const VALUES: Flag<String> = Flag::text(
 const KEY_ONLY: Flag<bool> = Flag::switch("key-only", "Print only the key");
 const VALUE_ONLY: Flag<bool> = Flag::switch("value-only", "Print only the value");
 
-const LINE: &str = "===============================================";
+const SEPARATOR: &str = "===============================================";
 
 pub(super) fn command() -> Command {
     Command::new(
@@ -27,7 +27,7 @@ pub(super) fn command() -> Command {
         "page prints one or more pages in human readable format.",
     )
     .flag(&ALL)
-    .flag(&VALUES)
+    .flag(&VALUE_FORMAT)
     .run(show)
 }
 
@@ -47,10 +47,10 @@ fn number(text: &str) -> Result<u64, Failure> {
     gotext::parse_uint(text, 10, 64).map_err(Failure::usage)
 }
 
-/// One page that cannot be shown does not keep the others from it.
-fn show(call: &mut Call) -> Result<(), Failure> {
-    let texts = call.texts();
-    let [path, ids @ ..] = &texts[..] else {
+/// Prints the pages. A page that cannot be printed is reported and skipped.
+fn show(call: &mut Invocation) -> Result<(), Failure> {
+    let args = call.string_args();
+    let [path, ids @ ..] = &args[..] else {
         return Err(Failure::usage(
             "requires at least 1 arg(s), only received 0",
         ));
@@ -62,14 +62,14 @@ fn show(call: &mut Call) -> Result<(), Failure> {
         return Err(Failure::usage("page id required"));
     }
     let pages = Pages::open(Path::new(path)).map_err(Failure::error)?;
-    let end = pages.end().map_err(Failure::error)?;
-    let values = call.flags.get(&VALUES);
+    let end = pages.high_water().map_err(Failure::error)?;
+    let values = call.flags.get(&VALUE_FORMAT);
     let mut ids = ids.into_iter();
     let mut next = if all { Some(0) } else { ids.next() };
     let mut first = true;
     while let Some(id) = next {
         if !std::mem::take(&mut first) {
-            writeln!(call.out, "{LINE}")?;
+            writeln!(call.out, "{SEPARATOR}")?;
         }
         let shown = pages.show(id, &values, &mut call.out);
         let length = match shown {
@@ -91,20 +91,20 @@ fn show(call: &mut Call) -> Result<(), Failure> {
     Ok(())
 }
 
-fn item(call: &mut Call) -> Result<(), Failure> {
+fn item(call: &mut Invocation) -> Result<(), Failure> {
     let (key_only, value_only) = (call.flags.get(&KEY_ONLY), call.flags.get(&VALUE_ONLY));
     if key_only && value_only {
         return Err(Failure::usage(
             "the --key-only or --value-only flag may be set, but not both",
         ));
     }
-    let texts = call.texts();
-    must_exist(&texts[0])?;
-    let (page, index) = (number(&texts[1])?, number(&texts[2])?);
-    let pages = Pages::open(Path::new(&texts[0])).map_err(Failure::error)?;
+    let args = call.string_args();
+    must_exist(&args[0])?;
+    let (page, index) = (number(&args[1])?, number(&args[2])?);
+    let pages = Pages::open(Path::new(&args[0])).map_err(Failure::error)?;
     let (key, value) = pages.leaf_item(page, index).map_err(Failure::error)?;
-    for (part, unwanted) in [(key, value_only), (value, key_only)] {
-        if !unwanted {
+    for (part, skip) in [(key, value_only), (value, key_only)] {
+        if !skip {
             let shown = bolt::format(&part, &call.flags.get(&FORMAT)).map_err(Failure::error)?;
             call.out.write_all(&shown)?;
             writeln!(call.out)?;

@@ -1,12 +1,12 @@
-//! `surgery`: operations on copies of files that nothing else opens.
+//! `etcdutl bbolt surgery`: edits a copy of a file that no longer opens.
 
 use std::io::Write as _;
 use std::path::Path;
 
 use ::bbolt::MetaFields;
-use cli::{Call, Command, Failure, Flag};
+use cli::{Invocation, Command, Failure, Flag};
 
-use super::{OUTPUT, about, must_exist};
+use super::{OUTPUT, file_command, must_exist};
 use crate::Error;
 use crate::bolt::surgery;
 
@@ -42,7 +42,7 @@ const ADVICE: &str = "Please consider executing `etcdutl bbolt surgery freelist 
 pub(super) fn command() -> Command {
     let freelist = Command::new("freelist <subcommand>", "freelist related surgery commands")
         .command(
-            about(
+            file_command(
                 "abandon <bbolt-file>",
                 "Abandon the freelist from both meta pages",
                 abandon_freelist,
@@ -50,7 +50,7 @@ pub(super) fn command() -> Command {
             .flag(&OUTPUT),
         )
         .command(
-            about(
+            file_command(
                 "rebuild <bbolt-file>",
                 "Rebuild the freelist",
                 rebuild_freelist,
@@ -59,7 +59,7 @@ pub(super) fn command() -> Command {
         );
     let meta = Command::new("meta <subcommand>", "meta page related surgery commands")
         .command(
-            about(
+            file_command(
                 "update <bbolt-file>",
                 "Update fields in meta pages",
                 update_meta,
@@ -68,14 +68,14 @@ pub(super) fn command() -> Command {
             .flag(&FIELDS)
             .flag(&META_PAGE),
         )
-        .command(about(
+        .command(file_command(
             "validate <bbolt-file>",
             "Validate both meta pages",
             validate_metas,
         ));
     Command::new("surgery <subcommand>", "surgery related commands")
         .command(
-            about(
+            file_command(
                 "clear-page <bbolt-file>",
                 "Clears all elements from the given page, which can be a branch or leaf page",
                 clear_page,
@@ -84,7 +84,7 @@ pub(super) fn command() -> Command {
             .flag(&PAGE),
         )
         .command(
-            about(
+            file_command(
                 "clear-page-elements <bbolt-file>",
                 "Clears elements from the given page, which can be a branch or leaf page",
                 clear_elements,
@@ -95,7 +95,7 @@ pub(super) fn command() -> Command {
             .flag(&TO_INDEX),
         )
         .command(
-            about(
+            file_command(
                 "copy-page <bbolt-file>",
                 "Copy page from the source page Id to the destination page Id",
                 copy_page,
@@ -107,7 +107,7 @@ pub(super) fn command() -> Command {
         .command(freelist)
         .command(meta)
         .command(
-            about(
+            file_command(
                 "revert-meta-page <bbolt-file>",
                 "Revert the meta page to revert the changes performed by the latest transaction",
                 revert_meta_page,
@@ -116,23 +116,23 @@ pub(super) fn command() -> Command {
         )
 }
 
-/// Runs an operation on the file that was named, into the one that is to be made.
+/// Runs an operation with the input file and the `--output` path.
 fn operate<T>(
-    call: &Call,
+    call: &Invocation,
     operation: impl FnOnce(&Path, &Path) -> Result<T, Error>,
 ) -> Result<T, Failure> {
-    let from = &call.texts()[0];
+    let from = &call.string_args()[0];
     must_exist(from)?;
     let to = call.flags.get(&OUTPUT);
     operation(Path::new(from), Path::new(&to)).map_err(Failure::error)
 }
 
-fn revert_meta_page(call: &mut Call) -> Result<(), Failure> {
+fn revert_meta_page(call: &mut Invocation) -> Result<(), Failure> {
     operate(call, surgery::revert_meta_page)?;
     Ok(writeln!(call.out, "The meta page is reverted.")?)
 }
 
-fn abandon_freelist(call: &mut Call) -> Result<(), Failure> {
+fn abandon_freelist(call: &mut Invocation) -> Result<(), Failure> {
     operate(call, surgery::abandon_freelist)?;
     writeln!(
         call.out,
@@ -142,7 +142,7 @@ fn abandon_freelist(call: &mut Call) -> Result<(), Failure> {
     Ok(())
 }
 
-fn rebuild_freelist(call: &mut Call) -> Result<(), Failure> {
+fn rebuild_freelist(call: &mut Invocation) -> Result<(), Failure> {
     operate(call, surgery::rebuild_freelist)?;
     Ok(writeln!(
         call.out,
@@ -150,7 +150,7 @@ fn rebuild_freelist(call: &mut Call) -> Result<(), Failure> {
     )?)
 }
 
-fn copy_page(call: &mut Call) -> Result<(), Failure> {
+fn copy_page(call: &mut Invocation) -> Result<(), Failure> {
     let (source, target) = (call.flags.get(&FROM_PAGE), call.flags.get(&TO_PAGE));
     if source == target {
         return Err(Failure::usage(format!(
@@ -173,7 +173,7 @@ fn copy_page(call: &mut Call) -> Result<(), Failure> {
     Ok(())
 }
 
-fn page(call: &Call) -> Result<u64, Failure> {
+fn page(call: &Invocation) -> Result<u64, Failure> {
     match call.flags.get(&PAGE) {
         id @ 0..2 => Err(Failure::usage(format!(
             "the pageId must be at least 2, but got {id}"
@@ -182,13 +182,13 @@ fn page(call: &Call) -> Result<u64, Failure> {
     }
 }
 
-/// Clears elements; an error names the command.
-fn clear(call: &mut Call, command: &str, id: u64, start: i64, end: i64) -> Result<(), Failure> {
-    let lost = operate(call, |from, to| {
+/// Clears elements of a page. `command` is the name used in error messages.
+fn clear(call: &mut Invocation, command: &str, id: u64, start: i64, end: i64) -> Result<(), Failure> {
+    let leaked_pages = operate(call, |from, to| {
         surgery::clear(from, to, id, start, end)
             .map_err(|error| Error::Other(format!("{command} command failed: {error}")))
     })?;
-    if lost {
+    if leaked_pages {
         writeln!(
             call.out,
             "WARNING: The clearing has abandoned some pages that are not yet referenced from free list.\n{ADVICE}"
@@ -197,13 +197,13 @@ fn clear(call: &mut Call, command: &str, id: u64, start: i64, end: i64) -> Resul
     Ok(())
 }
 
-fn clear_page(call: &mut Call) -> Result<(), Failure> {
+fn clear_page(call: &mut Invocation) -> Result<(), Failure> {
     let id = page(call)?;
     clear(call, "clear-page", id, 0, -1)?;
     Ok(writeln!(call.out, "The page ({id}) was cleared")?)
 }
 
-fn clear_elements(call: &mut Call) -> Result<(), Failure> {
+fn clear_elements(call: &mut Invocation) -> Result<(), Failure> {
     let id = page(call)?;
     let (start, end) = (call.flags.get(&FROM_INDEX), call.flags.get(&TO_INDEX));
     clear(call, "clear-page-element", id, start, end)?;
@@ -214,8 +214,8 @@ fn clear_elements(call: &mut Call) -> Result<(), Failure> {
     Ok(())
 }
 
-fn validate_metas(call: &mut Call) -> Result<(), Failure> {
-    let path = &call.texts()[0];
+fn validate_metas(call: &mut Invocation) -> Result<(), Failure> {
+    let path = &call.string_args()[0];
     must_exist(path)?;
     let metas = surgery::check_metas(Path::new(path)).map_err(Failure::error)?;
     for (id, valid) in metas.iter().enumerate() {
@@ -230,7 +230,7 @@ fn validate_metas(call: &mut Call) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What is to change in a meta page.
+/// A meta page field and its new value.
 enum Field {
     PageSize(u32),
     Root(u64),
@@ -239,7 +239,7 @@ enum Field {
 }
 
 impl Field {
-    /// Reads `name:value`.
+    /// Parses `name:value`.
     fn parse(text: &str) -> Result<Self, Failure> {
         let Some((name, value)) = text.split_once(':') else {
             return Err(Failure::usage(format!("invalid key-value pair: {text}")));
@@ -274,7 +274,7 @@ impl Field {
     }
 }
 
-fn update_meta(call: &mut Call) -> Result<(), Failure> {
+fn update_meta(call: &mut Invocation) -> Result<(), Failure> {
     let id = call.flags.get(&META_PAGE);
     if id > 1 {
         return Err(Failure::usage(format!("invalid meta page id: {id}")));

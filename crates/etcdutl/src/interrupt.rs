@@ -1,4 +1,4 @@
-//! Long work: how far it has come, and whether it is still wanted.
+//! Signal handling and progress reporting for long operations.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -9,32 +9,32 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use crate::Error;
 
-/// The signal that asked the process to end; 0 for none.
+/// The termination signal that was received, or 0 for none.
 #[derive(Clone, Debug, Default)]
 pub struct Interrupt(Arc<AtomicI32>);
 
 impl Interrupt {
-    /// Turns the signals that end a process into a wish to end: what runs clears up first. A second signal ends the
-    /// process at once.
+    /// Installs handlers that turn termination signals into a cancellation request, so that the
+    /// operation can clean up. A second signal terminates the process immediately.
     pub fn on_signals() -> Self {
-        let wish = Self::default();
+        let interrupt = Self::default();
         for signal in [SIGINT, SIGTERM, SIGHUP] {
-            let seen = Arc::clone(&wish.0);
-            let act = move || {
-                if seen.swap(signal, Ordering::SeqCst) != 0 {
+            let received = Arc::clone(&interrupt.0);
+            let handler = move || {
+                if received.swap(signal, Ordering::SeqCst) != 0 {
                     let _ = signal_hook::low_level::emulate_default_handler(signal);
                 }
             };
-            // SAFETY: the action only swaps an atomic number, and ends the process with functions that
-            // signal-hook allows in handlers.
-            let registered = unsafe { signal_hook::low_level::register(signal, act) };
-            // Without it the signal ends the process as it always did.
+            // SAFETY: the handler only swaps an atomic and calls `emulate_default_handler`, which
+            // signal-hook documents as async-signal-safe.
+            let registered = unsafe { signal_hook::low_level::register(signal, handler) };
+            // If registration fails, the signal keeps its default action.
             drop(registered);
         }
-        wish
+        interrupt
     }
 
-    /// Fails if the work is not wanted any more.
+    /// Fails if a signal has been received.
     pub fn check(&self) -> Result<(), Error> {
         if self.0.load(Ordering::Relaxed) == 0 {
             Ok(())
@@ -43,8 +43,9 @@ impl Interrupt {
         }
     }
 
-    /// Ends the process as the signal would have, for those who wait for it to see. Does nothing without one.
-    pub fn end_process(&self) {
+    /// Terminates the process with the received signal, so that the parent sees the cause. Does
+    /// nothing if there was none.
+    pub fn terminate_process(&self) {
         let signal = self.0.load(Ordering::SeqCst);
         if signal != 0 {
             let _ = signal_hook::low_level::emulate_default_handler(signal);
@@ -52,16 +53,16 @@ impl Interrupt {
     }
 }
 
-/// One long step of a command. Shows a bar on a terminal and logs a line now and then elsewhere; short steps show
-/// nothing.
+/// Progress of one long step. Shows a bar on a terminal and logs periodically otherwise; short
+/// steps show nothing.
 #[derive(Debug)]
 pub struct Progress<'i> {
     interrupt: &'i Interrupt,
-    shown: cli::Progress,
+    indicator: cli::Progress,
 }
 
 impl<'i> Progress<'i> {
-    /// Begins a step over `total` bytes.
+    /// Starts a step that processes `total` bytes.
     pub fn new(interrupt: &'i Interrupt, what: &'static str, total: u64) -> Self {
         let log = |step: &Step| {
             tracing::info!(
@@ -75,14 +76,14 @@ impl<'i> Progress<'i> {
         let (_, err) = Output::standard();
         Self {
             interrupt,
-            shown: cli::Progress::new(err, what, total, backend::human_bytes, log),
+            indicator: cli::Progress::new(err, what, total, backend::human_bytes, log),
         }
     }
 
-    /// So many bytes are done in all. Fails if the work is not wanted any more.
+    /// Reports that `done` bytes have been processed in total. Fails if a signal has been received.
     pub fn reached(&self, done: u64) -> Result<(), Error> {
         self.interrupt.check()?;
-        self.shown.reached(done);
+        self.indicator.reached(done);
         Ok(())
     }
 }
@@ -92,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn work_that_nobody_wants_any_more_stops() {
+    fn progress_fails_after_signal() {
         let interrupt = Interrupt::default();
         let progress = Progress::new(&interrupt, "copying", 10);
         assert!(progress.reached(5).is_ok());

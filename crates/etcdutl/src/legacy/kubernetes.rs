@@ -1,4 +1,4 @@
-//! What the script in the images of Kubernetes did with a data directory: `migrate-kubernetes`.
+//! `etcdutl migrate-kubernetes`: replaces the migration script of the Kubernetes etcd images.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,33 +10,33 @@ use super::{MigrateV2, Migrated};
 use crate::files::{self, Layout};
 use crate::{Error, Interrupt};
 
-/// The file that says which release the data are for.
+/// The file in which the script records the data's release and storage backend.
 const VERSION_FILE: &str = "version.txt";
 
-/// What the script got in its environment.
+/// Options of `migrate-kubernetes`, which correspond to the script's environment variables.
 #[derive(Clone, Debug)]
 pub struct Kubernetes {
-    /// How to migrate keys, and where the data are (`DATA_DIRECTORY`).
+    /// Options for the v2 keys, including the data directory (`DATA_DIRECTORY`).
     pub migration: MigrateV2,
-    /// `TARGET_VERSION`; empty for the release that this program belongs to.
+    /// `TARGET_VERSION`; empty means this release.
     pub target_version: String,
-    /// `TARGET_STORAGE`: `etcd3`; empty for that.
+    /// `TARGET_STORAGE`; empty means `etcd3`.
     pub target_storage: String,
 }
 
-/// What was found and done.
+/// The result of `migrate-kubernetes`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KubernetesOutcome {
-    /// What `version.txt` said; `None` if it was missing.
+    /// The previous content of `version.txt`; `None` if it was missing.
     pub before: Option<String>,
-    /// What it says now.
+    /// The new content of `version.txt`.
     pub now: String,
-    /// What became of keys of the v2 API; `None` if there were none.
+    /// The result for the v2 keys; `None` if there were none.
     pub migrated: Option<Migrated>,
 }
 
 impl Kubernetes {
-    /// Makes the data fit for this release, in one step from any other, and says so in `version.txt`.
+    /// Migrates the data from any earlier release in one step, and updates `version.txt`.
     pub fn run(&self, interrupt: &Interrupt) -> Result<KubernetesOutcome, Error> {
         self.check_target()?;
         let dir = &self.migration.data_dir;
@@ -45,8 +45,8 @@ impl Kubernetes {
             && version.cluster() > Version::RELEASE.cluster()
         {
             return Err(Error::Other(format!(
-                "{VERSION_FILE} says that the data are for etcd {version}, which is newer than {}. Going back is a matter of \
-                 'etcdctl downgrade', while the cluster runs",
+                "according to {VERSION_FILE}, the data is for etcd {version}, which is newer than {}. To downgrade, run \
+                 'etcdctl downgrade' on the running cluster",
                 Version::RELEASE
             )));
         }
@@ -71,7 +71,7 @@ impl Kubernetes {
         } else {
             parse(&self.target_version).ok_or_else(|| {
                 Error::Other(format!(
-                    "TARGET_VERSION={}: no version",
+                    "TARGET_VERSION={}: invalid version",
                     self.target_version
                 ))
             })?
@@ -80,20 +80,20 @@ impl Kubernetes {
             "" | "etcd3" if target >= Version::MIN_CLUSTER => {}
             "" | "etcd2" | "etcd3" => {
                 return Err(Error::Other(
-                    "going back to etcd 2 or to the v2 API is not offered: no release that is still supported has it. The data \
-                     from before a migration are kept beside the new ones, in member.v2"
+                    "rolling back to etcd 2 or the v2 API is not supported: no maintained release has it. The data \
+                     from before a migration is kept in member.v2"
                         .to_owned(),
                 ));
             }
             other => {
                 return Err(Error::Other(format!(
-                    "TARGET_STORAGE={other}: neither etcd3 nor etcd2"
+                    "TARGET_STORAGE={other}: unknown storage backend; expected etcd3"
                 )));
             }
         }
         if target.cluster() > Version::RELEASE.cluster() {
             return Err(Error::Other(format!(
-                "TARGET_VERSION={target}: this program belongs to etcd {}",
+                "TARGET_VERSION={target}: newer than this release, {}",
                 Version::RELEASE
             )));
         }
@@ -101,7 +101,7 @@ impl Kubernetes {
     }
 }
 
-/// `3.0.17`, or `3.0.17/etcd3` as the script writes it.
+/// Parses `3.0.17`, or `3.0.17/etcd3` as the script writes it.
 fn parse(text: &str) -> Option<Version> {
     text.trim().split('/').next()?.parse().ok()
 }
@@ -115,7 +115,7 @@ fn read_version(dir: &Path) -> Result<Option<String>, Error> {
     }
 }
 
-/// Replaces the file in one step, so that it never says half of something.
+/// Replaces `version.txt` atomically.
 fn write_version(dir: &Path, text: &str) -> Result<(), Error> {
     let fs = disk::for_member(dir, None);
     disk::create_dir_durably(fs.as_ref(), dir, 0o700).map_err(Error::file("mkdir", dir))?;

@@ -1,4 +1,4 @@
-//! What the log and the `.snap` files of a stopped member say, up to the last entry.
+//! Raft history of a stopped member: its WAL and `.snap` files.
 
 use api::raftpb::{Entry, HardState, Snapshot};
 use backend::Position;
@@ -10,20 +10,22 @@ use wal::{LogRecord, Scan, WalSnapshot};
 use crate::Error;
 use crate::files::Layout;
 
-/// A log and the snapshot it begins at.
+/// A WAL and the snapshot that it starts from.
 #[derive(Debug)]
 pub(crate) struct History {
-    /// Who wrote it, as the log has it.
+    /// The encoded WAL metadata: member ID and cluster ID.
     pub metadata: Vec<u8>,
-    /// The newest `.snap` file that the log knows of. Without one the log is whole.
+    /// The newest `.snap` file that has a WAL record. Without one, the WAL starts at the first
+    /// entry.
     pub snapshot: Option<Snapshot>,
-    /// Everything behind the snapshot, committed or not: the one member that may know better is asked nowhere.
+    /// All entries after the snapshot, committed or not: offline, no leader can report the commit
+    /// index.
     pub entries: Vec<Entry>,
     pub state: HardState,
 }
 
 impl History {
-    /// Reads without changing anything.
+    /// Reads the history without modifying any file.
     pub fn read(fs: &dyn Fs, layout: &Layout) -> Result<Self, Error> {
         let known = wal::valid_snapshots(fs, &layout.wal)?;
         let snapshot = newest_snapshot(fs, layout, &known)?;
@@ -36,7 +38,7 @@ impl History {
             });
         let log = wal::read_only(fs, &layout.wal, &start).map_err(|error| match error {
             wal::Error::FileNotFoundForIndex(0) => Error::Other(format!(
-                "the log in {} does not begin with the first entry, and there is no .snap file for what was before",
+                "the WAL in {} does not start at the first entry, and no .snap file covers the earlier entries",
                 layout.wal.display()
             )),
             other => other.into(),
@@ -49,8 +51,8 @@ impl History {
         })
     }
 
-    /// The v2 store after the last entry. `stored` tells which learners were accepted, since the limit that applied at
-    /// the time is not recorded.
+    /// Returns the v2 store after the last entry. `stored` shows which learners were accepted,
+    /// since the limit that applied at the time is not recorded.
     pub fn store(&self, stored: Option<&StoredMembers>) -> Result<Store, Error> {
         let mut store = match &self.snapshot {
             Some(snapshot) => Store::from_document(&snapshot.data)?,
@@ -61,13 +63,13 @@ impl History {
         for entry in &self.entries {
             let accepted = stored.and_then(|stored| log.learner_accepted(entry.index, stored));
             store.apply_with(entry, accepted).map_err(|error| {
-                Error::Other(format!("entry {} of the log: {error}", entry.index))
+                Error::Other(format!("entry {} of the WAL: {error}", entry.index))
             })?;
         }
         Ok(store)
     }
 
-    /// Where the log begins.
+    /// Returns the position of the snapshot that the WAL starts from.
     pub fn start(&self) -> Position {
         self.snapshot
             .as_ref()
@@ -77,7 +79,7 @@ impl History {
             })
     }
 
-    /// The last entry.
+    /// Returns the position of the last entry.
     pub fn end(&self) -> Position {
         self.entries.last().map_or(self.start(), |entry| Position {
             index: entry.index,
@@ -86,9 +88,10 @@ impl History {
     }
 }
 
-/// The time at the end of the log, in nanoseconds since 1970. Reads all segments, because members take their snapshots
-/// at different entries and the last entry with a time can precede one of them.
-pub(super) fn time_of_log(fs: &dyn Fs, layout: &Layout) -> Result<Option<i64>, Error> {
+/// Returns the last timestamp in the WAL, in nanoseconds since the Unix epoch. Reads all segments,
+/// because members take their snapshots at different entries and the last timestamped entry can
+/// precede one of them.
+pub(super) fn last_timestamp(fs: &dyn Fs, layout: &Layout) -> Result<Option<i64>, Error> {
     let mut clock = LogClock::default();
     let mut scan = Scan::all(fs, &layout.wal)?;
     loop {
@@ -101,7 +104,7 @@ pub(super) fn time_of_log(fs: &dyn Fs, layout: &Layout) -> Result<Option<i64>, E
     }
 }
 
-/// The newest readable `.snap` file with a record in the log.
+/// Returns the newest readable `.snap` file that has a WAL record.
 fn newest_snapshot(
     fs: &dyn Fs,
     layout: &Layout,
@@ -117,7 +120,7 @@ fn newest_snapshot(
         match wal::snap::read(fs, &path) {
             Ok(snapshot) => return Ok(Some(snapshot)),
             Err(error @ wal::Error::Io { .. }) => return Err(error.into()),
-            // An older one does as well, as long as the log behind it is there.
+            // An older snapshot also works if the WAL after it still exists.
             Err(error) => {
                 tracing::warn!(path = %path.display(), %error, "failed to read a snap file");
             }

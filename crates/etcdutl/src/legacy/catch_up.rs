@@ -1,4 +1,4 @@
-//! Bringing a database to the end of its log, as a start of the member would.
+//! Offline WAL replay: applies the remaining entries to a database, as a member would at startup.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, RwLock};
@@ -17,33 +17,34 @@ use crate::{Error, Interrupt};
 /// etcd's minimum with the default election timeout. A member that applied a grant before it stopped used this, too.
 const MIN_LEASE_TTL_SECONDS: i64 = 2;
 
-/// Applies the entries behind what the database has, which is made if it is missing. Members and versions are left to
-/// the caller: up to 3.5 the database is not where they are decided.
+/// Applies the entries after the database's consistent index, creating the database if it is
+/// missing. Membership and versions are left to the caller, because the database is not
+/// authoritative for them up to 3.5.
 pub(super) fn catch_up(
     fs: &Arc<dyn Fs>,
     path: &Path,
     entries: &[Entry],
     interrupt: &Interrupt,
 ) -> Result<(), Error> {
-    if entries.iter().all(is_of_v2) {
+    if entries.iter().all(skips_v3_store) {
         return Ok(());
     }
     let (backend, db) = backend::open(fs.clone(), backend::Config::new(path))?;
-    let reached = backend.position().unwrap_or_default().index;
-    let behind = entries.partition_point(|entry| entry.index <= reached);
-    let behind = &entries[behind..];
-    if let Some(first) = behind.first().filter(|first| first.index > reached + 1) {
+    let applied = backend.position().unwrap_or_default().index;
+    let unapplied = entries.partition_point(|entry| entry.index <= applied);
+    let unapplied = &entries[unapplied..];
+    if let Some(first) = unapplied.first().filter(|first| first.index > applied + 1) {
         return Err(Error::Other(format!(
-            "the database ends at entry {reached}, and the log begins at entry {}: what lies between is lost here",
+            "the database ends at entry {applied}, but the WAL starts at entry {}, so the entries in between are lost",
             first.index
         )));
     }
-    // The first start of a member makes records, too.
-    let mut machine = machine(&backend, db)?;
-    for entry in behind {
+    // Create it even if there is nothing to replay: a member's first start also writes records.
+    let mut machine = open_state_machine(&backend, db)?;
+    for entry in unapplied {
         interrupt.check()?;
         apply_one(&mut machine, entry)
-            .map_err(|error| Error::Other(format!("entry {} of the log: {error}", entry.index)))?;
+            .map_err(|error| Error::Other(format!("entry {} of the WAL: {error}", entry.index)))?;
     }
     drop(machine);
     backend.flush()?;
@@ -51,8 +52,8 @@ pub(super) fn catch_up(
     Ok(())
 }
 
-/// Whether an entry has nothing for the v3 store.
-fn is_of_v2(entry: &Entry) -> bool {
+/// Whether an entry has no effect on the v3 store.
+fn skips_v3_store(entry: &Entry) -> bool {
     entry.r#type != EntryType::Normal as i32
         || entry.data.is_empty()
         || cluster::is_legacy_entry(&entry.data)
@@ -63,7 +64,7 @@ fn apply_one(machine: &mut StateMachine, entry: &Entry) -> Result<(), apply::Fat
         index: entry.index,
         term: entry.term,
     };
-    if is_of_v2(entry) {
+    if skips_v3_store(entry) {
         machine.apply_empty(at);
         return Ok(());
     }
@@ -77,8 +78,8 @@ fn apply_one(machine: &mut StateMachine, entry: &Entry) -> Result<(), apply::Fat
     Ok(())
 }
 
-/// The state machine of a member without a cluster.
-fn machine(backend: &Arc<Backend>, mut db: backend::Writer) -> Result<StateMachine, Error> {
+/// Creates a state machine with an empty membership.
+fn open_state_machine(backend: &Arc<Backend>, mut db: backend::Writer) -> Result<StateMachine, Error> {
     let failed = |error: &dyn std::fmt::Display| Error::Other(error.to_string());
     let config = mvcc::Config {
         value_cache_bytes: 0,
@@ -89,7 +90,7 @@ fn machine(backend: &Arc<Backend>, mut db: backend::Writer) -> Result<StateMachi
     let mut lessor = Lessor::new(MIN_LEASE_TTL_SECONDS);
     lessor.recover(backend).map_err(|error| failed(&error))?;
     for (id, key) in restored.leases {
-        // A key whose lease is gone stays without one.
+        // A key whose lease no longer exists stays unattached.
         let _ = lessor.attach(id, key);
     }
     let settings = Settings {

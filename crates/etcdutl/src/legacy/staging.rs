@@ -1,4 +1,4 @@
-//! Where new data are made, and how they take the place of the old ones.
+//! Staging directories for `migrate-v2` and `backup`, and the swap with the old data.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -6,37 +6,39 @@ use std::path::{Path, PathBuf};
 use disk::{Fs, LockKind, OpenOptions};
 
 use crate::Error;
-use crate::files::{Layout, give_to_owner, replace};
+use crate::files::{Layout, chown_like, replace};
 
-/// Ends the names of what is not complete.
-const UNFINISHED: &str = ".migrating";
+/// The suffix of staging directories.
+const STAGING_SUFFIX: &str = ".migrating";
 
-/// A member directory in the making. Dropped before [`Place::finish`] it is removed.
+/// A staged member directory. Dropping it before [`Staging::finish`] removes it.
 #[derive(Debug)]
-pub(super) struct Place<'f> {
+pub(super) struct Staging<'f> {
     fs: &'f dyn Fs,
-    /// Where things are now.
+    /// The staged directories.
     pub layout: Layout,
-    /// What is being made, and the name it gets.
+    /// Each staging directory with its final path.
     moves: Vec<(PathBuf, PathBuf)>,
-    /// Whose data they are.
+    /// The path whose owner the new files get.
     owner: PathBuf,
     is_new: bool,
     finished: bool,
 }
 
-impl<'f> Place<'f> {
-    /// In place of the directories of `old`, which are kept under other names.
-    pub fn instead_of(fs: &'f dyn Fs, old: &Layout, wal_dir: Option<&Path>) -> Result<Self, Error> {
-        refuse_running(fs, old)?;
+impl<'f> Staging<'f> {
+    /// Stages a replacement for the directories of `old`, which will be kept under other names.
+    pub fn replacing(fs: &'f dyn Fs, old: &Layout, wal_dir: Option<&Path>) -> Result<Self, Error> {
+        ensure_stopped(fs, old)?;
         let member = old.root.join("member");
-        let mut moves = vec![(with_suffix(&member, UNFINISHED), member.clone())];
-        // The database goes first: with an old log it is what it was, while a new log tells nothing to an old database.
-        moves.extend(wal_dir.map(|dir| (with_suffix(dir, UNFINISHED), dir.to_path_buf())));
+        let mut moves = vec![(with_suffix(&member, STAGING_SUFFIX), member.clone())];
+        // Swap the database first: it is still correct with the old WAL, while the new WAL lacks
+        // entries that the old database needs.
+        moves.extend(wal_dir.map(|dir| (with_suffix(dir, STAGING_SUFFIX), dir.to_path_buf())));
         Self::begin(fs, &old.root, member, moves, false)
     }
 
-    /// In a directory that is new or empty; `owner` is whose data they are.
+    /// Stages in `dir`, which must be missing or empty. The files get the owner of `owner`'s member
+    /// directory.
     pub fn new(
         fs: &'f dyn Fs,
         dir: &Path,
@@ -51,8 +53,8 @@ impl<'f> Place<'f> {
             return Err(Error::WalDirExists(dir.to_path_buf()));
         }
         let member = dir.join("member");
-        let mut moves = vec![(with_suffix(&member, UNFINISHED), member)];
-        moves.extend(wal_dir.map(|dir| (with_suffix(dir, UNFINISHED), dir.to_path_buf())));
+        let mut moves = vec![(with_suffix(&member, STAGING_SUFFIX), member)];
+        moves.extend(wal_dir.map(|dir| (with_suffix(dir, STAGING_SUFFIX), dir.to_path_buf())));
         Self::begin(fs, dir, owner.root.join("member"), moves, true)
     }
 
@@ -64,7 +66,7 @@ impl<'f> Place<'f> {
         is_new: bool,
     ) -> Result<Self, Error> {
         let member = &moves[0].0;
-        let place = Self {
+        let staging = Self {
             fs,
             layout: Layout {
                 root: root.to_path_buf(),
@@ -78,37 +80,38 @@ impl<'f> Place<'f> {
             is_new,
             finished: false,
         };
-        // Left by somebody who was killed.
-        place.remove();
-        disk::create_dir_durably(fs, &place.layout.snap, 0o700)
-            .map_err(Error::file("mkdir", &place.layout.snap))?;
-        Ok(place)
+        // A killed run may have left staging directories behind.
+        staging.remove();
+        disk::create_dir_durably(fs, &staging.layout.snap, 0o700)
+            .map_err(Error::file("mkdir", &staging.layout.snap))?;
+        Ok(staging)
     }
 
-    /// Gives everything its name. Returns where the old data are now; nowhere for a new directory.
+    /// Moves the staged directories into place. Returns the new paths of the replaced directories,
+    /// if any.
     pub fn finish(mut self) -> Result<Vec<PathBuf>, Error> {
         if self.is_new {
-            give_to_owner(&self.layout.root, &self.owner)?;
+            chown_like(&self.layout.root, &self.owner)?;
         }
-        for (made, _) in &self.moves {
-            give_to_owner(made, &self.owner)?;
+        for (staged, _) in &self.moves {
+            chown_like(staged, &self.owner)?;
         }
         for dir in [&self.layout.snap, &disk::parent(&self.layout.snap)] {
             self.fs.sync_dir(dir).map_err(Error::file("sync", dir))?;
         }
         let mut kept = Vec::new();
-        for (made, name) in &self.moves {
+        for (staged, name) in &self.moves {
             if self.is_new {
                 self.fs
-                    .rename(made, name)
+                    .rename(staged, name)
                     .map_err(Error::file("rename", name))?;
                 let parent = disk::parent(name);
                 self.fs
                     .sync_dir(&parent)
                     .map_err(Error::file("sync", &parent))?;
             } else {
-                let old = free_name(self.fs, name);
-                replace(self.fs, made, name, &old)?;
+                let old = unused_name(self.fs, name);
+                replace(self.fs, staged, name, &old)?;
                 kept.push(old);
             }
             self.finished = true;
@@ -117,15 +120,15 @@ impl<'f> Place<'f> {
     }
 
     fn remove(&self) {
-        for (made, _) in &self.moves {
-            if let Err(error) = self.fs.remove_dir_all(made) {
-                tracing::warn!(path = %made.display(), %error, "failed to remove unfinished data");
+        for (staged, _) in &self.moves {
+            if let Err(error) = self.fs.remove_dir_all(staged) {
+                tracing::warn!(path = %staged.display(), %error, "failed to remove unfinished data");
             }
         }
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for Staging<'_> {
     fn drop(&mut self) {
         if !self.finished {
             self.remove();
@@ -133,8 +136,8 @@ impl Drop for Place<'_> {
     }
 }
 
-/// A name beside `path` for what was there before.
-fn free_name(fs: &dyn Fs, path: &Path) -> PathBuf {
+/// Returns an unused sibling path for the old content of `path`.
+fn unused_name(fs: &dyn Fs, path: &Path) -> PathBuf {
     let first = with_suffix(path, ".v2");
     let others = (2..).map(|n| with_suffix(path, &format!(".v2.{n}")));
     let mut names = std::iter::once(first).chain(others);
@@ -142,15 +145,16 @@ fn free_name(fs: &dyn Fs, path: &Path) -> PathBuf {
 }
 
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    // `dir/` names the same as `dir`.
+    // Removes a trailing slash.
     let path: PathBuf = path.components().collect();
     let mut name: OsString = path.into_os_string();
     name.push(suffix);
     PathBuf::from(name)
 }
 
-/// A running member holds its segments. Up to 2.3 there is no other lock.
-pub(super) fn refuse_running(fs: &dyn Fs, layout: &Layout) -> Result<(), Error> {
+/// Fails if a member is running, detected by the locks on its WAL segments. Up to 2.3 there is no
+/// other lock.
+pub(super) fn ensure_stopped(fs: &dyn Fs, layout: &Layout) -> Result<(), Error> {
     let entries = fs
         .read_dir(&layout.wal)
         .map_err(Error::file("open", &layout.wal))?;

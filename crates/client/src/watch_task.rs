@@ -1,4 +1,5 @@
-//! The task behind a [`crate::Watcher`]: opens the stream, tells the watches apart, and brings them back after a loss.
+//! Watch task behind a [`crate::Watcher`]: owns the stream, demultiplexes responses, and resumes
+//! the watches after a failure.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::atomic::Ordering;
@@ -11,14 +12,15 @@ use api::etcdserverpb::{
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::watcher::{Side, WatchCanceled};
+use crate::watcher::{WatchState, WatchCanceled};
 use crate::{Client, Duplex, Error, Messages, Reconnect, Requests};
 
-/// Responses a watch may leave unread. Then it is taken off the stream, so that others are not held up, and put back
-/// when it has read them.
-const QUEUE: usize = 64;
+/// Maximum number of unread responses per watch. A watch that exceeds it is parked, so that it does
+/// not block the others, and resumes once it has read them.
+const MAX_QUEUED_RESPONSES: usize = 64;
 
-/// What the handles want. There is at most one per handle that waits or is dropped.
+/// A request from a handle. The channel is unbounded, but holds at most one per handle that is
+/// waiting or dropped.
 #[derive(Debug)]
 pub(crate) enum Command {
     Create(NewWatch),
@@ -30,67 +32,68 @@ pub(crate) enum Command {
 #[derive(Debug)]
 pub(crate) struct NewWatch {
     pub request: WatchCreateRequest,
-    pub created: oneshot::Sender<Result<Agreed, Error>>,
+    pub created: oneshot::Sender<Result<CreatedWatch, Error>>,
 }
 
-/// A watch that a server has agreed to.
+/// A watch that the server has created.
 #[derive(Debug)]
-pub(crate) struct Agreed {
+pub(crate) struct CreatedWatch {
     pub id: u64,
     pub revision: i64,
     pub responses: mpsc::Receiver<WatchResponse>,
-    pub side: Arc<Side>,
+    pub state: Arc<WatchState>,
 }
 
-/// Who waits for the first agreement, and what they are to get.
-type Waiting = (
-    oneshot::Sender<Result<Agreed, Error>>,
+/// The caller that waits for the watch's first creation, and the receiver to hand to it.
+type PendingCreate = (
+    oneshot::Sender<Result<CreatedWatch, Error>>,
     mpsc::Receiver<WatchResponse>,
 );
 
 struct Entry {
-    /// As it was asked for; `start_revision` is where to go on, 0 before anybody has said where that is.
+    /// The create request. `start_revision` is the resume revision, or 0 until it is known.
     request: WatchCreateRequest,
     wants_progress: bool,
-    /// Progress was asked for once.
-    asked: bool,
+    /// A one-time progress request is pending.
+    progress_requested: bool,
     queue: mpsc::Sender<WatchResponse>,
-    side: Arc<Side>,
-    /// Until the first agreement.
-    created: Option<Waiting>,
-    /// The server's id on the present stream.
+    state: Arc<WatchState>,
+    /// Set until the watch is first created.
+    created: Option<PendingCreate>,
+    /// The server's watch ID on the current stream.
     server_id: Option<i64>,
-    /// Pieces of a response that is not complete.
+    /// Events of an incomplete fragmented response.
     fragments: Vec<api::mvccpb::Event>,
 }
 
 type Stream = Duplex<WatchRequest, WatchResponse>;
 
-/// How the work on a stream ended.
+/// Why a stream is no longer served.
 enum Outcome {
-    /// Nobody is left.
+    /// No watches remain.
     Idle,
     /// The stream failed, or the member rejected its token.
     Lost(Error),
 }
 
-pub(crate) struct Hub {
+pub(crate) struct WatchTask {
     client: Client,
     commands: mpsc::UnboundedReceiver<Command>,
     entries: BTreeMap<u64, Entry>,
     next_id: u64,
-    /// Those on the present stream.
+    /// The watches on the current stream.
     by_server_id: HashMap<i64, u64>,
-    /// Those to be created on it, one after the other: answers tell only their order.
+    /// Watches still to be created on the stream. They are created one at a time, because responses
+    /// can be matched only by order.
     waiting: VecDeque<u64>,
     creating: Option<u64>,
     outbox: VecDeque<WatchRequest>,
 }
 
-impl Hub {
+impl WatchTask {
     pub(crate) fn new(client: &Client, commands: mpsc::UnboundedReceiver<Command>) -> Self {
         Self {
-            // Times are for the calls that wait, not for the stream.
+            // Deadlines apply to the calls that wait, not to the stream.
             client: client.without_deadline(),
             commands,
             entries: BTreeMap::new(),
@@ -109,7 +112,7 @@ impl Hub {
                 let Some(command) = self.commands.recv().await else {
                     return;
                 };
-                self.obey(command);
+                self.handle_command(command);
             }
             self.begin_stream();
             let outcome = match self.open().await {
@@ -120,13 +123,13 @@ impl Hub {
             if let Outcome::Lost(error) = outcome
                 && let Err(error) = reconnect.after(error).await
             {
-                self.end_all(&error);
+                self.fail_all(&error);
                 reconnect = Reconnect::new(&self.client);
             }
         }
     }
 
-    /// Opens a stream, unless nobody wants it any more.
+    /// Opens a stream. Returns `None` if all watches are dropped in the meantime.
     async fn open(&mut self) -> Option<Result<Stream, Error>> {
         let client = self.client.clone();
         let opening = client.watch_stream();
@@ -135,7 +138,7 @@ impl Hub {
             tokio::select! {
                 stream = &mut opening => return Some(stream),
                 command = self.commands.recv() => match command {
-                    Some(command) => self.obey(command),
+                    Some(command) => self.handle_command(command),
                     None => self.entries.clear(),
                 }
             }
@@ -145,7 +148,7 @@ impl Hub {
         }
     }
 
-    /// Forgets what belonged to the last stream.
+    /// Resets the per-stream state and queues the unparked watches for creation.
     fn begin_stream(&mut self) {
         self.by_server_id.clear();
         self.outbox.clear();
@@ -154,7 +157,7 @@ impl Hub {
         for (id, entry) in &mut self.entries {
             entry.server_id = None;
             entry.fragments.clear();
-            if !entry.side.parked.load(Ordering::SeqCst) {
+            if !entry.state.parked.load(Ordering::SeqCst) {
                 self.waiting.push_back(*id);
             }
         }
@@ -162,7 +165,7 @@ impl Hub {
 
     async fn serve(
         &mut self,
-        (requests, mut answers): (Requests<WatchRequest>, Messages<WatchResponse>),
+        (requests, mut responses): (Requests<WatchRequest>, Messages<WatchResponse>),
         reconnect: &mut Reconnect,
     ) -> Outcome {
         loop {
@@ -172,12 +175,12 @@ impl Hub {
             self.create_next();
             tokio::select! {
                 command = self.commands.recv() => match command {
-                    Some(command) => self.obey(command),
+                    Some(command) => self.handle_command(command),
                     None => self.entries.clear(),
                 },
-                answer = answers.message() => match answer {
+                result = responses.message() => match result {
                     Ok(Some(response)) => {
-                        if let Some(outcome) = self.take(response) {
+                        if let Some(outcome) = self.handle_response(response) {
                             return outcome;
                         }
                         if self.creating.is_none() && self.waiting.is_empty() {
@@ -192,7 +195,7 @@ impl Hub {
         }
     }
 
-    /// Sends the next creation once the one before has its answer.
+    /// Sends the next create request once the previous one has its response.
     fn create_next(&mut self) {
         while self.creating.is_none() {
             let Some(id) = self.waiting.pop_front() else {
@@ -206,12 +209,12 @@ impl Hub {
         }
     }
 
-    fn obey(&mut self, command: Command) {
+    fn handle_command(&mut self, command: Command) {
         match command {
             Command::Create(new) => self.add(new),
             Command::Resume(id) => {
                 if let Some(entry) = self.entries.get(&id)
-                    && entry.side.parked.swap(false, Ordering::SeqCst)
+                    && entry.state.parked.swap(false, Ordering::SeqCst)
                 {
                     self.waiting.push_back(id);
                 }
@@ -219,7 +222,7 @@ impl Hub {
             Command::Cancel(id) => self.remove(id),
             Command::Progress => {
                 for entry in self.entries.values_mut() {
-                    entry.asked = true;
+                    entry.progress_requested = true;
                 }
                 let request = RequestUnion::ProgressRequest(WatchProgressRequest {});
                 self.outbox.push_back(union(request));
@@ -228,19 +231,19 @@ impl Hub {
     }
 
     fn add(&mut self, new: NewWatch) {
-        let (queue, responses) = mpsc::channel(QUEUE);
+        let (queue, responses) = mpsc::channel(MAX_QUEUED_RESPONSES);
         let wants_progress = new.request.progress_notify;
         let entry = Entry {
-            // Progress keeps the place to go on from inside the history that is kept, also when nothing happens.
+            // Progress notifications keep an idle watch's resume revision ahead of compaction.
             request: WatchCreateRequest {
                 progress_notify: true,
                 watch_id: 0,
                 ..new.request
             },
             wants_progress,
-            asked: false,
+            progress_requested: false,
             queue,
-            side: Arc::default(),
+            state: Arc::default(),
             created: Some((new.created, responses)),
             server_id: None,
             fragments: Vec::new(),
@@ -250,7 +253,7 @@ impl Hub {
         self.next_id += 1;
     }
 
-    /// Forgets a watch, and has the server do so.
+    /// Removes a watch and cancels it on the server.
     fn remove(&mut self, id: u64) {
         if let Some(entry) = self.entries.remove(&id) {
             self.cancel_at_server(entry.server_id);
@@ -265,13 +268,13 @@ impl Hub {
         }
     }
 
-    fn take(&mut self, response: WatchResponse) -> Option<Outcome> {
+    fn handle_response(&mut self, response: WatchResponse) -> Option<Outcome> {
         if response.created {
-            return self.created(&response);
+            return self.on_created(&response);
         }
         if response.canceled {
             let id = self.by_server_id.remove(&response.watch_id)?;
-            return self.canceled(id, &response);
+            return self.on_canceled(id, &response);
         }
         if response.watch_id == -1 {
             let ids: Vec<u64> = self.by_server_id.values().copied().collect();
@@ -280,23 +283,23 @@ impl Hub {
             }
             return None;
         }
-        // Others were cancelled and their last responses do not matter.
+        // Late responses for canceled watches are ignored.
         let id = *self.by_server_id.get(&response.watch_id)?;
         self.deliver(id, response);
         None
     }
 
-    fn created(&mut self, response: &WatchResponse) -> Option<Outcome> {
+    fn on_created(&mut self, response: &WatchResponse) -> Option<Outcome> {
         let id = self.creating.take()?;
-        let refused =
+        let rejected =
             response.canceled || response.watch_id == -1 || !response.cancel_reason.is_empty();
         let Some(entry) = self.entries.get_mut(&id) else {
-            // It was dropped meanwhile.
-            self.cancel_at_server((!refused).then_some(response.watch_id));
+            // The watch was dropped in the meantime.
+            self.cancel_at_server((!rejected).then_some(response.watch_id));
             return None;
         };
-        if refused {
-            return self.canceled(id, response);
+        if rejected {
+            return self.on_canceled(id, response);
         }
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         if entry.request.start_revision == 0 {
@@ -305,22 +308,22 @@ impl Hub {
         entry.server_id = Some(response.watch_id);
         self.by_server_id.insert(response.watch_id, id);
         if let Some((created, responses)) = entry.created.take() {
-            let side = Arc::clone(&entry.side);
-            let agreed = Agreed {
+            let state = Arc::clone(&entry.state);
+            let watch = CreatedWatch {
                 id,
                 revision,
                 responses,
-                side,
+                state,
             };
-            if created.send(Ok(agreed)).is_err() {
+            if created.send(Ok(watch)).is_err() {
                 self.remove(id);
             }
         }
         None
     }
 
-    /// The server does not go on with a watch, or did not begin with it.
-    fn canceled(&mut self, id: u64, response: &WatchResponse) -> Option<Outcome> {
+    /// Handles a watch that the server has canceled or rejected.
+    fn on_canceled(&mut self, id: u64, response: &WatchResponse) -> Option<Outcome> {
         let error = Error::Watch(WatchCanceled::new(response));
         if self.client.can_fix_by_login(&error) || self.client.is_transient_for_stream(&error) {
             return Some(Outcome::Lost(error));
@@ -329,13 +332,13 @@ impl Hub {
         None
     }
 
-    fn end_all(&mut self, error: &Error) {
+    fn fail_all(&mut self, error: &Error) {
         for (_, entry) in std::mem::take(&mut self.entries) {
             entry.finish(error.clone());
         }
     }
 
-    /// Hands a response to its watch and notes where to go on after it.
+    /// Delivers a response to its watch and advances the resume revision.
     fn deliver(&mut self, id: u64, mut response: WatchResponse) {
         let Some(entry) = self.entries.get_mut(&id) else {
             return;
@@ -345,7 +348,7 @@ impl Hub {
             return;
         }
         response.events = std::mem::take(&mut entry.fragments);
-        let go_on = match response.events.last() {
+        let resume_revision = match response.events.last() {
             Some(event) => event.kv.as_ref().map_or(0, api::RawKv::mod_revision),
             None => response.header.as_ref().map_or(0, |header| header.revision),
         }
@@ -354,28 +357,29 @@ impl Hub {
         response
             .events
             .retain(|event| event.kv.as_ref().is_none_or(|kv| kv.mod_revision() >= next));
-        let wanted =
-            !response.events.is_empty() || entry.wants_progress || std::mem::take(&mut entry.asked);
-        if wanted {
+        let should_deliver =
+            !response.events.is_empty() || entry.wants_progress || std::mem::take(&mut entry.progress_requested);
+        if should_deliver {
             match entry.queue.try_send(response) {
                 Ok(()) => {}
                 Err(TrySendError::Closed(_)) => return self.remove(id),
                 Err(TrySendError::Full(_)) => return self.park(id),
             }
         }
-        entry.request.start_revision = next.max(go_on);
+        entry.request.start_revision = next.max(resume_revision);
     }
 
-    /// Takes a slow watch off the stream. What it did not get comes again when it is back.
+    /// Takes a slow watch off the stream. It receives the missed events when it resumes.
     fn park(&mut self, id: u64) {
         let Some(entry) = self.entries.get_mut(&id) else {
             return;
         };
         let server_id = entry.server_id.take();
-        entry.side.parked.store(true, Ordering::SeqCst);
-        // It may have read everything just before it could know.
-        let all_read = entry.queue.capacity() == QUEUE;
-        if all_read && entry.side.parked.swap(false, Ordering::SeqCst) {
+        entry.state.parked.store(true, Ordering::SeqCst);
+        // The reader may have drained the queue before the flag was set, and would then never send
+        // `Resume`.
+        let all_read = entry.queue.capacity() == MAX_QUEUED_RESPONSES;
+        if all_read && entry.state.parked.swap(false, Ordering::SeqCst) {
             self.waiting.push_back(id);
         }
         self.cancel_at_server(server_id);
@@ -385,11 +389,11 @@ impl Hub {
 impl Entry {
     fn finish(self, error: Error) {
         match self.created {
-            // Nobody waits any more if this fails.
+            // The send fails only if the caller has stopped waiting.
             Some((created, _)) => drop(created.send(Err(error))),
             None => {
-                let mut end = self.side.end.lock().unwrap_or_else(PoisonError::into_inner);
-                *end = Some(error);
+                let mut final_error = self.state.final_error.lock().unwrap_or_else(PoisonError::into_inner);
+                *final_error = Some(error);
             }
         }
     }

@@ -33,7 +33,7 @@ const MAX_TTL: Duration = Duration::from_secs(u32::MAX as u64);
 
 /// A request to renew a lease until all receivers of its state are dropped.
 #[derive(Debug)]
-pub(crate) struct Keep {
+pub(crate) struct KeepRequest {
     pub id: i64,
     /// The grant, if the caller made it.
     pub term: Option<Term>,
@@ -65,7 +65,7 @@ impl Term {
     }
 }
 
-/// What is known about a lease.
+/// The renewal state of a lease.
 #[derive(Clone, Debug)]
 pub(crate) enum State {
     Waiting,
@@ -98,9 +98,9 @@ impl Entry {
 
 type Opening = Pin<Box<dyn Future<Output = Result<LeaseStream, Error>> + Send>>;
 
-pub(crate) struct Hub {
+pub(crate) struct RenewalTask {
     client: Client,
-    commands: mpsc::UnboundedReceiver<Keep>,
+    commands: mpsc::UnboundedReceiver<KeepRequest>,
     entries: HashMap<i64, Entry>,
     due: BTreeSet<(Instant, i64)>,
     /// Leases that wait for a response. Each has a request on every open stream.
@@ -117,8 +117,8 @@ pub(crate) struct Hub {
     hedge_delay: Duration,
 }
 
-impl Hub {
-    pub(crate) fn new(client: &Client, commands: mpsc::UnboundedReceiver<Keep>) -> Self {
+impl RenewalTask {
+    pub(crate) fn new(client: &Client, commands: mpsc::UnboundedReceiver<KeepRequest>) -> Self {
         // A member without a leader cannot renew, but another member may have one.
         let client = client.without_deadline().resilient();
         Self {
@@ -159,7 +159,7 @@ impl Hub {
         }
     }
 
-    fn add(&mut self, keep: Keep) {
+    fn add(&mut self, keep: KeepRequest) {
         let due = keep.term.map_or_else(Instant::now, Term::renew_at);
         let entry = self.entries.entry(keep.id).or_insert(Entry {
             holders: Vec::new(),

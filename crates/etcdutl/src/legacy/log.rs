@@ -1,4 +1,4 @@
-//! A log that begins at an entry whose effects are in the database.
+//! Creation of an empty WAL that starts at an applied entry.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,9 +9,9 @@ use wal::WalSnapshot;
 
 use crate::Error;
 
-/// Writes a log without entries, of the member that `metadata` names. `state` is the one before; what it promises about
-/// votes is kept.
-pub(crate) fn begin_log(
+/// Writes a WAL without entries for the member in `metadata`. `state` is the previous hard state,
+/// whose term and vote are preserved.
+pub(crate) fn create_empty_wal(
     fs: &Arc<dyn Fs>,
     dir: &Path,
     metadata: &[u8],
@@ -23,7 +23,7 @@ pub(crate) fn begin_log(
     let term = snapshot.term.max(state.term);
     let state = HardState {
         term,
-        // Who has voted in this term must not vote for another one.
+        // A member that has voted in this term must not vote for another candidate.
         vote: if term == state.term { state.vote } else { 0 },
         commit: snapshot.index,
     };

@@ -1,4 +1,4 @@
-//! Writing keys of the v2 store, and what it says about the cluster, into a database.
+//! Conversion of v2 keys and membership into database records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -16,44 +16,45 @@ use wal::WalSnapshot;
 
 use crate::Error;
 
-/// A key on its way into the v3 store.
+/// A v2 key to add to the v3 store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct NewKey {
     pub name: Vec<u8>,
     pub value: Vec<u8>,
-    /// Indexes of the v2 store; they become revisions.
+    /// The v2 created index, which becomes the create revision.
     pub created: u64,
+    /// The v2 modified index, which becomes the mod revision.
     pub modified: u64,
-    /// When it ends, in nanoseconds since 1970; `None` for never.
+    /// Expiry time in nanoseconds since the Unix epoch; `None` if the key never expires.
     pub expires: Option<i64>,
 }
 
-/// What a database is to hold beside what it has.
+/// The data to add to a database.
 pub(super) struct Additions<'a> {
     pub keys: Vec<NewKey>,
     pub cluster: &'a v2store::Cluster,
-    /// The last entry, and the members after it.
+    /// The position of the last entry and the conf state after it.
     pub position: &'a WalSnapshot,
-    /// Whether keys may take the place of keys that are there.
+    /// Whether existing keys may be overwritten.
     pub replace: bool,
-    /// The time that leases are counted from, in nanoseconds since 1970.
+    /// The time that lease TTLs count from, in nanoseconds since the Unix epoch.
     pub now: i64,
 }
 
-/// What became of the keys.
+/// Summary of the added keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Added {
-    /// The first and the last revision; zeros without keys.
+    /// The first and the last revision; zeros if there are no keys.
     pub revisions: (i64, i64),
     pub leases: usize,
 }
 
-/// A key that is in the store already.
+/// The latest record of a key that the v3 store already has.
 #[derive(Clone, Copy)]
-struct Present {
+struct ExistingKey {
     create: i64,
     version: i64,
-    lives: bool,
+    is_live: bool,
 }
 
 /// Adds everything in one commit.
@@ -67,14 +68,14 @@ pub(super) fn add(
     for bucket in Bucket::ALL {
         tx.create_bucket_if_missing(bucket.name().as_bytes())?;
     }
-    let (last, present) = present(&tx, &additions.keys)?;
-    let living = present.iter().filter(|(_, key)| key.lives);
-    let living: Vec<String> = living.map(|(name, _)| gotext::quote_bytes(name)).collect();
-    if !living.is_empty() && !additions.replace {
-        return Err(conflict(&living));
+    let (last, existing) = find_existing(&tx, &additions.keys)?;
+    let live = existing.iter().filter(|(_, key)| key.is_live);
+    let live: Vec<String> = live.map(|(name, _)| gotext::quote_bytes(name)).collect();
+    if !live.is_empty() && !additions.replace {
+        return Err(conflict(&live));
     }
     let last = last.max(compacted(&tx)?);
-    let added = add_keys(&mut tx, additions, last, &present)?;
+    let added = add_keys(&mut tx, additions, last, &existing)?;
     write_cluster(&mut tx, additions.cluster, additions.position)?;
     tx.commit()?;
     db.close()?;
@@ -82,17 +83,17 @@ pub(super) fn add(
 }
 
 fn conflict(names: &[String]) -> Error {
-    const SHOWN: usize = 5;
-    let more = if names.len() > SHOWN { ", …" } else { "" };
-    let shown = names[..names.len().min(SHOWN)].join(", ");
+    const MAX_SHOWN_KEYS: usize = 5;
+    let more = if names.len() > MAX_SHOWN_KEYS { ", …" } else { "" };
+    let shown = names[..names.len().min(MAX_SHOWN_KEYS)].join(", ");
     Error::Other(format!(
-        "{} keys are in the v2 store and in the v3 store ({shown}{more}); --replace gives them their values of the v2 store",
+        "{} keys exist in both the v2 and the v3 store ({shown}{more}); --replace overwrites them with the v2 values",
         names.len()
     ))
 }
 
-/// The revision of the last compaction, finished or not. A compaction can delete the newest records, which are
-/// tombstones then, and members get through it at different times.
+/// Returns the revision of the last compaction, finished or not. A compaction can delete the newest
+/// records if they are tombstones, and members complete it at different times.
 fn compacted(tx: &bbolt::WriteTx) -> Result<i64, Error> {
     let meta = tx
         .view(Bucket::Meta.name().as_bytes())?
@@ -106,11 +107,11 @@ fn compacted(tx: &bbolt::WriteTx) -> Result<i64, Error> {
     Ok(revision)
 }
 
-/// The last revision, and what the store has under the names of the new keys.
-fn present<'k>(
+/// Returns the last revision, and the existing records for the names of `keys`.
+fn find_existing<'k>(
     tx: &bbolt::WriteTx,
     keys: &'k [NewKey],
-) -> Result<(i64, BTreeMap<&'k [u8], Present>), Error> {
+) -> Result<(i64, BTreeMap<&'k [u8], ExistingKey>), Error> {
     let names: BTreeSet<&[u8]> = keys.iter().map(|key| &key.name[..]).collect();
     let (mut last, mut found) = (0, BTreeMap::new());
     let bucket = tx
@@ -123,10 +124,10 @@ fn present<'k>(
         last = revision.main;
         let record = mvcc::parse_record(value.unwrap_or_default())?;
         if let Some(name) = names.get(record.key) {
-            let key = Present {
+            let key = ExistingKey {
                 create: record.create,
                 version: record.version,
-                lives: !is_deleted,
+                is_live: !is_deleted,
             };
             found.insert(*name, key);
         }
@@ -135,19 +136,19 @@ fn present<'k>(
     Ok((last, found))
 }
 
-/// Indexes of the v2 store become revisions: their own in a store without any, else behind the last one. So the order of
-/// changes stays, and no revision that anybody has seen gets another meaning.
+/// Writes the keys. A v2 index becomes the revision `last + index`, which preserves the order of
+/// changes and never reuses a revision that a client may have seen.
 fn add_keys(
     tx: &mut bbolt::WriteTx,
     additions: &Additions<'_>,
     last: i64,
-    present: &BTreeMap<&[u8], Present>,
+    existing: &BTreeMap<&[u8], ExistingKey>,
 ) -> Result<Added, Error> {
     let revision = |index: u64| {
         let index = i64::try_from(index).ok().filter(|index| *index > 0);
         let revision = index.and_then(|index| last.checked_add(index));
         revision
-            .ok_or_else(|| Error::Other("a key of the v2 store has an impossible index".to_owned()))
+            .ok_or_else(|| Error::Other("a key of the v2 store has an invalid index".to_owned()))
     };
     let leases = grant_leases(tx, &additions.keys, additions.now)?;
     let mut order: Vec<&NewKey> = additions.keys.iter().collect();
@@ -159,19 +160,19 @@ fn add_keys(
         .ok_or(bbolt::Error::BucketNotFound)?;
     for key in order {
         let main = revision(key.modified)?;
-        // Keys of one index share a revision, as those of a transaction do.
+        // Keys with the same index share a revision, like the keys of a transaction.
         at = Revision::new(main, if main == at.main { at.sub + 1 } else { 0 });
         first = if first == 0 { main } else { first };
-        let living = present.get(&key.name[..]).filter(|present| present.lives);
+        let live = existing.get(&key.name[..]).filter(|existing| existing.is_live);
         let record = KeyValue {
             key: key.name.clone().into(),
             value: key.value.clone().into(),
-            create_revision: living.map_or(revision(key.created)?, |living| living.create),
+            create_revision: live.map_or(revision(key.created)?, |live| live.create),
             mod_revision: main,
-            version: living.map_or(1, |living| living.version + 1),
+            version: live.map_or(1, |live| live.version + 1),
             lease: key
                 .expires
-                .and_then(|end| leases.get(&end).copied())
+                .and_then(|expiry| leases.get(&expiry).copied())
                 .unwrap_or(0),
         };
         bucket.put(at.key(false).as_ref(), &record.encode_to_vec())?;
@@ -182,39 +183,40 @@ fn add_keys(
     })
 }
 
-/// A lease for each time at which keys end.
+/// Creates one lease per distinct expiry time. Returns the lease IDs by expiry time.
 fn grant_leases(
     tx: &mut bbolt::WriteTx,
     keys: &[NewKey],
     now: i64,
 ) -> Result<BTreeMap<i64, i64>, Error> {
-    const SECOND: i64 = 1_000_000_000;
+    const NANOS_PER_SEC: i64 = 1_000_000_000;
     let mut leases = BTreeMap::new();
     let mut bucket = tx
         .bucket(Bucket::Lease.name().as_bytes())?
         .ok_or(bbolt::Error::BucketNotFound)?;
-    for end in keys.iter().filter_map(|key| key.expires) {
-        if leases.contains_key(&end) {
+    for expiry in keys.iter().filter_map(|key| key.expires) {
+        if leases.contains_key(&expiry) {
             continue;
         }
-        // The same on every member that is migrated, and taken by nobody: ids of etcd are random.
-        let mut id = end.max(1);
+        // The expiry time is the same on every migrated member, and is unlikely to collide with
+        // etcd's random IDs.
+        let mut id = expiry.max(1);
         while bucket.get(&id.to_be_bytes())?.is_some() {
             id -= 1;
         }
-        let left = end.saturating_sub(now);
+        let remaining = expiry.saturating_sub(now);
         let lease = Lease {
             id,
-            ttl: (left / SECOND + i64::from(left % SECOND > 0)).max(1),
+            ttl: (remaining / NANOS_PER_SEC + i64::from(remaining % NANOS_PER_SEC > 0)).max(1),
             ..Lease::default()
         };
         bucket.put(&id.to_be_bytes(), &lease.encode_to_vec())?;
-        leases.insert(end, id);
+        leases.insert(expiry, id);
     }
     Ok(leases)
 }
 
-/// Makes members and position those of the log.
+/// Writes the membership and the consistent index that the WAL ends with.
 fn write_cluster(
     tx: &mut bbolt::WriteTx,
     cluster: &v2store::Cluster,
@@ -282,10 +284,10 @@ mod tests {
         }
     }
 
-    /// Both parts of its revision, key, created revision, version, whether it has a lease.
+    /// Main revision, sub revision, key, create revision, version, and whether the key has a lease.
     type Row = (i64, i64, String, i64, i64, bool);
 
-    /// Adds keys to a database and gives its records.
+    /// Adds keys to a database and returns all of its records.
     fn add_to(path: &Path, keys: Vec<NewKey>, replace: bool) -> Result<Vec<Row>, Error> {
         let additions = Additions {
             keys,
@@ -331,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn indexes_become_revisions_behind_those_that_are_there() {
+    fn v2_indexes_become_revisions_after_existing_ones() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("db");
         let first = vec![
@@ -354,7 +356,7 @@ mod tests {
         );
         assert_eq!(
             error.unwrap_err().to_string(),
-            "1 keys are in the v2 store and in the v3 store (\"/a\"); --replace gives them their values of the v2 store"
+            "1 keys exist in both the v2 and the v3 store (\"/a\"); --replace overwrites them with the v2 values"
         );
         let records = add_to(
             &path,

@@ -1,4 +1,4 @@
-//! A copy of a stopped member that has forgotten its cluster: `backup`, as etcd's tools had it up to 3.5.
+//! `etcdutl backup`: copies a stopped member without its membership, as etcd's tools did up to 3.5.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,48 +13,49 @@ use wal::WalSnapshot;
 use wal::snap::Snapshotter;
 
 use super::History;
-use super::migrate::{copy_database, database_of};
-use super::place::Place;
+use super::migrate::{copy_database, find_database};
+use super::staging::Staging;
 use crate::files::{self, Layout};
 use crate::{Error, Interrupt};
 
-/// The name and the URL of the only member. They say what to do.
+/// Placeholder name of the only member in the copy.
 const NAME: &str = "etcdctl-v2-backup";
+/// Placeholder peer URL of that member, which tells the operator which flag to use.
 const PEER_URL: &str = "http://use-flag--force-new-cluster:2080";
 
-/// What `backup` is asked for.
+/// Options of `backup`.
 #[derive(Clone, Debug)]
 pub struct Backup {
     /// The data directory of a stopped member.
     pub data_dir: PathBuf,
-    /// Its log, if that has a place of its own.
+    /// The member's WAL directory, if it is separate.
     pub wal_dir: Option<PathBuf>,
-    /// Where the copy goes.
+    /// The destination directory.
     pub backup_dir: PathBuf,
-    /// Where the log of the copy goes, if not below `backup_dir`.
+    /// The destination of the WAL, if it is outside `backup_dir`.
     pub backup_wal_dir: Option<PathBuf>,
     /// Whether keys of the v3 API are copied.
     pub with_v3: bool,
-    /// Id of the member in the copy: any number that no member has.
+    /// ID of the member in the copy. It must differ from all existing member IDs.
     pub member_id: u64,
-    /// How long to wait for the lock of the database; `None` for ever.
+    /// Timeout for the database lock; `None` waits indefinitely.
     pub timeout: Option<Duration>,
 }
 
 impl Backup {
-    /// Makes the copy. A member starts from it with `--force-new-cluster`.
+    /// Creates the copy. Start a member from it with `--force-new-cluster`.
     pub fn run(&self, interrupt: &Interrupt) -> Result<(), Error> {
         let fs = files::real();
         files::must_exist(&self.data_dir)?;
         let old = Layout::new(&self.data_dir, self.wal_dir.as_deref());
         let history = History::read(fs.as_ref(), &old)?;
-        let place = Place::new(
+        let staging = Staging::new(
             fs.as_ref(),
             &self.backup_dir,
             self.backup_wal_dir.as_deref(),
             &old,
         )?;
-        let new = &place.layout;
+        let new = &staging.layout;
         let member = Member {
             id: self.member_id,
             name: NAME.to_owned(),
@@ -62,10 +63,10 @@ impl Backup {
             ..Member::default()
         };
         if self.with_v3
-            && let Some(from) = database_of(fs.as_ref(), &old, &history)
+            && let Some(from) = find_database(fs.as_ref(), &old, &history)
         {
             copy_database(&fs, &from, &new.db(), self.timeout, interrupt)?;
-            forget_cluster(&fs, new, &member)?;
+            reset_membership(&fs, new, &member)?;
         }
         let snapshot = history
             .snapshot
@@ -92,11 +93,11 @@ impl Backup {
         log.save(Some(&history.state), &entries)?;
         log.close()?;
         interrupt.check()?;
-        place.finish()?;
+        staging.finish()?;
         Ok(())
     }
 
-    /// The `.snap` file with the one member in place of all others.
+    /// Returns the snapshot with `member` as its only member.
     fn snapshot(&self, old: &Snapshot, member: &Member) -> Result<Snapshot, Error> {
         let mut store = v2store::Store::from_document(&old.data)?;
         store.replace_members(std::slice::from_ref(member));
@@ -114,7 +115,7 @@ impl Backup {
         })
     }
 
-    /// The same entry, but for what it says about members.
+    /// Returns the entry, or an empty entry at the same position if it is not to be copied.
     fn entry(&self, entry: &Entry) -> Entry {
         if self.keeps(entry) {
             return entry.clone();
@@ -134,18 +135,18 @@ impl Backup {
         if let Some(request) = v2store::Request::in_entry(&entry.data) {
             return !request.is_member_attributes();
         }
-        self.with_v3 && !is_of_member(entry)
+        self.with_v3 && !publishes_attributes(entry)
     }
 }
 
-/// Whether a request of the v3 API publishes the addresses of a member.
-fn is_of_member(entry: &Entry) -> bool {
+/// Whether the entry is a v3 request that publishes a member's attributes.
+fn publishes_attributes(entry: &Entry) -> bool {
     api::decode_internal(entry.data.clone())
         .is_ok_and(|request| request.cluster_member_attr_set.is_some())
 }
 
-/// Makes the copy's member the only one of its database.
-fn forget_cluster(fs: &Arc<dyn Fs>, layout: &Layout, member: &Member) -> Result<(), Error> {
+/// Makes `member` the only member in the copied database.
+fn reset_membership(fs: &Arc<dyn Fs>, layout: &Layout, member: &Member) -> Result<(), Error> {
     let db = bbolt::Db::open(fs.clone(), &layout.db(), bbolt::Options::default())?;
     let mut tx = db.write()?;
     for bucket in [Bucket::Cluster, Bucket::Members, Bucket::MembersRemoved] {

@@ -1,4 +1,4 @@
-//! One attempt of a call: a request out, the answer read.
+//! gRPC response reader: messages, status and trailers.
 
 use api::Code;
 use bytes::Bytes;
@@ -8,33 +8,33 @@ use hyper::body::Incoming;
 use tokio::time::Instant;
 
 use crate::Status;
-use crate::connection::broken;
+use crate::connection::transport_status;
 use crate::frame::Deframer;
 
-/// The body of an answer, message by message.
-pub(crate) struct Answer {
+/// Reads the messages of a response body.
+pub(crate) struct ResponseReader {
     body: Incoming,
     deframer: Deframer,
-    end: Option<Result<(), Status>>,
+    final_status: Option<Result<(), Status>>,
 }
 
-impl Answer {
+impl ResponseReader {
     pub(crate) fn new(response: Response<Incoming>, limit: usize) -> Self {
         let (head, body) = response.into_parts();
         Self {
             body,
             deframer: Deframer::new(limit),
-            end: check_head(head.status, &head.headers),
+            final_status: check_head(head.status, &head.headers),
         }
     }
 
-    /// The next message; `None` after the last one. Nothing is lost when this is given up halfway.
+    /// Returns the next message, or `None` after the last one. Cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
             if let Some(message) = self.deframer.next()? {
                 return Ok(Some(message));
             }
-            if let Some(end) = &self.end {
+            if let Some(end) = &self.final_status {
                 return end.clone().map(|()| None);
             }
             let frame = std::future::poll_fn(|context| {
@@ -45,24 +45,24 @@ impl Answer {
                     Ok(data) => self.deframer.push(data),
                     Err(frame) => {
                         let trailers = frame.into_trailers().unwrap_or_default();
-                        self.end = Some(outcome(&trailers).unwrap_or_else(|| Err(no_trailers())));
+                        self.final_status = Some(grpc_status(&trailers).unwrap_or_else(|| Err(no_trailers())));
                     }
                 },
-                Some(Err(error)) => self.end = Some(Err(broken(&error))),
-                None => self.end = Some(Err(no_trailers())),
+                Some(Err(error)) => self.final_status = Some(Err(transport_status(&error))),
+                None => self.final_status = Some(Err(no_trailers())),
             }
-            if self.end == Some(Ok(())) && !self.deframer.is_empty() {
-                // What is left of a message that was cut off.
-                self.end = match self.deframer.next() {
+            if self.final_status == Some(Ok(())) && !self.deframer.is_empty() {
+                // A successful status after a truncated message is an error.
+                self.final_status = match self.deframer.next() {
                     Ok(None) => Some(Err(Status::new(Code::Internal, "unexpected EOF"))),
-                    _ => self.end.take(),
+                    _ => self.final_status.take(),
                 };
             }
         }
     }
 
-    /// The only message of the answer.
-    pub(crate) async fn only(mut self) -> Result<Bytes, Status> {
+    /// Returns the single message of a unary response.
+    pub(crate) async fn single_message(mut self) -> Result<Bytes, Status> {
         let Some(message) = self.next().await? else {
             return Err(Status::new(
                 Code::Internal,
@@ -86,8 +86,8 @@ fn no_trailers() -> Status {
     )
 }
 
-/// The status in headers or trailers, if there is one.
-fn outcome(headers: &HeaderMap) -> Option<Result<(), Status>> {
+/// Returns the gRPC status in headers or trailers, if there is one.
+fn grpc_status(headers: &HeaderMap) -> Option<Result<(), Status>> {
     // tonic panics on a `grpc-status-details-bin` that is not base64, so it gets only these two.
     let mut known = HeaderMap::new();
     for name in ["grpc-status", "grpc-message"] {
@@ -102,7 +102,8 @@ fn outcome(headers: &HeaderMap) -> Option<Result<(), Status>> {
     })
 }
 
-/// An answer may end with its head; something that is no gRPC server is told as Go's does.
+/// Checks the response headers. Returns the final status for a trailers-only response, or Go's
+/// error if the peer is not a gRPC server.
 fn check_head(status: StatusCode, headers: &HeaderMap) -> Option<Result<(), Status>> {
     let kind = headers
         .get(http::header::CONTENT_TYPE)
@@ -111,9 +112,9 @@ fn check_head(status: StatusCode, headers: &HeaderMap) -> Option<Result<(), Stat
         .as_deref()
         .is_some_and(|kind| kind.to_ascii_lowercase().starts_with("application/grpc"));
     if is_grpc && status == StatusCode::OK {
-        return outcome(headers);
+        return grpc_status(headers);
     }
-    if let Some(outcome) = outcome(headers).filter(|_| is_grpc) {
+    if let Some(outcome) = grpc_status(headers).filter(|_| is_grpc) {
         return Some(outcome);
     }
     let mut errors = Vec::new();
@@ -144,14 +145,14 @@ fn check_head(status: StatusCode, headers: &HeaderMap) -> Option<Result<(), Stat
     Some(Err(Status::new(code, errors.join("; "))))
 }
 
-/// Ends something at a deadline.
-pub(crate) async fn before<T>(
-    end: Option<Instant>,
+/// Runs `call` until the optional deadline.
+pub(crate) async fn with_deadline<T>(
+    deadline: Option<Instant>,
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
-    match end {
+    match deadline {
         None => call.await,
-        Some(end) => tokio::time::timeout_at(end, call)
+        Some(deadline) => tokio::time::timeout_at(deadline, call)
             .await
             .unwrap_or_else(|_| Err(Status::deadline())),
     }

@@ -1,4 +1,4 @@
-//! Migration hash: tells whether `migrate-v2` gave several members the same state.
+//! Migration hash: shows whether `migrate-v2` gave several members the same state.
 
 use std::path::Path;
 

@@ -1,6 +1,7 @@
-//! `migrate-v2`: converts keys of the v2 API into keys of v3.
+//! `etcdutl migrate-v2`: converts v2 keys to v3.
 //!
-//! Each member is migrated separately and all must end with the same database, so nothing here reads the clock.
+//! Each member is migrated separately and all must end up with the same database, so nothing here
+//! reads the clock.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,78 +14,79 @@ use wal::WalSnapshot;
 use wal::snap::Snapshotter;
 
 use super::hash::state_hash;
-use super::history::time_of_log;
-use super::place::Place;
+use super::history::last_timestamp;
+use super::staging::Staging;
 use super::records::{self, Added, Additions, NewKey};
-use super::{History, begin_log, catch_up};
+use super::{History, create_empty_wal, catch_up};
 use crate::files::{self, Database, Layout};
 use crate::{Error, Interrupt};
 
-/// What `migrate-v2` is asked for.
+/// Options of `migrate-v2`.
 #[derive(Clone, Debug, Default)]
 pub struct MigrateV2 {
     /// The data directory of a stopped member.
     pub data_dir: PathBuf,
-    /// Its log, if that has a place of its own.
+    /// The member's WAL directory, if it is separate.
     pub wal_dir: Option<PathBuf>,
-    /// Where to put the new data; `None` for the place of the old ones, which are kept under another name.
+    /// The destination directory. `None` replaces the data in place and keeps the old data under
+    /// another name.
     pub output: Option<PathBuf>,
-    /// Keys with a time to live get leases; without this they stay for ever.
+    /// Attach leases to keys with a TTL. Otherwise they never expire.
     pub leases: bool,
-    /// Keys with a time to live are left out.
+    /// Omit keys with a TTL.
     pub no_ttl: bool,
-    /// Hidden keys, whose names begin with `_`, are taken along.
+    /// Also migrate hidden keys, whose names begin with `_`.
     pub hidden: bool,
-    /// Keys that are in both stores get the values of the v2 store.
+    /// Overwrite v3 keys with the v2 keys of the same name.
     pub replace: bool,
-    /// The time that TTLs count from, in nanoseconds since 1970; keys that have expired by then are left out. `None` for
-    /// the time at the end of the log.
+    /// The time that TTLs count from, in nanoseconds since the Unix epoch; keys that have expired
+    /// by then are omitted. `None` uses the last timestamp in the WAL.
     pub as_of: Option<i64>,
-    /// How long to wait for the lock of the database; `None` for ever.
+    /// Timeout for the database lock; `None` waits indefinitely.
     pub timeout: Option<Duration>,
 }
 
-/// What a migration has done.
+/// The result of a migration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Migrated {
-    /// Keys that are in the v3 store now.
+    /// Number of migrated keys.
     pub keys: usize,
-    /// The first and the last of their revisions.
+    /// The first and the last revision of the migrated keys.
     pub revisions: (i64, i64),
-    /// Leases that were made.
+    /// Number of leases created.
     pub leases: usize,
-    /// The time that their TTLs count from, in nanoseconds since 1970.
+    /// The time that the leases' TTLs count from, in nanoseconds since the Unix epoch.
     pub lease_start: i64,
-    /// Keys that had a time to live and have none now.
-    pub lasting: usize,
-    /// Keys that were left out because their time is over, or because of [`MigrateV2::no_ttl`].
-    pub ended: usize,
-    /// Hidden keys that were left out.
+    /// Number of keys that lost their TTL.
+    pub made_permanent: usize,
+    /// Number of keys omitted because they have expired, or because of [`MigrateV2::no_ttl`].
+    pub expired: usize,
+    /// Number of hidden keys omitted.
     pub hidden: usize,
-    /// Users of the v2 API, which are left out.
+    /// Number of v2 users, which are never migrated.
     pub users: usize,
-    /// The last entry of the log that the data contain.
+    /// Index of the last WAL entry that the result includes.
     pub entry: u64,
-    /// Equal on members that were migrated to the same state.
+    /// A hash that is equal on members that were migrated to the same state.
     pub hash: String,
-    /// Members of the cluster with a vote.
+    /// Number of voting members.
     pub voters: usize,
-    /// Where the data are.
+    /// The directory that holds the result.
     pub data_dir: PathBuf,
-    /// What the old directories are called now.
+    /// The new paths of the old directories.
     pub kept: Vec<PathBuf>,
 }
 
 impl MigrateV2 {
-    /// Makes the new data, and lets them take their place in the end. `None` if there is nothing to migrate; then nothing
-    /// is changed.
+    /// Stages the migrated data and swaps it in. Returns `None`, and changes nothing, if there are
+    /// no v2 keys.
     pub fn run(&self, interrupt: &Interrupt) -> Result<Option<Migrated>, Error> {
         let fs = files::real();
         files::must_exist(&self.data_dir)?;
         let old = Layout::new(&self.data_dir, self.wal_dir.as_deref());
         if !wal::exists(fs.as_ref(), &old.wal) {
             return Err(Error::Other(format!(
-                "there is no log in {}; is it elsewhere (--wal-dir)?",
+                "there is no WAL in {}; is it elsewhere (--wal-dir)?",
                 old.wal.display()
             )));
         }
@@ -92,17 +94,18 @@ impl MigrateV2 {
         if !history.store(None)?.has_custom_content() {
             return Ok(None);
         }
-        let database = database_of(fs.as_ref(), &old, &history);
+        let database = find_database(fs.as_ref(), &old, &history);
         let stored = database.as_deref().map(|path| self.stored_members(path));
         let store = history.store(stored.transpose()?.as_ref())?;
         let mut cluster = store.cluster()?;
-        if database.is_none() && history.start().index > 0 && !is_of_v2_times(&cluster) {
+        if database.is_none() && history.start().index > 0 && !predates_v3(&cluster) {
             return Err(Error::Other(format!(
-                "the database {} is missing, and with it all keys of the v3 API",
+                "the database {} is missing, so all v3 keys would be lost",
                 old.db().display()
             )));
         }
-        // Before that the database has none, and the leader sets the one of today at once.
+        // Before 3.5 the database stores no cluster version, and the leader sets the current one
+        // right away.
         cluster.version = cluster.version.filter(|version| *version >= Version::V3_5);
         let mut migrated = Migrated {
             entry: history.end().index,
@@ -117,11 +120,11 @@ impl MigrateV2 {
         };
         let keys = self.keys(&store, &mut migrated);
         migrated.lease_start = self.lease_start(fs.as_ref(), &old, &keys)?;
-        let place = match &self.output {
-            Some(dir) => Place::new(fs.as_ref(), dir, None, &old)?,
-            None => Place::instead_of(fs.as_ref(), &old, self.wal_dir.as_deref())?,
+        let staging = match &self.output {
+            Some(dir) => Staging::new(fs.as_ref(), dir, None, &old)?,
+            None => Staging::replacing(fs.as_ref(), &old, self.wal_dir.as_deref())?,
         };
-        let new = &place.layout;
+        let new = &staging.layout;
         if let Some(from) = database {
             copy_database(&fs, &from, &new.db(), self.timeout, interrupt)?;
         }
@@ -140,11 +143,11 @@ impl MigrateV2 {
         (migrated.revisions, migrated.leases) = (added.revisions, added.leases);
         migrated.hash = state_hash(&new.db(), &cluster, interrupt)?;
         interrupt.check()?;
-        migrated.kept = place.finish()?;
+        migrated.kept = staging.finish()?;
         Ok(Some(migrated))
     }
 
-    /// The time that the TTLs of new leases count from; 0 if no key needs a lease.
+    /// Returns the time that the TTLs of new leases count from, or 0 if no key needs a lease.
     fn lease_start(&self, fs: &dyn Fs, old: &Layout, keys: &[NewKey]) -> Result<i64, Error> {
         if keys.iter().all(|key| key.expires.is_none()) {
             return Ok(0);
@@ -152,9 +155,9 @@ impl MigrateV2 {
         if let Some(time) = self.as_of {
             return Ok(time);
         }
-        time_of_log(fs, old)?.ok_or_else(|| {
+        last_timestamp(fs, old)?.ok_or_else(|| {
             Error::Other(
-                "the log has no entry with a time, so the remaining TTLs are unknown; pass the same --as-of time on every \
+                "the WAL has no timestamped entry, so the remaining TTLs are unknown; pass the same --as-of time on every \
                  member"
                     .to_owned(),
             )
@@ -178,7 +181,7 @@ impl MigrateV2 {
         Ok(StoredMembers::read(members, position.index, &database))
     }
 
-    /// Chooses keys, and counts what is left out.
+    /// Selects the keys to migrate and counts the omitted ones.
     fn keys(&self, store: &v2store::Store, migrated: &mut Migrated) -> Vec<NewKey> {
         let mut keys = Vec::new();
         for key in store.keys() {
@@ -188,12 +191,12 @@ impl MigrateV2 {
             }
             if key
                 .expires
-                .is_some_and(|end| self.no_ttl || Some(end) <= self.as_of)
+                .is_some_and(|expiry| self.no_ttl || Some(expiry) <= self.as_of)
             {
-                migrated.ended += 1;
+                migrated.expired += 1;
                 continue;
             }
-            migrated.lasting += usize::from(key.expires.is_some() && !self.leases);
+            migrated.made_permanent += usize::from(key.expires.is_some() && !self.leases);
             keys.push(NewKey {
                 name: key.path.into_bytes(),
                 value: key.value.to_vec(),
@@ -207,7 +210,8 @@ impl MigrateV2 {
     }
 }
 
-/// Completes the copied database in `new`, and writes a snapshot and an empty log at its last entry.
+/// Completes the copied database in `new`, and writes a snapshot and an empty WAL at its last
+/// entry.
 fn write_member(
     fs: &Arc<dyn Fs>,
     new: &Layout,
@@ -220,35 +224,36 @@ fn write_member(
     save_snapshot(fs, &new.snap, additions.cluster, additions.position)?;
     let (metadata, state) = (&history.metadata, &history.state);
     let options = wal::Options::for_tools();
-    begin_log(fs, &new.wal, metadata, additions.position, state, options)?;
+    create_empty_wal(fs, &new.wal, metadata, additions.position, state, options)?;
     Ok(added)
 }
 
-/// Whether nobody in the cluster has had a v3 store yet.
-fn is_of_v2_times(cluster: &v2store::Cluster) -> bool {
+/// Whether the cluster has never run a release with a v3 store.
+fn predates_v3(cluster: &v2store::Cluster) -> bool {
     cluster
         .version
         .is_none_or(|version| version < Version::MIN_CLUSTER)
 }
 
-/// The database that belongs to the log: one received from the leader counts until it is taken over.
-pub(super) fn database_of(fs: &dyn Fs, layout: &Layout, history: &History) -> Option<PathBuf> {
+/// Returns the database that matches the WAL. A snapshot received from the leader but not yet
+/// installed takes precedence.
+pub(super) fn find_database(fs: &dyn Fs, layout: &Layout, history: &History) -> Option<PathBuf> {
     let start = history.start().index;
     let received = layout.snap.join(format!("{start:016x}.snap.db"));
-    // An empty file is what 2.3 has, and what a start that was cut short leaves.
+    // etcd 2.3 has an empty database file, and so does an interrupted first start.
     let has_content = |path: &Path| std::fs::metadata(path).is_ok_and(|file| file.len() > 0);
     let own = Some(layout.db()).filter(|path| has_content(path));
-    let reached = own.as_ref().and_then(|path| {
+    let applied = own.as_ref().and_then(|path| {
         let database = Database::open(files::real(), path, Some(Duration::ZERO)).ok()?;
         backend::read_position(&database.tx).ok()?
     });
-    if fs.exists(&received) && reached.is_none_or(|reached| reached.index < start) {
+    if fs.exists(&received) && applied.is_none_or(|applied| applied.index < start) {
         return Some(received);
     }
     own
 }
 
-/// Copies a database while nobody writes to it.
+/// Copies a database under a shared lock, which excludes writers.
 pub(super) fn copy_database(
     fs: &Arc<dyn Fs>,
     from: &Path,
@@ -256,7 +261,7 @@ pub(super) fn copy_database(
     timeout: Option<Duration>,
     interrupt: &Interrupt,
 ) -> Result<(), Error> {
-    const CHUNK: usize = 1 << 20;
+    const CHUNK_BYTES: usize = 1 << 20;
     let database = match Database::open(fs.clone(), from, timeout) {
         Err(Error::Database(bbolt::Error::Timeout)) => return Err(files::locked(from)),
         other => other?,
@@ -264,7 +269,7 @@ pub(super) fn copy_database(
     let target = fs
         .open(to, disk::OpenOptions::create())
         .map_err(Error::file("open", to))?;
-    let mut chunk = vec![0; CHUNK];
+    let mut chunk = vec![0; CHUNK_BYTES];
     let mut offset = 0;
     loop {
         interrupt.check()?;
@@ -282,7 +287,7 @@ pub(super) fn copy_database(
     }
 }
 
-/// Writes a `.snap` file that holds the cluster alone.
+/// Writes a `.snap` file that contains only the membership and the cluster version.
 pub(crate) fn save_snapshot(
     fs: &Arc<dyn Fs>,
     dir: &Path,

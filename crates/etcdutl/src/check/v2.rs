@@ -1,0 +1,70 @@
+//! v2 store summary for directories of etcd 2.3 to 3.5, where it is also the source of the
+//! membership.
+
+use cluster::{StoredMembers, Version};
+use disk::Fs;
+use v2store::Cluster;
+
+use crate::Error;
+use crate::files::Layout;
+use crate::legacy::History;
+
+/// Summary of the v2 store.
+#[derive(Clone, Debug)]
+pub(super) struct V2Summary {
+    /// The membership and cluster version after the last entry.
+    pub cluster: Cluster,
+    /// Number of unexpired user keys.
+    pub keys: usize,
+    /// Number of unexpired user keys that have a TTL.
+    with_ttl: usize,
+    users: usize,
+}
+
+impl V2Summary {
+    /// Replays the WAL on top of its `.snap` file. `stored` comes from the database, if there is
+    /// one.
+    pub fn read(
+        fs: &dyn Fs,
+        layout: &Layout,
+        stored: Option<&StoredMembers>,
+    ) -> Result<Self, Error> {
+        let store = History::read(fs, layout)?.store(stored)?;
+        let cluster = store.cluster()?;
+        let now = crate::clock::now();
+        let unexpired = || {
+            store
+                .keys()
+                .filter(|key| key.expires.is_none_or(|expiry| expiry > now))
+        };
+        Ok(Self {
+            cluster,
+            keys: unexpired().count(),
+            with_ttl: unexpired().filter(|key| key.expires.is_some()).count(),
+            users: store.users(),
+        })
+    }
+
+    /// Returns the newest release that must have written the directory. `version` is the release
+    /// that the database records, if any. Returns `None` if the WAL has no cluster version, as
+    /// after a restore.
+    pub fn release(&self, version: Option<Version>) -> Option<Version> {
+        let cluster = self.cluster.version?;
+        Some(version.map_or(cluster, |version| version.max(cluster)))
+    }
+
+    /// Describes the v2 keys and users; `None` if there are none.
+    pub fn describe(&self) -> Option<String> {
+        let with_ttl = match self.with_ttl {
+            0 => String::new(),
+            n => format!(", {n} of them with a time to live"),
+        };
+        match (self.keys, self.users) {
+            (0, 0) => None,
+            (keys, 0) => Some(format!("{keys} keys of the v2 API{with_ttl}")),
+            (keys, users) => Some(format!(
+                "{keys} keys of the v2 API{with_ttl}, and {users} users"
+            )),
+        }
+    }
+}
