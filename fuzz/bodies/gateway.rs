@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use api::etcdserverpb as pb;
-use gateway::{MessageId, ROUTES, Renderer, Schema, Splitter};
+use json_gateway::{MessageId, ROUTES, Renderer, Schema, Splitter};
 use prost::Message;
 
 /// Maximum size of one JSON value, in bytes.

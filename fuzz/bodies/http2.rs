@@ -149,9 +149,9 @@ impl AsyncWrite for Client {
 /// Echoes each request.
 struct Echo;
 
-struct Answer(Option<Bytes>, bool);
+struct EchoBody(Option<Bytes>, bool);
 
-impl http_body::Body for Answer {
+impl http_body::Body for EchoBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -167,11 +167,11 @@ impl http_body::Body for Answer {
     }
 }
 
-impl Content for Answer {}
+impl Content for EchoBody {}
 
 impl Service for Echo {
-    type Body = Answer;
-    type Answer = Pin<Box<dyn Future<Output = Response<Answer>>>>;
+    type Body = EchoBody;
+    type ResponseFuture = Pin<Box<dyn Future<Output = Response<EchoBody>>>>;
 
     type Head = Request<()>;
 
@@ -179,7 +179,7 @@ impl Service for Echo {
         headers
     }
 
-    fn call(&mut self, call: Call<Request<()>>) -> Self::Answer {
+    fn call(&mut self, call: Call<Request<()>>) -> Self::ResponseFuture {
         Box::pin(async move {
             let (parts, ()) = call.head.into_parts();
             let body = call.body;
@@ -190,7 +190,7 @@ impl Service for Echo {
                 .map(http_body_util::Collected::to_bytes);
             let bytes = bytes.unwrap_or_default();
             assert!(bytes.len() as u64 >= hint);
-            let mut response = Response::new(Answer(Some(bytes), false));
+            let mut response = Response::new(EchoBody(Some(bytes), false));
             *response.headers_mut() = parts.headers;
             response
         })

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- A scenario for the client jetcd of Java, played by crates/testkit. -->
+<!-- A scenario for the client jetcd of Java, played by crates/dev/testkit. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>example.stele</groupId>

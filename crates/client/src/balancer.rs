@@ -287,7 +287,7 @@ async fn keep_connected(
                     endpoint: &endpoint.text,
                     error: &error,
                 });
-                let error = format!("connection error: desc = {}", gotext::quote(&error));
+                let error = format!("connection error: desc = {}", go_compat::quote(&error));
                 let mut last = events
                     .last_error
                     .lock()

@@ -206,7 +206,7 @@ pub(crate) fn transport_status(error: &hyper::Error) -> Status {
     if let Some(error) = error.get_io() {
         let message = match error.kind() {
             std::io::ErrorKind::UnexpectedEof | std::io::ErrorKind::BrokenPipe => "EOF".to_owned(),
-            _ => gotext::os_error(error),
+            _ => go_compat::os_error(error),
         };
         return Status::new(
             Code::Unavailable,

@@ -131,7 +131,7 @@ async fn connect_unix(path: &Path) -> Result<(BoxIo, Peer), String> {
         return Err("dial unix: missing address".to_owned());
     }
     let stream = UnixStream::connect(path).await.map_err(|error| {
-        let error = gotext::os_error(&error);
+        let error = go_compat::os_error(&error);
         format!("dial unix {}: connect: {error}", path.display())
     })?;
     let peer = Peer {
@@ -161,7 +161,7 @@ async fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
         return Err("dial tcp: missing address".to_owned());
     }
     let (host, port) =
-        gotext::parse_host_port(address).map_err(|error| format!("dial tcp: {error}"))?;
+        go_compat::parse_host_port(address).map_err(|error| format!("dial tcp: {error}"))?;
     // An empty host means this machine.
     let name = if host.is_empty() { "localhost" } else { host };
     let found = tokio::net::lookup_host((name, port)).await;
@@ -174,7 +174,7 @@ async fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
 
 async fn connect_address(address: SocketAddr) -> Result<TcpStream, String> {
     let stream = TcpStream::connect(address).await.map_err(|error| {
-        let error = gotext::os_error(&error);
+        let error = go_compat::os_error(&error);
         format!("dial tcp {address}: connect: {error}")
     })?;
     // A failure only costs latency.

@@ -86,7 +86,7 @@ impl Endpoint {
     /// `host:port`.
     pub(crate) fn host(&self) -> String {
         let name = self.server_name();
-        let host = gotext::split_host_port(&name).map(|(host, _)| host.to_owned());
+        let host = go_compat::split_host_port(&name).map(|(host, _)| host.to_owned());
         host.unwrap_or(name)
     }
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use gotext::{Url, split_host_port};
+use go_compat::{Url, split_host_port};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
@@ -44,7 +44,7 @@ impl HttpProxy {
             format!("Basic {encoded}")
         });
         let address = match url.port() {
-            "" => gotext::join_host_port(url.hostname(), DEFAULT_PORT),
+            "" => go_compat::join_host_port(url.hostname(), DEFAULT_PORT),
             _ => url.host,
         };
         Some(Self {
@@ -58,7 +58,7 @@ impl HttpProxy {
         // Bytes after the response headers belong to the tunnel and stay in the buffer.
         let mut stream = BufReader::new(connect_tcp(&self.address).await?);
         let failed = |error| {
-            let error = gotext::os_error(&error);
+            let error = go_compat::os_error(&error);
             format!("failed to do connect handshake: {error}")
         };
         let mut request = format!(
@@ -75,7 +75,7 @@ impl HttpProxy {
             Some("200") => Ok(stream),
             _ => Err(format!(
                 "failed to do connect handshake, response: {}",
-                gotext::quote(&head)
+                go_compat::quote(&head)
             )),
         }
     }

@@ -81,7 +81,7 @@ impl<IO: AsyncRead + Unpin> AsyncRead for Preface<IO> {
             }
             Poll::Ready(Err(error)) => self.notify(Err(format!(
                 "error reading server preface: {}",
-                gotext::os_error(error)
+                go_compat::os_error(error)
             ))),
             _ => {}
         }

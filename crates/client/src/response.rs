@@ -138,7 +138,7 @@ fn check_head(status: StatusCode, headers: &HeaderMap) -> Option<Result<(), Stat
         _ if is_grpc => {}
         Some(kind) => errors.push(format!(
             "transport: received unexpected content-type {}",
-            gotext::quote(&kind)
+            go_compat::quote(&kind)
         )),
         None => errors.push("malformed header: missing HTTP content-type".to_owned()),
     }

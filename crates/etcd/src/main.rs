@@ -6,7 +6,7 @@ use config::{Input, Outcome, Version};
 
 /// The version that `--version` and the startup log line report.
 const VERSION: Version<'static> = Version {
-    release: server::SERVER_VERSION,
+    release: startup::SERVER_VERSION,
     commit: match option_env!("STELE_COMMIT") {
         Some(commit) => commit,
         None => "Not provided (set STELE_COMMIT when building)",
@@ -102,10 +102,10 @@ fn serve(mut start: config::Start) -> i32 {
         return 1;
     }
     start.late.iter().for_each(logging::emit);
-    server::advertise_default_host(&mut start.config);
+    startup::advertise_default_host(&mut start.config);
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
     let record = |config: &config::Config, initialized, from: &str| {
         config.startup_record(&VERSION, initialized, from, (cpus, cpus))
     };
-    server::run(&start.config, record)
+    startup::run(&start.config, record)
 }

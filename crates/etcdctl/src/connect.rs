@@ -72,7 +72,7 @@ async fn discover(call: &mut Invocation, config: &mut Config) -> Result<(), Fail
         if insecure || endpoint.starts_with("https://") {
             endpoints.push(endpoint);
         } else {
-            let endpoint = gotext::quote(&endpoint);
+            let endpoint = go_compat::quote(&endpoint);
             writeln!(call.err, "ignoring discovered insecure endpoint {endpoint}")?;
         }
     }

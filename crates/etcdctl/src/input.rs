@@ -60,7 +60,7 @@ impl Lines {
                 let mut all = Vec::new();
                 input.read_to_end(&mut all)?;
                 drop(input);
-                self.memory = Some(Cursor::new(gotext::decode_bom(&all).into_owned()));
+                self.memory = Some(Cursor::new(go_compat::decode_bom(&all).into_owned()));
             }
             _ => {}
         }

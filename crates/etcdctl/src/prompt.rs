@@ -33,7 +33,7 @@ pub fn read_secret(call: &mut Invocation, prompt: &str) -> Result<Option<String>
     let line = line.map_err(|error| {
         Failure::arguments(format!(
             "failed to ask password: {}",
-            gotext::os_error(&error)
+            go_compat::os_error(&error)
         ))
     })?;
     // A lossy conversion could map different passwords to the same string.

@@ -65,7 +65,7 @@ pub fn unhex(text: &str) -> Result<Vec<u8>, Error> {
 /// Whether the bytes are printable UTF-8.
 fn is_printable(bytes: &[u8]) -> bool {
     // Quoting escapes every unprintable character, and otherwise only `"` and `\`.
-    let quoted = gotext::quote_bytes(bytes);
+    let quoted = go_compat::quote_bytes(bytes);
     let escaped = bytes
         .iter()
         .filter(|byte| matches!(byte, b'"' | b'\\'))
@@ -78,7 +78,7 @@ pub fn format(bytes: &[u8], format: &str) -> Result<Vec<u8>, Error> {
     Ok(match format {
         "auto" if is_printable(bytes) => bytes.to_vec(),
         "auto" | "hex" => hex(bytes).into_bytes(),
-        "ascii-encoded" => gotext::quote_bytes(bytes).into_bytes(),
+        "ascii-encoded" => go_compat::quote_bytes(bytes).into_bytes(),
         "bytes" => bytes.to_vec(),
         "redacted" => {
             let digest = hex(&Sha256::digest(bytes));

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use gotext::{os_error, quote};
+use go_compat::{os_error, quote};
 
 /// An error from an `etcdutl` operation.
 #[derive(Debug, thiserror::Error)]
@@ -39,7 +39,7 @@ pub enum Error {
     Store(#[from] mvcc::Error),
     /// The storage version cannot be detected or changed.
     #[error(transparent)]
-    StorageVersion(#[from] cluster::StorageVersionError),
+    StorageVersion(#[from] membership::StorageVersionError),
     /// The data of a `.snap` file cannot be read.
     #[error(transparent)]
     Document(#[from] v2store::DocumentError),
@@ -48,10 +48,10 @@ pub enum Error {
     OldCluster(#[from] v2store::ClusterError),
     /// The initial cluster configuration is invalid.
     #[error(transparent)]
-    InitialCluster(#[from] cluster::InitialClusterError),
+    InitialCluster(#[from] membership::InitialClusterError),
     /// A URL is invalid.
     #[error(transparent)]
-    Url(#[from] gotext::UrlError),
+    Url(#[from] go_compat::UrlError),
     /// The database has corrupt pages.
     #[error("snapshot file integrity check failed. {} errors found.\n{}", .0.len(), .0.join("\n"))]
     Integrity(Vec<String>),

@@ -188,7 +188,7 @@ pub fn locked(path: &Path) -> Error {
 
 /// Logs the line that etcd's tool logs when it opens a database.
 pub fn log_opening(path: &Path, timeout: Option<Duration>) {
-    let timeout = gotext::GoDuration(timeout.unwrap_or_default());
+    let timeout = go_compat::GoDuration(timeout.unwrap_or_default());
     tracing::info!(
         target: "bbolt",
         "Opening db file ({}) with mode -rw------- and with options: {{Timeout: {timeout}, NoFreelistSync: true, \

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::thread;
 
 use backend::Bucket;
-use cluster::Version;
+use membership::Version;
 use mvcc::Revision;
 
 use crate::files::{self, Database};

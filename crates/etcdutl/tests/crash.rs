@@ -18,7 +18,7 @@ use config::{Config, Outcome};
 use disk::testing::RecordingFs;
 use disk::{Fs, RealFs};
 use etcdutl::{Interrupt, Restore, check};
-use peer::{BoxFuture, BoxIo, Dialer, PeerUrl};
+use transport::{BoxFuture, BoxIo, Dialer, PeerUrl};
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 

@@ -61,7 +61,7 @@ impl std::fmt::Display for ChildError {
         match self {
             Self::NotInPath(name) if name.is_empty() => f.write_str("exec: no command"),
             Self::NotInPath(name) => {
-                let name = gotext::quote(&name.to_string_lossy());
+                let name = go_compat::quote(&name.to_string_lossy());
                 write!(f, "exec: {name}: executable file not found in $PATH")
             }
             Self::Start(path, error) => {
@@ -69,10 +69,10 @@ impl std::fmt::Display for ChildError {
                     f,
                     "fork/exec {}: {}",
                     path.display(),
-                    gotext::os_error(error)
+                    go_compat::os_error(error)
                 )
             }
-            Self::Wait(error) => write!(f, "wait: {}", gotext::os_error(error)),
+            Self::Wait(error) => write!(f, "wait: {}", go_compat::os_error(error)),
             Self::Status(status) => match (status.code(), status.signal()) {
                 (Some(code), _) => write!(f, "exit status {code}"),
                 (None, signal) => write!(f, "signal: {}", signal.map_or("", signal_name)),

@@ -19,7 +19,7 @@ pub(super) fn command() -> Command {
 async fn compact(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [revision] = <[String; 1]>::try_from(ctl.call.string_args())
         .map_err(|_| Failure::arguments("compaction command needs 1 argument"))?;
-    let revision = gotext::parse_int(&revision, 10).map_err(Failure::error)?;
+    let revision = go_compat::parse_int(&revision, 10).map_err(Failure::error)?;
     let client = ctl.client().await?.with_timeout(ctl.timeout());
     let request = CompactionRequest {
         revision,

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use api::etcdserverpb::DefragmentRequest;
 use cli::{Command, Failure, exit};
-use gotext::GoDuration;
+use go_compat::GoDuration;
 
 use super::targets::{CLUSTER, client_of, endpoints};
 use crate::{Ctl, online};

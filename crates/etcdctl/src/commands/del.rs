@@ -79,7 +79,7 @@ pub(super) fn request(
 }
 
 fn warn(key: &[u8], end: &[u8], err: &mut cli::Output) -> Result<(), Failure> {
-    let (key, end) = (gotext::quote_bytes(key), gotext::quote_bytes(end));
+    let (key, end) = (go_compat::quote_bytes(key), go_compat::quote_bytes(end));
     writeln!(
         err,
         "Warning: Keys between {key} and {end} will be deleted. Please interrupt the command within next 2 seconds to \

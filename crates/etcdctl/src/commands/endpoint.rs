@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::{AlarmRequest, AlarmType, HashKvRequest, RangeRequest, StatusRequest};
 use cli::{Command, Failure, Flag, exit};
 use client::{Client, Config, Error};
-use gotext::GoDuration;
+use go_compat::GoDuration;
 use tokio::task::JoinSet;
 
 use super::targets::{CLUSTER, client_of, endpoints};

@@ -166,7 +166,7 @@ pub(super) fn serializable(consistency: &str) -> Result<bool, Failure> {
         "l" => Ok(false),
         "s" => Ok(true),
         other => {
-            let message = format!("unknown consistency flag {}", gotext::quote(other));
+            let message = format!("unknown consistency flag {}", go_compat::quote(other));
             Err(Failure::new(exit::BAD_FEATURE, message))
         }
     }

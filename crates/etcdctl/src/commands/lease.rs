@@ -51,7 +51,7 @@ pub(super) fn command() -> Command {
 
 async fn grant(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [ttl] = exactly(ctl, "lease grant command needs TTL argument")?;
-    let ttl = gotext::parse_int(&ttl, 10)
+    let ttl = go_compat::parse_int(&ttl, 10)
         .map_err(|error| Failure::arguments(format!("bad TTL ({error})")))?;
     let client = ctl.client_with_deadline().await?;
     let response = client.lease_grant(LeaseGrantRequest { ttl, id: 0 }).await;
@@ -148,7 +148,7 @@ fn bad_connection(error: Error) -> Failure {
 }
 
 fn lease_id(text: &str) -> Result<i64, Failure> {
-    gotext::parse_int(text, 16).map_err(|error| {
+    go_compat::parse_int(text, 16).map_err(|error| {
         Failure::arguments(format!("bad lease ID arg ({error}), expecting ID in Hex"))
     })
 }

@@ -5,7 +5,7 @@ use api::etcdserverpb::{
     MemberRemoveRequest, MemberUpdateRequest,
 };
 use cli::{Command, Failure, Flag};
-use gotext::quote;
+use go_compat::quote;
 
 use super::arguments::exactly;
 use super::get::serializable;
@@ -150,7 +150,7 @@ async fn list(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
 
 fn member_id(ctl: &Ctl<'_>) -> Result<u64, Failure> {
     let [id] = exactly(ctl, "member ID is not provided")?;
-    gotext::parse_uint(&id, 16, 64).map_err(|error| {
+    go_compat::parse_uint(&id, 16, 64).map_err(|error| {
         Failure::arguments(format!("bad member ID arg ({error}), expecting ID in Hex"))
     })
 }
@@ -165,6 +165,6 @@ fn peer_urls(ctl: &Ctl<'_>) -> Result<String, Failure> {
 
 /// Validates a comma-separated URL list and returns the URLs without normalizing them.
 fn validated_urls(urls: &str) -> Result<Vec<String>, Failure> {
-    gotext::parse_url_list(urls.split(',')).map_err(Failure::error)?;
+    go_compat::parse_url_list(urls.split(',')).map_err(Failure::error)?;
     Ok(urls.split(',').map(|url| url.trim().to_owned()).collect())
 }

@@ -22,7 +22,7 @@ pub(super) fn command() -> Command {
 /// Finds the leader among the endpoints and sends it the request, which only the leader accepts.
 async fn move_leader(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [target] = exactly(ctl, "move-leader command needs 1 argument")?;
-    let to = gotext::parse_uint(&target, 16, 64).map_err(Failure::arguments)?;
+    let to = go_compat::parse_uint(&target, 16, 64).map_err(Failure::arguments)?;
     let endpoints = ctl.client().await?.endpoints();
     let mut failure = None;
     for endpoint in &endpoints {

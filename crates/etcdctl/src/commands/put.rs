@@ -74,7 +74,7 @@ pub(super) fn request(
             value
         }
     };
-    let lease = gotext::parse_int(&flags.get(&LEASE), 16).map_err(|error| {
+    let lease = go_compat::parse_int(&flags.get(&LEASE), 16).map_err(|error| {
         Failure::arguments(format!("bad lease ID ({error}), expecting ID in Hex"))
     })?;
     Ok(PutRequest {

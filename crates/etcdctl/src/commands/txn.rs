@@ -153,11 +153,11 @@ fn compare(source: Line<'_>) -> Result<Compare, Failure> {
     let (target, parts) = (cli::text(&line[..open]), Parts::scan(&line[open + 1..]));
     let operator = cli::text(parts.operator);
     let Some(value) = parts.value else {
-        let key = gotext::quote_bytes(&parts.key);
+        let key = go_compat::quote_bytes(&parts.key);
         return Err(malformed(&format!("; got {target}({key}) {operator} \"\"")));
     };
     let number = |radix| {
-        gotext::parse_int(&cli::text(&value), radix)
+        go_compat::parse_int(&cli::text(&value), radix)
             .map_err(|_| invalid(format!("invalid txn compare request: {shown}")))
     };
     let (target, union) = match &*target {

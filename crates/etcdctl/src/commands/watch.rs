@@ -84,7 +84,7 @@ impl WatchArgs {
         }
         let (key, range_end) = (variable(KEY_VAR), variable(RANGE_END_VAR));
         if key.is_empty() && !range_end.is_empty() {
-            let range_end = gotext::quote_bytes(&range_end);
+            let range_end = go_compat::quote_bytes(&range_end);
             let message = format!("{KEY_VAR} is empty but got {RANGE_END_VAR}={range_end}");
             return Err(Failure::arguments(message));
         }
@@ -259,7 +259,7 @@ impl Watcher {
     async fn run_command(&mut self, revision: i64, event: &api::mvccpb::Event) -> Result<(), Failure> {
         let kv = event.kv.clone().unwrap_or_default();
         let kind = EventType::try_from(event.r#type).unwrap_or_default();
-        let quoted = |bytes: &[u8]| gotext::quote_bytes(bytes).into_bytes();
+        let quoted = |bytes: &[u8]| go_compat::quote_bytes(bytes).into_bytes();
         let variables = vec![
             ("ETCD_WATCH_REVISION", revision.to_string().into_bytes()),
             (
@@ -275,7 +275,7 @@ impl Watcher {
         let words: Vec<String> = self
             .exec_argv
             .iter()
-            .map(|word| gotext::quote_bytes(word))
+            .map(|word| go_compat::quote_bytes(word))
             .collect();
         writeln!(self.err, "command [{}] error ({error})", words.join(" "))?;
         Err(Failure::silent(exit::ERROR))

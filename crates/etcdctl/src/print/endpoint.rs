@@ -2,7 +2,7 @@
 
 use api::etcdserverpb::{HashKvResponse, StatusResponse};
 use cli::{Table, human_size};
-use gotext::Hex;
+use go_compat::Hex;
 
 use super::{Printable, Fields, Json, Lines, JsonFields, Object};
 

@@ -5,7 +5,7 @@ use std::io::Write as _;
 
 use api::RawKv;
 use api::etcdserverpb::ResponseHeader;
-use gotext::{Hex, quote_bytes};
+use go_compat::{Hex, quote_bytes};
 
 use super::LeaseId;
 
@@ -38,7 +38,7 @@ impl Fields {
 
     /// Adds several quoted strings on one line.
     pub fn list(&mut self, name: &str, texts: &[String]) {
-        let texts: Vec<_> = texts.iter().map(|text| gotext::quote(text)).collect();
+        let texts: Vec<_> = texts.iter().map(|text| go_compat::quote(text)).collect();
         let texts = texts.iter().flat_map(|text| [" ", text]);
         // Writing to memory does not fail.
         let _ = writeln!(self.out, "\"{name}\" :{}", texts.collect::<String>());

@@ -9,7 +9,7 @@ use api::mvccpb::Event;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use gotext::{Escape, push_json_string};
+use go_compat::{Escape, push_json_string};
 
 /// A JSON value.
 pub trait Json {

@@ -3,7 +3,7 @@
 use api::etcdserverpb::{
     AlarmMember, AlarmResponse, AlarmType, DowngradeResponse, MoveLeaderResponse, ResponseHeader,
 };
-use gotext::Hex;
+use go_compat::Hex;
 use prost::Message as _;
 
 use super::{Printable, Fields, Json, Lines, Object, as_message};

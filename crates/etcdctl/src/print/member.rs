@@ -5,7 +5,7 @@ use api::etcdserverpb::{
     MemberUpdateResponse, ResponseHeader,
 };
 use cli::Table;
-use gotext::Hex;
+use go_compat::Hex;
 use prost::Message as _;
 
 use super::{Printable, Fields, Json, Lines, JsonFields, Object};

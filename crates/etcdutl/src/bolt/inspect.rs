@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use bbolt::Bucket;
-use gotext::{Escape, push_json_string};
+use go_compat::{Escape, push_json_string};
 
 use crate::Error;
 use crate::files::Database;

@@ -147,7 +147,7 @@ fn show_items(page: &RawPage, value_format: &str, out: &mut dyn Write) -> Result
             RawItem::Child { key, page } => (key, format!("<pgid={page}>").into_bytes()),
         };
         let key = if is_printable(key) {
-            gotext::quote_bytes(key)
+            go_compat::quote_bytes(key)
         } else {
             hex(key)
         };

@@ -7,7 +7,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use gotext::{os_error, quote};
+use go_compat::{os_error, quote};
 use profile::{Recording, Table};
 use rustix::time::{ClockId, clock_gettime};
 

@@ -133,7 +133,7 @@ pub fn clear(from: &Path, to: &Path, id: u64, start: i64, end: i64) -> Result<bo
         let mut page = RawPage::read(file, id, size)?;
         let kind = page.kind();
         if !matches!(kind, Some(PageKind::Branch | PageKind::Leaf)) {
-            let name = gotext::quote(&type_name(&page));
+            let name = go_compat::quote(&type_name(&page));
             return Err(Error::Other(format!("can't clear elements in {name} page")));
         }
         let elements = elements(start, end, page.count()).map_err(Error::Other)?;

@@ -1,7 +1,7 @@
 //! Database summary for `check`.
 
 use backend::{Bucket, Position};
-use cluster::Version;
+use membership::Version;
 use mvcc::{FINISHED_COMPACTION, Revision, SCHEDULED_COMPACTION};
 
 use crate::files::Database;
@@ -58,7 +58,7 @@ impl Content {
             let revision = value.map(Revision::parse).transpose()?;
             Ok::<_, Error>(revision.map(|(revision, _)| revision.main))
         };
-        let detected = cluster::detect_storage_version(database);
+        let detected = membership::detect_storage_version(database);
         Ok(Self {
             position: backend::read_position(&database.tx)?.unwrap_or_default(),
             is_upper_bound: detected

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use api::etcdserverpb::Metadata;
-use cluster::MemberLog;
+use membership::MemberLog;
 use disk::Fs;
 use prost::Message as _;
 use wal::{LogRecord, Scan, WalSnapshot};

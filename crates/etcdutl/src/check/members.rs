@@ -1,6 +1,6 @@
 //! Membership check: the same review that the server runs at startup.
 
-use cluster::{Evidence, Membership, Review, SnapshotMembers, StoredMembers};
+use membership::{Evidence, Membership, Review, SnapshotMembers, StoredMembers};
 use v2store::Store;
 
 use super::Log;

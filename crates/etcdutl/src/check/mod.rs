@@ -12,9 +12,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{Membership, Review, Settings, StoredMembers, Version};
+use membership::{Membership, Review, Settings, StoredMembers, Version};
 use disk::Fs;
-use gotext::Hex;
+use go_compat::Hex;
 use v2store::Cluster;
 
 use crate::files::{self, Database, Layout};
@@ -348,7 +348,7 @@ impl Report {
                 )));
             }
         }
-        if let Err(error) = cluster::check_storage_version(content.release, Version::RELEASE) {
+        if let Err(error) = membership::check_storage_version(content.release, Version::RELEASE) {
             self.problems.push(Problem::new(format!(
                 "The data was written by a newer release ({}): {error}. Start that release, or see etcdutl migrate.",
                 content.release.short()
@@ -470,7 +470,7 @@ impl Report {
     }
 
     /// Adds the member and cluster that the WAL belongs to.
-    fn describe_member(&mut self, log: &Log, members: &[cluster::Member]) {
+    fn describe_member(&mut self, log: &Log, members: &[membership::Member]) {
         let own = members.iter().find(|member| member.id == log.member_id);
         let name = own.map_or("", |member| member.name.as_str());
         let name = if name.is_empty() { "(unnamed)" } else { name };
@@ -533,8 +533,8 @@ fn healthy_start(findings: &Findings) -> String {
     format!("{replay}, then {quorum}")
 }
 
-fn describe_members(members: &[cluster::Member]) -> String {
-    let one = |member: &cluster::Member| {
+fn describe_members(members: &[membership::Member]) -> String {
+    let one = |member: &membership::Member| {
         let kind = if member.is_learner { ", learner" } else { "" };
         format!(
             "{} {} at {}{kind}",

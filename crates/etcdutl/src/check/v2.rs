@@ -1,7 +1,7 @@
 //! v2 store summary for directories of etcd 2.3 to 3.5, where it is also the source of the
 //! membership.
 
-use cluster::{StoredMembers, Version};
+use membership::{StoredMembers, Version};
 use disk::Fs;
 use v2store::Cluster;
 

@@ -121,7 +121,7 @@ fn must_exist(path: &str) -> Result<(), Failure> {
     if Path::new(path).exists() {
         return Ok(());
     }
-    let path = gotext::quote(path);
+    let path = go_compat::quote(path);
     Err(Failure::error(format!(
         "source database file {path} doesn't exist"
     )))
@@ -246,7 +246,7 @@ fn get(call: &mut Invocation) -> Result<(), Failure> {
     let bucket = bolt::bucket(&database, names).map_err(Failure::error)?;
     let value = bucket.get(&key).map_err(Failure::error)?;
     let value = value.ok_or_else(|| {
-        let (text, hex) = (gotext::quote_bytes(&key), bolt::hex(&key));
+        let (text, hex) = (go_compat::quote_bytes(&key), bolt::hex(&key));
         Failure::error(format!(
             "Error key not found for key: {text} hex: \"{hex}\""
         ))
@@ -396,7 +396,7 @@ fn version(call: &mut Invocation) -> Result<(), Failure> {
     writeln!(
         call.out,
         "bbolt file format: 2\netcdutl version: {}",
-        cluster::Version::RELEASE
+        membership::Version::RELEASE
     )?;
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 
 use cli::{Command, Failure};
-use cluster::Version;
+use membership::Version;
 
 pub(super) fn command() -> Command {
     Command::new("version", "Prints the version of etcdutl").run(|call| {

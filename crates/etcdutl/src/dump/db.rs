@@ -8,7 +8,7 @@ use api::authpb::{Role, User};
 use api::leasepb::Lease;
 use api::mvccpb::KeyValue;
 use backend::Bucket;
-use gotext::{quote, quote_bytes};
+use go_compat::{quote, quote_bytes};
 use mvcc::Revision;
 use prost::Message as _;
 

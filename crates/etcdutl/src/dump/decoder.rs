@@ -22,7 +22,7 @@ impl Decoder {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
-            .map_err(|error| Error::Other(format!("{name}: {}", gotext::os_error(&error))))?;
+            .map_err(|error| Error::Other(format!("{name}: {}", go_compat::os_error(&error))))?;
         let (Some(stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
             return Err(Error::Other(format!("{name}: no pipes")));
         };

@@ -69,9 +69,9 @@ pub fn show(text: &str, out: &mut dyn Write) -> Result<(), Error> {
         writeln!(
             out,
             "# name: {}\n# description: {}\n# type: {}\n",
-            gotext::quote(name),
-            gotext::quote(help),
-            gotext::quote(kind)
+            go_compat::quote(name),
+            go_compat::quote(help),
+            go_compat::quote(kind)
         )?;
     }
     Ok(())

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use disk::Fs;
-use gotext::Hex;
+use go_compat::Hex;
 
 use crate::Error;
 use crate::files::{self, Layout};
@@ -30,7 +30,7 @@ pub fn resolve_files(fs: &dyn Fs, argument: &Path) -> Result<Vec<PathBuf>, Error
 pub fn show(fs: &dyn Fs, path: &Path, out: &mut dyn Write) -> Result<(), Error> {
     let snapshot = wal::snap::read(fs, path)?;
     let at = &snapshot.metadata;
-    let conf_state = cluster::conf_state_json(&at.conf_state);
+    let conf_state = membership::conf_state_json(&at.conf_state);
     writeln!(
         out,
         "{}: term={} index={} confstate={}",

@@ -5,7 +5,7 @@ use std::io::Write;
 use api::etcdserverpb::{InternalRaftRequest, Metadata};
 use api::raftpb::{ConfChange, ConfChangeType, Entry, EntryType, HardState};
 use disk::Fs;
-use gotext::{Hex, quote, quote_bytes};
+use go_compat::{Hex, quote, quote_bytes};
 use prost::Message as _;
 use wal::{LogRecord, Scan, WalSnapshot};
 
@@ -233,7 +233,7 @@ fn snapshot_text(snapshot: &WalSnapshot) -> String {
         snapshot.term,
         snapshot.index,
         nodes.join(" "),
-        cli::text(&cluster::conf_state_json(&state))
+        cli::text(&membership::conf_state_json(&state))
     )
 }
 
@@ -254,7 +254,7 @@ fn describe(entry: &Entry) -> (&'static str, String) {
     if entry.data.is_empty() {
         return ("norm", String::new());
     }
-    if cluster::is_legacy_entry(&entry.data) {
+    if membership::is_legacy_entry(&entry.data) {
         return ("norm", format!("v2 request {}", quote_bytes(&entry.data)));
     }
     let request = InternalRaftRequest::decode(entry.data.clone());

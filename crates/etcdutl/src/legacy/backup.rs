@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use api::raftpb::{ConfState, Entry, EntryType, Snapshot, SnapshotMetadata};
 use backend::Bucket;
-use cluster::Member;
+use membership::Member;
 use disk::Fs;
-use gotext::Hex;
+use go_compat::Hex;
 use wal::WalSnapshot;
 use wal::snap::Snapshotter;
 

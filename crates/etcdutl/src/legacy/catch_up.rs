@@ -8,7 +8,7 @@ use api::raftpb::{Entry, EntryType};
 use apply::{AlarmView, StateMachineParts, Quota, StateMachine};
 use auth::{AuthStore, AuthView, Cost, TokenProvider};
 use backend::{Backend, Position};
-use cluster::{Membership, Settings, Version};
+use membership::{Membership, Settings, Version};
 use disk::Fs;
 use lease::Lessor;
 
@@ -56,7 +56,7 @@ pub(super) fn catch_up(
 fn skips_v3_store(entry: &Entry) -> bool {
     entry.r#type != EntryType::Normal as i32
         || entry.data.is_empty()
-        || cluster::is_legacy_entry(&entry.data)
+        || membership::is_legacy_entry(&entry.data)
 }
 
 fn apply_one(machine: &mut StateMachine, entry: &Entry) -> Result<(), apply::Fatal> {

@@ -30,7 +30,7 @@ pub(super) fn state_hash(
     hash.update(keys.compact_revision.to_be_bytes());
     for member in &cluster.members {
         hash.update(member.id.to_be_bytes());
-        hash.update(cluster::raft_attributes_json(member));
+        hash.update(membership::raft_attributes_json(member));
     }
     database.visit(Bucket::Lease, &mut |_, record| {
         let lease = Lease::decode(record)

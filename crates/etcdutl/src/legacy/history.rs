@@ -2,7 +2,7 @@
 
 use api::raftpb::{Entry, HardState, Snapshot};
 use backend::Position;
-use cluster::{MemberLog, StoredMembers};
+use membership::{MemberLog, StoredMembers};
 use disk::Fs;
 use v2store::{LogClock, Store};
 use wal::{LogRecord, Scan, WalSnapshot};

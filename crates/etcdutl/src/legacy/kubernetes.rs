@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use cluster::Version;
+use membership::Version;
 use disk::OpenOptions;
 
 use super::{MigrateV2, Migrated};

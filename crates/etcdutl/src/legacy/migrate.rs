@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::raftpb::{Snapshot, SnapshotMetadata};
-use cluster::{Membership, Settings, StoredMembers, Version};
+use membership::{Membership, Settings, StoredMembers, Version};
 use disk::Fs;
 use wal::WalSnapshot;
 use wal::snap::Snapshotter;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use api::leasepb::Lease;
 use api::mvccpb::KeyValue;
 use backend::{Bucket, CONF_STATE, Position};
-use cluster::Member;
+use membership::Member;
 use disk::Fs;
-use gotext::Hex;
+use go_compat::Hex;
 use mvcc::{FINISHED_COMPACTION, Revision, SCHEDULED_COMPACTION};
 use prost::Message as _;
 use wal::WalSnapshot;
@@ -70,7 +70,7 @@ pub(super) fn add(
     }
     let (last, existing) = find_existing(&tx, &additions.keys)?;
     let live = existing.iter().filter(|(_, key)| key.is_live);
-    let live: Vec<String> = live.map(|(name, _)| gotext::quote_bytes(name)).collect();
+    let live: Vec<String> = live.map(|(name, _)| go_compat::quote_bytes(name)).collect();
     if !live.is_empty() && !additions.replace {
         return Err(conflict(&live));
     }
@@ -256,7 +256,7 @@ fn write_cluster(
     for (key, value) in at.records() {
         put(Bucket::Meta, key, &value)?;
     }
-    let conf_state = cluster::conf_state_json(&position.conf_state.clone().unwrap_or_default());
+    let conf_state = membership::conf_state_json(&position.conf_state.clone().unwrap_or_default());
     put(Bucket::Meta, CONF_STATE, &conf_state)?;
     Ok(())
 }

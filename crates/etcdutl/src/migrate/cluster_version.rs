@@ -10,7 +10,7 @@ use api::etcdserverpb::{InternalRaftRequest, Metadata};
 use api::raftpb::{Entry, EntryType, HardState};
 use backend::{Backend, Bucket, Op, Records};
 use bytes::Bytes;
-use cluster::{Membership, Persist, Settings, StorageVersionError, Version};
+use membership::{Membership, Persist, Settings, StorageVersionError, Version};
 use disk::Fs;
 use prost::Message as _;
 use wal::{Recovered, Wal, WalSnapshot};

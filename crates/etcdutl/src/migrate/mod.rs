@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use backend::{Bucket, Op};
 use bytes::Bytes;
-use cluster::{MetaChange, StorageVersionError, Version};
+use membership::{MetaChange, StorageVersionError, Version};
 use disk::Fs;
-use gotext::quote;
+use go_compat::quote;
 use wal::{LogRecord, Scan, WalSnapshot};
 
 use crate::Error;
@@ -60,7 +60,7 @@ pub fn migrate(
     files::log_opening(&path, timeout);
     let (backend, _writer) =
         backend::open(fs.clone(), config).map_err(files::cannot_open(&path))?;
-    let current = cluster::detect_storage_version(&*backend).inspect_err(|_| {
+    let current = membership::detect_storage_version(&*backend).inspect_err(|_| {
         tracing::error!(
             "failed to detect storage version. Please make sure you are using data dir from etcd v3.5 and older"
         );
@@ -109,7 +109,7 @@ fn plan(
     if current == target {
         return Ok(Vec::new());
     }
-    cluster::plan_storage_migration(current, target, Version::RELEASE, needed).map_err(plan_error)
+    membership::plan_storage_migration(current, target, Version::RELEASE, needed).map_err(plan_error)
 }
 
 /// Adds etcd's prefix to the errors for versions that have no migration plan.
@@ -157,7 +157,7 @@ fn wal_version(fs: &dyn Fs, dir: &Path) -> Result<Option<Version>, Error> {
     loop {
         match scan.next() {
             Ok(Some(LogRecord::Entry(entry))) if entry.index > start => {
-                needed = needed.max(cluster::wal_version([&entry]));
+                needed = needed.max(membership::wal_version([&entry]));
             }
             Ok(Some(_)) => {}
             Ok(None) => return Ok(needed),

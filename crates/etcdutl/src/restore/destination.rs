@@ -106,7 +106,7 @@ impl Destination {
         if resolve(&self.snap.dir).starts_with(resolve(&self.wal.dir)) {
             return Err(Error::Other(format!(
                 "wal-dir {} must not contain the member's database; use a directory of its own",
-                gotext::quote(&self.given.wal.display().to_string())
+                go_compat::quote(&self.given.wal.display().to_string())
             )));
         }
         Ok(())

@@ -15,9 +15,9 @@ use api::etcdserverpb::Metadata;
 use api::raftpb::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, Snapshot, SnapshotMetadata,
 };
-use cluster::{InitialCluster, Member, Membership};
+use membership::{InitialCluster, Member, Membership};
 use disk::Fs;
-use gotext::{Url, parse_url_list};
+use go_compat::{Url, parse_url_list};
 use prost::Message as _;
 use wal::WalSnapshot;
 use wal::snap::Snapshotter;
@@ -113,7 +113,7 @@ impl Restore {
         Ok(NewCluster {
             members,
             own_id,
-            cluster_id: cluster::cluster_id(&ids),
+            cluster_id: membership::cluster_id(&ids),
         })
     }
 

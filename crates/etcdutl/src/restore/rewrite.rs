@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use backend::{Bucket, CONF_STATE, Position, Records};
 use bytes::Bytes;
-use cluster::{Member, Membership, Persist, Settings, Version};
+use membership::{Member, Membership, Persist, Settings, Version};
 use disk::Fs;
 use mvcc::{Revision, SCHEDULED_COMPACTION};
 use wal::WalSnapshot;
@@ -66,7 +66,7 @@ pub(super) fn rewrite(
     for (key, value) in position.records() {
         records.put(Bucket::Meta, key, value);
     }
-    let conf_state = cluster::conf_state_json(&membership.conf_state());
+    let conf_state = membership::conf_state_json(&membership.conf_state());
     records.put(Bucket::Meta, CONF_STATE, conf_state.into());
     records.write(&mut tx)?;
     tx.commit()?;
@@ -84,7 +84,7 @@ fn add_initial_members(change: &Change<'_>, records: &mut PendingWrites) -> Memb
         server_version: Version::RELEASE,
     });
     for member in change.members {
-        let add = cluster::Change::Add {
+        let add = membership::Change::Add {
             member: member.clone(),
             as_learner: false,
         };

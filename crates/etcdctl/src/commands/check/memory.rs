@@ -27,7 +27,7 @@ pub async fn resident_bytes(config: &Config) -> Result<f64, String> {
         let stream = member.connect(None).await;
         fetch(stream.map_err(failed_to_connect)?, &host).await
     };
-    let metrics = metrics.map_err(|error| failed(&gotext::os_error(&error)))?;
+    let metrics = metrics.map_err(|error| failed(&go_compat::os_error(&error)))?;
     find(&metrics).ok_or_else(|| format!("could not find: {METRIC}"))
 }
 

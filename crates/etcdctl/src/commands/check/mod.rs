@@ -11,7 +11,7 @@ use std::time::Duration;
 use api::etcdserverpb::{CompactionRequest, DefragmentRequest, DeleteRangeRequest, RangeRequest};
 use cli::{Command, Failure, Flag, exit};
 use client::{Client, Error};
-use gotext::quote;
+use go_compat::quote;
 
 use crate::range::open_range;
 use crate::{Ctl, connect, online};

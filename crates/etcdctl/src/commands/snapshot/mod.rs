@@ -12,7 +12,7 @@ use api::etcdserverpb::SnapshotResponse;
 use bytes::Bytes;
 use cli::{Command, Failure, Output, exit, human_size};
 use disk::{File, WriteBehind};
-use gotext::GoDuration;
+use go_compat::GoDuration;
 use logging::{Format, Level, Record};
 use signal_hook::low_level::emulate_default_handler;
 use tokio::sync::mpsc;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use disk::{File, Fs, LockKind, OpenOptions};
-use gotext::os_error;
+use go_compat::os_error;
 
 /// The snapshot under its temporary name, `<path>.part`. An exclusive lock keeps overlapping runs
 /// from writing to the same file. Dropping an unfinished part removes the file.

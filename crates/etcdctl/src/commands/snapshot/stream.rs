@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use client::{Client, Error, Event, Messages, Observer};
-use gotext::GoDuration;
+use go_compat::GoDuration;
 use logging::{Level, Record};
 use tokio::time::timeout;
 

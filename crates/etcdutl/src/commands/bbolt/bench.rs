@@ -129,7 +129,7 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
         page_size: call.flags.get(&PAGE_SIZE) as u32,
         fill_percent: fill
             .parse()
-            .map_err(|_| Failure::usage(format!("{} is not a number", gotext::quote(&fill))))?,
+            .map_err(|_| Failure::usage(format!("{} is not a number", go_compat::quote(&fill))))?,
         ..::bbolt::Options::default()
     };
     let given = call.flags.get(&PATH);
@@ -165,8 +165,8 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
 }
 
 fn print(call: &mut Invocation, name: &str, measurement: Measurement) -> Result<(), Failure> {
-    let per_op = gotext::format_nanos(measurement.nanos() as i64);
-    let took = gotext::GoDuration(measurement.elapsed);
+    let per_op = go_compat::format_nanos(measurement.nanos() as i64);
+    let took = go_compat::GoDuration(measurement.elapsed);
     writeln!(
         call.out,
         "# {name}\t{}(ops)\t{took}\t({per_op}/op)\t({} op/sec)",

@@ -44,7 +44,7 @@ pub(super) fn item_command() -> Command {
 }
 
 fn number(text: &str) -> Result<u64, Failure> {
-    gotext::parse_uint(text, 10, 64).map_err(Failure::usage)
+    go_compat::parse_uint(text, 10, 64).map_err(Failure::usage)
 }
 
 /// Prints the pages. A page that cannot be printed is reported and skipped.

@@ -245,8 +245,8 @@ impl Field {
             return Err(Failure::usage(format!("invalid key-value pair: {text}")));
         };
         let number = || {
-            gotext::parse_uint(value, 10, 64).map_err(|_| {
-                let (name, value) = (gotext::quote(name), gotext::quote(value));
+            go_compat::parse_uint(value, 10, 64).map_err(|_| {
+                let (name, value) = (go_compat::quote(name), go_compat::quote(value));
                 Failure::usage(format!("invalid value {value} for field {name}"))
             })
         };
@@ -256,7 +256,7 @@ impl Field {
             "freelist" => Self::Freelist(number()?),
             "pgid" => Self::HighWater(number()?),
             _ => {
-                let name = gotext::quote(name);
+                let name = go_compat::quote(name);
                 return Err(Failure::usage(format!(
                     "field {name} isn't allowed to be updated"
                 )));

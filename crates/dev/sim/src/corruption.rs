@@ -1,0 +1,318 @@
+//! Corruption faults, and checks of how members react to them.
+//!
+//! A safeguard must act only on proof and never at the cost of the quorum, and must repair whatever
+//! a peer can supply.
+
+use mvcc::CorruptRecord;
+use transport::Condition;
+use service::{Maintenance as _, State as _};
+
+use crate::node::{Host, LogCopy};
+use crate::world::{Event, MS, World};
+
+/// Maximum number of records to try to corrupt. The newest ones may not be in the file yet.
+const MAX_RECORDS_TRIED: usize = 8;
+
+impl World {
+    /// Corrupts a record in a member's database: the one written `ago` changes ago, or an older
+    /// one. Any number of members may be hit, but each record on only one of them.
+    pub fn damage(&mut self, member: usize, ago: usize, byte: usize) {
+        let host = &self.hosts[member];
+        let is_running = host.process.as_ref().is_some_and(|process| process.serves);
+        if host.is_etcd || !is_running || self.operators.has_removed || self.operators.has_tampered
+        {
+            return;
+        }
+        let records = self.oracle.records();
+        for record in records.iter().rev().skip(ago).take(MAX_RECORDS_TRIED) {
+            if self
+                .hosts
+                .iter()
+                .any(|host| host.damage.has_hit(record.mod_revision()))
+            {
+                continue;
+            }
+            match self.hosts[member].damage(record, byte) {
+                Ok(false) => {}
+                Ok(true) => return,
+                Err(error) => self.oracle.report_violation(format!("cannot corrupt a record: {error}")),
+            }
+        }
+    }
+
+    /// Returns whether any member's data or log was ever tampered with or corrupted.
+    pub fn has_corrupted_members(&self) -> bool {
+        self.operators.has_tampered || self.hosts.iter().any(|host| host.damage.has_happened())
+    }
+
+    /// Stops a member and makes its history diverge. At least one initial member always keeps the
+    /// cluster's history.
+    pub fn diverge(&mut self, member: usize) {
+        let host = &self.hosts[member];
+        let is_running = host.process.as_ref().is_some_and(|process| process.serves);
+        let keeps_history =
+            |other: &Host| other.number != member && !other.is_diverged && !other.marked_corrupt;
+        let has_other_faults = self.operators.has_removed
+            || self.report.old_logs > 0
+            || self.hosts.iter().any(|host| host.damage.has_happened());
+        if host.is_etcd
+            || host.is_diverged
+            || !is_running
+            || has_other_faults
+            || !self.hosts[..self.initial_members].iter().any(keeps_history)
+        {
+            return;
+        }
+        self.stop(member);
+        self.hosts[member].disk.clear_faults();
+        self.operators.has_tampered = true;
+        if let Err(error) = self.hosts[member].diverge() {
+            self.oracle.report_violation(format!("cannot make the data diverge: {error}"));
+        }
+    }
+
+    /// Copies a member's log, and schedules its restoration for time `later`.
+    pub fn copy_log(&mut self, member: usize, later: u64) {
+        if let Some(copy) = self.hosts[member].copy_log() {
+            self.schedule(later, Event::OldLog(member, copy));
+        }
+    }
+
+    /// Kills a member and restores an older copy of its log, provided that a majority keeps
+    /// everything it has acknowledged.
+    pub fn restore_log(&mut self, member: usize, copy: &LogCopy) {
+        let is_corrupted =
+            |host: &Host| host.is_diverged || host.marked_corrupt || host.damage.has_happened();
+        let may_lack_entries = |host: &&Host| {
+            host.number == member
+                || host.has_incomplete_log()
+                || self.operators.rolled_back.contains(&host.number)
+        };
+        let incomplete_logs = self.hosts.iter().filter(may_lack_entries).count();
+        let host = &self.hosts[member];
+        if host.is_etcd
+            || host.process.is_none()
+            || self.operators.is_done
+            || self.operators.has_removed
+            || self.hosts.iter().any(is_corrupted)
+            || incomplete_logs > (self.initial_members - 1) / 2
+        {
+            return;
+        }
+        self.terminate(member);
+        self.hosts[member].disk.clear_faults();
+        match self.hosts[member].restore_log(copy) {
+            Ok(false) => {}
+            Ok(true) => {
+                self.operators.has_tampered = true;
+                self.operators.rolled_back.push(member);
+                self.report.old_logs += 1;
+            }
+            Err(error) => self.oracle.report_violation(format!("cannot restore the old log: {error}")),
+        }
+    }
+
+    /// Returns whether a database transfer must be dropped.
+    ///
+    /// A member that has not yet detected its divergence sends its data, as etcd would. The
+    /// operators block the transfer and move leadership, so that the cluster's history survives the
+    /// run.
+    pub fn withhold_database(&mut self, from: usize, to: usize) -> bool {
+        let Some(sender) = self.hosts[from]
+            .process
+            .as_ref()
+            .filter(|process| process.is_diverged())
+        else {
+            return false;
+        };
+        if sender.member.is_quarantined() {
+            self.oracle.report_violation(format!(
+                "member {from} sends a snapshot while it is quarantined"
+            ));
+        }
+        let voters = self.oracle.conf_state().voters;
+        let is_source = |host: &&Host| {
+            host.number != to && !host.is_diverged && !host.gone && voters.contains(&host.id)
+        };
+        let sources: Vec<u64> = self
+            .hosts
+            .iter()
+            .filter(is_source)
+            .map(|host| host.id)
+            .collect();
+        let progress = sender.member.node().progress().unwrap_or_default();
+        let first = sender.member.node().status().first_index;
+        let mut candidates = progress
+            .iter()
+            .filter(|peer| sources.contains(&peer.id) && peer.next >= first);
+        match candidates.next() {
+            // This fails only if the node has stopped, and then it no longer leads.
+            Some(source) => drop(sender.member.node().transfer_leader(source.id)),
+            None => self.operators.lacks_healthy_source |= !progress.is_empty(),
+        }
+        true
+    }
+
+    /// Checks that a member reacts only to faults that it really has, and never raises an alarm.
+    pub fn check_reactions(&mut self, member: usize) {
+        let host = &mut self.hosts[member];
+        let Some(process) = &host.process else {
+            return;
+        };
+        let is_stopping = process.member.condition() == Condition::Stopping;
+        host.stopping_since = is_stopping.then(|| host.stopping_since.unwrap_or(self.now));
+        if process.serves {
+            self.operators
+                .rolled_back
+                .retain(|other| *other != member);
+        }
+        let (subject, is_damaged) = (&process.member, host.damage.has_happened());
+        let has_cause =
+            is_damaged || host.is_diverged || host.has_hit_faults() || host.disk.killed();
+        if !has_cause && (subject.is_quarantined() || subject.store().has_corrupt_records()) {
+            let errors = subject.status().errors;
+            self.oracle.report_violation(format!(
+                "member {member} reports intact data as corrupt: {errors:?}"
+            ));
+        }
+        if !subject.alarms().is_empty() {
+            self.oracle.report_violation(format!(
+                "member {member} has an alarm: {:?}",
+                subject.alarms()
+            ));
+        }
+        // As the leader, a member with an incomplete log could overwrite committed entries.
+        if subject.is_leader() && subject.condition() == Condition::CatchingUp {
+            self.oracle
+                .report_violation(format!("member {member} leads with an incomplete log"));
+        }
+    }
+
+    /// Returns, for each running peer that serves records, whether it has an intact copy of
+    /// `record`.
+    fn copies(&self, member: usize, record: &CorruptRecord) -> Vec<bool> {
+        let Some(owner) = &self.hosts[member].process else {
+            return Vec::new();
+        };
+        let checksum = record
+            .expected
+            .as_ref()
+            .map_or(0, |expected| expected.checksum);
+        let peers = self.running().filter(|(at, process)| {
+            *at != member
+                && !self.hosts[*at].is_etcd
+                && owner
+                    .member
+                    .membership()
+                    .member(process.member.id)
+                    .is_some()
+        });
+        let has = |(_, peer): (usize, &crate::node::Process)| {
+            peer.member
+                .store()
+                .intact_record(&record.position, checksum)
+                .is_some()
+        };
+        peers.map(has).collect()
+    }
+
+    fn unrepaired(&self, member: usize) -> Vec<CorruptRecord> {
+        let process = self.hosts[member].process.as_ref();
+        process
+            .map(|process| process.member.store().unrepaired_records())
+            .unwrap_or_default()
+    }
+
+    /// Handles a member's shutdown on corruption, and checks that it was justified.
+    pub fn shut_down(&mut self, member: usize) {
+        let is_repairable = |record: &CorruptRecord| {
+            let copies = self.copies(member, record);
+            copies.len() > 1 && copies.iter().all(|has| *has)
+        };
+        let records = self.unrepaired(member);
+        if !records.is_empty() && records.iter().all(is_repairable) {
+            self.oracle.report_violation(format!(
+                "member {member} shuts down although its peers have its corrupt records"
+            ));
+        }
+        let host = &mut self.hosts[member];
+        // If a disk fault prevented writing the marker file, the member may start again.
+        host.marked_corrupt = !host.has_hit_faults();
+        // A voter that has been down since before the announcement cannot have been counted.
+        let announced = host.stopping_since.unwrap_or(self.now);
+        let voters = self.oracle.conf_state().voters;
+        let remaining = self.hosts.iter().filter(|host| {
+            let was_up = host.process.is_some() || host.exited_at >= announced;
+            was_up && host.number != member && !host.marked_corrupt && voters.contains(&host.id)
+        });
+        if voters.contains(&self.hosts[member].id) && remaining.count() <= voters.len() / 2 {
+            self.oracle.report_violation(format!(
+                "member {member} shuts down at the cost of the quorum"
+            ));
+        }
+        self.report.corruption_shutdowns += 1;
+        self.terminate(member);
+    }
+
+    /// Checks the safeguards after the faults have stopped and before operators intervene:
+    /// repairable records get repaired, a diverged member that a majority contradicts serves
+    /// nothing, and the cluster is available if a majority has its data.
+    pub fn check_safeguards(&mut self) {
+        self.operators.is_done = true;
+        self.wait_until(
+            "every corrupt record that a peer has is repaired",
+            |world| {
+                let is_lost =
+                    |member, record: &CorruptRecord| !world.copies(member, record).contains(&true);
+                world.running().all(|(at, _)| {
+                    world
+                        .unrepaired(at)
+                        .iter()
+                        .all(|record| is_lost(at, record))
+                })
+            },
+        );
+        let voters = self.oracle.conf_state().voters;
+        let has_data = |host: &&Host| {
+            let is_intact =
+                self.unrepaired(host.number).is_empty() && !host.is_diverged && !host.marked_corrupt;
+            is_intact && voters.contains(&host.id)
+        };
+        let intact: Vec<&Host> = self.hosts.iter().filter(has_data).collect();
+        let intact_stele_members = intact.iter().filter(|host| !host.is_etcd).count();
+        // Corruption that no read has hit yet may still turn out to be unrepairable.
+        let may_block = self.hosts.iter().any(|host| host.is_damaged) && self.initial_members < 3;
+        if intact.len() > voters.len() / 2 && !may_block {
+            self.require_write();
+        }
+        if intact_stele_members > voters.len() / 2 {
+            self.expose_diverged_members();
+        }
+    }
+
+    /// Writes until every diverged member has detected its divergence.
+    fn expose_diverged_members(&mut self) {
+        let unaware = |world: &Self| {
+            let mut running = world.running();
+            running
+                .find(|(_, process)| process.is_diverged() && !process.member.is_quarantined())
+                .map(|(at, _)| at)
+        };
+        for _ in 0..400 {
+            if unaware(self).is_none()
+                || self.operators.lacks_healthy_source
+                || !self.oracle.is_clean()
+            {
+                return;
+            }
+            if let Some(member) = self.healthy_voter() {
+                self.send_put(member, "probe".to_owned(), 0);
+            }
+            self.run_until(self.now + 30 * MS);
+        }
+        self.oracle.report_violation(format!(
+            "member {:?} serves data that the majority contradicts",
+            unaware(self)
+        ));
+    }
+}

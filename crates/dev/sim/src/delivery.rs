@@ -1,0 +1,300 @@
+//! Delivery of Raft messages, peer requests and snapshots between member processes.
+
+use std::io::Read as _;
+
+use api::raftpb::{Message, MessageType};
+use consensus::{Role, Status};
+use member::Runtime as _;
+use transport::SnapshotToSend;
+
+use crate::network::{Packet, TransportEvent};
+use crate::node::{Outgoing, Request, Respond, lock};
+use crate::script::InjectedBug;
+use crate::oracle::hash;
+use crate::world::{Event, MS, World};
+
+/// A database in flight.
+pub struct Transfer {
+    from: usize,
+    /// The sender's incarnation.
+    incarnation: u64,
+    to: usize,
+    message: Message,
+    database: Vec<u8>,
+    is_lost: bool,
+    /// Keeps the sender from compacting its log until the transfer is over.
+    _hold: Box<dyn Send>,
+}
+
+impl World {
+    /// Maintains a member's streams, and updates which peers it considers active.
+    pub fn connect(&mut self, member: usize) {
+        let runs = (0..self.hosts.len()).map(|other| self.is_awake(other));
+        let runs: Vec<bool> = runs.collect();
+        self.network.maintain_streams(self.now, member, &runs);
+        self.schedule_network_events();
+        for other in (0..self.hosts.len()).filter(|other| *other != member) {
+            let is_reachable = runs[other] && self.network.passes(self.now, other, member);
+            let Some(process) = &self.hosts[member].process else {
+                return;
+            };
+            let (id, mut active) = (self.hosts[other].id, lock(&process.peers.active));
+            if !is_reachable {
+                active.remove(&id);
+                continue;
+            }
+            active.entry(id).or_insert_with(|| process.now());
+            // A member with nothing to send learns of its removal only when a peer rejects its connection.
+            let peer = self.hosts[other].process.as_ref();
+            if peer.is_some_and(|peer| peer.sink().is_removed(process.member.id)) {
+                process.sink().removed();
+            }
+        }
+    }
+
+    /// Passes a process's outgoing item to the network.
+    pub fn dispatch(&mut self, from: usize, outgoing: Outgoing) {
+        match outgoing {
+            Outgoing::Message(message) => self.send(from, message),
+            Outgoing::Snapshot(snapshot) => self.send_database(from, snapshot),
+            Outgoing::Request(request) => {
+                if let Some(to) = self.hosts.iter().position(|host| host.url == request.url) {
+                    self.transmit(from, to, Event::Request { from, to, request });
+                }
+            }
+            Outgoing::Response(to, respond) => {
+                self.transmit(from, to, Event::Response(to, respond));
+            }
+        }
+    }
+
+    fn transmit(&mut self, from: usize, to: usize, event: Event) {
+        if self.network.passes(self.now, from, to) {
+            let time = self.now + self.network.delay(self.now);
+            self.schedule(time, event);
+        } else {
+            self.lost.push(event);
+        }
+    }
+
+    /// Serves a peer request. If no process is running, dropping the request refuses the
+    /// connection.
+    pub fn serve(&mut self, from: usize, to: usize, request: Request) {
+        let host = &mut self.hosts[to];
+        let (until, is_etcd) = (host.paused_until, host.is_etcd);
+        if until > self.now {
+            self.schedule(until, Event::Request { from, to, request });
+        } else if let Some(process) = host.enter(self.now) {
+            let response = (request.serve)(process.member.peer_api(), is_etcd);
+            let peers = std::sync::Arc::clone(&process.peers);
+            process.executor.handle.spawn(Box::pin(async move {
+                let respond = response.await;
+                lock(&peers.outbox).push(Outgoing::Response(from, respond));
+            }));
+            self.settle(to);
+        }
+    }
+
+    pub fn take_response(&mut self, member: usize, respond: Respond) {
+        respond();
+        self.settle(member);
+    }
+
+    /// Tells member `from` that messages to member `to` were lost.
+    pub fn unreachable(&mut self, from: usize, to: usize) {
+        let id = self.network.id(to);
+        if let Some(process) = &self.hosts[from].process {
+            process.sink().report_unreachable(id);
+            self.settle(from);
+        }
+    }
+
+    pub fn send(&mut self, from: usize, message: Message) {
+        let Some(to) = self.network.find(message.to) else {
+            return;
+        };
+        self.add_to_trace(hash(&[message.r#type as u8, to as u8]) ^ message.index ^ message.commit);
+        self.network.send(self.now, from, to, message);
+        self.schedule_network_events();
+    }
+
+    pub fn schedule_network_events(&mut self) {
+        for (time, event) in self.network.take_events() {
+            self.schedule(time, event);
+        }
+    }
+
+    pub fn transport_event(&mut self, transport_event: TransportEvent) {
+        let until = self.hosts[transport_event.member()].paused_until;
+        if until > self.now {
+            self.schedule(until, Event::Network(transport_event));
+            return;
+        }
+        self.network.transport_event(self.now, transport_event);
+        self.schedule_network_events();
+    }
+
+    pub fn arrive(&mut self, packet: Packet) {
+        let (member, until) = (packet.to, self.hosts[packet.to].paused_until);
+        if let Some(held) = self.held.get_mut(&member) {
+            held.push(packet);
+        } else if until > self.now {
+            self.held.insert(member, vec![packet]);
+            self.schedule(until, Event::Wake(member));
+        } else {
+            self.deliver(&packet);
+        }
+    }
+
+    pub fn wake(&mut self, member: usize) {
+        let until = self.hosts[member].paused_until;
+        if until > self.now {
+            self.schedule(until, Event::Wake(member));
+            return;
+        }
+        for packet in self.held.remove(&member).unwrap_or_default() {
+            self.deliver(&packet);
+        }
+    }
+
+    fn deliver(&mut self, packet: &Packet) {
+        let messages = self.network.receive(packet);
+        let sender = self.hosts[packet.from].id;
+        let Some(process) = self.hosts[packet.to].enter(self.now) else {
+            return;
+        };
+        let sink = process.sink();
+        if sink.is_removed(sender) {
+            if let Some(removed) = &self.hosts[packet.from].process {
+                removed.sink().removed();
+            }
+            return;
+        }
+        let mut unconfirmed = Vec::new();
+        for message in messages {
+            let status = process.member.node().status();
+            match unconfirmed_read_response(&status, &message).filter(|_| self.injected_bug == InjectedBug::Reads) {
+                Some(response) => unconfirmed.push(response),
+                // If the queue is full or the node has stopped, the message is lost.
+                None => drop(sink.step(message)),
+            }
+        }
+        sink.flush();
+        drop(sink);
+        for response in unconfirmed {
+            self.send(packet.to, response);
+        }
+        self.settle(packet.to);
+    }
+
+    fn send_database(&mut self, from: usize, mut snapshot: SnapshotToSend) {
+        let mut database = Vec::new();
+        let is_read = snapshot.database.read_to_end(&mut database).is_ok();
+        let to = self
+            .network
+            .find(snapshot.message.to)
+            .expect("raft sends to members only");
+        self.report.transfers += 1;
+        let is_withheld = self.withhold_database(from, to);
+        let is_lost = !is_read
+            || is_withheld
+            || !self.network.passes(self.now, from, to)
+            || self.rng.below(5) == 0;
+        if self.now < self.ahead_until {
+            self.backdate(&mut snapshot.message);
+        }
+        let time = self.now + self.network.delay(self.now) + database.len() as u64 / 20;
+        let transfer = Transfer {
+            from,
+            incarnation: self.hosts[from].incarnation,
+            to,
+            message: snapshot.message,
+            database,
+            is_lost,
+            _hold: snapshot.hold,
+        };
+        self.schedule(
+            time + MS * u64::from(is_withheld) * 50,
+            Event::Database(Box::new(transfer)),
+        );
+    }
+
+    /// Replaces a message's snapshot with that of an earlier entry, so that the database is ahead
+    /// of it.
+    fn backdate(&mut self, message: &mut Message) {
+        let index = message
+            .snapshot
+            .as_ref()
+            .map_or(0, |snapshot| snapshot.metadata.index);
+        let earlier = self
+            .oracle
+            .snapshot(index.saturating_sub(1 + self.rng.below(6) as u64));
+        let names_receiver = |snapshot: &api::raftpb::Snapshot| {
+            let members = &snapshot.metadata.conf_state;
+            members.voters.contains(&message.to) || members.learners.contains(&message.to)
+        };
+        if let Some(earlier) = earlier.filter(names_receiver) {
+            message.snapshot = Some(earlier);
+        }
+    }
+
+    /// Completes a database transfer, and reports the result to the sender.
+    pub fn finish_transfer(&mut self, transfer: Transfer) {
+        let is_received =
+            !transfer.is_lost && self.is_awake(transfer.to) && self.receive_database(&transfer);
+        let (from, to, incarnation) = (transfer.from, transfer.message.to, transfer.incarnation);
+        drop(transfer);
+        let host = &self.hosts[from];
+        if let Some(process) = host.process.as_ref().filter(|_| host.incarnation == incarnation) {
+            process.sink().report_snapshot(to, is_received);
+            self.settle(from);
+        }
+    }
+
+    /// Stores a received database as the peer server does. Returns whether the member accepted it.
+    fn receive_database(&mut self, transfer: &Transfer) -> bool {
+        let host = &mut self.hosts[transfer.to];
+        let Some(sink) = host.enter(self.now).map(|process| process.sink()) else {
+            return false;
+        };
+        let snapshot = transfer.message.snapshot.as_ref();
+        let store = || -> Result<(), transport::BoxError> {
+            let mut file =
+                sink.receive_snapshot(snapshot.map_or(0, |snapshot| snapshot.metadata.index))?;
+            transfer
+                .database
+                .chunks(16 << 10)
+                .try_for_each(|chunk| file.write(chunk))?;
+            file.finish().map(drop)
+        };
+        let stored = store();
+        if let Err(error) = &stored
+            && !host.disk.killed()
+            && !host.has_hit_faults()
+        {
+            self.oracle.report_violation(format!(
+                "member {} rejects a database: {error}",
+                transfer.to
+            ));
+        }
+        let is_received = stored.is_ok() && sink.step(transfer.message.clone()).is_ok();
+        sink.flush();
+        drop(sink);
+        self.settle(transfer.to);
+        is_received
+    }
+}
+
+/// Returns the ReadIndex response that a leader would send if it did not confirm its leadership.
+fn unconfirmed_read_response(status: &Status, message: &Message) -> Option<Message> {
+    let is_read_index = message.r#type == MessageType::MsgReadIndex as i32;
+    (is_read_index && status.role == Role::Leader).then(|| Message {
+        r#type: MessageType::MsgReadIndexResp as i32,
+        to: message.from,
+        from: message.to,
+        term: status.term,
+        index: status.committed,
+        entries: message.entries.clone(),
+        ..Message::default()
+    })
+}

@@ -1,0 +1,238 @@
+//! Simulated peer network.
+//!
+//! Outgoing messages wait in the production queues of [`peer::queues`], which route, coalesce and
+//! drop them. Connections carry them in the real wire encoding. A stream delivers in order until it
+//! breaks. Without a stream, each message travels in its own `POST` request.
+
+mod events;
+mod link;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use api::raftpb::{Message, MessageType};
+use transport::codec::{StreamDecoder, decode_message};
+use transport::queues::{Posted, Sent, StreamKind};
+use testkit::rng::Rng;
+
+pub use events::TransportEvent;
+use link::Link;
+
+use crate::node::ELECTION_TIMEOUT;
+use crate::world::Event;
+
+/// Bytes in flight between two members.
+#[derive(Debug)]
+pub struct Packet {
+    /// The sender.
+    pub from: usize,
+    /// The receiver.
+    pub to: usize,
+    /// The number of the stream that carries the bytes; `None` for a `POST`.
+    connection: Option<u64>,
+    bytes: Vec<u8>,
+}
+
+/// All links between members, and the active network faults.
+pub struct Network {
+    ids: Vec<u64>,
+    links: Vec<Link>,
+    /// The receiving ends of open streams, by number. Bytes sent on any other stream are dropped.
+    readers: BTreeMap<u64, StreamDecoder>,
+    /// For each link, the time until which it is cut.
+    cuts: Vec<u64>,
+    /// For each member and address, the time until which the address is unreachable.
+    closed: Vec<[u64; 2]>,
+    /// One in this many messages is lost; 0 for none.
+    loss: usize,
+    loss_until: u64,
+    /// Set once all faults have stopped.
+    is_healed: bool,
+    rng: Rng,
+    /// The last number given to a link incarnation or a connection.
+    number: u64,
+    /// The `Instant` that corresponds to simulated time 0.
+    epoch: Instant,
+    /// Events that the world has yet to schedule, with their times.
+    pending_events: Vec<(u64, Event)>,
+    /// Injected bug: forwarded proposals are delivered twice, which etcd's transport never does.
+    pub duplicates_proposals: bool,
+}
+
+/// Maximum number of members in a run.
+const MAX_MEMBERS: usize = 16;
+
+/// Returns a member's two peer URLs, one of which may be unreachable.
+fn addresses(member: usize) -> [String; 2] {
+    ["a", "b"].map(|address| format!("http://{address}{member}:2380"))
+}
+
+impl Network {
+    /// Creates a network without members.
+    pub fn new(seed: u64) -> Self {
+        let link = |at: usize| Link::new(0, &addresses(at % MAX_MEMBERS));
+        Self {
+            ids: Vec::new(),
+            links: (0..MAX_MEMBERS * MAX_MEMBERS).map(link).collect(),
+            readers: BTreeMap::new(),
+            cuts: vec![0; MAX_MEMBERS * MAX_MEMBERS],
+            closed: vec![[0; 2]; MAX_MEMBERS],
+            loss: 0,
+            loss_until: 0,
+            is_healed: false,
+            rng: Rng::new(seed),
+            number: 0,
+            epoch: Instant::now(),
+            pending_events: Vec::new(),
+            duplicates_proposals: false,
+        }
+    }
+
+    /// Adds a member.
+    pub fn add(&mut self, id: u64) {
+        self.ids.push(id);
+    }
+
+    /// Returns the number of the member with this ID.
+    pub fn find(&self, id: u64) -> Option<usize> {
+        self.ids.iter().position(|known| *known == id)
+    }
+
+    /// Returns the ID of a member.
+    pub fn id(&self, member: usize) -> u64 {
+        self.ids[member]
+    }
+
+    /// Takes the events that recent calls have produced, with their times.
+    pub(crate) fn take_events(&mut self) -> Vec<(u64, Event)> {
+        std::mem::take(&mut self.pending_events)
+    }
+
+    fn instant(&self, now: u64) -> Instant {
+        self.epoch + Duration::from_micros(now)
+    }
+
+    /// Handles the exit of a member's process: its queued messages are lost, and its streams break.
+    pub fn disconnect(&mut self, now: u64, member: usize) {
+        for other in 0..self.ids.len() {
+            self.number += 1;
+            let link = Link::new(self.number, &addresses(other));
+            let old_link = std::mem::replace(&mut self.links[member * MAX_MEMBERS + other], link);
+            for connection in old_link.connections.into_iter().flatten() {
+                // Data that has reached the kernel may still arrive.
+                if self.rng.chance(50) {
+                    self.readers.remove(&connection.number);
+                }
+            }
+            for kind in StreamKind::ALL {
+                self.break_stream(now, (other, member), kind, true);
+            }
+        }
+    }
+
+    /// Cuts one direction of a link until `until`. Each stream either breaks or delivers its data
+    /// late.
+    pub fn cut(&mut self, now: u64, from: usize, to: usize, until: u64) {
+        self.cuts[from * MAX_MEMBERS + to] = until;
+        for kind in StreamKind::ALL {
+            if self.rng.chance(50) {
+                self.break_stream(now, (from, to), kind, false);
+            }
+        }
+    }
+
+    /// Loses one in `loss` messages until `until`, and makes one address of a random member
+    /// unreachable.
+    pub fn disturb(&mut self, loss: u64, until: u64) {
+        (self.loss, self.loss_until) = (loss as usize, until);
+        let (member, address) = (self.rng.below(self.ids.len()), self.rng.below(2));
+        self.closed[member][address] = until;
+    }
+
+    /// Stops all network faults.
+    pub fn heal(&mut self) {
+        self.loss = 0;
+        self.is_healed = true;
+        self.cuts.fill(0);
+        self.closed.fill([0; 2]);
+    }
+
+    fn is_noisy(&self, now: u64) -> bool {
+        self.loss > 0 && now < self.loss_until
+    }
+
+    /// Returns whether a message sent now is delivered.
+    pub fn passes(&mut self, now: u64, from: usize, to: usize) -> bool {
+        let lost = self.is_noisy(now) && self.rng.below(self.loss) == 0;
+        self.cuts[from * MAX_MEMBERS + to] <= now && !lost
+    }
+
+    /// Draws a latency in microseconds: usually below a millisecond, occasionally several election
+    /// timeouts.
+    pub fn delay(&mut self, now: u64) -> u64 {
+        let rare = if self.is_noisy(now) { 50 } else { 4000 };
+        let max_delay = if !self.is_healed && self.rng.below(rare) == 0 {
+            4 * ELECTION_TIMEOUT.as_micros() as usize
+        } else if self.rng.below(30) == 0 {
+            60_000
+        } else {
+            self.rng.pick(&[300, 300, 300, 900, 900, 5_000])
+        };
+        40 + self.rng.below(max_delay) as u64
+    }
+
+    /// Queues a Raft message.
+    pub fn send(&mut self, now: u64, from: usize, to: usize, message: Message) {
+        let instant = self.instant(now);
+        let link = &mut self.links[from * MAX_MEMBERS + to];
+        match link.streams.send(message.clone(), || instant) {
+            Sent::Queued(kind) => {
+                if let Some(connection) = &mut link.connections[kind as usize] {
+                    connection.accepted.push_back(message);
+                }
+                self.schedule_write(now, (from, to), kind);
+            }
+            Sent::Full(..) => self.report_unreachable(now, from, to),
+            Sent::NoStream(message) => match link.posts.push(message) {
+                Posted::Queued | Posted::Closed => {}
+                Posted::NeedsWorker => {
+                    let incarnation = link.incarnation;
+                    self.schedule(now + 20, TransportEvent::Post { from, to, incarnation });
+                }
+                Posted::Full(_) => self.report_unreachable(now, from, to),
+            },
+        }
+    }
+
+    fn schedule(&mut self, time: u64, event: TransportEvent) {
+        self.pending_events.push((time, Event::Network(event)));
+    }
+
+    fn report_unreachable(&mut self, now: u64, from: usize, to: usize) {
+        self.pending_events.push((now, Event::Unreachable { from, to }));
+    }
+
+    /// Decodes the messages in a packet.
+    ///
+    /// # Panics
+    /// If the bytes cannot be decoded.
+    pub fn receive(&mut self, packet: &Packet) -> Vec<Message> {
+        let Some(number) = packet.connection else {
+            return vec![decode_message(&packet.bytes).expect("a member's own bytes")];
+        };
+        let Some(decoder) = self.readers.get_mut(&number) else {
+            return Vec::new();
+        };
+        let mut messages = Vec::new();
+        decoder.push(&packet.bytes);
+        while let Some(frame) = decoder.decode().expect("a member's own bytes") {
+            messages.extend(frame.message);
+        }
+        messages
+    }
+}
+
+/// Returns whether `message` is a proposal; see [`Network::duplicates_proposals`].
+fn is_proposal(message: &Message) -> bool {
+    message.r#type == MessageType::MsgProp as i32
+}

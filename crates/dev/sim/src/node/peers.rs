@@ -1,0 +1,230 @@
+//! Simulated [`Network`]: everything that the member sends goes into an outbox, which the world
+//! delivers, delays or loses. The target's production [`PeerApi`] serves each request.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
+use api::raftpb::Message;
+use bytes::Bytes;
+use member::{PeerFuture, Network, Runtime};
+use transport::{
+    BoxFuture, ClientError, ForwardError, HashKv, HashKvError, IntegrityReport, LeaseError,
+    PeerApi, PromoteError, Sink, SnapshotToSend, Versions,
+};
+use tokio::sync::oneshot;
+
+use super::lock;
+
+/// Hands a response to the task that waits for it. Dropping it breaks the connection.
+pub type Respond = Box<dyn FnOnce() + Send>;
+
+type Serve = Box<dyn FnOnce(Arc<dyn PeerApi>, bool) -> BoxFuture<'static, Respond> + Send>;
+
+/// A request to a peer.
+pub struct Request {
+    /// The peer's URL.
+    pub url: String,
+    /// Computes the response on the peer. The flag is set if the peer stands in for etcd and lacks
+    /// Stele's own routes.
+    pub serve: Serve,
+}
+
+/// An item in a process's outbox.
+pub enum Outgoing {
+    /// A Raft message.
+    Message(Message),
+    /// A snapshot with its database.
+    Snapshot(SnapshotToSend),
+    /// A request to a peer.
+    Request(Request),
+    /// The response to a request of the member with this number.
+    Response(usize, Respond),
+}
+
+/// One process's end of the network.
+pub struct Peers {
+    id: u64,
+    runtime: Arc<dyn Runtime>,
+    pub outbox: Mutex<Vec<Outgoing>>,
+    /// Since when each peer has been reachable.
+    pub active: Mutex<BTreeMap<u64, Instant>>,
+    /// The receiver of incoming messages.
+    pub sink: Mutex<Option<Arc<dyn Sink>>>,
+}
+
+impl Peers {
+    pub fn new(id: u64, runtime: Arc<dyn Runtime>) -> Self {
+        Self {
+            id,
+            runtime,
+            outbox: Mutex::default(),
+            active: Mutex::default(),
+            sink: Mutex::default(),
+        }
+    }
+
+    fn call<T, F>(
+        &self,
+        url: Option<&str>,
+        timeout: Duration,
+        serve: impl FnOnce(Arc<dyn PeerApi>, bool) -> F + Send + 'static,
+    ) -> PeerFuture<'_, T>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + Send + 'static,
+    {
+        let (respond, response) = oneshot::channel();
+        let serve: Serve = Box::new(|api, is_etcd| {
+            Box::pin(async move {
+                let result = serve(api, is_etcd).await;
+                Box::new(move || drop(respond.send(result))) as Respond
+            })
+        });
+        let url = url.unwrap_or_default().to_owned();
+        lock(&self.outbox).push(Outgoing::Request(Request { url, serve }));
+        Box::pin(async move {
+            let response = self.runtime.timeout(timeout, response).await;
+            response
+                .and_then(Result::ok)
+                .ok_or_else(|| ClientError::Io("no response".to_owned()))
+        })
+    }
+}
+
+/// Adapts a call whose response can itself be an error.
+fn forwarded<'a, T: 'a, E: 'a>(call: PeerFuture<'a, Result<T, E>>) -> PeerFuture<'a, T, ForwardError<E>> {
+    Box::pin(async move { call.await?.map_err(ForwardError::Remote) })
+}
+
+fn first(urls: &[String]) -> Option<&str> {
+    urls.first().map(String::as_str)
+}
+
+impl Network for Peers {
+    fn connect(&self, sink: Arc<dyn Sink>) {
+        *lock(&self.sink) = Some(sink);
+    }
+
+    fn send(&self, messages: Vec<Message>) {
+        lock(&self.outbox).extend(messages.into_iter().map(Outgoing::Message));
+    }
+
+    fn send_snapshot(&self, snapshot: SnapshotToSend) {
+        lock(&self.outbox).push(Outgoing::Snapshot(snapshot));
+    }
+
+    // The simulated network routes by ID, and connects every pair of hosts.
+    fn add_peer(&self, _: u64, _: &[String]) {}
+    fn update_peer(&self, _: u64, _: &[String]) {}
+    fn remove_peer(&self, _: u64) {}
+    fn remove_all_peers(&self) {}
+
+    fn active_since(&self, id: u64) -> Option<Instant> {
+        lock(&self.active).get(&id).copied()
+    }
+
+    fn active_peers(&self) -> usize {
+        lock(&self.active).len()
+    }
+
+    fn versions<'a>(&'a self, urls: &'a [String], timeout: Duration) -> PeerFuture<'a, Versions> {
+        self.call(first(urls), timeout, async |api, _| api.versions())
+    }
+
+    fn members<'a>(
+        &'a self,
+        urls: &'a [String],
+        timeout: Duration,
+    ) -> PeerFuture<'a, Vec<membership::Member>> {
+        self.call(first(urls), timeout, async |api, _| api.members())
+    }
+
+    fn promote<'a>(
+        &'a self,
+        url: &'a str,
+        id: u64,
+        _: Option<&'a str>,
+        timeout: Duration,
+    ) -> PeerFuture<'a, Vec<membership::Member>, ForwardError<PromoteError>> {
+        forwarded(self.call(Some(url), timeout, async move |api, _| {
+            api.promote(id, None).await
+        }))
+    }
+
+    fn renew_lease<'a>(
+        &'a self,
+        url: &'a str,
+        id: i64,
+        timeout: Duration,
+    ) -> PeerFuture<'a, i64, ForwardError<LeaseError>> {
+        forwarded(self.call(Some(url), timeout, async move |api, _| {
+            api.renew_lease(id).await
+        }))
+    }
+
+    fn lease_time_to_live<'a>(
+        &'a self,
+        url: &'a str,
+        request: LeaseTimeToLiveRequest,
+        timeout: Duration,
+    ) -> PeerFuture<'a, LeaseTimeToLiveResponse, ForwardError<LeaseError>> {
+        forwarded(self.call(Some(url), timeout, async move |api, _| {
+            api.lease_time_to_live(request).await
+        }))
+    }
+
+    fn hash_kv<'a>(
+        &'a self,
+        url: &'a str,
+        revision: i64,
+        timeout: Duration,
+    ) -> PeerFuture<'a, HashKv, ForwardError<HashKvError>> {
+        forwarded(self.call(Some(url), timeout, async move |api, _| {
+            api.hash_kv(revision).await
+        }))
+    }
+
+    fn integrity<'a>(
+        &'a self,
+        _: u64,
+        urls: &'a [String],
+        timeout: Duration,
+    ) -> PeerFuture<'a, IntegrityReport> {
+        self.call(first(urls), timeout, async |api, is_etcd| {
+            if is_etcd {
+                IntegrityReport::default()
+            } else {
+                api.integrity()
+            }
+        })
+    }
+
+    fn record<'a>(
+        &'a self,
+        urls: &'a [String],
+        (position, checksum): (&'a [u8], u32),
+        timeout: Duration,
+    ) -> PeerFuture<'a, Option<Bytes>> {
+        let position = position.to_vec();
+        self.call(first(urls), timeout, async move |api, is_etcd| {
+            assert!(!is_etcd, "a member requested a record from etcd");
+            api.record(position, checksum).await
+        })
+    }
+
+    fn notify_of_shutdown<'a>(
+        &'a self,
+        urls: &'a [String],
+        reason: &'a str,
+        timeout: Duration,
+    ) -> PeerFuture<'a, ()> {
+        let (id, reason) = (self.id, reason.to_owned());
+        self.call(first(urls), timeout, async move |api, is_etcd| {
+            if !is_etcd {
+                api.on_corruption_notice(id, reason);
+            }
+        })
+    }
+}

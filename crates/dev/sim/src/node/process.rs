@@ -1,0 +1,121 @@
+//! Member process: the production [`Member`], and the loops that production runs on threads.
+
+use std::sync::mpsc::Receiver;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use member::{ApplyThread, Member, Runtime as _, Scrubber};
+use transport::Sink;
+use service::State as _;
+
+use super::executor::Executor;
+use super::lock;
+use super::peers::Peers;
+use super::probe::Probe;
+use super::start::{MAX_APPLYING_ENTRIES, MAX_LOG_BYTES};
+use crate::clients::Outcome;
+use crate::world::Work;
+
+/// One incarnation of a member. Dropping it simulates a kill.
+pub struct Process {
+    /// The production member.
+    pub member: Arc<Member>,
+    /// The member's tasks, timers and blocking jobs.
+    pub(crate) executor: Executor,
+    /// The consensus thread and the log thread.
+    pub(crate) raft: consensus::Steps,
+    pub(crate) apply: ApplyThread,
+    pub(crate) scrubber: Scrubber,
+    /// The threads of the watch hub.
+    pub(crate) watching: watch::ManualDriver,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) probe: Arc<Probe>,
+    /// Events for the server's main thread.
+    pub(crate) events: Receiver<process::Event>,
+    /// Responses to clients that the world has not collected yet.
+    pub(crate) outcomes: Arc<Mutex<Vec<Outcome>>>,
+    /// The member has published its attributes, so it has applied everything from before its start.
+    pub(crate) serves: bool,
+    /// Work that is already scheduled.
+    pub(crate) scheduled: Vec<Work>,
+    /// The earliest time for which [`Work::Timer`] is scheduled.
+    pub(crate) timer_at: u64,
+}
+
+impl Process {
+    /// Returns the receiver of incoming peer messages.
+    pub(crate) fn sink(&self) -> Arc<dyn Sink> {
+        lock(&self.peers.sink)
+            .clone()
+            .expect("a member connects before it starts")
+    }
+
+    /// Runs a client's request as a task of this process, and queues its outcome.
+    pub(crate) fn request<F>(&self, request: impl FnOnce(Arc<Member>) -> F)
+    where
+        F: Future<Output = Option<Outcome>> + Send + 'static,
+    {
+        let (response, outcomes) = (
+            request(Arc::clone(&self.member)),
+            Arc::clone(&self.outcomes),
+        );
+        self.executor.handle.spawn(Box::pin(async move {
+            let outcome = response.await;
+            lock(&outcomes).extend(outcome);
+        }));
+    }
+
+    /// Returns the time on the process's monotonic clock.
+    pub(crate) fn now(&self) -> Instant {
+        self.executor.handle.now()
+    }
+
+    /// Returns whether the store's history has diverged from the cluster's.
+    pub(crate) fn is_diverged(&self) -> bool {
+        self.probe.is_diverged()
+    }
+
+    /// Returns whether clients can expect correct responses from this member.
+    pub(crate) fn is_healthy(&self) -> bool {
+        self.serves && !self.is_diverged() && !self.member.is_quarantined()
+    }
+
+    /// Stops as [`member::Running::stop`] does, but runs the loops' last iterations instead of
+    /// joining threads.
+    pub(crate) fn stop(&mut self) -> Result<(), backend::Error> {
+        self.member.stop();
+        self.raft.run_iteration();
+        self.raft.write();
+        while self.apply.waiting() > 0 {
+            self.apply.step();
+        }
+        self.member.close()
+    }
+
+    /// Returns a description of the queue sizes if one exceeds its bound.
+    pub(crate) fn excess(&self) -> Option<String> {
+        let log = self.member.node().status().log_bytes;
+        let (batches, pending) = (
+            self.apply.waiting(),
+            self.member.store().backend().pending_bytes(),
+        );
+        // Raft cannot discard unapplied entries, and each snapshot request also counts as a batch.
+        let is_excess = log > MAX_LOG_BYTES && !self.apply.is_paused()
+            || batches > MAX_APPLYING_ENTRIES + 8
+            || pending > 1 << 20;
+        is_excess.then(|| {
+            format!("{log} bytes of log; {batches} batches; {pending} bytes for the database")
+        })
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // Break the reference cycle: both hold parts of the member, which holds the network.
+        let held = (
+            std::mem::take(&mut *lock(&self.peers.outbox)),
+            lock(&self.peers.sink).take(),
+        );
+        drop(held);
+    }
+}

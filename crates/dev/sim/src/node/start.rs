@@ -1,0 +1,330 @@
+//! Member startup, as in production: [`bootstrap::Bootstrap`] reads the files and
+//! [`member::Loaded`] assembles the parts. Only flags, limits and intervals differ, so that a short
+//! run reaches them.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::channel;
+use std::time::Duration;
+
+use api::etcdserverpb::Metadata;
+use api::raftpb::{Entry, HardState, Snapshot};
+use bootstrap::{Boot, Bootstrap, DataDir, Observers, configured_initial_members};
+use config::{ClusterState, Config, Outcome};
+use consensus::{LogStore, Node, StoreError};
+use disk::Fs;
+use member::{Environment, Intervals, Loaded, Runtime, Settings};
+use metrics::Metrics;
+use transport::{BoxFuture, BoxIo, Dialer, PeerUrl};
+use process::{SERVER_VERSION, StartError};
+use prost::Message as _;
+use testkit::rng::Rng;
+
+use super::executor::Executor;
+use super::peers::Peers;
+use super::probe::Probe;
+use super::process::Process;
+use crate::script::InjectedBug;
+
+/// The backend quota, which is also the size of the database mapping.
+const QUOTA_BYTES: i64 = 64 << 20;
+/// Entries per digest.
+const DIGEST_SPAN: u64 = 8;
+/// Maximum number of entries waiting for apply. It also bounds the batches, which have at least one
+/// entry each.
+pub(super) const MAX_APPLYING_ENTRIES: usize = 12;
+/// Upper bound on the in-memory log: four times the catch-up window for followers, plus unwritten
+/// entries.
+pub(super) const MAX_LOG_BYTES: usize = 4 * CATCHUP_BYTES + 64 * 1024;
+const CATCHUP_BYTES: usize = 16 * 1024;
+
+/// The flags of one start. They differ between members, and between the starts of one member.
+#[derive(Clone, Debug)]
+pub struct Flags {
+    arguments: Vec<String>,
+    /// Seeds for [`Settings::new`].
+    random: [u64; 3],
+}
+
+impl Flags {
+    /// Draws flags that an operator may change at any restart. The world chooses `max_learners`.
+    pub fn draw(rng: &mut Rng, max_learners: usize) -> Self {
+        /// Request IDs start below this value, so that members often use the same ones.
+        const MAX_FIRST_ID: u64 = 40;
+        let arguments = vec![
+            format!("--max-learners={max_learners}"),
+            format!("--snapshot-count={}", rng.pick(&[15, 40, 40, 10_000])),
+            format!("--snapshot-catchup-entries={}", rng.pick(&[3, 10, 10, 30])),
+            format!("--election-timeout={}", rng.pick(&[100, 100, 130])),
+            format!("--pre-vote={}", rng.below(8) > 0),
+            format!("--strict-reconfig-check={}", rng.below(3) == 0),
+            format!("--auto-promote-learners={}", rng.below(4) == 0),
+            format!("--initial-election-tick-advance={}", rng.below(2) == 0),
+            format!("--compaction-batch-limit={}", rng.pick(&[20, 1000])),
+            format!("--max-wals={}", rng.pick(&[1, 2, 5])),
+        ];
+        let random = [rng.bits(), rng.bits() % MAX_FIRST_ID, rng.bits()];
+        Self { arguments, random }
+    }
+}
+
+/// The inputs of a start, other than the disk.
+pub(super) struct StartParams<'a> {
+    /// The value of `--initial-cluster`.
+    pub initial_cluster: &'a str,
+    pub url: &'a str,
+    pub existing: bool,
+    /// The member stands in for etcd, which has none of Stele's safeguards.
+    pub is_etcd: bool,
+    pub dir: &'a std::path::Path,
+    pub incarnation: u64,
+    pub unix_time: Duration,
+    pub flags: &'a Flags,
+    pub bug: InjectedBug,
+    pub probe: Arc<Probe>,
+    pub metrics: &'a Arc<Metrics>,
+}
+
+/// A dialer that refuses every connection. During bootstrap, no other member is running yet.
+struct RefusingDialer;
+
+impl Dialer for RefusingDialer {
+    fn dial<'a>(&'a self, _: &'a PeerUrl) -> BoxFuture<'a, io::Result<BoxIo>> {
+        let refused = io::ErrorKind::ConnectionRefused.into();
+        Box::pin(std::future::ready(Err(refused)))
+    }
+}
+
+struct NoObserver;
+
+impl backend::Observer for NoObserver {}
+
+/// Returns WAL options with small segments, so that there are many, and without the preallocation
+/// thread.
+fn log_options() -> wal::Options {
+    wal::Options {
+        segment_size: 16 * 1024,
+        ..wal::Options::for_tools()
+    }
+}
+
+fn config(start: &StartParams<'_>) -> Result<Config, StartError> {
+    let mut args = vec![
+        "etcd".to_owned(),
+        format!("--name=m{}", start.probe.number),
+        format!("--data-dir={}", start.dir.display()),
+        format!("--initial-cluster={}", start.initial_cluster),
+        format!("--initial-cluster-token={}", super::host::TOKEN),
+        format!("--initial-advertise-peer-urls={}", start.url),
+        format!("--quota-backend-bytes={QUOTA_BYTES}"),
+        // Request IDs repeat here, so only this URL distinguishes the attributes of one incarnation
+        // from those of another.
+        format!(
+            "--advertise-client-urls=http://127.0.0.1:{}",
+            1000 + start.incarnation
+        ),
+        format!("--integrity-report-only={}", start.is_etcd),
+        "--heartbeat-interval=10".to_owned(),
+        "--max-snapshots=2".to_owned(),
+    ];
+    args.extend_from_slice(&start.flags.arguments);
+    let input = config::Input {
+        args: &args,
+        variables: &[],
+        read_file: &|path| std::fs::read(path),
+        version: config::Version {
+            release: SERVER_VERSION,
+            commit: "",
+            compiler: "",
+        },
+    };
+    let mut config = match config::parse(&input) {
+        Outcome::Run(start) => start.config,
+        Outcome::Exit(exit) => return Err(failed(format!("{exit:?}"))),
+    };
+    if start.existing {
+        config.initial_cluster_state = ClusterState::Existing;
+    }
+    // Make the backend commit only on request.
+    config.backend.batch_limit = usize::MAX;
+    config.backend.batch_interval = Duration::from_hours(1000);
+    Ok(config)
+}
+
+/// Creates the initial WAL of a member that joins an existing cluster. Its first start resumes from
+/// that WAL.
+pub(super) fn prepare_to_join(
+    fs: &Arc<dyn Fs>,
+    dir: &std::path::Path,
+    node_id: u64,
+    cluster_id: u64,
+) -> Result<(), wal::Error> {
+    let metadata = Metadata {
+        node_id,
+        cluster_id,
+    };
+    let dirs = DataDir::new(dir, None);
+    let log = wal::Wal::create(
+        Arc::clone(fs),
+        &dirs.wal,
+        &metadata.encode_to_vec(),
+        log_options(),
+    )?;
+    log.close()
+}
+
+fn failed(error: impl std::fmt::Display) -> StartError {
+    StartError::Failed(error.to_string())
+}
+
+/// Starts the process.
+pub(super) fn start(fs: &Arc<dyn Fs>, start: &StartParams<'_>) -> Result<Process, StartError> {
+    let config = config(start)?;
+    let boot = boot(fs, &config)?;
+    let settings = settings(&config, boot.member_id, start.flags);
+    let executor = Executor::new(start.unix_time);
+    let runtime: Arc<dyn Runtime> = Arc::new(executor.handle.clone());
+    let peers = Arc::new(Peers::new(boot.member_id, Arc::clone(&runtime)));
+    let (to_main, events) = channel();
+    let env = Environment {
+        runtime: Arc::clone(&runtime),
+        network: Arc::clone(&peers) as _,
+        metrics: Arc::clone(start.metrics),
+        events: to_main,
+        observer: Some(Arc::clone(&start.probe) as _),
+    };
+    let (mut watching, mut raft) = (None, None);
+    let loaded = Loaded::open(boot, &config, settings, env, &mut |store| {
+        start.probe.opened(store);
+        let (hub, steps) = watch::Hub::without_threads(Arc::clone(store) as _, watch_config());
+        store.set_sink(start.probe.sink(hub.sink()));
+        watching = Some(steps);
+        Ok(hub)
+    })?;
+    let started = loaded.start(|config, log, mut wiring| {
+        if start.bug == InjectedBug::Votes {
+            wiring.log = Box::new(VoteLosingLog(wiring.log));
+        }
+        let (node, steps) =
+            Node::without_threads(config, log, wiring, Arc::new(move || runtime.now()))?;
+        raft = Some(steps);
+        Ok(node)
+    })?;
+    start.probe.report(&started.member, true);
+    Ok(Process {
+        member: started.member,
+        executor,
+        raft: raft.expect("the node has started"),
+        apply: started.apply,
+        scrubber: started.scrubber,
+        watching: watching.expect("the hub has started"),
+        peers,
+        probe: Arc::clone(&start.probe),
+        events,
+        outcomes: Arc::default(),
+        serves: false,
+        scheduled: Vec::new(),
+        timer_at: u64::MAX,
+    })
+}
+
+/// Loads the data directory as the server does.
+fn boot(fs: &Arc<dyn Fs>, config: &Config) -> Result<Boot, StartError> {
+    let observers = Observers {
+        backend: Arc::new(NoObserver),
+        wal: Arc::new(wal::NoObserver),
+    };
+    let bootstrap = Bootstrap {
+        fs,
+        config,
+        log: log_options(),
+        dialer: &(Arc::new(RefusingDialer) as Arc<dyn Dialer>),
+        observers: &observers,
+        initial_members: &|| configured_initial_members(config),
+    };
+    bootstrap.run()
+}
+
+/// Returns production's settings, with limits and intervals small enough that a run of a few
+/// seconds reaches them.
+fn settings(config: &Config, id: u64, flags: &Flags) -> Settings {
+    let ms = Duration::from_millis;
+    let mut settings = Settings::new(config, id, flags.random);
+    settings.limits.request_timeout = ms(700);
+    settings.digest_span = DIGEST_SPAN;
+    // Values that do not fit are read from the database.
+    settings.store.value_cache_bytes = 1024;
+    settings.store.compaction_sleep = Duration::ZERO;
+    settings.intervals = Intervals {
+        purge: ms(700),
+        versions: ms(400),
+        promotion: ms(200),
+        stable_connection: ms(200),
+        leave: ms(100),
+        peer_request: ms(150),
+        digests: ms(300),
+        recovery: ms(100),
+        repair: ms(150),
+        scrub_step: ms(200),
+        scrub_pass: ms(500),
+    };
+    settings.raft = consensus::Config {
+        max_size_per_message: 2048,
+        max_inflight_messages: 8,
+        hold_proposals: ms(700),
+        read_resend: ms(50),
+        read_timeout: ms(700),
+        compact_every: 5,
+        catchup_bytes: CATCHUP_BYTES,
+        max_unpersisted_bytes: 16 * 1024,
+        max_applying_bytes: 4096,
+        max_applying_entries: MAX_APPLYING_ENTRIES,
+        ..settings.raft
+    };
+    settings
+}
+
+/// Returns watch limits small enough to be reached.
+fn watch_config() -> watch::Config {
+    watch::Config {
+        log: watch::LogLimits {
+            revisions: 20,
+            bytes: 1 << 20,
+        },
+        batch_bytes: 1024,
+    }
+}
+
+/// Injected bug: a log store that does not persist votes.
+struct VoteLosingLog(Box<dyn LogStore>);
+
+impl LogStore for VoteLosingLog {
+    fn append(
+        &mut self,
+        hard_state: Option<&HardState>,
+        entries: &[Entry],
+    ) -> Result<(), StoreError> {
+        let forgotten = hard_state.map(|state| HardState { vote: 0, ..*state });
+        self.0.append(forgotten.as_ref(), entries)
+    }
+
+    fn sync(&mut self) -> Result<(), StoreError> {
+        self.0.sync()
+    }
+
+    fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), StoreError> {
+        self.0.save_snapshot(snapshot)
+    }
+
+    fn release_to(&mut self, index: u64) -> Result<(), StoreError> {
+        self.0.release_to(index)
+    }
+
+    fn release_received(&mut self, index: u64) -> Result<(), StoreError> {
+        self.0.release_received(index)
+    }
+
+    fn idle(&mut self) -> Result<(), StoreError> {
+        self.0.idle()
+    }
+}

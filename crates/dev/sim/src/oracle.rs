@@ -1,0 +1,228 @@
+//! Oracle that observes what members apply and store. All members must agree, and their changes are
+//! the reference against which client responses are checked.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use api::RawKv;
+use api::raftpb::{
+    ConfChange, ConfChangeType, ConfState, Entry, EntryType, Snapshot, SnapshotMetadata,
+};
+use backend::{Bucket, Position};
+use membership::Membership;
+use mvcc::{Event, EventKind};
+use prost::Message as _;
+use testkit::checked::history::{Change, KeyState, WatchLog};
+
+/// A checksum of each bucket.
+type Content = Vec<(Bucket, u32)>;
+
+/// The changes of one revision: key, whether it was deleted, and the record.
+type Changes = Vec<(String, bool, RawKv)>;
+
+#[derive(Debug, Default)]
+struct Observations {
+    /// The term and content hash of each entry, by index.
+    entries: BTreeMap<u64, (u64, u64)>,
+    revisions: BTreeMap<i64, Changes>,
+    /// The bucket checksums after each entry, and the member that reported them first.
+    contents: BTreeMap<u64, (usize, Content)>,
+    /// The snapshot, including the membership, at each entry, and the member that reported it
+    /// first.
+    snapshots: BTreeMap<u64, (usize, Snapshot)>,
+    /// Indexes of the entries that add a learner, accepted or not.
+    additions: BTreeSet<u64>,
+    /// The leader of each term.
+    leaders: BTreeMap<u64, u64>,
+    violations: Vec<String>,
+}
+
+/// Compares what members apply and store, and collects the violations of a run.
+#[derive(Debug, Default)]
+pub struct Oracle(Mutex<Observations>);
+
+impl Oracle {
+    fn observed(&self) -> MutexGuard<'_, Observations> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records a violation.
+    pub fn report_violation(&self, violation: String) {
+        self.observed().violations.push(violation);
+    }
+
+    /// Returns the violations found so far.
+    pub fn violations(&self) -> Vec<String> {
+        self.observed().violations.clone()
+    }
+
+    /// Returns whether no violation has been found so far.
+    pub fn is_clean(&self) -> bool {
+        self.observed().violations.is_empty()
+    }
+
+    /// Records that a member applies `entry`. All members must apply the same entry at each index.
+    pub fn record_entry(&self, member: usize, entry: &Entry) {
+        let mut observed = self.observed();
+        let found = (entry.term, hash(&entry.data) ^ entry.r#type as u64);
+        let first = *observed.entries.entry(entry.index).or_insert(found);
+        if first != found {
+            observed.violations.push(format!(
+                "member {member} applies a different entry {} than other members: {found:x?}, {first:x?}",
+                entry.index
+            ));
+        }
+        let adds_learner = |change: ConfChange| change.r#type() == ConfChangeType::AddLearnerNode;
+        if entry.r#type == EntryType::ConfChange as i32
+            && ConfChange::decode(entry.data.clone()).is_ok_and(adds_learner)
+        {
+            observed.additions.insert(entry.index);
+        }
+    }
+
+    /// Records a member's membership at position `at`. All members must agree on it.
+    pub fn record_membership(&self, member: usize, at: Position, membership: &Membership) {
+        let mut observed = self.observed();
+        let conf_state = membership.conf_state();
+        let (other, first) = observed.snapshots.entry(at.index).or_insert_with(|| {
+            let snapshot = Snapshot {
+                data: v2store::Cluster::from(membership).to_document().into(),
+                metadata: SnapshotMetadata {
+                    conf_state: conf_state.clone(),
+                    index: at.index,
+                    term: at.term,
+                },
+            };
+            (member, snapshot)
+        });
+        if first.metadata.conf_state != conf_state {
+            let violation = format!(
+                "members {other} and {member} disagree on the membership at entry {}: {:x?}, {conf_state:x?}",
+                at.index, first.metadata.conf_state
+            );
+            observed.violations.push(violation);
+        }
+    }
+
+    /// Returns the snapshot of the state after entry `index`.
+    pub fn snapshot(&self, index: u64) -> Option<Snapshot> {
+        Some(self.observed().snapshots.get(&index)?.1.clone())
+    }
+
+    /// Returns the newest membership that any member has applied.
+    pub fn conf_state(&self) -> ConfState {
+        let observed = self.observed();
+        let newest = observed.snapshots.values().next_back();
+        newest
+            .map(|(_, snapshot)| snapshot.metadata.conf_state.clone())
+            .unwrap_or_default()
+    }
+
+    /// Returns the number of applied entries that add a learner, and the index of the last one.
+    pub fn additions(&self) -> (usize, u64) {
+        let observed = self.observed();
+        (
+            observed.additions.len(),
+            observed.additions.last().copied().unwrap_or(0),
+        )
+    }
+
+    /// Returns the number of terms that had a leader.
+    pub fn elections(&self) -> usize {
+        self.observed().leaders.len()
+    }
+
+    /// Records a member's bucket checksums after entry `index`. All members must agree on them.
+    pub fn record_content(&self, member: usize, index: u64, content: &[(Bucket, u32)]) {
+        let mut observed = self.observed();
+        let first = observed.contents.entry(index);
+        let (other, expected) = first.or_insert_with(|| (member, content.to_vec()));
+        let pairs = content.iter().zip(expected.iter());
+        let different = pairs.filter(|(found, expected)| found != expected);
+        let buckets: Vec<_> = different.map(|((bucket, _), _)| *bucket).collect();
+        if !buckets.is_empty() {
+            let violation =
+                format!("members {other} and {member} differ after entry {index}: {buckets:?}");
+            observed.violations.push(violation);
+        }
+    }
+
+    /// Records the leader of a term. There must be only one.
+    pub fn record_leader(&self, term: u64, id: u64) {
+        let mut observed = self.observed();
+        let first = *observed.leaders.entry(term).or_insert(id);
+        if first != id {
+            observed
+                .violations
+                .push(format!("two leaders in term {term}: {first:x}, {id:x}"));
+        }
+    }
+
+    /// Records the changes that a member made at `revision`. All members must make the same ones.
+    pub fn record_changes(&self, member: usize, revision: i64, events: &[Event]) {
+        let found: Changes = events
+            .iter()
+            .map(|event| {
+                let key = String::from_utf8_lossy(&event.key).into_owned();
+                (key, event.kind == EventKind::Delete, event.kv.clone())
+            })
+            .collect();
+        let mut observed = self.observed();
+        let first = observed
+            .revisions
+            .entry(revision)
+            .or_insert_with(|| found.clone());
+        if *first != found {
+            let violation =
+                format!("member {member} has {found:?} at revision {revision}, not {first:?}");
+            observed.violations.push(violation);
+        }
+    }
+
+    /// Returns all records that were ever stored, oldest first.
+    pub fn records(&self) -> Vec<RawKv> {
+        let observed = self.observed();
+        let changes = observed.revisions.values().flatten();
+        let stored = changes.filter(|(_, deleted, _)| !deleted);
+        stored.map(|(_, _, record)| record.clone()).collect()
+    }
+
+    /// Returns all changes, as the log of a watcher that has watched every key from the start.
+    pub fn reference_log(&self) -> WatchLog {
+        let observed = self.observed();
+        let mut stored: BTreeMap<&String, KeyState> = BTreeMap::new();
+        let mut changes = Vec::new();
+        for (revision, list) in &observed.revisions {
+            // Changes earlier in the same transaction do not count as the previous state.
+            let before = stored.clone();
+            for (key, deleted, record) in list {
+                let after = (!deleted).then(|| KeyState::from_kv(record).1);
+                match &after {
+                    Some(pair) => stored.insert(key, pair.clone()),
+                    None => stored.remove(key),
+                };
+                changes.push(Change {
+                    revision: *revision,
+                    key: key.clone(),
+                    after,
+                    before: before.get(key).cloned(),
+                });
+            }
+        }
+        WatchLog {
+            name: "everything".to_owned(),
+            from: "\0".to_owned(),
+            end: "\u{7f}".to_owned(),
+            first: 2,
+            last: observed.revisions.keys().last().copied().unwrap_or(1),
+            changes,
+            observations: Vec::new(),
+        }
+    }
+}
+
+/// Returns the FNV-1a hash of `bytes`.
+pub fn hash(bytes: &[u8]) -> u64 {
+    let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, mix)
+}

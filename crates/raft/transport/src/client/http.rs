@@ -1,0 +1,283 @@
+//! HTTP/1.1 client with a connection pool, on top of a [`Dialer`].
+
+use std::collections::HashMap;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http::{HeaderValue, Request, Response, Uri, header};
+use http_body::{Body, Frame, SizeHint};
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use hyper::client::conn::http1::{Builder, Connection, SendRequest};
+use hyper_util::rt::TokioIo;
+use tokio::sync::mpsc;
+
+use super::ClientError;
+use crate::PeerUrl;
+use crate::io::{BoxIo, Deadlines, Dialer, dial_error};
+
+/// Idle connections are not reused after this time, because etcd's listener closes them after 5 s.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
+/// Maximum number of idle connections per URL.
+const MAX_IDLE_CONNECTIONS: usize = 8;
+
+/// A request body.
+pub(crate) struct RequestBody(Kind);
+
+enum Kind {
+    /// A body that is entirely in memory.
+    Full(Option<Bytes>),
+    /// A streamed body. It completes successfully only if the sender ends it with an empty chunk.
+    Chunks(mpsc::Receiver<io::Result<Bytes>>),
+    Done,
+}
+
+/// Creates an in-memory body.
+pub(crate) fn full(bytes: Bytes) -> RequestBody {
+    RequestBody(Kind::Full(Some(bytes)))
+}
+
+impl RequestBody {
+    /// Creates a streamed body. The last chunk must be empty, or the request is aborted.
+    pub fn chunked(chunked: mpsc::Receiver<io::Result<Bytes>>) -> Self {
+        Self(Kind::Chunks(chunked))
+    }
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let chunk = match &mut self.0 {
+            Kind::Full(bytes) => {
+                return Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes))));
+            }
+            Kind::Done => return Poll::Ready(None),
+            Kind::Chunks(chunks) => match chunks.poll_recv(cx) {
+                Poll::Pending => return Poll::Pending,
+                Poll::Ready(chunk) => chunk,
+            },
+        };
+        match chunk {
+            Some(Ok(bytes)) if !bytes.is_empty() => {
+                return Poll::Ready(Some(Ok(Frame::data(bytes))));
+            }
+            Some(Err(error)) => {
+                self.0 = Kind::Done;
+                return Poll::Ready(Some(Err(error)));
+            }
+            Some(Ok(_)) => {}
+            None => {
+                self.0 = Kind::Done;
+                return Poll::Ready(Some(Err(io::ErrorKind::UnexpectedEof.into())));
+            }
+        }
+        self.0 = Kind::Done;
+        Poll::Ready(None)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match &self.0 {
+            Kind::Full(bytes) => bytes.as_ref().is_none_or(Bytes::is_empty),
+            Kind::Chunks(_) => false,
+            Kind::Done => true,
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.0 {
+            Kind::Full(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, Bytes::len) as u64),
+            Kind::Chunks(_) => SizeHint::default(),
+            Kind::Done => SizeHint::with_exact(0),
+        }
+    }
+}
+
+/// A connection future, which its user must poll for I/O to make progress.
+pub(crate) type Driver = Connection<TokioIo<Deadlines<BoxIo>>, RequestBody>;
+
+/// Opens an unpooled connection. The `read` and `write` timeouts apply to each individual
+/// operation.
+pub(crate) async fn open(
+    dialer: &dyn Dialer,
+    url: &PeerUrl,
+    dial_timeout: Duration,
+    read: Option<Duration>,
+    write: Option<Duration>,
+) -> Result<(SendRequest<RequestBody>, Driver), ClientError> {
+    let dialled = tokio::time::timeout(dial_timeout, dialer.dial(url))
+        .await
+        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    let io = dialled.map_err(|error| ClientError::Io(dial_error(url, &error)))?;
+    let secured = dialer.secure(url, io).await;
+    let io = secured.map_err(|error| ClientError::Io(go_compat::os_error(&error)))?;
+    let io = TokioIo::new(Deadlines::new(io, read, write));
+    // Title-case header names, as Go writes them.
+    Builder::new()
+        .title_case_headers(true)
+        .handshake(io)
+        .await
+        .map_err(|error| ClientError::Io(error_text(&error)))
+}
+
+/// Sets the request's URI and `Host` header.
+pub(crate) fn set_target(
+    request: &mut Request<RequestBody>,
+    url: &PeerUrl,
+    path: &str,
+) -> Result<(), ClientError> {
+    *request.uri_mut() = path
+        .parse::<Uri>()
+        .map_err(|error| ClientError::Url(format!("{path}: {error}")))?;
+    let host = HeaderValue::try_from(url.authority())
+        .map_err(|error| ClientError::Url(format!("{url}: {error}")))?;
+    request.headers_mut().insert(header::HOST, host);
+    Ok(())
+}
+
+/// Describes an error by its root cause. A premature close uses Go's wording.
+pub(crate) fn error_text(error: &hyper::Error) -> String {
+    let mut cause: &dyn std::error::Error = error;
+    while let Some(next) = cause.source() {
+        cause = next;
+    }
+    if let Some(io) = cause.downcast_ref::<io::Error>() {
+        if io.kind() == io::ErrorKind::UnexpectedEof {
+            return "unexpected EOF".to_owned();
+        }
+        return go_compat::os_error(io);
+    }
+    if error.is_incomplete_message() {
+        return "unexpected EOF".to_owned();
+    }
+    cause.to_string()
+}
+
+/// An HTTP client for short requests, with pooled connections.
+pub(crate) struct HttpPool {
+    pub dialer: Arc<dyn Dialer>,
+    pub dial_timeout: Duration,
+    idle: Mutex<HashMap<String, Vec<Idle>>>,
+}
+
+struct Idle {
+    sender: SendRequest<RequestBody>,
+    since: Instant,
+}
+
+impl HttpPool {
+    pub fn new(dialer: Arc<dyn Dialer>, dial_timeout: Duration) -> Self {
+        Self {
+            dialer,
+            dial_timeout,
+            idle: Mutex::default(),
+        }
+    }
+
+    /// Sends a request to `path` and reads the whole response, of at most `max` bytes. Must run on
+    /// the runtime that owns the connections.
+    pub async fn fetch(
+        &self,
+        url: &PeerUrl,
+        path: &str,
+        mut request: Request<RequestBody>,
+        timeout: Duration,
+        max: usize,
+    ) -> Result<Response<Bytes>, ClientError> {
+        set_target(&mut request, url, path)?;
+        tokio::time::timeout(timeout, self.exchange(url, request, max))
+            .await
+            .unwrap_or_else(|_| Err(ClientError::Io("context deadline exceeded".to_owned())))
+    }
+
+    async fn exchange(
+        &self,
+        url: &PeerUrl,
+        mut request: Request<RequestBody>,
+        max: usize,
+    ) -> Result<Response<Bytes>, ClientError> {
+        while let Some(mut sender) = self.take_idle(url) {
+            match sender.try_send_request(request).await {
+                Ok(response) => return self.finish(url, sender, response, max).await,
+                Err(mut failed) => match failed.take_message() {
+                    // The connection closed before anything was sent; try the next one.
+                    Some(unsent) => request = unsent,
+                    None => return Err(ClientError::Io(error_text(failed.error()))),
+                },
+            }
+        }
+        let (mut sender, driver) =
+            open(self.dialer.as_ref(), url, self.dial_timeout, None, None).await?;
+        tokio::spawn(async move {
+            if let Err(error) = driver.await {
+                tracing::debug!(%error, "a connection to a peer ended");
+            }
+        });
+        match sender.send_request(request).await {
+            Ok(response) => self.finish(url, sender, response, max).await,
+            Err(error) => Err(ClientError::Io(error_text(&error))),
+        }
+    }
+
+    async fn finish(
+        &self,
+        url: &PeerUrl,
+        sender: SendRequest<RequestBody>,
+        response: Response<Incoming>,
+        max: usize,
+    ) -> Result<Response<Bytes>, ClientError> {
+        let (head, body) = response.into_parts();
+        let body = collect(body, max).await?;
+        self.put_idle(url, sender);
+        Ok(Response::from_parts(head, body))
+    }
+
+    fn take_idle(&self, url: &PeerUrl) -> Option<SendRequest<RequestBody>> {
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let connections = idle.get_mut(url.as_str())?;
+        connections.retain(|idle| idle.since.elapsed() < IDLE_TIMEOUT && idle.sender.is_ready());
+        connections.pop().map(|idle| idle.sender)
+    }
+
+    fn put_idle(&self, url: &PeerUrl, sender: SendRequest<RequestBody>) {
+        if sender.is_closed() {
+            return;
+        }
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        // Also evict connections to URLs that are no longer used.
+        idle.retain(|_, connections| {
+            connections.retain(|idle| idle.since.elapsed() < IDLE_TIMEOUT && !idle.sender.is_closed());
+            !connections.is_empty()
+        });
+        let connections = idle.entry(url.as_str().to_owned()).or_default();
+        if connections.len() < MAX_IDLE_CONNECTIONS {
+            connections.push(Idle {
+                sender,
+                since: Instant::now(),
+            });
+        }
+    }
+}
+
+/// Reads a body of at most `max` bytes.
+pub(crate) async fn collect(mut body: Incoming, max: usize) -> Result<Bytes, ClientError> {
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| ClientError::Io(error_text(&error)))?;
+        if let Ok(data) = frame.into_data() {
+            if bytes.len() + data.len() > max {
+                return Err(ClientError::TooLong);
+            }
+            bytes.extend_from_slice(&data);
+        }
+    }
+    Ok(bytes.into())
+}

@@ -1,0 +1,73 @@
+//! Transport configuration: the local member's identity, queue limits and timeouts.
+
+use std::time::Duration;
+
+use membership::Version;
+use go_compat::Hex;
+
+/// Configuration of a transport.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// The local member's ID.
+    pub id: u64,
+    /// The cluster ID.
+    pub cluster_id: u64,
+    /// The release reported in `X-Server-Version` and used for compatibility checks.
+    pub version: Version,
+    /// The oldest compatible release (`X-Min-Cluster-Version`).
+    pub min_cluster_version: Version,
+    /// The advertised peer URLs (`--initial-advertise-peer-urls`).
+    pub peer_urls: Vec<String>,
+    /// Connect timeout: 1 s plus one election timeout.
+    pub dial_timeout: Duration,
+    /// Maximum number of queued messages per stream. Overflow is dropped.
+    pub stream_queue: usize,
+    /// Maximum size of the queued entries per stream, in bytes. One message is always accepted.
+    pub stream_queue_bytes: usize,
+    /// Maximum number of messages queued for a `POST`, per peer. Overflow is dropped.
+    pub pipeline_queue: usize,
+    /// Maximum number of concurrent `POST`s per peer.
+    pub pipeline_workers: usize,
+    /// How long a stream may be silent before it is closed. Peers send a link heartbeat at least
+    /// every 1.7 s.
+    pub read_timeout: Duration,
+    /// How long a write may block before its connection is closed.
+    pub write_timeout: Duration,
+    /// Interval between attempts to open a stream.
+    pub redial: Duration,
+    /// Interval between probes of a peer.
+    pub probe_interval: Duration,
+    /// How long the log is retained for a follower after it has received a snapshot.
+    pub snapshot_hold: Duration,
+}
+
+impl Config {
+    /// Returns etcd's defaults, assuming its default election timeout.
+    pub fn new(id: u64, cluster_id: u64, version: Version, peer_urls: Vec<String>) -> Self {
+        Self {
+            id,
+            cluster_id,
+            version,
+            min_cluster_version: Version::MIN_CLUSTER,
+            peer_urls,
+            dial_timeout: Duration::from_secs(2),
+            stream_queue: 4096,
+            stream_queue_bytes: 256 << 20,
+            pipeline_queue: 64,
+            pipeline_workers: 4,
+            read_timeout: Duration::from_secs(5),
+            write_timeout: Duration::from_secs(5),
+            redial: Duration::from_millis(100),
+            probe_interval: Duration::from_secs(4),
+            snapshot_hold: Duration::from_secs(30),
+        }
+    }
+
+    pub(crate) fn id_hex(&self) -> Hex {
+        Hex(self.id)
+    }
+
+    pub(crate) fn cluster_id_hex(&self) -> Hex {
+        Hex(self.cluster_id)
+    }
+}

@@ -1,0 +1,121 @@
+//! The non-Raft peer API and its types.
+
+use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
+use bytes::Bytes;
+use membership::Member;
+
+use crate::IntegrityReport;
+use crate::io::BoxFuture;
+
+/// A member's versions, as reported by `/version`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Versions {
+    /// Release of the server.
+    pub server: String,
+    /// The cluster version; `None` while it is undecided (`not_decided`).
+    pub cluster: Option<String>,
+    /// The storage version; `None` if it is `unknown`, or omitted as in 3.5.
+    pub storage: Option<String>,
+}
+
+/// The hash of the key-value history up to a revision.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HashKv {
+    /// Current revision of the member.
+    pub revision: i64,
+    /// The hash.
+    pub hash: u32,
+    /// Revision of the last compaction; -1 before the first.
+    pub compact_revision: i64,
+    /// The revision that was hashed; 0 if not reported, as in 3.5.
+    pub hash_revision: i64,
+}
+
+/// Why a hash could not be computed. The messages are part of the wire protocol.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum HashKvError {
+    /// The requested revision is compacted.
+    #[error("mvcc: required revision has been compacted")]
+    Compacted,
+    /// The requested revision does not exist yet.
+    #[error("mvcc: required revision is a future revision")]
+    FutureRevision,
+    /// Any other error.
+    #[error("{0}")]
+    Other(String),
+}
+
+/// Why a forwarded lease request failed. The messages are part of the wire protocol.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LeaseError {
+    /// The member timed out waiting to apply the committed entries.
+    #[error("waiting for node to catch up its applied index has timed out")]
+    CatchUpTimeout,
+    /// There is no such lease.
+    #[error("lease not found")]
+    NotFound,
+    /// The member is not the leader.
+    #[error("not a primary lessor")]
+    NotPrimary,
+    /// Any other error.
+    #[error("{0}")]
+    Other(String),
+}
+
+/// Why a learner was not promoted. The messages are part of the wire protocol.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PromoteError {
+    /// There is no such member.
+    #[error("membership: ID not found")]
+    NotFound,
+    /// The member is already a voter.
+    #[error("membership: can only promote a learner member")]
+    NotLearner,
+    /// The learner lags behind the leader.
+    #[error("etcdserver: can only promote a learner member which is in sync with leader")]
+    NotReady,
+    /// Any other error. Its message is not sent to the peer.
+    #[error("{0}")]
+    Other(String),
+}
+
+/// The member's implementation of the non-Raft peer endpoints. The transport handles paths,
+/// headers, status codes and encoding. A method's future is dropped if the requesting peer
+/// disconnects.
+pub trait PeerApi: Send + Sync + 'static {
+    /// Returns the member's versions.
+    fn versions(&self) -> Versions;
+    /// Returns this member's view of the member list, in ascending ID order.
+    fn members(&self) -> Vec<Member>;
+    /// Promotes a learner like the client API call, forwarding the request if this member is not
+    /// the leader. `token` is the client's auth token, if any.
+    fn promote(
+        &self,
+        id: u64,
+        token: Option<String>,
+    ) -> BoxFuture<'_, Result<Vec<Member>, PromoteError>>;
+    /// Hashes the key-value history up to `revision`; 0 means the current revision.
+    fn hash_kv(&self, revision: i64) -> BoxFuture<'_, Result<HashKv, HashKvError>>;
+    /// Returns the member's digests and condition.
+    fn integrity(&self) -> IntegrityReport {
+        IntegrityReport::default()
+    }
+    /// Returns the record at `position` of bucket `key`, if it has this checksum.
+    fn record(&self, _position: Vec<u8>, _checksum: u32) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(std::future::ready(None))
+    }
+    /// Handles the notice that another member is shutting down because its data is corrupt.
+    fn on_corruption_notice(&self, _id: u64, _reason: String) {}
+    /// Renews a lease locally, after waiting up to 1 s for the committed entries to be applied.
+    /// Returns the TTL in seconds.
+    fn renew_lease(&self, id: i64) -> BoxFuture<'_, Result<i64, LeaseError>>;
+    /// Returns a lease's remaining TTL, and its keys if requested. Waits like
+    /// [`PeerApi::renew_lease`]. The response header is ignored.
+    fn lease_time_to_live(
+        &self,
+        request: LeaseTimeToLiveRequest,
+    ) -> BoxFuture<'_, Result<LeaseTimeToLiveResponse, LeaseError>>;
+    /// Returns whether a downgrade is in progress, after a linearizable read. The error is that of
+    /// the read.
+    fn downgrade_enabled(&self) -> BoxFuture<'_, Result<bool, String>>;
+}

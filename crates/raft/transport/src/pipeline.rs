@@ -1,0 +1,112 @@
+//! Pipeline: sends messages by individual `POST`s when no stream is available.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::raftpb::Message;
+use bytes::Bytes;
+use go_compat::Hex;
+use http::{HeaderValue, Method, Request, StatusCode, header};
+use prost::Message as _;
+
+use crate::client::{self, SendError};
+use crate::headers;
+use crate::link::Link;
+
+/// Timeout of a `POST /raft`. It is long because a follower holds a proposal while it has no
+/// leader.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum size of a response body.
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
+
+/// Posts queued messages until the queue is empty.
+pub(crate) async fn run_worker(link: Arc<Link>) {
+    while let Some(message) = link.posts.next() {
+        let sent = tokio::select! {
+            sent = post(&link, &message) => sent,
+            () = link.stop.cancelled() => continue,
+        };
+        match sent {
+            Ok(bytes) => {
+                link.activity.activate();
+                link.shared.observer.sent(link.id, bytes);
+            }
+            Err(error) => {
+                link.activity
+                    .deactivate("write", "pipeline", &error.to_string());
+                link.report_lost(&message);
+                if matches!(error, SendError::Removed) {
+                    link.shared.removed();
+                }
+            }
+        }
+    }
+}
+
+async fn post(link: &Link, message: &Message) -> Result<usize, SendError> {
+    let url = link.picker.pick().ok_or(SendError::NoUrl)?;
+    let body = Bytes::from(message.encode_to_vec());
+    let length = body.len();
+    let mut request = Request::new(client::full(body));
+    *request.method_mut() = Method::POST;
+    request.headers_mut().clone_from(&link.shared.headers);
+    request.headers_mut().insert(
+        header::CONTENT_TYPE,
+        HeaderValue::from_static("application/protobuf"),
+    );
+    let fetched = link
+        .shared
+        .http
+        .fetch(&url, "/raft", request, RESPONSE_TIMEOUT, MAX_RESPONSE_BYTES)
+        .await;
+    let response = match fetched {
+        Ok(response) => response,
+        Err(error) => {
+            link.picker.unreachable(&url);
+            return Err(SendError::Io(error));
+        }
+    };
+    check_response(link, response.status(), response.body())
+        .map(|()| length)
+        .inspect_err(|_| link.picker.unreachable(&url))
+}
+
+/// Interprets the response to a posted message or snapshot.
+pub(crate) fn check_response(link: &Link, status: StatusCode, body: &[u8]) -> Result<(), SendError> {
+    let body = String::from_utf8_lossy(body);
+    let text = body.strip_suffix('\n').unwrap_or(&body);
+    match status {
+        StatusCode::NO_CONTENT => Ok(()),
+        StatusCode::FORBIDDEN => Err(SendError::Removed),
+        StatusCode::PRECONDITION_FAILED if text == headers::INCOMPATIBLE_VERSION => {
+            log_incompatible(link);
+            Err(SendError::Incompatible)
+        }
+        StatusCode::PRECONDITION_FAILED if text == headers::CLUSTER_MISMATCH => {
+            log_cluster_mismatch(link, "");
+            Err(SendError::ClusterMismatch)
+        }
+        StatusCode::PRECONDITION_FAILED => Err(SendError::Precondition(text.to_owned())),
+        other => Err(SendError::Status(other)),
+    }
+}
+
+pub(crate) fn log_incompatible(link: &Link) {
+    tracing::warn!(
+        "local-member-id" = %link.shared.config.id_hex(),
+        "remote-peer-id" = %Hex(link.id),
+        error = %SendError::Incompatible,
+        "request sent was ignored by remote peer due to server version incompatibility"
+    );
+}
+
+pub(crate) fn log_cluster_mismatch(link: &Link, remote_cluster: &str) {
+    tracing::warn!(
+        "remote-peer-id" = %Hex(link.id),
+        "remote-peer-cluster-id" = remote_cluster,
+        "local-member-id" = %link.shared.config.id_hex(),
+        "local-member-cluster-id" = %link.shared.config.cluster_id_hex(),
+        error = %SendError::ClusterMismatch,
+        "request sent was ignored by remote peer due to cluster ID mismatch"
+    );
+}

@@ -1,0 +1,812 @@
+//! Transport tests without Raft: channel selection, unreachable peers, snapshots, and the non-Raft
+//! endpoints.
+
+#![allow(clippy::disallowed_methods)]
+
+mod common;
+
+use std::collections::HashSet;
+use std::io::{self, Cursor, Read};
+use std::net::TcpListener;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb::LeaseTimeToLiveRequest;
+use api::raftpb::{Entry, Message, MessageType, Snapshot, SnapshotMetadata};
+use bytes::Bytes;
+use consensus::StepError;
+use transport::{
+    BoxError, BoxFuture, BoxIo, Config, Dialer, ForwardError, HashKvError, LeaseError, Listener,
+    ListenerHandle, Observer, PeerApi, PeerClient, PeerRuntime, PeerUrl, PlainAcceptor, PlainDialer,
+    PromoteError, Sink, SnapshotFile, SnapshotToSend, Transport,
+};
+
+use common::{CLUSTER, TestApi, listener, log_for_debugging, peer_config, wait_until};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Records everything that a transport reports.
+#[derive(Default)]
+struct Recorded {
+    messages: Mutex<Vec<Message>>,
+    unreachable: Mutex<Vec<u64>>,
+    snapshots: Mutex<Vec<(u64, bool)>>,
+    files: Arc<Mutex<Vec<Vec<u8>>>>,
+    full: AtomicBool,
+    /// Disk capacity in bytes.
+    disk: AtomicUsize,
+    removed: AtomicBool,
+    /// Bytes sent, as reported to the observer.
+    sent: AtomicUsize,
+    failed: AtomicUsize,
+    active: Mutex<HashSet<u64>>,
+}
+
+struct RecordingFile {
+    bytes: Vec<u8>,
+    room: usize,
+    files: Arc<Mutex<Vec<Vec<u8>>>>,
+}
+
+impl SnapshotFile for RecordingFile {
+    fn write(&mut self, bytes: &[u8]) -> Result<(), BoxError> {
+        self.bytes.extend_from_slice(bytes);
+        if self.bytes.len() > self.room {
+            Err("no space left on device".into())
+        } else {
+            Ok(())
+        }
+    }
+
+    fn finish(self: Box<Self>) -> Result<u64, BoxError> {
+        let length = self.bytes.len() as u64;
+        self.files.lock().unwrap().push(self.bytes);
+        Ok(length)
+    }
+}
+
+struct RecordingSink(Arc<Recorded>);
+
+impl Sink for RecordingSink {
+    fn step(&self, message: Message) -> Result<(), StepError> {
+        if self.0.full.load(Ordering::SeqCst) {
+            return Err(StepError::Full);
+        }
+        self.0.messages.lock().unwrap().push(message);
+        Ok(())
+    }
+    fn report_unreachable(&self, id: u64) {
+        self.0.unreachable.lock().unwrap().push(id);
+    }
+    fn report_snapshot(&self, id: u64, ok: bool) {
+        self.0.snapshots.lock().unwrap().push((id, ok));
+    }
+    fn is_removed(&self, _: u64) -> bool {
+        false
+    }
+    fn receive_snapshot(&self, _: u64) -> Result<Box<dyn SnapshotFile>, BoxError> {
+        Ok(Box::new(RecordingFile {
+            bytes: Vec::new(),
+            room: self.0.disk.load(Ordering::SeqCst),
+            files: Arc::clone(&self.0.files),
+        }))
+    }
+    fn removed(&self) {
+        self.0.removed.store(true, Ordering::SeqCst);
+    }
+}
+
+struct RecordingObserver(Arc<Recorded>);
+
+impl Observer for RecordingObserver {
+    fn sent(&self, _: u64, bytes: usize) {
+        self.0.sent.fetch_add(bytes, Ordering::SeqCst);
+    }
+    fn send_failed(&self, _: u64) {
+        self.0.failed.fetch_add(1, Ordering::SeqCst);
+    }
+    fn active(&self, id: u64, active: bool) {
+        let mut all = self.0.active.lock().unwrap();
+        assert!(
+            if active {
+                all.insert(id)
+            } else {
+                all.remove(&id)
+            },
+            "reported twice"
+        );
+    }
+}
+
+struct TestPeer {
+    id: u64,
+    url: String,
+    transport: Transport,
+    recorded: Arc<Recorded>,
+    runtime: PeerRuntime,
+    listening: Option<ListenerHandle>,
+}
+
+impl TestPeer {
+    fn start(id: u64, change: impl FnOnce(&mut Config)) -> Self {
+        let (listener, url) = listener();
+        Self::start_on(id, listener, url, change)
+    }
+
+    fn start_on(
+        id: u64,
+        listener: TcpListener,
+        url: String,
+        change: impl FnOnce(&mut Config),
+    ) -> Self {
+        log_for_debugging();
+        let runtime = PeerRuntime::start(1).unwrap();
+        let mut config = peer_config(id, CLUSTER, &url);
+        config.snapshot_hold = Duration::ZERO;
+        change(&mut config);
+        let recorded = Arc::new(Recorded {
+            disk: AtomicUsize::new(usize::MAX),
+            ..Recorded::default()
+        });
+        let observer = Arc::new(RecordingObserver(Arc::clone(&recorded)));
+        let transport = Transport::new(&runtime, config, Arc::new(PlainDialer), observer);
+        transport.connect(Arc::new(RecordingSink(Arc::clone(&recorded))));
+        let api: Arc<dyn PeerApi> = Arc::new(TestApi {
+            members: vec![membership::Member::new(
+                "m",
+                std::slice::from_ref(&url),
+                "t",
+                None,
+            )],
+            cluster_version: "3.7.0",
+        });
+        let server = transport.server(api);
+        let listening = transport
+            .listen(Listener::Tcp(listener), Arc::new(PlainAcceptor), &server)
+            .unwrap();
+        Self {
+            id,
+            url,
+            transport,
+            recorded,
+            runtime,
+            listening: Some(listening),
+        }
+    }
+
+    fn add_peer(&self, other: &Self) {
+        self.transport
+            .add_peer(other.id, std::slice::from_ref(&other.url));
+    }
+
+    fn received(&self) -> Vec<u64> {
+        self.recorded
+            .messages
+            .lock()
+            .unwrap()
+            .iter()
+            .map(|message| message.index)
+            .collect()
+    }
+
+    /// Returns two peers with all four streams established.
+    fn pair() -> (Self, Self) {
+        let (a, b) = (Self::start(0xa, |_| {}), Self::start(0xb, |_| {}));
+        a.add_peer(&b);
+        b.add_peer(&a);
+        wait_until("the streams are established", || {
+            let both = [&a, &b];
+            both.iter().all(|peer| {
+                let before = peer.recorded.sent.load(Ordering::SeqCst);
+                let to = if peer.id == 0xa { 0xb } else { 0xa };
+                peer.transport
+                    .send(vec![message(peer.id, to, MessageType::MsgApp, 0)]);
+                std::thread::sleep(Duration::from_millis(20));
+                // A POST or a complete frame takes at least 47 bytes, a compact frame 17.
+                (1..30).contains(&(peer.recorded.sent.load(Ordering::SeqCst) - before))
+            })
+        });
+        for peer in [&a, &b] {
+            peer.recorded.messages.lock().unwrap().clear();
+        }
+        (a, b)
+    }
+}
+
+impl Drop for TestPeer {
+    fn drop(&mut self) {
+        if let Some(listening) = self.listening.take() {
+            listening.stop();
+        }
+        self.transport.stop();
+        self.runtime.stop(SECOND);
+    }
+}
+
+fn message(from: u64, to: u64, kind: MessageType, number: u64) -> Message {
+    Message {
+        r#type: kind as i32,
+        to,
+        from,
+        term: 7,
+        log_term: 7,
+        index: number,
+        ..Message::default()
+    }
+}
+
+#[test]
+fn messages_arrive_in_order_on_each_stream() {
+    let (a, b) = TestPeer::pair();
+    let count = 3000;
+    for number in 0..count {
+        let kind = if number % 2 == 0 {
+            MessageType::MsgApp
+        } else {
+            MessageType::MsgHeartbeat
+        };
+        let mut message = message(0xa, 0xb, kind, number);
+        // Without an entry, each append would be superseded by the next.
+        message.entries = vec![Entry::default()];
+        a.transport.send(vec![message]);
+    }
+    wait_until("all arrived", || b.received().len() == count as usize);
+    let received = b.received();
+    for parity in [0, 1] {
+        let stream: Vec<u64> = received
+            .iter()
+            .copied()
+            .filter(|n| n % 2 == parity)
+            .collect();
+        assert!(stream.is_sorted());
+    }
+    assert!(a.recorded.unreachable.lock().unwrap().is_empty());
+    // The fields that compact frames omit are reconstructed correctly.
+    let messages = b.recorded.messages.lock().unwrap();
+    assert!(
+        messages
+            .iter()
+            .all(|m| (m.from, m.to, m.term) == (0xa, 0xb, 7))
+    );
+}
+
+#[test]
+fn large_entries_arrive_intact() {
+    let (a, b) = TestPeer::pair();
+    let mut big = message(0xa, 0xb, MessageType::MsgApp, 5);
+    big.entries = (0..3)
+        .map(|number| Entry {
+            index: 6 + number,
+            term: 7,
+            data: Bytes::from(vec![number as u8; 5_000_001]),
+            ..Entry::default()
+        })
+        .collect();
+    for kind in [MessageType::MsgApp, MessageType::MsgProp] {
+        big.r#type = kind as i32;
+        a.transport.send(vec![big.clone()]);
+        wait_until("it arrived", || {
+            b.recorded.messages.lock().unwrap().contains(&big)
+        });
+    }
+}
+
+#[test]
+fn remote_is_reached_by_post_and_can_respond() {
+    let (a, b) = (TestPeer::start(0xa, |_| {}), TestPeer::start(0xb, |_| {}));
+    a.transport.add_remote(b.id, std::slice::from_ref(&b.url));
+    // Messages to ID 0, the local member or an unknown ID are ignored.
+    for to in [0, 0xa, 0xc] {
+        a.transport
+            .send(vec![message(0xa, to, MessageType::MsgApp, 1)]);
+    }
+    a.transport
+        .send(vec![message(0xa, 0xb, MessageType::MsgVote, 2)]);
+    wait_until("the message arrived", || b.received() == [2]);
+    b.transport
+        .send(vec![message(0xb, 0xa, MessageType::MsgVoteResp, 3)]);
+    wait_until("the response arrived", || a.received() == [3]);
+    assert!(a.recorded.unreachable.lock().unwrap().is_empty());
+}
+
+#[test]
+fn misaddressed_message_is_rejected_and_reported() {
+    let (a, b) = (TestPeer::start(0xa, |_| {}), TestPeer::start(0xb, |_| {}));
+    // Another member now listens at `c`'s URL.
+    a.transport.add_remote(0xc, std::slice::from_ref(&b.url));
+    a.transport
+        .send(vec![message(0xa, 0xc, MessageType::MsgVote, 2)]);
+    wait_until("it is reported", || {
+        *a.recorded.unreachable.lock().unwrap() == [0xc]
+    });
+    assert!(b.received().is_empty());
+}
+
+#[test]
+fn rejects_another_cluster() {
+    let a = TestPeer::start(0xa, |_| {});
+    let b = TestPeer::start(0xb, |config| config.cluster_id = 0xdead);
+    a.add_peer(&b);
+    b.add_peer(&a);
+    a.transport
+        .send(vec![message(0xa, 0xb, MessageType::MsgVote, 2)]);
+    wait_until("it is reported", || {
+        a.recorded.unreachable.lock().unwrap().contains(&0xb)
+    });
+    assert!(b.received().is_empty());
+    assert_eq!(a.transport.active_since(0xb), None);
+}
+
+#[test]
+fn rejects_a_release_that_is_too_old() {
+    let a = TestPeer::start(0xa, |config| {
+        config.min_cluster_version = membership::Version::new(3, 7, 0);
+    });
+    let b = TestPeer::start(0xb, |config| {
+        config.version = membership::Version::new(3, 6, 5);
+    });
+    b.add_peer(&a);
+    b.transport
+        .send(vec![message(0xb, 0xa, MessageType::MsgVote, 2)]);
+    wait_until("it is reported", || {
+        b.recorded.unreachable.lock().unwrap().contains(&0xa)
+    });
+    assert!(a.received().is_empty());
+}
+
+#[test]
+fn fails_over_to_the_next_url() {
+    let (a, b) = (TestPeer::start(0xa, |_| {}), TestPeer::start(0xb, |_| {}));
+    b.add_peer(&a);
+    // Port 1 sorts before the real one.
+    let urls = ["http://127.0.0.1:1".to_owned(), b.url.clone()];
+    a.transport.add_peer(b.id, &urls);
+    wait_until("the second is found", || {
+        a.transport.active_since(b.id).is_some()
+    });
+    wait_until("messages arrive", || {
+        a.transport
+            .send(vec![message(0xa, 0xb, MessageType::MsgVote, 2)]);
+        !b.received().is_empty()
+    });
+}
+
+#[test]
+fn a_moved_member_is_found_at_its_new_url() {
+    let (a, b) = (TestPeer::start(0xa, |_| {}), TestPeer::start(0xb, |_| {}));
+    a.transport
+        .add_peer(b.id, &["http://127.0.0.1:1".to_owned()]);
+    a.transport
+        .send(vec![message(0xa, 0xb, MessageType::MsgVote, 1)]);
+    wait_until("the peer is unreachable", || {
+        !a.recorded.unreachable.lock().unwrap().is_empty()
+    });
+    a.transport.update_peer(b.id, std::slice::from_ref(&b.url));
+    a.transport
+        .send(vec![message(0xa, 0xb, MessageType::MsgVote, 2)]);
+    wait_until("it is found", || b.received() == [2]);
+    a.transport.remove_peer(b.id);
+    a.transport
+        .send(vec![message(0xa, 0xb, MessageType::MsgVote, 3)]);
+    assert!(a.transport.peers().is_empty());
+    std::thread::sleep(Duration::from_millis(50));
+    assert_eq!(b.received(), [2]);
+}
+
+/// If a peer never responds, overflow is dropped and reported, and sending does not block.
+#[test]
+fn unresponsive_peer_costs_only_its_queue() {
+    let a = TestPeer::start(0xa, |config| config.pipeline_queue = 64);
+    let (silent, url) = listener();
+    a.transport.add_peer(0xb, &[url]);
+    let start = Instant::now();
+    for number in 0..1000 {
+        a.transport
+            .send(vec![message(0xa, 0xb, MessageType::MsgVote, number)]);
+    }
+    assert!(start.elapsed() < Duration::from_secs(5));
+    let dropped = a.recorded.unreachable.lock().unwrap().len();
+    assert!(
+        (900..=936).contains(&dropped),
+        "{dropped} of 1000 dropped, 4 in flight and 64 queued"
+    );
+    assert_eq!(a.recorded.failed.load(Ordering::SeqCst), dropped);
+    drop(silent);
+}
+
+/// If the peer stops reading, the stream's queue fills up and the stream is then closed.
+#[test]
+fn stalled_stream_is_closed() {
+    use std::io::Write as _;
+    let a = TestPeer::start(0xa, |config| {
+        config.stream_queue = 100;
+        config.read_timeout = SECOND;
+        config.write_timeout = SECOND;
+    });
+    a.transport
+        .add_peer(0xb, &["http://127.0.0.1:1".to_owned()]);
+    let mut stuck = std::net::TcpStream::connect(a.url.trim_start_matches("http://")).unwrap();
+    stuck
+        .write_all(
+            b"GET /raft/stream/message/b HTTP/1.1\r\nHost: h\r\nX-Server-Version: 3.6.0\r\n\
+              X-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: c1\r\nX-Raft-To: a\r\n\r\n",
+        )
+        .unwrap();
+    stuck.read_exact(&mut [0; 12]).unwrap();
+    let mut big = message(0xa, 0xb, MessageType::MsgProp, 1);
+    big.entries = vec![Entry {
+        data: Bytes::from(vec![0; 1 << 20]),
+        ..Entry::default()
+    }];
+    wait_until("messages are dropped", || {
+        a.transport.send(vec![big.clone()]);
+        !a.recorded.unreachable.lock().unwrap().is_empty()
+    });
+    // A full queue is reported immediately. Once the stream is closed, messages go by POST, which
+    // takes a moment to fail.
+    wait_until("the stream is closed", || {
+        std::thread::sleep(Duration::from_millis(100));
+        a.recorded.unreachable.lock().unwrap().clear();
+        a.transport
+            .send(vec![message(0xa, 0xb, MessageType::MsgVote, 2)]);
+        a.recorded.unreachable.lock().unwrap().is_empty()
+    });
+    wait_until("the POST fails", || {
+        !a.recorded.unreachable.lock().unwrap().is_empty()
+    });
+}
+
+#[test]
+fn full_receiver_drops_messages_and_recovers() {
+    let (a, b) = TestPeer::pair();
+    b.recorded.full.store(true, Ordering::SeqCst);
+    for number in 0..100 {
+        a.transport
+            .send(vec![message(0xa, 0xb, MessageType::MsgApp, number)]);
+    }
+    std::thread::sleep(Duration::from_millis(100));
+    b.recorded.full.store(false, Ordering::SeqCst);
+    a.transport
+        .send(vec![message(0xa, 0xb, MessageType::MsgApp, 500)]);
+    wait_until("later ones arrive", || b.received() == [500]);
+}
+
+#[test]
+fn paused_peer_neither_sends_nor_receives() {
+    let (a, b) = TestPeer::pair();
+    a.transport.pause(b.id);
+    a.transport
+        .send(vec![message(0xa, 0xb, MessageType::MsgApp, 1)]);
+    b.transport
+        .send(vec![message(0xb, 0xa, MessageType::MsgApp, 2)]);
+    std::thread::sleep(Duration::from_millis(100));
+    assert!(a.received().is_empty() && b.received().is_empty());
+    a.transport.resume(b.id);
+    a.transport
+        .send(vec![message(0xa, 0xb, MessageType::MsgApp, 3)]);
+    wait_until("delivery resumes", || b.received() == [3]);
+}
+
+#[test]
+fn stopped_peer_becomes_inactive_and_active_after_restart() {
+    let (a, b) = TestPeer::pair();
+    assert_eq!(*a.recorded.active.lock().unwrap(), HashSet::from([0xb]));
+    let url = b.url.clone();
+    drop(b);
+    wait_until("it is inactive", || a.transport.active_since(0xb).is_none());
+    assert!(a.recorded.active.lock().unwrap().is_empty());
+    let listener = TcpListener::bind(url.trim_start_matches("http://")).unwrap();
+    let b = TestPeer::start_on(0xb, listener, url, |_| {});
+    b.add_peer(&a);
+    wait_until("it is active", || a.transport.active_since(0xb).is_some());
+    wait_until("messages arrive", || {
+        a.transport
+            .send(vec![message(0xa, 0xb, MessageType::MsgApp, 9)]);
+        !b.received().is_empty()
+    });
+    assert_eq!(
+        (a.transport.active_peers(), a.transport.peers()),
+        (1, vec![0xb])
+    );
+}
+
+/// Sets its flag when dropped.
+struct Hold(Arc<AtomicBool>);
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::SeqCst);
+    }
+}
+
+fn snapshot(
+    from: u64,
+    to: u64,
+    database: impl Read + Send + 'static,
+    length: u64,
+) -> (SnapshotToSend, Arc<AtomicBool>) {
+    let mut message = message(from, to, MessageType::MsgSnap, 0);
+    message.snapshot = Some(Snapshot {
+        data: Bytes::from_static(b"{}"),
+        metadata: SnapshotMetadata {
+            index: 44,
+            term: 7,
+            ..SnapshotMetadata::default()
+        },
+    });
+    let dropped = Arc::new(AtomicBool::new(false));
+    let snapshot = SnapshotToSend {
+        message,
+        database: Box::new(database),
+        length,
+        hold: Box::new(Hold(Arc::clone(&dropped))),
+    };
+    (snapshot, dropped)
+}
+
+/// A reader that fails after the given number of bytes.
+struct Failing(u64);
+
+impl Read for Failing {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        if self.0 == 0 {
+            return Err(io::Error::other("bad sector"));
+        }
+        let count = (buf.len() as u64).min(self.0);
+        self.0 -= count;
+        Ok(count as usize)
+    }
+}
+
+#[test]
+fn databases_arrive_whole_or_not_at_all() {
+    let (a, b) = (TestPeer::start(0xa, |_| {}), TestPeer::start(0xb, |_| {}));
+    a.transport.add_remote(b.id, std::slice::from_ref(&b.url));
+    let database: Vec<u8> = (0..10_000_019_u32).map(|n| (n / 251 + n) as u8).collect();
+    let length = database.len() as u64;
+    let attempts: Vec<(Box<dyn Read + Send>, u64, usize, bool)> = vec![
+        (
+            Box::new(Cursor::new(database.clone())),
+            length,
+            usize::MAX,
+            true,
+        ),
+        // Shorter than announced, longer than announced, a read error on the sender, a full disk on
+        // the receiver, and an empty database.
+        (
+            Box::new(Cursor::new(database.clone())),
+            length + 1,
+            usize::MAX,
+            false,
+        ),
+        (
+            Box::new(Cursor::new(database.clone())),
+            length - 1,
+            usize::MAX,
+            false,
+        ),
+        (Box::new(Failing(3_000_000)), length, usize::MAX, false),
+        (
+            Box::new(Cursor::new(database.clone())),
+            length,
+            5_000_000,
+            false,
+        ),
+        (Box::new(io::empty()), 0, usize::MAX, true),
+    ];
+    for (number, (reader, length, room, good)) in attempts.into_iter().enumerate() {
+        b.recorded.disk.store(room, Ordering::SeqCst);
+        let (snapshot, hold) = snapshot(0xa, 0xb, reader, length);
+        let files = b.recorded.files.lock().unwrap().len();
+        a.transport.send_snapshot(snapshot);
+        wait_until("the outcome is reported", || {
+            a.recorded.snapshots.lock().unwrap().len() == number + 1
+        });
+        assert_eq!(
+            a.recorded.snapshots.lock().unwrap()[number],
+            (0xb, good),
+            "attempt {number}"
+        );
+        wait_until("the log is released", || hold.load(Ordering::SeqCst));
+        let got = b.recorded.files.lock().unwrap();
+        assert_eq!(got.len(), files + usize::from(good));
+        if number == 0 {
+            assert!(got[0] == database);
+        }
+    }
+    assert_eq!(a.recorded.unreachable.lock().unwrap().len(), 4);
+    assert_eq!(b.recorded.messages.lock().unwrap().len(), 2);
+}
+
+#[test]
+fn snapshot_to_unknown_or_dead_peer_fails() {
+    let a = TestPeer::start(0xa, |_| {});
+    a.transport
+        .add_peer(0xb, &["http://127.0.0.1:1".to_owned()]);
+    for to in [0xb, 0xc] {
+        let (snapshot, hold) = snapshot(0xa, to, io::empty(), 0);
+        a.transport.send_snapshot(snapshot);
+        wait_until("it fails", || {
+            a.recorded.snapshots.lock().unwrap().contains(&(to, false))
+        });
+        wait_until("the log is released", || hold.load(Ordering::SeqCst));
+    }
+}
+
+#[test]
+fn removing_a_peer_aborts_its_snapshot_transfer() {
+    let a = TestPeer::start(0xa, |_| {});
+    let (silent, url) = listener();
+    a.transport.add_peer(0xb, &[url]);
+    let (snapshot, hold) = snapshot(0xa, 0xb, io::repeat(7), 1 << 40);
+    a.transport.send_snapshot(snapshot);
+    std::thread::sleep(Duration::from_millis(100));
+    assert!(!hold.load(Ordering::SeqCst));
+    a.transport.remove_peer(0xb);
+    wait_until("the transfer is aborted", || hold.load(Ordering::SeqCst));
+    assert_eq!(*a.recorded.snapshots.lock().unwrap(), [(0xb, false)]);
+    drop(silent);
+}
+
+#[test]
+fn peer_api_requests_round_trip() {
+    let b = TestPeer::start(0xb, |_| {});
+    let runtime = PeerRuntime::start(1).unwrap();
+    let client = PeerClient::new(&runtime, Arc::new(PlainDialer), SECOND);
+    let urls = ["http://127.0.0.1:1".to_owned(), b.url.clone()];
+    let wait = Duration::from_secs(5);
+
+    let cluster = runtime
+        .block_on(client.get_members(&urls, wait, true))
+        .unwrap();
+    assert_eq!(
+        (cluster.id, cluster.members[0].name.as_str()),
+        (CLUSTER, "m")
+    );
+    let versions = runtime.block_on(client.get_versions(&urls, wait)).unwrap();
+    assert_eq!(versions.cluster.as_deref(), Some("3.7.0"));
+    assert_eq!(
+        runtime.block_on(client.downgrade_enabled(&urls, wait)),
+        Ok(false)
+    );
+
+    let promote = |id| runtime.block_on(client.promote(&b.url, id, Some("token"), wait));
+    for (id, error) in [
+        (1, PromoteError::NotFound),
+        (2, PromoteError::NotLearner),
+        (3, PromoteError::NotReady),
+    ] {
+        assert_eq!(promote(id), Err(error.into()));
+    }
+    // The details of other errors are not sent to the peer.
+    let Err(ForwardError::Failed(error)) = promote(4) else {
+        panic!()
+    };
+    assert!(
+        error
+            .to_string()
+            .starts_with("member promote: unknown error("),
+        "{error}"
+    );
+    let members = promote(u64::MAX).unwrap();
+    assert_eq!(
+        (members[0].id, members[0].name.as_str()),
+        (u64::MAX, "token")
+    );
+
+    let hash = |revision| runtime.block_on(client.hash_kv(&b.url, CLUSTER, revision, wait));
+    assert_eq!(hash(1), Err(ForwardError::Remote(HashKvError::Compacted)));
+    assert_eq!(
+        hash(9),
+        Err(ForwardError::Remote(HashKvError::FutureRevision))
+    );
+    assert_eq!(hash(0).unwrap().hash_revision, 0);
+    let four = hash(4).unwrap();
+    assert_eq!(
+        (
+            four.revision,
+            four.hash,
+            four.compact_revision,
+            four.hash_revision
+        ),
+        (5, 77, -1, 4)
+    );
+    assert!(
+        runtime
+            .block_on(client.hash_kv(&b.url, 1, 4, wait))
+            .is_err()
+    );
+
+    let renew = |id| runtime.block_on(client.renew_lease(&b.url, id, wait));
+    assert_eq!(renew(7), Ok(70));
+    for (id, error) in [
+        (0, LeaseError::NotPrimary),
+        (1, LeaseError::CatchUpTimeout),
+        (2, LeaseError::NotFound),
+    ] {
+        assert_eq!(renew(id), Err(error.into()));
+    }
+    let time_to_live = |id, keys| {
+        let request = LeaseTimeToLiveRequest { id, keys };
+        runtime.block_on(client.lease_time_to_live(&b.url, request, wait))
+    };
+    assert_eq!(time_to_live(5, true).unwrap().keys, [Bytes::from_static(b"k")]);
+    assert!(time_to_live(5, false).unwrap().keys.is_empty());
+    assert_eq!(time_to_live(2, true), Err(LeaseError::NotFound.into()));
+    assert_eq!(time_to_live(3, true), Err(LeaseError::NotPrimary.into()));
+}
+
+#[test]
+fn requests_to_unresponsive_peers_time_out() {
+    let runtime = PeerRuntime::start(1).unwrap();
+    let client = PeerClient::new(&runtime, Arc::new(PlainDialer), SECOND);
+    let (silent, url) = listener();
+    let start = Instant::now();
+    let wait = Duration::from_millis(200);
+    let dead = "http://127.0.0.1:1".to_owned();
+    for urls in [
+        vec![],
+        vec![dead],
+        vec![url.clone()],
+        vec!["nonsense".to_owned()],
+    ] {
+        let error = runtime
+            .block_on(client.get_members(&urls, wait, true))
+            .unwrap_err();
+        assert_eq!(
+            error.to_string(),
+            "could not retrieve cluster information from the given URLs"
+        );
+    }
+    assert!(runtime.block_on(client.renew_lease(&url, 1, wait)).is_err());
+    assert!(start.elapsed() < Duration::from_secs(10));
+    drop(silent);
+    // Requests also fail promptly after the runtime has stopped.
+    runtime.stop(SECOND);
+    let rest = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    assert!(rest.block_on(client.renew_lease(&url, 1, wait)).is_err());
+}
+
+#[test]
+fn get_members_queries_all_urls_concurrently() {
+    let runtime = PeerRuntime::start(1).unwrap();
+    let client = PeerClient::new(&runtime, Arc::new(PlainDialer), SECOND);
+    let silent = [listener(), listener()];
+    let urls = silent.each_ref().map(|(_, url)| url.clone());
+    // Longer than the test may take.
+    let wait = Duration::from_hours(1);
+    let query =
+        std::thread::spawn(move || runtime.block_on(client.get_members(&urls, wait, false)));
+    // Both connections arrive although neither listener has responded.
+    let accepted = silent.map(|(listener, _)| listener.accept().unwrap().0);
+    drop(accepted);
+    assert!(query.join().unwrap().is_err());
+}
+
+/// Counts connections.
+struct Counting(Arc<AtomicUsize>);
+
+impl Dialer for Counting {
+    fn dial<'a>(&'a self, url: &'a PeerUrl) -> BoxFuture<'a, io::Result<BoxIo>> {
+        self.0.fetch_add(1, Ordering::SeqCst);
+        PlainDialer.dial(url)
+    }
+}
+
+#[test]
+fn connections_are_reused() {
+    let b = TestPeer::start(0xb, |_| {});
+    let runtime = PeerRuntime::start(1).unwrap();
+    let count = Arc::new(AtomicUsize::new(0));
+    let client = PeerClient::new(&runtime, Arc::new(Counting(Arc::clone(&count))), SECOND);
+    for _ in 0..20 {
+        let ttl = runtime.block_on(client.renew_lease(&b.url, 7, Duration::from_secs(5)));
+        assert_eq!(ttl, Ok(70));
+    }
+    let dialled = count.load(Ordering::SeqCst);
+    assert!(dialled <= 3, "{dialled} connections for 20 requests");
+}

@@ -1,0 +1,145 @@
+//! The bootstrap sequence, with its inputs and its result.
+
+use std::sync::Arc;
+
+use backend::Backend;
+use membership::Membership;
+use config::{ClusterState, Config};
+use consensus::Start;
+use disk::Fs;
+use transport::Dialer;
+use process::StartError;
+use wal::snap::Snapshotter;
+
+use super::DataDir;
+use super::files::Files;
+
+/// The inputs of a bootstrap.
+pub struct Bootstrap<'a> {
+    /// The file system that holds the data directory.
+    pub fs: &'a Arc<dyn Fs>,
+    /// The server configuration, with `--initial-cluster` already resolved.
+    pub config: &'a Config,
+    /// WAL options that no flag controls.
+    pub log: wal::Options,
+    /// Opens connections to peers.
+    pub dialer: &'a Arc<dyn Dialer>,
+    /// Receives the measurements of the storage layers.
+    pub observers: &'a Observers,
+    /// Determines the members of a new cluster. Called only if there is no WAL, or one without
+    /// entries.
+    pub initial_members: &'a dyn Fn() -> Result<Vec<membership::Member>, StartError>,
+}
+
+/// Receivers of the storage layers' measurements.
+#[derive(Clone)]
+pub struct Observers {
+    /// Observes the database.
+    pub backend: Arc<dyn backend::Observer>,
+    /// Observes the WAL and the snapshot files.
+    pub wal: Arc<dyn wal::Observer>,
+}
+
+/// A member's initial state, read from its data directory or created for a new member.
+pub struct Boot {
+    /// The file system that holds the files.
+    pub fs: Arc<dyn Fs>,
+    /// The paths in the data directory.
+    pub dirs: DataDir,
+    /// This member's ID.
+    pub member_id: u64,
+    /// The cluster's ID.
+    pub cluster_id: u64,
+    /// Whether a WAL already existed.
+    pub initialized: bool,
+    /// The database.
+    pub backend: Arc<Backend>,
+    /// The write side of the database.
+    pub db: backend::Writer,
+    /// The WAL, open for appending.
+    pub wal: wal::Wal,
+    /// Reads and writes `.snap` files.
+    pub snapshotter: Snapshotter,
+    /// The members and versions, as stored in the database.
+    pub membership: Membership,
+    /// The members to connect to at startup, including this one.
+    pub peers: Vec<membership::Member>,
+    /// The initial state for consensus.
+    pub start: Start,
+    /// A disk snapshot must be taken as soon as this entry is applied.
+    pub snapshot_at: Option<u64>,
+    /// Whether the cluster may contain 3.4 members, which do not support all entry types.
+    pub has_legacy_members: bool,
+    /// Whether this member is the only voter once all committed entries are applied.
+    pub is_sole_voter: bool,
+}
+
+/// Where a member's identity comes from.
+pub(super) enum Origin {
+    /// It restarts from its data directory.
+    Restart,
+    /// It bootstraps a new cluster with these members.
+    NewCluster(Vec<membership::Member>),
+    /// It joins an existing cluster with these members.
+    Existing {
+        cluster_id: u64,
+        members: Vec<membership::Member>,
+        /// Whether some of the members may run 3.4.
+        has_legacy_members: bool,
+    },
+}
+
+impl Bootstrap<'_> {
+    /// Opens the data directory or creates it for a new cluster.
+    pub fn run(&self) -> Result<Boot, StartError> {
+        let dirs = DataDir::new(&self.config.data_dir, self.config.wal_dir.as_deref());
+        dirs.prepare(self.fs.as_ref())?;
+        dirs.check_not_diverged(self.fs.as_ref(), self.config.integrity_report_only)?;
+        let initialized = wal::exists(self.fs.as_ref(), &dirs.wal);
+        let origin = self.origin(initialized)?;
+        let files = Files::inspect(self, dirs, initialized)?;
+        let (backend, db) = files.open_database()?;
+        tracing::info!("bootstrapping raft");
+        let identity = files.identity(&origin, &backend)?;
+        let has_legacy_members = match &origin {
+            Origin::Restart => self.has_legacy_members(&identity.membership)?,
+            Origin::NewCluster(_) => false,
+            Origin::Existing { has_legacy_members, .. } => *has_legacy_members,
+        };
+        tracing::info!("bootstrap successfully");
+        let peers = match origin {
+            Origin::Restart => identity.membership.members().cloned().collect(),
+            Origin::NewCluster(members) | Origin::Existing { members, .. } => members,
+        };
+        Ok(Boot {
+            fs: Arc::clone(self.fs),
+            dirs: files.dirs,
+            member_id: identity.member_id,
+            cluster_id: identity.cluster_id,
+            initialized,
+            backend,
+            db,
+            wal: identity.wal,
+            snapshotter: files.snapshotter,
+            membership: identity.membership,
+            peers,
+            snapshot_at: identity.snapshot_at,
+            has_legacy_members,
+            is_sole_voter: identity.is_sole_voter || identity.start.conf_state.voters == [identity.member_id],
+            start: identity.start,
+        })
+    }
+
+    /// Decides whether the member restarts or, without a WAL, bootstraps or joins a cluster.
+    fn origin(&self, initialized: bool) -> Result<Origin, StartError> {
+        if initialized {
+            return Ok(Origin::Restart);
+        }
+        if self.config.initial_cluster_state == ClusterState::Existing {
+            return self.existing_cluster();
+        }
+        let initial = (self.initial_members)()?;
+        self.check_not_bootstrapped(&initial)?;
+        Ok(Origin::NewCluster(initial))
+    }
+}

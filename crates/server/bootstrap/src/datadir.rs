@@ -1,0 +1,300 @@
+//! The data directory: its layout and its preparation at startup (docs/operating/install.md).
+
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use disk::{Fs, OpenOptions};
+use go_compat::os_error;
+use process::StartError;
+
+/// The paths of a member's files.
+#[derive(Clone, Debug)]
+pub struct DataDir {
+    /// `--data-dir`.
+    pub root: PathBuf,
+    /// `<data-dir>/member`.
+    pub member: PathBuf,
+    /// `<data-dir>/member/snap`: the database and snapshot files.
+    pub snap: PathBuf,
+    /// The WAL directory: `--wal-dir` or `<data-dir>/member/wal`.
+    pub wal: PathBuf,
+}
+
+const DIR_MODE: u32 = 0o700;
+
+/// The fatal log message of a member that shuts down on corruption, and of every later start on
+/// that data directory.
+pub const DATA_DIVERGED: &str = "the data of this member are not those of its cluster";
+
+impl DataDir {
+    /// Returns the layout below `root`.
+    pub fn new(root: &Path, wal_dir: Option<&Path>) -> Self {
+        let member = root.join("member");
+        Self {
+            root: root.to_path_buf(),
+            snap: member.join("snap"),
+            wal: wal_dir.map_or_else(|| member.join("wal"), Path::to_path_buf),
+            member,
+        }
+    }
+
+    /// Returns the path of the database file.
+    pub fn db(&self) -> PathBuf {
+        self.snap.join("db")
+    }
+
+    /// Returns whether a database exists. An empty file does not count; etcd 2.x and read-only
+    /// tools can leave one.
+    pub fn has_database(&self, fs: &dyn Fs) -> bool {
+        match fs.open(&self.db(), OpenOptions::read()) {
+            Ok(file) => file.len().is_ok_and(|length| length > 0),
+            // Other errors are reported when the database is opened.
+            Err(error) => error.kind() != io::ErrorKind::NotFound,
+        }
+    }
+
+    /// Classifies the directory as `member` or `empty`, the values that etcd logs.
+    pub fn kind(&self, fs: &dyn Fs) -> Result<&'static str, StartError> {
+        if !fs.exists(&self.root) {
+            return Ok("empty");
+        }
+        let entries = fs.read_dir(&self.root).map_err(|error| StartError::Fatal {
+            message: "failed to list data directory",
+            error: path_error("open", &self.root, &error),
+        })?;
+        let (mut member, mut proxy) = (false, false);
+        for entry in entries {
+            match entry.name.as_str() {
+                // This may be a symlink to a directory on another disk.
+                "member" => member = true,
+                "proxy" => proxy = true,
+                name => tracing::warn!(
+                    filename = name,
+                    "data-dir" = %self.root.display(),
+                    "found invalid file under data directory"
+                ),
+            }
+        }
+        match (member, proxy) {
+            (true, true) => Err(StartError::Fatal {
+                message: "invalid datadir; both member and proxy directories exist",
+                error: String::new(),
+            }),
+            (false, true) => Err(StartError::Panic {
+                message: "v2 http proxy has already been deprecated in 3.6".into(),
+                error: String::new(),
+            }),
+            (true, false) => Ok("member"),
+            (false, false) => Ok("empty"),
+        }
+    }
+
+    /// Creates missing directories and checks that they are writable.
+    pub fn prepare(&self, fs: &dyn Fs) -> Result<(), StartError> {
+        touch_dir(fs, &self.root)
+            .map_err(|e| StartError::Failed(format!("cannot access data directory: {e}")))?;
+        touch_dir(fs, &self.member)
+            .map_err(|e| StartError::Failed(format!("cannot access member directory: {e}")))?;
+        touch_dir(fs, &self.snap).map_err(|e| StartError::Fatal {
+            message: "failed to create snapshot directory",
+            error: e,
+        })?;
+        self.remove_partial_snapshots(fs);
+        // A killed process may have left unsynced creations or renames in them.
+        for dir in [
+            &self.snap,
+            &self.member,
+            &self.root,
+            &disk::parent(&self.root),
+        ] {
+            disk::sync_dir_if_supported(fs, dir).map_err(|e| {
+                StartError::Failed(format!(
+                    "cannot sync directory: {}",
+                    path_error("fsync", dir, &e)
+                ))
+            })?;
+        }
+        Ok(())
+    }
+
+    fn diverged_marker(&self) -> PathBuf {
+        self.member.join("differs")
+    }
+
+    /// Marks the directory so that no member starts from it again. `reason` is shown at each
+    /// attempt.
+    pub fn mark_diverged(&self, fs: &dyn Fs, reason: &str) -> io::Result<()> {
+        let file = fs.open(&self.diverged_marker(), OpenOptions::create())?;
+        file.write_all_at(reason.as_bytes(), 0)?;
+        file.sync_all()?;
+        fs.sync_dir(&self.member)
+    }
+
+    /// Rejects a directory whose member shut down because its data is corrupt. With `report_only`,
+    /// only logs a warning.
+    pub(crate) fn check_not_diverged(&self, fs: &dyn Fs, report_only: bool) -> Result<(), StartError> {
+        let path = self.diverged_marker();
+        if !fs.exists(&path) {
+            return Ok(());
+        }
+        let mut reason = [0; 1024];
+        let read = fs
+            .open(&path, OpenOptions::read())
+            .and_then(|file| file.read_at(&mut reason, 0))
+            .unwrap_or_default();
+        let reason = String::from_utf8_lossy(&reason[..read]);
+        let reason = reason.trim_end();
+        if report_only {
+            tracing::warn!(reason, "starting on data that was found corrupt");
+            return Ok(());
+        }
+        Err(StartError::Fatal {
+            message: DATA_DIVERGED,
+            error: format!(
+                "{reason}; remove the member and add it again with an empty data directory. To start it anyway, delete {}",
+                path.display()
+            ),
+        })
+    }
+
+    /// Removes the temporary files of interrupted snapshot transfers.
+    fn remove_partial_snapshots(&self, fs: &dyn Fs) {
+        let Ok(entries) = fs.read_dir(&self.snap) else {
+            return;
+        };
+        for entry in entries.iter().filter(|e| e.name.starts_with("tmp")) {
+            if let Err(error) = fs.remove_file(&self.snap.join(&entry.name)) {
+                tracing::error!(
+                    path = entry.name,
+                    %error,
+                    "failed to remove temporary file in snapshot directory"
+                );
+            }
+        }
+    }
+}
+
+/// Creates a directory if necessary and checks, as etcd does, that a file can be written in it.
+fn touch_dir(fs: &dyn Fs, dir: &Path) -> Result<(), String> {
+    match std::fs::metadata(dir) {
+        Ok(metadata) => {
+            let mode = metadata.permissions().mode() & 0o777;
+            if mode != DIR_MODE {
+                let error = format!(
+                    "directory {:?} exist, but the permission is \"{}\". The recommended permission \
+                     is \"-rwx------\" to prevent possible unprivileged access to the data",
+                    dir.display().to_string(),
+                    mode_text(mode)
+                );
+                tracing::warn!(%error, "check file permission");
+            }
+        }
+        Err(_) => {
+            disk::create_dir_durably(fs, dir, DIR_MODE)
+                .map_err(|e| path_error("mkdir", dir, &e))?;
+        }
+    }
+    let probe = dir.join(".touch");
+    fs.open(
+        &probe,
+        OpenOptions {
+            truncate: true,
+            ..OpenOptions::create()
+        },
+    )
+    .map_err(|e| path_error("open", &probe, &e))?;
+    fs.remove_file(&probe)
+        .map_err(|e| path_error("remove", &probe, &e))
+}
+
+/// Formats a directory's mode as `ls` and Go do, for example `drwxr-xr-x`.
+fn mode_text(mode: u32) -> String {
+    let mut text = String::from("d");
+    for shift in [6, 3, 0] {
+        for (bit, letter) in [(4, 'r'), (2, 'w'), (1, 'x')] {
+            text.push(if mode >> shift & bit != 0 {
+                letter
+            } else {
+                '-'
+            });
+        }
+    }
+    text
+}
+
+/// Formats an I/O error as Go does: operation, path, cause.
+fn path_error(operation: &str, path: &Path, error: &io::Error) -> String {
+    format!("{operation} {}: {}", path.display(), os_error(error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use disk::RealFs;
+
+    #[test]
+    fn rejects_diverged_directory_with_reason_and_remedy() {
+        let home = tempfile::tempdir().unwrap();
+        let dir = DataDir::new(&home.path().join("data"), None);
+        dir.prepare(&RealFs).unwrap();
+        dir.check_not_diverged(&RealFs, false).unwrap();
+        dir.mark_diverged(&RealFs, "it is wrong").unwrap();
+        let error = dir.check_not_diverged(&RealFs, false).unwrap_err().to_string();
+        assert!(
+            error.contains("cluster: it is wrong; remove"),
+            "{error}"
+        );
+        dir.check_not_diverged(&RealFs, true).unwrap();
+        std::fs::remove_file(dir.member.join("differs")).unwrap();
+        dir.check_not_diverged(&RealFs, false).unwrap();
+    }
+
+    #[test]
+    fn new_directory_is_accessible_only_to_owner() {
+        let temp = tempfile::tempdir().unwrap();
+        let dir = DataDir::new(&temp.path().join("m1.etcd"), None);
+        assert_eq!(dir.kind(&RealFs).unwrap(), "empty");
+        dir.prepare(&RealFs).unwrap();
+        assert_eq!(dir.kind(&RealFs).unwrap(), "member");
+        let mode = std::fs::metadata(&dir.snap).unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o700);
+        assert!(!dir.root.join(".touch").exists());
+    }
+
+    #[test]
+    fn member_directory_may_be_a_symlink() {
+        let temp = tempfile::tempdir().unwrap();
+        let (root, disk) = (temp.path().join("m1.etcd"), temp.path().join("disk"));
+        std::fs::create_dir_all(&disk).unwrap();
+        std::fs::create_dir_all(&root).unwrap();
+        std::os::unix::fs::symlink(&disk, root.join("member")).unwrap();
+        let dir = DataDir::new(&root, None);
+        assert_eq!(dir.kind(&RealFs).unwrap(), "member");
+        dir.prepare(&RealFs).unwrap();
+        assert!(disk.join("snap").is_dir());
+    }
+
+    #[test]
+    fn removes_only_partial_snapshots() {
+        let temp = tempfile::tempdir().unwrap();
+        let dir = DataDir::new(temp.path(), None);
+        dir.prepare(&RealFs).unwrap();
+        std::fs::create_dir_all(dir.snap.join("keep")).unwrap();
+        RealFs
+            .open(&dir.snap.join("tmp123"), OpenOptions::create())
+            .unwrap();
+        dir.prepare(&RealFs).unwrap();
+        assert!(!dir.snap.join("tmp123").exists() && dir.snap.join("keep").exists());
+    }
+
+    #[test]
+    fn formats_errors_and_modes_like_go() {
+        let error = io::Error::from_raw_os_error(libc::EACCES);
+        assert_eq!(
+            path_error("open", Path::new("/x/.touch"), &error),
+            "open /x/.touch: permission denied"
+        );
+        assert_eq!(mode_text(0o755), "drwxr-xr-x");
+    }
+}

@@ -1,0 +1,240 @@
+//! Data directory inspection and opening of the database.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+
+use backend::Backend;
+use disk::Fs;
+use process::{StartError, server_version};
+use wal::WalSnapshot;
+use wal::snap::Snapshotter;
+
+use super::members::SnapshotFile;
+use super::v2_keys::V2Content;
+use super::{Bootstrap, DataDir, Marker, checks};
+
+/// Size of the database's initial memory map, unless a custom quota is set.
+const INITIAL_MMAP_BYTES: u64 = 10 << 30;
+const DEFAULT_QUOTA_BYTES: i64 = 2 << 30;
+
+/// The files of a starting member.
+pub(super) struct Files<'a> {
+    pub bootstrap: &'a Bootstrap<'a>,
+    pub dirs: DataDir,
+    pub snapshotter: Snapshotter,
+    /// The newest valid snapshot recorded in the WAL, or the zero snapshot if there is none.
+    pub snapshot: WalSnapshot,
+    /// The `.snap` file of that snapshot.
+    pub file: Option<SnapshotFile>,
+    /// Whether a WAL already existed.
+    initialized: bool,
+    /// Whether a database already existed.
+    had_database: bool,
+}
+
+impl<'a> Files<'a> {
+    /// Inspects the data directory. Rejects a WAL whose database is missing.
+    pub fn inspect(
+        bootstrap: &'a Bootstrap<'a>,
+        dirs: DataDir,
+        initialized: bool,
+    ) -> Result<Self, StartError> {
+        let fs = bootstrap.fs.as_ref();
+        let had_database = dirs.has_database(fs);
+        let observer = Arc::clone(&bootstrap.observers.wal);
+        let snapshot = if initialized {
+            newest_snapshot(fs, &dirs)?
+        } else {
+            WalSnapshot::default()
+        };
+        let files = Self {
+            bootstrap,
+            snapshotter: Snapshotter::new(Arc::clone(bootstrap.fs), &dirs.snap, observer),
+            file: SnapshotFile::read(fs, &dirs, &snapshot),
+            dirs,
+            snapshot,
+            initialized,
+            had_database,
+        };
+        if initialized && !had_database {
+            if !files.is_before_v3() {
+                checks::database_exists(fs, &files.dirs, &files.snapshot)?;
+            }
+            // Check now, before a database is created.
+            files.check_v2_keys()?;
+        }
+        Ok(files)
+    }
+
+    /// Returns whether the files were written by etcd 2.x, which had no database.
+    fn is_before_v3(&self) -> bool {
+        self.file.as_ref().is_some_and(SnapshotFile::is_before_v3)
+    }
+
+    /// Rejects a directory without a database whose WAL or snapshot contains v2 keys.
+    fn check_v2_keys(&self) -> Result<(), StartError> {
+        // WAL errors are reported when the WAL is opened.
+        let log = wal::read_only(self.bootstrap.fs.as_ref(), &self.dirs.wal, &self.snapshot);
+        let log = log.unwrap_or_default();
+        let content = V2Content::find(self.file.as_ref(), &log.entries);
+        if content.keys == 0 || self.bootstrap.config.drop_v2_data {
+            return Ok(());
+        }
+        content.check(self.bootstrap.config, false)
+    }
+
+    /// Opens the database. If the WAL starts at a newer snapshot, installs the database received
+    /// with that snapshot.
+    pub fn open_database(&self) -> Result<(Arc<Backend>, backend::Writer), StartError> {
+        let (mut backend, mut db) = self.open_backend()?;
+        if !self.initialized {
+            checks::no_foreign_database(&self.dirs, &backend)?;
+        }
+        let index = backend.position().map_or(0, |p| p.index);
+        tracing::info!(index, "restore consistentIndex");
+        let snapshot_index = self.snapshot.index;
+        let is_from_v2 =
+            self.is_before_v3() && index == 0 && self.snapshotter.find_db(snapshot_index).is_err();
+        if self.had_database && snapshot_index > index && !is_from_v2 {
+            (backend, db) = self.install_received_database((backend, db))?;
+            checks::database_reaches_snapshot(&self.dirs, &backend, &self.snapshot)?;
+        } else if self.initialized {
+            tracing::info!(
+                "consistent-index" = index,
+                "snapshot-index" = snapshot_index,
+                "Skipping snapshot backend"
+            );
+        }
+        if self.had_database {
+            log_recovered(&backend);
+        }
+        tracing::info!("bootstrapping cluster");
+        if self.had_database {
+            check_storage_version(&backend)?;
+        }
+        tracing::info!("bootstrapping storage");
+        Ok((backend, db))
+    }
+
+    fn open_backend(&self) -> Result<(Arc<Backend>, backend::Writer), StartError> {
+        let options = self.bootstrap.config;
+        let quota = options.quota_backend_bytes;
+        let mut config = backend::Config::new(self.dirs.db());
+        if options.backend.batch_limit > 0 {
+            config.batch_limit = options.backend.batch_limit;
+        }
+        if !options.backend.batch_interval.is_zero() {
+            config.batch_interval = options.backend.batch_interval;
+        }
+        config.bbolt.initial_mmap = if quota > 0 && quota != DEFAULT_QUOTA_BYTES {
+            (quota as u64).saturating_add(quota as u64 / 10)
+        } else {
+            INITIAL_MMAP_BYTES
+        };
+        config.bbolt.writeback_chunk_bytes = NonZeroUsize::new(1 << 20);
+        config.bbolt.no_sync = options.unsafe_no_fsync;
+        config.bbolt.mlock = options.memory_mlock;
+        config.observer = Some(Arc::clone(&self.bootstrap.observers.backend));
+        let path = config.path.display().to_string();
+        let panic = |error: backend::Error| {
+            tracing::error!(path, %error, "failed to open database");
+            StartError::Panic {
+                message: "failed to open database".into(),
+                error: error.to_string(),
+            }
+        };
+        let (backend, writer) = backend::open(Arc::clone(self.bootstrap.fs), config).map_err(panic)?;
+        let threshold = options.bootstrap_defrag_threshold_megabytes << 20;
+        if threshold > 0 {
+            backend
+                .defrag_if(threshold)
+                .map_err(|error| StartError::Failed(error.to_string()))?;
+        }
+        Ok((backend, writer))
+    }
+
+    /// Replaces the database with the received one, which must exist if the WAL starts after the
+    /// database's consistent index. This happens when the member stopped before it had installed a
+    /// snapshot.
+    fn install_received_database(
+        &self,
+        old: (Arc<Backend>, backend::Writer),
+    ) -> Result<(Arc<Backend>, backend::Writer), StartError> {
+        let index = old.0.position().map_or(0, |p| p.index);
+        let snapshot_index = self.snapshot.index;
+        let panic = |error: String| {
+            tracing::warn!(
+                "snapshot-index" = snapshot_index,
+                "failed to find [SNAPSHOT-INDEX].snap.db"
+            );
+            StartError::Panic {
+                message: "failed to recover v3 backend from snapshot".into(),
+                error: format!("failed to find database snapshot file ({error})"),
+            }
+        };
+        let received = self
+            .snapshotter
+            .find_db(snapshot_index)
+            .map_err(|e| panic(e.to_string()))?;
+        tracing::info!(
+            "consistent-index" = index,
+            "snapshot-index" = snapshot_index,
+            "Recovering from snapshot backend"
+        );
+        old.0
+            .close()
+            .map_err(|e| StartError::Failed(e.to_string()))?;
+        drop(old);
+        let fs = self.bootstrap.fs;
+        for marker in Marker::OF_DATABASE {
+            let removed = self.dirs.remove_marker(fs.as_ref(), marker);
+            removed.map_err(|error| self.marker_failed(marker, &error))?;
+        }
+        fs.rename(&received, &self.dirs.db())
+            .and_then(|()| fs.sync_dir(&self.dirs.snap))
+            .map_err(|e| panic(e.to_string()))?;
+        self.open_backend()
+    }
+}
+
+fn newest_snapshot(fs: &dyn Fs, dirs: &DataDir) -> Result<WalSnapshot, StartError> {
+    let snapshots = wal::valid_snapshots(fs, &dirs.wal).map_err(|error| {
+        tracing::error!(%error, "bootstrap failed");
+        StartError::Failed(error.to_string())
+    })?;
+    match snapshots.last() {
+        Some(snapshot) => Ok(snapshot.clone()),
+        None => {
+            tracing::info!("No snapshot found. Recovering WAL from scratch!");
+            Ok(WalSnapshot::default())
+        }
+    }
+}
+
+fn log_recovered(backend: &Backend) {
+    let (size, in_use) = (backend.size(), backend.size_in_use());
+    tracing::info!(
+        "backend-size-bytes" = size,
+        "backend-size" = %backend::human_bytes(size),
+        "backend-size-in-use-bytes" = in_use,
+        "backend-size-in-use" = %backend::human_bytes(in_use),
+        "recovered v3 backend"
+    );
+}
+
+fn check_storage_version(backend: &Backend) -> Result<(), StartError> {
+    match membership::detect_storage_version(backend) {
+        Ok(version) => membership::check_storage_version(version, server_version()).map_err(|error| {
+            tracing::error!(%error, "bootstrap failed");
+            StartError::Failed(error.to_string())
+        }),
+        Err(error) => {
+            tracing::warn!(
+                %error,
+                "Failed to detect storage schema version. Please wait till wal snapshot before \
+                 upgrading cluster."
+            );
+            Ok(())
+        }
+    }
+}

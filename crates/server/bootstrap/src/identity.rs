@@ -1,0 +1,296 @@
+//! Member identity: created for a new or joining member, or recovered from the WAL.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use api::etcdserverpb::Metadata;
+use api::raftpb::Entry;
+use backend::Backend;
+use membership::{Membership, Settings, Version};
+use config::ClusterState;
+use consensus::Start;
+use go_compat::Hex;
+use process::{StartError, server_version};
+use prost::Message;
+
+use super::boot::Origin;
+use super::files::Files;
+use super::members::{self, Sources};
+use super::v2_keys::V2Content;
+use super::{Marker, force_new_cluster};
+
+/// A member's IDs, its WAL, and the initial state for consensus.
+pub(super) struct Identity {
+    pub member_id: u64,
+    pub cluster_id: u64,
+    pub wal: wal::Wal,
+    pub membership: Membership,
+    pub start: Start,
+    /// A disk snapshot must be taken as soon as this entry is applied.
+    pub snapshot_at: Option<u64>,
+    /// Whether this member is the only voter once all committed entries are applied.
+    pub is_sole_voter: bool,
+}
+
+impl Files<'_> {
+    /// Opens the WAL, or creates it for a new member.
+    pub fn identity(&self, origin: &Origin, backend: &Backend) -> Result<Identity, StartError> {
+        match origin {
+            Origin::Restart => self.restart(backend),
+            Origin::NewCluster(initial_members) => {
+                let ids: Vec<u64> = initial_members.iter().map(|m| m.id).collect();
+                self.create_wal(membership::cluster_id(&ids), initial_members, true, backend)
+            }
+            Origin::Existing {
+                cluster_id,
+                members,
+                ..
+            } => self.create_wal(*cluster_id, members, false, backend),
+        }
+    }
+
+    fn wal_options(&self, backend: &Backend) -> wal::Options {
+        wal::Options {
+            no_sync: self.bootstrap.config.unsafe_no_fsync,
+            observer: Arc::clone(&self.bootstrap.observers.wal),
+            applied: backend.position().map_or(0, |p| p.index),
+            ..self.bootstrap.log.clone()
+        }
+    }
+
+    pub(super) fn settings(&self, local_id: u64, cluster_id: u64) -> Settings {
+        Settings {
+            local_id,
+            cluster_id,
+            max_learners: self.bootstrap.config.max_learners,
+            server_version: server_version(),
+        }
+    }
+
+    /// Creates the WAL. In a new cluster, its first entries add the initial members; a joining
+    /// member receives them from the leader.
+    fn create_wal(
+        &self,
+        cluster_id: u64,
+        members: &[membership::Member],
+        is_new_cluster: bool,
+        backend: &Backend,
+    ) -> Result<Identity, StartError> {
+        let own = members.iter().find(|m| m.name == self.bootstrap.config.name);
+        let member_id = own
+            .map(|m| m.id)
+            .expect("the initial cluster was validated to contain this member");
+        let metadata = Metadata {
+            node_id: member_id,
+            cluster_id,
+        };
+        let mut wal = wal::Wal::create(
+            Arc::clone(self.bootstrap.fs),
+            &self.dirs.wal,
+            &metadata.encode_to_vec(),
+            self.wal_options(backend),
+        )
+        .map_err(|e| cannot_create_wal(&e))?;
+        let start = if is_new_cluster {
+            write_initial_members(&mut wal, members)?
+        } else {
+            Start::default()
+        };
+        tracing::info!(
+            "local-member-id" = %Hex(member_id),
+            "cluster-id" = %Hex(cluster_id),
+            "starting local member"
+        );
+        Ok(self.new_member(metadata, wal, start))
+    }
+
+    /// Returns the identity of a new member, whose membership is empty until it applies its first
+    /// entries.
+    fn new_member(&self, metadata: Metadata, wal: wal::Wal, start: Start) -> Identity {
+        let (member_id, cluster_id) = (metadata.node_id, metadata.cluster_id);
+        Identity {
+            member_id,
+            cluster_id,
+            wal,
+            membership: Membership::new(self.settings(member_id, cluster_id)),
+            start,
+            snapshot_at: None,
+            is_sole_voter: false,
+        }
+    }
+
+    /// Restarts from the data directory: the IDs come from the WAL, the members from the database.
+    fn restart(&self, backend: &Backend) -> Result<Identity, StartError> {
+        let (began, config) = (Instant::now(), self.bootstrap.config);
+        let (mut wal, mut recovered) = self.open_log(backend)?;
+        let metadata =
+            Metadata::decode(recovered.metadata.as_slice()).map_err(|error| StartError::Fatal {
+                message: "failed to read WAL, cannot be repaired",
+                error: error.to_string(),
+            })?;
+        if let Some(initial_members) = self.interrupted_bootstrap(&metadata, &recovered, backend)? {
+            let start = write_initial_members(&mut wal, &initial_members)?;
+            return Ok(self.new_member(metadata, wal, start));
+        }
+        let (member_id, cluster_id) = (metadata.node_id, metadata.cluster_id);
+        let database = Membership::load(self.settings(member_id, cluster_id), backend)
+            .map_err(|e| fatal(&e))?;
+        let index = backend.position().map_or(0, |p| p.index);
+        let snapshot_at = self.check_v2_content(&recovered.entries, backend)?;
+        let sources = Sources {
+            fs: self.bootstrap.fs.as_ref(),
+            wal_dir: &self.dirs.wal,
+            at: &self.snapshot,
+            file: self.file.as_ref(),
+            log: &recovered,
+        };
+        let must_start = config.force_new_cluster || config.integrity_report_only;
+        let membership = members::repair(backend, database, &sources, must_start)?;
+        if config.force_new_cluster {
+            force_new_cluster::force_new_cluster(&mut wal, &mut recovered, &membership, index)?;
+        } else {
+            tracing::info!(
+                "cluster-id" = %Hex(cluster_id),
+                "local-member-id" = %Hex(member_id),
+                "commit-index" = recovered.hard_state.commit,
+                "restarting local member"
+            );
+        }
+        if config.discovery.is_used() {
+            tracing::warn!(
+                "wal-dir" = %self.dirs.wal.display(),
+                "discovery token is ignored since cluster already initialized; valid logs are found"
+            );
+        }
+        tracing::debug!(took = ?began.elapsed(), entries = recovered.entries.len(), "read WAL");
+        membership.log_recovered();
+        let is_sole_voter = members::is_sole_voter(&membership, &recovered, index);
+        let mut start = Start::recovered(recovered, membership.conf_state(), index);
+        start.incomplete_log = self.must_catch_up(is_sole_voter)?;
+        self.skip_failed_entries(&mut start, index)?;
+        Ok(Identity {
+            member_id,
+            cluster_id,
+            wal,
+            membership,
+            start,
+            snapshot_at,
+            is_sole_voter,
+        })
+    }
+
+    fn open_log(&self, backend: &Backend) -> Result<(wal::Wal, wal::Recovered), StartError> {
+        let fs = self.bootstrap.fs;
+        let open =
+            |options| wal::Wal::open(Arc::clone(fs), &self.dirs.wal, &self.snapshot, options);
+        let options = self.wal_options(backend);
+        let opened = match open(options.clone()) {
+            Err(error @ wal::Error::MissingAppliedEntries { .. }) => {
+                self.accept_short_log(backend, &error)?;
+                open(wal::Options {
+                    applied: 0,
+                    ..options
+                })
+            }
+            opened => opened,
+        };
+        opened.map_err(|error| wal_fatal(&error))
+    }
+
+    /// Removes from Raft's log the entries that this member failed as a single member: a new member
+    /// would apply them successfully, and diverge. `index` is the database's consistent index.
+    fn skip_failed_entries(&self, start: &mut Start, index: u64) -> Result<(), StartError> {
+        let fs = self.bootstrap.fs.as_ref();
+        match self.dirs.read_index_marker(fs, Marker::FailedEntry) {
+            Some(failed) if failed > self.snapshot.index => start.skip_to(failed.min(index)),
+            Some(_) => {
+                let removed = self.dirs.remove_marker(fs, Marker::FailedEntry);
+                removed.map_err(|error| self.marker_failed(Marker::FailedEntry, &error))?;
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Returns the initial members to write again, if a bootstrap was interrupted after creating
+    /// the WAL and before its first entries were durable. Such a WAL has no members, so no leader
+    /// could ever be elected.
+    ///
+    /// A joining member that has not received anything yet has an empty WAL too, but with other
+    /// IDs.
+    fn interrupted_bootstrap(
+        &self,
+        metadata: &Metadata,
+        recovered: &wal::Recovered,
+        backend: &Backend,
+    ) -> Result<Option<Vec<membership::Member>>, StartError> {
+        let untouched = recovered.snapshot.index == 0
+            && recovered.hard_state.commit == 0
+            && backend.position().is_none();
+        if !untouched || self.bootstrap.config.initial_cluster_state == ClusterState::Existing {
+            return Ok(None);
+        }
+        let initial_members = (self.bootstrap.initial_members)()?;
+        let ids: Vec<u64> = initial_members.iter().map(|m| m.id).collect();
+        let ours =
+            ids.contains(&metadata.node_id) && membership::cluster_id(&ids) == metadata.cluster_id;
+        Ok(ours.then_some(initial_members))
+    }
+
+    /// Fails if starting would drop v2 keys without the operator's consent. If they are to be
+    /// dropped, returns the index at which a snapshot without them must be taken, so that the next
+    /// start does not find them again.
+    fn check_v2_content(
+        &self,
+        log: &[Entry],
+        backend: &Backend,
+    ) -> Result<Option<u64>, StartError> {
+        let config = self.bootstrap.config;
+        let content = V2Content::find(self.file.as_ref(), log);
+        let storage = membership::detect_storage_version(backend);
+        let is_upgraded = storage.is_ok_and(|version| version >= Version::V3_6);
+        content.check(config, is_upgraded)?;
+        Ok((content.keys > 0 && config.drop_v2_data).then_some(content.last))
+    }
+}
+
+fn wal_fatal(error: &wal::Error) -> StartError {
+    if error.is_unexpected_eof() {
+        return StartError::Fatal {
+            message: "failed to repair WAL",
+            error: error.to_string(),
+        };
+    }
+    StartError::Fatal {
+        message: "failed to read WAL, cannot be repaired",
+        error: error.to_string(),
+    }
+}
+
+fn cannot_create_wal(error: &wal::Error) -> StartError {
+    StartError::Fatal {
+        message: "failed to create WAL",
+        error: error.to_string(),
+    }
+}
+
+/// Durably writes the first entries of a new cluster, which add its initial members.
+fn write_initial_members(wal: &mut wal::Wal, initial_members: &[membership::Member]) -> Result<Start, StartError> {
+    let mut contexts: Vec<_> = initial_members
+        .iter()
+        .map(|m| (m.id, bytes::Bytes::from(m.to_json())))
+        .collect();
+    contexts.sort_unstable_by_key(|(id, _)| *id);
+    let start = Start::bootstrap(&contexts);
+    wal.save(Some(&start.hard_state), &start.entries)
+        .map_err(|e| cannot_create_wal(&e))?;
+    Ok(start)
+}
+
+/// Returns the error for an unusable membership in the database, on which etcd panics.
+fn fatal(error: &membership::FatalError) -> StartError {
+    StartError::Panic {
+        message: error.to_string(),
+        error: String::new(),
+    }
+}

@@ -1,0 +1,25 @@
+//! Initial members of a new cluster, from the configuration.
+
+use membership::{InitialCluster, Member};
+use config::Config;
+use process::StartError;
+use resolve::same_urls;
+
+fn failed(error: impl std::fmt::Display) -> StartError {
+    let error = error.to_string();
+    tracing::error!(error, "bootstrap failed");
+    StartError::Failed(error)
+}
+
+/// Returns the members listed in `--initial-cluster`, validated as far as possible without
+/// contacting them.
+pub fn configured_initial_members(config: &Config) -> Result<Vec<Member>, StartError> {
+    let cluster = InitialCluster::parse(&config.initial_cluster).map_err(failed)?;
+    let (name, urls) = (&config.name, &config.advertise_peer_urls);
+    cluster
+        .verify_bootstrap(name, urls, config.discovery.is_used(), &mut same_urls())
+        .map_err(failed)?;
+    cluster
+        .members(&config.initial_cluster_token)
+        .map_err(failed)
+}

@@ -1,0 +1,70 @@
+//! Startup with a log that ends before the database.
+//!
+//! An etcd follower that is killed between applying an entry and writing its log leaves such a directory, and has lost
+//! nothing that it acknowledged. An older copy of the log looks the same, and may have lost entries and votes. The member
+//! therefore starts, but does not vote until a current leader has brought its log up to date.
+
+use api::etcdserverpb::Metadata;
+use backend::Backend;
+use membership::Membership;
+use process::StartError;
+use prost::Message as _;
+
+use super::files::Files;
+use super::{Marker, checks};
+
+impl Files<'_> {
+    /// Decides whether the member may start although its log ends early, and records that it must
+    /// not vote. Changes nothing if it fails.
+    pub(super) fn accept_short_log(
+        &self,
+        backend: &Backend,
+        error: &wal::Error,
+    ) -> Result<(), StartError> {
+        let fs = self.bootstrap.fs.as_ref();
+        if self.bootstrap.config.force_new_cluster || !self.has_other_voters(backend) {
+            return Err(checks::short_log_error(&self.dirs, error));
+        }
+        let index = backend.position().map(|position| position.index);
+        if self.dirs.read_index_marker(fs, Marker::SnapshotAhead) == index {
+            return Ok(());
+        }
+        tracing::warn!(%error, "the write-ahead log ends before the database");
+        let written = self.dirs.write_marker(fs, Marker::IncompleteLog, b"");
+        written.map_err(|error| self.marker_failed(Marker::IncompleteLog, &error))
+    }
+
+    /// Returns whether another member can become leader and send the missing entries.
+    fn has_other_voters(&self, backend: &Backend) -> bool {
+        let log = wal::read_only(self.bootstrap.fs.as_ref(), &self.dirs.wal, &self.snapshot);
+        let Some(own) = log
+            .ok()
+            .and_then(|log| Metadata::decode(&log.metadata[..]).ok())
+        else {
+            return false;
+        };
+        let membership = Membership::load(self.settings(own.node_id, own.cluster_id), backend);
+        membership.is_ok_and(|members| members.voters().any(|voter| voter.id != own.node_id))
+    }
+
+    /// Returns whether the member has to catch up before it votes, because of this start or an
+    /// earlier one.
+    pub(super) fn must_catch_up(&self, is_only_voter: bool) -> Result<bool, StartError> {
+        let (fs, config) = (self.bootstrap.fs.as_ref(), self.bootstrap.config);
+        if !fs.exists(&self.dirs.marker(Marker::IncompleteLog)) {
+            return Ok(false);
+        }
+        if !(is_only_voter || config.force_new_cluster || config.integrity_report_only) {
+            return Ok(true);
+        }
+        tracing::warn!("voting with a write-ahead log that may have lost acknowledged entries");
+        let removed = self.dirs.remove_marker(fs, Marker::IncompleteLog);
+        removed.map_err(|error| self.marker_failed(Marker::IncompleteLog, &error))?;
+        Ok(false)
+    }
+
+    pub(super) fn marker_failed(&self, marker: Marker, error: &std::io::Error) -> StartError {
+        let path = self.dirs.marker(marker);
+        StartError::Failed(format!("cannot update {}: {error}", path.display()))
+    }
+}

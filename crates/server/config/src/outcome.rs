@@ -1,0 +1,291 @@
+//! Top-level parsing: combines arguments, environment and file into the action to take.
+
+use std::io;
+
+use logging::{Level, Record};
+
+use crate::build::DROP_V2_DATA;
+use crate::command_line::CommandLine;
+use crate::environment::EnvironmentError;
+use crate::file::FileError;
+use crate::validate::ADVERTISE_MISSING;
+use crate::{Config, Origin, Settings, Value, build, command_line, environment, file, help, table};
+
+/// The inputs from the process.
+pub struct Input<'a> {
+    /// All arguments, starting with the binary's name.
+    pub args: &'a [String],
+    /// All environment variables.
+    pub variables: &'a [(String, String)],
+    /// Reads the configuration file.
+    pub read_file: &'a dyn Fn(&str) -> io::Result<Vec<u8>>,
+    /// Version strings for `--version`.
+    pub version: Version<'a>,
+}
+
+/// What `--version` prints.
+#[derive(Clone, Copy, Debug)]
+pub struct Version<'a> {
+    /// The etcd release that this binary implements.
+    pub release: &'a str,
+    /// The commit it was built from, or why that is unknown.
+    pub commit: &'a str,
+    /// The compiler.
+    pub compiler: &'a str,
+}
+
+/// What the binary should do.
+#[derive(Debug)]
+pub enum Outcome {
+    /// Run the server.
+    Run(Box<Start>),
+    /// Print and exit with this code.
+    Exit(Exit),
+}
+
+/// A valid configuration and the records to log about it.
+#[derive(Debug)]
+pub struct Start {
+    /// The configuration.
+    pub config: Config,
+    /// Records to log before the configured outputs are opened, as JSON to standard error.
+    pub early: Vec<Record>,
+    /// Records to log once the configured outputs are open.
+    pub late: Vec<Record>,
+}
+
+/// The output and exit code when no server is run.
+#[derive(Debug, Default)]
+pub struct Exit {
+    /// Text for standard output.
+    pub stdout: String,
+    /// Text for standard error, printed before the records.
+    pub stderr: String,
+    /// Records to log as JSON to standard error.
+    pub records: Vec<Record>,
+    /// The exit code.
+    pub code: i32,
+}
+
+/// Parses and validates the command line, and either the configuration file or the environment. See
+/// `docs/reference/configuration.md` for their precedence.
+pub fn parse(input: &Input<'_>) -> Outcome {
+    let mut settings = Settings::defaults();
+    let options = input.args.get(1..).unwrap_or_default();
+    let line = match command_line::parse(options, &mut settings) {
+        Ok(line) => line,
+        Err(text) => return Outcome::Exit(usage_error(&text)),
+    };
+    if line.help {
+        return Outcome::Exit(Exit {
+            stdout: help::flags_text(),
+            stderr: help::usage_text(),
+            ..Exit::default()
+        });
+    }
+    if settings.flag("version") {
+        return Outcome::Exit(Exit {
+            stdout: help::version_text(&input.version),
+            ..Exit::default()
+        });
+    }
+    let mut records = Vec::new();
+    match configure(input, line, settings, &mut records) {
+        Ok((config, early)) => {
+            let mut late = records.split_off(early);
+            late.push(running(input.args));
+            Outcome::Run(Box::new(Start {
+                config,
+                early: records,
+                late,
+            }))
+        }
+        Err(failure) => Outcome::Exit(failed(input.args, failure, records)),
+    }
+}
+
+/// A configuration failure.
+enum Failure {
+    /// The error for the `failed to verify flags` line.
+    Invalid(String),
+    /// A fatal record.
+    Fatal(Record),
+    /// Text for standard error and an exit code.
+    Plain(String, i32),
+}
+
+impl From<String> for Failure {
+    fn from(text: String) -> Self {
+        Self::Invalid(text)
+    }
+}
+
+/// Returns the configuration, and the number of records to log before the outputs are opened.
+fn configure(
+    input: &Input<'_>,
+    line: CommandLine,
+    mut settings: Settings,
+    records: &mut Vec<Record>,
+) -> Result<(Config, usize), Failure> {
+    if let Some(argument) = line.positional {
+        return Err(format!("{} is not a valid flag", go_compat::quote(&argument)).into());
+    }
+    let file = config_file(input, &settings);
+    if let Some(path) = &file {
+        settings = from_file(path, input)?;
+    } else {
+        environment::apply(input.variables, &mut settings, records).map_err(|e| match e {
+            EnvironmentError::Conflict(record) => Failure::Fatal(record),
+            EnvironmentError::Invalid(text) => Failure::Invalid(text),
+        })?;
+        raise_raft_timeouts(&mut settings, records);
+        if settings.text("discovery-fallback") == "proxy" {
+            let text =
+                "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"";
+            return Err(text.to_owned().into());
+        }
+    }
+    let early = records.len();
+    let log = log_config(&settings)?;
+    let checked = crate::validate::validate(&settings, records);
+    match &file {
+        Some(path) if checked.is_ok() => records.push(
+            Record::new(
+                Level::Info,
+                "loaded server configuration, other configuration command line flags and \
+                 environment variables will be ignored if provided",
+            )
+            .field("path", path.clone()),
+        ),
+        Some(_) => return Err(checked.err().unwrap_or_default().into()),
+        None => {}
+    }
+    warn_deprecated(&settings, records);
+    checked?;
+    Ok((build::build(settings, log), early))
+}
+
+/// Returns the path of the configuration file, from the command line or else the environment.
+fn config_file(input: &Input<'_>, settings: &Settings) -> Option<String> {
+    let path = settings.text("config-file");
+    let variable = || {
+        let found = input
+            .variables
+            .iter()
+            .find(|(name, _)| name == "ETCD_CONFIG_FILE");
+        found.map(|(_, value)| value.clone()).unwrap_or_default()
+    };
+    let path = if path.is_empty() { variable() } else { path };
+    (!path.is_empty()).then_some(path)
+}
+
+/// Reads the settings from a file, ignoring the command line and the environment.
+fn from_file(path: &str, input: &Input<'_>) -> Result<Settings, Failure> {
+    let mut settings = Settings::defaults();
+    if let Some(flag) = table::find("config-file") {
+        settings.put(flag, Value::Text(path.to_owned()), Origin::File);
+    }
+    file::apply(path, (input.read_file)(path), &mut settings).map_err(|error| match error {
+        FileError::Invalid(text) => Failure::Invalid(text),
+        FileError::Plain(text) => Failure::Plain(text, 1),
+        FileError::Panic(text) => Failure::Plain(text, 2),
+    })?;
+    Ok(settings)
+}
+
+fn log_config(s: &Settings) -> Result<logging::Config, Failure> {
+    let rotation = s
+        .flag("enable-log-rotation")
+        .then(|| s.text("log-rotation-config-json"));
+    let config = logging::Config::from_flags(
+        &s.text("logger"),
+        &s.texts("log-outputs"),
+        &s.text("log-level"),
+        &s.text("log-format"),
+        rotation.as_deref(),
+    );
+    config.map_err(|error| match error {
+        logging::Error::Level(_) => Failure::Plain(format!("panic: {error}"), 2),
+        other => Failure::Invalid(other.to_string()),
+    })
+}
+
+fn raise_raft_timeouts(settings: &mut Settings, records: &mut Vec<Record>) {
+    const MIN_NANOS: i64 = 5_000_000_000;
+    for name in ["raft-read-timeout", "raft-write-timeout"] {
+        if settings.nanos(name) >= MIN_NANOS {
+            continue;
+        }
+        let origin = settings.origin(name);
+        if let Some(flag) = table::find(name) {
+            settings.put(flag, Value::Duration(MIN_NANOS), origin);
+        }
+        let text = format!("{name} increased to minimum value: 5s");
+        records.push(Record::new(Level::Info, text));
+    }
+}
+
+fn warn_deprecated(settings: &Settings, records: &mut Vec<Record>) {
+    // This value takes effect, so skip the warning, which says that the value is ignored.
+    let drops_data = settings.text("v2-deprecation") == DROP_V2_DATA;
+    let set = table::flags().filter(|flag| settings.is_set(flag.name));
+    let set = set.filter(|flag| !(drops_data && flag.name == "v2-deprecation"));
+    records.extend(
+        set.filter_map(|flag| flag.deprecated)
+            .map(|warning| Record::new(Level::Warn, warning)),
+    );
+}
+
+fn running(args: &[String]) -> Record {
+    let args = crate::secrets::loggable_args(args);
+    Record::new(Level::Info, "Running: ").field("args", logging::Value::json(&args))
+}
+
+fn usage_error(text: &str) -> Exit {
+    Exit {
+        stderr: format!("{text}\n{}", help::usage_text()),
+        code: 2,
+        ..Exit::default()
+    }
+}
+
+fn failed(args: &[String], failure: Failure, mut records: Vec<Record>) -> Exit {
+    match failure {
+        Failure::Invalid(text) => {
+            records.push(running(args));
+            records.extend(failure_records(&text));
+            Exit {
+                records,
+                code: 1,
+                ..Exit::default()
+            }
+        }
+        Failure::Fatal(record) => {
+            records.push(record);
+            Exit {
+                records,
+                code: 1,
+                ..Exit::default()
+            }
+        }
+        Failure::Plain(text, code) => Exit {
+            stderr: format!("{text}\n"),
+            records,
+            code,
+            ..Exit::default()
+        },
+    }
+}
+
+/// Returns the records for an unusable configuration, including a log output that cannot be opened.
+/// The caller logs them and exits with code 1.
+pub fn failure_records(error: &str) -> Vec<Record> {
+    let mut records =
+        vec![Record::new(Level::Warn, "failed to verify flags").field("error", error)];
+    if error == ADVERTISE_MISSING {
+        records.push(
+            Record::new(Level::Warn, "advertise client URLs are not set").field("error", error),
+        );
+    }
+    records
+}

@@ -1,0 +1,552 @@
+//! gRPC method dispatch, and the checks common to all methods.
+
+use std::future::Future;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::{Error, Headers};
+use bytes::Bytes;
+use http::request::Parts;
+use http::uri::PathAndQuery;
+use http::{HeaderMap, HeaderValue, Method as HttpMethod, Request, Response, StatusCode, header};
+use metrics::Metrics;
+use net::{Incoming, Prepared, VARYING_HEADER};
+use prost::Message;
+use service::Frontend;
+use service::method::{self, Method};
+use tokio_util::sync::CancellationToken;
+use tonic::{Code, Status};
+
+use super::ResponseFuture;
+use super::body::ResponseBody;
+use super::call::{self, Call, CallHead};
+use super::frame::{self, Encoding, LocalMessages, Messages};
+use super::outbox::Outbox;
+use super::chunks::SendBudget;
+use super::stream::OpenStream;
+use super::tally::Tally;
+use super::{status, trace};
+
+/// Configuration of the gRPC services.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// `--max-request-bytes`.
+    pub max_request_bytes: usize,
+    /// `--max-txn-ops`.
+    pub max_txn_ops: usize,
+    /// The election timeout. Streams that require a leader check for one at this interval.
+    pub election_timeout: Duration,
+    /// `--watch-progress-notify-interval`.
+    pub watch_progress_interval: Duration,
+    /// `--warning-unary-request-duration`: a call that takes longer is logged.
+    pub warning_unary_duration: Duration,
+    /// The tracer for calls (`--enable-distributed-tracing`).
+    pub tracer: Option<Arc<otlp::Tracer>>,
+}
+
+impl Settings {
+    /// Returns the maximum size of a request message: the largest proposal plus gRPC overhead.
+    pub const fn max_receive_bytes(&self) -> usize {
+        self.max_request_bytes + 512 * 1024
+    }
+}
+
+/// All gRPC services of a member.
+#[derive(Debug)]
+pub struct Services<F> {
+    pub(super) member: Arc<F>,
+    pub(super) settings: Settings,
+    pub(super) metrics: Arc<Metrics>,
+    /// Canceled at shutdown, which terminates all streams.
+    pub(super) stop: CancellationToken,
+    pub(super) lists: SendBudget,
+    /// Encoder for response headers.
+    pub(super) headers: Headers,
+}
+
+impl<F: Frontend> Services<F> {
+    /// Creates the services for `member`. Streams terminate when `stop` is canceled.
+    pub fn new(
+        member: Arc<F>,
+        settings: Settings,
+        metrics: Arc<Metrics>,
+        stop: CancellationToken,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            headers: Headers::new(&member.header()),
+            member,
+            settings,
+            metrics,
+            stop,
+            lists: SendBudget::default(),
+        })
+    }
+
+    /// Handles a request.
+    pub fn call(self: Arc<Self>, request: Request<Incoming>, remote: Option<SocketAddr>) -> ResponseFuture {
+        match open(request, self.settings.max_receive_bytes()) {
+            Ok(mut call) => {
+                call.remote = remote;
+                Box::pin(self.dispatch(call))
+            }
+            Err(rejection) => Box::pin(std::future::ready(*rejection)),
+        }
+    }
+
+    /// Parses request headers once for all calls that repeat them. Returns the headers as `Err` if
+    /// they are not a valid gRPC call.
+    pub fn prepare(
+        self: Arc<Self>,
+        headers: Request<()>,
+        remote: Option<SocketAddr>,
+    ) -> Result<Arc<dyn Prepared<ResponseBody>>, Box<Request<()>>> {
+        let (parts, ()) = headers.into_parts();
+        let Ok((method, encoding)) = identify_method(&parts) else {
+            return Err(Box::new(Request::from_parts(parts, ())));
+        };
+        Ok(Arc::new(PreparedCalls {
+            head: Arc::new(CallHead::new(method, encoding, parts)),
+            services: self,
+            remote,
+        }))
+    }
+
+    /// Handles an in-process call with the same checks, limits and metrics as a gRPC call.
+    /// `headers` is the metadata.
+    pub(crate) async fn call_local(
+        self: Arc<Self>,
+        method: Method,
+        headers: HeaderMap,
+        timeout: Option<Duration>,
+        messages: LocalMessages,
+    ) -> Response<ResponseBody> {
+        let messages = Messages::local(messages, self.settings.max_receive_bytes());
+        let call = Call::local(method, headers, timeout, messages);
+        self.dispatch(Box::new(call)).await
+    }
+
+    /// Returns the member.
+    pub(crate) fn member(&self) -> &F {
+        &self.member
+    }
+
+    /// Returns the maximum size of a request message.
+    pub(crate) fn max_receive_bytes(&self) -> usize {
+        self.settings.max_receive_bytes()
+    }
+
+    async fn dispatch(self: Arc<Self>, call: Box<Call>) -> Response<ResponseBody> {
+        // Only the hot methods are inlined into this future. The others are boxed to keep it small.
+        match call.method {
+            Method::Range => self.range(call).await,
+            Method::Put => {
+                self.unary(call, async |call, tally| self.put(call, tally).await)
+                    .await
+            }
+            Method::Txn => {
+                self.unary(call, async |call, tally| self.txn(call, tally).await)
+                    .await
+            }
+            Method::Watch => self.watch_stream(call),
+            Method::LeaseKeepAlive => self.keep_alive_stream(call),
+            _ => Box::pin(self.dispatch_cold(call)).await,
+        }
+    }
+
+    async fn dispatch_cold(self: Arc<Self>, call: Box<Call>) -> Response<ResponseBody> {
+        macro_rules! unary {
+            ($method:ident) => {
+                self.unary(call, async |call, tally| self.$method(call, tally).await)
+                    .await
+            };
+        }
+        match call.method {
+            Method::Range => self.range(call).await,
+            Method::Put => unary!(put),
+            Method::Txn => unary!(txn),
+            Method::DeleteRange => unary!(delete_range),
+            Method::Compact => unary!(compact),
+            Method::LeaseGrant => unary!(lease_grant),
+            Method::LeaseRevoke => unary!(lease_revoke),
+            Method::LeaseTimeToLive => unary!(lease_time_to_live),
+            Method::LeaseLeases => unary!(lease_leases),
+            Method::MemberAdd => unary!(member_add),
+            Method::MemberRemove => unary!(member_remove),
+            Method::MemberUpdate => unary!(member_update),
+            Method::MemberPromote => unary!(member_promote),
+            Method::MemberList => unary!(member_list),
+            Method::Alarm => unary!(alarm),
+            Method::Status => unary!(status),
+            Method::Defragment => unary!(defragment),
+            Method::Hash => unary!(hash),
+            Method::HashKv => unary!(hash_kv),
+            Method::MoveLeader => unary!(move_leader),
+            Method::Downgrade => unary!(downgrade),
+            Method::Authenticate => unary!(authenticate),
+            Method::AuthEnable => unary!(auth_enable),
+            Method::AuthDisable => unary!(auth_disable),
+            Method::AuthStatus => unary!(auth_status),
+            Method::UserAdd => unary!(user_add),
+            Method::UserGet => unary!(user_get),
+            Method::UserList => unary!(user_list),
+            Method::UserDelete => unary!(user_delete),
+            Method::UserChangePassword => unary!(user_change_password),
+            Method::UserGrantRole => unary!(user_grant_role),
+            Method::UserRevokeRole => unary!(user_revoke_role),
+            Method::RoleAdd => unary!(role_add),
+            Method::RoleGet => unary!(role_get),
+            Method::RoleList => unary!(role_list),
+            Method::RoleDelete => unary!(role_delete),
+            Method::RoleGrantPermission => unary!(role_grant_permission),
+            Method::RoleRevokePermission => unary!(role_revoke_permission),
+            Method::Lock => unary!(lock),
+            Method::Unlock => unary!(unlock),
+            Method::Campaign => unary!(campaign),
+            Method::Proclaim => unary!(proclaim),
+            Method::Leader => unary!(leader),
+            Method::Resign => unary!(resign),
+            Method::HealthCheck => unary!(health_check),
+            Method::HealthList => unary!(health_list),
+            Method::RangeStream => self.streaming(call, Self::range_stream),
+            Method::Watch => self.watch_stream(call),
+            Method::LeaseKeepAlive => self.keep_alive_stream(call),
+            Method::Snapshot => self.streaming(call, Self::snapshot),
+            Method::Observe => self.streaming(call, Self::observe),
+            Method::HealthWatch => self.streaming(call, Self::health_watch),
+        }
+    }
+
+    /// Runs a unary method under the client's timeout, records its metrics and encodes its response
+    /// in one buffer.
+    pub(super) async fn unary<M: Message>(
+        &self,
+        mut call: Box<Call>,
+        work: impl AsyncFnOnce(&mut Call, &Tally) -> Result<M, Status>,
+    ) -> Response<ResponseBody> {
+        let tally = self.begin(&call);
+        let result = match call.timeout {
+            None => work(&mut call, &tally).await,
+            timeout => Box::pin(with_timeout(timeout, work(&mut call, &tally))).await,
+        };
+        let finished = Instant::now();
+        let result = result.and_then(|message| {
+            frame::check_sendable(message.encoded_len())?;
+            let encoded = frame::encode(&message);
+            tally.sent(encoded.len() - frame::HEADER_BYTES);
+            Ok(ResponseBody::message(encoded))
+        });
+        self.log_if_slow(&call, &tally, finished);
+        finish(result, &tally)
+    }
+
+    /// Runs a Range, a unary method whose response may be sent in chunks.
+    async fn range(&self, mut call: Box<Call>) -> Response<ResponseBody> {
+        let tally = self.begin(&call);
+        let result = match call.timeout {
+            None => self.range_body(&mut call, &tally).await,
+            timeout => Box::pin(with_timeout(timeout, self.range_body(&mut call, &tally))).await,
+        };
+        self.log_if_slow(&call, &tally, Instant::now());
+        finish(result, &tally)
+    }
+
+    /// Records the start of a call, and traces it if tracing is enabled.
+    fn begin(&self, call: &Call) -> Tally {
+        let tally = Tally::start(Arc::clone(&self.metrics), call.method);
+        match &self.settings.tracer {
+            Some(tracer) => tally.traced(trace::call(tracer, call)),
+            None => tally,
+        }
+    }
+
+    /// Logs a slow unary call. At debug level, logs every unary call.
+    fn log_if_slow(&self, call: &Call, tally: &Tally, finished: Instant) {
+        let took = finished.duration_since(tally.started());
+        let slow = took > self.settings.warning_unary_duration;
+        let level = if slow {
+            logging::Level::Warn
+        } else if logging::level() <= logging::Level::Debug {
+            logging::Level::Debug
+        } else {
+            return;
+        };
+        let call = slowlog::UnaryCall {
+            method: call.method,
+            started: tally.started(),
+            finished,
+            remote: call.remote,
+            request: &call.request,
+            response: tally.response_stats(),
+        };
+        slowlog::request_stats(&self.metrics, &call, level);
+    }
+
+    /// Starts a streaming method. Its work runs inside the response body.
+    fn streaming<W>(
+        self: Arc<Self>,
+        call: Box<Call>,
+        work: impl FnOnce(Arc<Self>, Call, ResponseSender) -> W,
+    ) -> Response<ResponseBody>
+    where
+        W: Future<Output = Result<(), Status>> + Send + 'static,
+    {
+        match self.open_stream(&call) {
+            Ok(opened) => Response::new(opened.body(*call, work)),
+            Err(rejection) => *rejection,
+        }
+    }
+
+    /// Records the start of a streaming call and runs the checks that need no request message.
+    pub(super) fn open_stream(
+        self: Arc<Self>,
+        call: &Call,
+    ) -> Result<OpenStream<F>, Box<Response<ResponseBody>>> {
+        let tally = Arc::new(self.begin(call));
+        let needs = match call.method {
+            Method::HealthWatch => Needs::Nothing,
+            Method::Snapshot => Needs::LocalData,
+            _ => Needs::Cluster,
+        };
+        match self.admit(call, needs, "stream") {
+            Ok(()) => Ok(OpenStream::new(self, call, needs, tally)),
+            Err(status) => Err(Box::new(finish(Err(status), &tally))),
+        }
+    }
+
+    /// Reads the request of a unary or server-streaming call and runs the common checks.
+    pub(super) async fn receive<M: Message + Default + 'static>(
+        &self,
+        call: &mut Call,
+        tally: &Tally,
+    ) -> Result<M, Status> {
+        self.receive_with(call, tally, |_| Needs::Cluster).await
+    }
+
+    /// Like [`Self::receive`], but `needs` derives the requirements from the request.
+    pub(super) async fn receive_with<M: Message + Default + 'static>(
+        &self,
+        call: &mut Call,
+        tally: &Tally,
+        needs: impl FnOnce(&M) -> Needs,
+    ) -> Result<M, Status> {
+        let request = single_message(call, tally).await?;
+        let needs = needs(&request);
+        self.admit(call, needs, "unary")?;
+        self.wait_until_ready(needs).await?;
+        Ok(request)
+    }
+
+    /// Waits until the member can serve a request with these requirements.
+    pub(super) async fn wait_until_ready(&self, needs: Needs) -> Result<(), Status> {
+        let local_only = needs != Needs::Cluster;
+        if needs != Needs::Nothing && !self.member.is_ready(local_only) {
+            // This path is rare. Boxing keeps the future of every call small.
+            Box::pin(self.member.wait_until_ready()).await?;
+        }
+        Ok(())
+    }
+
+    /// Applies the learner, client version and leader checks that are common to all methods.
+    fn admit(&self, call: &Call, needs: Needs, kind: &'static str) -> Result<(), Status> {
+        if matches!(needs, Needs::Voter | Needs::Cluster) && self.member.is_learner() {
+            return Err(Error::NotSupportedForLearner.into());
+        }
+        self.metrics
+            .server
+            .count_client(kind, call.client_api_version()?);
+        if call.requires_leader() && !self.member.has_leader() {
+            return Err(Error::NoLeader.into());
+        }
+        Ok(())
+    }
+}
+
+/// Starts the calls that share one set of parsed headers.
+struct PreparedCalls<F> {
+    services: Arc<Services<F>>,
+    head: Arc<CallHead>,
+    remote: Option<SocketAddr>,
+}
+
+impl<F: Frontend> Prepared<ResponseBody> for PreparedCalls<F> {
+    fn call(&self, timeout: Option<HeaderValue>, body: Incoming) -> ResponseFuture {
+        let (head, max) = (Arc::clone(&self.head), self.services.max_receive_bytes());
+        match begin(head, timeout.as_ref(), body, max) {
+            Ok(mut call) => {
+                call.remote = self.remote;
+                Box::pin(Arc::clone(&self.services).dispatch(call))
+            }
+            Err(rejection) => Box::pin(std::future::ready(*rejection)),
+        }
+    }
+}
+
+/// What a request requires of the member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Needs {
+    /// Any member can respond at any time.
+    Nothing,
+    /// The member's local data, however stale.
+    LocalData,
+    /// The local data of a voting member. Learners reject the request, as in etcd.
+    Voter,
+    /// A voting member that is participating in its cluster.
+    Cluster,
+}
+
+/// The sink for the responses of a streaming method.
+#[derive(Debug)]
+pub(super) struct ResponseSender {
+    pub(super) outbox: Outbox,
+    pub(super) tally: Arc<Tally>,
+}
+
+impl ResponseSender {
+    /// Sends a message and returns its length. Waits while the client applies backpressure.
+    pub async fn send(&self, message: &impl Message) -> usize {
+        self.send_encoded(frame::encode(message)).await
+    }
+
+    /// Like [`Self::send`], for a message that is already framed.
+    pub async fn send_encoded(&self, encoded: Bytes) -> usize {
+        let length = encoded.len() - frame::HEADER_BYTES;
+        self.outbox.send(encoded).await;
+        self.tally.sent(length);
+        length
+    }
+}
+
+/// Reads the single request message of a unary or server-streaming call.
+pub(super) async fn single_message<M: Message + Default + 'static>(
+    call: &mut Call,
+    tally: &Tally,
+) -> Result<M, Status> {
+    let Some((request, length, bytes)) = call.messages.next_with_bytes().await? else {
+        return Err(Status::new(Code::Internal, "unexpected EOF"));
+    };
+    call.request = bytes;
+    tally.received(length);
+    Ok(request)
+}
+
+/// Parses the request headers. Rejects anything that is not a call of a known method.
+pub(super) fn open(
+    request: Request<Incoming>,
+    max: usize,
+) -> Result<Box<Call>, Box<Response<ResponseBody>>> {
+    let (parts, body) = request.into_parts();
+    let (method, encoding) = identify_method(&parts)?;
+    let timeout = parts.headers.get(VARYING_HEADER).cloned();
+    let head = Arc::new(CallHead::new(method, encoding, parts));
+    begin(head, timeout.as_ref(), body, max)
+}
+
+/// Starts a call whose headers have been parsed.
+fn begin(
+    head: Arc<CallHead>,
+    timeout: Option<&HeaderValue>,
+    body: Incoming,
+    max: usize,
+) -> Result<Box<Call>, Box<Response<ResponseBody>>> {
+    let call = Call::new(head, timeout, body, max);
+    call.map(Box::new).map_err(|status| reject_headers(&status))
+}
+
+/// Determines the method and the compression of a call.
+fn identify_method(parts: &Parts) -> Result<(Method, Encoding), Box<Response<ResponseBody>>> {
+    let content_type = parts
+        .headers
+        .get(header::CONTENT_TYPE)
+        .map_or(&b""[..], HeaderValue::as_bytes);
+    if !is_grpc(content_type) {
+        let name = go_compat::quote(&String::from_utf8_lossy(content_type));
+        let status = Status::new(
+            Code::InvalidArgument,
+            format!("invalid gRPC request content-type {name}"),
+        );
+        return Err(status_response(&status, StatusCode::UNSUPPORTED_MEDIA_TYPE));
+    }
+    if parts.method != HttpMethod::POST {
+        let text = format!(
+            "Received a HEADERS frame with :method {} which should be POST",
+            go_compat::quote(parts.method.as_str())
+        );
+        return Err(status_response(
+            &Status::new(Code::Internal, text),
+            StatusCode::METHOD_NOT_ALLOWED,
+        ));
+    }
+    // A query string is part of the method name: gRPC does not split it off.
+    let path = match parts.extensions.get::<http2::Target>() {
+        Some(target) => String::from_utf8_lossy(&target.0),
+        None => parts
+            .uri
+            .path_and_query()
+            .map_or("", PathAndQuery::as_str)
+            .into(),
+    };
+    let Some(method) = Method::of(&path) else {
+        let status = Status::new(Code::Unimplemented, method::unknown(&path));
+        return Err(status_response(&status, StatusCode::OK));
+    };
+    let encoding = call::encoding(&parts.headers).map_err(|status| reject_headers(&status))?;
+    Ok((method, encoding))
+}
+
+/// Builds the rejection of malformed headers. As in grpc-go, some also get an HTTP error status.
+fn reject_headers(status: &Status) -> Box<Response<ResponseBody>> {
+    let http = match status.code() {
+        Code::Internal => StatusCode::BAD_REQUEST,
+        _ => StatusCode::OK,
+    };
+    status_response(status, http)
+}
+
+fn is_grpc(content_type: &[u8]) -> bool {
+    match content_type.strip_prefix(b"application/grpc") {
+        Some(rest) => matches!(rest.first(), None | Some(b'+' | b';')),
+        None => false,
+    }
+}
+
+/// Runs `work` under the client's timeout. The returned future is several times the size of `work`.
+pub(super) async fn with_timeout<T>(
+    timeout: Option<Duration>,
+    work: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    match timeout {
+        None => work.await,
+        Some(Duration::ZERO) => Err(Error::DeadlineExceeded.into()),
+        Some(timeout) => tokio::time::timeout(timeout, work)
+            .await
+            .unwrap_or_else(|_| Err(Error::DeadlineExceeded.into())),
+    }
+}
+
+pub(super) fn finish(
+    result: Result<ResponseBody, Status>,
+    tally: &Tally,
+) -> Response<ResponseBody> {
+    match result {
+        Ok(body) => {
+            tally.end(None);
+            Response::new(body)
+        }
+        Err(status) => {
+            tally.end(Some(&status));
+            *status_response(&status, StatusCode::OK)
+        }
+    }
+}
+
+const GRPC_CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
+
+/// Builds a Trailers-Only response, which carries a status and no messages.
+pub(super) fn status_response(result: &Status, http: StatusCode) -> Box<Response<ResponseBody>> {
+    let mut response = Response::new(ResponseBody::default());
+    *response.status_mut() = http;
+    response.headers_mut().insert(header::CONTENT_TYPE, GRPC_CONTENT_TYPE);
+    status::write(result, response.headers_mut());
+    Box::new(response)
+}

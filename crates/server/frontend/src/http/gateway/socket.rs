@@ -1,0 +1,279 @@
+//! WebSocket transport. Each client message is JSON input for the route, and each line of the
+//! response is sent as one message.
+
+use std::sync::Arc;
+
+use ::json_gateway::Route;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use futures_util::stream::{SplitSink, SplitStream};
+use futures_util::{SinkExt, StreamExt};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header};
+use http_body_util::BodyExt;
+use hyper::upgrade::{OnUpgrade, Upgraded};
+use hyper_util::rt::TokioIo;
+use net::Incoming;
+use service::Frontend;
+use tokio::sync::mpsc;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::{Error, Message};
+
+use super::super::reply::{self, Reply};
+use super::Gateway;
+use super::bodies::RequestBody;
+use super::errors::ErrorStyle;
+
+/// The only headers that are forwarded. A browser may attach others without the page's intent.
+const FORWARDED_HEADERS: [HeaderName; 2] = [header::ORIGIN, header::REFERER];
+/// The cookie that holds a token.
+const TOKEN_COOKIE: &str = "token";
+
+type Socket = WebSocketStream<TokioIo<Upgraded>>;
+
+/// Returns whether a request asks for a WebSocket upgrade.
+pub(super) fn is_upgrade(headers: &HeaderMap) -> bool {
+    has_token(headers, &header::CONNECTION, "upgrade")
+        && has_token(headers, &header::UPGRADE, "websocket")
+}
+
+/// Responds to the handshake and spawns a task that serves the socket.
+pub(super) fn accept<F: Frontend>(
+    gateway: Arc<Gateway<F>>,
+    request: &mut Request<Option<Incoming>>,
+    route: Option<&'static Route>,
+    style: ErrorStyle,
+) -> Reply {
+    let key = match accept_key(request) {
+        Ok(key) => key,
+        Err(rejection) => return *rejection,
+    };
+    let headers = forwarded(request.headers());
+    let mut reply = reply::empty();
+    *reply.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    let fields = reply.headers_mut();
+    fields.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+    fields.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+    fields.insert(header::SEC_WEBSOCKET_ACCEPT, key);
+    if protocol(request.headers()).starts_with(BEARER) {
+        let value = HeaderValue::from_static(BEARER);
+        fields.insert(header::SEC_WEBSOCKET_PROTOCOL, value);
+    }
+    let upgrade = hyper::upgrade::on(request);
+    tokio::spawn(serve(gateway, upgrade, headers, route, style));
+    reply
+}
+
+/// Validates the handshake and computes `Sec-WebSocket-Accept`.
+fn accept_key<B>(request: &Request<B>) -> Result<HeaderValue, Box<Reply>> {
+    if request.method() != Method::GET {
+        return Err(handshake_error(StatusCode::METHOD_NOT_ALLOWED));
+    }
+    let headers = request.headers();
+    let key = headers.get(header::SEC_WEBSOCKET_KEY);
+    let key = key.map(HeaderValue::as_bytes).unwrap_or_default();
+    let is_key = STANDARD.decode(key).is_ok_and(|key| key.len() == 16);
+    if !is_key || !has_token(headers, &header::SEC_WEBSOCKET_VERSION, "13") {
+        return Err(handshake_error(StatusCode::BAD_REQUEST));
+    }
+    HeaderValue::try_from(derive_accept_key(key)).map_err(|_| handshake_error(StatusCode::BAD_REQUEST))
+}
+
+fn handshake_error(status: StatusCode) -> Box<Reply> {
+    let mut reply = reply::error(status, status.canonical_reason().unwrap_or_default());
+    let version = HeaderValue::from_static("13");
+    reply
+        .headers_mut()
+        .insert(header::SEC_WEBSOCKET_VERSION, version);
+    Box::new(reply)
+}
+
+/// Returns whether a comma-separated header contains `token`, ignoring case.
+fn has_token(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool {
+    let mut words = headers
+        .get_all(name)
+        .iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|list| list.split(','));
+    words.any(|word| word.trim().eq_ignore_ascii_case(token))
+}
+
+const BEARER: &str = "Bearer";
+
+fn protocol(headers: &HeaderMap) -> &str {
+    let value = headers.get(header::SEC_WEBSOCKET_PROTOCOL);
+    value
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default()
+}
+
+/// Builds the headers of the call that the socket carries. Browsers cannot set `Authorization`, so
+/// the token is taken from the protocol list `Bearer, TOKEN` or from a cookie.
+fn forwarded(headers: &HeaderMap) -> HeaderMap {
+    let mut forwarded = HeaderMap::new();
+    for name in FORWARDED_HEADERS {
+        if let Some(value) = headers.get(&name) {
+            forwarded.insert(name, value.clone());
+        }
+    }
+    let protocols = protocol(headers);
+    if !protocols.is_empty() {
+        let token = protocols
+            .split_once("Bearer,")
+            .map(|(_, token)| token.trim_matches(' '));
+        let value = token.map_or(String::new(), |token| format!("{BEARER} {token}"));
+        if let Ok(value) = HeaderValue::try_from(value) {
+            forwarded.insert(header::AUTHORIZATION, value);
+        }
+    }
+    if let Some(token) = cookie(headers)
+        && let Ok(value) = HeaderValue::try_from(format!("{BEARER} {token}"))
+    {
+        forwarded.insert(header::AUTHORIZATION, value);
+    }
+    forwarded
+}
+
+fn cookie(headers: &HeaderMap) -> Option<&str> {
+    let mut pairs = headers
+        .get_all(header::COOKIE)
+        .iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|list| list.split(';'))
+        .filter_map(|pair| pair.trim().split_once('='));
+    let (_, value) = pairs.find(|(name, _)| *name == TOKEN_COOKIE)?;
+    Some(value.trim_matches('"'))
+}
+
+async fn serve<F: Frontend>(
+    gateway: Arc<Gateway<F>>,
+    upgrade: OnUpgrade,
+    headers: HeaderMap,
+    route: Option<&'static Route>,
+    style: ErrorStyle,
+) {
+    let upgraded = match upgrade.await {
+        Ok(upgraded) => upgraded,
+        Err(error) => return tracing::debug!(%error, "a client left before it had its WebSocket"),
+    };
+    let limit = Some(gateway.services.max_receive_bytes() * 2);
+    let config = WebSocketConfig::default()
+        .max_message_size(limit)
+        .max_frame_size(limit);
+    let io = TokioIo::new(upgraded);
+    let socket = WebSocketStream::from_raw_socket(io, Role::Server, Some(config)).await;
+    let (sink, stream) = socket.split();
+    let (requests, body) = mpsc::channel(1);
+    let reading = read(stream, requests);
+    let writing = async {
+        let body = RequestBody::Socket(body);
+        let reply = gateway.respond(route, &Method::POST, &headers, body, style);
+        write(sink, reply.await).await
+    };
+    let result = tokio::select! {
+        () = reading => Ok(()),
+        result = writing => result,
+    };
+    if let Err(error) = result {
+        // Clients may disconnect at any time, so this is not a warning.
+        tracing::debug!(%error, "a WebSocket ended");
+    }
+}
+
+/// Forwards the client's messages until it closes the socket.
+async fn read(mut stream: SplitStream<Socket>, requests: mpsc::Sender<Bytes>) {
+    let mut is_open = true;
+    while let Some(Ok(message)) = stream.next().await {
+        let text = match message {
+            Message::Text(_) | Message::Binary(_) => message.into_data(),
+            Message::Close(_) => break,
+            Message::Ping(_) | Message::Pong(_) | Message::Frame(_) => continue,
+        };
+        // The newline terminates a trailing number. The call may finish before all input is
+        // consumed, so a closed channel is not an error.
+        for part in [text, Bytes::from_static(b"\n")] {
+            is_open = is_open && requests.send(part).await.is_ok();
+        }
+    }
+    // Poll once more, so that tungstenite sends its pending Close frame.
+    let _ = stream.next().await;
+}
+
+/// Sends each line of a response as a message, then closes the socket.
+async fn write(mut sink: SplitSink<Socket, Message>, reply: Reply) -> Result<(), Error> {
+    let mut body = reply.into_body();
+    let mut line = Vec::new();
+    // The body's error type is `Infallible`.
+    while let Some(Ok(frame)) = body.frame().await {
+        let Ok(data) = frame.into_data() else {
+            continue;
+        };
+        line.extend_from_slice(&data);
+        if line.last() == Some(&b'\n') {
+            line.pop();
+            send(&mut sink, std::mem::take(&mut line)).await?;
+        }
+    }
+    if !line.is_empty() {
+        send(&mut sink, line).await?;
+    }
+    sink.close().await
+}
+
+async fn send(sink: &mut SplitSink<Socket, Message>, line: Vec<u8>) -> Result<(), Error> {
+    // The line was produced as a string, so the conversion is lossless.
+    let line = String::from_utf8_lossy(&line).into_owned();
+    sink.send(Message::text(line)).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn headers(fields: &[(HeaderName, &'static str)]) -> HeaderMap {
+        let pair = |(name, value): &(HeaderName, &'static str)| {
+            (name.clone(), HeaderValue::from_static(value))
+        };
+        fields.iter().map(pair).collect()
+    }
+
+    #[test]
+    fn upgrades_are_recognised_in_lists() {
+        let upgrade = headers(&[
+            (header::CONNECTION, "keep-alive, Upgrade"),
+            (header::UPGRADE, "WebSocket"),
+        ]);
+        assert!(is_upgrade(&upgrade));
+        assert!(!is_upgrade(&headers(&[(header::UPGRADE, "websocket")])));
+        assert!(!is_upgrade(&headers(&[
+            (header::CONNECTION, "upgrade"),
+            (header::UPGRADE, "h2c")
+        ])));
+    }
+
+    #[test]
+    fn tokens_come_as_protocol_or_cookie() {
+        let token = |fields: &[(HeaderName, &'static str)]| {
+            let forwarded = forwarded(&headers(fields));
+            let value = forwarded.get(header::AUTHORIZATION);
+            value.map(|value| value.to_str().unwrap().to_owned())
+        };
+        let protocol = header::SEC_WEBSOCKET_PROTOCOL;
+        assert_eq!(token(&[]), None);
+        assert_eq!(
+            token(&[(protocol.clone(), "Bearer, abc ")]).unwrap(),
+            "Bearer abc"
+        );
+        assert_eq!(token(&[(protocol.clone(), "chat")]).unwrap(), "");
+        assert_eq!(
+            token(&[(header::COOKIE, "a=b; token=xyz")]).unwrap(),
+            "Bearer xyz"
+        );
+        let both = [(protocol, "Bearer, abc"), (header::COOKIE, "token=\"xyz\"")];
+        assert_eq!(token(&both).unwrap(), "Bearer xyz");
+        // `Authorization` is not forwarded, because the page cannot have set it.
+        assert_eq!(token(&[(header::AUTHORIZATION, "Bearer abc")]), None);
+    }
+}

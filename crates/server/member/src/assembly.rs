@@ -1,0 +1,338 @@
+//! Member assembly from the bootstrapped files. Production ([`crate::Launch`]) and the simulator
+//! share this code, and differ only in the [`Environment`] they pass and in how they drive the
+//! loops.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use bootstrap::Boot;
+use membership::Membership;
+use config::{Config, Feature};
+use consensus::{Events, Node, WalStore, Wiring};
+use go_compat::{GoDuration, Hex};
+use metrics::Metrics;
+use process::{Event, StartError, server_version};
+
+use super::applier::{Applier, ApplyObserver};
+use super::background::{self, Signals};
+use super::consensus_hooks::{ConsensusHooks, ReadIndexHook};
+use super::integrity::{HashClient, Integrity, Markers, Scrubber};
+use super::leadership::Leadership;
+use super::network::RaftTransport;
+use super::proposer::Proposer;
+use super::snapshot_receiver::SnapshotReceiver;
+use super::snapshots::Snapshots;
+use super::state::State;
+use super::scheduling::{self, ApplyThread};
+use super::{LargeRangePool, PeerSink, IdGenerator, Member, Network, PendingReads, Runtime, Settings};
+
+/// Wraps an error in a generic startup failure.
+pub(super) fn failed(error: impl std::fmt::Display) -> StartError {
+    StartError::Failed(error.to_string())
+}
+
+/// The external dependencies of a member.
+pub struct Environment {
+    /// Time, tasks and threads.
+    pub runtime: Arc<dyn Runtime>,
+    /// Connections to the other members.
+    pub network: Arc<dyn Network>,
+    /// The member's metrics.
+    pub metrics: Arc<Metrics>,
+    /// Channel to the process's main thread.
+    pub events: Sender<Event>,
+    /// Observes every applied entry. Only the simulator sets one.
+    pub observer: Option<Arc<dyn ApplyObserver>>,
+}
+
+/// Starts the watch hub of a store and makes it the store's event sink.
+pub type StartHub<'a> = &'a mut dyn FnMut(&Arc<mvcc::Store>) -> io::Result<watch::Hub>;
+
+/// A member whose state is in memory and whose peers can connect, but which does not take part in
+/// Raft yet.
+pub struct Loaded<'a> {
+    config: &'a Config,
+    settings: Settings,
+    env: Environment,
+    state: State,
+    markers: Markers,
+    peer_sink: Arc<PeerSink>,
+    log: RaftParts,
+}
+
+/// The parts of [`Boot`] that are needed once Raft starts.
+struct RaftParts {
+    fs: Arc<dyn disk::Fs>,
+    dirs: bootstrap::DataDir,
+    wal: wal::Wal,
+    snapshotter: wal::snap::Snapshotter,
+    start: consensus::Start,
+    peers: Vec<membership::Member>,
+    snapshot_at: Option<u64>,
+    initialized: bool,
+    has_legacy_members: bool,
+    is_sole_voter: bool,
+}
+
+/// A member that takes part in Raft, and the loops that its owner must run.
+pub struct Started {
+    /// The member.
+    pub member: Arc<Member>,
+    /// Applies committed entries.
+    pub apply: ApplyThread,
+    /// Verifies checksums.
+    pub scrubber: Scrubber,
+}
+
+impl<'a> Loaded<'a> {
+    /// Loads the state machine and connects to the peers.
+    pub fn open(
+        boot: Boot,
+        config: &'a Config,
+        mut settings: Settings,
+        env: Environment,
+        start_hub: StartHub<'_>,
+    ) -> Result<Self, StartError> {
+        let index = boot.backend.position().map_or(0, |position| position.index);
+        let markers = Markers::read(&boot.dirs, boot.fs.as_ref(), index);
+        if !settings.limits.report_only {
+            settings.store.known_corrupt = markers.corrupt.clone().unwrap_or_default();
+        }
+        let stored = (boot.backend, boot.db, boot.membership);
+        let state = State::open(stored, config, &settings, &env.metrics, start_hub)?;
+        let receiver = SnapshotReceiver::new(&boot.fs, &boot.dirs, &boot.snapshotter);
+        // Connect before any slow step, so that the leader's messages arrive as soon as Raft
+        // starts.
+        let peer_sink = PeerSink::new(&state.membership, receiver, &env.events);
+        env.network
+            .connect(Arc::clone(&peer_sink) as Arc<dyn transport::Sink>);
+        for member in &boot.peers {
+            env.network.add_peer(member.id, &member.peer_urls);
+        }
+        let log = RaftParts {
+            fs: boot.fs,
+            dirs: boot.dirs,
+            wal: boot.wal,
+            snapshotter: boot.snapshotter,
+            start: boot.start,
+            peers: boot.peers,
+            snapshot_at: boot.snapshot_at,
+            initialized: boot.initialized,
+            has_legacy_members: boot.has_legacy_members,
+            is_sole_voter: boot.is_sole_voter,
+        };
+        Ok(Self {
+            config,
+            settings,
+            env,
+            state,
+            markers,
+            peer_sink,
+            log,
+        })
+    }
+
+    /// Runs the `InitialCorruptCheck` feature: fails if this member's data differs from a peer's.
+    pub(super) async fn initial_corruption_check(&self) -> Result<(), StartError> {
+        let gates = &self.config.feature_gates;
+        if !self.log.initialized || !gates.is_enabled(Feature::InitialCorruptCheck) {
+            return Ok(());
+        }
+        let client = HashClient {
+            id: self.settings.raft.id,
+            runtime: &*self.env.runtime,
+            network: &*self.env.network,
+            timeout: self.settings.limits.request_timeout,
+        };
+        let checked = client.initial_check(&self.state.store, &self.log.peers);
+        checked.await.map_err(|error| {
+            tracing::error!(error, "checkInitialHashKV failed");
+            StartError::Failed(error)
+        })
+    }
+
+    /// Starts Raft with `start_node`, and spawns the background tasks.
+    pub fn start(
+        self,
+        start_node: impl FnOnce(
+            consensus::Config,
+            consensus::Start,
+            Wiring,
+        ) -> Result<Node, consensus::Error>,
+    ) -> Result<Started, StartError> {
+        let (config, settings, env, state, log) =
+            (self.config, self.settings, self.env, self.state, self.log);
+        let (id, cluster_id) = log_start(&state.membership);
+        let signals = Arc::new(Signals::default());
+        let hooks = ConsensusHooks::new(Arc::clone(&signals), env.events.clone());
+        let (to_applier, apply) = scheduling::apply_thread();
+        let wiring = Wiring {
+            log: Box::new(WalStore::new(log.wal, log.snapshotter.clone())),
+            transport: Box::new(RaftTransport(Arc::clone(&env.network))),
+            apply: Box::new(to_applier),
+            reads: Box::new(ReadIndexHook(Arc::clone(&hooks))),
+            events: Arc::clone(&hooks) as Arc<dyn Events>,
+        };
+        let (applied, conf_state) = (log.start.applied, log.start.conf_state.clone());
+        let snapshots = Snapshots::new(
+            config.snapshot_interval(),
+            log.start.snapshot.index,
+            log.snapshot_at,
+        );
+        let integrity = Integrity::new(self.markers, &log.start, &state.store);
+        let node = start_node(settings.raft.clone(), log.start, wiring).map_err(failed)?;
+        self.peer_sink.start(&node);
+        speed_up_first_election(config, &node, log.is_sole_voter, &env);
+
+        let (ids, epoch) = (
+            IdGenerator::new(id, settings.first_request_id),
+            env.runtime.now(),
+        );
+        let member = Arc::new(Member {
+            id,
+            cluster_id,
+            limits: settings.limits,
+            intervals: settings.intervals,
+            proposer: Proposer::new(&node, ids, settings.limits, &env, epoch, log.has_legacy_members),
+            node,
+            backend: state.store.backend(),
+            store: state.store,
+            lessor: state.lessor,
+            membership: state.membership,
+            alarms: state.alarms,
+            digests: Arc::clone(state.machine.digests()),
+            integrity,
+            dirs: log.dirs,
+            quota: state.quota,
+            hub: state.hub,
+            large_ranges: LargeRangePool::start().map_err(failed)?,
+            auth: state.auth,
+            passwords: state.passwords,
+            runtime: env.runtime,
+            network: env.network,
+            fs: log.fs,
+            events: env.events,
+            signals,
+            reads: PendingReads::default(),
+            metrics: env.metrics,
+            epoch,
+            applied: AtomicU64::new(applied),
+            stopping: AtomicBool::new(false),
+            serving: Arc::default(),
+            leader_changes: AtomicU64::new(0),
+            leadership: Leadership::default(),
+        });
+        hooks.connect(&member);
+        background::start(&member, config);
+        let files = (snapshots, log.snapshotter);
+        apply.install(Applier::new(
+            state.machine,
+            &member,
+            files,
+            conf_state,
+            env.observer,
+        ));
+        let scrubber = Scrubber::new(&member, settings.scrub_offset);
+        Ok(Started {
+            member,
+            apply,
+            scrubber,
+        })
+    }
+}
+
+/// Logs the stored cluster version, before Raft can change it. Returns the member ID and the
+/// cluster ID.
+fn log_start(membership: &RwLock<Membership>) -> (u64, u64) {
+    let membership = membership.read().unwrap_or_else(PoisonError::into_inner);
+    let (id, cluster_id) = (membership.settings().local_id, membership.cluster_id());
+    match membership.version() {
+        None => tracing::info!(
+            "local-member-id" = %Hex(id),
+            "local-server-version" = %server_version(),
+            "cluster-version" = "to_be_decided",
+            "starting etcd server"
+        ),
+        Some(version) => tracing::info!(
+            "local-member-id" = %Hex(id),
+            "local-server-version" = %server_version(),
+            "cluster-id" = %Hex(cluster_id),
+            "cluster-version" = %version,
+            "starting etcd server"
+        ),
+    }
+    (id, cluster_id)
+}
+
+/// Shortens the wait for the first election as far as that is safe.
+fn speed_up_first_election(config: &Config, node: &Node, is_sole_voter: bool, env: &Environment) {
+    let timing = ElectionTiming {
+        ticks: config.election_ticks() as u32,
+        heartbeat: config.heartbeat_interval,
+        timeout: config.election_timeout,
+    };
+    if is_sole_voter {
+        timing.campaign_now(node);
+    } else if config.initial_election_tick_advance {
+        tracing::info!(
+            "election-ticks" = timing.ticks,
+            "starting initial election tick advance"
+        );
+        let (runtime, network) = (Arc::clone(&env.runtime), Arc::clone(&env.network));
+        let task = timing.fast_forward(node.clone(), runtime, network);
+        env.runtime.spawn(Box::pin(task));
+    }
+}
+
+#[derive(Clone, Copy)]
+struct ElectionTiming {
+    /// Heartbeat intervals per election timeout.
+    ticks: u32,
+    heartbeat: Duration,
+    timeout: Duration,
+}
+
+impl ElectionTiming {
+    /// Campaigns immediately, because a sole voter has no leader to wait for.
+    fn campaign_now(self, node: &Node) {
+        tracing::info!(
+            "local-member-id" = %Hex(node.status().id),
+            "forward-ticks" = self.ticks - 1,
+            "forward-duration" = %GoDuration(self.heartbeat * (self.ticks - 1)),
+            "election-ticks" = self.ticks,
+            "election-timeout" = %GoDuration(self.timeout),
+            "started as single-node; fast-forwarding election ticks"
+        );
+        // A stopped node has already reported its error.
+        let _ = node.campaign();
+    }
+
+    /// Skips most of the first election timeout as soon as two peers are reachable. If one of them
+    /// is the leader, its heartbeat arrives within the remaining ticks.
+    async fn fast_forward(self, node: Node, runtime: Arc<dyn Runtime>, network: Arc<dyn Network>) {
+        const POLL_INTERVAL: Duration = Duration::from_millis(50);
+        const MAX_POLLS: usize = 100;
+        for _ in 0..MAX_POLLS {
+            runtime.sleep(POLL_INTERVAL).await;
+            let active = network.active_peers();
+            if active > 1 {
+                let ticks = self.ticks.saturating_sub(2);
+                tracing::info!(
+                    "local-member-id" = %Hex(node.status().id),
+                    "forward-ticks" = ticks,
+                    "forward-duration" = %GoDuration(self.heartbeat * ticks),
+                    "election-ticks" = self.ticks,
+                    "election-timeout" = %GoDuration(self.timeout),
+                    "active-remote-members" = active,
+                    "initialized peer connections; fast-forwarding election ticks"
+                );
+                // A stopped node has already reported its error.
+                let _ = node.advance_election_ticks(ticks);
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! Integrity monitor: surveys the peers and acts on the result with quarantine, leadership transfer
+//! or shutdown. [`super::survey`] has the rules.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures_util::future::join_all;
+use go_compat::Hex;
+use transport::{Condition, IntegrityReport};
+use process::{Event, StartError};
+use service::State as _;
+
+use super::CORRUPT_RECORD;
+use super::survey::{Exit, Mismatch, Report, Survey};
+use crate::Member;
+use crate::peers::Peer;
+
+/// How many times a new digest is compared. Lagging peers do not have it yet the first time.
+const COMPARISONS_PER_DIGEST: u32 = 3;
+
+/// Decides when digests are compared. An idle cluster sends no requests.
+struct Schedule {
+    next: Instant,
+    /// The newest span at the last comparison.
+    span: u64,
+    /// Remaining comparisons for that span.
+    left: u32,
+}
+
+impl Schedule {
+    fn is_due(&mut self, member: &Member) -> bool {
+        let now = member.runtime.now();
+        if now < self.next {
+            return false;
+        }
+        self.next = now + member.intervals.digests;
+        let newest = member.digests.all().last().map_or(0, |digest| digest.last);
+        if std::mem::replace(&mut self.span, newest) != newest {
+            self.left = COMPARISONS_PER_DIGEST;
+        }
+        let is_due = self.left > 0 || member.integrity.findings().mismatch.is_some();
+        self.left = self.left.saturating_sub(1);
+        is_due
+    }
+}
+
+/// Runs until the member stops.
+pub(super) async fn run(member: Arc<Member>) {
+    let mut schedule = Schedule {
+        next: member.runtime.now(),
+        span: 0,
+        left: 0,
+    };
+    while !member.is_stopping() {
+        member.runtime.sleep(member.intervals.recovery).await;
+        let condition = member.condition();
+        let must_act = !member.limits.report_only
+            && (condition.is_quarantined()
+                || condition == Condition::Degraded && member.is_leader());
+        if !schedule.is_due(&member) && !must_act {
+            continue;
+        }
+        let generation = member.integrity.findings().generation;
+        let survey = member.survey().await;
+        member.evaluate_survey(&survey, generation).await;
+        if must_act && member.is_leader() {
+            member.resign(&survey);
+        } else if must_act {
+            member.consider_shutdown(&survey, generation).await;
+        }
+    }
+}
+
+impl Member {
+    /// Returns the report that this member sends to its peers.
+    pub(crate) fn integrity_report(&self) -> IntegrityReport {
+        let digests = self.digests.all().into_iter();
+        IntegrityReport {
+            digests: digests.map(|digest| (digest.last, digest.sum)).collect(),
+            condition: Some(self.condition()),
+        }
+    }
+
+    /// Returns the peers with a working Raft connection.
+    pub(super) fn reachable_peers(&self) -> Vec<Peer> {
+        let mut peers = self.others();
+        peers.retain(|peer| self.network.active_since(peer.id).is_some());
+        peers
+    }
+
+    async fn report_of(&self, peer: &Peer) -> Option<Report> {
+        let timeout = self.intervals.peer_request;
+        let report = self.network.integrity(peer.id, &peer.urls, timeout).await;
+        Some(Report::new(peer.id, report.ok()?))
+    }
+
+    async fn survey(&self) -> Survey {
+        let own = Report::new(self.id, self.integrity_report());
+        let peers = self.reachable_peers();
+        let reports = join_all(peers.iter().map(|peer| self.report_of(peer))).await;
+        Survey {
+            own,
+            peers: reports.into_iter().flatten().collect(),
+            voters: self.membership().voters().map(|voter| voter.id).collect(),
+        }
+    }
+
+    /// Updates the findings about this member's digests.
+    async fn evaluate_survey(self: &Arc<Self>, survey: &Survey, generation: u64) {
+        let (contradiction, mismatch) = (survey.contradiction(&survey.own), survey.mismatch());
+        let has_no_majority = survey.verdicts_conflict() || self.is_single_member();
+        self.update_findings(|findings| {
+            if findings.generation != generation {
+                return;
+            }
+            if let Some(index) = contradiction.filter(|_| findings.diverged.is_none()) {
+                let digests = mismatch.as_ref().map(Mismatch::digests);
+                tracing::error!(
+                    "last-entry" = index,
+                    digests,
+                    "the majority of the voters contradicts this member's data"
+                );
+                let reason = format!(
+                    "the majority changed other data with the entries up to {index} of the log"
+                );
+                findings.diverged = Some(reason);
+            } else if has_no_majority {
+                findings.diverged = None;
+            }
+            let was_final = findings.mismatch.as_ref().map(|before| before.is_final);
+            if let Some(mismatch) = mismatch
+                .as_ref()
+                .filter(|now| Some(now.is_final) > was_final)
+                && findings.diverged.is_none()
+            {
+                self.log_mismatch(mismatch);
+            }
+            findings.mismatch = mismatch;
+        });
+        let (member, findings) = (Arc::clone(self), self.integrity.findings().clone());
+        if !self.limits.report_only && (findings.diverged.is_some() || has_no_majority) {
+            // The next survey repeats a write that failed.
+            let _ = self
+                .runtime
+                .blocking("marker", move || member.save_divergence())
+                .await;
+        }
+    }
+
+    fn log_mismatch(&self, mismatch: &Mismatch) {
+        if mismatch.is_final {
+            tracing::error!(
+                "leader-id" = %Hex(self.node.leader()),
+                "last-entry" = mismatch.index,
+                digests = mismatch.digests(),
+                "members changed different data with the same entries, and none has the majority"
+            );
+        } else {
+            tracing::warn!(
+                "last-entry" = mismatch.index,
+                digests = mismatch.digests(),
+                "another member changed different data with the same entries; waiting for the others to say who is wrong"
+            );
+        }
+    }
+
+    /// Transfers leadership to a voter in better condition. A transfer blocks proposals, so the
+    /// voter must have caught up.
+    fn resign(&self, survey: &Survey) {
+        let caught_up = self.caught_up_members();
+        let successor = survey
+            .successors()
+            .into_iter()
+            .find(|id| caught_up.contains(id));
+        if let Some(to) = successor {
+            tracing::warn!("transferee-member-id" = %Hex(to), "transferring leadership because this member's data is corrupt");
+            // A stopped node is no longer the leader anyway.
+            let _ = self.node.transfer_leader(to);
+        }
+    }
+
+    async fn consider_shutdown(self: &Arc<Self>, survey: &Survey, generation: u64) {
+        if !survey.own.condition.is_some_and(Condition::is_quarantined) {
+            return;
+        }
+        // A repair is better than a shutdown, so every reachable peer must have been asked for the record.
+        let findings = self.integrity.findings().clone();
+        let was_asked = |peer: &Report| findings.lacking.contains(&peer.id);
+        let exit = if findings.diverged.is_some() || survey.peers.iter().all(was_asked) {
+            survey.exit(&self.configurations().await)
+        } else {
+            Exit::Stay
+        };
+        let mut reason = None;
+        self.update_findings(|findings| {
+            // A repair or a snapshot may have ended the quarantine during the survey.
+            if exit == Exit::Stop && findings.stopping && findings.generation == generation {
+                reason = Some(
+                    findings
+                        .diverged
+                        .as_deref()
+                        .unwrap_or(CORRUPT_RECORD)
+                        .to_owned(),
+                );
+            }
+            findings.stopping = exit != Exit::Stay;
+        });
+        if let Some(reason) = reason {
+            self.shut_down(reason).await;
+        }
+    }
+
+    /// Returns the voters as this member and each reachable peer list them. Empty unless another
+    /// member is the leader and has responded.
+    async fn configurations(&self) -> Vec<Vec<u64>> {
+        let (leader, peers) = (self.node.leader(), self.reachable_peers());
+        let voters_of = async |peer: &Peer| {
+            let members = self
+                .network
+                .members(&peer.urls, self.intervals.peer_request)
+                .await;
+            let voters = members
+                .ok()?
+                .into_iter()
+                .filter(|member| !member.is_learner);
+            Some((peer.id, voters.map(|voter| voter.id).collect::<Vec<u64>>()))
+        };
+        let lists: Vec<_> = join_all(peers.iter().map(voters_of))
+            .await
+            .into_iter()
+            .flatten()
+            .collect();
+        if !lists.iter().any(|(id, _)| *id == leader) {
+            return Vec::new();
+        }
+        let own = self.membership().voters().map(|voter| voter.id).collect();
+        lists
+            .into_iter()
+            .map(|(_, voters)| voters)
+            .chain([own])
+            .collect()
+    }
+
+    /// Marks the data directory so that the member does not start again, notifies the peers, and
+    /// shuts the process down.
+    async fn shut_down(self: &Arc<Self>, reason: String) {
+        let (member, text) = (Arc::clone(self), reason.clone());
+        let mark = move || member.dirs.mark_diverged(member.fs.as_ref(), &text);
+        if let Ok(Err(error)) = self.runtime.blocking("marker", mark).await {
+            tracing::error!(%error, "failed to mark the data directory");
+        }
+        self.begin_stop();
+        self.hub.shutdown();
+        self.notify_peers_of_shutdown(&reason).await;
+        self.notify(Event::Fatal(StartError::Fatal {
+            message: bootstrap::DATA_DIVERGED,
+            error: reason,
+        }));
+    }
+
+    /// Returns whether there is evidence that a learner about to be promoted has corrupt or
+    /// incomplete data. A learner that does not respond is judged by its progress only, as in etcd.
+    pub(crate) async fn is_suspect_learner(&self, id: u64) -> bool {
+        if self.limits.report_only {
+            return false;
+        }
+        if self.shutdown_notices().iter().any(|notice| notice.id == id) {
+            return true;
+        }
+        let Some(peer) = self
+            .reachable_peers()
+            .into_iter()
+            .find(|peer| peer.id == id)
+        else {
+            return false;
+        };
+        let Some(learner) = self.report_of(&peer).await else {
+            return false;
+        };
+        let own = Report::new(self.id, self.integrity_report());
+        !learner.is_healthy()
+            || !learner.agrees_with(&own) && self.survey().await.contradiction(&learner).is_some()
+    }
+}

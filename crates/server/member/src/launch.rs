@@ -1,0 +1,167 @@
+//! Production launcher: runs a member on real threads and sockets, and stops it.
+
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::thread::{Builder, JoinHandle};
+use std::time::Duration;
+
+use bootstrap::Boot;
+use config::Config;
+use metrics::Metrics;
+use transport::{Dialer, PeerRuntime};
+use process::{Event, StartError, server_version};
+
+use super::assembly::failed;
+use super::observers::PeerObserver;
+use super::os::{OsRuntime, SocketNetwork};
+use super::{Environment, Loaded, Member, Scrubber, Settings, large_range_pool};
+
+/// How long transfers in flight may delay a stop.
+const PEER_STOP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A running member.
+pub struct Running {
+    /// The member, shared with its frontends.
+    pub member: Arc<Member>,
+    peers: PeerRuntime,
+    transport: transport::Transport,
+    threads: [JoinHandle<()>; 3],
+    /// Never used for sending: the scrubber thread exits when this is dropped.
+    stop_scrubber: Sender<Infallible>,
+}
+
+/// The inputs for starting a member, apart from its stored state.
+pub struct Launch<'a> {
+    /// The server configuration.
+    pub config: &'a Config,
+    /// Opens connections to peers.
+    pub dialer: &'a Arc<dyn Dialer>,
+    /// The member's metrics.
+    pub metrics: &'a Arc<Metrics>,
+    /// Channel to the main thread.
+    pub events: &'a Sender<Event>,
+}
+
+impl Launch<'_> {
+    /// Starts the threads of a member.
+    pub fn run(&self, boot: Boot) -> Result<Running, StartError> {
+        let random = [random_number()?, random_number()?, random_number()?];
+        let settings = Settings::new(self.config, boot.member_id, random);
+        // Background tasks have a runtime of their own, so that they do not compete with clients for a frontend.
+        let background = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .build()
+            .map_err(failed)?;
+        let peers = PeerRuntime::start(PeerRuntime::default_threads()).map_err(failed)?;
+        let sockets = self.sockets(&peers, boot.member_id, boot.cluster_id);
+        let transport = sockets.transport.clone();
+        let env = Environment {
+            runtime: Arc::new(OsRuntime(background.handle().clone())),
+            network: Arc::new(sockets),
+            metrics: Arc::clone(self.metrics),
+            events: self.events.clone(),
+            observer: None,
+        };
+        let loaded = Loaded::open(boot, self.config, settings, env, &mut start_hub)?;
+        peers.block_on(loaded.initial_corruption_check())?;
+        let started = loaded.start(consensus::Node::start)?;
+
+        let signals = Arc::clone(&started.member.signals);
+        let (stop_scrubber, stopped) = channel();
+        let threads = [
+            spawn("apply", move || started.apply.run())?,
+            spawn("background", move || {
+                background.block_on(signals.stop.notified());
+            })?,
+            spawn("scrubber", move || scrub(started.scrubber, &stopped))?,
+        ];
+        Ok(Running {
+            member: started.member,
+            peers,
+            transport,
+            threads,
+            stop_scrubber,
+        })
+    }
+
+    fn sockets(&self, runtime: &PeerRuntime, id: u64, cluster_id: u64) -> SocketNetwork {
+        let urls = self.config.advertise_peer_urls.iter();
+        let urls = urls.map(ToString::to_string).collect();
+        let mut config = transport::Config::new(id, cluster_id, server_version(), urls);
+        config.dial_timeout = self.config.dial_timeout();
+        config.read_timeout = self.config.raft_read_timeout;
+        config.write_timeout = self.config.raft_write_timeout;
+        let observer = Arc::new(PeerObserver(Arc::clone(self.metrics)));
+        let dialer = Arc::clone(self.dialer);
+        SocketNetwork {
+            id,
+            cluster_id,
+            client: transport::PeerClient::new(runtime, Arc::clone(&dialer), config.dial_timeout),
+            transport: transport::Transport::new(runtime, config, dialer, observer),
+        }
+    }
+}
+
+fn random_number() -> Result<u64, StartError> {
+    let mut bytes = [0; 8];
+    #[allow(clippy::disallowed_methods)] // the one place that draws the member's seeds
+    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| failed("failed to generate random bytes"))?;
+    Ok(u64::from_ne_bytes(bytes))
+}
+
+fn start_hub(store: &Arc<mvcc::Store>) -> io::Result<watch::Hub> {
+    let history = Arc::clone(store) as Arc<dyn watch::History>;
+    let hub = watch::Hub::start(history, watch::Config::default())?;
+    store.set_sink(hub.sink());
+    Ok(hub)
+}
+
+fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, StartError> {
+    Builder::new().name(name.into()).spawn(run).map_err(failed)
+}
+
+fn scrub(mut scrubber: Scrubber, stop: &Receiver<Infallible>) {
+    large_range_pool::lower_thread_priority();
+    while stop.recv_timeout(scrubber.pause()) == Err(RecvTimeoutError::Timeout) {
+        scrubber.step();
+    }
+}
+
+impl Running {
+    /// Starts serving peers on this listener.
+    pub fn serve_peers(
+        &self,
+        listener: transport::Listener,
+        acceptor: Arc<dyn transport::Acceptor>,
+    ) -> io::Result<()> {
+        let server = self.transport.server(self.member.peer_api());
+        // The listener closes when the transport stops.
+        self.transport.listen(listener, acceptor, &server)?;
+        Ok(())
+    }
+
+    /// Transfers leadership before a stop, if another member can take it.
+    pub fn hand_over_leadership(&self) {
+        self.peers.block_on(self.member.hand_over_leadership());
+    }
+
+    /// Stops the threads and closes the files, without losing acknowledged writes. The frontends
+    /// must have stopped already.
+    pub fn stop(self) {
+        self.member.stop();
+        self.transport.stop();
+        self.peers.stop(PEER_STOP_TIMEOUT);
+        drop(self.stop_scrubber);
+        // Stopping the node closes the apply thread's channel; the thread finishes its queued
+        // batches.
+        for thread in self.threads {
+            // A thread that panicked has already reported it.
+            let _ = thread.join();
+        }
+        if let Err(error) = self.member.close() {
+            tracing::error!(%error, "failed to close the database");
+        }
+    }
+}

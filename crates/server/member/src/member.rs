@@ -1,0 +1,272 @@
+//! Member state shared by all threads.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb::ResponseHeader;
+use apply::{AlarmView, Digests, Op, Quota, Response};
+use bootstrap::DataDir;
+use membership::Membership;
+use lease::Lessor;
+use metrics::Metrics;
+use process::Event;
+use service::Caller;
+
+use super::background::Signals;
+use super::integrity::Integrity;
+use super::leadership::Leadership;
+use super::proposer::Proposer;
+use super::serving::Serving;
+use super::{LargeRangePool, Intervals, Limits, Network, PendingReads, Runtime};
+
+/// A cluster member, as used by its frontends.
+pub struct Member {
+    /// This member's ID.
+    pub id: u64,
+    /// The cluster's ID.
+    pub cluster_id: u64,
+    /// Limits on client requests.
+    pub limits: Limits,
+    pub(crate) intervals: Intervals,
+    pub(crate) proposer: Proposer,
+    pub(crate) node: consensus::Node,
+    pub(crate) store: Arc<mvcc::Store>,
+    pub(crate) backend: Arc<backend::Backend>,
+    pub(crate) lessor: Arc<Mutex<Lessor>>,
+    pub(crate) membership: Arc<RwLock<Membership>>,
+    pub(crate) alarms: Arc<AlarmView>,
+    pub(crate) digests: Arc<Digests>,
+    pub(crate) integrity: Integrity,
+    pub(crate) dirs: DataDir,
+    pub(crate) quota: Quota,
+    pub(crate) hub: Arc<watch::Hub>,
+    pub(crate) large_ranges: LargeRangePool,
+    pub(crate) auth: Arc<auth::AuthView>,
+    pub(crate) passwords: auth::PasswordPool,
+    pub(crate) runtime: Arc<dyn Runtime>,
+    pub(crate) network: Arc<dyn Network>,
+    pub(crate) fs: Arc<dyn disk::Fs>,
+    pub(crate) events: Sender<Event>,
+    pub(crate) signals: Arc<Signals>,
+    pub(crate) reads: PendingReads,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(super) epoch: Instant,
+    pub(super) applied: AtomicU64,
+    pub(super) stopping: AtomicBool,
+    /// The serving status reported to health checks.
+    pub(super) serving: Arc<Serving>,
+    pub(super) leader_changes: AtomicU64,
+    pub(super) leadership: Leadership,
+}
+
+impl Member {
+    /// Returns the time since the member started, which is the clock for leases.
+    pub(crate) fn now(&self) -> Duration {
+        self.runtime.since(self.epoch)
+    }
+
+    /// Returns the key-value store.
+    pub fn store(&self) -> &Arc<mvcc::Store> {
+        &self.store
+    }
+
+    /// Returns the Raft node.
+    pub fn node(&self) -> &consensus::Node {
+        &self.node
+    }
+
+    /// Spawns a background task.
+    pub(crate) fn spawn<F>(self: &Arc<Self>, task: impl FnOnce(Arc<Self>) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.runtime.spawn(Box::pin(task(Arc::clone(self))));
+    }
+
+    /// Sends an event to the process's main thread.
+    pub(crate) fn notify(&self, event: Event) {
+        // Without a receiver the process is exiting already.
+        let _ = self.events.send(event);
+    }
+
+    /// Rejects a client's request for data while the member is quarantined. The member's own requests pass: liveness probes
+    /// must not restart it, and a quarantined leader still has to expire leases.
+    pub(crate) fn check_quarantine(&self, caller: &Caller) -> Result<(), api::Error> {
+        if self.serving.is_quarantined() && !matches!(caller, Caller::Root) {
+            return Err(super::serving::quarantine_error());
+        }
+        Ok(())
+    }
+
+    /// Returns the index of the last applied entry.
+    pub fn applied(&self) -> u64 {
+        self.applied.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_applied(&self, index: u64) {
+        self.applied.store(index, Ordering::Release);
+    }
+
+    /// Counts a leader change. Losing the leader (ID 0) is not counted.
+    pub(crate) fn record_leader_change(&self, leader: u64) {
+        if leader != 0 {
+            self.leader_changes.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns the number of leader changes since startup.
+    pub(crate) fn leader_changes(&self) -> u64 {
+        self.leader_changes.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the member is shutting down.
+    pub fn is_stopping(&self) -> bool {
+        self.stopping.load(Ordering::Acquire)
+    }
+
+    /// Locks the lessor.
+    pub fn lessor(&self) -> MutexGuard<'_, Lessor> {
+        self.lessor.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the view of tokens and permissions, for reloading the token keys.
+    pub fn auth_view(&self) -> &Arc<auth::AuthView> {
+        &self.auth
+    }
+
+    /// Returns the membership as of the last applied entry.
+    pub fn membership(&self) -> RwLockReadGuard<'_, Membership> {
+        self.membership
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Fills in a response header, keeping the revision if the operation has set one.
+    pub(crate) fn fill_header(&self, header: &mut Option<ResponseHeader>) {
+        let header = header.get_or_insert_default();
+        header.cluster_id = self.cluster_id;
+        header.member_id = self.id;
+        header.raft_term = self.node.term();
+        if header.revision == 0 {
+            header.revision = self.store.current_revision();
+        }
+    }
+
+    /// Counts and logs a read that timed out waiting for its read index.
+    pub(crate) fn record_slow_read(&self) {
+        self.metrics.server.slow_read_indexes.inc();
+        tracing::warn!(
+            timeout = %go_compat::GoDuration(self.limits.request_timeout),
+            "timed out waiting for read index response (local node might have slow network)"
+        );
+    }
+
+    /// Proposes a request on the member's own behalf and waits until it is applied locally.
+    pub(crate) async fn propose(&self, op: Op) -> Result<Response, api::Error> {
+        self.check_can_propose(&op)?;
+        self.proposer.propose(None, op).await
+    }
+
+    /// Proposes a request on behalf of `caller` and waits until it is applied locally.
+    pub(crate) async fn propose_for(
+        &self,
+        caller: &Caller,
+        op: Op,
+    ) -> Result<Response, api::Error> {
+        self.check_can_propose(&op)?;
+        self.check_quarantine(caller)?;
+        let info = self.identify(caller).await?;
+        self.proposer.propose(info, op).await
+    }
+
+    fn check_can_propose(&self, op: &Op) -> Result<(), api::Error> {
+        if self.is_stopping() {
+            return Err(api::Error::Stopped);
+        }
+        self.proposer.admit(op, self.applied())
+    }
+
+    /// Waits until everything that was committed when the call began is applied locally.
+    pub(crate) async fn linearizable(&self) -> Result<(), api::Error> {
+        if self.is_stopping() {
+            return Err(api::Error::Stopped);
+        }
+        // A sole voter is its own quorum, so its commit index is the read index.
+        if let Some(index) = self.node.read_index_now() {
+            return match self.reads.wait_applied(index, || self.applied()) {
+                None => Ok(()),
+                Some(wait) => wait.await,
+            };
+        }
+        let (wait, start) = self.reads.join(self.runtime.now());
+        self.start_read_round(start);
+        wait.await
+    }
+
+    pub(crate) fn start_read_round(&self, mut start: Option<u64>) {
+        while let Some(number) = start {
+            start = match self.node.read_index(&[number]) {
+                Ok(()) => None,
+                Err(consensus::Stopped) => {
+                    self.reads
+                        .round_failed(Some(number), &api::Error::Stopped, self.runtime.now())
+                }
+            };
+        }
+    }
+
+    /// Waits, for at most `limit`, until the current commit index is applied locally.
+    pub(crate) async fn wait_applied_committed(&self, limit: Duration) -> Result<(), api::Error> {
+        let index = self.node.status().committed;
+        match self.reads.wait_applied(index, || self.applied()) {
+            None => Ok(()),
+            Some(wait) => self
+                .runtime
+                .timeout(limit, wait)
+                .await
+                .unwrap_or(Err(api::Error::TimeoutWaitAppliedIndex)),
+        }
+    }
+
+    /// Marks the member as stopping and fails all pending proposals and reads.
+    pub(crate) fn begin_stop(&self) {
+        self.stopping.store(true, Ordering::Release);
+        self.proposer.pending.fail_all(&api::Error::Stopped);
+        self.reads.fail_all(&api::Error::Stopped);
+    }
+
+    /// Stops Raft, the background tasks and the watchers. Appended entries are made durable.
+    pub fn stop(&self) {
+        self.begin_stop();
+        self.signals.stop.notify_one();
+        self.hub.shutdown();
+        self.node.stop();
+    }
+
+    /// Closes the database after [`Member::stop`], once the apply thread has finished. Blocks.
+    pub fn close(&self) -> Result<(), backend::Error> {
+        if self.store.has_corrupt_records() {
+            // The repair task may not have persisted the latest finding.
+            self.review_now();
+        }
+        self.backend.close()
+    }
+
+    pub(crate) fn raise_no_space_alarm(&self) {
+        use api::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
+        let mine = |alarm: &api::etcdserverpb::AlarmMember| {
+            alarm.member_id == self.id && alarm.alarm == AlarmType::Nospace as i32
+        };
+        // Otherwise every rejected request would write another entry to a full disk.
+        if self.alarms.no_space() && self.alarms.list().iter().any(mine) {
+            return;
+        }
+        self.proposer.propose_internal(Op::Alarm(AlarmRequest {
+            action: AlarmAction::Activate as i32,
+            member_id: self.id,
+            alarm: AlarmType::Nospace as i32,
+        }));
+    }
+}

@@ -1,0 +1,105 @@
+//! The member's view of its peers. Production uses sockets ([`crate::os`]); the simulator provides a simulated network.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
+use api::raftpb::Message;
+use bytes::Bytes;
+use transport::{
+    BoxFuture, ClientError, ForwardError, HashKv, HashKvError, IntegrityReport, LeaseError,
+    PromoteError, SnapshotToSend, Versions,
+};
+
+/// The pending response to a request to a peer.
+pub type PeerFuture<'a, T, E = ClientError> = BoxFuture<'a, Result<T, E>>;
+
+/// Raft's transport, and requests to other members. The methods are those of [`peer::Transport`] and [`peer::PeerClient`].
+pub trait Network: Send + Sync + 'static {
+    /// Delivers everything that arrives to `sink` from now on.
+    fn connect(&self, sink: Arc<dyn transport::Sink>);
+    /// Sends raft messages; never blocks, may drop them.
+    fn send(&self, messages: Vec<Message>);
+    /// Sends a database, and reports the outcome to the sink.
+    fn send_snapshot(&self, snapshot: SnapshotToSend);
+    /// Starts exchanging messages with a member.
+    fn add_peer(&self, id: u64, urls: &[String]);
+    /// Changes a member's URLs.
+    fn update_peer(&self, id: u64, urls: &[String]);
+    /// Stops exchanging messages with a member.
+    fn remove_peer(&self, id: u64);
+    /// Stops exchanging messages with all members.
+    fn remove_all_peers(&self);
+    /// Returns the time since which a member has been continuously reachable.
+    fn active_since(&self, id: u64) -> Option<Instant>;
+    /// Returns the number of reachable members.
+    fn active_peers(&self) -> usize;
+
+    /// Fetches a member's release and versions.
+    fn versions<'a>(&'a self, urls: &'a [String], timeout: Duration) -> PeerFuture<'a, Versions>;
+    /// Fetches a member's view of the membership.
+    fn members<'a>(
+        &'a self,
+        urls: &'a [String],
+        timeout: Duration,
+    ) -> PeerFuture<'a, Vec<membership::Member>>;
+    /// Forwards the promotion of a learner to the leader.
+    fn promote<'a>(
+        &'a self,
+        url: &'a str,
+        id: u64,
+        token: Option<&'a str>,
+        timeout: Duration,
+    ) -> PeerFuture<'a, Vec<membership::Member>, ForwardError<PromoteError>>;
+    /// Forwards the renewal of a lease to the leader.
+    fn renew_lease<'a>(
+        &'a self,
+        url: &'a str,
+        id: i64,
+        timeout: Duration,
+    ) -> PeerFuture<'a, i64, ForwardError<LeaseError>>;
+    /// Forwards a query for a lease's remaining time to the leader.
+    fn lease_time_to_live<'a>(
+        &'a self,
+        url: &'a str,
+        request: LeaseTimeToLiveRequest,
+        timeout: Duration,
+    ) -> PeerFuture<'a, LeaseTimeToLiveResponse, ForwardError<LeaseError>>;
+    /// Fetches a member's hash at a revision.
+    fn hash_kv<'a>(
+        &'a self,
+        url: &'a str,
+        revision: i64,
+        timeout: Duration,
+    ) -> PeerFuture<'a, HashKv, ForwardError<HashKvError>>;
+    /// Fetches the digests and the condition of member `id`.
+    fn integrity<'a>(
+        &'a self,
+        id: u64,
+        urls: &'a [String],
+        timeout: Duration,
+    ) -> PeerFuture<'a, IntegrityReport>;
+    /// Fetches a member's copy of the record with this position and checksum.
+    fn record<'a>(
+        &'a self,
+        urls: &'a [String],
+        wanted: (&'a [u8], u32),
+        timeout: Duration,
+    ) -> PeerFuture<'a, Option<Bytes>>;
+    /// Notifies a member that this one shuts down because its data is corrupt.
+    fn notify_of_shutdown<'a>(
+        &'a self,
+        urls: &'a [String],
+        reason: &'a str,
+        timeout: Duration,
+    ) -> PeerFuture<'a, ()>;
+}
+
+/// The network as raft's transport.
+pub(crate) struct RaftTransport(pub Arc<dyn Network>);
+
+impl consensus::Transport for RaftTransport {
+    fn send(&self, messages: Vec<Message>) {
+        self.0.send(messages);
+    }
+}

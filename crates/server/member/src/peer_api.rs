@@ -1,0 +1,130 @@
+//! Peer API: the requests from other members that are not Raft messages.
+
+use std::sync::Arc;
+
+use api::etcdserverpb as pb;
+use transport::{BoxFuture, HashKv, HashKvError, LeaseError, PromoteError, Versions};
+use service::{Auth as _, Caller, Cluster as _, Maintenance as _, Requirement};
+
+use super::Member;
+
+/// Implements [`peer::PeerApi`] for a member.
+struct PeerService(Arc<Member>);
+
+impl Member {
+    /// Returns the handler for peer requests other than Raft messages.
+    pub fn peer_api(self: &Arc<Self>) -> Arc<dyn transport::PeerApi> {
+        Arc::new(PeerService(Arc::clone(self)))
+    }
+}
+
+fn lease_error(error: api::Error) -> LeaseError {
+    match error {
+        api::Error::TimeoutWaitAppliedIndex => LeaseError::CatchUpTimeout,
+        api::Error::LeaseNotFound => LeaseError::NotFound,
+        api::Error::NotPrimaryLessor => LeaseError::NotPrimary,
+        other => LeaseError::Other(other.text().to_owned()),
+    }
+}
+
+/// Converts a promotion error to its form in the peer protocol.
+pub(super) fn promote_error(error: &api::Error) -> PromoteError {
+    match error {
+        api::Error::MemberNotFound => PromoteError::NotFound,
+        api::Error::MemberNotLearner => PromoteError::NotLearner,
+        api::Error::LearnerNotReady => PromoteError::NotReady,
+        other => PromoteError::Other(other.text().to_owned()),
+    }
+}
+
+impl transport::PeerApi for PeerService {
+    fn versions(&self) -> Versions {
+        let storage = membership::detect_storage_version(self.0.backend.as_ref());
+        Versions {
+            server: process::server_version().to_string(),
+            cluster: self.0.membership().version().map(|v| v.to_string()),
+            storage: storage.ok().map(|v| v.to_string()),
+        }
+    }
+
+    fn members(&self) -> Vec<membership::Member> {
+        self.0.membership().members().cloned().collect()
+    }
+
+    fn promote(
+        &self,
+        id: u64,
+        token: Option<String>,
+    ) -> BoxFuture<'_, Result<Vec<membership::Member>, PromoteError>> {
+        Box::pin(async move {
+            let token = token
+                .as_deref()
+                .map(|t| t.strip_prefix("Bearer ").unwrap_or(t));
+            let caller = token.map_or(Caller::Anonymous, |token| Caller::Token(token.into()));
+            if let Err(error) = self.0.authorize(&caller, Requirement::Root).await {
+                return Err(PromoteError::Other(error.text().to_owned()));
+            }
+            let promoted = self.0.member_promote(&caller, id).await;
+            promoted.map_err(|error| promote_error(&error))?;
+            Ok(self.members())
+        })
+    }
+
+    fn hash_kv(&self, revision: i64) -> BoxFuture<'_, Result<HashKv, HashKvError>> {
+        Box::pin(async move {
+            match self.0.hash_kv(revision).await {
+                Ok(hash) => Ok(HashKv {
+                    revision: hash.header.map_or(0, |header| header.revision),
+                    hash: hash.hash,
+                    compact_revision: hash.compact_revision,
+                    hash_revision: hash.hash_revision,
+                }),
+                Err(api::Error::Compacted) => Err(HashKvError::Compacted),
+                Err(api::Error::FutureRev) => Err(HashKvError::FutureRevision),
+                Err(error) => Err(HashKvError::Other(error.text().to_owned())),
+            }
+        })
+    }
+
+    fn integrity(&self) -> transport::IntegrityReport {
+        self.0.integrity_report()
+    }
+
+    /// Serves records even while quarantined, because the checksum proves that the record is
+    /// intact.
+    fn record(&self, position: Vec<u8>, checksum: u32) -> BoxFuture<'_, Option<bytes::Bytes>> {
+        let store = Arc::clone(&self.0.store);
+        let read = move || store.intact_record(&position, checksum);
+        Box::pin(async move { self.0.runtime.blocking("record", read).await.ok()? })
+    }
+
+    fn on_corruption_notice(&self, id: u64, reason: String) {
+        self.0.on_shutdown_notice(id, reason);
+    }
+
+    fn renew_lease(&self, id: i64) -> BoxFuture<'_, Result<i64, LeaseError>> {
+        Box::pin(async move { self.0.renew_for_peer(id).await.map_err(lease_error) })
+    }
+
+    fn lease_time_to_live(
+        &self,
+        request: pb::LeaseTimeToLiveRequest,
+    ) -> BoxFuture<'_, Result<pb::LeaseTimeToLiveResponse, LeaseError>> {
+        Box::pin(async move {
+            self.0
+                .time_to_live_for_peer(&request)
+                .await
+                .map_err(lease_error)
+        })
+    }
+
+    fn downgrade_enabled(&self) -> BoxFuture<'_, Result<bool, String>> {
+        Box::pin(async move {
+            self.0
+                .linearizable()
+                .await
+                .map_err(|error| error.text().to_owned())?;
+            Ok(self.0.membership().downgrade().is_enabled())
+        })
+    }
+}

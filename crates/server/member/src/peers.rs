@@ -1,0 +1,260 @@
+//! Peer handling: incoming transport events, connection updates, version queries and leadership
+//! handover.
+
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+
+use api::raftpb::Message;
+use membership::{Effect, Membership, Version};
+use consensus::StepError;
+use go_compat::Hex;
+use process::{Event, server_version};
+use service::Maintenance as _;
+
+use super::Member;
+use super::snapshot_receiver::SnapshotReceiver;
+
+/// Another member.
+#[derive(Clone, Debug)]
+pub(crate) struct Peer {
+    pub id: u64,
+    pub urls: Vec<String>,
+}
+
+impl From<&membership::Member> for Peer {
+    fn from(member: &membership::Member) -> Self {
+        Self {
+            id: member.id,
+            urls: member.peer_urls.clone(),
+        }
+    }
+}
+
+/// Passes incoming messages and transport events to Raft.
+pub(crate) struct PeerSink {
+    /// Unset during the initial corruption check. Messages that arrive meanwhile are dropped, and
+    /// Raft resends them.
+    node: OnceLock<consensus::Node>,
+    membership: Arc<RwLock<Membership>>,
+    receiver: SnapshotReceiver,
+    to_main: Mutex<Sender<Event>>,
+}
+
+impl PeerSink {
+    pub fn new(
+        membership: &Arc<RwLock<Membership>>,
+        receiver: SnapshotReceiver,
+        to_main: &Sender<Event>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node: OnceLock::new(),
+            membership: Arc::clone(membership),
+            receiver,
+            to_main: Mutex::new(to_main.clone()),
+        })
+    }
+
+    /// Starts passing messages to `node`. Must be called only once.
+    pub fn start(&self, node: &consensus::Node) {
+        if self.node.set(node.clone()).is_err() {
+            unreachable!("the peer sink was started twice");
+        }
+    }
+}
+
+impl transport::Sink for PeerSink {
+    fn step(&self, message: Message) -> Result<(), StepError> {
+        match self.node.get() {
+            Some(node) => node.enqueue_message(message),
+            None => Ok(()),
+        }
+    }
+
+    fn flush(&self) {
+        if let Some(node) = self.node.get() {
+            node.run_waiting();
+        }
+    }
+
+    fn report_unreachable(&self, id: u64) {
+        if let Some(node) = self.node.get() {
+            node.report_unreachable(id);
+        }
+    }
+
+    fn report_snapshot(&self, id: u64, ok: bool) {
+        if let Some(node) = self.node.get() {
+            // A stopped node sends no snapshots, so it needs no report.
+            let _ = node.report_snapshot(id, ok);
+        }
+    }
+
+    fn is_removed(&self, id: u64) -> bool {
+        self.membership
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .is_removed(id)
+    }
+
+    fn receive_snapshot(&self, index: u64) -> Result<Box<dyn transport::SnapshotFile>, transport::BoxError> {
+        if self.node.get().is_none() {
+            return Err("the member is not started yet".into());
+        }
+        let membership = self.membership.read();
+        let settings = membership
+            .unwrap_or_else(PoisonError::into_inner)
+            .settings();
+        self.receiver.begin(index, settings)
+    }
+
+    fn removed(&self) {
+        let to_main = self.to_main.lock().unwrap_or_else(PoisonError::into_inner);
+        // Without a receiver the process is already exiting.
+        let _ = to_main.send(Event::Removed);
+    }
+}
+
+impl Member {
+    /// Returns all members except this one.
+    pub(crate) fn others(&self) -> Vec<Peer> {
+        let membership = self.membership();
+        let others = membership.members().filter(|member| member.id != self.id);
+        others.map(Peer::from).collect()
+    }
+
+    /// Updates the peer connections after a membership change.
+    pub(crate) fn update_peers(&self, effect: &Effect) {
+        match effect {
+            Effect::AddPeer(member) => self.network.add_peer(member.id, &member.peer_urls),
+            Effect::RemovePeer(id) => self.network.remove_peer(*id),
+            Effect::UpdatePeer(member) => self.network.update_peer(member.id, &member.peer_urls),
+            Effect::None | Effect::RemovedSelf => {}
+        }
+    }
+
+    /// Returns the leader's peer URLs, or `None` if this member is the leader or no leader is
+    /// known.
+    pub(crate) fn leader_urls(&self) -> Option<Vec<String>> {
+        let leader = self.node.leader();
+        if leader == 0 || leader == self.id {
+            return None;
+        }
+        let membership = self.membership();
+        membership
+            .member(leader)
+            .map(|member| member.peer_urls.clone())
+    }
+
+    /// Returns the server version of each member, including this one, with `None` for those that do
+    /// not respond.
+    pub(crate) async fn member_versions(&self) -> Vec<Option<Version>> {
+        let own = server_version();
+        let others = self.others();
+        let requests = others
+            .iter()
+            .map(|peer| self.version_of(peer.id, &peer.urls));
+        let mut versions = futures_util::future::join_all(requests).await;
+        versions.push(Some(own));
+        versions
+    }
+
+    async fn version_of(&self, id: u64, urls: &[String]) -> Option<Version> {
+        let response = self
+            .network
+            .versions(urls, self.intervals.peer_request)
+            .await;
+        let version = response.map_err(|error| error.to_string()).and_then(|versions| {
+            let version = versions.server.parse::<Version>();
+            version.map_err(|error| error.to_string())
+        });
+        match version {
+            Ok(version) => {
+                warn_if_newer(id, version);
+                Some(version)
+            }
+            Err(error) => {
+                tracing::warn!("remote-member-id" = %Hex(id), error, "failed to get version");
+                None
+            }
+        }
+    }
+
+    /// Transfers leadership before a stop, to the voter that has been connected the longest.
+    pub async fn hand_over_leadership(&self) {
+        let id = Hex(self.id);
+        let leader = self.node.leader();
+        if leader != self.id || self.membership().local().is_none() {
+            tracing::info!(
+                "local-member-id" = %id,
+                "current-leader-member-id" = %Hex(leader),
+                "skipped leadership transfer; local server is not leader"
+            );
+            return;
+        }
+        let voters: Vec<u64> = self.membership().voters().map(|voter| voter.id).collect();
+        let others = || voters.iter().copied().filter(|voter| *voter != self.id);
+        if others().next().is_none() {
+            tracing::info!(
+                "local-member-id" = %id,
+                "current-leader-member-id" = %id,
+                "skipped leadership transfer for single voting member cluster"
+            );
+            return;
+        }
+        let longest = others()
+            .filter_map(|voter| Some((self.network.active_since(voter)?, voter)))
+            .min();
+        let began = self.runtime.now();
+        let result = match longest {
+            Some((_, to)) => {
+                tracing::info!(
+                    "local-member-id" = %id,
+                    "current-leader-member-id" = %id,
+                    "transferee-member-id" = %Hex(to),
+                    "leadership transfer starting"
+                );
+                self.move_leader(to).await.map(|()| to)
+            }
+            None => Err(api::Error::Unhealthy),
+        };
+        match result {
+            Ok(to) => tracing::info!(
+                "local-member-id" = %id,
+                "old-leader-member-id" = %id,
+                "new-leader-member-id" = %Hex(to),
+                took = %go_compat::GoDuration(self.runtime.since(began)),
+                "leadership transfer finished"
+            ),
+            Err(error) => tracing::warn!(
+                "local-member-id" = %id,
+                %error,
+                "leadership transfer failed"
+            ),
+        }
+    }
+
+    /// Returns the state of the connection to a member, for `--strict-reconfig-check`.
+    pub(crate) fn link(&self, id: u64) -> membership::Link {
+        match self.network.active_since(id) {
+            None => membership::Link::Down,
+            Some(since) if self.runtime.since(since) >= self.intervals.stable_connection => {
+                membership::Link::Stable
+            }
+            Some(_) => membership::Link::Fresh,
+        }
+    }
+}
+
+/// Warns if a peer runs a newer release: the cluster upgrade is waiting for this member, which
+/// operators tend to forget.
+fn warn_if_newer(id: u64, version: Version) {
+    let own = server_version();
+    if version > own {
+        tracing::warn!(
+            "local-member-version" = %own,
+            "remote-member-id" = %Hex(id),
+            "remote-member-version" = %version,
+            "leader found higher-versioned member"
+        );
+    }
+}

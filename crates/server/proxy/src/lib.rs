@@ -1,0 +1,65 @@
+//! `etcd gateway` and `etcd grpc-proxy`: proxies between clients and members.
+//!
+//! * [`gateway`] forwards TCP connections without inspecting them.
+//! * [`grpc`] serves the client API by forwarding calls to members. It coalesces identical watchers
+//!   into one upstream watcher, renews leases on one stream, and briefly caches serializable reads.
+//!
+//! `docs/operating/proxies.md` is the manual.
+//!
+//! Architecture invariant: a proxy holds no state whose loss would affect a client.
+
+// The proxies do network I/O and need the real clock.
+#![allow(clippy::disallowed_methods)]
+
+pub mod gateway;
+pub mod grpc;
+mod members;
+mod upstream;
+mod watch;
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt as _;
+
+use cli::{Command, Echo, Layout, Output, Program};
+
+/// Returns whether the binary's first argument names a command of this crate.
+pub fn is_command(first: &str) -> bool {
+    matches!(first, "gateway" | "grpc-proxy")
+}
+
+/// Runs the command given by the process's arguments and returns its exit code.
+pub fn main() -> i32 {
+    if let Err(error) = process::exit_on_signals() {
+        tracing::error!(%error, "cannot watch for signals");
+    }
+    let root = Command::new("etcd", "etcd server")
+        .command(gateway::command())
+        .command(grpc::command());
+    let layout = Layout {
+        describes: true,
+        ..Layout::default()
+    };
+    let mut program = Program::new(root, layout);
+    program.echo = Echo::Message;
+    let args = std::env::args_os().skip(1).map(OsString::into_vec);
+    let (out, err) = Output::standard();
+    program.run(&args.collect::<Vec<_>>(), out, err).into()
+}
+
+/// Binds `--listen-addr`. As in Go, a missing port selects a free one, and a missing host means all
+/// addresses.
+fn listen(address: &str) -> Result<net::Listener, String> {
+    let address = if address.is_empty() { ":" } else { address };
+    net::listen(&go_compat::Url::default(), address, false)
+}
+
+/// Prints a fatal error as etcd does: the bare message on stderr.
+fn fatal(call: &mut cli::Invocation, text: &str) -> cli::Failure {
+    use std::io::Write as _;
+    // Flush the log first, so that the fatal message comes last.
+    logging::flush();
+    match writeln!(call.err, "{text}") {
+        Ok(()) => cli::Failure::silent(cli::exit::ERROR),
+        Err(error) => error.into(),
+    }
+}

@@ -1,0 +1,637 @@
+//! The state machine and the handlers for each request type.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use api::raftpb::ConfChange;
+use auth::AuthStore;
+use backend::Position;
+use bytes::Bytes;
+use membership::{Change, Membership, Persist};
+use lease::Lessor;
+use pb::alarm_request::AlarmAction;
+
+use crate::alarm::{AlarmView, Alarms};
+use crate::digests::{Digests, DigestRecorder};
+use crate::quota::Quota;
+use crate::request::{Op, Request};
+use crate::{Response, kv, txn};
+
+/// The components of a [`StateMachine`].
+pub struct StateMachineParts {
+    /// This member's ID, for the alarms that it raises.
+    pub member_id: u64,
+    /// Write side of the database.
+    pub db: backend::Writer,
+    /// Read side of the database.
+    pub backend: Arc<backend::Backend>,
+    /// Write side of the key-value store.
+    pub kv: mvcc::Writer,
+    /// Leases, shared with the tasks that renew and expire them.
+    pub lessor: Arc<Mutex<Lessor>>,
+    /// Members and versions, shared with readers.
+    pub membership: Arc<RwLock<Membership>>,
+    /// Limit on the size of the database.
+    pub quota: Quota,
+    /// The view through which other threads read the alarms.
+    pub alarm_view: Arc<AlarmView>,
+    /// Users and roles.
+    pub auth: AuthStore,
+}
+
+/// One member's replicated state: keys, leases, alarms, users and membership.
+pub struct StateMachine {
+    member_id: u64,
+    db: backend::Writer,
+    backend: Arc<backend::Backend>,
+    kv: mvcc::Writer,
+    lessor: Arc<Mutex<Lessor>>,
+    membership: Arc<RwLock<Membership>>,
+    quota: Quota,
+    alarms: Alarms,
+    alarm_view: Arc<AlarmView>,
+    auth: AuthStore,
+    /// The consistent index and its term. Entries up to this position are already in the database
+    /// and must not change it again.
+    consistent: Position,
+    digest_recorder: DigestRecorder,
+}
+
+/// The outcome of applying one entry.
+#[derive(Debug)]
+pub struct Applied {
+    /// The result for the waiter, or `None` if the database already contained the entry.
+    pub result: Option<Result<Response, api::Error>>,
+    /// Follow-up work for the member.
+    pub effect: Option<Effect>,
+}
+
+/// A side effect of an entry, which the member must carry out.
+#[derive(Debug)]
+pub enum Effect {
+    /// The database exceeds its quota and no NOSPACE alarm is active: propose one for this member.
+    RaiseNoSpace,
+    /// The cluster version was set. Lowering it requires an immediate disk snapshot.
+    ClusterVersion(membership::VersionChange),
+}
+
+/// The outcome of validating and applying a conf change.
+#[derive(Debug)]
+pub struct ConfChangeOutcome {
+    /// The change to pass to Raft, with node ID 0 if it was rejected. `None` if Raft already has
+    /// it.
+    pub for_raft: Option<ConfChange>,
+    /// The update for the peer transport, or the reason for the rejection.
+    pub result: Result<membership::Effect, api::Error>,
+    /// Whether this member itself was removed.
+    pub removed_self: bool,
+}
+
+/// An entry that this member cannot apply, or a database failure. The member must stop.
+#[derive(Debug, thiserror::Error)]
+pub enum Fatal {
+    /// A membership or version change cannot be applied.
+    #[error(transparent)]
+    Cluster(#[from] membership::FatalError),
+    /// The entry is not a valid request.
+    #[error(transparent)]
+    Decode(#[from] crate::DecodeError),
+    /// A read failed in the middle of a transaction.
+    #[error("unexpected error during txn with writes: {0}")]
+    Store(api::Error),
+    /// The entry needs a corrupt record. Unlike the other errors, this one has no side effects, so
+    /// the caller may apply the entry again after a repair.
+    #[error("unexpected error during txn with writes: {}", api::Error::Corrupt)]
+    CorruptRecord,
+    /// An entry of a kind that etcd never writes.
+    #[error("unknown entry type; must be either EntryNormal or EntryConfChange: {0}")]
+    UnknownEntryType(i32),
+    /// A database received from the leader cannot be used.
+    #[error("failed to recover from a received snapshot: {0}")]
+    Restore(String),
+    /// Raft could not apply a conf change that the membership accepted.
+    #[error("failed to apply a configuration change: {0}")]
+    ConfChange(String),
+}
+
+impl StateMachine {
+    /// Creates a state machine from its components and loads the alarms from the database.
+    pub fn new(parts: StateMachineParts) -> Result<Self, backend::Error> {
+        let alarms = Alarms::load(&parts.backend)?;
+        parts.alarm_view.set(&alarms);
+        let consistent = parts.backend.position().unwrap_or_default();
+        Ok(Self {
+            member_id: parts.member_id,
+            db: parts.db,
+            backend: parts.backend,
+            kv: parts.kv,
+            lessor: parts.lessor,
+            membership: parts.membership,
+            quota: parts.quota,
+            alarms,
+            alarm_view: parts.alarm_view,
+            auth: parts.auth,
+            consistent,
+            digest_recorder: DigestRecorder::new(consistent.index),
+        })
+    }
+
+    /// Returns the position of the last entry written to the backend, which may not be committed
+    /// yet.
+    pub fn position(&self) -> Position {
+        self.consistent
+    }
+
+    /// Returns the digests of the applied entries, for comparison with other members.
+    pub fn digests(&self) -> &Arc<Digests> {
+        &self.digest_recorder.digests
+    }
+
+    /// Sets how many entries one digest covers. All members of a cluster must use the same number; only the simulator changes
+    /// the default, [`crate::DIGEST_SPAN`].
+    pub fn set_digest_span(&mut self, entries: u64) {
+        self.digest_recorder.span = entries;
+    }
+
+    /// Returns the cumulative counts of key operations since startup.
+    pub fn op_counts(&self) -> mvcc::OpCounts {
+        self.kv.op_counts()
+    }
+
+    /// Returns the write side of the database, for commits.
+    pub fn db(&mut self) -> &mut backend::Writer {
+        &mut self.db
+    }
+
+    /// Applies an empty entry: a new leader's first entry, or Raft's replacement for a rejected
+    /// conf change.
+    pub fn apply_empty(&mut self, at: Position) {
+        failpoint::pass!(beforeApplyOneEntryNormal);
+        if at.index > self.consistent.index {
+            self.end_entry(at);
+        }
+    }
+
+    /// Applies a decoded request. `has_waiter` is true if a local client is waiting for the
+    /// response. `now` is the current time on the lease clock.
+    pub fn apply(
+        &mut self,
+        at: Position,
+        request: Request,
+        has_waiter: bool,
+        now: Duration,
+    ) -> Result<Applied, Fatal> {
+        failpoint::pass!(beforeApplyOneEntryNormal);
+        let is_new = at.index > self.consistent.index;
+        let applied = match request.op {
+            Op::ClusterVersionSet(_)
+            | Op::ClusterMemberAttrSet(_)
+            | Op::DowngradeInfoSet(_)
+            | Op::DowngradeVersionTest => self.apply_cluster(request.op, is_new)?,
+            _ if !is_new => Applied {
+                result: None,
+                effect: None,
+            },
+            Op::Auth(_) => self.apply_auth(request, has_waiter, now),
+            _ => self.apply_checked(request, has_waiter, now)?,
+        };
+        if is_new {
+            self.end_entry(at);
+        }
+        Ok(applied)
+    }
+
+    /// Finishes an entry that needs a corrupt record without applying it, which only a member
+    /// without peers may do. The outcome is durable on return: if the entry succeeded in a replay,
+    /// every response since would be wrong.
+    pub fn fail_entry(&mut self, at: Position) -> Result<(), Fatal> {
+        self.end_entry(at);
+        let committed = self.db.commit().wait();
+        committed.map_err(|_| Fatal::Store(api::Error::Corrupt))
+    }
+
+    fn end_entry(&mut self, at: Position) {
+        self.consistent = at;
+        self.db.end_entry(at);
+        self.digest_recorder.end_entry(at.index, &mut self.kv);
+    }
+
+    /// Applies an auth request. Alarms and the quota do not apply to these.
+    fn apply_auth(&mut self, request: Request, has_waiter: bool, now: Duration) -> Applied {
+        let entry = auth::Entry {
+            caller: auth::Caller {
+                username: &request.username,
+                revision: request.auth_revision,
+            },
+            previous_index: self.consistent.index,
+            now,
+        };
+        let result = match request.op {
+            Op::Auth(op) if has_waiter || !op.is_read_only() => self
+                .auth
+                .apply(&mut self.db, op, &entry)
+                .map(Response::Auth),
+            _ => Ok(Response::Done),
+        };
+        Applied {
+            result: Some(result),
+            effect: None,
+        }
+    }
+
+    /// Checks that the entry's user has the permissions that the request needs.
+    fn check_permission(&self, request: &Request) -> Result<(), api::Error> {
+        let permissions = self.auth.permissions();
+        if !permissions.enabled() {
+            return Ok(());
+        }
+        let caller = request.caller();
+        let lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
+        let keys = |lease| lessor.keys(lease).into_iter().flatten();
+        match &request.op {
+            Op::Put(put) => permissions.check_put(caller, put, &keys),
+            Op::Range(range) => permissions.check_range(caller, range),
+            Op::DeleteRange(delete) => permissions.check_delete_range(caller, delete),
+            Op::Txn(txn) => permissions.check_txn(caller, txn, &keys),
+            Op::LeaseRevoke(revoke) => permissions.check_lease_write(caller, revoke.id, &keys),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks alarms and permissions, executes the request, and then enforces the quota.
+    fn apply_checked(
+        &mut self,
+        request: Request,
+        has_waiter: bool,
+        now: Duration,
+    ) -> Result<Applied, Fatal> {
+        let checked = match self.rejected_by_alarm(&request.op) {
+            Some(error) => Err(error),
+            None => self.check_permission(&request),
+        };
+        if let Err(error) = checked {
+            return Ok(Applied {
+                result: Some(Err(error)),
+                effect: None,
+            });
+        }
+        let op = request.op;
+        // File sizes differ between members, so exceeding the quota must not prevent the change. It
+        // only turns the response into an error.
+        let cost = Quota::cost(&op);
+        let available = self.quota.admits(&self.backend, self.kv.store(), cost);
+        let mut result = self.dispatch(op, has_waiter, now);
+        match result {
+            Err(error @ api::Error::Other { .. }) => return Err(Fatal::Store(error)),
+            Err(api::Error::Corrupt) => return Err(Fatal::CorruptRecord),
+            _ => {}
+        }
+        if !available && result.is_ok() {
+            result = Err(api::Error::NoSpace);
+        }
+        let raise =
+            matches!(result, Err(api::Error::NoSpace)) && !self.alarms.any(pb::AlarmType::Nospace);
+        Ok(Applied {
+            result: Some(result),
+            effect: raise.then_some(Effect::RaiseNoSpace),
+        })
+    }
+
+    fn rejected_by_alarm(&self, op: &Op) -> Option<api::Error> {
+        let changes_data = matches!(
+            op,
+            Op::Put(_)
+                | Op::Range(_)
+                | Op::DeleteRange(_)
+                | Op::Txn(_)
+                | Op::Compaction(_)
+                | Op::LeaseGrant(_)
+                | Op::LeaseRevoke(_)
+        );
+        if changes_data && self.alarms.any(pb::AlarmType::Corrupt) {
+            return Some(api::Error::Corrupt);
+        }
+        let grows = match op {
+            Op::Put(_) | Op::LeaseGrant(_) => true,
+            Op::Txn(txn) => crate::txn_cost(txn) > 0,
+            _ => false,
+        };
+        (grows && self.alarms.any(pb::AlarmType::Nospace)).then_some(api::Error::NoSpace)
+    }
+
+    fn dispatch(&mut self, op: Op, has_waiter: bool, now: Duration) -> Result<Response, api::Error> {
+        match op {
+            Op::Put(request) => self.put(request).map(Response::Put),
+            Op::DeleteRange(request) => self.delete_range(&request).map(Response::DeleteRange),
+            Op::Txn(request) => self.txn(request, has_waiter).map(Response::Txn),
+            Op::Range(request) => {
+                if !has_waiter {
+                    return Ok(Response::Done);
+                }
+                let txn = self.kv.begin(&mut self.db);
+                txn.range(
+                    &request.key,
+                    &request.range_end,
+                    &kv::range_options(&request),
+                )
+                .map(|result| Response::Range(kv::range_response(result)))
+                .map_err(kv::store_error)
+            }
+            Op::Compaction(request) => self.compact(&request).map(Response::Compaction),
+            Op::LeaseGrant(request) => self.lease_grant(&request, now).map(Response::LeaseGrant),
+            Op::LeaseRevoke(request) => self.lease_revoke(request).map(Response::LeaseRevoke),
+            Op::LeaseCheckpoint(request) => {
+                self.lease_checkpoint(&request, now);
+                Ok(Response::Done)
+            }
+            Op::Alarm(request) => Ok(Response::Alarm(self.alarm(&request))),
+            Op::ClusterVersionSet(_)
+            | Op::ClusterMemberAttrSet(_)
+            | Op::DowngradeInfoSet(_)
+            | Op::DowngradeVersionTest
+            | Op::Auth(_)
+            | Op::Skipped => Ok(Response::Done),
+        }
+    }
+
+    fn put(&mut self, request: pb::PutRequest) -> Result<pb::PutResponse, api::Error> {
+        let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut txn = self.kv.begin(&mut self.db);
+        kv::check_put(&txn, &lessor, &request)?;
+        let response = kv::put(&mut txn, request)?;
+        kv::finish(txn, &mut lessor);
+        Ok(response)
+    }
+
+    fn delete_range(
+        &mut self,
+        request: &pb::DeleteRangeRequest,
+    ) -> Result<pb::DeleteRangeResponse, api::Error> {
+        let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut txn = self.kv.begin(&mut self.db);
+        let response = kv::delete_range(&mut txn, request)?;
+        kv::finish(txn, &mut lessor);
+        Ok(response)
+    }
+
+    fn txn(
+        &mut self,
+        request: pb::TxnRequest,
+        has_waiter: bool,
+    ) -> Result<pb::TxnResponse, api::Error> {
+        let compacted = self.kv.store().compact_revision();
+        let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut txn = self.kv.begin(&mut self.db);
+        let response = txn::apply(&mut txn, &lessor, request, has_waiter, compacted)?;
+        kv::finish(txn, &mut lessor);
+        Ok(response)
+    }
+
+    /// Schedules a compaction. The store deletes the records in the background.
+    fn compact(
+        &mut self,
+        request: &pb::CompactionRequest,
+    ) -> Result<pb::CompactionResponse, api::Error> {
+        self.kv
+            .compact(&mut self.db, request.revision)
+            .map_err(kv::store_error)?;
+        Ok(pb::CompactionResponse {
+            header: kv::header(self.kv.store().current_revision()),
+        })
+    }
+
+    fn lease_grant(
+        &mut self,
+        request: &pb::LeaseGrantRequest,
+        now: Duration,
+    ) -> Result<pb::LeaseGrantResponse, api::Error> {
+        let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
+        let ttl = lessor
+            .grant(&mut self.db, request.id, request.ttl, now)
+            .map_err(lease_error)?;
+        Ok(pb::LeaseGrantResponse {
+            header: kv::header(self.kv.store().current_revision()),
+            id: request.id,
+            ttl,
+            error: String::new(),
+        })
+    }
+
+    /// Deletes the attached keys, in bytewise order and in one revision, and then the lease.
+    fn lease_revoke(
+        &mut self,
+        request: pb::LeaseRevokeRequest,
+    ) -> Result<pb::LeaseRevokeResponse, api::Error> {
+        let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
+        let keys: Vec<Bytes> = lessor.keys_sorted(request.id).map_err(lease_error)?;
+        let mut txn = self.kv.begin(&mut self.db);
+        for key in keys {
+            let delete = pb::DeleteRangeRequest {
+                key,
+                ..Default::default()
+            };
+            kv::delete_range(&mut txn, &delete)?;
+        }
+        kv::finish(txn, &mut lessor);
+        lessor
+            .revoke(&mut self.db, request.id)
+            .map_err(lease_error)?;
+        Ok(pb::LeaseRevokeResponse {
+            header: kv::header(self.kv.store().current_revision()),
+        })
+    }
+
+    fn lease_checkpoint(&mut self, request: &pb::LeaseCheckpointRequest, now: Duration) {
+        let version = self
+            .membership
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .version();
+        let persist = version.is_some_and(|version| version >= membership::Version::V3_6);
+        let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
+        for checkpoint in &request.checkpoints {
+            lessor.checkpoint(&mut self.db, checkpoint.id, checkpoint.remaining_ttl, persist, now);
+        }
+    }
+
+    fn alarm(&mut self, request: &pb::AlarmRequest) -> pb::AlarmResponse {
+        let alarm = pb::AlarmMember {
+            member_id: request.member_id,
+            alarm: request.alarm,
+        };
+        let alarms = match AlarmAction::try_from(request.action) {
+            Ok(AlarmAction::Get) => self.alarms.get(request.alarm),
+            Ok(AlarmAction::Activate) if request.alarm == pb::AlarmType::None as i32 => Vec::new(),
+            Ok(AlarmAction::Activate) => {
+                if self.alarms.raise(&mut self.db, &alarm) {
+                    tracing::warn!(
+                        "member-id" = %format_args!("{:x}", alarm.member_id),
+                        alarm = alarm.alarm().as_str_name(),
+                        "alarm raised"
+                    );
+                }
+                vec![alarm]
+            }
+            Ok(AlarmAction::Deactivate) => {
+                if self.alarms.disarm(&mut self.db, &alarm) {
+                    vec![alarm]
+                } else {
+                    Vec::new()
+                }
+            }
+            Err(_) => Vec::new(),
+        };
+        self.alarm_view.set(&self.alarms);
+        pb::AlarmResponse {
+            header: kv::header(self.kv.store().current_revision()),
+            alarms,
+        }
+    }
+
+    /// Applies version, attribute and downgrade requests. They update the in-memory state even if
+    /// the database already contains the entry.
+    fn apply_cluster(&mut self, op: Op, is_new: bool) -> Result<Applied, Fatal> {
+        let mut membership = self
+            .membership
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
+        let persist = if is_new {
+            Persist::Backend(&mut self.db)
+        } else {
+            Persist::MemoryOnly
+        };
+        let effect = match op {
+            Op::ClusterVersionSet(request) => {
+                let change = membership.set_version(&request.ver, persist)?;
+                // Versions seen during replay are outdated and need no follow-up.
+                is_new.then_some(Effect::ClusterVersion(change))
+            }
+            Op::ClusterMemberAttrSet(request) => {
+                let attributes = request.member_attributes.unwrap_or_default();
+                let (name, urls) = (&attributes.name, &attributes.client_urls);
+                let set = membership.set_attributes(request.member_id, name, urls, persist);
+                if is_new {
+                    set?;
+                }
+                // Errors are ignored during replay: old etcd releases may have removed the member
+                // without leaving a record.
+                None
+            }
+            Op::DowngradeInfoSet(request) => {
+                membership.set_downgrade(request.enabled, &request.ver, persist)?;
+                None
+            }
+            _ => None,
+        };
+        Ok(Applied {
+            result: Some(Ok(Response::Done)),
+            effect,
+        })
+    }
+
+    /// Validates and applies a conf change. The caller then passes [`ConfChangeOutcome::for_raft`]
+    /// to Raft, and the resulting conf state to [`StateMachine::end_conf_change`].
+    pub fn apply_conf_change(
+        &mut self,
+        at: Position,
+        change: &ConfChange,
+    ) -> Result<ConfChangeOutcome, Fatal> {
+        failpoint::pass!(beforeApplyOneConfChange);
+        let is_new = at.index > self.consistent.index;
+        let decoded = Change::decode(change)?;
+        let mut membership = self
+            .membership
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
+        if is_new && let Err(error) = membership.validate(&decoded) {
+            tracing::error!(%error, "Validation on configuration change failed");
+            let rejected = ConfChange {
+                node_id: 0,
+                ..change.clone()
+            };
+            return Ok(ConfChangeOutcome {
+                for_raft: Some(rejected),
+                result: Err(error.into()),
+                removed_self: false,
+            });
+        }
+        let persist = if is_new {
+            Persist::Backend(&mut self.db)
+        } else {
+            Persist::MemoryOnly
+        };
+        let effect = membership.apply(&decoded, persist);
+        // A replayed removal may originally have been rejected, so check the stored membership.
+        let removed_self = matches!(decoded, Change::Remove(id) if id == self.member_id && membership.is_removed(id));
+        Ok(ConfChangeOutcome {
+            for_raft: is_new.then(|| change.clone()),
+            result: Ok(effect),
+            removed_self,
+        })
+    }
+
+    /// Finishes a conf change entry and stores the conf state that Raft returned for it.
+    pub fn end_conf_change(&mut self, at: Position, conf_state: Option<Bytes>) {
+        if at.index <= self.consistent.index {
+            return;
+        }
+        if let Some(json) = conf_state {
+            self.db.set_conf_state(json);
+        }
+        self.end_entry(at);
+    }
+
+    /// Replaces the database with a snapshot from the leader and reloads all state, as if all
+    /// entries up to the snapshot's position had been applied. After an error the member must stop.
+    pub fn restore(&mut self, database: &Path) -> Result<(), Fatal> {
+        let failed = |error: &dyn std::fmt::Display| Fatal::Restore(error.to_string());
+        self.kv.suspend();
+        let position = self.backend.replace(database).map_err(|e| failed(&e))?;
+        let settings = self
+            .membership
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .settings();
+        let membership =
+            Membership::load(settings, self.backend.as_ref()).map_err(|e| failed(&e))?;
+        {
+            // Hold the lock throughout, so that no thread sees new leases with old keys or vice
+            // versa.
+            let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
+            lessor.recover(&self.backend).map_err(|e| failed(&e))?;
+            let attached = self.kv.restore(Arc::clone(&self.backend));
+            for (id, key) in attached.map_err(|e| failed(&e))? {
+                if lessor.attach(id, key).is_err() {
+                    tracing::error!("lease-id" = %format_args!("{id:016x}"), "failed to attach a lease");
+                }
+            }
+        }
+        self.alarms = Alarms::load(&self.backend).map_err(|e| failed(&e))?;
+        self.alarm_view.set(&self.alarms);
+        let source = self.backend.as_ref();
+        self.auth.recover(source).map_err(|e| failed(&e))?;
+        *self
+            .membership
+            .write()
+            .unwrap_or_else(PoisonError::into_inner) = membership;
+        self.consistent = position.unwrap_or_default();
+        self.digest_recorder.restored(self.consistent.index);
+        Ok(())
+    }
+
+    /// Returns this member's ID.
+    pub fn member_id(&self) -> u64 {
+        self.member_id
+    }
+}
+
+fn lease_error(error: lease::Error) -> api::Error {
+    match error {
+        lease::Error::NotFound => api::Error::LeaseNotFound,
+        lease::Error::Exists => api::Error::LeaseExist,
+        lease::Error::TtlTooLarge => api::Error::LeaseTtlTooLarge,
+        lease::Error::NotPrimary => api::Error::NotPrimaryLessor,
+    }
+}

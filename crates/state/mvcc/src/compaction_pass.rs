@@ -1,0 +1,264 @@
+//! Compaction pass: removes old changes from the index and deletes their records.
+
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use backend::{Backend, Bucket, Op};
+use bytes::Bytes;
+
+use crate::compaction::{FINISHED, Job};
+use crate::hash::{CompactionHash, KeepCursor, Hasher, KeepSet};
+use crate::image::MAX_MAPPED_BYTES;
+use crate::revision::REVISION_LEN;
+use crate::state::State;
+use crate::{Error, Observer, Revision, Store};
+
+/// Number of index leaves compacted per lock acquisition.
+const LEAVES_PER_LOCK: usize = 4;
+/// Number of lock acquisitions between two pauses; together they take a fraction of a millisecond.
+/// Without a pause, this thread would retake the lock before a waiting thread has woken up.
+const LOCKS_PER_PAUSE: usize = 8;
+/// Length of the pause that lets other threads take the index lock.
+const INDEX_PAUSE: Duration = Duration::from_micros(200);
+/// How often to check whether `scheduledCompactRev` is durable.
+const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// Maximum number of records scanned per batch, as a multiple of the deletion limit.
+const SCAN_LIMIT_FACTOR: usize = 10;
+/// A batch also ends after reading this many bytes, because WAL syncs queue behind its disk reads.
+const MAX_BATCH_BYTES: usize = 1 << 20;
+/// Maximum pause after a batch that reached the byte limit, which allows 100 MiB/s. A longer
+/// configured pause is meant to throttle deletions only.
+const MAX_READ_PAUSE: Duration = Duration::from_millis(10);
+
+/// Runs a compaction. Returns `false` if it was interrupted; it is then resumed at the next start.
+///
+/// It is safe to stop at any point: `scheduledCompactRev` is durable before the first record is
+/// deleted, records needed at or after the compacted revision are never deleted, and
+/// `finishedCompactRev` is written together with the last deletions.
+pub(crate) fn run(store: &Store, job: &Job) -> Result<bool, Error> {
+    let start = now();
+    if let Some(ticket) = &job.ticket {
+        // Poll instead of blocking: if the member stops before the entry is finished, this thread
+        // must stop too.
+        while !ticket.is_done() {
+            if !store.compaction.pause(COMMIT_POLL_INTERVAL) {
+                return Ok(false);
+            }
+        }
+        ticket.wait()?;
+        failpoint::pass!(compactAfterCommitScheduledCompact);
+    }
+    store.pins.wait_below(job.revision);
+    tracing::info!(revision = job.revision, "compact tree index");
+    let began = now();
+    let keep = compact_index(store, job.revision);
+    let observer = store.config.observer.as_deref();
+    if let Some(observer) = observer {
+        observer.index_compacted(began.elapsed());
+    }
+    let backend = store.backend();
+    let mut records = RecordScan {
+        store,
+        backend: &backend,
+        job,
+        keep: KeepCursor::new(&keep),
+        hasher: Hasher::new(job.previous, job.revision, &keep),
+        next: vec![0; REVISION_LEN],
+        deleted: 0,
+        read: 0,
+        pause: Duration::ZERO,
+    };
+    while !run_timed_batch(&mut records, observer)? {
+        if !store.compaction.pause(records.pause) {
+            return Ok(false);
+        }
+    }
+    let (hash, deleted) = (records.hasher.finish(), records.deleted);
+    let took = start.elapsed();
+    if let Some(observer) = observer {
+        observer.compacted(took);
+    }
+    if job.keep_hash {
+        let (revision, compact_revision) = (job.revision, job.previous);
+        store.hashes.push(CompactionHash {
+            hash,
+            revision,
+            compact_revision,
+        });
+    } else {
+        tracing::info!("previous compaction was interrupted, skip storing compaction hash value");
+    }
+    tracing::info!(
+        "compact-revision" = job.revision,
+        took = %go_compat::GoDuration(took),
+        "number-of-keys-compacted" = deleted,
+        hash,
+        "current-db-size-bytes" = backend.size(),
+        "current-db-size" = backend::human_bytes(backend.size()),
+        "current-db-size-in-use-bytes" = backend.size_in_use(),
+        "current-db-size-in-use" = backend::human_bytes(backend.size_in_use()),
+        "finished scheduled compaction"
+    );
+    Ok(true)
+}
+
+/// Runs one batch and reports its duration to the observer.
+fn run_timed_batch(records: &mut RecordScan<'_>, observer: Option<&dyn Observer>) -> Result<bool, Error> {
+    let (began, before) = (now(), records.deleted);
+    let complete = records.batch()?;
+    if let Some(observer) = observer {
+        observer.step(began.elapsed(), records.deleted - before);
+    }
+    Ok(complete)
+}
+
+/// Returns the time for log lines and metrics only. No state depends on it.
+#[allow(clippy::disallowed_methods)]
+fn now() -> std::time::Instant {
+    std::time::Instant::now()
+}
+
+/// Compacts the index, a few leaves at a time. Returns the changes at or before `revision` that are
+/// kept.
+fn compact_index(store: &Store, revision: i64) -> KeepSet {
+    let mut kept = Vec::new();
+    let mut chunk = Vec::new();
+    let mut next = Some(Box::default());
+    for locks in 1.. {
+        next = compact_leaves(&mut store.write(), revision, next, &mut chunk);
+        // Append outside the lock, because growing the vector copies all of it.
+        kept.append(&mut chunk);
+        if next.is_none() {
+            break;
+        }
+        if locks % LOCKS_PER_PAUSE == 0 {
+            // A stop request is ignored here: a partial sweep could not be resumed, and the rest is
+            // quick.
+            store.compaction.pause(INDEX_PAUSE);
+        }
+    }
+    let any = !kept.is_empty();
+    KeepSet::new(kept, any)
+}
+
+/// Compacts the next few leaves. Returns the key at which to continue.
+fn compact_leaves(
+    state: &mut State,
+    revision: i64,
+    mut next: Option<Box<[u8]>>,
+    kept: &mut Vec<Revision>,
+) -> Option<Box<[u8]>> {
+    for _ in 0..LEAVES_PER_LOCK {
+        let from = next?;
+        let mut freed = 0;
+        let cache = &mut state.cache;
+        next = state.tree.sweep_leaf(&from, &mut |entry| {
+            let before = entry.len();
+            let (keep, any) = entry.compact(revision);
+            kept.extend(keep);
+            freed += before - if any { entry.len() } else { 0 };
+            if !any {
+                cache.removed(entry.set_cached(None).as_ref());
+            }
+            any
+        });
+        state.revisions = state.revisions.saturating_sub(freed);
+    }
+    next
+}
+
+/// The scan that hashes the records and deletes the compacted ones.
+struct RecordScan<'a> {
+    store: &'a Store,
+    backend: &'a Backend,
+    job: &'a Job,
+    keep: KeepCursor<'a>,
+    hasher: Hasher<'a>,
+    /// The key at which the next batch starts.
+    next: Vec<u8>,
+    deleted: usize,
+    /// Bytes read since mapped memory was last released.
+    read: usize,
+    /// How long to pause before the next batch.
+    pause: Duration,
+}
+
+impl RecordScan<'_> {
+    /// Processes one batch of records. Returns `true` after the last batch, once the deletions and
+    /// `finishedCompactRev` are durable.
+    fn batch(&mut self) -> Result<bool, Error> {
+        let limit = self.store.config.compaction_batch_limit.max(1);
+        let _no_rewrite = self.backend.maintenance();
+        // etcd takes the batch transaction lock here. Stele has none, so writers never wait for a
+        // compaction.
+        failpoint::pass!(compactAfterAcquiredBatchTxLock);
+        let mut ops = Vec::new();
+        let complete = self.collect(limit, &mut ops)?;
+        self.deleted += ops.len();
+        if complete {
+            // `finishedCompactRev` is committed with the last deletions, so the two batch commit
+            // failpoints fire between this one and its counterpart.
+            failpoint::pass!(compactBeforeSetFinishedCompact);
+            let finished = Revision::new(self.job.revision, 0).key(false);
+            ops.push(Op::Put {
+                bucket: Bucket::Meta,
+                key: Bytes::from_static(FINISHED),
+                value: Bytes::copy_from_slice(finished.as_ref()),
+            });
+        }
+        if !ops.is_empty() {
+            failpoint::pass!(compactBeforeCommitBatch);
+            self.backend.background(ops).wait()?;
+            failpoint::pass!(compactAfterCommitBatch);
+        }
+        failpoint::pass!(compactAfterSetFinishedCompact, if complete);
+        Ok(complete)
+    }
+
+    fn collect(&mut self, limit: usize, ops: &mut Vec<Op>) -> Result<bool, Error> {
+        let view = self.backend.view();
+        let end = self.job.revision.saturating_add(1).to_be_bytes();
+        let (mut scanned, mut bytes) = (0, 0);
+        let mut complete = true;
+        self.pause = self.store.config.compaction_sleep;
+        let mut result = Ok(());
+        let start = std::mem::take(&mut self.next);
+        view.for_each(Bucket::Key, &start, Some(&end), &mut |key, value| {
+            let is_full = ops.len() >= limit || scanned >= limit * SCAN_LIMIT_FACTOR;
+            if is_full || bytes >= MAX_BATCH_BYTES {
+                complete = false;
+                if !is_full {
+                    self.pause = self.pause.min(MAX_READ_PAUSE);
+                }
+                self.next = key.to_vec();
+                return ControlFlow::Break(());
+            }
+            scanned += 1;
+            bytes += key.len() + value.len();
+            result = self.scan_record(key, value, ops);
+            if result.is_ok() {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        })?;
+        self.read += bytes;
+        if self.read >= MAX_MAPPED_BYTES {
+            self.read = 0;
+            view.release_memory();
+        }
+        result.map(|()| complete)
+    }
+
+    fn scan_record(&mut self, key: &[u8], value: &[u8], ops: &mut Vec<Op>) -> Result<(), Error> {
+        self.hasher.add(key, value)?;
+        let (revision, _) = Revision::parse(key)?;
+        if !self.keep.contains(revision) {
+            ops.push(Op::Delete {
+                bucket: Bucket::Key,
+                key: Bytes::copy_from_slice(key),
+            });
+        }
+        Ok(())
+    }
+}

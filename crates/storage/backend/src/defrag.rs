@@ -1,0 +1,352 @@
+//! Online defragmentation: rewrites the database file without its free pages.
+//!
+//! The database is copied in steps, each from the latest committed state, so no old state stays
+//! pinned for long. Commits to the old file continue meanwhile. If they change keys that the copy
+//! has already passed, those keys are tracked ([`crate::defrag_tracker`]) and copied again. When
+//! few remain, commits are suspended, the remaining keys are copied, and the new file is renamed
+//! over the old one. Changes wait in memory during the suspension, so neither readers nor writers
+//! are blocked.
+
+use std::collections::hash_map::RandomState;
+use std::hash::{BuildHasher, Hasher};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use crate::defrag_tracker::DefragTracker;
+use crate::shared::{BackendState, Store};
+use crate::text::human_bytes;
+use crate::{Bucket, Error};
+
+/// Maximum number of puts per commit of the copy, as in etcd.
+const MAX_PUTS_PER_STEP: usize = 10_000;
+/// Maximum number of bytes per commit of the copy. Bounds how long one step occupies the disk.
+const MAX_BYTES_PER_STEP: usize = 4 << 20;
+/// Number of bytes read from the old file before its mapped pages are released to the OS.
+const RELEASE_INTERVAL_BYTES: u64 = 64 << 20;
+const FILL_PERCENT: f64 = 0.9;
+/// Maximum number of stale keys left to copy while commits are suspended.
+const MAX_FINAL_STALE_KEYS: usize = 1000;
+/// Maximum number of catch-up passes. After that, commits are suspended however many stale keys
+/// remain.
+const MAX_CATCH_UP_PASSES: usize = 16;
+
+/// Disk space reserved for commits and the WAL, which continue during the copy and stop the member
+/// if the disk is full.
+const DISK_RESERVE_BYTES: u64 = 64 << 20;
+
+/// File name prefix of the temporary copy.
+pub(crate) const TEMP_FILE_PREFIX: &str = "db.tmp.";
+
+/// Progress callback. Receives the number of key and value bytes copied so far, and returns false
+/// to abort.
+pub(crate) type ProgressCallback<'s> = &'s dyn Fn(u64) -> bool;
+
+/// Defragments the file. If an error occurs before the switch to the new file, the old one stays in
+/// use.
+pub(crate) fn run(shared: &BackendState, on_progress: ProgressCallback<'_>) -> Result<(), Error> {
+    let _exclusive = shared.maintenance();
+    let start = Instant::now();
+    let (size, in_use) = (shared.size(), shared.in_use());
+    let path = shared.dir().join(format!("{TEMP_FILE_PREFIX}{}", random_suffix()));
+    tracing::info!(
+        path = %shared.path().display(),
+        "current-db-size-bytes" = size,
+        "current-db-size" = human_bytes(size),
+        "current-db-size-in-use-bytes" = in_use,
+        "current-db-size-in-use" = human_bytes(in_use),
+        "defragmenting"
+    );
+    let result = rewrite(shared, &path, on_progress);
+    if let Err(error) = result {
+        shared.store().defrag_tracker = None;
+        // The temporary file no longer exists if it was already renamed.
+        let _ = shared.fs.remove_file(&path);
+        tracing::error!(path = %shared.path().display(), error = %error, "failed to defragment");
+        return Err(error);
+    }
+    let took = start.elapsed();
+    tracing::info!(
+        path = %shared.path().display(),
+        "current-db-size-bytes-diff" = shared.size() as i64 - size as i64,
+        "current-db-size-bytes" = shared.size(),
+        "current-db-size" = human_bytes(shared.size()),
+        "current-db-size-in-use-bytes-diff" = shared.in_use() as i64 - in_use as i64,
+        "current-db-size-in-use-bytes" = shared.in_use(),
+        "current-db-size-in-use" = human_bytes(shared.in_use()),
+        took = %go_compat::GoDuration(took),
+        "finished defragmenting directory"
+    );
+    if let Some(observer) = &shared.config.observer {
+        observer.defragmented(took);
+    }
+    Ok(())
+}
+
+/// Returns a file name suffix. It only has to differ from those of orphaned copies.
+fn random_suffix() -> u32 {
+    RandomState::new().build_hasher().finish() as u32
+}
+
+/// Fails unless the file system has `bytes` of free space plus the reserve.
+fn check_free_space(shared: &BackendState, path: &Path, bytes: u64) -> Result<(), Error> {
+    let reserve = DISK_RESERVE_BYTES.min(shared.in_use());
+    match shared.fs.free_space(&shared.dir()) {
+        Ok(free) if free < bytes.saturating_add(reserve) => Err(Error::io(path, disk::no_space())),
+        // Some file systems do not report their free space.
+        _ => Ok(()),
+    }
+}
+
+fn rewrite(shared: &BackendState, path: &Path, on_progress: ProgressCallback<'_>) -> Result<(), Error> {
+    check_free_space(shared, path, shared.in_use())?;
+    let mut options = shared.config.bbolt.clone();
+    options.page_size = shared.store().db.page_size();
+    failpoint::fail!(defragOpenFileError => |error| Error::io(path, error));
+    let target = bbolt::Db::open(shared.fs.clone(), path, options)?;
+    shared.store().defrag_tracker = Some(DefragTracker::new());
+    let mut copy = Copier {
+        shared,
+        target,
+        name: Vec::new(),
+        key: Vec::new(),
+        copied: 0,
+    };
+    failpoint::pass!(defragBeforeCopy);
+    failpoint::fail!(defragdbFail => |error| Error::io(path, error));
+    while copy.step()? {
+        check_alive(shared)?;
+        if !on_progress(copy.copied) {
+            return Err(Error::Rewrite("the operation was canceled"));
+        }
+        check_free_space(shared, path, 0)?;
+    }
+    for _ in 0..MAX_CATCH_UP_PASSES {
+        check_alive(shared)?;
+        if copy.catch_up()? <= MAX_FINAL_STALE_KEYS {
+            break;
+        }
+    }
+    copy.switch_files(path)
+}
+
+/// Fails if the backend has failed, is closing or is about to be replaced: a new file would be
+/// useless.
+fn check_alive(shared: &BackendState) -> Result<(), Error> {
+    match shared.control.failure() {
+        Some(error) => Err(error),
+        None if shared.control.is_stopping() => Err(Error::Closed),
+        None if !shared.may_defrag() => {
+            Err(Error::Rewrite("the database is about to be closed or replaced"))
+        }
+        None => Ok(()),
+    }
+}
+
+struct Copier<'s> {
+    shared: &'s BackendState,
+    target: bbolt::Db,
+    /// The last bucket name and key copied. An empty key sorts before all keys of the bucket.
+    name: Vec<u8>,
+    key: Vec<u8>,
+    /// Key and value bytes copied so far.
+    copied: u64,
+}
+
+impl Copier<'_> {
+    /// Copies the next keys from the latest committed state. Returns whether more remain.
+    fn step(&mut self) -> Result<bool, Error> {
+        let source = self.with_store(|store| {
+            store.defrag_tracker.get_or_insert_with(DefragTracker::new).start_step();
+            store.db.read()
+        })?;
+        let before = self.copied;
+        let more = self.copy_batch(&source)?;
+        if before / RELEASE_INTERVAL_BYTES != self.copied / RELEASE_INTERVAL_BYTES {
+            source.release_memory();
+        }
+        self.with_store(|store| {
+            if more && let Some(tracker) = &mut store.defrag_tracker {
+                tracker.end_step(&self.name, &self.key);
+            }
+        });
+        Ok(more)
+    }
+
+    fn with_store<T>(&self, f: impl FnOnce(&mut Store) -> T) -> T {
+        f(&mut self.shared.store())
+    }
+
+    fn copy_batch(&mut self, source: &bbolt::ReadTx) -> Result<bool, Error> {
+        let mut tx = self.target.write()?;
+        let mut budget = StepBudget {
+            ops: MAX_PUTS_PER_STEP,
+            bytes: MAX_BYTES_PER_STEP,
+        };
+        for name in source.buckets() {
+            let name = name?;
+            if name[..] < self.name[..] {
+                continue;
+            }
+            if name[..] > self.name[..] {
+                self.name = name.to_vec();
+                self.key.clear();
+            }
+            if !self.copy_bucket(source, &mut tx, &mut budget)? {
+                tx.commit()?;
+                return Ok(true);
+            }
+        }
+        tx.commit()?;
+        Ok(false)
+    }
+
+    /// Copies the rest of the current bucket. Returns `false` if the step's budget runs out first.
+    fn copy_bucket(
+        &mut self,
+        source: &bbolt::ReadTx,
+        tx: &mut bbolt::WriteTx,
+        budget: &mut StepBudget,
+    ) -> Result<bool, Error> {
+        let Some(from) = source.bucket(&self.name)? else {
+            return Ok(true);
+        };
+        tx.create_bucket_if_missing(&self.name)?;
+        let mut to = tx.bucket(&self.name)?.ok_or(bbolt::Error::BucketNotFound)?;
+        to.set_fill_percent(FILL_PERCENT);
+        let mut cursor = from.cursor();
+        let mut item = if self.key.is_empty() {
+            cursor.first()?
+        } else {
+            cursor.seek(&self.key)?
+        };
+        if item.is_some_and(|(key, _)| *key == self.key[..]) {
+            item = cursor.next()?;
+        }
+        let mut last = None;
+        while let Some((key, value)) = item {
+            if budget.is_exhausted() {
+                break;
+            }
+            let value = value.ok_or(Error::Rewrite("nested buckets are not supported"))?;
+            to.put(key, value)?;
+            budget.consume(key.len() + value.len());
+            self.copied += (key.len() + value.len()) as u64;
+            last = Some(key);
+            item = cursor.next()?;
+        }
+        if let Some(last) = last {
+            self.key = last.to_vec();
+        }
+        Ok(item.is_none())
+    }
+
+    /// Re-copies the keys that changed after the copy passed them, and returns their number.
+    fn catch_up(&mut self) -> Result<usize, Error> {
+        let (source, stale) = self.with_store(|store| {
+            let stale = store
+                .defrag_tracker
+                .as_mut()
+                .map(DefragTracker::take_stale)
+                .unwrap_or_default();
+            store.db.read().map(|source| (source, stale))
+        })?;
+        let count = stale.len();
+        recopy(&self.target, &source, stale)?;
+        Ok(count)
+    }
+
+    /// Copies the last stale keys with commits suspended, then switches to the new file.
+    fn switch_files(self, path: &Path) -> Result<(), Error> {
+        let mut store = self.shared.store();
+        check_alive(self.shared)?;
+        let stale = store
+            .defrag_tracker
+            .as_mut()
+            .map(DefragTracker::take_stale)
+            .unwrap_or_default();
+        let source = store.db.read()?;
+        recopy(&self.target, &source, stale)?;
+        drop(source);
+        let base = self.target.read()?;
+        failpoint::pass!(defragBeforeRename);
+        self.shared
+            .fs
+            .rename(path, self.shared.path())
+            .map_err(|e| Error::io(path, e))?;
+        // After the rename, a crash may lose the old file, so a failure cannot be rolled back.
+        if let Err(error) = self.shared.fs.sync_dir(&self.shared.dir()) {
+            return Err(self.shared.fail(&Error::io(path, error)));
+        }
+        store.defrag_tracker = None;
+        let old = std::mem::replace(&mut store.db, self.target);
+        self.shared.set_handle(store.db.clone());
+        self.shared.refresh_sizes(&store.db);
+        let replaced = self.shared.layers_mut().rebase(base);
+        drop(store);
+        drop((old, replaced));
+        Ok(())
+    }
+}
+
+/// Updates `keys` in `target` to their state in `source`.
+fn recopy(
+    target: &bbolt::Db,
+    source: &bbolt::ReadTx,
+    keys: impl IntoIterator<Item = (Bucket, crate::layer::Key)>,
+) -> Result<(), Error> {
+    let mut tx = target.write()?;
+    for (bucket, key) in keys {
+        let name = bucket.name().as_bytes();
+        tx.create_bucket_if_missing(name)?;
+        let mut to = tx.bucket(name)?.ok_or(bbolt::Error::BucketNotFound)?;
+        let from = source.bucket(name)?;
+        match from.map(|from| from.get(&key)).transpose()?.flatten() {
+            Some(value) => to.put(&key, value)?,
+            None => drop(to.delete(&key)?),
+        }
+    }
+    tx.commit()?;
+    Ok(())
+}
+
+/// Remaining capacity of one copy step.
+struct StepBudget {
+    ops: usize,
+    bytes: usize,
+}
+
+impl StepBudget {
+    fn is_exhausted(&self) -> bool {
+        self.ops == 0 || self.bytes == 0
+    }
+
+    fn consume(&mut self, bytes: usize) {
+        self.ops -= 1;
+        self.bytes = self.bytes.saturating_sub(bytes);
+    }
+}
+
+/// Removes temporary files left by a crash during defragmentation. The caller holds the database
+/// lock, so no other process is defragmenting.
+pub(crate) fn remove_orphaned_files(fs: &dyn disk::Fs, dir: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = fs.read_dir(dir) else {
+        return Vec::new();
+    };
+    let orphans = entries
+        .into_iter()
+        .filter(|entry| !entry.is_dir && entry.name.starts_with(TEMP_FILE_PREFIX));
+    let mut removed = Vec::new();
+    for entry in orphans {
+        let path = dir.join(&entry.name);
+        match fs.remove_file(&path) {
+            Ok(()) => {
+                tracing::info!(path = %path.display(), "found orphaned defragmentation file; deleting");
+                removed.push(path);
+            }
+            Err(error) => {
+                tracing::warn!(path = %path.display(), error = %error, "failed to delete orphaned defragmentation file");
+            }
+        }
+    }
+    removed
+}

@@ -1,0 +1,39 @@
+//! Logging in etcd's (zap's) format.
+//!
+//! Other crates log through the `tracing` macros. This crate renders the events as etcd's JSON or
+//! console lines and writes them to the configured outputs. See `docs/operating/logging.md` for the
+//! rules and for how to log lists, durations and IDs.
+//!
+//! Architecture invariant: only the binaries configure logging; libraries only emit events. A
+//! logging failure never fails the operation being logged.
+
+#![allow(clippy::disallowed_methods)] // Logging reads the clock, and log files are not durable data.
+
+mod caller;
+mod clients;
+mod config;
+mod format;
+mod global;
+mod journal;
+mod level;
+mod output;
+mod queue;
+mod record;
+mod redact;
+mod rotate;
+mod sampler;
+mod subscriber;
+mod timestamp;
+mod value;
+
+pub use clients::{check_client_level, client_level};
+pub use config::{Config, Error, Format, Rotation, Target};
+pub use global::{
+    emit, fatal, flush, init, level, line, panic, print, print_last, reconfigure, set_level,
+    timestamp,
+};
+pub use go_compat::GoDuration;
+pub use level::Level;
+pub use record::Record;
+pub use redact::{REDACTED, redact_login, redact_variable};
+pub use value::{Hex, Json, Value};

@@ -1,0 +1,59 @@
+//! Metrics of the v2 store, of which only the member list in snapshots remains.
+
+use super::lazy::LazyCounter;
+use super::factory::MetricFactory;
+
+/// Counters of the v2 store.
+#[derive(Debug)]
+pub struct LegacyMetrics {
+    lists: LazyCounter,
+    creations: LazyCounter,
+    changes: LazyCounter,
+}
+
+impl LegacyMetrics {
+    pub(super) fn new(factory: &MetricFactory<'_>) -> Self {
+        factory.counter(
+            "etcd_debugging_store_expires_total",
+            "Total number of expired keys.",
+        );
+        factory.counter(
+            "etcd_debugging_store_watch_requests_total",
+            "Total number of incoming watch requests (new or reestablished).",
+        );
+        factory.gauge(
+            "etcd_debugging_store_watchers",
+            "Count of currently active watchers.",
+        );
+        let reads = factory.counter_vec(
+            "etcd_debugging_store_reads_total",
+            "Total number of reads action by (get/getRecursive), local to this member.",
+            &["action"],
+        );
+        let writes = factory.counter_vec(
+            "etcd_debugging_store_writes_total",
+            "Total number of writes (e.g. set/compareAndDelete) seen by this member.",
+            &["action"],
+        );
+        Self {
+            lists: LazyCounter::new(&reads, &["getRecursive"]),
+            creations: LazyCounter::new(&writes, &["create"]),
+            changes: LazyCounter::new(&writes, &["set"]),
+        }
+    }
+
+    /// Counts the v2 store operations that etcd performs for a snapshot: a read to check that the
+    /// store is empty, a create per current or removed member, and a set per published member and
+    /// for the cluster version.
+    pub fn snapshot(&self, membership: &membership::Membership) {
+        let published = membership.members().filter(|member| member.is_started());
+        let versions = usize::from(membership.version().is_some());
+        self.lists.get().inc();
+        self.creations
+            .get()
+            .inc_by((membership.len() + membership.removed().count()) as u64);
+        self.changes
+            .get()
+            .inc_by((published.count() + versions) as u64);
+    }
+}

@@ -1,0 +1,241 @@
+//! Peer traffic metrics.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use arc_swap::ArcSwap;
+use go_compat::Hex;
+use prometheus::{HistogramVec, IntCounterVec, IntGaugeVec};
+
+use super::buckets::{ROUND_TRIP, SNAPSHOT_SAVE};
+use super::lazy::{Lazy, LazyCounter, LazyGauge, LazyHistogram};
+use super::factory::MetricFactory;
+
+/// Maximum number of peers with series. Any further IDs are assumed to be forged and are not
+/// counted.
+const MAX_PEERS: usize = 256;
+/// The label for a snapshot whose sender is unknown.
+const UNKNOWN_SENDER: &str = "UNKNOWN_SNAPSHOT_SENDER";
+
+/// The `etcd_network_*` metrics for peers. Series appear with their first use.
+#[derive(Debug)]
+pub struct PeerMetrics {
+    families: Families,
+    local: String,
+    /// Series by member. Lookups are lock-free; only adding a new member takes a lock.
+    peers: ArcSwap<Vec<(u64, Arc<Peer>)>>,
+    adding: Mutex<()>,
+}
+
+#[derive(Debug)]
+struct Families {
+    active: IntGaugeVec,
+    known: IntGaugeVec,
+    disconnected: IntCounterVec,
+    sent_bytes: IntCounterVec,
+    sent_failures: IntCounterVec,
+    received_bytes: IntCounterVec,
+    received_failures: IntCounterVec,
+    round_trip: HistogramVec,
+    send_success: IntCounterVec,
+    send_failures: IntCounterVec,
+    send_inflights: IntGaugeVec,
+    send_duration: HistogramVec,
+    receive_success: IntCounterVec,
+    receive_failures: IntCounterVec,
+    receive_inflights: IntGaugeVec,
+    receive_duration: HistogramVec,
+}
+
+/// The series of one member.
+#[derive(Debug)]
+#[allow(missing_docs)] // each field is the metric of its name
+pub struct Peer {
+    pub active: LazyGauge,
+    pub known: LazyGauge,
+    pub disconnected: LazyCounter,
+    pub sent_bytes: LazyCounter,
+    pub sent_failures: LazyCounter,
+    pub received_bytes: LazyCounter,
+    pub received_failures: LazyCounter,
+    pub round_trip: LazyHistogram,
+    pub send_success: LazyCounter,
+    pub send_failures: LazyCounter,
+    pub send_inflights: LazyGauge,
+    pub send_duration: LazyHistogram,
+    pub receive_success: LazyCounter,
+    pub receive_failures: LazyCounter,
+    pub receive_inflights: LazyGauge,
+    pub receive_duration: LazyHistogram,
+}
+
+impl Families {
+    fn new(factory: &MetricFactory<'_>) -> Self {
+        let name = |name: &str| format!("etcd_network_{name}");
+        let counter = |suffix: &str, help, label| factory.counter_vec(&name(suffix), help, &[label]);
+        let inflights = |suffix: &str, help, label| factory.gauge_vec(&name(suffix), help, &[label]);
+        let duration =
+            |suffix: &str, help, label| factory.histogram_vec(&name(suffix), help, &[label], SNAPSHOT_SAVE);
+        let pair = ["Local", "Remote"];
+        Self {
+            active: factory.gauge_vec(
+                &name("active_peers"),
+                "The current number of active peer connections.",
+                &pair,
+            ),
+            known: factory.gauge_vec(
+                &name("known_peers"),
+                "The current number of known peers.",
+                &pair,
+            ),
+            disconnected: factory.counter_vec(
+                &name("disconnected_peers_total"),
+                "The total number of disconnected peers.",
+                &pair,
+            ),
+            sent_bytes: counter(
+                "peer_sent_bytes_total",
+                "The total number of bytes sent to peers.",
+                "To",
+            ),
+            sent_failures: counter(
+                "peer_sent_failures_total",
+                "The total number of send failures from peers.",
+                "To",
+            ),
+            received_bytes: counter(
+                "peer_received_bytes_total",
+                "The total number of bytes received from peers.",
+                "From",
+            ),
+            received_failures: counter(
+                "peer_received_failures_total",
+                "The total number of receive failures from peers.",
+                "From",
+            ),
+            round_trip: factory.histogram_vec(
+                &name("peer_round_trip_time_seconds"),
+                "Round-Trip-Time histogram between peers",
+                &["To"],
+                ROUND_TRIP,
+            ),
+            send_success: counter(
+                "snapshot_send_success",
+                "Total number of successful snapshot sends",
+                "To",
+            ),
+            send_failures: counter(
+                "snapshot_send_failures",
+                "Total number of snapshot send failures",
+                "To",
+            ),
+            send_inflights: inflights(
+                "snapshot_send_inflights_total",
+                "Total number of inflight snapshot sends",
+                "To",
+            ),
+            send_duration: duration(
+                "snapshot_send_total_duration_seconds",
+                "Total latency distributions of v3 snapshot sends",
+                "To",
+            ),
+            receive_success: counter(
+                "snapshot_receive_success",
+                "Total number of successful snapshot receives",
+                "From",
+            ),
+            receive_failures: counter(
+                "snapshot_receive_failures",
+                "Total number of snapshot receive failures",
+                "From",
+            ),
+            receive_inflights: inflights(
+                "snapshot_receive_inflights_total",
+                "Total number of inflight snapshot receives",
+                "From",
+            ),
+            receive_duration: duration(
+                "snapshot_receive_total_duration_seconds",
+                "Total latency distributions of v3 snapshot receives",
+                "From",
+            ),
+        }
+    }
+
+    fn resolve(&self, local: &str, id: u64) -> Peer {
+        let id = Hex(id).to_string();
+        let (one, pair) = ([&*id], [local, &*id]);
+        Peer {
+            active: Lazy::new(&self.active, &pair),
+            known: Lazy::new(&self.known, &pair),
+            disconnected: Lazy::new(&self.disconnected, &pair),
+            sent_bytes: Lazy::new(&self.sent_bytes, &one),
+            sent_failures: Lazy::new(&self.sent_failures, &one),
+            received_bytes: Lazy::new(&self.received_bytes, &one),
+            received_failures: Lazy::new(&self.received_failures, &one),
+            round_trip: Lazy::new(&self.round_trip, &one),
+            send_success: Lazy::new(&self.send_success, &one),
+            send_failures: Lazy::new(&self.send_failures, &one),
+            send_inflights: Lazy::new(&self.send_inflights, &one),
+            send_duration: Lazy::new(&self.send_duration, &one),
+            receive_success: Lazy::new(&self.receive_success, &one),
+            receive_failures: Lazy::new(&self.receive_failures, &one),
+            receive_inflights: Lazy::new(&self.receive_inflights, &one),
+            receive_duration: Lazy::new(&self.receive_duration, &one),
+        }
+    }
+}
+
+impl PeerMetrics {
+    pub(super) fn new(factory: &MetricFactory<'_>, local: u64) -> Self {
+        Self {
+            families: Families::new(factory),
+            local: Hex(local).to_string(),
+            peers: ArcSwap::default(),
+            adding: Mutex::default(),
+        }
+    }
+
+    /// Calls `act` with the series of a member.
+    pub fn with(&self, id: u64, act: impl FnOnce(&Peer)) {
+        let peers = self.peers.load();
+        if let Some((_, peer)) = peers.iter().find(|(known, _)| *known == id) {
+            act(peer);
+        } else if let Some(peer) = self.add(id) {
+            act(&peer);
+        }
+    }
+
+    fn add(&self, id: u64) -> Option<Arc<Peer>> {
+        let _one_at_a_time = self.adding.lock().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.load();
+        if let Some((_, peer)) = peers.iter().find(|(known, _)| *known == id) {
+            return Some(Arc::clone(peer));
+        }
+        if peers.len() >= MAX_PEERS {
+            return None;
+        }
+        let peer = Arc::new(self.families.resolve(&self.local, id));
+        let mut more = Vec::clone(&peers);
+        more.push((id, Arc::clone(&peer)));
+        self.peers.store(Arc::new(more));
+        Some(peer)
+    }
+
+    /// Sets the current members, including this one. Former members are reported as 0.
+    pub fn set_known(&self, members: &[u64]) {
+        for (id, peer) in self.peers.load().iter() {
+            if !members.contains(id) && peer.known.is_used() {
+                peer.known.get().set(0);
+            }
+        }
+        for id in members {
+            self.with(*id, |peer| peer.known.get().set(1));
+        }
+    }
+
+    /// Counts a snapshot that was rejected before its sender was known.
+    pub fn snapshot_rejected(&self) {
+        let failures = &self.families.receive_failures;
+        failures.with_label_values(&[UNKNOWN_SENDER]).inc();
+    }
+}
