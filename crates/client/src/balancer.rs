@@ -163,8 +163,9 @@ impl Balancer {
         let slots = self.slots.read().unwrap_or_else(PoisonError::into_inner);
         let step = usize::from(strategy == PickStrategy::RoundRobin);
         let cursor = self.cursor.fetch_add(step, Ordering::Relaxed);
-        let mut open = (0..slots.len())
-            .filter_map(|offset| slots[cursor.wrapping_add(offset) % slots.len()].open_connection());
+        let mut open = (0..slots.len()).filter_map(|offset| {
+            slots[cursor.wrapping_add(offset) % slots.len()].open_connection()
+        });
         let is_trusted = |connection: &Connection| !connection.liveness.is_suspect();
         match strategy {
             PickStrategy::RoundRobin => open.clone().find(is_trusted).or_else(|| open.next()),
@@ -208,8 +209,13 @@ impl Balancer {
                 let (connector, events) = (self.connector.clone(), Arc::clone(&self.events));
                 let (endpoint, removed) = (slot.endpoint.clone(), slot.removed.clone());
                 let shared_connection = Arc::clone(&slot.connection);
-                self.runtime
-                    .spawn(keep_connected(connector, endpoint, shared_connection, events, removed));
+                self.runtime.spawn(keep_connected(
+                    connector,
+                    endpoint,
+                    shared_connection,
+                    events,
+                    removed,
+                ));
             }
         }
     }
@@ -247,7 +253,9 @@ async fn keep_connected(
     removed: CancellationToken,
 ) {
     let set = |connection: Option<Connection>| {
-        *shared_connection.lock().unwrap_or_else(PoisonError::into_inner) = connection;
+        *shared_connection
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = connection;
     };
     let mut backoff = MIN_BACKOFF;
     loop {

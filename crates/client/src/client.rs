@@ -56,7 +56,9 @@ impl Client {
             Duration::ZERO => None,
             limit => Instant::now().checked_add(limit),
         };
-        client.renew_token(client.shared.token.get(), deadline).await?;
+        client
+            .renew_token(client.shared.token.get(), deadline)
+            .await?;
         client.spawn_auto_sync();
         Ok(client)
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::endpoint::redact_credentials;
-use crate::observer::{Observer, NoopObserver};
+use crate::observer::{NoopObserver, Observer};
 use crate::{ConfigError, Error};
 
 const DEFAULT_MAX_SEND_BYTES: usize = 2 << 20;

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
 use crate::Peer;
-use crate::endpoint::{Endpoint, Address};
+use crate::endpoint::{Address, Endpoint};
 use crate::http_proxy::HttpProxy;
 
 /// Head start of one address of a name before the next one is tried as well (RFC 8305).

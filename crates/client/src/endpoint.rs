@@ -44,7 +44,9 @@ impl Endpoint {
         let parts = parts.as_ref().map(|(scheme, rest)| (&**scheme, *rest));
         let (address, tls) = match parts {
             Some(("http", rest)) if rest.starts_with("//") => (Address::tcp(rest), TlsMode::Never),
-            Some(("https", rest)) if rest.starts_with("//") => (Address::tcp(rest), TlsMode::Always),
+            Some(("https", rest)) if rest.starts_with("//") => {
+                (Address::tcp(rest), TlsMode::Always)
+            }
             Some(("unix", rest)) => (Address::unix(rest), TlsMode::IfConfigured),
             Some(("unixs", rest)) => (Address::unix(rest), TlsMode::Always),
             _ => (Address::Tcp(text.to_owned()), TlsMode::IfConfigured),

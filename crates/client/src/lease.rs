@@ -5,8 +5,8 @@ use std::time::Duration;
 use api::etcdserverpb::LeaseKeepAliveResponse;
 use tokio::sync::{mpsc, watch};
 
+use crate::lease_task::{KeepRequest, RenewalTask, State, Term};
 use crate::response::with_deadline;
-use crate::lease_task::{RenewalTask, KeepRequest, State, Term};
 use crate::retry::final_error;
 use crate::{Client, Error};
 

@@ -24,7 +24,6 @@
 
 mod balancer;
 mod body;
-mod response;
 mod client;
 mod config;
 mod connection;
@@ -37,8 +36,8 @@ mod frame;
 mod http_proxy;
 mod keys;
 mod lease;
-mod lease_task;
 mod lease_stream;
+mod lease_task;
 mod liveness;
 mod lock;
 mod namespace;
@@ -49,6 +48,7 @@ mod ordered;
 mod preface;
 mod queue;
 mod reconnect;
+mod response;
 mod retry;
 mod rpc;
 mod session;

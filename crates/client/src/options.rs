@@ -57,7 +57,11 @@ impl Options {
     }
 
     /// Builds the request headers of a call.
-    pub(crate) fn headers(&self, token: Option<HeaderValue>, deadline: Option<Instant>) -> HeaderMap {
+    pub(crate) fn headers(
+        &self,
+        token: Option<HeaderValue>,
+        deadline: Option<Instant>,
+    ) -> HeaderMap {
         let mut headers = HeaderMap::with_capacity(8);
         let fixed = |text| HeaderValue::from_static(text);
         headers.insert(http::header::CONTENT_TYPE, fixed("application/grpc"));

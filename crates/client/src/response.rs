@@ -45,7 +45,8 @@ impl ResponseReader {
                     Ok(data) => self.deframer.push(data),
                     Err(frame) => {
                         let trailers = frame.into_trailers().unwrap_or_default();
-                        self.final_status = Some(grpc_status(&trailers).unwrap_or_else(|| Err(no_trailers())));
+                        self.final_status =
+                            Some(grpc_status(&trailers).unwrap_or_else(|| Err(no_trailers())));
                     }
                 },
                 Some(Err(error)) => self.final_status = Some(Err(transport_status(&error))),

@@ -11,10 +11,10 @@ use tokio::time::Instant;
 
 use crate::balancer::PickStrategy;
 use crate::body::RequestBody;
-use crate::response::{ResponseReader, with_deadline};
 use crate::connection::Connection;
 use crate::frame::{decode, encode};
 use crate::liveness::Liveness;
+use crate::response::{ResponseReader, with_deadline};
 use crate::{Client, Error, Event, Peer, Status};
 
 /// Relative jitter of the backoff.
@@ -117,7 +117,10 @@ impl Client {
             let may_resend = sent < MAX_UNPROCESSED_RESENDS;
             let exchange = std::pin::pin!(async {
                 match connection.send(method, headers, body).await {
-                    Ok(response) => ResponseReader::new(response, limit).single_message().await.map(Some),
+                    Ok(response) => ResponseReader::new(response, limit)
+                        .single_message()
+                        .await
+                        .map(Some),
                     Err(failure) if failure.unprocessed && may_resend => Ok(None),
                     Err(failure) => Err(failure.status),
                 }
@@ -194,7 +197,11 @@ impl Client {
     }
 
     /// Sleeps for the backoff each time that a quorum's worth of endpoints has been tried.
-    pub(crate) async fn back_off(&self, attempt: u32, deadline: Option<Instant>) -> Result<(), Error> {
+    pub(crate) async fn back_off(
+        &self,
+        attempt: u32,
+        deadline: Option<Instant>,
+    ) -> Result<(), Error> {
         let quorum = self.endpoints().len() as u32 / 2 + 1;
         let mut backoff = self.shared.config.retry_pause;
         if !attempt.is_multiple_of(quorum) || backoff == Duration::ZERO {
@@ -208,7 +215,9 @@ impl Client {
                     .min(MAX_IDEMPOTENT_BACKOFF),
             );
         }
-        let backoff = backoff.mul_f64(rand::random_range(1.0 - BACKOFF_JITTER..1.0 + BACKOFF_JITTER));
+        let backoff = backoff.mul_f64(rand::random_range(
+            1.0 - BACKOFF_JITTER..1.0 + BACKOFF_JITTER,
+        ));
         with_deadline(deadline, async {
             tokio::time::sleep(backoff).await;
             Ok(())

@@ -15,10 +15,10 @@ use tokio::time::Instant;
 
 use crate::balancer::PickStrategy;
 use crate::body::RequestBody;
-use crate::response::{ResponseReader, with_deadline};
 use crate::connection::SendFailure;
 use crate::frame::{decode, encode};
 use crate::liveness::Liveness;
+use crate::response::{ResponseReader, with_deadline};
 use crate::retry::{Repeat, final_error};
 use crate::rpc::{LEASE_KEEP_ALIVE, OBSERVE};
 use crate::{Client, Error, Event, Status};
@@ -111,7 +111,11 @@ impl<A: Message + Default> Messages<A> {
         loop {
             let next = match &mut self.state {
                 State::Waiting(head) => {
-                    match self.member.limit(self.deadline, async { Ok(head.await) }).await {
+                    match self
+                        .member
+                        .limit(self.deadline, async { Ok(head.await) })
+                        .await
+                    {
                         Ok(Ok(response)) => {
                             let limit = self.client.shared.config.receive_limit();
                             self.state = State::Open(ResponseReader::new(response, limit));
@@ -121,10 +125,12 @@ impl<A: Message + Default> Messages<A> {
                         Err(status) => Err((status, false)),
                     }
                 }
-                State::Open(reader) => match self.member.limit(self.deadline, reader.next()).await {
-                    Ok(next) => Ok(next),
-                    Err(status) => Err((status, false)),
-                },
+                State::Open(reader) => {
+                    match self.member.limit(self.deadline, reader.next()).await {
+                        Ok(next) => Ok(next),
+                        Err(status) => Err((status, false)),
+                    }
+                }
                 State::Over(error) => return error.take().map_or(Ok(None), Err),
             };
             match next {
@@ -296,7 +302,9 @@ impl Client {
         deadline: Option<Instant>,
     ) -> Result<Duplex<Q, A>, Error> {
         let (queue, requests) = mpsc::channel(MAX_QUEUED_REQUESTS);
-        let (head, member) = self.open(method, RequestBody::Many(requests), deadline).await?;
+        let (head, member) = self
+            .open(method, RequestBody::Many(requests), deadline)
+            .await?;
         Ok(Duplex {
             requests: Requests {
                 queue,

@@ -174,7 +174,10 @@ impl Client {
     /// Renews the token if it is too old for a new stream.
     pub(crate) async fn refresh_token(&self, deadline: Option<Instant>) -> Result<(), Error> {
         let current = self.shared.token.current();
-        if current.since.is_some_and(|since| since.elapsed() < MAX_STREAM_TOKEN_AGE) {
+        if current
+            .since
+            .is_some_and(|since| since.elapsed() < MAX_STREAM_TOKEN_AGE)
+        {
             return Ok(());
         }
         self.renew_token(current.value, deadline).await

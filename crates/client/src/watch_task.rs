@@ -12,7 +12,7 @@ use api::etcdserverpb::{
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::watcher::{WatchState, WatchCanceled};
+use crate::watcher::{WatchCanceled, WatchState};
 use crate::{Client, Duplex, Error, Messages, Reconnect, Requests};
 
 /// Maximum number of unread responses per watch. A watch that exceeds it is parked, so that it does
@@ -357,8 +357,9 @@ impl WatchTask {
         response
             .events
             .retain(|event| event.kv.as_ref().is_none_or(|kv| kv.mod_revision() >= next));
-        let should_deliver =
-            !response.events.is_empty() || entry.wants_progress || std::mem::take(&mut entry.progress_requested);
+        let should_deliver = !response.events.is_empty()
+            || entry.wants_progress
+            || std::mem::take(&mut entry.progress_requested);
         if should_deliver {
             match entry.queue.try_send(response) {
                 Ok(()) => {}
@@ -392,7 +393,11 @@ impl Entry {
             // The send fails only if the caller has stopped waiting.
             Some((created, _)) => drop(created.send(Err(error))),
             None => {
-                let mut final_error = self.state.final_error.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut final_error = self
+                    .state
+                    .final_error
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner);
                 *final_error = Some(error);
             }
         }

@@ -7,10 +7,10 @@ use api::Code;
 use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::response::with_deadline;
 use crate::frame::encode;
+use crate::response::with_deadline;
 use crate::retry::final_error;
-use crate::watch_task::{Command, WatchTask, NewWatch};
+use crate::watch_task::{Command, NewWatch, WatchTask};
 use crate::{Client, Error, Status};
 
 /// Multiplexes any number of watches over one stream. If the stream breaks, it is reopened and each
@@ -124,7 +124,11 @@ impl Watch {
         if let Some(response) = self.responses.recv().await {
             return Ok(Some(response));
         }
-        let mut final_error = self.state.final_error.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut final_error = self
+            .state
+            .final_error
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         final_error.take().map_or(Ok(None), Err)
     }
 

@@ -21,7 +21,8 @@ fn reject_non_utf8_input() {
         .find(|arg| arg.to_str().is_none())
         .map(|arg| format!("argument {}", arg.display()))
         .or_else(|| {
-            let is_etcd_variable = |name: &std::ffi::OsString| name.as_encoded_bytes().starts_with(b"ETCD_");
+            let is_etcd_variable =
+                |name: &std::ffi::OsString| name.as_encoded_bytes().starts_with(b"ETCD_");
             std::env::vars_os()
                 .find(|(name, value)| {
                     is_etcd_variable(name) && (name.to_str().is_none() || value.to_str().is_none())

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::sync::Arc;
 
-use cli::{Invocation, Failure, Flag, Output, exit};
+use cli::{Failure, Flag, Invocation, Output, exit};
 use client::{Client, Config, ConfigError, Error, Event, Observer, Tls};
 use discovery::Dns;
 use discovery::clients::DiscoveredEndpoint;

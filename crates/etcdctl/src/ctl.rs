@@ -3,11 +3,11 @@
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-use cli::{Invocation, Failure, FlagType, exit};
+use cli::{Failure, FlagType, Invocation, exit};
 use client::{Client, Config};
 
 use crate::globals::{COMMAND_TIMEOUT, HEX, WRITE_OUT};
-use crate::print::{Printable, Format, Style};
+use crate::print::{Format, Printable, Style};
 use crate::{connect, environment};
 
 /// The context of one command invocation.

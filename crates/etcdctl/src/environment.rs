@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io::Write as _;
 use std::os::unix::ffi::OsStringExt;
 
-use cli::{Invocation, Command, Failure, exit};
+use cli::{Command, Failure, Invocation, exit};
 use logging::{Format, Level, Record};
 
 use crate::globals;

@@ -63,8 +63,7 @@ pub const INSECURE_SKIP_TLS_VERIFY: Flag<bool> = Flag::switch(
     "skip verification of server certificates (insecure; for testing only)",
 );
 pub const CERT: Flag<String> = Flag::text("cert", "", "TLS client certificate file");
-pub const KEY: Flag<String> =
-    Flag::text("key", "", "TLS private key file for --cert");
+pub const KEY: Flag<String> = Flag::text("key", "", "TLS private key file for --cert");
 pub const CACERT: Flag<String> = Flag::text(
     "cacert",
     "",

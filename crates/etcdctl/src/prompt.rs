@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
-use cli::{Invocation, Failure};
+use cli::{Failure, Invocation};
 
 use crate::input::Lines;
 

@@ -71,7 +71,10 @@ pub fn unquote(quoted: &[u8]) -> Option<Vec<u8>> {
     let (quote, inner) = (char::from(quoted[0]), &quoted[1..quoted.len() - 1]);
     let mut unquoted = Vec::new();
     for chunk in inner.utf8_chunks() {
-        unquoted.extend(go_compat::unquote(&format!("{quote}{}{quote}", chunk.valid()))?);
+        unquoted.extend(go_compat::unquote(&format!(
+            "{quote}{}{quote}",
+            chunk.valid()
+        ))?);
         unquoted.extend_from_slice(chunk.invalid());
     }
     Some(unquoted)

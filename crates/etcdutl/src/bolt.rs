@@ -252,7 +252,9 @@ fn with_nested_bucket(
     action: &mut dyn FnMut(&mut bbolt::BucketMut<'_>) -> Result<(), bbolt::Error>,
 ) -> Result<(), bbolt::Error> {
     match path.split_first() {
-        Some((name, rest)) => with_nested_bucket(&mut bucket.create_bucket_if_missing(name)?, rest, action),
+        Some((name, rest)) => {
+            with_nested_bucket(&mut bucket.create_bucket_if_missing(name)?, rest, action)
+        }
         None => action(bucket),
     }
 }
@@ -272,7 +274,11 @@ fn copy(source: &dyn File, target: &dyn File) -> std::io::Result<()> {
 
 /// Lets `make` write a file under a temporary name, then renames it to `path`. Fails if `path`
 /// exists.
-fn create_atomically(fs: &dyn Fs, path: &Path, make: &dyn Fn(&Path) -> Result<(), Error>) -> Result<(), Error> {
+fn create_atomically(
+    fs: &dyn Fs,
+    path: &Path,
+    make: &dyn Fn(&Path) -> Result<(), Error>,
+) -> Result<(), Error> {
     if fs.exists(path) {
         return Err(Error::Other(format!("{} exists", path.display())));
     }

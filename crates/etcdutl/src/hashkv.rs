@@ -131,7 +131,12 @@ impl Records<'_> {
 
     /// Finds the latest record of each key up to `at`. If there are more than `max_keys` keys, they
     /// are partitioned by hash over several passes.
-    fn find_visible(&self, compacted: i64, at: i64, max_keys: usize) -> Result<VisibleRecords, Error> {
+    fn find_visible(
+        &self,
+        compacted: i64,
+        at: i64,
+        max_keys: usize,
+    ) -> Result<VisibleRecords, Error> {
         if compacted <= 0 {
             // Without a compaction, every record is hashed.
             return Ok(VisibleRecords::default());
@@ -289,7 +294,10 @@ mod tests {
                 for max_keys in [MAX_KEYS_PER_PASS, 9] {
                     let got = records.hash(revision, max_keys);
                     let got = got.map_err(|error| error.to_string());
-                    assert_eq!(got, expected, "at {revision} with {max_keys} keys in a pass");
+                    assert_eq!(
+                        got, expected,
+                        "at {revision} with {max_keys} keys in a pass"
+                    );
                 }
             }
         }

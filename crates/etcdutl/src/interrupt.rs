@@ -76,7 +76,7 @@ impl<'i> Progress<'i> {
         let (_, err) = Output::standard();
         Self {
             interrupt,
-            indicator: cli::Progress::new(err, what, total, backend::human_bytes, log),
+            indicator: cli::Progress::new(err, what, total, go_compat::human_bytes, log),
         }
     }
 

@@ -14,21 +14,21 @@ pub mod dump;
 mod error;
 pub mod files;
 mod hashkv;
+mod interrupt;
+pub mod legacy;
 mod live_keys;
 mod migrate;
-pub mod legacy;
 mod restore;
 mod status;
-mod interrupt;
 
 pub use commands::program;
 pub use defrag::defragment;
 pub use error::Error;
 pub use hashkv::hash_kv;
+pub use interrupt::{Interrupt, Progress};
 pub use migrate::{migrate, parse_target};
 pub use restore::Restore;
 pub use status::{Status, status};
-pub use interrupt::{Interrupt, Progress};
 
 /// Runs `etcdutl` with the arguments of this process and returns the exit code.
 pub fn main() -> u8 {

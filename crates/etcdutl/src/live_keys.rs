@@ -47,7 +47,10 @@ impl LiveKeys {
     /// Returns the number of live keys after the records added so far.
     pub fn count(&mut self) -> u64 {
         self.partitions.iter_mut().for_each(Partition::deduplicate);
-        self.partitions.iter().map(|partition| partition.live as u64).sum()
+        self.partitions
+            .iter()
+            .map(|partition| partition.live as u64)
+            .sum()
     }
 }
 

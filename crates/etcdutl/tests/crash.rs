@@ -18,9 +18,9 @@ use config::{Config, Outcome};
 use disk::testing::RecordingFs;
 use disk::{Fs, RealFs};
 use etcdutl::{Interrupt, Restore, check};
-use transport::{BoxFuture, BoxIo, Dialer, PeerUrl};
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
+use transport::{BoxFuture, BoxIo, Dialer, PeerUrl};
 
 /// Records of bucket `key`.
 type Records = Vec<(Bytes, Bytes)>;
@@ -199,13 +199,20 @@ fn crash_during_restore(
                     Err(_) => rejected += 1,
                 }
             }
-            assert!(ops < recorder.op_count(), "{context}: a completed restore must be durable");
+            assert!(
+                ops < recorder.op_count(),
+                "{context}: a completed restore must be durable"
+            );
             // Use a fresh image, because the rejected start may have left files behind.
             let image = image_after(&recorder, ops, seed);
             let again = scenario.restore(image.path());
             let again = again.run_on(&real(), small_wal(), &interrupt);
             again.unwrap_or_else(|error| panic!("{context}: {error}"));
-            assert_eq!(scenario.start(image.path()).as_ref(), Ok(&expected), "{context}");
+            assert_eq!(
+                scenario.start(image.path()).as_ref(),
+                Ok(&expected),
+                "{context}"
+            );
         }
     }
     println!(
@@ -315,7 +322,11 @@ fn crash_during_wal_replacement(scenario: Scenario) {
             assert!(done.is_empty() || ops < recorder.op_count(), "{context}");
             let count = if done.is_empty() { &mut new } else { &mut old };
             *count += 1;
-            assert_eq!(scenario.start(image.path()).as_ref(), Ok(&expected), "{context}");
+            assert_eq!(
+                scenario.start(image.path()).as_ref(),
+                Ok(&expected),
+                "{context}"
+            );
         }
     }
     println!("{scenario:?}: {old} times the old log, {new} times the new one");

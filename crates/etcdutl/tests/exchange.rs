@@ -157,7 +157,10 @@ fn check_detects_and_repairs_stale_wal_of_single_member() {
     std::fs::remove_dir_all(&log).unwrap();
     std::fs::rename(&old, &log).unwrap();
 
-    let output = Command::new(ETCDUTL).args(["check", text]).output().unwrap();
+    let output = Command::new(ETCDUTL)
+        .args(["check", text])
+        .output()
+        .unwrap();
     let report = String::from_utf8_lossy(&output.stdout).into_owned();
     assert_eq!(output.status.code(), Some(1), "{report}");
     assert!(report.contains("before the database"), "{report}");

@@ -382,7 +382,10 @@ fn migration_replaces_separate_wal_dir() {
         "{output}"
     );
     let report = ok(&["check", text(&dir), "--wal-dir", text(&log)]);
-    assert!(line(&report, "A start").contains("becomes the leader"), "{report}");
+    assert!(
+        line(&report, "A start").contains("becomes the leader"),
+        "{report}"
+    );
     assert!(!dir.join("member/wal").exists());
 }
 
@@ -421,7 +424,11 @@ fn check_reports_corrupt_wal_without_database() {
     std::fs::write(&log, bytes).unwrap();
     let output = run(&["check", text(&dir)]);
     assert_eq!(output.code, 1);
-    assert!(output.out.contains("The WAL is corrupt: "), "{}", output.out);
+    assert!(
+        output.out.contains("The WAL is corrupt: "),
+        "{}",
+        output.out
+    );
     assert_eq!(run(&["migrate-v2", text(&dir)]).code, 1);
 }
 
@@ -451,7 +458,8 @@ fn migrate_kubernetes_validates_target_and_writes_version_file() {
         let output = run_with(&["migrate-kubernetes"], &environment("etcd3", "3.0.17"));
         assert_eq!(output.code, 0, "{}", output.err);
         assert_eq!(
-            output.out
+            output
+                .out
                 .contains("keys of the v2 API, at revisions 4 to 19"),
             first,
             "{}",

@@ -8,7 +8,7 @@ use api::etcdserverpb::{MoveLeaderRequest, StatusRequest};
 use testkit::{Cluster, Server};
 
 use crate::args::Args;
-use crate::pair::{FLAGS, Binaries, Side};
+use crate::pair::{Binaries, FLAGS, Side};
 use crate::report::{BASE, Column, Table};
 use crate::workload::{self, Measured, Target, Workload};
 use crate::{Error, database, light};
@@ -111,8 +111,9 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
         follower (the mean, where there are two of a kind). In parentheses: ratio to `go`, three etcd members.";
     let subjects = MIXES.map(|mix| mix.name);
     let mut table = Table::with_subjects("Clusters of three", note.to_owned(), &COLUMNS, &subjects);
-    let chosen =
-        |mix: &&Mix, workload: &&Workload| args.matches_filter(mix.name) || args.matches_filter(workload.name);
+    let chosen = |mix: &&Mix, workload: &&Workload| {
+        args.matches_filter(mix.name) || args.matches_filter(workload.name)
+    };
     let runtime = tokio::runtime::Runtime::new()?;
     // Size each workload on the first cluster, and use the same request count for the others.
     let mut totals = [None; WORKLOADS.len()];
@@ -161,7 +162,8 @@ fn light(
     let note = "Members and columns as in *Clusters of three*, load as in *Light load*.".to_owned();
     let mixes = [GO, OURS];
     let subjects = mixes.map(|mix| mix.name);
-    let mut table = Table::with_subjects("Clusters of three, light load", note, &COLUMNS, &subjects);
+    let mut table =
+        Table::with_subjects("Clusters of three, light load", note, &COLUMNS, &subjects);
     let workloads = &light::KV_WORKLOADS;
     let chosen = |workload: &light::Workload| args.matches_filter(workload.name);
     if !workloads.iter().any(chosen) {
@@ -180,7 +182,8 @@ fn light(
                 }
                 let size = workload.calibrate(&endpoints, args.run_time())?;
                 let total = *total.get_or_insert(size);
-                let result = target.measure_during(total, || light::execute(&endpoints, workload, total));
+                let result =
+                    target.measure_during(total, || light::execute(&endpoints, workload, total));
                 let row = result.map(|measured| columns(&measured, mix));
                 table.add(workload.name, mix.name, repetition, row);
             }

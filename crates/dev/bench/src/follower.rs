@@ -130,7 +130,11 @@ fn rows(
     table.add(&disturbed, side.label(), repetition, result);
 }
 
-fn values(outcome: &Outcome, idle: Option<f64>, catch_up_time: Option<Duration>) -> Vec<Option<f64>> {
+fn values(
+    outcome: &Outcome,
+    idle: Option<f64>,
+    catch_up_time: Option<Duration>,
+) -> Vec<Option<f64>> {
     vec![
         Some(outcome.millis(50.0)),
         Some(outcome.millis(99.0)),
@@ -150,7 +154,12 @@ fn prepare(
 ) -> Result<Cluster, Error> {
     let cluster = cluster::start(runtime, binaries, mix, flags)?;
     let endpoint = cluster.servers[0].endpoint();
-    runtime.block_on(database::fill(&endpoint, background::PREFIX, KEY_COUNT, VALUE_BYTES))?;
+    runtime.block_on(database::fill(
+        &endpoint,
+        background::PREFIX,
+        KEY_COUNT,
+        VALUE_BYTES,
+    ))?;
     // Keep the disk writes that follow the fill out of the measurement.
     std::thread::sleep(SETTLE_TIME);
     Ok(cluster)

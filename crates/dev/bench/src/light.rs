@@ -11,7 +11,7 @@ use prost::Message as _;
 
 use crate::args::Args;
 use crate::loops::{self, FanOut, Load};
-use crate::pair::{Pair, Binaries, Side, order};
+use crate::pair::{Binaries, Pair, Side, order};
 use crate::report::Table;
 use crate::upstream::Summary;
 use crate::{Error, process, throughput};
@@ -182,7 +182,11 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
     let pair = binaries.start_both()?;
     for side in order(0) {
         // Create the key that the range workloads read.
-        execute(&endpoint(&pair, side), &KV_WORKLOADS[0], PROBE_REQUESTS / 10)?;
+        execute(
+            &endpoint(&pair, side),
+            &KV_WORKLOADS[0],
+            PROBE_REQUESTS / 10,
+        )?;
         let leases = Workload {
             name: "grant",
             kind: unary("/etcdserverpb.Lease/LeaseGrant", grant),
@@ -215,7 +219,11 @@ fn endpoint(pair: &Pair, side: Side) -> [String; 1] {
 impl Workload {
     /// Returns how many requests keep the members busy for `time`. This also warms them up.
     pub fn calibrate(&self, endpoints: &[String], time: Duration) -> Result<u64, Error> {
-        let probe = if self.calls == 1 { PROBE_REQUESTS / 10 } else { PROBE_REQUESTS };
+        let probe = if self.calls == 1 {
+            PROBE_REQUESTS / 10
+        } else {
+            PROBE_REQUESTS
+        };
         let rate = execute(endpoints, self, probe)?.rate;
         Ok((rate * time.as_secs_f64()) as u64)
     }

@@ -6,7 +6,7 @@ use hdrhistogram::Histogram;
 
 use crate::Error;
 use crate::upstream::Summary;
-use crate::wire::{Connection, Event, ready, call_error};
+use crate::wire::{Connection, Event, call_error, ready};
 
 const READ_BUFFER_BYTES: usize = 256 * 1024;
 
@@ -112,7 +112,13 @@ fn handle_event(
 ) -> Result<(), Error> {
     match (event, load.streams) {
         (Event::Message, false) => return Ok(()),
-        (Event::End { has_response: false }, _) | (Event::End { .. }, true) => {
+        (
+            Event::End {
+                has_response: false,
+            },
+            _,
+        )
+        | (Event::End { .. }, true) => {
             return Err(call_error("a call finished without a response"));
         }
         _ => tally.complete(latency),
@@ -190,7 +196,9 @@ fn await_messages(
             match event {
                 Event::Message => count = count.saturating_sub(1),
                 Event::End { has_response: true } => {}
-                Event::End { has_response: false } => return Err(call_error("the server rejected a call")),
+                Event::End {
+                    has_response: false,
+                } => return Err(call_error("the server rejected a call")),
             }
         }
     }

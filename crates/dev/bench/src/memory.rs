@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::args::Args;
 use crate::background::{PREFIX, VALUE_BYTES};
-use crate::pair::{Pair, Binaries, order};
+use crate::pair::{Binaries, Pair, order};
 use crate::report::{Column, Table};
 use crate::{Error, database, process};
 
@@ -26,7 +26,9 @@ const KEYS_PER_PAGE: usize = 10_000;
 /// each.
 pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
     let (keys, idle_time) = (args.restart_keys(), args.idle_time());
-    let note = format!("{keys} keys of {VALUE_BYTES} bytes; each row after {idle_time:?} without a request.");
+    let note = format!(
+        "{keys} keys of {VALUE_BYTES} bytes; each row after {idle_time:?} without a request."
+    );
     let mut table = Table::new("Memory at rest", note, &COLUMNS);
     let mut pair = binaries.start_both()?;
     let runtime = tokio::runtime::Runtime::new()?;

@@ -48,7 +48,12 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
     let mut filled = Vec::new();
     for side in order(0) {
         let server = pair.get(side);
-        runtime.block_on(database::fill(&server.endpoint(), "restart/", keys, VALUE_BYTES))?;
+        runtime.block_on(database::fill(
+            &server.endpoint(),
+            "restart/",
+            keys,
+            VALUE_BYTES,
+        ))?;
         filled.push((side, process::sample(server.pid())?.rss));
     }
     for (name, clean) in [

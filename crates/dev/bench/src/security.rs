@@ -4,7 +4,7 @@ use testkit::certs::Ca;
 use testkit::{Etcdctl, Server, Version, interop};
 
 use crate::args::Args;
-use crate::pair::{Pair, Binaries, Side};
+use crate::pair::{Binaries, Pair, Side};
 use crate::report::Table;
 use crate::workload::{self, Target, Workload};
 use crate::{Error, throughput};
@@ -63,7 +63,10 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
     let issuer = Ca::new("bench");
     let ca = issuer.write(dir.path(), "ca.crt");
     let server_cert = issuer.issue(dir.path(), "server", "localhost");
-    let certs = Certs { ca, server: server_cert };
+    let certs = Certs {
+        ca,
+        server: server_cert,
+    };
     for protection in PROTECTIONS {
         let pair = Pair {
             ours: start(binaries, Side::Ours, protection, &certs)?,

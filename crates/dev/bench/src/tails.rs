@@ -7,7 +7,7 @@ use testkit::Server;
 
 use crate::args::Args;
 use crate::background::{self, Backups, Work};
-use crate::pair::{Pair, Binaries, Side, order};
+use crate::pair::{Binaries, Pair, Side, order};
 use crate::report::{Column, Table};
 use crate::{Error, database, load, process};
 
@@ -88,7 +88,10 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
         runtime.block_on(filling)?;
     }
     std::thread::sleep(WAL_PURGE_DELAY);
-    for work in Work::ALL.into_iter().filter(|work| args.matches_filter(work.name())) {
+    for work in Work::ALL
+        .into_iter()
+        .filter(|work| args.matches_filter(work.name()))
+    {
         for repetition in 0..args.rounds() {
             for side in order(repetition) {
                 wait_until_idle(&pair)?;
@@ -119,7 +122,8 @@ fn wait_until_idle(pair: &Pair) -> Result<(), Error> {
         std::thread::sleep(IDLE_WINDOW);
         let now = cpu()?;
         let mut pids = [&pair.ours, &pair.go].into_iter().filter_map(Server::pid);
-        if now.saturating_sub(before) < IDLE_WINDOW / 20 && !pids.any(process::holds_removed_files) {
+        if now.saturating_sub(before) < IDLE_WINDOW / 20 && !pids.any(process::holds_removed_files)
+        {
             break;
         }
         before = now;
@@ -150,7 +154,9 @@ fn measure(
     let after = process::sample(server.pid())?;
     // Background work runs until it is aborted, so finishing early means that it failed.
     if background_task.is_finished() {
-        runtime.block_on(background_task).map_err(|_| Error::ServerExited)??;
+        runtime
+            .block_on(background_task)
+            .map_err(|_| Error::ServerExited)??;
         return Err(Error::ServerExited);
     }
     background_task.abort();

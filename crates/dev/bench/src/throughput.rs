@@ -1,7 +1,7 @@
 //! Throughput section: closed loops on one member with etcd's `benchmark` tool.
 
 use crate::args::Args;
-use crate::pair::{Pair, Binaries, Side, order};
+use crate::pair::{Binaries, Pair, Side, order};
 use crate::report::{Column, Table};
 use crate::workload::{self, Target, Workload};
 use crate::{Error, database};

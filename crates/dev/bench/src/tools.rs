@@ -9,7 +9,7 @@ use testkit::Server;
 use testkit::certs::Ca;
 
 use crate::args::Args;
-use crate::pair::{Pair, Binaries, Side, order};
+use crate::pair::{Binaries, Pair, Side, order};
 use crate::report::{Column, Table};
 use crate::{Error, database};
 
@@ -71,7 +71,12 @@ impl Servers {
             .build()?;
         for server in [&pair.ours, &pair.go] {
             let keys = (size << 20) / VALUE_BYTES;
-            runtime.block_on(database::fill(&server.endpoint(), "tools/", keys, VALUE_BYTES))?;
+            runtime.block_on(database::fill(
+                &server.endpoint(),
+                "tools/",
+                keys,
+                VALUE_BYTES,
+            ))?;
         }
         let issuer = Ca::new("bench");
         let ca = issuer.write(dir, "ca.crt");
@@ -131,8 +136,20 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
             TargetServer::Encrypted,
             REPEATS,
         ),
-        work("etcdctl snapshot save", "etcdctl", &save, TargetServer::Ours, 1),
-        work("etcdutl snapshot status", "etcdutl", &status, TargetServer::Ours, 1),
+        work(
+            "etcdctl snapshot save",
+            "etcdctl",
+            &save,
+            TargetServer::Ours,
+            1,
+        ),
+        work(
+            "etcdutl snapshot status",
+            "etcdutl",
+            &status,
+            TargetServer::Ours,
+            1,
+        ),
         work(
             "etcdutl snapshot restore",
             "etcdutl",

@@ -261,7 +261,10 @@ impl Connection {
             _ => {}
         }
         let is_end = flags & END_STREAM != 0 && matches!(kind, DATA | HEADERS);
-        let finished = self.calls.iter().position(|call| is_end && call.id == stream);
+        let finished = self
+            .calls
+            .iter()
+            .position(|call| is_end && call.id == stream);
         if let Some(at) = finished {
             let call = self.calls.swap_remove(at);
             let has_response = call.has_response;
@@ -319,6 +322,9 @@ mod tests {
         assert!(handle(RST_STREAM, 0, completed, &[0; 4]).is_ok());
         assert!(handle(RST_STREAM, 0, waiting, &[0; 4]).is_err());
         let received: Vec<Event> = events.iter().map(|(_, event, _)| *event).collect();
-        assert_eq!(received, [Event::Message, Event::End { has_response: true }]);
+        assert_eq!(
+            received,
+            [Event::Message, Event::End { has_response: true }]
+        );
     }
 }

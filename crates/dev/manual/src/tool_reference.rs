@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 
-use cli::{Layout, Output, DefaultValue, Program, Spec};
+use cli::{DefaultValue, Layout, Output, Program, Spec};
 
 use crate::markdown::{code, row};
 

@@ -9,7 +9,9 @@ use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request as Asked;
 use pb::response_op::Response as Told;
 use service::{Caller, Kv as _, Lease as _, State as _};
-use testkit::checked::history::{self, Response, Request, ResponseBody, History, LeaseHistory, KeyState};
+use testkit::checked::history::{
+    self, History, KeyState, LeaseHistory, Request, Response, ResponseBody,
+};
 
 use crate::script::InjectedBug;
 use crate::world::{Event, MS, World};
@@ -60,7 +62,8 @@ impl Clients {
         for (key, _) in op.request.writes() {
             self.modified.insert(key.to_owned(), response.revision);
         }
-        let (ResponseBody::Read(pairs) | ResponseBody::CompareFailed(pairs)) = &response.body else {
+        let (ResponseBody::Read(pairs) | ResponseBody::CompareFailed(pairs)) = &response.body
+        else {
             op.response = Some(response);
             return;
         };
@@ -127,7 +130,11 @@ impl World {
     fn request(&mut self, member: usize, request: Request) {
         let sent = Duration::from_micros(self.now);
         let index = self.clients.history.ops.len();
-        let number = if self.injected_bug == InjectedBug::Ids { 0 } else { index };
+        let number = if self.injected_bug == InjectedBug::Ids {
+            0
+        } else {
+            index
+        };
         let Some(process) = self.serving(member) else {
             return;
         };
@@ -228,7 +235,8 @@ impl World {
         match outcome {
             Outcome::Response(index, revision, body) => {
                 let at = Duration::from_micros(self.now);
-                self.clients.record_response(index, Response { at, revision, body });
+                self.clients
+                    .record_response(index, Response { at, revision, body });
             }
             Outcome::Granted(lease, ttl, sent) => {
                 let key = format!("lease/{lease}");
@@ -259,8 +267,14 @@ impl World {
 ///
 /// A unique `number` makes the encoded request unique. Members that use the same request IDs can
 /// tell requests apart only by their bytes.
-async fn send(member: &Member, operation: &Request, number: usize) -> Result<(i64, ResponseBody), api::Error> {
-    let (caller, pair) = (&Caller::Anonymous, |kv: &api::RawKv| KeyState::from_kv(kv).1);
+async fn send(
+    member: &Member,
+    operation: &Request,
+    number: usize,
+) -> Result<(i64, ResponseBody), api::Error> {
+    let (caller, pair) = (&Caller::Anonymous, |kv: &api::RawKv| {
+        KeyState::from_kv(kv).1
+    });
     let (header, body) = match operation {
         Request::Put { key, value, lease } => {
             let request = pb::PutRequest {

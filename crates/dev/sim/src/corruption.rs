@@ -4,8 +4,8 @@
 //! a peer can supply.
 
 use mvcc::CorruptRecord;
-use transport::Condition;
 use service::{Maintenance as _, State as _};
+use transport::Condition;
 
 use crate::node::{Host, LogCopy};
 use crate::world::{Event, MS, World};
@@ -35,7 +35,9 @@ impl World {
             match self.hosts[member].damage(record, byte) {
                 Ok(false) => {}
                 Ok(true) => return,
-                Err(error) => self.oracle.report_violation(format!("cannot corrupt a record: {error}")),
+                Err(error) => self
+                    .oracle
+                    .report_violation(format!("cannot corrupt a record: {error}")),
             }
         }
     }
@@ -67,7 +69,8 @@ impl World {
         self.hosts[member].disk.clear_faults();
         self.operators.has_tampered = true;
         if let Err(error) = self.hosts[member].diverge() {
-            self.oracle.report_violation(format!("cannot make the data diverge: {error}"));
+            self.oracle
+                .report_violation(format!("cannot make the data diverge: {error}"));
         }
     }
 
@@ -108,7 +111,9 @@ impl World {
                 self.operators.rolled_back.push(member);
                 self.report.old_logs += 1;
             }
-            Err(error) => self.oracle.report_violation(format!("cannot restore the old log: {error}")),
+            Err(error) => self
+                .oracle
+                .report_violation(format!("cannot restore the old log: {error}")),
         }
     }
 
@@ -162,9 +167,7 @@ impl World {
         let is_stopping = process.member.condition() == Condition::Stopping;
         host.stopping_since = is_stopping.then(|| host.stopping_since.unwrap_or(self.now));
         if process.serves {
-            self.operators
-                .rolled_back
-                .retain(|other| *other != member);
+            self.operators.rolled_back.retain(|other| *other != member);
         }
         let (subject, is_damaged) = (&process.member, host.damage.has_happened());
         let has_cause =
@@ -274,8 +277,9 @@ impl World {
         );
         let voters = self.oracle.conf_state().voters;
         let has_data = |host: &&Host| {
-            let is_intact =
-                self.unrepaired(host.number).is_empty() && !host.is_diverged && !host.marked_corrupt;
+            let is_intact = self.unrepaired(host.number).is_empty()
+                && !host.is_diverged
+                && !host.marked_corrupt;
             is_intact && voters.contains(&host.id)
         };
         let intact: Vec<&Host> = self.hosts.iter().filter(has_data).collect();

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use testkit::checked::history::Change;
 
-use crate::script::{Script, Action};
+use crate::script::{Action, Script};
 use crate::world::World;
 
 /// A data directory after a power failure, and the changes made before it.
@@ -52,13 +52,16 @@ impl CrashImage {
 /// Runs `script` on a single-member cluster in `dir`, and cuts the power at the end.
 pub fn crash_single_member(mut script: Script, dir: &Path) -> CrashImage {
     script.initial_members = 1;
-    let keeps_single_member = |action| !matches!(action, Action::Join | Action::Promote | Action::Remove);
+    let keeps_single_member =
+        |action| !matches!(action, Action::Join | Action::Promote | Action::Remove);
     script.steps.retain(|step| keeps_single_member(step.action));
     let mut world = World::new(&script, dir);
     world.run(&script);
     world.hosts[0].loses_power = true;
     world.terminate(0);
-    world.hosts[0].restore_records().expect("the disk of a member");
+    world.hosts[0]
+        .restore_records()
+        .expect("the disk of a member");
     CrashImage::capture(&world, 0)
 }
 
@@ -70,7 +73,12 @@ pub fn crash_cluster(mut script: Script, dir: &Path) -> CrashImage {
     let is_kept = |action| {
         !matches!(
             action,
-            Action::Lease | Action::Remove | Action::Damage | Action::Diverge | Action::OldLog | Action::Ahead
+            Action::Lease
+                | Action::Remove
+                | Action::Damage
+                | Action::Diverge
+                | Action::OldLog
+                | Action::Ahead
         )
     };
     script.steps.retain(|step| is_kept(step.action));

@@ -9,8 +9,8 @@ use transport::SnapshotToSend;
 
 use crate::network::{Packet, TransportEvent};
 use crate::node::{Outgoing, Request, Respond, lock};
-use crate::script::InjectedBug;
 use crate::oracle::hash;
+use crate::script::InjectedBug;
 use crate::world::{Event, MS, World};
 
 /// A database in flight.
@@ -173,7 +173,9 @@ impl World {
         let mut unconfirmed = Vec::new();
         for message in messages {
             let status = process.member.node().status();
-            match unconfirmed_read_response(&status, &message).filter(|_| self.injected_bug == InjectedBug::Reads) {
+            match unconfirmed_read_response(&status, &message)
+                .filter(|_| self.injected_bug == InjectedBug::Reads)
+            {
                 Some(response) => unconfirmed.push(response),
                 // If the queue is full or the node has stopped, the message is lost.
                 None => drop(sink.step(message)),
@@ -245,7 +247,11 @@ impl World {
         let (from, to, incarnation) = (transfer.from, transfer.message.to, transfer.incarnation);
         drop(transfer);
         let host = &self.hosts[from];
-        if let Some(process) = host.process.as_ref().filter(|_| host.incarnation == incarnation) {
+        if let Some(process) = host
+            .process
+            .as_ref()
+            .filter(|_| host.incarnation == incarnation)
+        {
             process.sink().report_snapshot(to, is_received);
             self.settle(from);
         }

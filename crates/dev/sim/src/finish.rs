@@ -47,10 +47,16 @@ impl World {
                 .running()
                 .all(|(_, process)| process.member.lessor().is_empty())
         });
-        self.wait_until("all members have the same applied index", Self::has_converged);
+        self.wait_until(
+            "all members have the same applied index",
+            Self::has_converged,
+        );
         let last = self.oracle.reference_log().last;
         self.wait_until("all watchers have seen the last change", |world| {
-            world.watchers.iter().all(|watcher| watcher.delivered >= last)
+            world
+                .watchers
+                .iter()
+                .all(|watcher| watcher.delivered >= last)
         });
         if self.oracle.is_clean() {
             self.compare_members();
@@ -124,8 +130,10 @@ impl World {
         let deadline = self.now + CONVERGENCE_TIMEOUT;
         while self.oracle.is_clean() && !done(self) {
             if self.now >= deadline {
-                self.oracle
-                    .report_violation(format!("timed out waiting until {condition}: {}", self.describe()));
+                self.oracle.report_violation(format!(
+                    "timed out waiting until {condition}: {}",
+                    self.describe()
+                ));
                 return;
             }
             self.run_until(self.now + 20 * MS);
@@ -150,7 +158,11 @@ impl World {
             )
         };
         let hosts: Vec<String> = self.hosts.iter().map(describe_host).collect();
-        let known: Vec<i64> = self.watchers.iter().map(|watcher| watcher.delivered).collect();
+        let known: Vec<i64> = self
+            .watchers
+            .iter()
+            .map(|watcher| watcher.delivered)
+            .collect();
         format!(
             "{}; {:x?}; watchers at {known:?}",
             hosts.join("; "),

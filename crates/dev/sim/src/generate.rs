@@ -1,8 +1,8 @@
 //! Script generator: derives client requests and randomly timed faults from a seed.
 
-use testkit::rng::Rng;
+use rng::Rng;
 
-use crate::script::{InjectedBug, Script, Step, Action};
+use crate::script::{Action, InjectedBug, Script, Step};
 
 /// Duration of the client load, in milliseconds.
 const RUN_MILLIS: usize = 6000;
@@ -135,7 +135,9 @@ fn fault(rng: &mut Rng, action: Action, members: usize) -> Step {
     let longest = rng.pick(&[150, 600, 2500]);
     let time = rng.between(5, longest);
     let (a, b) = match action {
-        Action::Kill | Action::Power | Action::FailSync | Action::FailWrite => (rng.between(0, 12), 0),
+        Action::Kill | Action::Power | Action::FailSync | Action::FailWrite => {
+            (rng.between(0, 12), 0)
+        }
         Action::Cut => (other, time),
         Action::Noise => (rng.between(3, 20), time),
         Action::Transfer | Action::Remove | Action::Promote => (other, 0),

@@ -35,21 +35,21 @@
 pub mod cached;
 pub mod clients;
 mod corruption;
+pub mod crash_image;
+mod delivery;
 mod finish;
 pub mod generate;
-mod delivery;
 pub mod network;
 pub mod node;
 mod operators;
-pub mod crash_image;
+pub mod oracle;
 pub mod script;
 pub mod shrink;
 mod steps;
 mod versions;
 mod watcher;
-pub mod oracle;
 mod work;
 pub mod world;
 
-pub use script::{InjectedBug, Script, Step, Action};
+pub use script::{Action, InjectedBug, Script, Step};
 pub use world::{Report, scratch_dir, simulate};

@@ -10,8 +10,8 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use sim::shrink::{simulate_catching_panics, shrink};
-use sim::{Report, Script, Action, generate};
+use sim::shrink::{shrink, simulate_catching_panics};
+use sim::{Action, Report, Script, generate};
 
 /// Default number of runs spent on shrinking a script.
 const DEFAULT_SHRINK_RUNS: u64 = 300;
@@ -76,7 +76,10 @@ fn run(time_limit: Duration, first: u64, runs: usize, fault: Option<Action>) -> 
         total.old_logs += report.old_logs;
         total.downgrades += report.downgrades;
         let over = start.elapsed() >= time_limit;
-        if over || !report.violations.is_empty() || last_progress.elapsed() > Duration::from_secs(10) {
+        if over
+            || !report.violations.is_empty()
+            || last_progress.elapsed() > Duration::from_secs(10)
+        {
             last_progress = Instant::now();
             println!(
                 "{seeds_run} runs up to seed {seed}: {} operations, {} changes, {} faults, {} starts, {} snapshots sent, {} \
@@ -96,7 +99,10 @@ fn run(time_limit: Duration, first: u64, runs: usize, fault: Option<Action>) -> 
         if !report.violations.is_empty() {
             println!("seed {seed}: {:#?}", report.violations);
             let shrunk = shrink(&script, runs);
-            println!("{shrunk}\n{:#?}", simulate_catching_panics(&shrunk).violations);
+            println!(
+                "{shrunk}\n{:#?}",
+                simulate_catching_panics(&shrunk).violations
+            );
             return ExitCode::FAILURE;
         }
         if over {

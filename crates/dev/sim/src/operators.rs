@@ -1,11 +1,11 @@
 //! Simulated operators: they add, promote, remove and replace members through the cluster API, and
 //! choose flags.
 
+use rng::Rng;
 use service::{Caller, Cluster as _, Maintenance as _, State as _};
-use testkit::rng::Rng;
 
 use crate::node::Host;
-use crate::script::{Step, Action};
+use crate::script::{Action, Step};
 use crate::world::{Event, MS, World};
 
 /// Interval between two reconciliation passes, in microseconds.
@@ -149,7 +149,8 @@ impl World {
     fn provision_host(&mut self, member: usize) -> usize {
         let number = self.hosts.len();
         let time = self.hosts[member].clocks.unix_time(self.now);
-        let added = (!(number - self.initial_members).is_multiple_of(2)).then_some(time.as_secs() as i64);
+        let added =
+            (!(number - self.initial_members).is_multiple_of(2)).then_some(time.as_secs() as i64);
         let mut host =
             Host::joiner(&self.dir, number, added).expect("a disk for a member that joins");
         host.inject_bug(self.injected_bug);
@@ -243,7 +244,9 @@ impl World {
             .unwrap_or_else(|| self.provision_host(member));
         self.hosts[old].successor = Some(successor);
         let host = &self.hosts[successor];
-        if members.voters.contains(&host.id) || host.incarnation > 0 && (host.gone || host.marked_corrupt) {
+        if members.voters.contains(&host.id)
+            || host.incarnation > 0 && (host.gone || host.marked_corrupt)
+        {
             self.hosts[old].replaced = true;
         } else if !members.learners.is_empty() {
             // Existing learners may use up the learner limit.

@@ -210,7 +210,9 @@ pub struct Script {
 
 impl fmt::Display for Script {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let broken = BUG_NAMES.iter().find(|(broken, _)| *broken == self.injected_bug);
+        let broken = BUG_NAMES
+            .iter()
+            .find(|(broken, _)| *broken == self.injected_bug);
         let broken = broken.map_or("", |(_, word)| word);
         writeln!(
             f,
@@ -218,7 +220,9 @@ impl fmt::Display for Script {
             self.seed, self.initial_members
         )?;
         for step in &self.steps {
-            let word = ACTION_NAMES.iter().find(|(action, _)| *action == step.action);
+            let word = ACTION_NAMES
+                .iter()
+                .find(|(action, _)| *action == step.action);
             let word = word.map_or("", |(_, word)| word);
             writeln!(
                 f,

@@ -2,7 +2,7 @@
 
 use disk::testing::{Fault, OpKind};
 
-use crate::script::{Step, Action};
+use crate::script::{Action, Step};
 use crate::world::{Event, MS, World};
 
 /// Maximum time to reconnect after a suspension, in microseconds.
@@ -11,14 +11,19 @@ const MAX_RECONNECT_MICROS: usize = 50_000;
 impl World {
     /// Executes a step. A step that is not applicable at the moment does nothing.
     pub fn step(&mut self, step: Step) {
-        let (member, other) = (self.resolve_host(step.member), self.resolve_host(step.a as usize));
+        let (member, other) = (
+            self.resolve_host(step.member),
+            self.resolve_host(step.a as usize),
+        );
         match step.action {
             Action::Put => self.send_numbered_put(member, step.a),
             Action::Delete => self.send_delete(member, step.a),
             Action::Swap => self.send_swap(member, vec![step.a, step.b]),
             Action::Read => self.send_read(member, false, 0),
             Action::Peek => self.send_read(member, true, 0),
-            Action::Recall => self.send_read(member, step.b.is_multiple_of(2), 1 + 3 * step.a as i64),
+            Action::Recall => {
+                self.send_read(member, step.b.is_multiple_of(2), 1 + 3 * step.a as i64)
+            }
             Action::Lease => self.send_lease_grant(member, step.a as i64, step.b),
             Action::Compact => self.send_compaction(member),
             _ if self.hosts[member].process.is_none() => {}

@@ -68,7 +68,8 @@ impl World {
     /// enabled.
     pub fn is_at_binary_version(&self) -> bool {
         let own = Some(process::server_version().cluster());
-        let is_settled = |state: &VersionState| state.cluster == own && !state.downgrade.is_enabled();
+        let is_settled =
+            |state: &VersionState| state.cluster == own && !state.downgrade.is_enabled();
         self.agrees_on_versions() && self.version_states().iter().all(is_settled)
     }
 }

@@ -8,7 +8,7 @@ use api::etcdserverpb::{ResponseHeader, WatchResponse};
 use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
 use service::State as _;
-use testkit::checked::history::{Change, KeyState, WatchLog, Observation};
+use testkit::checked::history::{Change, KeyState, Observation, WatchLog};
 use watch::{StreamConfig, StreamControl, StreamReceiver, WatchItem, WatchSpec};
 
 use crate::world::{self, MS, World};
@@ -82,7 +82,12 @@ impl Watcher {
     }
 
     /// Records a response, or returns the violation that it contains.
-    fn record_response(&mut self, member: usize, now: u64, response: &WatchResponse) -> Result<(), String> {
+    fn record_response(
+        &mut self,
+        member: usize,
+        now: u64,
+        response: &WatchResponse,
+    ) -> Result<(), String> {
         if response.canceled {
             return Err(format!(
                 "{} at {} is cancelled by member {member}: {} compacted {}",
@@ -156,7 +161,8 @@ impl World {
         };
         let watcher = &self.watchers[number];
         let timeout = SILENCE_TIMEOUT * (1 + watcher.silent_switches);
-        let silent = watcher.delivered < self.clients.revision && self.now > watcher.last_progress + timeout;
+        let silent =
+            watcher.delivered < self.clients.revision && self.now > watcher.last_progress + timeout;
         let is_usable = self.hosts[at].incarnation == incarnation
             && self.serving(at).is_some_and(|process| process.is_healthy());
         self.watchers[number].silent_switches += u64::from(silent);
@@ -204,7 +210,8 @@ impl World {
                 if response.canceled && was_damaged {
                     return self.reconnect_watcher(number);
                 }
-                let truncated = store.has_corrupt_records() && truncate_at_missing_prev_kv(&mut response);
+                let truncated =
+                    store.has_corrupt_records() && truncate_at_missing_prev_kv(&mut response);
                 if !(truncated && response.events.is_empty())
                     && let Err(error) = watcher.record_response(at, self.now, &response)
                 {

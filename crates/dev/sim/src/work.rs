@@ -36,19 +36,30 @@ pub(crate) enum Work {
 impl World {
     pub fn work(&mut self, member: usize, incarnation: u64, work: Work) {
         let host = &mut self.hosts[member];
-        let Some(process) = host.process.as_ref().filter(|_| host.incarnation == incarnation) else {
+        let Some(process) = host
+            .process
+            .as_ref()
+            .filter(|_| host.incarnation == incarnation)
+        else {
             return;
         };
         // In a single-member cluster, the consensus thread writes the log itself.
-        let writes =
-            work == Work::Log || work == Work::Consensus && process.member.node().is_single_member();
+        let writes = work == Work::Log
+            || work == Work::Consensus && process.member.node().is_single_member();
         let stalled_until = match work {
             _ if writes => host.paused_until.max(host.log_until),
             Work::Apply => host.paused_until.max(host.apply_until),
             _ => host.paused_until,
         };
         if stalled_until > self.now {
-            return self.schedule(stalled_until, Event::Work { member, incarnation, work });
+            return self.schedule(
+                stalled_until,
+                Event::Work {
+                    member,
+                    incarnation,
+                    work,
+                },
+            );
         }
         self.add_to_trace((member as u64) << 8 | work as u64);
         let result = self.perform(member, work);

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rng::Rng;
 use tempfile::TempDir;
-use testkit::rng::Rng;
 
 use crate::clients::Clients;
 use crate::delivery::Transfer;
 use crate::network::{Network, Packet, TransportEvent};
-use crate::node::{Flags, Host, LogCopy, Process, StartFailure, Request, Respond};
+use crate::node::{Flags, Host, LogCopy, Process, Request, Respond, StartFailure};
 use crate::operators::Operators;
+use crate::oracle::Oracle;
 use crate::script::{InjectedBug, Script, Step};
 use crate::watcher::Watcher;
-use crate::oracle::Oracle;
 pub(crate) use crate::work::Work;
 
 /// One millisecond in simulated time, whose unit is the microsecond.
@@ -155,13 +155,15 @@ pub fn scratch_dir() -> TempDir {
 impl World {
     pub fn new(script: &Script, dir: &Path) -> Self {
         let mut rng = Rng::new(script.seed);
-        let mut hosts = Host::initial_members(dir, script.initial_members).expect("disks for the members");
+        let mut hosts =
+            Host::initial_members(dir, script.initial_members).expect("disks for the members");
         let mut network = Network::new(rng.bits());
         network.duplicates_proposals = script.injected_bug == InjectedBug::Once;
         for host in &mut hosts {
             network.add(host.id);
             host.inject_bug(script.injected_bug);
-            host.clocks.shift_wall_clock(rng.below(MAX_CLOCK_SKEW_MICROS) as i64);
+            host.clocks
+                .shift_wall_clock(rng.below(MAX_CLOCK_SKEW_MICROS) as i64);
         }
         // Some clusters have etcd members, which neither report digests nor supply records.
         if rng.below(5) == 0 {
@@ -231,7 +233,11 @@ impl World {
 
     pub fn schedule_work(&mut self, member: usize, work: Work, delay: u64) {
         let incarnation = self.hosts[member].incarnation;
-        let event = Event::Work { member, incarnation, work };
+        let event = Event::Work {
+            member,
+            incarnation,
+            work,
+        };
         self.schedule(self.now + delay, event);
     }
 
@@ -247,7 +253,11 @@ impl World {
                 self.step(step);
             }
             Event::Start(member) => self.start(member),
-            Event::Work { member, incarnation, work } => self.work(member, incarnation, work),
+            Event::Work {
+                member,
+                incarnation,
+                work,
+            } => self.work(member, incarnation, work),
             Event::Arrive(packet) => self.arrive(packet),
             Event::Network(turn) => self.transport_event(turn),
             Event::Unreachable { from, to } => self.unreachable(from, to),
@@ -297,7 +307,8 @@ impl World {
         self.report.starts += 1;
         match host.start(self.now, &flags, self.injected_bug, &self.oracle) {
             Ok(()) if host.marked_corrupt => {
-                let violation = format!("member {member} starts with data that it had marked as corrupt");
+                let violation =
+                    format!("member {member} starts with data that it had marked as corrupt");
                 self.oracle.report_violation(violation);
             }
             Ok(()) => {}
@@ -337,7 +348,8 @@ impl World {
             host.disk.cut_power(seed).expect("the disk of a member");
         }
         if self.injected_bug != InjectedBug::Disks {
-            host.restore_unlisted_records().expect("the disk of a member");
+            host.restore_unlisted_records()
+                .expect("the disk of a member");
         }
         self.network.disconnect(self.now, member);
         self.schedule_network_events();

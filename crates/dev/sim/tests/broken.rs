@@ -2,7 +2,7 @@
 //! in the member.
 
 use sim::shrink::simulate_catching_panics;
-use sim::{InjectedBug, Script, Step, Action, generate};
+use sim::{Action, InjectedBug, Script, Step, generate};
 
 /// Maximum number of seeds to try.
 const MAX_SEEDS: u64 = 2000;
@@ -42,7 +42,10 @@ fn detects_lost_votes() {
 /// requests are in flight.
 fn concurrent_deletes(seed: u64) -> Script {
     let mut script = generate::focused_on(Action::SlowLog, seed);
-    let deletes = script.steps.iter().filter(|step| step.action == Action::Delete);
+    let deletes = script
+        .steps
+        .iter()
+        .filter(|step| step.action == Action::Delete);
     let duplicates =
         deletes.flat_map(|step| (0..script.initial_members).map(|member| Step { member, ..*step }));
     let duplicates: Vec<Step> = duplicates.collect();
@@ -104,7 +107,9 @@ fn detects_reads_without_quorum_confirmation() {
 /// A member knows the expected content of its records only while it runs.
 #[test]
 fn detects_corruption_that_outlasts_a_restart() {
-    detecting_seed_in(InjectedBug::Disks, |seed| generate::focused_on(Action::Damage, seed));
+    detecting_seed_in(InjectedBug::Disks, |seed| {
+        generate::focused_on(Action::Damage, seed)
+    });
 }
 
 /// Only the comparison of databases during the run can find this: the member behaves correctly
@@ -115,7 +120,9 @@ fn detects_lost_leases_by_comparing_databases() {
         let mut script = generate::script(seed);
         script.injected_bug = InjectedBug::Leases;
         let violations = simulate_catching_panics(&script).violations;
-        violations.iter().any(|violation| violation.contains("differ after entry"))
+        violations
+            .iter()
+            .any(|violation| violation.contains("differ after entry"))
     };
     assert!((detecting_seed(InjectedBug::Leases)..MAX_SEEDS).any(is_found_by_comparison));
 }

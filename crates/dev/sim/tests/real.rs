@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use api::etcdserverpb::RangeRequest;
-use sim::crash_image::{CrashImage, crash_single_member, crash_cluster};
+use sim::crash_image::{CrashImage, crash_cluster, crash_single_member};
 use sim::{generate, scratch_dir};
 use testkit::grpc::Clients;
 use testkit::interop::{self, Version};

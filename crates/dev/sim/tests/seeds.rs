@@ -2,7 +2,7 @@
 //! their number.
 
 use sim::shrink::simulate_catching_panics;
-use sim::{Report, Script, Action, generate};
+use sim::{Action, Report, Script, generate};
 
 /// Number of seeds in each of the first two tests.
 const GENERAL_SEED_COUNT: u64 = 120;
@@ -94,7 +94,12 @@ fn diverged_members_never_stop_at_the_cost_of_the_quorum() {
 fn members_with_an_older_log_catch_up_safely() {
     let scripts = |seed| {
         generate::with_many_faults(
-            &[Action::OldLog, Action::OldLog, Action::Kill, Action::Isolate],
+            &[
+                Action::OldLog,
+                Action::OldLog,
+                Action::Kill,
+                Action::Isolate,
+            ],
             seed,
         )
     };
@@ -120,8 +125,12 @@ fn members_continue_from_a_database_that_is_ahead_of_its_snapshot() {
 
 #[test]
 fn members_agree_on_the_membership_whatever_their_learner_limits() {
-    let scripts =
-        |seed| generate::with_many_faults(&[Action::Join, Action::Promote, Action::Stop, Action::Stop], seed);
+    let scripts = |seed| {
+        generate::with_many_faults(
+            &[Action::Join, Action::Promote, Action::Stop, Action::Stop],
+            seed,
+        )
+    };
     assert!(survive(scripts, |report| report.starts) > 0);
 }
 

@@ -101,7 +101,10 @@ impl Ca {
         ];
         change(&mut params);
         let key = KeyPair::generate().expect(GENERATION_SUCCEEDS);
-        let cert = params.signed_by(&key, &self.0).expect(GENERATION_SUCCEEDS).pem();
+        let cert = params
+            .signed_by(&key, &self.0)
+            .expect(GENERATION_SUCCEEDS)
+            .pem();
         CertPair {
             cert: write_atomically(&dir.join(format!("{file}.crt")), cert.as_bytes()),
             key: write_atomically(

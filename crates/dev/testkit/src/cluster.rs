@@ -24,7 +24,8 @@ async fn with_timeout<T>(
     index: usize,
 ) -> Result<T, Status> {
     let Ok(response) = tokio::time::timeout(RESPONSE_TIMEOUT, call).await else {
-        let error = format!("member {index} did not respond to {method} within {RESPONSE_TIMEOUT:?}");
+        let error =
+            format!("member {index} did not respond to {method} within {RESPONSE_TIMEOUT:?}");
         println!("{error}");
         return Err(Status::deadline_exceeded(error));
     };
@@ -71,7 +72,14 @@ impl Cluster {
         args: &[&str],
         customize: fn(Builder) -> Builder,
     ) -> Self {
-        Self::bootstrap(binaries, args, ports(binaries.len()), false, None, customize)
+        Self::bootstrap(
+            binaries,
+            args,
+            ports(binaries.len()),
+            false,
+            None,
+            customize,
+        )
     }
 
     /// Like [`Cluster::start`], but with peer TLS; `args` must name the certificates. Client
@@ -121,7 +129,9 @@ impl Cluster {
     ) -> Self {
         let scheme = if secure { "https" } else { "http" };
         let advertised = ports.iter().enumerate().map(|(index, (_, peer))| {
-            let port = links.as_ref().map_or(peer.number(), |links| links.port(index));
+            let port = links
+                .as_ref()
+                .map_or(peer.number(), |links| links.port(index));
             format!("m{}={scheme}://127.0.0.1:{port}", index + 1)
         });
         let mut cluster = Self {
@@ -157,7 +167,9 @@ impl Cluster {
     }
 
     fn spawn(&self, binary: &Path, index: usize, client: Port, peer: Port, state: &str) -> Server {
-        let advertised = self.members[index].split_once('=').map_or("", |(_, url)| url);
+        let advertised = self.members[index]
+            .split_once('=')
+            .map_or("", |(_, url)| url);
         let client_url = format!("http://127.0.0.1:{}", client.number());
         let builder = (self.customize)(Server::builder(binary));
         let builder = if self.secure {

@@ -36,7 +36,9 @@ impl Collector {
     /// If no port is available.
     pub fn start() -> Self {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
-        listener.set_nonblocking(true).expect("the socket can be made non-blocking");
+        listener
+            .set_nonblocking(true)
+            .expect("the socket can be made non-blocking");
         let address = listener.local_addr().expect("a listener has an address");
         let received = Received::default();
         let stop = CancellationToken::new();
@@ -47,8 +49,8 @@ impl Collector {
                 .build()
                 .expect("the runtime starts");
             runtime.block_on(async move {
-                let listener =
-                    tokio::net::TcpListener::from_std(listener).expect("the listener registers with tokio");
+                let listener = tokio::net::TcpListener::from_std(listener)
+                    .expect("the listener registers with tokio");
                 tokio::select! {
                     () = serve(listener, all) => {}
                     () = stopped.cancelled() => {}
@@ -74,7 +76,10 @@ impl Collector {
 
     /// Returns all spans received so far.
     pub fn spans(&self) -> Vec<Span> {
-        let resources = self.received().into_iter().flat_map(|received| received.resources);
+        let resources = self
+            .received()
+            .into_iter()
+            .flat_map(|received| received.resources);
         let scopes = resources.flat_map(|resource| resource.scopes);
         scopes.flat_map(|scope| scope.spans).collect()
     }

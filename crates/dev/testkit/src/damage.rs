@@ -10,7 +10,11 @@ use std::path::Path;
 /// # Panics
 /// If the file cannot be read or written, or the lengths differ.
 pub fn replace(data_dir: &Path, from: &str, to: &str) -> usize {
-    assert_eq!(from.len(), to.len(), "the replacement must have the same length");
+    assert_eq!(
+        from.len(),
+        to.len(),
+        "the replacement must have the same length"
+    );
     let path = data_dir.join("member/snap/db");
     let bytes = std::fs::read(&path).expect("the database can be read");
     let file = File::options().write(true).open(&path);

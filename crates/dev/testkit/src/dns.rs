@@ -13,8 +13,8 @@ use simple_dns::rdata::{A, RData, SRV};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, RCODE, ResourceRecord};
 use tempfile::TempDir;
 
-use crate::rng::Rng;
 use crate::skip::Skip;
+use rng::Rng;
 
 /// Maximum size of a UDP response; a longer one is truncated and needs TCP.
 const MAX_DATAGRAM_BYTES: usize = 512;
@@ -59,7 +59,8 @@ impl Zone {
         let mut reply = Packet::new_reply(query.id());
         reply.questions.push(question.clone());
         let mut add = |data: RData<'static>| {
-            let record = ResourceRecord::new(question.qname.clone().into_owned(), CLASS::IN, 60, data);
+            let record =
+                ResourceRecord::new(question.qname.clone().into_owned(), CLASS::IN, 60, data);
             reply.answers.push(record);
         };
         let kind: u16 = question.qtype.into();
@@ -209,7 +210,9 @@ fn serve_streams(zone: &Zone, listener: &TcpListener, stop: &AtomicBool) {
                 // The client may be gone.
                 let _ = serve_connection(zone, stream);
             }
-            Err(error) if error.kind() == ErrorKind::WouldBlock => std::thread::sleep(POLL_INTERVAL),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                std::thread::sleep(POLL_INTERVAL)
+            }
             Err(_) => return,
         }
     }

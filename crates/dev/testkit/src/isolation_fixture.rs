@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::well_behaved::{WellBehavedClient, raise_file_limit, resident_mib};
 use crate::grpc::Clients;
 use crate::own;
 use crate::server::{Builder, Server};
+use crate::well_behaved::{WellBehavedClient, raise_file_limit, resident_mib};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -22,7 +22,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::ports::Port;
-use crate::rng::Rng;
+use rng::Rng;
 
 /// The behaviour of a cut link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,7 +160,8 @@ impl Faults {
 
     /// Draws whether the next chunk breaks its connection.
     fn should_break(&mut self) -> bool {
-        let breaks = self.impairment.break_one_in > 0 && self.rng.below(self.impairment.break_one_in) == 0;
+        let breaks =
+            self.impairment.break_one_in > 0 && self.rng.below(self.impairment.break_one_in) == 0;
         self.broken_connections += usize::from(breaks);
         breaks
     }
@@ -239,11 +240,19 @@ struct Chunk {
 
 async fn copy(from: OwnedReadHalf, to: OwnedWriteHalf, link: &Link) -> io::Result<()> {
     let (sender, chunks) = mpsc::channel(MAX_CHUNKS_IN_FLIGHT);
-    tokio::try_join!(read_chunks(from, sender, link), write_chunks(chunks, to, link)).map(drop)
+    tokio::try_join!(
+        read_chunks(from, sender, link),
+        write_chunks(chunks, to, link)
+    )
+    .map(drop)
 }
 
 /// Reads chunks until EOF and queues each with its delivery time.
-async fn read_chunks(mut from: OwnedReadHalf, queue: mpsc::Sender<Chunk>, link: &Link) -> io::Result<()> {
+async fn read_chunks(
+    mut from: OwnedReadHalf,
+    queue: mpsc::Sender<Chunk>,
+    link: &Link,
+) -> io::Result<()> {
     let mut buffer = vec![0; 64 << 10];
     loop {
         let count = from.read(&mut buffer).await?;

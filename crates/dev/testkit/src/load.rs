@@ -186,7 +186,9 @@ impl Ledger {
                 found.get(&format!("{key}/b")),
             );
             if a != b {
-                violations.push(format!("{key}: transaction applied partially: {a:?} and {b:?}"));
+                violations.push(format!(
+                    "{key}: transaction applied partially: {a:?} and {b:?}"
+                ));
             }
             violations.extend(reconcile(key, history, a.copied()));
         }
@@ -311,7 +313,10 @@ async fn write(shared: ClientContext, mut keys: BTreeMap<String, KeyHistory>) ->
     ledger
 }
 
-async fn write_pairs(shared: ClientContext, mut keys: BTreeMap<String, KeyHistory>) -> WriterLedger {
+async fn write_pairs(
+    shared: ClientContext,
+    mut keys: BTreeMap<String, KeyHistory>,
+) -> WriterLedger {
     let mut ledger = WriterLedger::default();
     let mut kv = shared.clients.kv.clone();
     'load: loop {

@@ -1,4 +1,4 @@
-//! Our own programs.
+//! Paths of Stele's own binaries, which are built on demand.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,55 +7,55 @@ use std::time::SystemTime;
 
 use crate::cache;
 
-/// The server under test: `STELE_ETCD` when set (any program that behaves as etcd, for example the real one, to
-/// prove a test), otherwise `etcd` of this workspace, built by cargo when it is missing or older than a source.
+/// Returns the server under test. That is `STELE_ETCD` if set, for example to validate a test
+/// against etcd. Otherwise it is this workspace's `etcd`, rebuilt if it is older than its sources.
 ///
 /// # Panics
-/// When the build fails: a test must not run against an outdated server.
+/// If the build fails: a test must not run against an outdated server.
 pub fn etcd() -> PathBuf {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
     PATH.get_or_init(|| locate("etcd", "STELE_ETCD")).clone()
 }
 
-/// The client under test: `STELE_ETCDCTL`, or that of this workspace; see [`etcd`].
+/// Returns the client under test: `STELE_ETCDCTL` or this workspace's binary; see [`etcd`].
 ///
 /// # Panics
-/// When the build fails.
+/// If the build fails.
 pub fn etcdctl() -> PathBuf {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
     PATH.get_or_init(|| locate("etcdctl", "STELE_ETCDCTL"))
         .clone()
 }
 
-/// The offline tool under test: `STELE_ETCDUTL`, or that of this workspace; see [`etcd`].
+/// Returns the offline tool under test: `STELE_ETCDUTL` or this workspace's binary; see [`etcd`].
 ///
 /// # Panics
-/// When the build fails.
+/// If the build fails.
 pub fn etcdutl() -> PathBuf {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
     PATH.get_or_init(|| locate("etcdutl", "STELE_ETCDUTL"))
         .clone()
 }
 
-/// The program that writes manual pages and completions.
+/// Returns the generator of man pages and completions.
 ///
 /// # Panics
-/// When the build fails.
+/// If the build fails.
 pub fn manual() -> PathBuf {
     locate("manual", "STELE_MANUAL")
 }
 
-/// The server under test with failpoints (`--features failpoints`): `STELE_ETCD_FAILPOINTS`, or that of this workspace;
-/// see [`etcd`]. Only crates that have failpoints are compiled a second time.
+/// Returns the server with failpoints: `STELE_ETCD_FAILPOINTS` or a build of this workspace with
+/// `--features failpoints`. Only crates that depend on that feature are compiled a second time.
 ///
 /// # Panics
-/// When the build fails.
+/// If the build fails.
 pub fn etcd_with_failpoints() -> PathBuf {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
     let target = cache::target_dir();
-    // Programs go into a folder of their own, what they are made of stays where it is.
+    // The binary gets its own directory, but intermediate artifacts are shared with the main build.
     let own = target.join("failpoints");
-    let more = [
+    let build_args = [
         "--features=etcd/failpoints".to_owned(),
         format!("--target-dir={}", own.display()),
         format!(
@@ -63,11 +63,11 @@ pub fn etcd_with_failpoints() -> PathBuf {
             target.display().to_string()
         ),
     ];
-    PATH.get_or_init(|| locate_in(&own, "etcd", "STELE_ETCD_FAILPOINTS", &more))
+    PATH.get_or_init(|| locate_in(&own, "etcd", "STELE_ETCD_FAILPOINTS", &build_args))
         .clone()
 }
 
-/// Whether the server under test is a real etcd out of `interop/bin`, to prove a test.
+/// Returns whether the server under test is an etcd release from `interop/bin`.
 pub fn is_real() -> bool {
     etcd().starts_with(cache::workspace().join("interop/bin"))
 }
@@ -76,14 +76,14 @@ fn locate(name: &str, variable: &str) -> PathBuf {
     locate_in(&cache::target_dir(), name, variable, &[])
 }
 
-/// A program in a target folder; `more` are arguments for its build.
-fn locate_in(target: &Path, name: &str, variable: &str, more: &[String]) -> PathBuf {
+/// Returns the binary that `variable` names, or else builds `name` into `target`.
+fn locate_in(target: &Path, name: &str, variable: &str, build_args: &[String]) -> PathBuf {
     if let Some(path) = std::env::var_os(variable) {
         let path = PathBuf::from(path);
         return if path.is_absolute() {
             path
         } else {
-            // Tests run in the crate's directory; paths are given from the workspace.
+            // Tests run in the crate's directory; relative paths start at the workspace root.
             cache::workspace().join(path)
         };
     }
@@ -92,9 +92,9 @@ fn locate_in(target: &Path, name: &str, variable: &str, more: &[String]) -> Path
         return path;
     }
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // The whole workspace has the features that its tests were compiled with.
+    // `--workspace` selects the same features as the test build, so its artifacts are reused.
     command.args(["build", "--quiet", "--workspace", "--bin", name]);
-    command.args(more);
+    command.args(build_args);
     if cache::profile() == "release" {
         command.arg("--release");
     }
@@ -110,9 +110,9 @@ fn locate_in(target: &Path, name: &str, variable: &str, more: &[String]) -> Path
     path
 }
 
-/// Whether the program is newer than every source file of the workspace.
-fn is_current(program: &Path) -> bool {
-    let Some(built) = modified(program) else {
+/// Returns whether the binary is newer than every product source file in the workspace.
+fn is_current(binary: &Path) -> bool {
+    let Some(built) = modified(binary) else {
         return false;
     };
     let mut folders = vec![cache::workspace().join("crates")];
@@ -124,7 +124,9 @@ fn is_current(program: &Path) -> bool {
             let path = entry.path();
             let name = entry.file_name();
             if path.is_dir() {
-                if name != "tests" && name != "testkit" && name != "benches" {
+                if !["tests", "benches", "testkit", "sim", "bench"]
+                    .contains(&&*name.to_string_lossy())
+                {
                     folders.push(path);
                 }
             } else if modified(&path).is_some_and(|time| time > built) {

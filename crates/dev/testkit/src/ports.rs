@@ -52,7 +52,10 @@ impl Port {
                 };
             }
         }
-        panic!("no free port between {FIRST_PORT} and {}", FIRST_PORT + PORT_COUNT);
+        panic!(
+            "no free port between {FIRST_PORT} and {}",
+            FIRST_PORT + PORT_COUNT
+        );
     }
 
     /// Reserves a specific port, such as one stored in a data directory. Waits if another test

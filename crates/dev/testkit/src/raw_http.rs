@@ -136,7 +136,10 @@ impl Connection {
             if response.is_complete || self.closed || until == Until::Lines(lines) {
                 return response;
             }
-            assert!(start.elapsed() < wait::TIMEOUT, "incomplete response: {response:?}");
+            assert!(
+                start.elapsed() < wait::TIMEOUT,
+                "incomplete response: {response:?}"
+            );
             let timeout = match until {
                 Until::Quiet(timeout) => timeout,
                 _ => Duration::from_secs(1),

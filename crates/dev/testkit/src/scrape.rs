@@ -74,7 +74,10 @@ pub fn parse(text: &str) -> BTreeMap<String, Family> {
                 Some((name, rest)) => (name, labels(rest.trim_end_matches('}'))),
                 None => (series, Labels::new()),
             };
-            assert!(name.starts_with(&current), "{line} does not belong to {current}");
+            assert!(
+                name.starts_with(&current),
+                "{line} does not belong to {current}"
+            );
             let family = families.entry(current.clone()).or_default();
             family.samples.insert((name.to_owned(), labels), value);
         }

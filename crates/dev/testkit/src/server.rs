@@ -350,7 +350,9 @@ impl Server {
             let (release, _) = versions["etcdserver"].as_str()?.rsplit_once('.')?;
             Some(versions["storage"].as_str()? != format!("{release}.0"))
         };
-        let reached = wait::until(wait::TIMEOUT, || (is_outdated() != Some(true)).then_some(()));
+        let reached = wait::until(wait::TIMEOUT, || {
+            (is_outdated() != Some(true)).then_some(())
+        });
         assert!(reached.is_some(), "the storage version was not updated");
     }
 

@@ -47,7 +47,10 @@ impl Tmpfs {
             .arg(self.dir.path())
             .status()
             .expect("mount has run before");
-        assert!(status.success(), "cannot resize the tmpfs to {megabytes} MiB");
+        assert!(
+            status.success(),
+            "cannot resize the tmpfs to {megabytes} MiB"
+        );
     }
 }
 

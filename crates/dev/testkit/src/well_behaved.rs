@@ -36,7 +36,8 @@ impl ClientStats {
     pub fn percentile(&self, quantile: f64) -> f64 {
         let mut latencies = self.latencies.clone();
         latencies.sort_unstable();
-        let at = ((latencies.len() as f64 * quantile) as usize).min(latencies.len().saturating_sub(1));
+        let at =
+            ((latencies.len() as f64 * quantile) as usize).min(latencies.len().saturating_sub(1));
         latencies.get(at).map_or(0.0, Duration::as_secs_f64) * 1000.0
     }
 }
@@ -64,7 +65,9 @@ impl WellBehavedClient {
     /// If the client panicked.
     pub async fn stop(self) -> ClientStats {
         self.stop.store(true, Ordering::Relaxed);
-        self.task.await.expect("the well-behaved client does not panic")
+        self.task
+            .await
+            .expect("the well-behaved client does not panic")
     }
 }
 

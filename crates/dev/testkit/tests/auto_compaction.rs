@@ -23,7 +23,11 @@ struct Compaction {
 }
 
 /// Writes continuously for `time`. Returns the observed compactions and the server log.
-async fn observe_compactions(binary: &Path, args: &[&str], time: Duration) -> (Vec<Compaction>, String) {
+async fn observe_compactions(
+    binary: &Path,
+    args: &[&str],
+    time: Duration,
+) -> (Vec<Compaction>, String) {
     let builder = Server::builder(binary).args(args);
     let server =
         tokio::task::block_in_place(|| builder.start()).unwrap_or_else(|error| panic!("{error}"));
@@ -35,7 +39,11 @@ async fn observe_compactions(binary: &Path, args: &[&str], time: Duration) -> (V
         let revision = clients.put("k", "v").await.unwrap();
         written.push((revision, start.elapsed()));
         let compacted = clients.hash_kv(0).await.unwrap().compact_revision;
-        if compacted > compactions.last().map_or(0, |compaction| compaction.revision) {
+        if compacted
+            > compactions
+                .last()
+                .map_or(0, |compaction| compaction.revision)
+        {
             let at = start.elapsed();
             let made = written.iter().find(|(revision, _)| *revision >= compacted);
             compactions.push(Compaction {
@@ -64,8 +72,14 @@ async fn periodic_mode_retains_one_period() {
     for (compactions, log) in [&sides.0, &sides.1] {
         assert!((2..=4).contains(&compactions.len()), "{compactions:?}");
         // The compactor's first sample may predate the writes.
-        for compaction in compactions.iter().filter(|compaction| compaction.revision > 1) {
-            assert!(compaction.age > PERIOD / 2 && compaction.age < PERIOD * 2, "{compactions:?}");
+        for compaction in compactions
+            .iter()
+            .filter(|compaction| compaction.revision > 1)
+        {
+            assert!(
+                compaction.age > PERIOD / 2 && compaction.age < PERIOD * 2,
+                "{compactions:?}"
+            );
         }
         for message in [
             "starting auto periodic compaction",
@@ -126,8 +140,14 @@ async fn revision_mode_retains_configured_count() {
     for (compactions, log) in [&sides.0, &sides.1] {
         assert_eq!(compactions.len(), 1, "{compactions:?}");
         // 100 writes, at least 20 ms apart.
-        assert!(compactions[0].age > Duration::from_millis(1900), "{compactions:?}");
-        assert!(compactions[0].age < Duration::from_secs(20), "{compactions:?}");
+        assert!(
+            compactions[0].age > Duration::from_millis(1900),
+            "{compactions:?}"
+        );
+        assert!(
+            compactions[0].age < Duration::from_secs(20),
+            "{compactions:?}"
+        );
         assert!(log.contains("starting auto revision compaction"));
         assert!(log.contains("completed auto revision compaction"));
     }

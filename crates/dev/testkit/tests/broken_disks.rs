@@ -23,7 +23,10 @@ async fn leader_with_slow_disk_transfers_leadership() {
     syncs.delay("/member/", Duration::from_secs(3));
     let begin = Instant::now();
     while cluster.leader().await == slow {
-        assert!(begin.elapsed() < wait::TIMEOUT, "the slow member is still the leader");
+        assert!(
+            begin.elapsed() < wait::TIMEOUT,
+            "the slow member is still the leader"
+        );
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     println!("new leader after {:?}", begin.elapsed());

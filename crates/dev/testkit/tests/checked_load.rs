@@ -401,7 +401,10 @@ async fn big_snapshot(members: &Path, third: &Path, size_mib: usize) {
     let start = Instant::now();
     cluster.servers[2].restart().unwrap();
     cluster.assert_same_history().await;
-    println!("{size_mib} MiB transferred in {:.1} s", start.elapsed().as_secs_f64());
+    println!(
+        "{size_mib} MiB transferred in {:.1} s",
+        start.elapsed().as_secs_f64()
+    );
     cluster.servers[2].wait_for_log("applied snapshot");
 }
 
@@ -416,10 +419,20 @@ fn database_mib() -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stele_receives_large_snapshot_from_etcd() {
-    big_snapshot(&need!(interop::etcd(Version::V37)), &own::etcd(), database_mib()).await;
+    big_snapshot(
+        &need!(interop::etcd(Version::V37)),
+        &own::etcd(),
+        database_mib(),
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn etcd_receives_large_snapshot_from_stele() {
-    big_snapshot(&own::etcd(), &need!(interop::etcd(Version::V37)), database_mib()).await;
+    big_snapshot(
+        &own::etcd(),
+        &need!(interop::etcd(Version::V37)),
+        database_mib(),
+    )
+    .await;
 }

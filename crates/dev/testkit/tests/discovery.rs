@@ -90,7 +90,10 @@ impl Start<'_> {
             .unwrap();
         let read_log = || std::fs::read_to_string(&log).unwrap_or_default();
         let is_done = |text: &String| {
-            text.contains(self.until) || BOOTSTRAPPED_MESSAGES.iter().any(|message| text.contains(message))
+            text.contains(self.until)
+                || BOOTSTRAPPED_MESSAGES
+                    .iter()
+                    .any(|message| text.contains(message))
         };
         let status = wait::until(wait::TIMEOUT, || {
             let status = child.try_wait().unwrap();
@@ -101,7 +104,12 @@ impl Start<'_> {
         });
         let _ = child.kill();
         let _ = child.wait();
-        let status = status.unwrap_or_else(|| panic!("the member neither bootstrapped nor exited:\n{}", read_log()));
+        let status = status.unwrap_or_else(|| {
+            panic!(
+                "the member neither bootstrapped nor exited:\n{}",
+                read_log()
+            )
+        });
         (status.and_then(|status| status.code()), read_log())
     }
 }

@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::range_request::SortTarget;
 use api::etcdserverpb::request_op::Request as Op;
+use rng::Rng;
 use testkit::grpc::{Clients, Request, WatchLog, generate};
 use testkit::interop::{self, Version};
-use testkit::rng::Rng;
 use testkit::{Cluster, need, own, wait};
 
 /// Number of requests between two comparisons.
@@ -321,7 +321,10 @@ async fn under_auth(cluster: &Cluster, rng: &mut Rng) {
         };
         rejected += usize::from(result.is_err());
     }
-    assert!((1..30).contains(&rejected), "{rejected} of 30 were rejected");
+    assert!(
+        (1..30).contains(&rejected),
+        "{rejected} of 30 were rejected"
+    );
     let request = with_token(&tokens[0], pb::AuthDisableRequest {});
     all[0].auth.auth_disable(request).await.unwrap();
 }

@@ -35,7 +35,11 @@ async fn status(server: &Server) -> Option<pb::StatusResponse> {
 }
 
 /// Waits until the status of every member satisfies `wanted`.
-async fn wait_for_status<F: Fn(&pb::StatusResponse) -> bool>(servers: &[Server], label: &str, wanted: F) {
+async fn wait_for_status<F: Fn(&pb::StatusResponse) -> bool>(
+    servers: &[Server],
+    label: &str,
+    wanted: F,
+) {
     let start = Instant::now();
     for server in servers {
         loop {

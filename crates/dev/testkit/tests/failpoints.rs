@@ -11,10 +11,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
+use rng::Rng;
 use testkit::checked::{CheckedLoad, Config};
 use testkit::grpc::{Clients, WatchStream, watch_key};
 use testkit::ports::Port;
-use testkit::rng::Rng;
 use testkit::{Cluster, Server, own, wait};
 use tokio::task::JoinHandle;
 
@@ -47,8 +47,8 @@ enum Role {
     Follower,
 }
 
-use Trigger::{ConfChange, Defrag, Lease, Load, PeerRestart, Snapshot, Start, Stream};
 use Role::{Any, Follower, Leader};
+use Trigger::{ConfChange, Defrag, Lease, Load, PeerRestart, Snapshot, Start, Stream};
 
 /// All failpoints that can be set to panic.
 const PANIC_FAILPOINTS: &[(&str, Trigger, Role)] = &[
@@ -232,7 +232,12 @@ async fn get_snapshot(cluster: &mut Cluster, load: &CheckedLoad, at: usize, name
 }
 
 /// Crashes a member at a failpoint and waits until it has recovered.
-async fn crash_and_recover(cluster: &mut Cluster, load: &CheckedLoad, at: usize, (name, trigger): (&str, Trigger)) {
+async fn crash_and_recover(
+    cluster: &mut Cluster,
+    load: &CheckedLoad,
+    at: usize,
+    (name, trigger): (&str, Trigger),
+) {
     let start = Instant::now();
     match trigger {
         Start => start_with(cluster, at, name),
@@ -327,7 +332,10 @@ async fn three_members_recover_from_panic_at_each_failpoint() {
 fn every_failpoint_is_listed_and_tested() {
     let cluster = start(1);
     let listed = cluster.servers[0].failpoints().names();
-    let tried = PANIC_FAILPOINTS.iter().map(|(name, ..)| *name).chain(ERROR_FAILPOINTS);
+    let tried = PANIC_FAILPOINTS
+        .iter()
+        .map(|(name, ..)| *name)
+        .chain(ERROR_FAILPOINTS);
     let tried: BTreeSet<&str> = tried.collect();
     let listed: BTreeSet<&str> = listed.iter().map(String::as_str).collect();
     assert_eq!(listed, tried);
@@ -400,7 +408,9 @@ async fn database_write_error_stops_member_without_data_loss() {
 fn mmap_or_mlock_error_prevents_start() {
     for name in ["mapError", "unmapError", "mlockError", "munlockError"] {
         let terms = format!("{name}=return(\"some random error\")");
-        let start = builder().env("GOFAIL_FAILPOINTS", &terms).arg("--memory-mlock");
+        let start = builder()
+            .env("GOFAIL_FAILPOINTS", &terms)
+            .arg("--memory-mlock");
         let error = start.start().unwrap_err().to_string();
         assert!(error.contains("some random error"), "{name}: {error}");
     }
@@ -460,7 +470,10 @@ async fn issue_18055_second_snapshot_arrives_before_first_is_applied() {
         server.respawn();
         let start = Instant::now();
         while received(server) == 0 && !server.log().contains("ready to serve client requests") {
-            assert!(start.elapsed() < wait::TIMEOUT, "the member does not catch up");
+            assert!(
+                start.elapsed() < wait::TIMEOUT,
+                "the member does not catch up"
+            );
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         if received(server) > 0 {
@@ -477,7 +490,10 @@ async fn issue_18055_second_snapshot_arrives_before_first_is_applied() {
     load.wait_for_responses(200).await;
     cluster.servers[late].resume();
     while received(&cluster.servers[late]) < 2 {
-        assert!(start.elapsed() < wait::TIMEOUT, "no second snapshot arrived");
+        assert!(
+            start.elapsed() < wait::TIMEOUT,
+            "no second snapshot arrived"
+        );
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     cluster.servers[late].wait_ready().unwrap();

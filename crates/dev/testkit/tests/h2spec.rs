@@ -95,7 +95,11 @@ fn h2spec_passes_except_for_grpc_go_deviations() {
     });
     println!("{} cases fail, {} with real etcd", ours.len(), theirs.len());
     let expected = DEVIATIONS.map(|(case, _)| case.to_owned());
-    assert_eq!(ours, BTreeSet::from(expected), "the failures differ from the listed deviations");
+    assert_eq!(
+        ours,
+        BTreeSet::from(expected),
+        "the failures differ from the listed deviations"
+    );
     let only_ours: Vec<_> = ours.difference(&theirs).collect();
     assert!(only_ours.is_empty(), "etcd passes: {only_ours:#?}");
 }

@@ -9,13 +9,14 @@
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
+use rng::Rng;
 use testkit::grpc::{Clients, WatchStream, watch_key, watch_prefix};
+use testkit::isolation_fixture::{IsolationFixture, scaled};
 use testkit::raw::{
-    ACK, END_HEADERS, END_STREAM, Received, RawConnection, call_headers, call_headers_to, frame, kind,
+    ACK, END_HEADERS, END_STREAM, RawConnection, Received, call_headers, call_headers_to, frame,
+    kind,
 };
 use testkit::raw_call::{RawCall, UnfinishedCalls, gzip, message};
-use testkit::rng::Rng;
-use testkit::isolation_fixture::{IsolationFixture, scaled};
 use testkit::{Server, own};
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -112,7 +113,9 @@ async fn idle_connections() {
         });
     }
     tokio::time::sleep(SECOND).await;
-    scene.finish(&format!("{count} idle connections"), 250.0).await;
+    scene
+        .finish(&format!("{count} idle connections"), 250.0)
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -206,9 +209,7 @@ async fn unread_snapshots() {
         open.push(raw);
     }
     tokio::time::sleep(SECOND).await;
-    scene
-        .finish("unread snapshots of 20 MB", 250.0)
-        .await;
+    scene.finish("unread snapshots of 20 MB", 250.0).await;
 }
 
 /// Header blocks that never end, with one field per CONTINUATION frame.
@@ -317,7 +318,8 @@ async fn deeply_nested_transactions() {
     for _ in 0..scaled(50, 500) {
         let response = call.send(&scene.endpoint()).await;
         assert!(
-            response.contains("too%20many%20operations") || response.contains("too many operations"),
+            response.contains("too%20many%20operations")
+                || response.contains("too many operations"),
             "{response}"
         );
     }
@@ -546,7 +548,9 @@ async fn more_connections_than_descriptors() {
     assert!(!late.is_finished());
     drop(idle);
     late.await.unwrap().unwrap();
-    scene.finish("more connections than descriptors", 100.0).await;
+    scene
+        .finish("more connections than descriptors", 100.0)
+        .await;
 }
 
 /// A WebSocket counts as a connection for as long as it is open, even after the HTTP upgrade.
@@ -569,7 +573,9 @@ async fn more_web_sockets_than_descriptors() {
     assert!(!late.is_finished());
     drop(open);
     late.await.unwrap().unwrap();
-    scene.finish("more WebSockets than descriptors", 100.0).await;
+    scene
+        .finish("more WebSockets than descriptors", 100.0)
+        .await;
 }
 
 #[test]

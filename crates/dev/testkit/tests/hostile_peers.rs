@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use testkit::raw::RawConnection;
-use testkit::rng::Rng;
+use rng::Rng;
 use testkit::isolation_fixture::{IsolationFixture, scaled};
+use testkit::raw::RawConnection;
 
 const PATHS: [&str; 18] = [
     "/raft",

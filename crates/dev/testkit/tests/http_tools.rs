@@ -7,8 +7,8 @@ use std::process::Command;
 
 use api::etcdserverpb as pb;
 use prost::Message as _;
-use testkit::third_party::{self, Fixture};
 use testkit::raw_call::message;
+use testkit::third_party::{self, Fixture};
 use testkit::{Server, own};
 
 /// Requests `path` with a tool, using the setting's certificates, and returns the tool's stdout.
@@ -66,7 +66,9 @@ fn curl_uses_http1_and_http2_on_one_port() {
             "-w",
             " %{http_version}",
         ];
-        let text = |extra_args, path| String::from_utf8(run_tool(setting, &curl, extra_args, path)).unwrap();
+        let text = |extra_args, path| {
+            String::from_utf8(run_tool(setting, &curl, extra_args, path)).unwrap()
+        };
         let healthy = format!(r#"{{"health":"true","reason":""}} {version}"#);
         assert_eq!(text(&[], "/health"), healthy);
         text(&["-d", r#"{"key":"YQ==","value":"Yg=="}"#], "/v3/kv/put");
@@ -74,7 +76,10 @@ fn curl_uses_http1_and_http2_on_one_port() {
         assert!(range.contains(r#""Yg==""#), "{range}");
     }
     for (setting, protocol_flag) in [(&open, "--http2-prior-knowledge"), (&encrypted, "--http2")] {
-        put_by_grpc(setting, &["curl", "-sSf", protocol_flag, "--data-binary", "@request"]);
+        put_by_grpc(
+            setting,
+            &["curl", "-sSf", protocol_flag, "--data-binary", "@request"],
+        );
     }
 }
 

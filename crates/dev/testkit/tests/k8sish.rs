@@ -7,8 +7,8 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use testkit::third_party::Fixture;
 use testkit::interop::{self, Version};
+use testkit::third_party::Fixture;
 use testkit::{Cluster, Server, guard, need, own};
 
 /// Prefix of the output lines with which `k8sish` requests a cluster action.
@@ -68,7 +68,8 @@ fn an_api_server_sees_no_difference() {
 fn an_api_server_sees_no_difference_through_a_proxy() {
     let binary = need!(interop::build_go_binary("k8sish"));
     let real = need!(interop::etcd(Version::V37));
-    let run_against = |setting: &Fixture| run(&binary, &[setting.endpoint()], |action| panic!("{action}"));
+    let run_against =
+        |setting: &Fixture| run(&binary, &[setting.endpoint()], |action| panic!("{action}"));
     let (ours, theirs) = std::thread::scope(|scope| {
         let theirs = scope.spawn(|| run_against(&Fixture::plaintext(Server::builder(&real))));
         let ours = run_against(&Fixture::proxied(Server::builder(own::etcd())));

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use testkit::interop::{self, Version};
-use testkit::raw::{ACK, Frame, Received, RawConnection, kind};
+use testkit::raw::{ACK, Frame, RawConnection, Received, kind};
 use testkit::{Server, need, own};
 use tokio::time::Instant;
 
@@ -87,7 +87,10 @@ async fn ping(endpoint: &str, between: Between, count: u32) -> String {
             return format!("closed without GOAWAY at ping {number}");
         };
         let end = raw.next_of(255, RESPONSE_TIMEOUT).await;
-        return format!("GOAWAY at ping {number}: {}, {end:?}", describe_goaway(&frame));
+        return format!(
+            "GOAWAY at ping {number}: {}, {end:?}",
+            describe_goaway(&frame)
+        );
     }
     "welcome".to_owned()
 }
@@ -116,7 +119,11 @@ async fn too_many_pings_cause_goaway_like_etcd() {
     }
     assert_eq!(outcomes[0], outcomes[1]);
     assert!(outcomes[0][0].contains("ping 3: "), "{}", outcomes[0][0]);
-    assert!(outcomes[0][1].contains("too_many_pings"), "{}", outcomes[0][1]);
+    assert!(
+        outcomes[0][1].contains("too_many_pings"),
+        "{}",
+        outcomes[0][1]
+    );
     assert_eq!(outcomes[0][2], "welcome");
 }
 
@@ -146,7 +153,11 @@ async fn minimum_ping_interval_is_configurable() {
     }
     assert_eq!(outcomes[0], outcomes[1]);
     assert_eq!(outcomes[0][0], "welcome");
-    assert!(outcomes[0][1].contains("too_many_pings"), "{}", outcomes[0][1]);
+    assert!(
+        outcomes[0][1].contains("too_many_pings"),
+        "{}",
+        outcomes[0][1]
+    );
 }
 
 /// Acknowledges only the first two server pings. Returns the observed events and the elapsed time.
@@ -193,7 +204,11 @@ async fn idle_clients_are_pinged_and_closed_if_unresponsive() {
             .args(&["--grpc-keepalive-interval=1s", "--grpc-keepalive-timeout=0"])
             .start()
             .unwrap();
-        outcomes.push(observe_pings(&never.endpoint(), Duration::from_secs(3)).await.0);
+        outcomes.push(
+            observe_pings(&never.endpoint(), Duration::from_secs(3))
+                .await
+                .0,
+        );
     }
     assert_eq!(outcomes[0], ["ping", "ping", "ping", "closed"]);
     assert!(outcomes[1].is_empty(), "{:?}", outcomes[1]);

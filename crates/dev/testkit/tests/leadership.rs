@@ -29,7 +29,10 @@ async fn caught_up_learner_is_promoted_automatically() {
         if member.is_some_and(|member| !member.is_learner) {
             break;
         }
-        assert!(start.elapsed() < wait::TIMEOUT, "the member is still a learner");
+        assert!(
+            start.elapsed() < wait::TIMEOUT,
+            "the member is still a learner"
+        );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -129,7 +132,9 @@ async fn lost_write(clients: &Clients) -> tonic::Status {
     let mut clients = clients.clone();
     let put = async move { clients.put("lost", "value").await };
     let response = tokio::time::timeout(wait::TIMEOUT, put).await;
-    let error = response.expect("a response").expect_err("the write was lost");
+    let error = response
+        .expect("a response")
+        .expect_err("the write was lost");
     assert_eq!(error.code(), tonic::Code::Unavailable);
     error
 }

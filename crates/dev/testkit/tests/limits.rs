@@ -10,7 +10,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
-use testkit::raw::{Received, RawConnection, kind};
+use testkit::raw::{RawConnection, Received, kind};
 use testkit::raw_call::{RawCall, gzip, message};
 use testkit::{Server, Skip, need, own};
 use tonic::{Response, Status};
@@ -272,10 +272,7 @@ fn malformed() -> Vec<(&'static str, RawCall)> {
             "reserved metadata",
             with("grpc-previous-rpc-attempts", "-1"),
         ),
-        (
-            "a client API version",
-            with("client-api-version", "3.7"),
-        ),
+        ("a client API version", with("client-api-version", "3.7")),
         ("a required leader", with("hasleader", "true")),
     ]
 }

@@ -132,7 +132,8 @@ fn run(binary: &Path, restart: bool) -> (Vec<Line>, Vec<Line>) {
 fn first_start_and_stop() {
     let real = need!(interop::etcd(Version::V37));
     let (ours, mut real) = (run(&own::etcd(), false), run(&real, false));
-    real.0.retain(|line| !STORAGE_RETRY_MESSAGES.contains(&message(line)));
+    real.0
+        .retain(|line| !STORAGE_RETRY_MESSAGES.contains(&message(line)));
     assert_same(&ours.0, &real.0, &KNOWN_DIFFERENCES);
     assert_same(&ours.1, &real.1, &KNOWN_DIFFERENCES);
 }
@@ -244,7 +245,10 @@ fn normalize(line: &Line) -> String {
 fn slow_request_lines_match_etcd_and_add_breakdown() {
     let real = need!(interop::etcd(Version::V37));
     let etcdctl = need!(interop::etcdctl(Version::V37));
-    let (ours, real) = (slow_request_lines(&own::etcd(), &etcdctl), slow_request_lines(&real, &etcdctl));
+    let (ours, real) = (
+        slow_request_lines(&own::etcd(), &etcdctl),
+        slow_request_lines(&real, &etcdctl),
+    );
     let text = |lines: &[Line]| lines.iter().map(normalize).collect::<Vec<_>>();
     let (ours_text, real_text) = (text(&ours), text(&real));
     let only = |a: &[String], b: &[String]| {

@@ -137,8 +137,8 @@ async fn lost_and_removed(binaries: &[PathBuf], target: usize) {
             .and_then(|status| status.code());
         let log = server.log();
         // An etcd member that stops during startup may report a failed listener.
-        let is_expected =
-            exit_code == Some(0) || exit_code == Some(1) && start > 0 && log.contains("listener failed");
+        let is_expected = exit_code == Some(0)
+            || exit_code == Some(1) && start > 0 && log.contains("listener failed");
         assert!(is_expected, "{exit_code:?} {log}");
         assert!(log.contains("the member has been permanently removed from the cluster"));
         assert!(log.contains("data-dir used by this member must be removed"));
@@ -223,7 +223,9 @@ async fn rejoin_with_empty_data_dir(binaries: &[PathBuf], wiped: usize) {
     std::fs::remove_dir_all(server.data_dir()).unwrap();
     server.add_arg("--initial-cluster-state=existing");
     server.respawn();
-    let logged = wait::until(wait::TIMEOUT, || server.log().contains(LOST_LOG_MESSAGE).then_some(()));
+    let logged = wait::until(wait::TIMEOUT, || {
+        server.log().contains(LOST_LOG_MESSAGE).then_some(())
+    });
     assert!(logged.is_some(), "{}", server.log());
     put(&mut clients, "without it").await;
     if is_etcd {

@@ -43,7 +43,11 @@ fn differences(ours: &Families, real: &Families, only: impl Fn(&str) -> bool) ->
     let mut out = String::new();
     let names: BTreeSet<&String> = ours.keys().chain(real.keys()).collect();
     for name in names {
-        if IGNORED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) || !only(name) {
+        if IGNORED_PREFIXES
+            .iter()
+            .any(|prefix| name.starts_with(prefix))
+            || !only(name)
+        {
             continue;
         }
         let (Some(ours), Some(real)) = (ours.get(name), real.get(name)) else {
@@ -331,7 +335,10 @@ fn metrics_after_snapshot(binary: &Path) -> Vec<Families> {
 #[test]
 fn peer_metrics_match_etcd_and_dashboard_series_exist() {
     let real = need!(interop::etcd(Version::V37));
-    let (ours, real) = (metrics_after_snapshot(&own::etcd()), metrics_after_snapshot(&real));
+    let (ours, real) = (
+        metrics_after_snapshot(&own::etcd()),
+        metrics_after_snapshot(&real),
+    );
     let network = |name: &str| {
         // The number of connection failures varies between runs.
         name.starts_with("etcd_network_")

@@ -8,7 +8,8 @@ use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use prost::Message as _;
 use testkit::grpc::Clients;
 use testkit::raw::{
-    END_HEADERS, END_STREAM, Frame, Received, RawConnection, call_headers, call_headers_to, frame, kind,
+    END_HEADERS, END_STREAM, Frame, RawConnection, Received, call_headers, call_headers_to, frame,
+    kind,
 };
 use testkit::raw_call::message;
 use testkit::raw_http::{Connection, Until, exchange, request};
@@ -399,7 +400,8 @@ fn blocking_calls_end_when_their_http1_client_disconnects() {
                 .contains(&format!(r#""count":"{count}""#))
                 .then_some(())
         };
-        wait::until(timeout, reached).unwrap_or_else(|| panic!("expected {count} keys: {}", keys()));
+        wait::until(timeout, reached)
+            .unwrap_or_else(|| panic!("expected {count} keys: {}", keys()));
     };
     for lease in [1, 2] {
         call("lease/grant", &format!(r#"{{"ID":{lease},"TTL":600}}"#));

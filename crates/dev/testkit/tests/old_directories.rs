@@ -320,7 +320,9 @@ fn assert_start_rejected(directory: &OldDirectory) {
     let before = files(&dir);
     for _ in 0..2 {
         let mut server = Server::builder(own::etcd()).data_dir(&dir).spawn();
-        let status = server.wait_exit(wait::TIMEOUT).expect("the start is rejected");
+        let status = server
+            .wait_exit(wait::TIMEOUT)
+            .expect("the start is rejected");
         assert_eq!(status.code(), Some(1));
         let log = server.log();
         // One of the keys expires a few days after the archives were created.

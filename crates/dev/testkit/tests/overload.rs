@@ -58,7 +58,9 @@ async fn fill(clients: &mut Clients) {
     for part in keys.chunks(1000) {
         let put = |number: &usize| {
             let mut put = put(&format!("{number:06}"));
-            put.value = format!("{:06}", number * 7919 % KEY_COUNT).into_bytes().into();
+            put.value = format!("{:06}", number * 7919 % KEY_COUNT)
+                .into_bytes()
+                .into();
             operation(Op::RequestPut(put))
         };
         let request = pb::TxnRequest {
@@ -77,7 +79,8 @@ async fn calibrate_sorts(clients: &mut Clients) -> usize {
         clients.kv.txn(slow_txn(times)).await.unwrap();
         let took = start.elapsed();
         if took > APPLY_BLOCK_DURATION / 40 {
-            return (times as f64 * APPLY_BLOCK_DURATION.as_secs_f64() / took.as_secs_f64()) as usize;
+            return (times as f64 * APPLY_BLOCK_DURATION.as_secs_f64() / took.as_secs_f64())
+                as usize;
         }
         times *= 2;
     }

@@ -72,8 +72,16 @@ fn check_binaries(bin: &Path) {
 
 /// Checks the Debian package. It is an archive of archives, so this needs no `dpkg`.
 fn check_debian_package(packages: &Path, root: &Path) {
-    run("ar", &["x", path_str(&find_by_suffix(packages, ".deb"))], packages);
-    run("tar", &["xzf", path_str(&packages.join("data.tar.gz"))], root);
+    run(
+        "ar",
+        &["x", path_str(&find_by_suffix(packages, ".deb"))],
+        packages,
+    );
+    run(
+        "tar",
+        &["xzf", path_str(&packages.join("data.tar.gz"))],
+        root,
+    );
     check_binaries(&root.join("usr/bin"));
     let unit = std::fs::read_to_string(root.join("usr/lib/systemd/system/etcd.service"));
     let unit = unit.expect("the unit file exists");
@@ -94,7 +102,8 @@ fn check_debian_package(packages: &Path, root: &Path) {
 
 /// Emulates the Containerfile in a plain directory and checks the result.
 fn image(image: &Path, root: &Path) {
-    let file = std::fs::read_to_string(image.join("Containerfile")).expect("the Containerfile exists");
+    let file =
+        std::fs::read_to_string(image.join("Containerfile")).expect("the Containerfile exists");
     let mut command = None;
     for line in file.lines() {
         let words: Vec<&str> = line.split_whitespace().collect();

@@ -8,10 +8,10 @@
 
 use std::time::Duration;
 
+use rng::Rng;
 use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
 use testkit::load::{Ledger, Load, LoadConfig};
-use testkit::rng::Rng;
 use testkit::{Server, files, need, own};
 
 fn kills() -> usize {

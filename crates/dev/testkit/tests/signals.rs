@@ -15,7 +15,12 @@ fn exit_status_after(binary: &Path, signal: Signal) -> ExitStatus {
     let mut server = Server::fresh(binary);
     server.signal(signal);
     let status = server.wait_exit(wait::TIMEOUT);
-    status.unwrap_or_else(|| panic!("the server is still running after {signal:?}:\n{}", server.log()))
+    status.unwrap_or_else(|| {
+        panic!(
+            "the server is still running after {signal:?}:\n{}",
+            server.log()
+        )
+    })
 }
 
 /// Returns whether this process ignores SIGHUP, as under `nohup`. The servers that it starts
@@ -37,7 +42,11 @@ fn exit_status_after_signals_matches_etcd() {
         signals.push(Signal::HUP);
     }
     for signal in signals {
-        assert_eq!(exit_status_after(&own::etcd(), signal), exit_status_after(&real, signal), "{signal:?}");
+        assert_eq!(
+            exit_status_after(&own::etcd(), signal),
+            exit_status_after(&real, signal),
+            "{signal:?}"
+        );
     }
 }
 

@@ -216,7 +216,12 @@ fn contents(server: &Server, etcdctl: &Path, flags: &[&str]) -> Vec<String> {
 
 /// Asserts that both `etcdutl` binaries report the same about a snapshot, and that etcd serves the
 /// same data from both restores. Returns that output.
-fn assert_same_restore(snapshot: &Path, home: &Path, flags: &[&str], extra_args: &[&str]) -> Vec<String> {
+fn assert_same_restore(
+    snapshot: &Path,
+    home: &Path,
+    flags: &[&str],
+    extra_args: &[&str],
+) -> Vec<String> {
     let etcd = interop::etcd(Version::V37).expect("the caller has checked for etcd");
     let etcdctl = interop::etcdctl(Version::V37).expect("it comes with the server");
     let real = interop::etcdutl(Version::V37).expect("it comes with the server");

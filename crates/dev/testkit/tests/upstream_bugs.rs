@@ -247,7 +247,10 @@ async fn issue_15220_progress_never_overtakes_events() {
             if response.events.is_empty() {
                 progress_count += 1;
                 let reported = response.header.unwrap().revision;
-                assert_eq!(reported, seen, "progress {reported}, but events up to {seen}");
+                assert_eq!(
+                    reported, seen,
+                    "progress {reported}, but events up to {seen}"
+                );
             }
         }
     }
@@ -287,7 +290,10 @@ async fn issue_15220_progress_waits_for_history() {
         }
         if response.events.is_empty() {
             let reported = response.header.unwrap().revision;
-            assert_eq!(reported, seen, "progress {reported}, but events up to {seen}");
+            assert_eq!(
+                reported, seen,
+                "progress {reported}, but events up to {seen}"
+            );
             return;
         }
     }
@@ -494,7 +500,11 @@ async fn issue_17780_the_revision_survives_a_crash_in_compaction() {
         server.kill();
         server.restart().unwrap();
         let mut clients = Clients::new(&server.url());
-        assert_eq!(clients.revision().await.unwrap(), last, "iteration {iteration}");
+        assert_eq!(
+            clients.revision().await.unwrap(),
+            last,
+            "iteration {iteration}"
+        );
         assert_eq!(clients.put("next", "1").await.unwrap(), last + 1);
     }
 }
@@ -542,7 +552,8 @@ async fn issue_19179_watch_concurrent_with_compaction_of_its_revision() {
         clients.put(&key, "v").await.unwrap();
         let deleted = clients.delete(&key).await.unwrap();
         let mut other = clients.clone();
-        let compacting = tokio::spawn(async move { other.compact(deleted, iteration % 2 == 0).await });
+        let compacting =
+            tokio::spawn(async move { other.compact(deleted, iteration % 2 == 0).await });
         let mut stream = WatchStream::open(&clients, watch_key(&key, deleted))
             .await
             .unwrap();

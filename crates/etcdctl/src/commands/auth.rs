@@ -28,7 +28,9 @@ async fn enable(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [] = exactly(ctl, "auth enable command does not accept any arguments")?;
     let client = ctl.client_with_deadline().await?;
     let enabled = match client.auth_enable(AuthEnableRequest {}).await {
-        Err(error) if error.is(&api::Error::RootRoleNotExist) => enable_with_root_role(&client).await,
+        Err(error) if error.is(&api::Error::RootRoleNotExist) => {
+            enable_with_root_role(&client).await
+        }
         enabled => enabled.map(drop),
     };
     enabled.map_err(Failure::error)?;

@@ -5,7 +5,10 @@ use cli::{Command, Failure, Flag};
 
 use crate::{Ctl, online};
 
-const PHYSICAL: Flag<bool> = Flag::switch("physical", "wait until the compacted revisions are removed from the database");
+const PHYSICAL: Flag<bool> = Flag::switch(
+    "physical",
+    "wait until the compacted revisions are removed from the database",
+);
 
 pub(super) fn command() -> Command {
     Command::new(

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::etcdserverpb::DeleteRangeRequest;
-use cli::{Invocation, Command, Failure, Flag, Flags};
+use cli::{Command, Failure, Flag, Flags, Invocation};
 use std::io::Write as _;
 
 use super::get::{FROM_KEY_AND_PREFIX, ONE_KEY_ONLY};
@@ -12,8 +12,14 @@ use crate::{Ctl, online};
 
 const PREFIX: Flag<bool> = Flag::switch("prefix", "delete all keys with the given prefix");
 const PREV_KV: Flag<bool> = Flag::switch("prev-kv", "print the deleted key-value pairs");
-const FROM_KEY: Flag<bool> = Flag::switch("from-key", "delete all keys greater than or equal to the given key");
-const RANGE: Flag<bool> = Flag::switch("range", "delete a key range without the 2-second safety delay");
+const FROM_KEY: Flag<bool> = Flag::switch(
+    "from-key",
+    "delete all keys greater than or equal to the given key",
+);
+const RANGE: Flag<bool> = Flag::switch(
+    "range",
+    "delete a key range without the 2-second safety delay",
+);
 
 /// Time that the user gets to cancel a range delete without `--range`.
 const RANGE_DELETE_DELAY: Duration = Duration::from_secs(2);

@@ -69,5 +69,8 @@ async fn send_request(
         version,
     };
     let response = &client.downgrade(request).await.map_err(Failure::error)?;
-    ctl.print(&Downgraded { action: action_name, response })
+    ctl.print(&Downgraded {
+        action: action_name,
+        response,
+    })
 }

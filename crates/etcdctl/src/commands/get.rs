@@ -15,23 +15,58 @@ const CONSISTENCY: Flag<String> = Flag::text(
     "read consistency: l (linearizable) or s (serializable, may be stale)",
 )
 .values(&["l", "s"]);
-const ORDER: Flag<String> =
-    Flag::text("order", "", "ASCEND or DESCEND").values(&["ASCEND", "sort order: ASCEND or DESCEND"]);
-const SORT_BY: Flag<String> = Flag::text("sort-by", "", "sort field: CREATE, KEY, MODIFY, VALUE or VERSION")
-    .values(&["CREATE", "KEY", "MODIFY", "VALUE", "VERSION"]);
-const LIMIT: Flag<i64> = Flag::int("limit", 0, "maximum number of keys to return; 0 means no limit");
+const ORDER: Flag<String> = Flag::text("order", "", "ASCEND or DESCEND")
+    .values(&["ASCEND", "sort order: ASCEND or DESCEND"]);
+const SORT_BY: Flag<String> = Flag::text(
+    "sort-by",
+    "",
+    "sort field: CREATE, KEY, MODIFY, VALUE or VERSION",
+)
+.values(&["CREATE", "KEY", "MODIFY", "VALUE", "VERSION"]);
+const LIMIT: Flag<i64> = Flag::int(
+    "limit",
+    0,
+    "maximum number of keys to return; 0 means no limit",
+);
 const PREFIX: Flag<bool> = Flag::switch("prefix", "get all keys with the given prefix");
-const FROM_KEY: Flag<bool> = Flag::switch("from-key", "get all keys greater than or equal to the given key");
+const FROM_KEY: Flag<bool> = Flag::switch(
+    "from-key",
+    "get all keys greater than or equal to the given key",
+);
 const REV: Flag<i64> = Flag::int("rev", 0, "revision to read at; 0 means the latest");
 const KEYS_ONLY: Flag<bool> = Flag::switch("keys-only", "return keys without their values");
-const COUNT_ONLY: Flag<bool> = Flag::switch("count-only", "return only the number of keys; requires --write-out=fields");
-const PRINT_VALUE_ONLY: Flag<bool> =
-    Flag::switch("print-value-only", "print only the values; requires --write-out=simple");
-const MIN_CREATE_REV: Flag<i64> = Flag::int("min-create-rev", 0, "return only keys created at or after this revision");
-const MAX_CREATE_REV: Flag<i64> = Flag::int("max-create-rev", 0, "return only keys created at or before this revision");
-const MIN_MOD_REV: Flag<i64> = Flag::int("min-mod-rev", 0, "return only keys last modified at or after this revision");
-const MAX_MOD_REV: Flag<i64> = Flag::int("max-mod-rev", 0, "return only keys last modified at or before this revision");
-const STREAM: Flag<bool> = Flag::switch("stream", "receive the result in chunks, using the RangeStream RPC");
+const COUNT_ONLY: Flag<bool> = Flag::switch(
+    "count-only",
+    "return only the number of keys; requires --write-out=fields",
+);
+const PRINT_VALUE_ONLY: Flag<bool> = Flag::switch(
+    "print-value-only",
+    "print only the values; requires --write-out=simple",
+);
+const MIN_CREATE_REV: Flag<i64> = Flag::int(
+    "min-create-rev",
+    0,
+    "return only keys created at or after this revision",
+);
+const MAX_CREATE_REV: Flag<i64> = Flag::int(
+    "max-create-rev",
+    0,
+    "return only keys created at or before this revision",
+);
+const MIN_MOD_REV: Flag<i64> = Flag::int(
+    "min-mod-rev",
+    0,
+    "return only keys last modified at or after this revision",
+);
+const MAX_MOD_REV: Flag<i64> = Flag::int(
+    "max-mod-rev",
+    0,
+    "return only keys last modified at or before this revision",
+);
+const STREAM: Flag<bool> = Flag::switch(
+    "stream",
+    "receive the result in chunks, using the RangeStream RPC",
+);
 
 pub(super) const FROM_KEY_AND_PREFIX: &str =
     "`--prefix` and `--from-key` cannot be set at the same time, choose one";
@@ -87,7 +122,10 @@ async fn get(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
 }
 
 /// Calls `RangeStream` and merges the chunks into one response.
-async fn range_streamed(client: &Client, request: RangeRequest) -> Result<RangeResponse, client::Error> {
+async fn range_streamed(
+    client: &Client,
+    request: RangeRequest,
+) -> Result<RangeResponse, client::Error> {
     let mut chunks = client.range_stream(request).await?;
     let mut merged = RangeResponse::default();
     while let Some(chunk) = chunks.message().await? {

@@ -29,10 +29,15 @@ const MAX_TXN_OPS: Flag<u64> = Flag::uint(
     128,
     "maximum number of operations per transaction at the destination",
 );
-const DEST_PREFIX: Flag<Vec<u8>> =
-    Flag::bytes("dest-prefix", "", "prefix that replaces --prefix at the destination");
-const NO_DEST_PREFIX: Flag<bool> =
-    Flag::switch("no-dest-prefix", "strip --prefix from keys at the destination");
+const DEST_PREFIX: Flag<Vec<u8>> = Flag::bytes(
+    "dest-prefix",
+    "",
+    "prefix that replaces --prefix at the destination",
+);
+const NO_DEST_PREFIX: Flag<bool> = Flag::switch(
+    "no-dest-prefix",
+    "strip --prefix from keys at the destination",
+);
 const DEST_CERT: Flag<String> = Flag::text(
     "dest-cert",
     "",

@@ -12,12 +12,10 @@ use super::get::serializable;
 use crate::print::{Format, MemberChanged};
 use crate::{Ctl, online};
 
-const PEER_URLS: Flag<String> = Flag::text(
-    "peer-urls",
-    "",
-    "comma-separated peer URLs of the member",
-);
-const LEARNER: Flag<bool> = Flag::switch("learner", "add the member as a learner (non-voting member)");
+const PEER_URLS: Flag<String> =
+    Flag::text("peer-urls", "", "comma-separated peer URLs of the member");
+const LEARNER: Flag<bool> =
+    Flag::switch("learner", "add the member as a learner (non-voting member)");
 const CONSISTENCY: Flag<String> = Flag::text(
     "consistency",
     "l",
@@ -117,7 +115,10 @@ async fn remove(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let id = member_id(ctl)?;
     let client = ctl.client_with_deadline().await?;
     let response = client.member_remove(MemberRemoveRequest { id }).await;
-    ctl.print(&MemberChanged::removed(id, response.map_err(Failure::error)?))
+    ctl.print(&MemberChanged::removed(
+        id,
+        response.map_err(Failure::error)?,
+    ))
 }
 
 async fn update(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
@@ -128,7 +129,10 @@ async fn update(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let response = client
         .member_update(MemberUpdateRequest { id, peer_urls })
         .await;
-    ctl.print(&MemberChanged::updated(id, response.map_err(Failure::error)?))
+    ctl.print(&MemberChanged::updated(
+        id,
+        response.map_err(Failure::error)?,
+    ))
 }
 
 async fn promote(ctl: &mut Ctl<'_>) -> Result<(), Failure> {

@@ -10,11 +10,13 @@ use cli::{Command, Failure, Flag};
 
 use super::arguments::{names, proto_string};
 use crate::print::{Acknowledged, RoleInfo, permission_revoked};
-use crate::range::prefix_end;
 use crate::{Ctl, online};
 
 const PREFIX: Flag<bool> = Flag::switch("prefix", "apply to all keys with the given prefix");
-const FROM_KEY: Flag<bool> = Flag::switch("from-key", "apply to all keys greater than or equal to the given key");
+const FROM_KEY: Flag<bool> = Flag::switch(
+    "from-key",
+    "apply to all keys greater than or equal to the given key",
+);
 
 pub(super) fn command() -> Command {
     Command::new(
@@ -53,7 +55,10 @@ async fn add(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let client = ctl.client().await?;
     let message = format!("Role {name} created");
     let response = client.role_add(AuthRoleAddRequest { name }).await;
-    ctl.print(&Acknowledged::new(message, response.map_err(Failure::error)?.header))
+    ctl.print(&Acknowledged::new(
+        message,
+        response.map_err(Failure::error)?.header,
+    ))
 }
 
 async fn delete(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
@@ -64,7 +69,10 @@ async fn delete(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let client = ctl.client().await?;
     let message = format!("Role {role} deleted");
     let response = client.role_delete(AuthRoleDeleteRequest { role }).await;
-    ctl.print(&Acknowledged::new(message, response.map_err(Failure::error)?.header))
+    ctl.print(&Acknowledged::new(
+        message,
+        response.map_err(Failure::error)?.header,
+    ))
 }
 
 async fn get(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
@@ -111,7 +119,10 @@ async fn grant_permission(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let response = client
         .role_grant_permission(AuthRoleGrantPermissionRequest { name, perm })
         .await;
-    ctl.print(&Acknowledged::new(message, response.map_err(Failure::error)?.header))
+    ctl.print(&Acknowledged::new(
+        message,
+        response.map_err(Failure::error)?.header,
+    ))
 }
 
 async fn revoke_permission(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
@@ -135,7 +146,10 @@ async fn revoke_permission(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         range_end: range_end.into(),
     };
     let response = client.role_revoke_permission(request).await;
-    ctl.print(&Acknowledged::new(message, response.map_err(Failure::error)?.header))
+    ctl.print(&Acknowledged::new(
+        message,
+        response.map_err(Failure::error)?.header,
+    ))
 }
 
 fn missing(what: &str) -> Failure {
@@ -150,13 +164,19 @@ fn permission_range(ctl: &Ctl<'_>, keys: &[Vec<u8>]) -> Result<(Vec<u8>, Vec<u8>
     let conflict = "--from-key and --prefix flags are mutually exclusive";
     let range_end = match keys {
         [] => return Err(missing("the command requires a key")),
-        [key, ..] if key.is_empty() && prefix && from_key => return Err(Failure::arguments(conflict)),
+        [key, ..] if key.is_empty() && prefix && from_key => {
+            return Err(Failure::arguments(conflict));
+        }
         [key, ..] if key.is_empty() => {
-            let range_end = if prefix || from_key { OPEN_RANGE_END } else { b"" };
+            let range_end = if prefix || from_key {
+                OPEN_RANGE_END
+            } else {
+                b""
+            };
             return Ok((OPEN_RANGE_END.to_vec(), range_end.to_vec()));
         }
         [_] if prefix && from_key => return Err(Failure::arguments(conflict)),
-        [key] if prefix => prefix_end(key),
+        [key] if prefix => client::prefix_end(key).into(),
         [_] if from_key => OPEN_RANGE_END.to_vec(),
         [_] => Vec::new(),
         _ if prefix => {

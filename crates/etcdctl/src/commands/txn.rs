@@ -10,10 +10,11 @@ use cli::{Command, Failure, Flag, Layout, exit};
 
 use super::{del, get, put};
 use crate::input::Lines;
-use crate::words::{SplitError, quoted_len, position, split, unquote};
+use crate::words::{SplitError, position, quoted_len, split, unquote};
 use crate::{Ctl, online};
 
-const INTERACTIVE: Flag<bool> = Flag::switch("interactive", "print a prompt before each section").short('i');
+const INTERACTIVE: Flag<bool> =
+    Flag::switch("interactive", "print a prompt before each section").short('i');
 
 /// How long to wait for the end of the input after a complete transaction. The writer may keep the
 /// pipe open until it has read the response.

@@ -100,7 +100,10 @@ async fn add(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         ..Default::default()
     };
     let response = client.user_add(request).await.map_err(Failure::error)?;
-    ctl.print(&Acknowledged::new(format!("User {name} created"), response.header))
+    ctl.print(&Acknowledged::new(
+        format!("User {name} created"),
+        response.header,
+    ))
 }
 
 async fn delete(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
@@ -111,7 +114,10 @@ async fn delete(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let client = ctl.client().await?;
     let request = AuthUserDeleteRequest { name: name.clone() };
     let response = client.user_delete(request).await.map_err(Failure::error)?;
-    ctl.print(&Acknowledged::new(format!("User {name} deleted"), response.header))
+    ctl.print(&Acknowledged::new(
+        format!("User {name} deleted"),
+        response.header,
+    ))
 }
 
 async fn get(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
@@ -170,7 +176,10 @@ async fn grant_role(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let response = client
         .user_grant_role(AuthUserGrantRoleRequest { user, role })
         .await;
-    ctl.print(&Acknowledged::new(output_line, response.map_err(Failure::error)?.header))
+    ctl.print(&Acknowledged::new(
+        output_line,
+        response.map_err(Failure::error)?.header,
+    ))
 }
 
 async fn revoke_role(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
@@ -181,7 +190,10 @@ async fn revoke_role(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let response = client
         .user_revoke_role(AuthUserRevokeRoleRequest { name, role })
         .await;
-    ctl.print(&Acknowledged::new(output_line, response.map_err(Failure::error)?.header))
+    ctl.print(&Acknowledged::new(
+        output_line,
+        response.map_err(Failure::error)?.header,
+    ))
 }
 
 /// Reads a new password: prompts twice, or takes the whole first line of standard input.
@@ -193,7 +205,8 @@ fn read_new_password(ctl: &mut Ctl<'_>, user: &str) -> Result<String, Failure> {
         }
         return Ok(line.trim_end_matches(['\r', '\n']).to_owned());
     }
-    let first = prompt::read_secret(ctl.call, &format!("Password of {user}: "))?.unwrap_or_default();
+    let first =
+        prompt::read_secret(ctl.call, &format!("Password of {user}: "))?.unwrap_or_default();
     if first.is_empty() {
         return Err(Failure::arguments("empty password"));
     }

@@ -20,7 +20,11 @@ use crate::{Ctl, child, online};
 const INTERACTIVE: Flag<bool> =
     Flag::switch("interactive", "read watch commands from standard input").short('i');
 const PREFIX: Flag<bool> = Flag::switch("prefix", "watch all keys with the given prefix");
-const REV: Flag<i64> = Flag::int("rev", 0, "revision to start watching from; 0 means future changes only");
+const REV: Flag<i64> = Flag::int(
+    "rev",
+    0,
+    "revision to start watching from; 0 means future changes only",
+);
 const PREV_KV: Flag<bool> = Flag::switch("prev-kv", "also print the previous key-value pair");
 const PROGRESS_NOTIFY: Flag<bool> = Flag::switch(
     "progress-notify",
@@ -155,7 +159,12 @@ impl Watcher {
     ) -> Result<(), Failure> {
         let mut reconnect = Reconnect::new(&client);
         loop {
-            let stream = self.stream(&client, &mut request, &mut progress_requests, &mut reconnect);
+            let stream = self.stream(
+                &client,
+                &mut request,
+                &mut progress_requests,
+                &mut reconnect,
+            );
             let (error, canceled) = match stream.await? {
                 StreamEnd::Closed => return Ok(()),
                 StreamEnd::Failed(error) => (error, None),
@@ -235,7 +244,11 @@ impl Watcher {
 
     /// Prints a response and runs the command for its events. `reason` is used only if the watch
     /// was canceled.
-    async fn print_response(&mut self, response: WatchResponse, reason: &str) -> Result<(), Failure> {
+    async fn print_response(
+        &mut self,
+        response: WatchResponse,
+        reason: &str,
+    ) -> Result<(), Failure> {
         if response.canceled {
             writeln!(self.err, "watch was canceled ({reason})")?;
         }
@@ -256,7 +269,11 @@ impl Watcher {
         Ok(())
     }
 
-    async fn run_command(&mut self, revision: i64, event: &api::mvccpb::Event) -> Result<(), Failure> {
+    async fn run_command(
+        &mut self,
+        revision: i64,
+        event: &api::mvccpb::Event,
+    ) -> Result<(), Failure> {
         let kv = event.kv.clone().unwrap_or_default();
         let kind = EventType::try_from(event.r#type).unwrap_or_default();
         let quoted = |bytes: &[u8]| go_compat::quote_bytes(bytes).into_bytes();
@@ -361,7 +378,8 @@ async fn interactive(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
             Err(message) => writeln!(ctl.call.err, "{message}")?,
             Ok((exec_argv, request)) => {
                 let watcher = Watcher::new(ctl, exec_argv);
-                let (client, progress_requests, failed) = (client.clone(), progress_sender.subscribe(), failed.clone());
+                let (client, progress_requests, failed) =
+                    (client.clone(), progress_sender.subscribe(), failed.clone());
                 tokio::spawn(async move {
                     if let Err(failure) = watcher.watch(client, request, progress_requests).await {
                         // Fails only if the process is already exiting.
@@ -391,7 +409,9 @@ fn parse(name: &[u8], rest: &[Vec<u8>]) -> Result<Parsed, Failure> {
         return Err(Failure::arguments("pflag: help requested"));
     }
     let watch_args = WatchArgs::new(&parsed.flags, &parsed.args, parsed.dash)?;
-    Ok(watch_args.request().map(|request| (watch_args.exec_argv, request)))
+    Ok(watch_args
+        .request()
+        .map(|request| (watch_args.exec_argv, request)))
 }
 
 /// Reads lines from standard input on a separate thread until EOF.

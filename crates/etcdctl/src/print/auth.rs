@@ -8,7 +8,7 @@ use api::etcdserverpb::{
 };
 use prost::Message as _;
 
-use super::{Printable, Fields, Json, Lines, as_message};
+use super::{Fields, Json, Lines, Printable, as_message};
 
 /// The `range_end` of a permission that extends to the end of the keyspace.
 const OPEN_RANGE_END: &[u8] = b"\0";
@@ -139,7 +139,7 @@ fn push_permission(permission: &Permission, lines: &mut Lines) {
         lines.bytes(key);
     } else {
         push_interval(key, end, lines);
-        if !key.is_empty() && prefix_end(key) == end {
+        if !key.is_empty() && client::prefix_end(key) == end {
             lines.bytes(b" (prefix ");
             lines.bytes(key);
             lines.bytes(b")");
@@ -173,15 +173,4 @@ pub fn permission_revoked(role: &str, key: &[u8], range_end: &[u8]) -> Vec<u8> {
     }
     lines.bytes(format!(" is revoked from role {role}").as_bytes());
     lines.out
-}
-
-fn prefix_end(prefix: &[u8]) -> Vec<u8> {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if last < 0xff {
-            end.push(last + 1);
-            return end;
-        }
-    }
-    vec![0]
 }

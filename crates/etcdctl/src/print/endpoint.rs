@@ -1,10 +1,11 @@
 //! Output of the `endpoint` commands.
 
 use api::etcdserverpb::{HashKvResponse, StatusResponse};
-use cli::{Table, human_size};
+use cli::Table;
 use go_compat::Hex;
+use go_compat::human_bytes;
 
-use super::{Printable, Fields, Json, Lines, JsonFields, Object};
+use super::{Fields, Json, JsonFields, Lines, Object, Printable};
 
 /// The result of a health check of one endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -106,10 +107,10 @@ impl EndpointStatus {
             Hex(member).to_string(),
             status.version.clone(),
             status.storage_version.clone(),
-            human_size(status.db_size as u64),
-            human_size(status.db_size_in_use as u64),
+            human_bytes(status.db_size as u64),
+            human_bytes(status.db_size_in_use as u64),
             format!("{unused}%"),
-            human_size(status.db_size_quota as u64),
+            human_bytes(status.db_size_quota as u64),
             (status.leader == member).to_string(),
             status.is_learner.to_string(),
             status.raft_term.to_string(),

@@ -8,7 +8,7 @@ use api::mvccpb::event::EventType;
 use prost::Message as _;
 
 use super::json::NullIfEmpty;
-use super::{Printable, Fields, Lines, Object, as_message};
+use super::{Fields, Lines, Object, Printable, as_message};
 
 impl Printable for RangeResponse {
     fn simple(&self, lines: &mut Lines) {

@@ -12,7 +12,7 @@ use api::etcdserverpb::{
 use prost::Message as _;
 
 use super::json::NullIfEmpty;
-use super::{Printable, Fields, Lines, JsonFields, Object};
+use super::{Fields, JsonFields, Lines, Object, Printable};
 
 /// A lease ID as users see and type it: 16 characters of hexadecimal, including any minus sign.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

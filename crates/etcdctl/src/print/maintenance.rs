@@ -6,7 +6,7 @@ use api::etcdserverpb::{
 use go_compat::Hex;
 use prost::Message as _;
 
-use super::{Printable, Fields, Json, Lines, Object, as_message};
+use super::{Fields, Json, Lines, Object, Printable, as_message};
 
 impl Printable for AlarmResponse {
     fn simple(&self, lines: &mut Lines) {

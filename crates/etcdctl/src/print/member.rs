@@ -8,7 +8,7 @@ use cli::Table;
 use go_compat::Hex;
 use prost::Message as _;
 
-use super::{Printable, Fields, Json, Lines, JsonFields, Object};
+use super::{Fields, Json, JsonFields, Lines, Object, Printable};
 
 impl Printable for MemberListResponse {
     fn simple(&self, lines: &mut Lines) {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bbolt::{BucketMut, Db, Options};
 
-use super::profiles::{Profiles, ActiveProfiles};
+use super::profiles::{ActiveProfiles, Profiles};
 use crate::{Error, files};
 
 const BUCKET: &[u8] = b"bench";

@@ -60,7 +60,11 @@ impl Pages {
         let pages = u64::from(page.overflow()) + 1;
         writeln!(out, "Page ID:    {id}")?;
         writeln!(out, "Page Type:  {}", type_name(&page))?;
-        writeln!(out, "Total Size: {} bytes", pages * u64::from(self.page_size))?;
+        writeln!(
+            out,
+            "Total Size: {} bytes",
+            pages * u64::from(self.page_size)
+        )?;
         writeln!(out, "Overflow pages: {}", page.overflow())?;
         match page.kind() {
             Some(PageKind::Meta) => show_meta(&page, out)?,

@@ -9,7 +9,7 @@ use bbolt::{MetaFields, PageKind, RawPage};
 use disk::{File, OpenOptions};
 
 use super::page::type_name;
-use super::{create_atomically, copy};
+use super::{copy, create_atomically};
 use crate::{Error, files};
 
 /// Copies a database and calls `operate` with the copy and its page size.

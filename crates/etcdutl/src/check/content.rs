@@ -103,7 +103,7 @@ impl Content {
             .map_or(String::new(), |at| format!(", compacted at {at}"));
         format!(
             "{}, revision {}{compacted}, {} keys in {} records, {} leases, {} users; applied up to entry {} of term {}",
-            cli::human_size(self.size),
+            go_compat::human_bytes(self.size),
             self.revision.max(1),
             self.keys,
             self.records,

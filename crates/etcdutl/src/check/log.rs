@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use api::etcdserverpb::Metadata;
-use membership::MemberLog;
 use disk::Fs;
+use membership::MemberLog;
 use prost::Message as _;
 use wal::{LogRecord, Scan, WalSnapshot};
 

@@ -5,16 +5,16 @@
 mod content;
 mod log;
 mod members;
-mod v2;
 mod repair;
+mod v2;
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use membership::{Membership, Review, Settings, StoredMembers, Version};
 use disk::Fs;
 use go_compat::Hex;
+use membership::{Membership, Review, Settings, StoredMembers, Version};
 use v2store::Cluster;
 
 use crate::files::{self, Database, Layout};

@@ -42,7 +42,11 @@ pub(super) fn apply(
 
 /// Replaces the WAL with one that starts at the database's consistent index. Returns the new path
 /// of the old WAL.
-fn replace_wal(fs: &Arc<dyn Fs>, findings: &Findings, options: &wal::Options) -> Result<PathBuf, Error> {
+fn replace_wal(
+    fs: &Arc<dyn Fs>,
+    findings: &Findings,
+    options: &wal::Options,
+) -> Result<PathBuf, Error> {
     let (log, position) = (&findings.log, findings.content.position);
     let dir = &findings.layout.wal;
     let snapshot = WalSnapshot {

@@ -1,8 +1,8 @@
 //! v2 store summary for directories of etcd 2.3 to 3.5, where it is also the source of the
 //! membership.
 
-use membership::{StoredMembers, Version};
 use disk::Fs;
+use membership::{StoredMembers, Version};
 use v2store::Cluster;
 
 use crate::Error;

@@ -5,7 +5,7 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::PathBuf;
 
-use cli::{Invocation, Command, Failure, Flag};
+use cli::{Command, Failure, Flag, Invocation};
 
 use super::migrate_v2::{WAL_DIR, path};
 use super::{interruptible, lock_timeout};

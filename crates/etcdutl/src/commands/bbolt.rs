@@ -7,7 +7,7 @@ mod surgery;
 use std::io::Write as _;
 use std::path::Path;
 
-use cli::{Invocation, Command, Failure, Flag};
+use cli::{Command, Failure, Flag, Invocation};
 
 use super::interruptible;
 use crate::bolt::{self, inspect::BucketTree};
@@ -134,7 +134,8 @@ fn open(path: &str) -> Result<Database, Failure> {
 
 fn check(call: &mut Invocation) -> Result<(), Failure> {
     let database = open(&call.string_args()[0])?;
-    let errors = interruptible(|interrupt| crate::status::check_pages(&database, false, interrupt))?;
+    let errors =
+        interruptible(|interrupt| crate::status::check_pages(&database, false, interrupt))?;
     for error in &errors {
         writeln!(call.out, "{error}")?;
     }

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::path::Path;
 
-use cli::{Invocation, Command, Failure, Flag, exit};
+use cli::{Command, Failure, Flag, Invocation, exit};
 
 use super::{interruptible, lock_timeout};
 use crate::check;

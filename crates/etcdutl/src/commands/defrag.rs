@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use cli::{Invocation, Command, Failure, Flag};
+use cli::{Command, Failure, Flag, Invocation};
 
 use super::{interruptible, lock_timeout};
 use crate::Error;

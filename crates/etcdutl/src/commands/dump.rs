@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::path::Path;
 
-use cli::{Invocation, Command, Failure, Flag};
+use cli::{Command, Failure, Flag, Invocation};
 
 use super::lock_timeout;
 use crate::dump;
@@ -46,7 +46,10 @@ const DECODER: Flag<String> = Flag::text(
     "",
     "External decoder: reads one hex-encoded line per entry and writes STATUS|hex for each",
 );
-const RAW: Flag<bool> = Flag::switch("raw", "Show every WAL record, including overwritten entries");
+const RAW: Flag<bool> = Flag::switch(
+    "raw",
+    "Show every WAL record, including overwritten entries",
+);
 
 pub(super) fn command() -> Command {
     let db = Command::new(
@@ -77,11 +80,14 @@ pub(super) fn command() -> Command {
         "Lists the metrics of a server with their descriptions",
     )
     .run(metrics);
-    Command::new("dump <subcommand>", "Shows the content of databases, WALs, snapshot files and metrics")
-        .command(db)
-        .command(wal)
-        .command(snap)
-        .command(metrics)
+    Command::new(
+        "dump <subcommand>",
+        "Shows the content of databases, WALs, snapshot files and metrics",
+    )
+    .command(db)
+    .command(wal)
+    .command(snap)
+    .command(metrics)
 }
 
 fn db(call: &mut Invocation) -> Result<(), Failure> {

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use cli::{Invocation, Command, Failure, Flag};
+use cli::{Command, Failure, Flag, Invocation};
 
-use super::print::{OutputValue, Format};
+use super::print::{Format, OutputValue};
 use super::{interruptible, lock_timeout};
 
 const REV: Flag<i64> = Flag::int(

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::path::PathBuf;
 
-use cli::{Invocation, Command, Failure, Flag};
+use cli::{Command, Failure, Flag, Invocation};
 
 use super::migrate_v2::{self, AS_OF, WAL_DIR, as_of, path};
 use super::{interruptible, lock_timeout};

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::path::PathBuf;
 
-use cli::{Invocation, Command, Failure, Flag};
+use cli::{Command, Failure, Flag, Invocation};
 
 use super::{interruptible, lock_timeout};
 use crate::legacy::{MigrateV2, Migrated};
@@ -89,7 +89,7 @@ pub(super) fn as_of(call: &Invocation) -> Result<Option<i64>, Failure> {
     if text.is_empty() {
         return Ok(None);
     }
-    v2store::parse_time(&text).map(Some).ok_or_else(|| {
+    go_compat::parse_rfc3339(&text).map(Some).ok_or_else(|| {
         Failure::arguments(format!(
             "--as-of={text}: expected an RFC 3339 time, such as 2026-01-31T12:00:00Z"
         ))
@@ -123,7 +123,7 @@ pub(super) fn print(migrated: &Migrated, out: &mut dyn Write) -> std::io::Result
             format!(
                 "{}, for keys with a time to live, counted from {}",
                 migrated.leases,
-                v2store::format_time(migrated.lease_start)
+                go_compat::format_rfc3339(migrated.lease_start)
             ),
         )?;
     }

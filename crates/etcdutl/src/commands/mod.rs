@@ -16,7 +16,7 @@ mod version;
 
 use std::time::Duration;
 
-use cli::{Invocation, Command, Echo, Failure, Flag, Layout, Program, exit};
+use cli::{Command, Echo, Failure, Flag, Invocation, Layout, Program, exit};
 
 use crate::{Error, Interrupt};
 

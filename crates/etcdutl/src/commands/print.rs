@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use cli::{Invocation, Failure, Flag, Table, exit};
+use cli::{Failure, Flag, Invocation, Table, exit};
 
 const FORMATS: &[&str] = &["fields", "json", "protobuf", "simple", "table"];
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use cli::{Invocation, Command, Failure, Flag};
+use cli::{Command, Failure, Flag, Invocation};
 
 use super::interruptible;
 use crate::Restore;

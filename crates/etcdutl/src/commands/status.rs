@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use cli::{Invocation, Command, Failure};
+use cli::{Command, Failure, Invocation};
 
 use super::interruptible;
-use super::print::{OutputValue, Format};
+use super::print::{Format, OutputValue};
 use crate::files;
 
 pub(super) fn command() -> Command {
@@ -56,7 +56,7 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
             "total size",
             "Size",
             "totalSize",
-            cli::human_size(status.total_size),
+            go_compat::human_bytes(status.total_size),
             status.total_size.into(),
         ),
         (

@@ -22,7 +22,9 @@ pub fn read(from: &str) -> Result<String, Error> {
             ));
         }
         if from == "-" {
-            std::io::stdin().take(MAX_INPUT_BYTES).read_to_string(&mut text)?;
+            std::io::stdin()
+                .take(MAX_INPUT_BYTES)
+                .read_to_string(&mut text)?;
         } else {
             let path = std::path::Path::new(from);
             let file = std::fs::File::open(path).map_err(Error::file("open", path))?;

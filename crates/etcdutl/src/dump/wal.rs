@@ -93,7 +93,11 @@ pub fn show(
         Some(_) => "\tdecoder_status\tdecoded_data",
         None => "",
     };
-    writeln!(out, "{:4}\t{:>10}\ttype\tdata{decoder_columns}", "term", "index")?;
+    writeln!(
+        out,
+        "{:4}\t{:>10}\ttype\tdata{decoder_columns}",
+        "term", "index"
+    )?;
     let shown = show_entries(fs, layout, selection, start, decoder, out)?;
     let kinds = if selection.kinds.is_empty() {
         "Normal,ConfigChange".to_owned()

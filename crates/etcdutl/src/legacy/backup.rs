@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use api::raftpb::{ConfState, Entry, EntryType, Snapshot, SnapshotMetadata};
 use backend::Bucket;
-use membership::Member;
 use disk::Fs;
 use go_compat::Hex;
+use membership::Member;
 use wal::WalSnapshot;
 use wal::snap::Snapshotter;
 

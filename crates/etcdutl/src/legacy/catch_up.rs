@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
 use api::raftpb::{Entry, EntryType};
-use apply::{AlarmView, StateMachineParts, Quota, StateMachine};
+use apply::{AlarmView, Quota, StateMachine, StateMachineParts};
 use auth::{AuthStore, AuthView, Cost, TokenProvider};
 use backend::{Backend, Position};
-use membership::{Membership, Settings, Version};
 use disk::Fs;
 use lease::Lessor;
+use membership::{Membership, Settings, Version};
 
 use crate::{Error, Interrupt};
 
@@ -79,7 +79,10 @@ fn apply_one(machine: &mut StateMachine, entry: &Entry) -> Result<(), apply::Fat
 }
 
 /// Creates a state machine with an empty membership.
-fn open_state_machine(backend: &Arc<Backend>, mut db: backend::Writer) -> Result<StateMachine, Error> {
+fn open_state_machine(
+    backend: &Arc<Backend>,
+    mut db: backend::Writer,
+) -> Result<StateMachine, Error> {
     let failed = |error: &dyn std::fmt::Display| Error::Other(error.to_string());
     let config = mvcc::Config {
         value_cache_bytes: 0,

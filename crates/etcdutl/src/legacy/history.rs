@@ -2,8 +2,8 @@
 
 use api::raftpb::{Entry, HardState, Snapshot};
 use backend::Position;
-use membership::{MemberLog, StoredMembers};
 use disk::Fs;
+use membership::{MemberLog, StoredMembers};
 use v2store::{LogClock, Store};
 use wal::{LogRecord, Scan, WalSnapshot};
 

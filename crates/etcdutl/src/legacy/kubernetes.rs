@@ -3,8 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use membership::Version;
 use disk::OpenOptions;
+use membership::Version;
 
 use super::{MigrateV2, Migrated};
 use crate::files::{self, Layout};

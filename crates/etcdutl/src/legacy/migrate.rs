@@ -8,16 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::raftpb::{Snapshot, SnapshotMetadata};
-use membership::{Membership, Settings, StoredMembers, Version};
 use disk::Fs;
+use membership::{Membership, Settings, StoredMembers, Version};
 use wal::WalSnapshot;
 use wal::snap::Snapshotter;
 
 use super::hash::state_hash;
 use super::history::last_timestamp;
-use super::staging::Staging;
 use super::records::{self, Added, Additions, NewKey};
-use super::{History, create_empty_wal, catch_up};
+use super::staging::Staging;
+use super::{History, catch_up, create_empty_wal};
 use crate::files::{self, Database, Layout};
 use crate::{Error, Interrupt};
 

@@ -8,8 +8,8 @@ mod history;
 mod kubernetes;
 mod log;
 mod migrate;
-mod staging;
 mod records;
+mod staging;
 
 pub use backup::Backup;
 pub(crate) use history::History;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use api::leasepb::Lease;
 use api::mvccpb::KeyValue;
 use backend::{Bucket, CONF_STATE, Position};
-use membership::Member;
 use disk::Fs;
 use go_compat::Hex;
+use membership::Member;
 use mvcc::{FINISHED_COMPACTION, Revision, SCHEDULED_COMPACTION};
 use prost::Message as _;
 use wal::WalSnapshot;
@@ -84,7 +84,11 @@ pub(super) fn add(
 
 fn conflict(names: &[String]) -> Error {
     const MAX_SHOWN_KEYS: usize = 5;
-    let more = if names.len() > MAX_SHOWN_KEYS { ", …" } else { "" };
+    let more = if names.len() > MAX_SHOWN_KEYS {
+        ", …"
+    } else {
+        ""
+    };
     let shown = names[..names.len().min(MAX_SHOWN_KEYS)].join(", ");
     Error::Other(format!(
         "{} keys exist in both the v2 and the v3 store ({shown}{more}); --replace overwrites them with the v2 values",
@@ -163,7 +167,9 @@ fn add_keys(
         // Keys with the same index share a revision, like the keys of a transaction.
         at = Revision::new(main, if main == at.main { at.sub + 1 } else { 0 });
         first = if first == 0 { main } else { first };
-        let live = existing.get(&key.name[..]).filter(|existing| existing.is_live);
+        let live = existing
+            .get(&key.name[..])
+            .filter(|existing| existing.is_live);
         let record = KeyValue {
             key: key.name.clone().into(),
             value: key.value.clone().into(),

@@ -10,8 +10,8 @@ use api::etcdserverpb::{InternalRaftRequest, Metadata};
 use api::raftpb::{Entry, EntryType, HardState};
 use backend::{Backend, Bucket, Op, Records};
 use bytes::Bytes;
-use membership::{Membership, Persist, Settings, StorageVersionError, Version};
 use disk::Fs;
+use membership::{Membership, Persist, Settings, StorageVersionError, Version};
 use prost::Message as _;
 use wal::{Recovered, Wal, WalSnapshot};
 

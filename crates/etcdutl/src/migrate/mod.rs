@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use backend::{Bucket, Op};
 use bytes::Bytes;
-use membership::{MetaChange, StorageVersionError, Version};
 use disk::Fs;
 use go_compat::quote;
+use membership::{MetaChange, StorageVersionError, Version};
 use wal::{LogRecord, Scan, WalSnapshot};
 
 use crate::Error;
@@ -109,7 +109,8 @@ fn plan(
     if current == target {
         return Ok(Vec::new());
     }
-    membership::plan_storage_migration(current, target, Version::RELEASE, needed).map_err(plan_error)
+    membership::plan_storage_migration(current, target, Version::RELEASE, needed)
+        .map_err(plan_error)
 }
 
 /// Adds etcd's prefix to the errors for versions that have no migration plan.

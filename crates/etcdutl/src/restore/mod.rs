@@ -15,9 +15,9 @@ use api::etcdserverpb::Metadata;
 use api::raftpb::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, Snapshot, SnapshotMetadata,
 };
-use membership::{InitialCluster, Member, Membership};
 use disk::Fs;
 use go_compat::{Url, parse_url_list};
+use membership::{InitialCluster, Member, Membership};
 use prost::Message as _;
 use wal::WalSnapshot;
 use wal::snap::Snapshotter;
@@ -91,7 +91,14 @@ impl Restore {
             is_verified: digest == copy::Digest::Verified,
         };
         let membership = rewrite::rewrite(fs, &stage.layout().db(), &change, interrupt)?;
-        write_log(fs, log, stage.layout(), &new_cluster, &position, &membership)?;
+        write_log(
+            fs,
+            log,
+            stage.layout(),
+            &new_cluster,
+            &position,
+            &membership,
+        )?;
         interrupt.check()?;
         stage.finish()?;
         self.log("restored snapshot");

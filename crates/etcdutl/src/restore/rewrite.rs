@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use backend::{Bucket, CONF_STATE, Position, Records};
 use bytes::Bytes;
-use membership::{Member, Membership, Persist, Settings, Version};
 use disk::Fs;
+use membership::{Member, Membership, Persist, Settings, Version};
 use mvcc::{Revision, SCHEDULED_COMPACTION};
 use wal::WalSnapshot;
 

@@ -20,13 +20,13 @@ use raft::{ProgressState, RawNode, SnapshotStatus, StateRole, eraftpb};
 use self::catch_up::CatchUp;
 use crate::proposals::Proposals;
 use crate::reads::Reads;
-use crate::rng::Rng;
 use crate::storage::LogStorage;
 use crate::window::Window;
 use crate::{
     Config, Error, Leadership, MemberProgress, Output, Position, Proposal, ReadError, Start,
     transitions, translate,
 };
+use rng::Rng;
 
 /// Factor by which the log may exceed `Config::catchup_bytes` while a follower is being sent a
 /// snapshot. A follower that falls further behind needs another snapshot.
@@ -124,7 +124,7 @@ impl Core {
             epoch,
             // Members with equal seeds must not time out in lockstep, or they split the vote in
             // every term. The ID is hashed so that it cannot cancel out a seed derived from it.
-            rng: Rng::new(config.seed ^ Rng::new(config.id).next()),
+            rng: Rng::new(config.seed ^ Rng::new(config.id).bits()),
             ticks: 0,
             leadership,
             election_timeout: (0, (StateRole::Leader, 0, 0)),
@@ -414,7 +414,12 @@ impl Core {
             return;
         }
         let (entries, bytes) = if self.compaction_paused {
-            (u64::MAX, self.config.catchup_bytes.saturating_mul(PAUSED_COMPACTION_BYTES_FACTOR))
+            (
+                u64::MAX,
+                self.config
+                    .catchup_bytes
+                    .saturating_mul(PAUSED_COMPACTION_BYTES_FACTOR),
+            )
         } else {
             (self.config.catchup_entries, self.config.catchup_bytes)
         };
@@ -511,7 +516,8 @@ impl Core {
     /// granting the vote ends this state.
     pub fn sole_voter_read_index(&self) -> Option<u64> {
         let raft = &self.node.raft;
-        let is_sole_leader = raft.state == StateRole::Leader && self.sole_voter() && !self.vote_unsynced();
+        let is_sole_leader =
+            raft.state == StateRole::Leader && self.sole_voter() && !self.vote_unsynced();
         (is_sole_leader && raft.commit_to_current_term()).then_some(raft.raft_log.committed)
     }
 
@@ -580,7 +586,7 @@ impl Core {
         let key = (raft.state, raft.term, raft.leader_id);
         if key != self.election_timeout.1 {
             let ticks = u64::from(self.config.election_ticks);
-            self.election_timeout = (self.rng.between(ticks, 2 * ticks) as usize, key);
+            self.election_timeout = ((ticks + self.rng.below(ticks)) as usize, key);
         }
         self.node
             .raft

@@ -189,9 +189,9 @@ impl Driver {
             self.shared.malformed.fetch_add(1, Ordering::Relaxed);
         }
         let now = (self.sinks.clock)();
-        let due = self
-            .rejection_logged_at
-            .is_none_or(|logged_at| now.saturating_duration_since(logged_at) >= REJECTION_LOG_INTERVAL);
+        let due = self.rejection_logged_at.is_none_or(|logged_at| {
+            now.saturating_duration_since(logged_at) >= REJECTION_LOG_INTERVAL
+        });
         if self.rejected == 1 && due {
             self.rejection_logged_at = Some(now);
             let from = format_args!("{from:x}");
@@ -322,7 +322,9 @@ impl Driver {
             self.sinks.events.leadership(change);
         }
         if !out.persist.is_empty() {
-            self.sinks.jobs.push(out.persist.into_iter().map(Job::Persist));
+            self.sinks
+                .jobs
+                .push(out.persist.into_iter().map(Job::Persist));
         }
         if !out.messages.is_empty() {
             self.watch_heartbeats(&out.messages);

@@ -279,7 +279,10 @@ mod tests {
             .push(|queue| queue.controls.push(Control::Campaign))
             .unwrap();
         assert!(inbox.lock().asleep, "no wake-up while claimed");
-        assert!(!inbox.take_light(&mut queue), "controls need the consensus thread");
+        assert!(
+            !inbox.take_light(&mut queue),
+            "controls need the consensus thread"
+        );
         inbox.release();
         thread.join().unwrap();
         assert_eq!(inbox.lock().queue.controls.len(), 1);

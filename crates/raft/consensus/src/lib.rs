@@ -27,7 +27,6 @@ mod log_thread;
 mod node;
 mod proposals;
 mod reads;
-mod rng;
 mod ready_loop;
 mod status;
 mod steps;

@@ -17,7 +17,7 @@ use crate::ready_loop::ReadyLoop;
 use crate::status::{SharedStatus, Status};
 use crate::{
     ApplyBatch, ConfChangeError, Config, Core, Error, LeadershipChange, LogStore, MemberProgress,
-    Proposal, ReadOutcome, ProposalsRejected, Start, StepError, Steps, Stopped,
+    Proposal, ProposalsRejected, ReadOutcome, Start, StepError, Steps, Stopped,
 };
 
 /// Maximum number of queued control requests; never reached in normal operation.

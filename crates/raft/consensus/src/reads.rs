@@ -249,7 +249,10 @@ mod tests {
         reads.add(&[1]);
         reads.add_remote(read_from(3));
         let completed = reads.on_response(&first.to_be_bytes(), 4);
-        assert_eq!((completed.local, completed.remote), (None, vec![read_from(2)]));
+        assert_eq!(
+            (completed.local, completed.remote),
+            (None, vec![read_from(2)])
+        );
         let second = reads.start(0).unwrap();
         let completed = reads.on_response(&second.to_be_bytes(), 5);
         assert!(completed.local.is_some_and(|local| local.ids == [1]));

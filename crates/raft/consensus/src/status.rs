@@ -69,7 +69,8 @@ impl SharedStatus {
         let Leadership { role, leader, term } = core.leadership();
         self.sole_voter_read_index
             .store(core.sole_voter_read_index().unwrap_or(0), Ordering::SeqCst);
-        self.single_member.store(core.is_single_member(), Ordering::Relaxed);
+        self.single_member
+            .store(core.is_single_member(), Ordering::Relaxed);
         self.term.store(term, Ordering::Release);
         self.vote.store(core.vote(), Ordering::Relaxed);
         self.leader.store(leader, Ordering::Release);

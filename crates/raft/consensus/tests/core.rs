@@ -613,7 +613,13 @@ fn request_read_index(core: &mut Core, from: u64, context: &'static [u8]) {
 /// Returns the recipient, context and index of each read index response.
 fn read_responses(out: &Output) -> Vec<(u64, Bytes, u64)> {
     let responses = of_kind(out, MessageType::MsgReadIndexResp);
-    let parts = |response: &&Message| (response.to, response.entries[0].data.clone(), response.index);
+    let parts = |response: &&Message| {
+        (
+            response.to,
+            response.entries[0].data.clone(),
+            response.index,
+        )
+    };
     responses.iter().map(parts).collect()
 }
 
@@ -642,7 +648,10 @@ fn remote_and_local_reads_share_a_round() {
         settle(core)
     };
     let out = confirm(&mut core, &round);
-    assert_eq!(read_responses(&out), [(2, Bytes::from_static(b"first"), 11)]);
+    assert_eq!(
+        read_responses(&out),
+        [(2, Bytes::from_static(b"first"), 11)]
+    );
     let heartbeats = of_kind(&out, MessageType::MsgHeartbeat);
     assert_eq!(heartbeats.len(), 4, "one round for all that waited");
     let round = heartbeats[0].context.clone();
@@ -662,13 +671,20 @@ fn a_member_that_is_a_quorum_with_the_leader_reads_without_a_round() {
     let mut core = leader_of(&[1, 2, 3], &[4]);
     request_read_index(&mut core, 2, b"early");
     let out = settle(&mut core);
-    assert_eq!(read_responses(&out), [], "nothing of this term is committed");
+    assert_eq!(
+        read_responses(&out),
+        [],
+        "nothing of this term is committed"
+    );
     acknowledge(&mut core, 2, 11);
     settle(&mut core);
 
     request_read_index(&mut core, 3, b"voter");
     let out = settle(&mut core);
-    assert_eq!(read_responses(&out), [(3, Bytes::from_static(b"voter"), 11)]);
+    assert_eq!(
+        read_responses(&out),
+        [(3, Bytes::from_static(b"voter"), 11)]
+    );
     assert!(of_kind(&out, MessageType::MsgHeartbeat).is_empty());
 
     request_read_index(&mut core, 4, b"learner");

@@ -154,7 +154,9 @@ fn core_in(core_in: Scenario) -> Core {
             core.campaign();
             core.poll();
         }
-        Scenario::Leader | Scenario::SoleVoterLeader | Scenario::LeaderRemoved => become_leader(&mut core),
+        Scenario::Leader | Scenario::SoleVoterLeader | Scenario::LeaderRemoved => {
+            become_leader(&mut core)
+        }
     }
     if matches!(core_in, Scenario::LeaderRemoved) {
         core.propose([Proposal {

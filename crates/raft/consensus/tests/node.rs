@@ -278,7 +278,9 @@ fn reads_of_a_single_member_need_no_round_and_see_what_was_acknowledged() {
     wait_until("applied", || ids(&seen).len() == 5);
     assert_eq!(node.read_index_now(), Some(7));
     node.read_index(&[11, 12]).unwrap();
-    wait_until("the read completes", || !seen.reads.lock().unwrap().is_empty());
+    wait_until("the read completes", || {
+        !seen.reads.lock().unwrap().is_empty()
+    });
     assert_eq!(
         *seen.reads.lock().unwrap(),
         [ReadOutcome {
@@ -384,7 +386,8 @@ fn full_queue_returns_proposals() {
         ..config(1)
     };
     let log = TestLog::default();
-    let (node, _seen, batches) = start_manual(tight, bootstrap(1), Box::new(log), Box::new(NoPeers));
+    let (node, _seen, batches) =
+        start_manual(tight, bootstrap(1), Box::new(log), Box::new(NoPeers));
     let rejected = node.propose(proposals(0..11)).unwrap_err();
     assert_eq!((rejected.proposals.len(), rejected.stopped), (11, false));
     node.propose(proposals(0..10)).unwrap();

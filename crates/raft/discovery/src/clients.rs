@@ -14,7 +14,11 @@ pub struct DiscoveredEndpoint {
 /// Looks up `_etcd-client-ssl._tcp.DOMAIN` and `_etcd-client._tcp.DOMAIN`. A non-empty `name` is
 /// appended to the service, as in `_etcd-client-NAME`. Fails, with etcd's message, only if both
 /// lookups fail.
-pub async fn endpoints(dns: &Dns, domain: &str, name: &str) -> Result<Vec<DiscoveredEndpoint>, String> {
+pub async fn endpoints(
+    dns: &Dns,
+    domain: &str,
+    name: &str,
+) -> Result<Vec<DiscoveredEndpoint>, String> {
     let suffix = match name {
         "" => String::new(),
         name => format!("-{name}"),

@@ -94,13 +94,6 @@ impl Dns {
         }
     }
 
-    /// Replaces the name servers. `servers` must not be empty.
-    #[must_use]
-    pub fn with_servers(mut self, servers: Vec<SocketAddr>) -> Self {
-        self.servers = servers;
-        self
-    }
-
     /// Looks up the SRV records of a name such as `_etcd-server._tcp.example.com`, sorted by
     /// ascending priority.
     pub(crate) async fn services(&self, name: &str) -> Result<Vec<SrvRecord>, LookupError> {
@@ -299,7 +292,11 @@ fn is_response_to(packet: &Packet<'_>, id: u16, name: &str) -> bool {
 }
 
 /// Parses the SRV records of a response. Returns `None` if it is truncated.
-fn parse_response(response: &[u8], id: u16, name: &str) -> Result<Option<Vec<SrvRecord>>, QueryError> {
+fn parse_response(
+    response: &[u8],
+    id: u16,
+    name: &str,
+) -> Result<Option<Vec<SrvRecord>>, QueryError> {
     let packet = Packet::parse(response).map_err(|error| transient(&error))?;
     if !is_response_to(&packet, id, name) {
         return Err(QueryError::Transient("server misbehaving".to_owned()));

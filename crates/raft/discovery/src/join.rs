@@ -6,7 +6,7 @@ use std::time::Duration;
 use config::DiscoveryConfig;
 
 use crate::JoinError;
-use crate::registry::{RegistryState, Registry, ReadError, log};
+use crate::registry::{ReadError, Registry, RegistryState, log};
 use crate::service::Service;
 
 /// The local member, as it registers with the discovery service.
@@ -94,7 +94,10 @@ async fn discover(
         wait(registry, &mut known).await;
         if known.peers.len() >= known.size {
             let initial_members = &known.peers[..known.size];
-            let infos: Vec<&str> = initial_members.iter().map(|peer| peer.info.as_str()).collect();
+            let infos: Vec<&str> = initial_members
+                .iter()
+                .map(|peer| peer.info.as_str())
+                .collect();
             *cluster = infos.join(",");
             membership::InitialCluster::parse(cluster).map_err(|_| JoinError::InvalidPeerUrl)?;
             return Ok(());
@@ -175,7 +178,10 @@ async fn wait(registry: &Registry, known: &mut RegistryState) {
 }
 
 /// Adds newly registered members until there are enough.
-async fn watch_registrations(registry: &Registry, known: &mut RegistryState) -> Result<(), client::Error> {
+async fn watch_registrations(
+    registry: &Registry,
+    known: &mut RegistryState,
+) -> Result<(), client::Error> {
     let mut watch = registry.watch(known.revision).await?;
     while known.peers.len() < known.size {
         let response = watch.next().await?.ok_or(client::Error::Canceled)?;

@@ -6,7 +6,7 @@ use client::{Error, Watch};
 use config::DiscoveryConfig;
 
 use crate::service::Service;
-use crate::{Registrant, JoinError};
+use crate::{JoinError, Registrant};
 
 const PREFIX: &str = "/_etcd/registry";
 

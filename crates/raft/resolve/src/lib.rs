@@ -37,7 +37,10 @@ fn same_urls_until(a: &[String], b: &[String], deadline: Instant) -> Result<(), 
             quoted(&right)
         ));
     }
-    let (left, right) = (resolve_all(&left, deadline)?, resolve_all(&right, deadline)?);
+    let (left, right) = (
+        resolve_all(&left, deadline)?,
+        resolve_all(&right, deadline)?,
+    );
     if left == right {
         return Ok(());
     }

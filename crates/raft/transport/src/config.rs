@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use membership::Version;
 use go_compat::Hex;
+use membership::Version;
 
 /// Configuration of a transport.
 #[derive(Clone, Debug)]

@@ -2,10 +2,10 @@
 
 use std::str::FromStr as _;
 
-use membership::Version;
 use go_compat::Hex;
 use http::header::HeaderName;
 use http::{HeaderMap, HeaderValue};
+use membership::Version;
 
 use crate::Config;
 

@@ -42,7 +42,9 @@ impl Link {
         match self.posts.push(message) {
             Posted::Queued | Posted::Closed => {}
             Posted::NeedsWorker => {
-                self.shared.runtime.spawn(pipeline::run_worker(Arc::clone(self)));
+                self.shared
+                    .runtime
+                    .spawn(pipeline::run_worker(Arc::clone(self)));
             }
             Posted::Full(message) => self.report_dropped(&message, "pipeline"),
         }

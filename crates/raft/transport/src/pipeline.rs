@@ -72,7 +72,11 @@ async fn post(link: &Link, message: &Message) -> Result<usize, SendError> {
 }
 
 /// Interprets the response to a posted message or snapshot.
-pub(crate) fn check_response(link: &Link, status: StatusCode, body: &[u8]) -> Result<(), SendError> {
+pub(crate) fn check_response(
+    link: &Link,
+    status: StatusCode,
+    body: &[u8],
+) -> Result<(), SendError> {
     let body = String::from_utf8_lossy(body);
     let text = body.strip_suffix('\n').unwrap_or(&body);
     match status {

@@ -11,7 +11,6 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
 use crate::client;
 use crate::link::Link;
-use crate::text;
 
 /// Interval between status reports while the peer is healthy.
 const HEALTHY_REPORT_INTERVAL: Duration = Duration::from_secs(30);
@@ -93,7 +92,13 @@ async fn probe_once(link: &Link) -> Result<(Duration, SystemTime, SystemTime), S
     let response = link
         .shared
         .http
-        .fetch(&url, "/raft/probing", request, PROBE_TIMEOUT, MAX_RESPONSE_BYTES)
+        .fetch(
+            &url,
+            "/raft/probing",
+            request,
+            PROBE_TIMEOUT,
+            MAX_RESPONSE_BYTES,
+        )
         .await
         .map_err(|error| error.to_string())?;
     let elapsed = start.elapsed();
@@ -104,8 +109,14 @@ async fn probe_once(link: &Link) -> Result<(Duration, SystemTime, SystemTime), S
     let remote_time = body
         .get("Now")
         .and_then(Value::as_str)
-        .and_then(text::parse_timestamp);
-    Ok((elapsed, sent, remote_time.ok_or("missing timestamp in the response")?))
+        .and_then(go_compat::parse_rfc3339)
+        .and_then(|nanos| u64::try_from(nanos).ok())
+        .map(|nanos| SystemTime::UNIX_EPOCH + Duration::from_nanos(nanos));
+    Ok((
+        elapsed,
+        sent,
+        remote_time.ok_or("missing timestamp in the response")?,
+    ))
 }
 
 /// Logs any problem and reports the round-trip time. Returns the delay until the next report.
@@ -157,10 +168,7 @@ mod tests {
         );
         assert_eq!(status.failure, None);
         status.record(elapsed, sent, sent + Duration::from_secs(5));
-        assert_eq!(
-            status.clock_drift,
-            Duration::from_millis(5000 - 80 - 40)
-        );
+        assert_eq!(status.clock_drift, Duration::from_millis(5000 - 80 - 40));
         status.record(Duration::from_millis(160), sent, sent);
         assert_eq!(status.round_trip, Duration::from_millis(90));
     }

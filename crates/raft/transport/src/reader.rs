@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use membership::Version;
 use go_compat::Hex;
 use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
+use membership::Version;
 use tokio::time::{Instant, sleep_until};
 
 use crate::client::{self, SendError, error_text};

@@ -35,7 +35,12 @@ pub(crate) struct TransportContext {
 }
 
 impl TransportContext {
-    pub fn new(config: Config, http: HttpPool, observer: Arc<dyn Observer>, runtime: Handle) -> Self {
+    pub fn new(
+        config: Config,
+        http: HttpPool,
+        observer: Arc<dyn Observer>,
+        runtime: Handle,
+    ) -> Self {
         Self {
             headers: headers::for_requests(&config),
             config,

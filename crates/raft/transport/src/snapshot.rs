@@ -15,7 +15,6 @@ use crate::client::{self, RequestBody, SendError, error_text};
 use crate::codec;
 use crate::link::Link;
 use crate::pipeline::check_response;
-use crate::text;
 
 /// Size of each read from the database.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -63,7 +62,7 @@ pub(crate) async fn send(link: Arc<Link>, snapshot: SnapshotToSend) {
         .map_or(0, |snapshot| snapshot.metadata.index);
     // The logged size includes the message.
     let bytes = length + prost::Message::encoded_len(&message) as u64;
-    let (to, size) = (Hex(link.id), text::size(bytes));
+    let (to, size) = (Hex(link.id), go_compat::human_bytes(bytes));
     let observer = &link.shared.observer;
     let from = link.shared.config.id_hex();
     tracing::info!(%from, %to, bytes, size, "sending merged snapshot");
@@ -138,7 +137,8 @@ async fn post(
     })?;
     let driving = tokio::spawn(driver);
     let head = head.freeze();
-    let reading = tokio::task::spawn_blocking(move || stream_database(head, database, length, &chunks));
+    let reading =
+        tokio::task::spawn_blocking(move || stream_database(head, database, length, &chunks));
     let result = async {
         let response = sender
             .send_request(request)
@@ -182,7 +182,8 @@ fn stream_database(
     send(head)?;
     let mut remaining = length;
     while remaining > 0 {
-        let mut chunk = BytesMut::zeroed(CHUNK_BYTES.min(usize::try_from(remaining).unwrap_or(CHUNK_BYTES)));
+        let mut chunk =
+            BytesMut::zeroed(CHUNK_BYTES.min(usize::try_from(remaining).unwrap_or(CHUNK_BYTES)));
         database.read_exact(&mut chunk)?;
         remaining -= chunk.len() as u64;
         send(chunk.freeze())?;

@@ -34,7 +34,10 @@ pub(crate) struct StreamWriter {
 impl StreamWriter {
     /// Attaches a stream to the peer. Must be called inside a tokio runtime.
     pub fn attach(peer: Arc<Peer>, kind: StreamKind) -> Self {
-        let mut heartbeat = interval_at(Instant::now() + LINK_HEARTBEAT_INTERVAL, LINK_HEARTBEAT_INTERVAL);
+        let mut heartbeat = interval_at(
+            Instant::now() + LINK_HEARTBEAT_INTERVAL,
+            LINK_HEARTBEAT_INTERVAL,
+        );
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             outbox: peer.attach(kind),

@@ -2,12 +2,12 @@
 
 use api::raftpb::{ConfState, Entry, Message, MessageType, Snapshot, SnapshotMetadata};
 use bytes::{Bytes, BytesMut};
+use proptest::prelude::*;
+use prost::Message as _;
 use transport::codec::{
     CodecError, Decoded, Frame, MAX_MESSAGE_BYTES, MessageDecoder, MsgAppDecoder, MsgAppEncoder,
     decode_message, encode_message, encode_message_heartbeat,
 };
-use proptest::prelude::*;
-use prost::Message as _;
 
 /// Decodes hex digits, ignoring whitespace.
 fn hex(text: &str) -> Vec<u8> {
@@ -253,7 +253,10 @@ fn rejects_oversized_lengths_without_allocating() {
     assert_eq!(message_frames(&too_long, 8), Err(CodecError::TooLong));
     assert_eq!(message_frames(&[0xff; 8], 8), Err(CodecError::TooLong));
     // The maximum length, with no payload following.
-    assert_eq!(message_frames(&MAX_MESSAGE_BYTES.to_be_bytes(), 8), Ok(vec![]));
+    assert_eq!(
+        message_frames(&MAX_MESSAGE_BYTES.to_be_bytes(), 8),
+        Ok(vec![])
+    );
 
     let after = |kind: u8, rest: &[u8]| [&[kind][..], rest].concat();
     assert_eq!(

@@ -14,15 +14,17 @@ use std::time::Duration;
 use api::raftpb::{ConfState, Message, MessageType, Snapshot, SnapshotMetadata};
 use bytes::Bytes;
 use go_compat::Hex;
+use testkit::grpc::Clients;
+use testkit::ports::Port;
+use testkit::{Server, Version, need};
 use transport::{
     HashKvError, LeaseError, Listener, NoObserver, PeerApi, PeerClient, PeerRuntime, PlainAcceptor,
     PlainDialer, SnapshotToSend, Transport,
 };
-use testkit::grpc::Clients;
-use testkit::ports::Port;
-use testkit::{Server, Version, need};
 
-use common::{InitialMember, Member, MemberSink, State, TestApi, log_for_debugging, peer_config, wait_until};
+use common::{
+    InitialMember, Member, MemberSink, State, TestApi, log_for_debugging, peer_config, wait_until,
+};
 
 const TOKEN: &str = "peer-test";
 const SECOND: Duration = Duration::from_secs(1);

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use api::raftpb::{ConfChange, ConfChangeType};
 
-use common::{Member, log_for_debugging, start_cluster, wait_until, wait_leader};
+use common::{Member, log_for_debugging, start_cluster, wait_leader, wait_until};
 
 fn refs(members: &[Member]) -> Vec<&Member> {
     members.iter().collect()

@@ -10,11 +10,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use go_compat::Hex;
-use transport::{
-    Listener, ListenerHandle, NoObserver, PeerApi, PeerRuntime, PlainAcceptor, PlainDialer, Transport,
-};
 use testkit::ports::Port;
 use testkit::{Server, Version, need};
+use transport::{
+    Listener, ListenerHandle, NoObserver, PeerApi, PeerRuntime, PlainAcceptor, PlainDialer,
+    Transport,
+};
 
 use common::{MemberSink, State, TestApi, log_for_debugging, peer_config, wait_until};
 
@@ -344,7 +345,10 @@ fn integrity_endpoints_validate_cluster_id_and_input() {
         };
         let response = normalize(&exchange(&ours.address, &request.bytes()));
         let line = format!("HTTP/1.1 {status} ");
-        assert!(response.starts_with(&line), "{cluster} {body:?}: {response}");
+        assert!(
+            response.starts_with(&line),
+            "{cluster} {body:?}: {response}"
+        );
     }
     for (cluster, line, status) in [
         ("c1", "GET /members/records/AAAA/7", "404"),

@@ -18,8 +18,8 @@ use bytes::Bytes;
 use consensus::StepError;
 use transport::{
     BoxError, BoxFuture, BoxIo, Config, Dialer, ForwardError, HashKvError, LeaseError, Listener,
-    ListenerHandle, Observer, PeerApi, PeerClient, PeerRuntime, PeerUrl, PlainAcceptor, PlainDialer,
-    PromoteError, Sink, SnapshotFile, SnapshotToSend, Transport,
+    ListenerHandle, Observer, PeerApi, PeerClient, PeerRuntime, PeerUrl, PlainAcceptor,
+    PlainDialer, PromoteError, Sink, SnapshotFile, SnapshotToSend, Transport,
 };
 
 use common::{CLUSTER, TestApi, listener, log_for_debugging, peer_config, wait_until};
@@ -731,7 +731,10 @@ fn peer_api_requests_round_trip() {
         let request = LeaseTimeToLiveRequest { id, keys };
         runtime.block_on(client.lease_time_to_live(&b.url, request, wait))
     };
-    assert_eq!(time_to_live(5, true).unwrap().keys, [Bytes::from_static(b"k")]);
+    assert_eq!(
+        time_to_live(5, true).unwrap().keys,
+        [Bytes::from_static(b"k")]
+    );
     assert!(time_to_live(5, false).unwrap().keys.is_empty());
     assert_eq!(time_to_live(2, true), Err(LeaseError::NotFound.into()));
     assert_eq!(time_to_live(3, true), Err(LeaseError::NotPrimary.into()));

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use backend::Backend;
-use membership::Membership;
 use config::{ClusterState, Config};
 use consensus::Start;
 use disk::Fs;
-use transport::Dialer;
+use membership::Membership;
 use process::StartError;
+use transport::Dialer;
 use wal::snap::Snapshotter;
 
 use super::DataDir;
@@ -104,7 +104,9 @@ impl Bootstrap<'_> {
         let has_legacy_members = match &origin {
             Origin::Restart => self.has_legacy_members(&identity.membership)?,
             Origin::NewCluster(_) => false,
-            Origin::Existing { has_legacy_members, .. } => *has_legacy_members,
+            Origin::Existing {
+                has_legacy_members, ..
+            } => *has_legacy_members,
         };
         tracing::info!("bootstrap successfully");
         let peers = match origin {
@@ -125,7 +127,8 @@ impl Bootstrap<'_> {
             peers,
             snapshot_at: identity.snapshot_at,
             has_legacy_members,
-            is_sole_voter: identity.is_sole_voter || identity.start.conf_state.voters == [identity.member_id],
+            is_sole_voter: identity.is_sole_voter
+                || identity.start.conf_state.voters == [identity.member_id],
             start: identity.start,
         })
     }

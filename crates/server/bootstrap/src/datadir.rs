@@ -133,7 +133,11 @@ impl DataDir {
 
     /// Rejects a directory whose member shut down because its data is corrupt. With `report_only`,
     /// only logs a warning.
-    pub(crate) fn check_not_diverged(&self, fs: &dyn Fs, report_only: bool) -> Result<(), StartError> {
+    pub(crate) fn check_not_diverged(
+        &self,
+        fs: &dyn Fs,
+        report_only: bool,
+    ) -> Result<(), StartError> {
         let path = self.diverged_marker();
         if !fs.exists(&path) {
             return Ok(());
@@ -240,11 +244,11 @@ mod tests {
         dir.prepare(&RealFs).unwrap();
         dir.check_not_diverged(&RealFs, false).unwrap();
         dir.mark_diverged(&RealFs, "it is wrong").unwrap();
-        let error = dir.check_not_diverged(&RealFs, false).unwrap_err().to_string();
-        assert!(
-            error.contains("cluster: it is wrong; remove"),
-            "{error}"
-        );
+        let error = dir
+            .check_not_diverged(&RealFs, false)
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains("cluster: it is wrong; remove"), "{error}");
         dir.check_not_diverged(&RealFs, true).unwrap();
         std::fs::remove_file(dir.member.join("differs")).unwrap();
         dir.check_not_diverged(&RealFs, false).unwrap();

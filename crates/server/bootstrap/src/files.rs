@@ -143,7 +143,8 @@ impl<'a> Files<'a> {
                 error: error.to_string(),
             }
         };
-        let (backend, writer) = backend::open(Arc::clone(self.bootstrap.fs), config).map_err(panic)?;
+        let (backend, writer) =
+            backend::open(Arc::clone(self.bootstrap.fs), config).map_err(panic)?;
         let threshold = options.bootstrap_defrag_threshold_megabytes << 20;
         if threshold > 0 {
             backend
@@ -215,19 +216,21 @@ fn log_recovered(backend: &Backend) {
     let (size, in_use) = (backend.size(), backend.size_in_use());
     tracing::info!(
         "backend-size-bytes" = size,
-        "backend-size" = %backend::human_bytes(size),
+        "backend-size" = %go_compat::human_bytes(size),
         "backend-size-in-use-bytes" = in_use,
-        "backend-size-in-use" = %backend::human_bytes(in_use),
+        "backend-size-in-use" = %go_compat::human_bytes(in_use),
         "recovered v3 backend"
     );
 }
 
 fn check_storage_version(backend: &Backend) -> Result<(), StartError> {
     match membership::detect_storage_version(backend) {
-        Ok(version) => membership::check_storage_version(version, server_version()).map_err(|error| {
-            tracing::error!(%error, "bootstrap failed");
-            StartError::Failed(error.to_string())
-        }),
+        Ok(version) => {
+            membership::check_storage_version(version, server_version()).map_err(|error| {
+                tracing::error!(%error, "bootstrap failed");
+                StartError::Failed(error.to_string())
+            })
+        }
         Err(error) => {
             tracing::warn!(
                 %error,

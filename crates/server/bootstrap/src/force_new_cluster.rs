@@ -1,8 +1,8 @@
 //! `--force-new-cluster`: turns the committed state of one member into a single-member cluster.
 
 use api::raftpb::{Entry, EntryType};
-use membership::{Change, Membership, Replay};
 use go_compat::Hex;
+use membership::{Change, Membership, Replay};
 use process::StartError;
 use prost::Message as _;
 use wal::{Recovered, Wal};

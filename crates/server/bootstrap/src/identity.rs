@@ -6,10 +6,10 @@ use std::time::Instant;
 use api::etcdserverpb::Metadata;
 use api::raftpb::Entry;
 use backend::Backend;
-use membership::{Membership, Settings, Version};
 use config::ClusterState;
 use consensus::Start;
 use go_compat::Hex;
+use membership::{Membership, Settings, Version};
 use process::{StartError, server_version};
 use prost::Message;
 
@@ -76,7 +76,9 @@ impl Files<'_> {
         is_new_cluster: bool,
         backend: &Backend,
     ) -> Result<Identity, StartError> {
-        let own = members.iter().find(|m| m.name == self.bootstrap.config.name);
+        let own = members
+            .iter()
+            .find(|m| m.name == self.bootstrap.config.name);
         let member_id = own
             .map(|m| m.id)
             .expect("the initial cluster was validated to contain this member");
@@ -275,7 +277,10 @@ fn cannot_create_wal(error: &wal::Error) -> StartError {
 }
 
 /// Durably writes the first entries of a new cluster, which add its initial members.
-fn write_initial_members(wal: &mut wal::Wal, initial_members: &[membership::Member]) -> Result<Start, StartError> {
+fn write_initial_members(
+    wal: &mut wal::Wal,
+    initial_members: &[membership::Member],
+) -> Result<Start, StartError> {
     let mut contexts: Vec<_> = initial_members
         .iter()
         .map(|m| (m.id, bytes::Bytes::from(m.to_json())))

@@ -1,7 +1,7 @@
 //! Initial members of a new cluster, from the configuration.
 
-use membership::{InitialCluster, Member};
 use config::Config;
+use membership::{InitialCluster, Member};
 use process::StartError;
 use resolve::same_urls;
 

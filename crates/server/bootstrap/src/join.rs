@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use membership::{InitialCluster, Version};
 use go_compat::Hex;
-use transport::{PeerClient, PeerRuntime};
+use membership::{InitialCluster, Version};
 use process::{StartError, server_version};
 use resolve::same_urls;
+use transport::{PeerClient, PeerRuntime};
 
 use super::Bootstrap;
 use super::boot::Origin;
@@ -44,7 +44,10 @@ impl Bootstrap<'_> {
 
     /// Fails if a peer knows this member as started. A member that lost its data must not bootstrap
     /// again.
-    pub(super) fn check_not_bootstrapped(&self, initial_members: &[membership::Member]) -> Result<(), StartError> {
+    pub(super) fn check_not_bootstrapped(
+        &self,
+        initial_members: &[membership::Member],
+    ) -> Result<(), StartError> {
         let Some(own) = initial_members.iter().find(|m| m.name == self.config.name) else {
             return Ok(());
         };
@@ -56,8 +59,9 @@ impl Bootstrap<'_> {
         if urls.is_empty() {
             return Ok(());
         }
-        let response =
-            self.query_peers(|client| async move { client.get_members(&urls, PROBE_TIMEOUT, false).await })?;
+        let response = self.query_peers(|client| async move {
+            client.get_members(&urls, PROBE_TIMEOUT, false).await
+        })?;
         let known = response.is_ok_and(|cluster| {
             let mut members = cluster.members.iter();
             members.any(|m| m.id == own.id && !m.client_urls.is_empty())
@@ -89,7 +93,9 @@ impl Bootstrap<'_> {
         }
         let others = listed.other_urls(&self.config.name);
         let cluster = self
-            .query_peers(|client| async move { client.get_members(&others, JOIN_TIMEOUT, true).await })?
+            .query_peers(
+                |client| async move { client.get_members(&others, JOIN_TIMEOUT, true).await },
+            )?
             .map_err(|e| failed(format!("cannot fetch cluster info from peer urls: {e}")))?;
         let members = listed
             .members(&self.config.initial_cluster_token)
@@ -97,7 +103,8 @@ impl Bootstrap<'_> {
         let members = membership::adopt_existing(cluster.id, members, &cluster.members, &mut same)
             .map_err(failed)?;
         let name = &self.config.name;
-        let (compatible, version) = self.query_peers(|client| check_compatibility(client, name, &members))?;
+        let (compatible, version) =
+            self.query_peers(|client| check_compatibility(client, name, &members))?;
         if !compatible {
             return Err(failed("incompatible with current running cluster".into()));
         }
@@ -193,7 +200,9 @@ async fn check_compatibility(
     // Query this only when necessary: it needs a quorum, which may be waiting for this member.
     let mut downgrade = false;
     for member in others() {
-        let response = client.downgrade_enabled(&member.peer_urls, JOIN_TIMEOUT).await;
+        let response = client
+            .downgrade_enabled(&member.peer_urls, JOIN_TIMEOUT)
+            .await;
         if let Ok(enabled) = response {
             downgrade = enabled;
             break;

@@ -5,8 +5,10 @@ use std::path::Path;
 
 use api::raftpb::ConfState;
 use backend::{Backend, Position};
-use membership::{Evidence, MemberLog, Membership, Replay, Settings, SnapshotMembers, StoredMembers};
 use disk::Fs;
+use membership::{
+    Evidence, MemberLog, Membership, Replay, Settings, SnapshotMembers, StoredMembers,
+};
 use process::StartError;
 use v2store::Store;
 use wal::{LogRecord, Recovered, Scan, WalSnapshot};

@@ -145,7 +145,8 @@ fn grpc(s: &Settings) -> GrpcConfig {
 }
 
 fn discovery(s: &Settings) -> DiscoveryConfig {
-    let (user, password) = split_credentials(s.text("discovery-user"), s.text("discovery-password"));
+    let (user, password) =
+        split_credentials(s.text("discovery-user"), s.text("discovery-password"));
     let endpoints = s.texts("discovery-endpoints");
     DiscoveryConfig {
         endpoints: endpoints.iter().map(|url| url.trim().to_owned()).collect(),

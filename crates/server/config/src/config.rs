@@ -301,33 +301,12 @@ impl DiscoveryConfig {
 }
 
 impl Config {
-    /// Returns whether the user set this flag, on the command line, in the environment or in the
-    /// file.
-    ///
-    /// # Panics
-    /// If there is no such flag.
-    pub fn set_by_user(&self, flag: &str) -> bool {
-        self.settings.is_set(flag)
-    }
-
     /// Returns where the value of a flag comes from.
     ///
     /// # Panics
     /// If there is no such flag.
     pub fn origin(&self, flag: &str) -> Origin {
         self.settings.origin(flag)
-    }
-
-    /// Returns the flags that the user set, in help order.
-    pub fn user_flags(&self) -> impl Iterator<Item = &'static Flag> + '_ {
-        table::flags().filter(|flag| self.settings.is_set(flag.name))
-    }
-
-    /// Returns the WAL directory: `--wal-dir`, or the default below the data directory.
-    pub fn wal_path(&self) -> PathBuf {
-        self.wal_dir
-            .clone()
-            .unwrap_or_else(|| self.member_dir().join("wal"))
     }
 
     /// `<data-dir>/member`

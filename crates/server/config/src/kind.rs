@@ -71,7 +71,9 @@ impl Kind {
     pub(crate) fn parse(self, text: &str, current: &Value) -> Result<Value, String> {
         Ok(match self {
             Self::Bool => Value::Bool(parse_bool(text).ok_or("parse error")?),
-            Self::Unsigned => Value::Unsigned(parse_uint(text, 0, 64).map_err(|e| short_error(&e))?),
+            Self::Unsigned => {
+                Value::Unsigned(parse_uint(text, 0, 64).map_err(|e| short_error(&e))?)
+            }
             Self::Unsigned32 => {
                 Value::Unsigned(parse_uint(text, 0, 32).map_err(|e| e.to_string())?)
             }

@@ -1,10 +1,10 @@
 //! The table of all options.
 
 mod cluster;
-mod member;
-mod telemetry;
 mod extensions;
+mod member;
 mod security;
+mod telemetry;
 
 use crate::{FileKey, Flag, Kind, Section};
 

@@ -10,7 +10,9 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use common::{Case, LATE_FAILURE, Observed, VERSION, as_json, difference, run_stele, run_etcd, observe};
+use common::{
+    Case, LATE_FAILURE, Observed, VERSION, as_json, difference, observe, run_etcd, run_stele,
+};
 use config::{FileKey, Flag, Kind, Outcome, Section};
 use serde_json::Value as Json;
 use testkit::interop;
@@ -98,7 +100,10 @@ fn on_the_command_line() {
                 .map(move |value| format!("--{}={value}", flag.name))
         })
         .collect();
-    let lists: Vec<[&str; 2]> = args.iter().map(|arg| [LATE_FAILURE, arg.as_str()]).collect();
+    let lists: Vec<[&str; 2]> = args
+        .iter()
+        .map(|arg| [LATE_FAILURE, arg.as_str()])
+        .collect();
     in_parallel(&lists, |list, dir| difference(&etcd, (&list[..], &[]), dir));
 }
 
@@ -244,7 +249,10 @@ fn in_parallel<T: Sync>(items: &[T], compare: impl Fn(&T, &Path) -> Option<Strin
     let work = || {
         let dir = tempfile::tempdir().unwrap();
         while let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed)) {
-            differences.lock().unwrap().extend(compare(item, dir.path()));
+            differences
+                .lock()
+                .unwrap()
+                .extend(compare(item, dir.path()));
         }
     };
     std::thread::scope(|scope| {

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
-use common::{Case, LATE_FAILURE, Observed, compare, run_stele, run_etcd, observe};
+use common::{Case, LATE_FAILURE, Observed, compare, observe, run_etcd, run_stele};
 use config::{Outcome, Section};
 use testkit::interop;
 use testkit::need;
@@ -93,13 +93,21 @@ fn accepted_values() {
         &[
             (&[LATE_FAILURE], &[]),
             (
-                &[LATE_FAILURE, "--name=x", "--max-wals=0x10", "--snapshot-count=1_0"],
+                &[
+                    LATE_FAILURE,
+                    "--name=x",
+                    "--max-wals=0x10",
+                    "--snapshot-count=1_0",
+                ],
                 &[],
             ),
             (&[LATE_FAILURE, "--listen-client-urls="], &[]),
             (&[LATE_FAILURE, "--advertise-client-urls="], &[]),
             (
-                &[LATE_FAILURE, "--feature-gates=AllAlpha=1,,CompactHashCheck=0"],
+                &[
+                    LATE_FAILURE,
+                    "--feature-gates=AllAlpha=1,,CompactHashCheck=0",
+                ],
                 &[],
             ),
             (&[LATE_FAILURE, "--feature-gates="], &[]),
@@ -116,14 +124,25 @@ fn accepted_values() {
             ),
             (&[LATE_FAILURE, "--name="], &[]),
             (
-                &[LATE_FAILURE, "--max-learners=-1", "--corrupt-check-time=-1s"],
+                &[
+                    LATE_FAILURE,
+                    "--max-learners=-1",
+                    "--corrupt-check-time=-1s",
+                ],
                 &[],
             ),
             (
-                &[LATE_FAILURE, "--raft-read-timeout=1s", "--raft-write-timeout=0s"],
+                &[
+                    LATE_FAILURE,
+                    "--raft-read-timeout=1s",
+                    "--raft-write-timeout=0s",
+                ],
                 &[],
             ),
-            (&[LATE_FAILURE, "--max-snapshots=3", "--v2-deprecation=gone"], &[]),
+            (
+                &[LATE_FAILURE, "--max-snapshots=3", "--v2-deprecation=gone"],
+                &[],
+            ),
             (&[LATE_FAILURE, "--feature-gates=LeaseCheckpoint=true"], &[]),
             (
                 &[
@@ -141,7 +160,10 @@ fn accepted_values() {
                 ],
                 &[],
             ),
-            (&[LATE_FAILURE, "--advertise-client-urls=unix:x,unix:///x"], &[]),
+            (
+                &[LATE_FAILURE, "--advertise-client-urls=unix:x,unix:///x"],
+                &[],
+            ),
             (
                 &[
                     LATE_FAILURE,

@@ -7,7 +7,7 @@ use http::{Request, Version, header};
 use net::{Handler, Incoming, Prepared};
 use service::Frontend;
 
-use crate::grpc::{ResponseFuture, ResponseBody, Services};
+use crate::grpc::{ResponseBody, ResponseFuture, Services};
 use crate::http::{Endpoints, Filter, Gateway, reply};
 
 /// The handler of a client listener: gRPC over HTTP/2, and the endpoints over HTTP/1. Either may be

@@ -34,7 +34,8 @@ fn shifted(before: &str, after: &str, exponent: i32) -> Option<String> {
         // Only zeros may end up after the decimal point.
         let (kept, cut) = before.split_at_checked(before.len().checked_sub(moved)?)?;
         let is_integer = after.is_empty() && cut.bytes().all(|digit| digit == b'0');
-        return (is_integer && !kept.is_empty() && kept.len() <= MAX_DIGITS).then(|| kept.to_owned());
+        return (is_integer && !kept.is_empty() && kept.len() <= MAX_DIGITS)
+            .then(|| kept.to_owned());
     }
     if after.len() > moved || before.len().saturating_add(moved) > MAX_DIGITS {
         return None;
@@ -83,6 +84,9 @@ mod tests {
         }
         // The caller checks the bounds of the field's type.
         assert_eq!(parse_integer("9223372036854775808"), Some(1 << 63));
-        assert_eq!(parse_integer("99999999999999999999999999999999999999999999"), None);
+        assert_eq!(
+            parse_integer("99999999999999999999999999999999999999999999"),
+            None
+        );
     }
 }

@@ -114,18 +114,14 @@ fn read_field(bytes: &[u8]) -> Result<Option<ParsedField<'_>>, Malformed> {
     }
 }
 
+/// Splits off a varint. Returns `None` if more input is needed to complete it.
 fn read_varint(bytes: &[u8]) -> Result<Option<(u64, &[u8])>, Malformed> {
-    let mut value = 0;
-    for (at, byte) in bytes.iter().take(10).enumerate() {
-        value |= u64::from(byte & 0x7f) << (7 * at);
-        if byte & 0x80 == 0 {
-            return Ok(Some((value, &bytes[at + 1..])));
-        }
-    }
-    if bytes.len() < 10 {
-        Ok(None)
-    } else {
-        Err(Malformed)
+    const MAX_VARINT_BYTES: usize = 10;
+    let mut rest = bytes;
+    match prost::encoding::decode_varint(&mut rest) {
+        Ok(value) => Ok(Some((value, rest))),
+        Err(_) if bytes.len() < MAX_VARINT_BYTES => Ok(None),
+        Err(_) => Err(Malformed),
     }
 }
 

@@ -67,7 +67,8 @@ impl Schema {
     /// # Panics
     /// If the descriptors embedded in the binary are invalid.
     pub fn for_client_api() -> Self {
-        let files = FileDescriptorSet::decode(api::DESCRIPTORS).expect("the embedded descriptors are valid");
+        let files = FileDescriptorSet::decode(api::DESCRIPTORS)
+            .expect("the embedded descriptors are valid");
         Self::new(&files)
     }
 
@@ -257,7 +258,10 @@ mod tests {
         assert_eq!(range.field_by_name("range_end").unwrap().number, 2);
         assert_eq!(range.field_by_name("rangeEnd").unwrap().number, 2);
         assert!(range.field_by_name("RangeEnd").is_none());
-        assert_eq!(range.field_by_number(13).unwrap().name, "max_create_revision");
+        assert_eq!(
+            range.field_by_number(13).unwrap().name,
+            "max_create_revision"
+        );
         let add = schema.message("etcdserverpb.MemberAddRequest").unwrap();
         let add = schema.messages[add.0].field_by_name("peerURLs").unwrap();
         assert_eq!((add.number, add.repeated), (1, true));

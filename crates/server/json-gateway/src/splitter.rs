@@ -153,13 +153,18 @@ impl Splitter {
 
     fn step(&mut self, byte: u8) -> Result<Step, SplitError> {
         self.state = match (self.state, byte) {
-            (State::Value | State::FirstItem | State::FirstKey | State::Key, b) if is_whitespace(b) => {
+            (State::Value | State::FirstItem | State::FirstKey | State::Key, b)
+                if is_whitespace(b) =>
+            {
                 return Ok(Step::More);
             }
             (State::FirstItem, b']') | (State::FirstKey, b'}') => return Ok(self.close()),
             (State::FirstKey | State::Key, b'"') => State::Text,
             (State::FirstKey | State::Key, _) => {
-                return Err(syntax_error(byte, "looking for beginning of object key string"));
+                return Err(syntax_error(
+                    byte,
+                    "looking for beginning of object key string",
+                ));
             }
             (State::Value | State::FirstItem, _) => self.begin(byte)?,
             (State::After, _) => return self.after(byte),
@@ -174,7 +179,9 @@ impl Splitter {
             (State::Escape, _) => return Err(syntax_error(byte, "in string escape code")),
             (State::Hex(1), b) if b.is_ascii_hexdigit() => State::Text,
             (State::Hex(missing), b) if b.is_ascii_hexdigit() => State::Hex(missing - 1),
-            (State::Hex(_), _) => return Err(syntax_error(byte, "in \\u hexadecimal character escape")),
+            (State::Hex(_), _) => {
+                return Err(syntax_error(byte, "in \\u hexadecimal character escape"));
+            }
             (State::Literal(word, seen), _) => literal(word, seen, byte)?,
             (number, _) => match in_number(number, byte)? {
                 Some(state) => state,
@@ -268,7 +275,9 @@ fn in_number(state: State, byte: u8) -> Result<Option<State>, SplitError> {
         (State::Minus, _) => return Err(syntax_error(byte, "in numeric literal")),
         (State::Zero | State::Digits, b'.') => State::Point,
         (State::Point | State::Fraction, b'0'..=b'9') => State::Fraction,
-        (State::Point, _) => return Err(syntax_error(byte, "after decimal point in numeric literal")),
+        (State::Point, _) => {
+            return Err(syntax_error(byte, "after decimal point in numeric literal"));
+        }
         (State::Zero | State::Digits | State::Fraction, b'e' | b'E') => State::Exponent,
         (State::Exponent, b'+' | b'-') => State::ExponentSign,
         (State::Exponent | State::ExponentSign | State::ExponentDigits, b'0'..=b'9') => {

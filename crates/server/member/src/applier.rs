@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::raftpb::{ConfChange, ConfState, Entry, Message, Snapshot};
 use apply::{
-    Applied, ConfChangeOutcome, Effect, Fatal, Op, Request, Response, StateMachine, ApplyHost,
+    Applied, ApplyHost, ConfChangeOutcome, Effect, Fatal, Op, Request, Response, StateMachine,
 };
 use backend::Position;
 use bytes::Bytes;
@@ -266,7 +266,10 @@ impl Applier {
     /// Publishes `index` as the applied index and wakes the requests that were waiting for it.
     fn publish(&mut self, index: u64, wakes: &mut WakeBatch) {
         let work = self.machine.op_counts();
-        self.member.metrics.mvcc.record_work(&work.since(&self.reported_work));
+        self.member
+            .metrics
+            .mvcc
+            .record_work(&work.since(&self.reported_work));
         self.reported_work = work;
         self.member.set_applied(index);
         self.member.reads.applied(index, wakes);
@@ -274,7 +277,10 @@ impl Applier {
     }
 
     /// Splits the applier into the state machine and its host.
-    pub fn split<'a>(&'a mut self, wakes: &'a mut WakeBatch) -> (&'a mut StateMachine, MemberHost<'a>) {
+    pub fn split<'a>(
+        &'a mut self,
+        wakes: &'a mut WakeBatch,
+    ) -> (&'a mut StateMachine, MemberHost<'a>) {
         let host = MemberHost {
             member: &self.member,
             snapshots: &mut self.snapshots,
@@ -312,7 +318,10 @@ impl ApplyHost for MemberHost<'_> {
     }
 
     fn take_conf_change_waiter(&mut self, id: u64, data: &Bytes) -> Option<Waiter> {
-        self.member.proposer.pending.take_conf_change_waiter(id, data)
+        self.member
+            .proposer
+            .pending
+            .take_conf_change_waiter(id, data)
     }
 
     fn begin_term(&mut self, term: u64) {
@@ -334,7 +343,13 @@ impl ApplyHost for MemberHost<'_> {
         self.op_name = op_name(&request.op);
     }
 
-    fn after_apply(&mut self, entry: &Entry, applied: Applied, started: Duration, waiter: Option<Waiter>) {
+    fn after_apply(
+        &mut self,
+        entry: &Entry,
+        applied: Applied,
+        started: Duration,
+        waiter: Option<Waiter>,
+    ) {
         let took = self.member.now().saturating_sub(started);
         if let Some(result) = &applied.result {
             let metrics = &self.member.metrics;
@@ -378,7 +393,12 @@ impl ApplyHost for MemberHost<'_> {
         }
     }
 
-    fn finish_conf_change(&mut self, index: u64, verdict: ConfChangeOutcome, waiter: Option<Waiter>) {
+    fn finish_conf_change(
+        &mut self,
+        index: u64,
+        verdict: ConfChangeOutcome,
+        waiter: Option<Waiter>,
+    ) {
         if verdict.for_raft.is_some() {
             // Report this before the client gets its response: Raft would reject an immediate next
             // conf change while this one counts as unapplied.
@@ -405,7 +425,7 @@ impl MemberHost<'_> {
                 let quota = self.member.quota.bytes();
                 tracing::warn!(
                     "quota-size-bytes" = quota,
-                    "quota-size" = %backend::human_bytes(quota.max(0) as u64),
+                    "quota-size" = %go_compat::human_bytes(quota.max(0) as u64),
                     error = %api::Error::NoSpace,
                     "message exceeded backend quota; raising alarm"
                 );

@@ -9,10 +9,10 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use bootstrap::Boot;
-use membership::Membership;
 use config::{Config, Feature};
 use consensus::{Events, Node, WalStore, Wiring};
 use go_compat::{GoDuration, Hex};
+use membership::Membership;
 use metrics::Metrics;
 use process::{Event, StartError, server_version};
 
@@ -23,11 +23,13 @@ use super::integrity::{HashClient, Integrity, Markers, Scrubber};
 use super::leadership::Leadership;
 use super::network::RaftTransport;
 use super::proposer::Proposer;
+use super::scheduling::{self, ApplyThread};
 use super::snapshot_receiver::SnapshotReceiver;
 use super::snapshots::Snapshots;
 use super::state::State;
-use super::scheduling::{self, ApplyThread};
-use super::{LargeRangePool, PeerSink, IdGenerator, Member, Network, PendingReads, Runtime, Settings};
+use super::{
+    IdGenerator, LargeRangePool, Member, Network, PeerSink, PendingReads, Runtime, Settings,
+};
 
 /// Wraps an error in a generic startup failure.
 pub(super) fn failed(error: impl std::fmt::Display) -> StartError {
@@ -196,7 +198,14 @@ impl<'a> Loaded<'a> {
             cluster_id,
             limits: settings.limits,
             intervals: settings.intervals,
-            proposer: Proposer::new(&node, ids, settings.limits, &env, epoch, log.has_legacy_members),
+            proposer: Proposer::new(
+                &node,
+                ids,
+                settings.limits,
+                &env,
+                epoch,
+                log.has_legacy_members,
+            ),
             node,
             backend: state.store.backend(),
             store: state.store,

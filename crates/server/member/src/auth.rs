@@ -29,8 +29,12 @@ fn clear_password_hash(op: &mut AuthOp) {
 /// Fills `bytes` from a cryptographically secure source.
 #[allow(clippy::disallowed_methods)] // salts and tokens are secrets, not decisions
 fn fill_random(bytes: &mut [u8]) -> Result<(), Error> {
-    aws_lc_rs::rand::fill(bytes)
-        .map_err(|_| Error::other(api::Code::Internal, "failed to generate random bytes".to_owned()))
+    aws_lc_rs::rand::fill(bytes).map_err(|_| {
+        Error::other(
+            api::Code::Internal,
+            "failed to generate random bytes".to_owned(),
+        )
+    })
 }
 
 impl auth::Clock for Member {

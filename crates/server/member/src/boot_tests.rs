@@ -15,9 +15,9 @@ use consensus::Proposal;
 use disk::testing::RecordingFs;
 use disk::{Fs, RealFs};
 use metrics::Metrics;
-use transport::{Dialer, PlainDialer};
 use process::{Event, SERVER_VERSION, StartError};
 use service::{Auth as _, Caller, Cluster as _, Kv as _, Lease as _};
+use transport::{Dialer, PlainDialer};
 
 use super::observers::DiskObserver;
 use super::pending::Proposed;

@@ -53,7 +53,8 @@ impl Cluster for Member {
     }
 
     async fn member_update(&self, id: u64, peer_urls: Vec<String>) -> Result<(), api::Error> {
-        self.propose_conf_change(&Change::Update { id, peer_urls }).await
+        self.propose_conf_change(&Change::Update { id, peer_urls })
+            .await
     }
 
     /// Promotes a learner. Only the leader knows whether the learner is ready, so other members
@@ -78,9 +79,15 @@ impl Cluster for Member {
                         return Ok(());
                     }
                     Err(transport::ForwardError::Remote(error)) => match error {
-                        transport::PromoteError::NotFound => return Err(api::Error::MemberNotFound),
-                        transport::PromoteError::NotLearner => return Err(api::Error::MemberNotLearner),
-                        transport::PromoteError::NotReady => return Err(api::Error::LearnerNotReady),
+                        transport::PromoteError::NotFound => {
+                            return Err(api::Error::MemberNotFound);
+                        }
+                        transport::PromoteError::NotLearner => {
+                            return Err(api::Error::MemberNotLearner);
+                        }
+                        transport::PromoteError::NotReady => {
+                            return Err(api::Error::LearnerNotReady);
+                        }
                         transport::PromoteError::Other(_) => {}
                     },
                     Err(error) => {
@@ -132,7 +139,9 @@ impl Member {
         let deadline = self.runtime.now() + APPLY_TIMEOUT;
         let is_still_learner = || {
             let membership = self.membership();
-            membership.member(id).is_some_and(|member| member.is_learner)
+            membership
+                .member(id)
+                .is_some_and(|member| member.is_learner)
         };
         while is_still_learner() && !self.is_stopping() && self.runtime.now() < deadline {
             self.runtime.sleep(PROMOTE_POLL_INTERVAL).await;

@@ -25,7 +25,9 @@ impl Member {
     pub(super) fn update_compat_mode(&self) {
         let version = self.membership().version();
         if let Some(is_legacy) = is_legacy_version(version) {
-            self.proposer.has_legacy_members.store(is_legacy, Ordering::Release);
+            self.proposer
+                .has_legacy_members
+                .store(is_legacy, Ordering::Release);
         }
     }
 }

@@ -131,7 +131,11 @@ impl Kv for Member {
 impl Member {
     /// Waits until this member may serve a read from its applied state. A stopping member rejects
     /// reads, because it may be stopping on corruption.
-    async fn wait_until_readable(&self, caller: &Caller, serializable: bool) -> Result<(), api::Error> {
+    async fn wait_until_readable(
+        &self,
+        caller: &Caller,
+        serializable: bool,
+    ) -> Result<(), api::Error> {
         self.check_quarantine(caller)?;
         match serializable {
             true if self.is_stopping() => Err(api::Error::Stopped),
@@ -146,7 +150,8 @@ impl Member {
         request: pb::RangeRequest,
         began: Instant,
     ) -> Result<pb::RangeResponse, api::Error> {
-        self.wait_until_readable(caller, request.serializable).await?;
+        self.wait_until_readable(caller, request.serializable)
+            .await?;
         let readable_at = self.runtime.now();
         let mut response = if self.auth.enabled() {
             // Boxed, to keep the future small in the common case without auth.
@@ -181,7 +186,9 @@ impl Member {
         let started = self.runtime.now();
         let result = if self.is_large_range(&request) {
             let store = Arc::clone(&self.store);
-            self.large_ranges.run(move || range_now(&store, &request)).await?
+            self.large_ranges
+                .run(move || range_now(&store, &request))
+                .await?
         } else {
             range_now(&self.store, &request)
         };
@@ -248,7 +255,8 @@ impl Member {
         request: &pb::TxnRequest,
     ) -> Result<pb::TxnResponse, api::Error> {
         let began = self.runtime.now();
-        self.wait_until_readable(caller, is_serializable(request)).await?;
+        self.wait_until_readable(caller, is_serializable(request))
+            .await?;
         let readable_at = self.runtime.now();
         let info = self.identify(caller).await?;
         // The branches contain only ranges, so no lease is looked up.

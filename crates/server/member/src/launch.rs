@@ -10,8 +10,8 @@ use std::time::Duration;
 use bootstrap::Boot;
 use config::Config;
 use metrics::Metrics;
-use transport::{Dialer, PeerRuntime};
 use process::{Event, StartError, server_version};
+use transport::{Dialer, PeerRuntime};
 
 use super::assembly::failed;
 use super::observers::PeerObserver;

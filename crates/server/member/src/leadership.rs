@@ -93,7 +93,10 @@ impl Member {
 
     /// Awaits a request to the current leader. Returns `None` as soon as the leader changes,
     /// because the old one may never respond and a client is waiting.
-    pub(crate) async fn unless_leader_changes<T>(&self, request: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn unless_leader_changes<T>(
+        &self,
+        request: impl Future<Output = T>,
+    ) -> Option<T> {
         let leader = self.node.leader();
         let leader_changed = async {
             while self.node.leader() == leader && !self.is_stopping() {

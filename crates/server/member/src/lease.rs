@@ -196,7 +196,9 @@ impl Member {
             let forwarded = self.network.renew_lease(url, id, timeout);
             match self.unless_leader_changes(forwarded).await? {
                 Ok(ttl) => return Some(ttl),
-                Err(transport::ForwardError::Remote(transport::LeaseError::NotFound)) => return Some(0),
+                Err(transport::ForwardError::Remote(transport::LeaseError::NotFound)) => {
+                    return Some(0);
+                }
                 Err(error) => tracing::debug!(url, %error, "failed to renew a lease at the leader"),
             }
         }

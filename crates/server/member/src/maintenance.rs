@@ -72,7 +72,10 @@ impl Maintenance for Member {
     async fn defragment(&self, deadline: Option<Instant>) -> Result<(), api::Error> {
         tracing::info!("starting defragment");
         let (backend, metrics) = (Arc::clone(&self.backend), Arc::clone(&self.metrics));
-        let (serving, stop_serving) = (Arc::clone(&self.serving), self.limits.stop_serving_on_defrag);
+        let (serving, stop_serving) = (
+            Arc::clone(&self.serving),
+            self.limits.stop_serving_on_defrag,
+        );
         let throttle_budget = self.throttle_budget(deadline);
         // The cleanup runs on the thread too, because the client may disconnect before the end.
         let work = move || {
@@ -151,7 +154,11 @@ impl Maintenance for Member {
         });
         let snapshot = snapshot.await?.map_err(|error| unknown(&error))?;
         // Read the version from the image: the live database may have migrated since.
-        let contents = snapshot.image.bytes.view().map_err(|error| unknown(&error))?;
+        let contents = snapshot
+            .image
+            .bytes
+            .view()
+            .map_err(|error| unknown(&error))?;
         Ok(Snapshot {
             length: snapshot.image.bytes.len(),
             version: storage_version_of(&contents),
@@ -195,7 +202,10 @@ impl Member {
         // A negative quota means no limit.
         let quota = u64::try_from(self.quota.bytes()).unwrap_or(u64::MAX);
         let room = quota.saturating_sub(self.backend.size_in_use());
-        backend::ThrottleBudget { deadline, max_growth_bytes: room }
+        backend::ThrottleBudget {
+            deadline,
+            max_growth_bytes: room,
+        }
     }
 }
 

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::ResponseHeader;
 use apply::{AlarmView, Digests, Op, Quota, Response};
 use bootstrap::DataDir;
-use membership::Membership;
 use lease::Lessor;
+use membership::Membership;
 use metrics::Metrics;
 use process::Event;
 use service::Caller;
@@ -19,7 +19,7 @@ use super::integrity::Integrity;
 use super::leadership::Leadership;
 use super::proposer::Proposer;
 use super::serving::Serving;
-use super::{LargeRangePool, Intervals, Limits, Network, PendingReads, Runtime};
+use super::{Intervals, LargeRangePool, Limits, Network, PendingReads, Runtime};
 
 /// A cluster member, as used by its frontends.
 pub struct Member {

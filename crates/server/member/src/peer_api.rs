@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use api::etcdserverpb as pb;
-use transport::{BoxFuture, HashKv, HashKvError, LeaseError, PromoteError, Versions};
 use service::{Auth as _, Caller, Cluster as _, Maintenance as _, Requirement};
+use transport::{BoxFuture, HashKv, HashKvError, LeaseError, PromoteError, Versions};
 
 use super::Member;
 

@@ -5,9 +5,9 @@ use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use api::raftpb::Message;
-use membership::{Effect, Membership, Version};
 use consensus::StepError;
 use go_compat::Hex;
+use membership::{Effect, Membership, Version};
 use process::{Event, server_version};
 use service::Maintenance as _;
 
@@ -96,7 +96,10 @@ impl transport::Sink for PeerSink {
             .is_removed(id)
     }
 
-    fn receive_snapshot(&self, index: u64) -> Result<Box<dyn transport::SnapshotFile>, transport::BoxError> {
+    fn receive_snapshot(
+        &self,
+        index: u64,
+    ) -> Result<Box<dyn transport::SnapshotFile>, transport::BoxError> {
         if self.node.get().is_none() {
             return Err("the member is not started yet".into());
         }
@@ -163,10 +166,12 @@ impl Member {
             .network
             .versions(urls, self.intervals.peer_request)
             .await;
-        let version = response.map_err(|error| error.to_string()).and_then(|versions| {
-            let version = versions.server.parse::<Version>();
-            version.map_err(|error| error.to_string())
-        });
+        let version = response
+            .map_err(|error| error.to_string())
+            .and_then(|versions| {
+                let version = versions.server.parse::<Version>();
+                version.map_err(|error| error.to_string())
+            });
         match version {
             Ok(version) => {
                 warn_if_newer(id, version);

@@ -92,7 +92,10 @@ impl Drop for Waiter {
     fn drop(&mut self) {
         // Apply failed in the middle of the entry.
         if let Some(slot) = self.0.take() {
-            slot.complete(Completion::unapplied(api::Error::Stopped), &mut WakeBatch::default());
+            slot.complete(
+                Completion::unapplied(api::Error::Stopped),
+                &mut WakeBatch::default(),
+            );
         }
     }
 }
@@ -105,7 +108,9 @@ fn is_same(entry: &Bytes, proposed: &Bytes) -> bool {
 impl Default for Pending {
     fn default() -> Self {
         Self {
-            shards: (0..SHARD_COUNT).map(|_| Mutex::new(Shard::default())).collect(),
+            shards: (0..SHARD_COUNT)
+                .map(|_| Mutex::new(Shard::default()))
+                .collect(),
         }
     }
 }
@@ -122,7 +127,10 @@ impl Pending {
         let (slot, wait) = Slot::new();
         let mut shard = self.shard(id);
         if let Some(error) = &shard.closed {
-            slot.complete(Completion::unapplied(error.clone()), &mut WakeBatch::default());
+            slot.complete(
+                Completion::unapplied(error.clone()),
+                &mut WakeBatch::default(),
+            );
             return wait;
         }
         while let Some(&(_, oldest)) = shard.started.front() {

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use backend::{Bucket, SnapshotImage, View};
 use bootstrap::{DataDir, Marker};
 use bytes::Bytes;
-use membership::Membership;
 use disk::Fs;
+use membership::Membership;
 use transport::BoxError;
 use wal::snap::{DbReceiver, Snapshotter};
 
@@ -92,8 +92,14 @@ impl transport::SnapshotFile for Transfer {
 }
 
 /// Reads every page of a database and decodes what the state machine will load. Returns its consistent index.
-fn validate(fs: &Arc<dyn Fs>, path: &Path, settings: membership::Settings) -> Result<u64, BoxError> {
-    let view = SnapshotImage::open(Arc::clone(fs), path)?.view()?.with_checked_reads();
+fn validate(
+    fs: &Arc<dyn Fs>,
+    path: &Path,
+    settings: membership::Settings,
+) -> Result<u64, BoxError> {
+    let view = SnapshotImage::open(Arc::clone(fs), path)?
+        .view()?
+        .with_checked_reads();
     let mut leases = Vec::new();
     for bucket in Bucket::ALL {
         walk(&view, bucket, &mut |key, value| {

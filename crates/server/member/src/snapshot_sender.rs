@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use api::raftpb::{Message, Snapshot, SnapshotMetadata};
 use backend::View;
-use membership::{Membership, Settings};
 use consensus::CompactionPause;
+use membership::{Membership, Settings};
 
 use super::Member;
 

@@ -62,7 +62,9 @@ impl Snapshots {
         let position = machine.position_at(applied).filter(|_| due);
         // A forced snapshot cannot be deferred to the next batch, because an idle cluster has none.
         let take_at = position.filter(|_| self.plan.is_forced() || !self.writer.lock().running);
-        if take_at.is_some() || applied.saturating_sub(self.last_memory_snapshot) > ENTRIES_PER_MEMORY_SNAPSHOT {
+        if take_at.is_some()
+            || applied.saturating_sub(self.last_memory_snapshot) > ENTRIES_PER_MEMORY_SNAPSHOT
+        {
             self.last_memory_snapshot = applied;
             member.metrics.legacy.snapshot(&member.membership());
         }

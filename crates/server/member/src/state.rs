@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, Mutex, RwLock};
 
-use apply::{AlarmView, StateMachineParts, Quota, StateMachine};
+use apply::{AlarmView, Quota, StateMachine, StateMachineParts};
 use auth::{AuthStore, AuthView, Cost, PasswordPool, PoolConfig, TokenConfig, TokenProvider};
 use backend::Backend;
-use membership::Membership;
 use config::{Config, Feature};
 use lease::Lessor;
+use membership::Membership;
 use metrics::Metrics;
 use process::StartError;
 
@@ -89,7 +89,7 @@ const MAX_QUOTA_BYTES: i64 = 8 << 30;
 
 fn log_quota(configured: i64, quota: Quota) {
     let bytes = quota.bytes();
-    let size = backend::human_bytes(bytes.max(0) as u64);
+    let size = go_compat::human_bytes(bytes.max(0) as u64);
     if configured == 0 {
         tracing::info!(
             "quota-name" = QUOTA_NAME,
@@ -109,7 +109,7 @@ fn log_quota(configured: i64, quota: Quota) {
             "quota-size-bytes" = bytes,
             "quota-size" = size,
             "quota-maximum-size-bytes" = MAX_QUOTA_BYTES,
-            "quota-maximum-size" = backend::human_bytes(MAX_QUOTA_BYTES as u64),
+            "quota-maximum-size" = go_compat::human_bytes(MAX_QUOTA_BYTES as u64),
             "quota exceeds the maximum value"
         );
     } else {
@@ -130,7 +130,8 @@ fn token_provider(config: &Config) -> Result<TokenProvider, StartError> {
 #[allow(clippy::disallowed_methods)] // a secret, not a decision
 fn password_pool(cost: Cost) -> std::io::Result<PasswordPool> {
     let mut key = [0; 32];
-    aws_lc_rs::rand::fill(&mut key).map_err(|_| std::io::Error::other("failed to generate random bytes"))?;
+    aws_lc_rs::rand::fill(&mut key)
+        .map_err(|_| std::io::Error::other("failed to generate random bytes"))?;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     PasswordPool::start(PoolConfig::new(cores, cost, key))
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::Error;
 use api::etcdserverpb as pb;
 use process::server_version;
-use service::{Gauges, ShutdownNotice, MemberProgress, RaftStatus, State, Versions};
+use service::{Gauges, MemberProgress, RaftStatus, ShutdownNotice, State, Versions};
 
 use super::Member;
 

@@ -102,7 +102,9 @@ async fn monitor_downgrade(member: Arc<Member>, interval: Duration) {
         let Some(target) = member.membership().downgrade().target() else {
             continue;
         };
-        if !member.is_leader() || !membership::downgrade_finished(target, member.member_versions().await) {
+        if !member.is_leader()
+            || !membership::downgrade_finished(target, member.member_versions().await)
+        {
             continue;
         }
         tracing::info!("cluster-version" = %target, "the cluster has been downgraded");

@@ -58,7 +58,9 @@ impl Wakeups {
     }
 
     fn deferred_node(&self) -> MutexGuard<'_, Option<consensus::Node>> {
-        self.deferred_node.lock().unwrap_or_else(PoisonError::into_inner)
+        self.deferred_node
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -17,4 +17,4 @@ pub use error::StartError;
 pub use event::Event;
 pub use notify::ready as notify_ready;
 pub use release::{SERVER_VERSION, act_as, server_version};
-pub use signals::{SignalWatch, reraise_signal, exit_on_signals};
+pub use signals::{SignalWatch, exit_on_signals, reraise_signal};

@@ -23,7 +23,7 @@ pub use cluster::Cluster;
 pub use kv::Kv;
 pub use lease::Lease;
 pub use maintenance::{Downgrade, Image, Maintenance, Snapshot};
-pub use state::{Gauges, ShutdownNotice, MemberProgress, RaftStatus, State, Versions};
+pub use state::{Gauges, MemberProgress, RaftStatus, ShutdownNotice, State, Versions};
 
 /// All client services of one member.
 pub trait Frontend:

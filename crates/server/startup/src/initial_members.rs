@@ -2,10 +2,10 @@
 //! (docs/operating/discovery.md).
 
 use bootstrap::configured_initial_members;
-use membership::{InitialCluster, Member};
 use config::Config;
-use discovery::{Registrant, Dns, srv};
+use discovery::{Dns, Registrant, srv};
 use go_compat::os_error;
+use membership::{InitialCluster, Member};
 use process::StartError;
 
 fn failed(error: impl std::fmt::Display) -> StartError {

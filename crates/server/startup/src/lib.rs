@@ -9,13 +9,13 @@
 mod default_host;
 mod initial_members;
 mod local_address;
-mod telemetry;
+mod main_loop;
 mod peer_tls;
 mod ports;
-mod main_loop;
 mod reload;
 mod serving;
+mod telemetry;
 
 pub use default_host::advertise_default_host;
-pub use process::SERVER_VERSION;
 pub use main_loop::run;
+pub use process::SERVER_VERSION;

@@ -4,8 +4,8 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use transport::{Accepted, Acceptor, BoxFuture, BoxIo, Dialer, PeerUrl, PlainDialer};
 use tls::{ClientOptions, ClientTls, ConnAddrs, Protocol, ServerTls, TlsFiles};
+use transport::{Accepted, Acceptor, BoxFuture, BoxIo, Dialer, PeerUrl, PlainDialer};
 
 /// Creates a dialer that uses TLS for peers with TLS URLs. Configured files are checked now.
 /// Without any, peers are verified against the system's CAs, which are loaded when the first TLS

@@ -10,9 +10,9 @@ use disk::Fs;
 use go_compat::Url;
 use metrics::TlsMetrics;
 use net::{Listener, Port, Security, SocketFile, Tls, address, listen};
-use transport::Dialer;
 use process::StartError;
 use tls::{AutoTls, ClientOptions, Protocol, ServerOptions, ServerTls, TlsFiles};
+use transport::Dialer;
 
 use super::peer_tls::{TlsAcceptor, tls_dialer};
 

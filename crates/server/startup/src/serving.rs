@@ -15,14 +15,14 @@ use go_compat::{Hex, Url};
 use member::{DiskObserver, Launch, Member, Running, log_serving_status};
 use metrics::{Metrics, TlsMetrics};
 use net::{Security, SocketFile, Threads};
-use transport::Dialer;
 use process::{Event, StartError};
 use tokio_util::sync::CancellationToken;
+use transport::Dialer;
 
 use super::initial_members;
-use super::telemetry::{self, Tracing};
 use super::ports::{self, ClientPort, MetricsPort, PeerPort, Ports, Traffic};
 use super::reload::Reloader;
+use super::telemetry::{self, Tracing};
 
 /// The member, its frontend threads, and the resources to release at shutdown.
 pub(super) struct Server {
@@ -115,12 +115,18 @@ impl Server {
             reloader: Reloader::start(watched, auth).map_err(failed)?,
             tracing,
         };
-        server.serve_peers_and_metrics(peers, scrapers).map_err(failed)?;
+        server
+            .serve_peers_and_metrics(peers, scrapers)
+            .map_err(failed)?;
         Ok(server)
     }
 
     /// Starts serving the peer and metrics ports, which do not wait for readiness.
-    fn serve_peers_and_metrics(&mut self, peers: Vec<PeerPort>, scrapers: Vec<MetricsPort>) -> io::Result<()> {
+    fn serve_peers_and_metrics(
+        &mut self,
+        peers: Vec<PeerPort>,
+        scrapers: Vec<MetricsPort>,
+    ) -> io::Result<()> {
         for port in peers {
             tracing::info!(address = port.name, "serving peer traffic");
             tracing::info!(address = port.name, "cmux::serve");

@@ -118,7 +118,10 @@ mod tests {
             digests.push(Digest { last, sum: 0 });
         }
         let all = digests.all();
-        assert_eq!((all.len(), all[0].last), (MAX_DIGESTS, 1000 - MAX_DIGESTS as u64));
+        assert_eq!(
+            (all.len(), all[0].last),
+            (MAX_DIGESTS, 1000 - MAX_DIGESTS as u64)
+        );
         let mut summary = DigestRecorder::new(0);
         summary.digests = Arc::new(digests);
         summary.restored(1000);

@@ -58,7 +58,12 @@ pub trait ApplyHost {
     ) -> Result<Option<ConfState>, Fatal>;
 
     /// Called when a conf change is complete.
-    fn finish_conf_change(&mut self, index: u64, outcome: ConfChangeOutcome, waiter: Option<Self::Waiter>);
+    fn finish_conf_change(
+        &mut self,
+        index: u64,
+        outcome: ConfChangeOutcome,
+        waiter: Option<Self::Waiter>,
+    );
 }
 
 impl StateMachine {

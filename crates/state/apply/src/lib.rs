@@ -21,7 +21,7 @@ pub use alarm::{AlarmView, Alarms};
 pub use digests::{DIGEST_SPAN, Digest, Digests};
 pub use host::ApplyHost;
 pub use kv::{range_options, range_response, store_error};
-pub use machine::{Applied, ConfChangeOutcome, Effect, Fatal, StateMachineParts, StateMachine};
+pub use machine::{Applied, ConfChangeOutcome, Effect, Fatal, StateMachine, StateMachineParts};
 pub use quota::{Quota, put_cost, txn_cost};
 pub use request::{DecodeError, Op, Request, encode};
 pub use snapshot_plan::SnapshotPlan;

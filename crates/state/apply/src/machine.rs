@@ -9,12 +9,12 @@ use api::raftpb::ConfChange;
 use auth::AuthStore;
 use backend::Position;
 use bytes::Bytes;
-use membership::{Change, Membership, Persist};
 use lease::Lessor;
+use membership::{Change, Membership, Persist};
 use pb::alarm_request::AlarmAction;
 
 use crate::alarm::{AlarmView, Alarms};
-use crate::digests::{Digests, DigestRecorder};
+use crate::digests::{DigestRecorder, Digests};
 use crate::quota::Quota;
 use crate::request::{Op, Request};
 use crate::{Response, kv, txn};
@@ -321,7 +321,12 @@ impl StateMachine {
         (grows && self.alarms.any(pb::AlarmType::Nospace)).then_some(api::Error::NoSpace)
     }
 
-    fn dispatch(&mut self, op: Op, has_waiter: bool, now: Duration) -> Result<Response, api::Error> {
+    fn dispatch(
+        &mut self,
+        op: Op,
+        has_waiter: bool,
+        now: Duration,
+    ) -> Result<Response, api::Error> {
         match op {
             Op::Put(request) => self.put(request).map(Response::Put),
             Op::DeleteRange(request) => self.delete_range(&request).map(Response::DeleteRange),
@@ -452,7 +457,13 @@ impl StateMachine {
         let persist = version.is_some_and(|version| version >= membership::Version::V3_6);
         let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
         for checkpoint in &request.checkpoints {
-            lessor.checkpoint(&mut self.db, checkpoint.id, checkpoint.remaining_ttl, persist, now);
+            lessor.checkpoint(
+                &mut self.db,
+                checkpoint.id,
+                checkpoint.remaining_ttl,
+                persist,
+                now,
+            );
         }
     }
 

@@ -26,9 +26,15 @@ fn put_requires_known_user_with_permission() {
         result.err()
     };
     assert_eq!(run("u", FRESH_AUTH_REVISION, "a"), None);
-    assert_eq!(run("u", FRESH_AUTH_REVISION, "b"), Some(Error::PermissionDenied));
+    assert_eq!(
+        run("u", FRESH_AUTH_REVISION, "b"),
+        Some(Error::PermissionDenied)
+    );
     assert_eq!(run("root", FRESH_AUTH_REVISION, "b"), None);
-    assert_eq!(run("nobody", FRESH_AUTH_REVISION, "a"), Some(Error::PermissionDenied));
+    assert_eq!(
+        run("nobody", FRESH_AUTH_REVISION, "a"),
+        Some(Error::PermissionDenied)
+    );
     assert_eq!(run("", 0, "a"), Some(Error::UserEmpty));
     assert_eq!(run("u", 1, "a"), Some(Error::AuthOldRevision));
     assert_eq!(run("root", 1, "a"), Some(Error::AuthOldRevision));
@@ -43,7 +49,8 @@ fn every_kind_of_request_on_keys_is_checked() {
             txn_op(success(vec![put_op(key, "2")])),
         ])
     };
-    let mut denied = |op| host.run_as("u", FRESH_AUTH_REVISION, op).err() == Some(Error::PermissionDenied);
+    let mut denied =
+        |op| host.run_as("u", FRESH_AUTH_REVISION, op).err() == Some(Error::PermissionDenied);
     assert!(denied(Op::DeleteRange(delete("a", "c"))));
     assert!(!denied(Op::DeleteRange(delete("a", "b"))));
     assert!(denied(Op::Range(range("b", "", 0))));
@@ -57,7 +64,8 @@ fn every_kind_of_request_on_keys_is_checked() {
     // A rejected transaction has no side effects.
     host.run_as("u", FRESH_AUTH_REVISION, Op::DeleteRange(delete("a", "b")))
         .unwrap();
-    host.run_as("u", FRESH_AUTH_REVISION, Op::Txn(txn("b"))).unwrap_err();
+    host.run_as("u", FRESH_AUTH_REVISION, Op::Txn(txn("b")))
+        .unwrap_err();
     assert_eq!(host.value("a"), None);
 }
 
@@ -72,8 +80,10 @@ fn lease_use_and_revoke_require_access_to_attached_keys() {
         })
     };
     let revoke = || Op::LeaseRevoke(pb::LeaseRevokeRequest { id: 7 });
-    host.run_as("u", FRESH_AUTH_REVISION, with_lease("a")).unwrap();
-    host.run_as("root", FRESH_AUTH_REVISION, with_lease("z")).unwrap();
+    host.run_as("u", FRESH_AUTH_REVISION, with_lease("a"))
+        .unwrap();
+    host.run_as("root", FRESH_AUTH_REVISION, with_lease("z"))
+        .unwrap();
     for op in [with_lease("a"), revoke()] {
         let result = host.run_as("u", FRESH_AUTH_REVISION, op);
         assert_eq!(result.err(), Some(Error::PermissionDenied));
@@ -116,7 +126,8 @@ fn token_has_previous_index_and_reads_without_waiter_are_skipped() {
         hashed_password: "aGFzaA==".into(),
         ..Default::default()
     });
-    host.run_as("root", FRESH_AUTH_REVISION, Op::Auth(password)).unwrap();
+    host.run_as("root", FRESH_AUTH_REVISION, Op::Auth(password))
+        .unwrap();
     let before = host.index;
     let login = AuthOp::Authenticate(pb::InternalAuthenticateRequest {
         name: "p".into(),

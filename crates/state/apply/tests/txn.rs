@@ -41,7 +41,10 @@ fn holds(host: &mut Host, compare: Vec<pb::Compare>) -> bool {
     };
     let local = apply::read_only_txn(&host.store, &txn).unwrap().succeeded;
     let response = host.txn(txn).unwrap();
-    assert_eq!(response.succeeded, local, "read-only and write paths must agree");
+    assert_eq!(
+        response.succeeded, local,
+        "read-only and write paths must agree"
+    );
     assert_eq!(response.header.unwrap().revision, before);
     response.succeeded
 }

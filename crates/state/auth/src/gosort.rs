@@ -71,7 +71,11 @@ impl<T, F: Fn(&T, &T) -> bool> Sorter<'_, T, F> {
                 pivot = (end - 1) - (pivot - start);
                 hint = OrderHint::Increasing;
             }
-            if balanced && was_partitioned && hint == OrderHint::Increasing && self.partial_insertion_sort(start, end) {
+            if balanced
+                && was_partitioned
+                && hint == OrderHint::Increasing
+                && self.partial_insertion_sort(start, end)
+            {
                 return;
             }
             // The element before the range is a lower bound. If the pivot equals it, the range

@@ -104,9 +104,9 @@ impl AuthStore {
             .get(request.role.as_bytes())
             .ok_or(api::Error::RoleNotFound)?;
         let mut changed = role.clone();
-        changed
-            .key_permission
-            .retain(|permission| permission.key != request.key || permission.range_end != request.range_end);
+        changed.key_permission.retain(|permission| {
+            permission.key != request.key || permission.range_end != request.range_end
+        });
         if changed.key_permission.len() == role.key_permission.len() {
             return Err(api::Error::PermissionNotGranted);
         }

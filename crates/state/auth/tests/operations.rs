@@ -539,7 +539,10 @@ fn snapshot_invalidates_tokens_of_changed_users() {
     assert_eq!(member.revision(), newer.revision());
     let valid = tokens.each_ref().map(|token| {
         let credentials = auth::Credentials::Token(token);
-        member.view().identify(&credentials, 1000, &FixedClock::default()).is_ok()
+        member
+            .view()
+            .identify(&credentials, 1000, &FixedClock::default())
+            .is_ok()
     });
     assert_eq!(valid, [true, false, false]);
     newer.ok(disable());
@@ -548,7 +551,9 @@ fn snapshot_invalidates_tokens_of_changed_users() {
     member.store.recover(&newer.database).unwrap();
     let credentials = auth::Credentials::Token(&tokens[0]);
     assert_eq!(
-        member.view().identify(&credentials, 1000, &FixedClock::default()),
+        member
+            .view()
+            .identify(&credentials, 1000, &FixedClock::default()),
         Err(Error::InvalidAuthToken)
     );
 }

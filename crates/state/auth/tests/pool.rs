@@ -97,8 +97,10 @@ fn verified_password_is_cached_until_revision_changes() {
         (PasswordCheck { revision: 2, ..ann }, "pw"),
     ] {
         let sender = sender.clone();
-        pool.check(check, password, move |matches| sender.send(matches).unwrap())
-            .unwrap();
+        pool.check(check, password, move |matches| {
+            sender.send(matches).unwrap()
+        })
+        .unwrap();
     }
     assert_eq!(pool.queued(), 4);
     assert!(receiver.try_recv().is_err(), "no other check is cached");
@@ -119,7 +121,9 @@ fn identical_checks_are_merged() {
     let ann = check_of("ann", "pw", 1);
     let submit = || {
         let sender = sender.clone();
-        pool.check(ann.clone(), "pw", move |matches| sender.send(matches).unwrap())
+        pool.check(ann.clone(), "pw", move |matches| {
+            sender.send(matches).unwrap()
+        })
     };
     for _ in 0..6 {
         submit().unwrap();

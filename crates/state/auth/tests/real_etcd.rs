@@ -268,7 +268,11 @@ impl Pair {
         let text = format!("{step:?} as {identity:?} at {}", self.ours.revision());
         let token = identity.as_ref().map(|identity| {
             let view = self.ours.view();
-            view.provider().jwt().unwrap().sign(identity, now()).unwrap()
+            view.provider()
+                .jwt()
+                .unwrap()
+                .sign(identity, now())
+                .unwrap()
         });
         let identity = identity.filter(|_| self.ours.view().enabled());
         let permissions = self.ours.view().permissions_owned();
@@ -530,7 +534,8 @@ fn replayed(data_dir: &Path) -> (Database, usize) {
             for role in ROLES {
                 let record = member.database.record(Bucket::AuthRoles, role);
                 let role = record.map(|record| api::authpb::Role::decode(record).unwrap());
-                max_permissions = max_permissions.max(role.map_or(0, |role| role.key_permission.len()));
+                max_permissions =
+                    max_permissions.max(role.map_or(0, |role| role.key_permission.len()));
             }
         }
     }

@@ -402,7 +402,10 @@ fn jwt_keeps_its_issuing_revision() {
     };
     assert_eq!(login.token, "");
     let issued_at = login.revision;
-    let token = member.view().finish_login(login, &FixedClock::secs(1000)).unwrap();
+    let token = member
+        .view()
+        .finish_login(login, &FixedClock::secs(1000))
+        .unwrap();
     member.ok(role_add("new"));
     assert!(member.revision() > issued_at);
     let identify = |at| {
@@ -410,7 +413,10 @@ fn jwt_keeps_its_issuing_revision() {
             .view()
             .identify(&Credentials::Token(&token), 0, &FixedClock::secs(at))
     };
-    assert_eq!(identify(1299), Ok(Identity::Known(Some(info("ann", issued_at)))));
+    assert_eq!(
+        identify(1299),
+        Ok(Identity::Known(Some(info("ann", issued_at))))
+    );
     assert_eq!(identify(1300), Err(Error::InvalidAuthToken));
     let ann = AuthInfo {
         ..info("ann", issued_at)
@@ -750,7 +756,9 @@ fn an_unknown_simple_token_waits_for_the_entry_after_its_index() {
     let member = Member::enabled();
     let identify = |applied| {
         let token = Credentials::Token("unknown.122");
-        member.view().identify(&token, applied, &FixedClock::default())
+        member
+            .view()
+            .identify(&token, applied, &FixedClock::default())
     };
     assert_eq!(identify(121), Ok(Identity::AfterIndex(123)));
     assert_eq!(identify(122), Ok(Identity::AfterIndex(123)));

@@ -6,7 +6,6 @@
 //! short, bounded time regardless of the number of leases, except [`Lessor::leases`], which copies
 //! all IDs.
 
-mod timers;
 mod config;
 mod error;
 mod lessor;
@@ -15,9 +14,10 @@ mod primary;
 mod record;
 mod spread;
 mod table;
+mod timers;
 
 pub use config::{
-    MAX_CHECKPOINT_ENTRIES_PER_SCAN, CHECKPOINT_INTERVAL, MAX_CHECKPOINTS_PER_ENTRY, Config,
+    CHECKPOINT_INTERVAL, Config, MAX_CHECKPOINT_ENTRIES_PER_SCAN, MAX_CHECKPOINTS_PER_ENTRY,
     MAX_EXPIRED_PER_SCAN, MAX_TTL, SCAN_INTERVAL, min_ttl,
 };
 pub use error::{Error, RecoverError};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::timers::{TimerQueue, Handle, NO_SLOT, slot_of};
 use crate::config::Config;
 use crate::lessor::{Expired, seconds};
 use crate::spread::{MIN_LEASES_TO_SPREAD, Spread};
 use crate::table::{Lease, Table, Timing};
+use crate::timers::{Handle, NO_SLOT, TimerQueue, slot_of};
 
 /// Maximum number of timers or table entries that one call processes.
 const MAX_WORK_PER_CALL: usize = 4 * 1024;

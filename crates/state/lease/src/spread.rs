@@ -76,7 +76,10 @@ mod tests {
             *per_second.entry(placed.as_secs()).or_default() += 1;
         }
         assert!(per_second.values().all(|&n| n <= MAX_EXPIRIES_PER_SECOND));
-        assert_eq!(per_second.len(), 10_000usize.div_ceil(MAX_EXPIRIES_PER_SECOND as usize));
+        assert_eq!(
+            per_second.len(),
+            10_000usize.div_ceil(MAX_EXPIRIES_PER_SECOND as usize)
+        );
     }
 
     #[test]

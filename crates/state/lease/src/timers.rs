@@ -30,7 +30,9 @@ pub(crate) struct TimerQueue {
 pub(crate) fn slot_of(at: Duration) -> u64 {
     let whole_second_slots = at.as_secs().saturating_mul(SLOTS_PER_SECOND);
     let subsecond_slots = at.subsec_nanos().div_ceil(SLOT_DURATION.subsec_nanos());
-    whole_second_slots.saturating_add(subsecond_slots.into()).min(NO_SLOT - 1)
+    whole_second_slots
+        .saturating_add(subsecond_slots.into())
+        .min(NO_SLOT - 1)
 }
 
 impl TimerQueue {

@@ -204,9 +204,7 @@ impl Pair {
         }
         if got.ids.len() < limit {
             for lease in model.leases.values() {
-                let due = lease
-                    .expiry
-                    .map(|expiry| expiry.max(lease.retry_at) + 100);
+                let due = lease.expiry.map(|expiry| expiry.max(lease.retry_at) + 100);
                 assert!(due.is_none_or(|due| due > model.now));
             }
         }

@@ -81,7 +81,8 @@ struct BareRequest {
 impl LegacyRequest {
     /// Decodes a bare v2 request. Returns its request ID and the request.
     pub fn decode(data: &[u8]) -> Result<(u64, Self), FatalError> {
-        let request = BareRequest::decode(data).map_err(|e| FatalError::BadContext(e.to_string()))?;
+        let request =
+            BareRequest::decode(data).map_err(|e| FatalError::BadContext(e.to_string()))?;
         let text = String::from_utf8_lossy;
         let (method, path) = (text(&request.method), text(&request.path));
         let parsed = Self::interpret(&method, &path, &text(&request.val))?;
@@ -176,15 +177,9 @@ fn next_field(data: &[u8]) -> Option<(u64, Value<'_>, &[u8])> {
     }
 }
 
-fn varint(data: &[u8]) -> Option<(u64, &[u8])> {
-    let mut value = 0;
-    for (at, byte) in data.iter().take(10).enumerate() {
-        value |= u64::from(byte & 0x7f) << (7 * at);
-        if byte & 0x80 == 0 {
-            return Some((value, &data[at + 1..]));
-        }
-    }
-    None
+fn varint(mut data: &[u8]) -> Option<(u64, &[u8])> {
+    let value = prost::encoding::decode_varint(&mut data).ok()?;
+    Some((value, data))
 }
 
 #[cfg(test)]

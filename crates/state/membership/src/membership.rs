@@ -136,7 +136,13 @@ impl Membership {
             Some(id) => {
                 self.removed.insert(id);
             }
-            None => failed = Some(bad_record(Bucket::MembersRemoved, key, "invalid member ID".to_owned())),
+            None => {
+                failed = Some(bad_record(
+                    Bucket::MembersRemoved,
+                    key,
+                    "invalid member ID".to_owned(),
+                ))
+            }
         };
         source
             .for_each(Bucket::MembersRemoved, visit)

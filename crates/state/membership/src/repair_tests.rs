@@ -218,7 +218,10 @@ fn a_promotion_that_the_database_missed_is_repaired() {
         }
         files.bucket().get_mut(&5).unwrap().is_learner = true;
         let corrections = files.corrections();
-        assert_eq!((corrections.wrong_role, corrections.ops.len()), (vec![5], 1));
+        assert_eq!(
+            (corrections.wrong_role, corrections.ops.len()),
+            (vec![5], 1)
+        );
     }
 }
 
@@ -252,7 +255,10 @@ fn a_restore_replaces_the_old_members_despite_a_stale_conf_state() {
     files.stored.members.removed = BTreeSet::from([1, 9]);
     files.stored.conf_state = Some(files.stored.members.conf_state());
     let corrections = files.corrections();
-    assert_eq!((corrections.former_members, corrections.missing), (vec![7], vec![1]));
+    assert_eq!(
+        (corrections.former_members, corrections.missing),
+        (vec![7], vec![1])
+    );
     assert_eq!(files.review().members.removed, BTreeSet::from([9]));
 }
 

@@ -7,7 +7,7 @@ use backend::{Backend, Bucket, Op};
 use bytes::Bytes;
 
 use crate::compaction::{FINISHED, Job};
-use crate::hash::{CompactionHash, KeepCursor, Hasher, KeepSet};
+use crate::hash::{CompactionHash, Hasher, KeepCursor, KeepSet};
 use crate::image::MAX_MAPPED_BYTES;
 use crate::revision::REVISION_LEN;
 use crate::state::State;
@@ -94,16 +94,19 @@ pub(crate) fn run(store: &Store, job: &Job) -> Result<bool, Error> {
         "number-of-keys-compacted" = deleted,
         hash,
         "current-db-size-bytes" = backend.size(),
-        "current-db-size" = backend::human_bytes(backend.size()),
+        "current-db-size" = go_compat::human_bytes(backend.size()),
         "current-db-size-in-use-bytes" = backend.size_in_use(),
-        "current-db-size-in-use" = backend::human_bytes(backend.size_in_use()),
+        "current-db-size-in-use" = go_compat::human_bytes(backend.size_in_use()),
         "finished scheduled compaction"
     );
     Ok(true)
 }
 
 /// Runs one batch and reports its duration to the observer.
-fn run_timed_batch(records: &mut RecordScan<'_>, observer: Option<&dyn Observer>) -> Result<bool, Error> {
+fn run_timed_batch(
+    records: &mut RecordScan<'_>,
+    observer: Option<&dyn Observer>,
+) -> Result<bool, Error> {
     let (began, before) = (now(), records.deleted);
     let complete = records.batch()?;
     if let Some(observer) = observer {

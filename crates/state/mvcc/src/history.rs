@@ -176,7 +176,12 @@ impl Store {
     /// Returns the first one that must not be served, or the outer `None` if the database was
     /// replaced meanwhile.
     #[allow(clippy::option_option)] // the outer `Option` is the retry signal of `try_events`
-    fn verify(&self, batch: &EventBatch, checksums: &[u32], epoch: u64) -> Option<Option<Revision>> {
+    fn verify(
+        &self,
+        batch: &EventBatch,
+        checksums: &[u32],
+        epoch: u64,
+    ) -> Option<Option<Revision>> {
         let events = batch.transactions.iter().flat_map(|(main, events)| {
             let revision = |event: &Event| Revision::new(*main, event.sub);
             events.iter().map(move |event| (revision(event), event))
@@ -191,11 +196,12 @@ impl Store {
             for ((revision, event), checksum) in chunk {
                 let tombstone = event.kind == EventKind::Delete;
                 let entry = state.tree.get(&event.key);
-                let is_intact = match entry.and_then(|entry| entry.checksum_of(*revision, tombstone)) {
-                    Some(expected) => expected == **checksum,
-                    // A compaction may have removed the change from the index; otherwise the record's key is corrupt.
-                    None => revision.main <= state.compacted,
-                };
+                let is_intact =
+                    match entry.and_then(|entry| entry.checksum_of(*revision, tombstone)) {
+                        Some(expected) => expected == **checksum,
+                        // A compaction may have removed the change from the index; otherwise the record's key is corrupt.
+                        None => revision.main <= state.compacted,
+                    };
                 corrupt.extend((!is_intact).then_some((*revision, tombstone)));
             }
         }

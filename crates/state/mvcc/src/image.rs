@@ -101,7 +101,11 @@ impl Store {
     /// Fails with [`Error::CorruptRecord`] if a record is corrupt. Fails with [`Error::Closed`] if
     /// the store's database has been replaced, or if `should_continue`, which is called with the
     /// length of each record, returns `false`.
-    pub fn check_image(&self, image: &Image, should_continue: ShouldContinue<'_>) -> Result<(), Error> {
+    pub fn check_image(
+        &self,
+        image: &Image,
+        should_continue: ShouldContinue<'_>,
+    ) -> Result<(), Error> {
         let content = image.bytes.view()?.with_checked_reads();
         if self.matches_index(&content, image.epoch, should_continue)? {
             return Ok(());
@@ -114,7 +118,12 @@ impl Store {
 
     /// Returns whether the image has exactly the records that are in the index. This is the common
     /// case, and comparing digests detects it without blocking other users of the index.
-    fn matches_index(&self, image: &View, epoch: u64, should_continue: ShouldContinue<'_>) -> Result<bool, Error> {
+    fn matches_index(
+        &self,
+        image: &View,
+        epoch: u64,
+        should_continue: ShouldContinue<'_>,
+    ) -> Result<bool, Error> {
         let (mut scanned, mut last) = (0_u64, Revision::default());
         let mut is_readable = true;
         each_record(image, b"", should_continue, &mut |key, value| {

@@ -202,7 +202,12 @@ impl Store {
     }
 
     /// Loads the uncached values from the backend and offers them to the cache.
-    fn load(&self, epoch: u64, values: Option<&ValueSource>, rows: &mut [Row]) -> Result<(), Error> {
+    fn load(
+        &self,
+        epoch: u64,
+        values: Option<&ValueSource>,
+        rows: &mut [Row],
+    ) -> Result<(), Error> {
         let Some(values) = values else {
             return Ok(());
         };

@@ -5,37 +5,23 @@
 //! the event and the response payload.
 
 use api::RawKv;
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
+use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 
 use crate::Error;
-
-/// Maximum length of a 64-bit varint.
-const MAX_VARINT_BYTES: usize = 10;
-
-fn varint_len(number: u64) -> usize {
-    (64 - (number | 1).leading_zeros() as usize).div_ceil(7)
-}
-
-fn push_varint(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
 
 fn number_len(number: i64) -> usize {
     if number == 0 {
         0
     } else {
-        1 + varint_len(number as u64)
+        1 + encoded_len_varint(number as u64)
     }
 }
 
 fn push_number(out: &mut Vec<u8>, tag: u8, number: i64) {
     if number != 0 {
         out.push(tag);
-        push_varint(out, number as u64);
+        encode_varint(number as u64, out);
     }
 }
 
@@ -43,14 +29,14 @@ fn bytes_len(bytes: &[u8]) -> usize {
     if bytes.is_empty() {
         0
     } else {
-        1 + varint_len(bytes.len() as u64) + bytes.len()
+        1 + encoded_len_varint(bytes.len() as u64) + bytes.len()
     }
 }
 
 fn push_bytes(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
     if !bytes.is_empty() {
         out.push(tag);
-        push_varint(out, bytes.len() as u64);
+        encode_varint(bytes.len() as u64, out);
         out.extend_from_slice(bytes);
     }
 }
@@ -169,15 +155,7 @@ pub fn parse(mut rest: &[u8]) -> Result<Parsed<'_>, Error> {
 const MALFORMED: Error = Error::Malformed("record is not a valid key-value pair");
 
 fn varint(rest: &mut &[u8]) -> Result<u64, Error> {
-    let mut number = 0;
-    for (i, byte) in rest.iter().enumerate().take(MAX_VARINT_BYTES) {
-        number |= u64::from(byte & 0x7f) << (7 * i);
-        if byte & 0x80 == 0 {
-            rest.advance(i + 1);
-            return Ok(number);
-        }
-    }
-    Err(MALFORMED)
+    decode_varint(rest).map_err(|_| MALFORMED)
 }
 
 fn length_delimited<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Error> {

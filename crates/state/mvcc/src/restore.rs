@@ -15,8 +15,8 @@ use bytes::Bytes;
 
 use crate::compaction::{FINISHED, SCHEDULED};
 use crate::index::{Stamp, Tree};
+use crate::partition::{Partition, Partitioner, RebuiltKey, Record};
 use crate::record::{self, Parsed};
-use crate::partition::{Partitioner, RebuiltKey, Record, Partition};
 use crate::state::State;
 use crate::{CorruptList, CorruptRecord, Error, Revision};
 
@@ -77,7 +77,10 @@ pub(crate) fn run(
     };
     let (partitions, last) = read_partitions(source, threads, backend.size())?;
     let (tree, leases, revisions) = merge(partitions);
-    let current = last.max(1).max(compactions.finished).max(compactions.scheduled);
+    let current = last
+        .max(1)
+        .max(compactions.finished)
+        .max(compactions.scheduled);
     drop(view);
     if compactions.finished >= 0 {
         tracing::info!(
@@ -138,11 +141,18 @@ fn read_partitions(
     while begin < starts.len() {
         let end = (begin + threads * CHUNKS_PER_THREAD).min(starts.len());
         let partitioned = read_batch(source, &starts, begin..end, &partitioner)?;
-        last = partitioned.iter().map(|chunk| chunk.last).fold(last, i64::max);
+        last = partitioned
+            .iter()
+            .map(|chunk| chunk.last)
+            .fold(last, i64::max);
         thread::scope(|scope| {
             for (i, partition) in partitions.iter_mut().enumerate() {
                 let partitioned = &partitioned;
-                scope.spawn(move || partitioned.iter().for_each(|chunk| partition.add_records(&chunk.partitions[i])));
+                scope.spawn(move || {
+                    partitioned
+                        .iter()
+                        .for_each(|chunk| partition.add_records(&chunk.partitions[i]))
+                });
             }
         });
         begin = end;
@@ -180,7 +190,9 @@ fn read_batch<'v>(
         }
     };
     let results: Vec<Result<Vec<_>, Error>> = thread::scope(|scope| {
-        let running: Vec<_> = (0..partitioner.partitions()).map(|_| scope.spawn(work)).collect();
+        let running: Vec<_> = (0..partitioner.partitions())
+            .map(|_| scope.spawn(work))
+            .collect();
         running
             .into_iter()
             .map(|thread| thread.join().unwrap_or(Err(Error::Closed)))
@@ -191,7 +203,10 @@ fn read_batch<'v>(
         partitioned.extend(result?);
     }
     partitioned.sort_unstable_by_key(|(chunk, _)| *chunk);
-    Ok(partitioned.into_iter().map(|(_, partitioned)| partitioned).collect())
+    Ok(partitioned
+        .into_iter()
+        .map(|(_, partitioned)| partitioned)
+        .collect())
 }
 
 fn read_chunk<'v>(
@@ -217,7 +232,12 @@ fn read_chunk<'v>(
         if is_replaced {
             return Ok(());
         }
-        partitioned.add(partitioner, key, crc32c::crc32c(value), record::parse(value)?)
+        partitioned.add(
+            partitioner,
+            key,
+            crc32c::crc32c(value),
+            record::parse(value)?,
+        )
     };
     let mut result = Ok(());
     source
@@ -244,14 +264,19 @@ impl<'v> PartitionedChunk<'v> {
         parsed: Parsed<'v>,
     ) -> Result<(), Error> {
         let (revision, tombstone) = Revision::parse(position)?;
-        let (partition, record) = partitioner.assign(Stamp::new(revision, checksum), tombstone, parsed);
+        let (partition, record) =
+            partitioner.assign(Stamp::new(revision, checksum), tombstone, parsed);
         self.last = self.last.max(revision.main);
         self.partitions[partition].push(record);
         Ok(())
     }
 
     /// Adds a corrupt record with the contents that the previous index expected.
-    fn add_expected(&mut self, partitioner: &Partitioner, record: &'v CorruptRecord) -> Result<(), Error> {
+    fn add_expected(
+        &mut self,
+        partitioner: &Partitioner,
+        record: &'v CorruptRecord,
+    ) -> Result<(), Error> {
         let Some(expected) = &record.expected else {
             return Ok(());
         };

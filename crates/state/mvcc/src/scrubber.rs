@@ -80,7 +80,11 @@ impl Store {
     ///
     /// Fails with [`Error::CorruptRecord`] if a record is corrupt or missing; the next step
     /// continues after it.
-    pub fn scrub(&self, scrubber: &mut Scrubber, should_continue: &dyn Fn() -> bool) -> Result<bool, Error> {
+    pub fn scrub(
+        &self,
+        scrubber: &mut Scrubber,
+        should_continue: &dyn Fn() -> bool,
+    ) -> Result<bool, Error> {
         let finished = self.compaction.finished();
         let state = self.read();
         if state.frozen.is_some() {

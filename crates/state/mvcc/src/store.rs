@@ -162,7 +162,9 @@ impl Store {
         while state.cache.due > 0.0 && !state.cache.is_small() {
             let passed = state.move_hand(&mut |value| evicted.push(value));
             state.cache.due -= passed.max(1) as f64;
-            let old = evicted.first().map(|kv| state.tree.relocate(kv.key_slice()));
+            let old = evicted
+                .first()
+                .map(|kv| state.tree.relocate(kv.key_slice()));
             // Free the memory outside the lock, so that other threads can take it.
             drop(state);
             drop(old);

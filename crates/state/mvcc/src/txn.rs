@@ -244,7 +244,8 @@ impl<'a> WriteTxn<'a> {
         let change: isize = self
             .own_range(span)
             .map(|(_, latest)| {
-                isize::from(self.changes[latest.change].meta.is_some()) - isize::from(latest.existed)
+                isize::from(self.changes[latest.change].meta.is_some())
+                    - isize::from(latest.existed)
             })
             .sum();
         before.saturating_add_signed(change)

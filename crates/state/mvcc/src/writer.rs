@@ -7,9 +7,9 @@ use backend::{Backend, Bucket};
 use bytes::Bytes;
 
 use crate::compaction::{self, CompactionJob, Job, SCHEDULED};
-use crate::state::State;
 use crate::op_counts::OpCounters;
-use crate::{Config, CorruptList, Error, Revision, Store, OpCounts, WriteTxn, restore};
+use crate::state::State;
+use crate::{Config, CorruptList, Error, OpCounts, Revision, Store, WriteTxn, restore};
 
 /// A store rebuilt from its backend.
 #[derive(Debug)]
@@ -44,7 +44,9 @@ pub fn open(backend: Arc<Backend>, config: Config) -> Result<Restored, Error> {
     let compactions = restored.compactions;
     let store = Arc::new(Store::new(config, restored.state));
     store.corrupt.reset(restored.corrupt);
-    store.compaction.reset(compactions.finished, compactions.unfinished());
+    store
+        .compaction
+        .reset(compactions.finished, compactions.unfinished());
     let mut writer = Writer {
         store: store.clone(),
         current,

@@ -616,7 +616,10 @@ fn event_with_corrupt_key_is_never_delivered() {
         // Events before the corrupt record may still be delivered.
         let mut events = member.store.events_since(first, 10, 1000);
         if let Ok(batch) = &events {
-            let delivered = batch.transactions.iter().flat_map(|(_, delivered)| delivered.iter());
+            let delivered = batch
+                .transactions
+                .iter()
+                .flat_map(|(_, delivered)| delivered.iter());
             assert!(delivered.into_iter().all(|event| event.key == "b-key-1"));
             events = member.store.events_since(batch.next, 10, 1000);
         }
@@ -835,7 +838,10 @@ fn unused_values_are_evicted_and_reloaded() {
         store.range(b"0000", b"0500", &plain).unwrap();
         (0..500).for_each(|_| store.age_values(0.001));
     }
-    assert!((24..=25).contains(&percent()), "recently used values stay cached");
+    assert!(
+        (24..=25).contains(&percent()),
+        "recently used values stay cached"
+    );
     (0..2).for_each(|_| store.age_values(1.0));
     assert!((1..=6).contains(&percent()), "a small cache is not evicted");
     assert_eq!(all(&member, &plain), before);

@@ -12,7 +12,7 @@ use crate::index::Index;
 use crate::item::{Filters, Part};
 use crate::log::Revision;
 use crate::range::KeyRange;
-use crate::slab::Handle;
+use crate::watcher::Handle;
 
 /// Maximum number of unsynced watchers served together.
 pub(crate) const MAX_GROUP_WATCHERS: usize = 512;
@@ -58,7 +58,7 @@ pub(crate) fn matching(cursors: &[Cursor], batch: &[Revision]) -> Vec<Parts> {
 /// Finds the matching (cursor, event) pairs. An index pays off only for more than a few cursors.
 enum Matcher<'a> {
     Linear(&'a [Cursor]),
-    Indexed(Index),
+    Indexed(Index<u32>),
 }
 
 impl<'a> Matcher<'a> {
@@ -168,7 +168,11 @@ impl CatchUp {
                 .zip(parts)
                 .map(|(cursor, parts)| (cursor.watcher, Outcome::Parts(parts, next))),
         );
-        outcomes.extend(later.iter().map(|cursor| (cursor.watcher, Outcome::Deferred)));
+        outcomes.extend(
+            later
+                .iter()
+                .map(|cursor| (cursor.watcher, Outcome::Deferred)),
+        );
         CatchUpResult {
             outcomes,
             bytes,

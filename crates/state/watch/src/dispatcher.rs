@@ -9,19 +9,19 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::task::Waker;
 
+use slotmap::SlotMap;
 use smallvec::smallvec;
 
 use crate::command::{Command, StreamId};
+use crate::hub_state::HubState;
 use crate::index::Index;
 use crate::item::{Body, WatchItem};
 use crate::log::{Read, Revision};
 use crate::queue::{Pushed, Queue};
 use crate::range::KeyRange;
-use crate::hub_state::HubState;
-use crate::slab::{Handle, Slab};
 use crate::spec::WatchSpec;
 use crate::stats::Stats;
-use crate::watcher::{State, Stream, Watcher};
+use crate::watcher::{Handle, State, Stream, Watcher};
 
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
@@ -38,10 +38,10 @@ pub(crate) struct Dispatcher {
     pub(crate) shared: Arc<HubState>,
     /// The last revision delivered to all synced watchers.
     pub(crate) position: i64,
-    pub(crate) watchers: Slab<Watcher>,
+    pub(crate) watchers: SlotMap<Handle, Watcher>,
     streams: HashMap<StreamId, Stream>,
     /// The key ranges of all watchers that are not terminated.
-    index: Index,
+    index: Index<Handle>,
     /// Unsynced watchers in state `Waiting`.
     pub(crate) waiting: VecDeque<Handle>,
     /// Waiting watchers that need the history thread.
@@ -55,8 +55,8 @@ pub(crate) struct Dispatcher {
     commands: Vec<Command>,
     // Scratch space.
     entries: Vec<Revision>,
-    found: Vec<u32>,
-    matches: Vec<(u32, u32)>,
+    found: Vec<Handle>,
+    matches: Vec<(Handle, u32)>,
     indexes: Vec<u32>,
 }
 
@@ -66,7 +66,7 @@ impl Dispatcher {
         Self {
             shared,
             position,
-            watchers: Slab::default(),
+            watchers: SlotMap::default(),
             streams: HashMap::new(),
             index: Index::default(),
             waiting: VecDeque::new(),
@@ -124,7 +124,7 @@ impl Dispatcher {
     /// Dispatches everything that was published before the call.
     fn advance(&mut self) {
         let target = self.shared.log().last();
-        if self.watchers.len() == 0 {
+        if self.watchers.is_empty() {
             self.position = target;
             return;
         }
@@ -157,7 +157,7 @@ impl Dispatcher {
         let unseen = self.position + 1;
         self.position = to;
         let mut unsynced = 0;
-        for (handle, watcher) in self.watchers.iter_mut() {
+        for (handle, watcher) in &mut self.watchers {
             if watcher.state != State::Synced {
                 continue;
             }
@@ -176,8 +176,8 @@ impl Dispatcher {
         if let [event] = &entry.events[..] {
             let mut found = std::mem::take(&mut self.found);
             self.index.search(&event.key, &mut found);
-            for number in found.drain(..) {
-                self.deliver(number, entry, None);
+            for handle in found.drain(..) {
+                self.deliver(handle, entry, None);
             }
             self.found = found;
             return;
@@ -186,7 +186,11 @@ impl Dispatcher {
         for (event_index, event) in entry.events.iter().enumerate() {
             self.found.clear();
             self.index.search(&event.key, &mut self.found);
-            matches.extend(self.found.drain(..).map(|number| (number, event_index as u32)));
+            matches.extend(
+                self.found
+                    .drain(..)
+                    .map(|handle| (handle, event_index as u32)),
+            );
         }
         matches.sort_unstable();
         let mut indexes = std::mem::take(&mut self.indexes);
@@ -199,8 +203,8 @@ impl Dispatcher {
         (self.matches, self.indexes) = (matches, indexes);
     }
 
-    fn deliver(&mut self, number: u32, entry: &Revision, indexes: Option<&[u32]>) {
-        let Some((handle, watcher)) = self.watchers.at(number) else {
+    fn deliver(&mut self, handle: Handle, entry: &Revision, indexes: Option<&[u32]>) {
+        let Some(watcher) = self.watchers.get_mut(handle) else {
             return;
         };
         if watcher.state != State::Synced || entry.revision < watcher.next {
@@ -322,7 +326,7 @@ impl Dispatcher {
         };
         let handle = self.watchers.insert(watcher);
         stream.watchers.insert(id, handle);
-        self.index.insert(&range, handle.number);
+        self.index.insert(&range, handle);
         Stats::add(&self.shared.stats.watchers, 1);
         Stats::add(&self.shared.stats.with_prev_kv, spec.prev_kv.into());
         self.respond(&queue, WatchItem::new(id, position, Body::Created));
@@ -350,8 +354,8 @@ impl Dispatcher {
                 if watcher.state != State::Synced {
                     Stats::sub(&self.shared.stats.unsynced, 1);
                 }
-                watcher.state = State::Lost;
-                self.index.remove(&watcher.range, handle.number);
+                watcher.state = State::Terminated;
+                self.index.remove(&watcher.range, handle);
                 self.wakers.extend(waker);
             }
             Pushed::Full => self.park(handle),
@@ -377,10 +381,10 @@ impl Dispatcher {
             return;
         };
         match watcher.state {
-            State::Lost => {}
-            State::Synced => self.index.remove(&watcher.range, handle.number),
-            State::Waiting | State::Away | State::Parked => {
-                self.index.remove(&watcher.range, handle.number);
+            State::Terminated => {}
+            State::Synced => self.index.remove(&watcher.range, handle),
+            State::Waiting | State::ReadingHistory | State::Parked => {
+                self.index.remove(&watcher.range, handle);
                 Stats::sub(&self.shared.stats.unsynced, 1);
             }
         }
@@ -418,10 +422,7 @@ impl Dispatcher {
                     .is_some_and(|watcher| watcher.is_served_up_to(position))
             });
         if served {
-            self.respond(
-                &queue,
-                WatchItem::new(NO_WATCHER, position, Body::Progress),
-            );
+            self.respond(&queue, WatchItem::new(NO_WATCHER, position, Body::Progress));
         } else {
             self.wakers.extend(queue.finish_request());
         }

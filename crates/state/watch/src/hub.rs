@@ -14,9 +14,9 @@ use crate::catch_up::CatchUp;
 use crate::command::Command;
 use crate::dispatcher::Dispatcher;
 use crate::history::History;
+use crate::hub_state::HubState;
 use crate::log::{LogLimits, Revision};
 use crate::queue::{Queue, StreamConfig};
-use crate::hub_state::HubState;
 use crate::stats::StatsSnapshot;
 use crate::stream::{StreamControl, StreamReceiver};
 
@@ -225,7 +225,7 @@ fn run(mut dispatcher: Dispatcher, work: &Sender<CatchUp>) {
             let _ = work.send(catch_up);
         }
         // Revisions are no reason to keep polling while there are no watchers.
-        let dispatched = dispatcher.position != before && dispatcher.watchers.len() > 0;
+        let dispatched = dispatcher.position != before && !dispatcher.watchers.is_empty();
         idle_passes = if dispatched { 0 } else { idle_passes + 1 };
         if !more {
             shared.wait_for_work(dispatcher.position, idle_passes);

@@ -83,7 +83,8 @@ impl HubState {
     pub(crate) fn publish(&self, entry: Revision) {
         let mut removed = Vec::new();
         self.log().push(entry, &mut removed);
-        if self.watchers.load(Ordering::SeqCst) > 0 && self.dispatcher_state.load(Ordering::SeqCst) == SLEEPING
+        if self.watchers.load(Ordering::SeqCst) > 0
+            && self.dispatcher_state.load(Ordering::SeqCst) == SLEEPING
         {
             self.wake();
         }

@@ -2,42 +2,39 @@
 //! watchers.
 
 use std::collections::HashMap;
+use std::hash::Hash;
 
 use bytes::Bytes;
 
 use crate::range::{End, KeyRange};
 use crate::tree::IntervalTree;
 
-/// Maps key ranges to watcher numbers. The numbers should be small, because they index an array.
+/// Maps key ranges to watcher IDs.
 #[derive(Debug, Default)]
-pub(crate) struct Index {
+pub(crate) struct Index<Id> {
     /// Watchers of a single key.
-    single: HashMap<Bytes, Vec<u32>>,
+    single: HashMap<Bytes, Vec<Id>>,
     /// Watchers of an interval.
-    intervals: IntervalTree,
-    /// Each number's index within its list, so that removal takes constant time.
-    position: Vec<u32>,
+    intervals: IntervalTree<Id>,
+    /// Each ID's index within its list, so that removal takes constant time.
+    position: HashMap<Id, usize>,
 }
 
-impl Index {
-    /// Adds a number that is not in the index.
-    pub(crate) fn insert(&mut self, range: &KeyRange, number: u32) {
+impl<Id: Copy + Eq + Hash> Index<Id> {
+    /// Adds an ID that is not in the index.
+    pub(crate) fn insert(&mut self, range: &KeyRange, id: Id) {
         let begin = range.begin();
         let list = match range.end() {
             End::Single => self.single.entry(begin.clone()).or_default(),
             End::Before(end) => self.intervals.members_or_new(begin, Some(end)),
             End::Open => self.intervals.members_or_new(begin, None),
         };
-        let slot = number as usize;
-        if self.position.len() <= slot {
-            self.position.resize(slot + 1, 0);
-        }
-        self.position[slot] = list.len() as u32;
-        list.push(number);
+        self.position.insert(id, list.len());
+        list.push(id);
     }
 
-    /// Removes a number. `range` must be the one that it was added with.
-    pub(crate) fn remove(&mut self, range: &KeyRange, number: u32) {
+    /// Removes an ID. `range` must be the one that it was added with.
+    pub(crate) fn remove(&mut self, range: &KeyRange, id: Id) {
         let begin = range.begin();
         let list = match range.end() {
             End::Single => self.single.get_mut(begin),
@@ -45,13 +42,14 @@ impl Index {
             End::Open => self.intervals.members(begin, None),
         };
         let Some(list) = list else { return };
-        let position = self.position[number as usize];
-        if list.get(position as usize) != Some(&number) {
+        let position = self.position.get(&id).copied();
+        let Some(position) = position.filter(|&position| list.get(position) == Some(&id)) else {
             return;
-        }
-        list.swap_remove(position as usize);
-        if let Some(&moved) = list.get(position as usize) {
-            self.position[moved as usize] = position;
+        };
+        self.position.remove(&id);
+        list.swap_remove(position);
+        if let Some(&moved) = list.get(position) {
+            self.position.insert(moved, position);
         }
         if list.is_empty() {
             match range.end() {
@@ -64,8 +62,8 @@ impl Index {
         }
     }
 
-    /// Appends all numbers whose range contains the key.
-    pub(crate) fn search(&self, key: &[u8], found: &mut Vec<u32>) {
+    /// Appends all IDs whose range contains the key.
+    pub(crate) fn search(&self, key: &[u8], found: &mut Vec<Id>) {
         if let Some(list) = self.single.get(key) {
             found.extend_from_slice(list);
         }

@@ -1,25 +1,24 @@
 //! Watch: delivers the store's events to watchers. The rules are in `docs/internals/watch.md`.
 
-mod unsynced;
 mod catch_up;
 mod command;
 mod dispatcher;
 mod history;
 mod hub;
+mod hub_state;
 mod index;
 mod item;
 mod log;
 mod queue;
 mod range;
 mod response;
-mod hub_state;
-mod slab;
 mod spec;
 mod stats;
 mod stream;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod unsynced;
 mod watcher;
 
 pub use history::{History, HistoryChunk, HistoryError};

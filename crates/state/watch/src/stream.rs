@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use crate::command::{Command, StreamId};
+use crate::hub_state::HubState;
 use crate::item::WatchItem;
 use crate::queue::{Queue, Taken};
-use crate::hub_state::HubState;
 use crate::spec::WatchSpec;
 
 /// The stream cannot accept a request: too many are outstanding, or it is closed.

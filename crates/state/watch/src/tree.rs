@@ -14,7 +14,7 @@ const NIL: u32 = u32::MAX;
 type End = Option<Bytes>;
 
 #[derive(Debug)]
-struct Node {
+struct Node<Id> {
     begin: Bytes,
     end: End,
     /// Largest end in this subtree.
@@ -22,19 +22,19 @@ struct Node {
     priority: u64,
     left: u32,
     right: u32,
-    members: Vec<u32>,
+    members: Vec<Id>,
 }
 
-/// A set of intervals, each with a list of watcher numbers, searchable by contained key.
+/// A set of intervals, each with a list of watcher IDs, searchable by contained key.
 #[derive(Debug)]
-pub(crate) struct IntervalTree {
-    nodes: Vec<Node>,
+pub(crate) struct IntervalTree<Id> {
+    nodes: Vec<Node<Id>>,
     free: Vec<u32>,
     root: u32,
     seed: u64,
 }
 
-impl Default for IntervalTree {
+impl<Id> Default for IntervalTree<Id> {
     fn default() -> Self {
         Self {
             nodes: Vec::new(),
@@ -58,9 +58,9 @@ fn ends_after(end: Option<&Bytes>, key: &[u8]) -> bool {
     end.is_none_or(|end| &end[..] > key)
 }
 
-impl IntervalTree {
+impl<Id: Copy> IntervalTree<Id> {
     /// Returns the members of an interval, inserting the interval if it is missing.
-    pub(crate) fn members_or_new(&mut self, begin: &Bytes, end: Option<&Bytes>) -> &mut Vec<u32> {
+    pub(crate) fn members_or_new(&mut self, begin: &Bytes, end: Option<&Bytes>) -> &mut Vec<Id> {
         let node = match self.find(begin, end) {
             NIL => {
                 let node = self.new_node(begin.clone(), end.cloned());
@@ -73,7 +73,7 @@ impl IntervalTree {
     }
 
     /// Returns the members of an interval, if it is in the tree.
-    pub(crate) fn members(&mut self, begin: &Bytes, end: Option<&Bytes>) -> Option<&mut Vec<u32>> {
+    pub(crate) fn members(&mut self, begin: &Bytes, end: Option<&Bytes>) -> Option<&mut Vec<Id>> {
         match self.find(begin, end) {
             NIL => None,
             node => Some(&mut self.nodes[node as usize].members),
@@ -86,11 +86,11 @@ impl IntervalTree {
     }
 
     /// Appends the members of all intervals that contain the key.
-    pub(crate) fn search(&self, key: &[u8], found: &mut Vec<u32>) {
+    pub(crate) fn search(&self, key: &[u8], found: &mut Vec<Id>) {
         self.search_below(self.root, key, found);
     }
 
-    fn search_below(&self, at: u32, key: &[u8], found: &mut Vec<u32>) {
+    fn search_below(&self, at: u32, key: &[u8], found: &mut Vec<Id>) {
         if at == NIL {
             return;
         }

@@ -7,14 +7,15 @@
 //! the log, it receives the compaction response; events are never skipped.
 
 use crate::catch_up::{
-    MAX_BATCH_REVISIONS, CatchUp, CatchUpResult, Cursor, MAX_GROUP_WATCHERS, Outcome, Parts, matching,
+    CatchUp, CatchUpResult, Cursor, MAX_BATCH_REVISIONS, MAX_GROUP_WATCHERS, Outcome, Parts,
+    matching,
 };
 use crate::dispatcher::Dispatcher;
 use crate::item::{Body, Part, WatchItem};
 use crate::log::Read;
 use crate::queue::Pushed;
-use crate::slab::Handle;
 use crate::stats::Stats;
+use crate::watcher::Handle;
 use crate::watcher::State;
 
 /// Maximum number of event log batches served per dispatch pass.
@@ -126,7 +127,7 @@ impl Dispatcher {
             if let Some(watcher) = self.watchers.get_mut(handle)
                 && watcher.state == State::Waiting
             {
-                watcher.state = State::Away;
+                watcher.state = State::ReadingHistory;
                 cursors.push(watcher.cursor(handle));
             }
         }

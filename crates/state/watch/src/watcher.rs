@@ -9,7 +9,11 @@ use crate::command::StreamId;
 use crate::item::{Events, Filters};
 use crate::queue::Queue;
 use crate::range::KeyRange;
-use crate::slab::Handle;
+
+slotmap::new_key_type! {
+    /// A watcher's key in the dispatcher's table. It becomes stale when the watcher is removed.
+    pub(crate) struct Handle;
+}
 
 /// The sync state of a watcher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,11 +23,11 @@ pub(crate) enum State {
     /// Unsynced and ready to be served.
     Waiting,
     /// Unsynced, with a history read in flight.
-    Away,
+    ReadingHistory,
     /// Unsynced, and its stream's queue is full.
     Parked,
     /// Its next revision is compacted or corrupt. The ID stays in use until the client cancels it.
-    Lost,
+    Terminated,
 }
 
 /// One watcher.

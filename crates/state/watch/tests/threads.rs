@@ -329,7 +329,10 @@ fn shutting_down_ends_streams_and_requests() {
     let store = Arc::downgrade(&member.store);
     drop((receiver, control));
     drop(member);
-    assert!(store.upgrade().is_none(), "hub and store form a reference cycle");
+    assert!(
+        store.upgrade().is_none(),
+        "hub and store form a reference cycle"
+    );
 }
 
 /// A caller that saw `is_quiet` would stop polling and never be woken again.

@@ -14,8 +14,8 @@ use std::time::Instant;
 
 use crate::defrag_tracker::DefragTracker;
 use crate::shared::{BackendState, Store};
-use crate::text::human_bytes;
 use crate::{Bucket, Error};
+use go_compat::human_bytes;
 
 /// Maximum number of puts per commit of the copy, as in etcd.
 const MAX_PUTS_PER_STEP: usize = 10_000;
@@ -47,7 +47,9 @@ pub(crate) fn run(shared: &BackendState, on_progress: ProgressCallback<'_>) -> R
     let _exclusive = shared.maintenance();
     let start = Instant::now();
     let (size, in_use) = (shared.size(), shared.in_use());
-    let path = shared.dir().join(format!("{TEMP_FILE_PREFIX}{}", random_suffix()));
+    let path = shared
+        .dir()
+        .join(format!("{TEMP_FILE_PREFIX}{}", random_suffix()));
     tracing::info!(
         path = %shared.path().display(),
         "current-db-size-bytes" = size,
@@ -97,7 +99,11 @@ fn check_free_space(shared: &BackendState, path: &Path, bytes: u64) -> Result<()
     }
 }
 
-fn rewrite(shared: &BackendState, path: &Path, on_progress: ProgressCallback<'_>) -> Result<(), Error> {
+fn rewrite(
+    shared: &BackendState,
+    path: &Path,
+    on_progress: ProgressCallback<'_>,
+) -> Result<(), Error> {
     check_free_space(shared, path, shared.in_use())?;
     let mut options = shared.config.bbolt.clone();
     options.page_size = shared.store().db.page_size();
@@ -135,9 +141,9 @@ fn check_alive(shared: &BackendState) -> Result<(), Error> {
     match shared.control.failure() {
         Some(error) => Err(error),
         None if shared.control.is_stopping() => Err(Error::Closed),
-        None if !shared.may_defrag() => {
-            Err(Error::Rewrite("the database is about to be closed or replaced"))
-        }
+        None if !shared.may_defrag() => Err(Error::Rewrite(
+            "the database is about to be closed or replaced",
+        )),
         None => Ok(()),
     }
 }
@@ -156,7 +162,10 @@ impl Copier<'_> {
     /// Copies the next keys from the latest committed state. Returns whether more remain.
     fn step(&mut self) -> Result<bool, Error> {
         let source = self.with_store(|store| {
-            store.defrag_tracker.get_or_insert_with(DefragTracker::new).start_step();
+            store
+                .defrag_tracker
+                .get_or_insert_with(DefragTracker::new)
+                .start_step();
             store.db.read()
         })?;
         let before = self.copied;

@@ -13,7 +13,8 @@ use crate::position::Position;
 use crate::shared::BackendState;
 use crate::view::Frozen;
 use crate::{
-    Bucket, Error, ThrottleBudget, Throttle, SnapshotImage, Ticket, View, defrag, hash, replace, text, writer,
+    Bucket, Error, SnapshotImage, Throttle, ThrottleBudget, Ticket, View, defrag, hash, replace,
+    text, writer,
 };
 
 /// Callback for each key and value. Returning `Break` stops the iteration.
@@ -173,7 +174,9 @@ impl Backend {
     /// Panics on an empty key or a position key, like [`crate::Writer::put`].
     pub fn background(&self, ops: Vec<Op>) -> Ticket {
         let changes = ops.into_iter().map(|op| match op {
-            Op::Put { bucket, key, value } => (bucket, writer::validated_key(bucket, &key), Some(value)),
+            Op::Put { bucket, key, value } => {
+                (bucket, writer::validated_key(bucket, &key), Some(value))
+            }
             Op::Delete { bucket, key } => (bucket, writer::validated_key(bucket, &key), None),
         });
         let changes: Vec<_> = changes.collect();
@@ -288,11 +291,11 @@ impl Backend {
         if size.saturating_sub(in_use) < threshold {
             tracing::info!(
                 "current-db-size-bytes" = size,
-                "current-db-size" = text::human_bytes(size),
+                "current-db-size" = go_compat::human_bytes(size),
                 "current-db-size-in-use-bytes" = in_use,
-                "current-db-size-in-use" = text::human_bytes(in_use),
+                "current-db-size-in-use" = go_compat::human_bytes(in_use),
                 "bootstrap-defrag-threshold-bytes" = threshold,
-                "bootstrap-defrag-threshold" = text::human_bytes(threshold),
+                "bootstrap-defrag-threshold" = go_compat::human_bytes(threshold),
                 "Skipping defragmentation"
             );
             return Ok(false);

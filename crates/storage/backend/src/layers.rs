@@ -288,7 +288,8 @@ impl Layers {
     }
 
     fn mergeable(&self, last: &Batch, next: &Batch) -> bool {
-        last.watermark.total() > self.taken.total() && last.layer.ops() + next.layer.ops() <= MAX_MERGED_CHANGES
+        last.watermark.total() > self.taken.total()
+            && last.layer.ops() + next.layer.ops() <= MAX_MERGED_CHANGES
     }
 
     /// Seals the open batch and returns all uncommitted batches. They stay visible and unchanged

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Rw
 use disk::Fs;
 
 use crate::control::CommitControl;
-use crate::layers::Layers;
 use crate::defrag_tracker::DefragTracker;
+use crate::layers::Layers;
 use crate::{Config, Error};
 
 /// The database file. Locked during a commit and while another file replaces it, and never by a
@@ -60,7 +60,10 @@ impl BackendState {
             layers: RwLock::new(layers),
             control: Arc::default(),
             handle: Mutex::new(db.clone()),
-            store: Mutex::new(Store { db, defrag_tracker: None }),
+            store: Mutex::new(Store {
+                db,
+                defrag_tracker: None,
+            }),
             maintenance: Mutex::default(),
             defrag_cancel_count: AtomicUsize::new(0),
             size: AtomicU64::new(0),

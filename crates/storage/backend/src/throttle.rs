@@ -98,11 +98,9 @@ impl Plan {
             self.last_write = Some(now.at);
         }
         let took = now.at - self.last.at;
-        let due = Duration::from_secs_f64((now.copied - self.last.copied) as f64 / RATE_BYTES_PER_SEC);
-        let sleep = due
-            .saturating_sub(took)
-            .max(took)
-            .min(self.max_sleep(now));
+        let due =
+            Duration::from_secs_f64((now.copied - self.last.copied) as f64 / RATE_BYTES_PER_SEC);
+        let sleep = due.saturating_sub(took).max(took).min(self.max_sleep(now));
         self.last = Progress {
             at: now.at + sleep,
             ..now
@@ -111,7 +109,9 @@ impl Plan {
     }
 
     fn max_sleep(&self, now: Progress) -> Duration {
-        let writes_idle = self.last_write.is_none_or(|at| now.at - at > WRITE_ACTIVITY_WINDOW);
+        let writes_idle = self
+            .last_write
+            .is_none_or(|at| now.at - at > WRITE_ACTIVITY_WINDOW);
         if writes_idle || now.copied >= self.length {
             return Duration::ZERO;
         }

@@ -13,7 +13,7 @@ use crate::format::{
 };
 use crate::freelist::Span;
 use crate::nodes::{BranchEntry, Child, Entries, LeafEntry, Node, NodeId, Nodes};
-use crate::page::{Page, Location};
+use crate::page::{Location, Page};
 use crate::space::{NodeRef, Space};
 
 /// Index of a bucket that the transaction has opened. 0 is the root bucket.
@@ -414,7 +414,11 @@ impl Changes {
     }
 
     /// Converts a child into an in-memory node.
-    pub(crate) fn materialize_child(&mut self, parent: NodeId, index: usize) -> Result<NodeId, Error> {
+    pub(crate) fn materialize_child(
+        &mut self,
+        parent: NodeId,
+        index: usize,
+    ) -> Result<NodeId, Error> {
         let child = self.nodes.branch_mut(parent)?.get(index).map(|e| e.child);
         match child.ok_or(corrupt(0, "branch without children"))? {
             Child::Node(node) => Ok(node),

@@ -347,7 +347,9 @@ impl DbInner {
         };
         // Unmapping a large file is slow, so do it outside the lock.
         drop(old_map);
-        writer.freelist.commit(meta.txid, allocated, freed, &readers);
+        writer
+            .freelist
+            .commit(meta.txid, allocated, freed, &readers);
         self.release(&mut writer.freelist);
         let mut commits = lock_mutex(&self.stats);
         *commits = (commits.0 + 1, stats);
@@ -390,7 +392,9 @@ fn open_locked(fs: &dyn Fs, path: &Path, options: &Options) -> Result<Arc<dyn Fi
     let mut waited = Duration::ZERO;
     let mut replaced = 0;
     loop {
-        let file = fs.open(path, open_options).map_err(Error::io("open database"))?;
+        let file = fs
+            .open(path, open_options)
+            .map_err(Error::io("open database"))?;
         lock(file.as_ref(), options, &mut waited)?;
         let opened = file.id().map_err(Error::io("identify database"))?;
         match fs.id(path) {

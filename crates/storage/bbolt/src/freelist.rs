@@ -136,7 +136,13 @@ impl Freelist {
 
     /// Records the pages that a committed transaction allocated and freed. `readers` are the
     /// readers open now.
-    pub(crate) fn commit(&mut self, txid: TxId, allocated: &[Span], freed: &[Span], readers: &Readers) {
+    pub(crate) fn commit(
+        &mut self,
+        txid: TxId,
+        allocated: &[Span],
+        freed: &[Span],
+        readers: &Readers,
+    ) {
         let mut spans = Vec::with_capacity(freed.len());
         for span in freed {
             self.pending_pages += span.len;

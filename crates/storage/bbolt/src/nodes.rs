@@ -2,7 +2,7 @@
 
 use crate::error::{Error, corrupt};
 use crate::format::PageId;
-use crate::page::{Page, Location};
+use crate::page::{Location, Page};
 
 /// Index of a changed node in its transaction.
 pub(crate) type NodeId = u32;

@@ -6,8 +6,8 @@ use disk::{File, Fs, Map};
 
 use crate::error::{Error, corrupt};
 use crate::format::{
-    FLAG_FREELIST, FLAG_LEAF, Header, MAX_PAGE_SIZE, META_BODY_LEN, MIN_PAGE_SIZE, Meta, NO_FREELIST,
-    PAGE_HEADER_LEN,
+    FLAG_FREELIST, FLAG_LEAF, Header, MAX_PAGE_SIZE, META_BODY_LEN, MIN_PAGE_SIZE, Meta,
+    NO_FREELIST, PAGE_HEADER_LEN,
 };
 use crate::options::Options;
 
@@ -89,7 +89,8 @@ pub(crate) fn make_durable(
     file.write_all_at(&page, newest.offset)
         .map_err(Error::io("write meta page again"))?;
     file.sync_data().map_err(Error::io("sync database"))?;
-    disk::sync_dir_if_supported(fs, &disk::parent(path)).map_err(Error::io("sync directory of database"))
+    disk::sync_dir_if_supported(fs, &disk::parent(path))
+        .map_err(Error::io("sync directory of database"))
 }
 
 fn zeros_at_start(file: &dyn File, len: u64) -> Result<bool, Error> {
@@ -123,7 +124,8 @@ pub(crate) fn read_meta(file: &dyn File) -> Result<LocatedMeta, Error> {
     if len < 2 * u64::from(page_size) {
         return Err(Error::FileTooSmall(len));
     }
-    let found_at = |offset| meta_at(file, offset, page_size).map(|meta| LocatedMeta { meta, offset });
+    let found_at =
+        |offset| meta_at(file, offset, page_size).map(|meta| LocatedMeta { meta, offset });
     let first = found_at(0);
     let second = found_at(u64::from(page_size));
     // An online copy puts any txid into page 0, so compare the txids instead of relying on parity.
@@ -210,7 +212,9 @@ pub(crate) fn map_len(options: &Options, needed: u64) -> u64 {
     if wanted <= MAP_STEP_BYTES {
         wanted.next_power_of_two().max(MIN_MAP_BYTES)
     } else {
-        wanted.div_ceil(MAP_STEP_BYTES).saturating_mul(MAP_STEP_BYTES)
+        wanted
+            .div_ceil(MAP_STEP_BYTES)
+            .saturating_mul(MAP_STEP_BYTES)
     }
 }
 

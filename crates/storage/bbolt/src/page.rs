@@ -1,7 +1,9 @@
 //! Bounds-checked access to branch and leaf pages.
 
 use crate::error::{Error, corrupt};
-use crate::format::{ELEMENT_LEN, FLAG_BRANCH, FLAG_LEAF, Header, PAGE_HEADER_LEN, PageId, u32_at, u64_at};
+use crate::format::{
+    ELEMENT_LEN, FLAG_BRANCH, FLAG_LEAF, Header, PAGE_HEADER_LEN, PageId, u32_at, u64_at,
+};
 
 /// Location of bytes: an offset in the mapping (chunk 0) or in a chunk of a write transaction's
 /// arena.
@@ -43,7 +45,11 @@ pub(crate) struct Element<'a> {
 
 impl<'a> Page<'a> {
     /// Creates a view of a page and its overflow. `header` must be the decoded start of `data`.
-    pub(crate) fn new(data: &'a [u8], location: Location, header: Header) -> Result<Page<'a>, Error> {
+    pub(crate) fn new(
+        data: &'a [u8],
+        location: Location,
+        header: Header,
+    ) -> Result<Page<'a>, Error> {
         let leaf = match header.flags {
             FLAG_LEAF => true,
             FLAG_BRANCH => false,

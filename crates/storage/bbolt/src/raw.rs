@@ -5,12 +5,12 @@ use disk::File;
 
 use crate::error::{Error, corrupt};
 use crate::format::{
-    BucketHeader, ELEMENT_LEN, ELEMENT_BUCKET, FLAG_BRANCH, FLAG_FREELIST, FLAG_LEAF, FLAG_META,
+    BucketHeader, ELEMENT_BUCKET, ELEMENT_LEN, FLAG_BRANCH, FLAG_FREELIST, FLAG_LEAF, FLAG_META,
     Header, META_BODY_LEN, PAGE_HEADER_LEN, fnv1a, u32_at, u64_at,
 };
 use crate::inspect::PageKind;
 use crate::open;
-use crate::page::{Page, Location};
+use crate::page::{Location, Page};
 
 /// Header count of a freelist whose real length precedes the page IDs.
 const LONG_FREELIST_MARKER: u16 = 0xFFFF;
@@ -195,7 +195,9 @@ impl RawPage {
 
     /// Returns the fields of a meta page.
     pub fn meta(&self) -> Option<MetaFields> {
-        let body = self.bytes.get(PAGE_HEADER_LEN..PAGE_HEADER_LEN + META_BODY_LEN)?;
+        let body = self
+            .bytes
+            .get(PAGE_HEADER_LEN..PAGE_HEADER_LEN + META_BODY_LEN)?;
         Some(MetaFields {
             version: u32_at(body, 4)?,
             page_size: u32_at(body, 8)?,
@@ -216,7 +218,10 @@ impl RawPage {
 
     /// Overwrites the fields of a meta page and recomputes its checksum.
     pub fn set_meta(&mut self, fields: &MetaFields) {
-        let Some(body) = self.bytes.get_mut(PAGE_HEADER_LEN..PAGE_HEADER_LEN + META_BODY_LEN) else {
+        let Some(body) = self
+            .bytes
+            .get_mut(PAGE_HEADER_LEN..PAGE_HEADER_LEN + META_BODY_LEN)
+        else {
             return;
         };
         body[4..8].copy_from_slice(&fields.version.to_le_bytes());

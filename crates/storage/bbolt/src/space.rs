@@ -7,7 +7,7 @@ use disk::Map;
 use crate::error::{Error, corrupt};
 use crate::format::{Header, PAGE_HEADER_LEN, PageId};
 use crate::nodes::{Child, Entries, NodeId, Nodes};
-use crate::page::{Element, Page, Location};
+use crate::page::{Element, Location, Page};
 
 /// Number of bytes that checked reads prefault at once.
 const PREFAULT_WINDOW_BYTES: u64 = 64 << 10;
@@ -74,7 +74,10 @@ impl<'a> Space<'a> {
     /// Returns a space that prefaults each page before accessing it, so that read errors can be
     /// reported. `last_window` caches the index of the last prefaulted window, plus one.
     pub(crate) fn with_checked_reads(self, last_window: Option<&'a AtomicU64>) -> Self {
-        Self { last_window, ..self }
+        Self {
+            last_window,
+            ..self
+        }
     }
 
     /// If checked reads are enabled, prefaults this file range and fails if the disk cannot read
@@ -90,7 +93,11 @@ impl<'a> Space<'a> {
             return Ok(());
         }
         let end = self.high_water.saturating_mul(self.page_size);
-        let end = end.min(offset.saturating_add(len).max(begin + PREFAULT_WINDOW_BYTES));
+        let end = end.min(
+            offset
+                .saturating_add(len)
+                .max(begin + PREFAULT_WINDOW_BYTES),
+        );
         let result = self.map.prefault(begin, end.saturating_sub(begin));
         result.map_err(|source| Error::Io {
             context: "read a page",

@@ -5,8 +5,8 @@ use crate::changes::{BucketId, Changes, ROOT_BUCKET, Root};
 use crate::encode;
 use crate::error::{Error, corrupt};
 use crate::format::{
-    BUCKET_HEADER_LEN, BucketHeader, ELEMENT_LEN, ELEMENT_BUCKET, MAX_DEPTH, MAX_ELEMENTS, PAGE_HEADER_LEN,
-    PageId,
+    BUCKET_HEADER_LEN, BucketHeader, ELEMENT_BUCKET, ELEMENT_LEN, MAX_DEPTH, MAX_ELEMENTS,
+    PAGE_HEADER_LEN, PageId,
 };
 use crate::freelist::{Freelist, Span};
 use crate::nodes::{BranchEntry, Child, Entries, Node, NodeId};
@@ -363,8 +363,9 @@ fn first_key(entries: &Entries, start: usize) -> (Location, u32) {
 fn split(entries: &Entries, page_size: usize, fill: f64) -> Vec<(usize, usize)> {
     match entries {
         Entries::Leaf(entries) => {
-            let size =
-                |i: usize| ELEMENT_LEN + entries[i].key_len as usize + entries[i].value_len as usize;
+            let size = |i: usize| {
+                ELEMENT_LEN + entries[i].key_len as usize + entries[i].value_len as usize
+            };
             split_by(entries.len(), size, page_size, fill, 1)
         }
         Entries::Branch(entries) => split_by(
@@ -438,7 +439,10 @@ mod tests {
         let mut start = 0;
         let mut out = Vec::new();
         for (end, size) in parts {
-            assert_eq!(size, PAGE_HEADER_LEN + sizes[start..end].iter().sum::<usize>());
+            assert_eq!(
+                size,
+                PAGE_HEADER_LEN + sizes[start..end].iter().sum::<usize>()
+            );
             out.push(end - start);
             start = end;
         }

@@ -2,7 +2,7 @@
 
 use crate::bucket::Bucket;
 use crate::error::{Error, corrupt};
-use crate::format::{ELEMENT_LEN, ELEMENT_BUCKET, MAX_DEPTH, PAGE_HEADER_LEN};
+use crate::format::{ELEMENT_BUCKET, ELEMENT_LEN, MAX_DEPTH, PAGE_HEADER_LEN};
 use crate::space::{NodeRef, View};
 
 /// Page usage of a bucket, including its nested buckets.

@@ -93,11 +93,6 @@ impl WriteTx {
         };
         commit::commit(&self.shared, writer, &self.base, &mut self.changes)
     }
-
-    /// Discards all changes.
-    pub fn rollback(self) {
-        drop(self);
-    }
 }
 
 /// A bucket of a write transaction.

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use bbolt::{Db, Error, Options};
 use disk::RealFs;
 use disk::testing::{Fault, OpKind, RecordingFs};
-use support::{Item, Model, Random, assert_valid, content, open_on};
+use rng::Rng;
+use support::{Item, Model, assert_valid, content, open_on};
 
 fn options() -> Options {
     Options {
@@ -20,7 +21,7 @@ fn options() -> Options {
 }
 
 /// Changes two buckets in one transaction and returns the expected content.
-fn step(db: &Db, model: &Model, random: &mut Random) -> Result<Model, Error> {
+fn step(db: &Db, model: &Model, random: &mut Rng) -> Result<Model, Error> {
     let mut model = model.clone();
     let mut tx = db.write()?;
     for name in [b"a".to_vec(), b"b".to_vec()] {
@@ -38,7 +39,7 @@ fn step(db: &Db, model: &Model, random: &mut Random) -> Result<Model, Error> {
                 bucket.delete(&key)?;
                 items.items.remove(&key);
             } else {
-                let len = [10, 100, 700, 2500][random.below(4) as usize];
+                let len = [10, 100, 700, 2500][random.below(4)];
                 let value = random.bytes(len);
                 bucket.put(&key, &value)?;
                 items.items.insert(key, Item::Value(value));
@@ -59,7 +60,7 @@ fn read_image(path: &Path) -> Result<Model, Error> {
 fn check_crash_images(options: Options, steps: usize, seed: u64) {
     let dir = tempfile::tempdir().unwrap();
     let fs = RecordingFs::new(dir.path()).unwrap();
-    let mut random = Random(seed);
+    let mut random = Rng::new(seed);
     // Acknowledged states, keyed by the operation count at that time.
     let mut acknowledged = BTreeMap::new();
     let mut model = Model::default();
@@ -126,7 +127,7 @@ fn crash_leaves_valid_state_with_persisted_freelist() {
 /// early.
 #[test]
 fn survives_repeated_crashes() {
-    let mut random = Random(7);
+    let mut random = Rng::new(7);
     let mut dir = tempfile::tempdir().unwrap();
     let mut model = Model::default();
     for round in 0..12 {
@@ -141,7 +142,7 @@ fn survives_repeated_crashes() {
         }
         let next = tempfile::tempdir().unwrap();
         let n = random.below(fs.op_count() as u64 + 1) as usize;
-        fs.crash_image(n, random.next(), next.path()).unwrap();
+        fs.crash_image(n, random.bits(), next.path()).unwrap();
         model = read_image(&next.path().join("db")).unwrap();
         assert!(states.contains(&model), "round {round}");
         dir = next;
@@ -154,7 +155,7 @@ fn survives_repeated_crashes() {
 fn run_process(
     fs: &RecordingFs,
     steps: usize,
-    random: &mut Random,
+    random: &mut Rng,
     acknowledged: &mut BTreeMap<usize, Model>,
 ) -> Option<(Model, Model)> {
     let db = open_on(Arc::new(fs.clone()), &fs.root().join("db"), options()).ok()?;
@@ -178,14 +179,17 @@ fn check_power_loss_after_restart(interrupt: impl Fn(&RecordingFs, usize)) {
     for skip in 0.. {
         let dir = tempfile::tempdir().unwrap();
         let fs = RecordingFs::new(dir.path()).unwrap();
-        let mut random = Random(5);
+        let mut random = Rng::new(5);
         let mut acknowledged = BTreeMap::new();
         run_process(&fs, 3, &mut random, &mut acknowledged).unwrap();
         interrupt(&fs, skip);
         let interrupted = run_process(&fs, 2, &mut random, &mut acknowledged);
         fs.clear_faults();
         fs.restart();
-        if interrupted.as_ref().is_some_and(|(last, next)| last == next) {
+        if interrupted
+            .as_ref()
+            .is_some_and(|(last, next)| last == next)
+        {
             break; // The run completed before the fault was injected.
         }
         interruptions += 1;
@@ -207,8 +211,9 @@ fn check_power_loss_after_restart(interrupt: impl Fn(&RecordingFs, usize)) {
             {
                 let image = tempfile::tempdir().unwrap();
                 fs.crash_image(n, seed, image.path()).unwrap();
-                let left = read_image(&image.path().join("db"))
-                    .unwrap_or_else(|e| panic!("interruption {skip}, operation {n}, seed {seed}: {e}"));
+                let left = read_image(&image.path().join("db")).unwrap_or_else(|e| {
+                    panic!("interruption {skip}, operation {n}, seed {seed}: {e}")
+                });
                 assert!(
                     possible.contains(&&left),
                     "interruption {skip}, operation {n}, seed {seed}: unexpected state"
@@ -240,7 +245,7 @@ fn survives_power_loss_after_failed_sync_and_restart() {
 }
 
 /// Returns the model after one step, which does not depend on the database.
-fn state_after(model: &Model, random: &mut Random) -> Model {
+fn state_after(model: &Model, random: &mut Rng) -> Model {
     let dir = tempfile::tempdir().unwrap();
     let db = open_on(Arc::new(RealFs), &dir.path().join("db"), options()).unwrap();
     step(&db, model, random).unwrap()
@@ -258,7 +263,7 @@ fn every_failed_operation_is_reported_and_loses_nothing() {
             let path = dir.path().join("db");
             let fs = RecordingFs::new(dir.path()).unwrap();
             let db = open_on(Arc::new(fs.clone()), &path, options()).unwrap();
-            let mut random = Random(3);
+            let mut random = Rng::new(3);
             let mut model = Model::default();
             fs.fail(Fault {
                 kind,

@@ -10,7 +10,8 @@ use bbolt::{Db, Options};
 use disk::RealFs;
 use exercise::use_file;
 use proptest::prelude::*;
-use support::{Random, open, small_pages};
+use rng::Rng;
+use support::{open, small_pages};
 
 const PAGE_SIZE: usize = 1024;
 
@@ -26,14 +27,14 @@ fn valid(no_freelist_sync: bool) -> Vec<u8> {
             ..small_pages()
         },
     );
-    let mut random = Random(5);
+    let mut random = Rng::new(5);
     for round in 0..4u8 {
         let mut tx = db.write().unwrap();
         for name in ["key", "meta", "lease"] {
             let mut bucket = tx.create_bucket_if_missing(name.as_bytes()).unwrap();
             let count = if name == "key" { 60 } else { 2 };
             for _ in 0..count {
-                let len = [20, 60, 200, 3000][random.below(4) as usize];
+                let len = [20, 60, 200, 3000][random.below(4)];
                 let key = format!("{:04}", random.below(900));
                 bucket.put(key.as_bytes(), &random.bytes(len)).unwrap();
             }
@@ -119,7 +120,8 @@ fn apply(bytes: &mut Vec<u8>, corruption: &Corruption) {
             let copy = bytes[from * PAGE_SIZE..(from + 1) * PAGE_SIZE].to_vec();
             bytes[to * PAGE_SIZE..(to + 1) * PAGE_SIZE].copy_from_slice(&copy);
             if to >= 2 && from % 2 == 0 {
-                bytes[to * PAGE_SIZE..to * PAGE_SIZE + 8].copy_from_slice(&(to as u64).to_le_bytes());
+                bytes[to * PAGE_SIZE..to * PAGE_SIZE + 8]
+                    .copy_from_slice(&(to as u64).to_le_bytes());
             }
         }
         Corruption::ZeroPage(page) => {

@@ -11,7 +11,8 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use bbolt::{Bucket, BucketMut, Error, Options};
-use support::{Random, assert_valid, open};
+use rng::Rng;
+use support::{assert_valid, open};
 
 /// Builds `interop/boltcheck` once per test run.
 fn tool() -> Option<&'static Path> {
@@ -156,21 +157,21 @@ fn hex(bytes: &[u8]) -> String {
     })
 }
 
-fn random_key(random: &mut Random) -> Vec<u8> {
+fn random_key(random: &mut Rng) -> Vec<u8> {
     match random.below(8) {
         0 => {
-            let len = 1 + random.below(400) as usize;
+            let len = 1 + random.below(400);
             random.bytes(len)
         }
         1 => {
-            let len = 1 + random.below(3) as usize;
+            let len = 1 + random.below(3);
             random.bytes(len)
         }
         _ => format!("key{:06}", random.below(3000)).into_bytes(),
     }
 }
 
-fn random_value(random: &mut Random) -> Vec<u8> {
+fn random_value(random: &mut Rng) -> Vec<u8> {
     let len = match random.below(40) {
         0 => 5000 + random.below(60000),
         1..=3 => 1000 + random.below(4000),
@@ -179,9 +180,9 @@ fn random_value(random: &mut Random) -> Vec<u8> {
     random.bytes(len as usize)
 }
 
-fn change(bucket: &mut BucketMut<'_>, random: &mut Random) -> Result<(), Error> {
+fn change(bucket: &mut BucketMut<'_>, random: &mut Rng) -> Result<(), Error> {
     match random.below(24) {
-        0 => bucket.set_sequence(random.next() >> 1),
+        0 => bucket.set_sequence(random.bits() >> 1),
         1 => {
             let mut keys = Vec::new();
             {
@@ -222,7 +223,7 @@ fn change(bucket: &mut BucketMut<'_>, random: &mut Random) -> Result<(), Error> 
     Ok(())
 }
 
-fn write(file: &Path, options: &Options, random: &mut Random, count: u64) {
+fn write(file: &Path, options: &Options, random: &mut Rng, count: u64) {
     let db = open(file, options.clone());
     let mut left = count;
     while left > 0 {
@@ -244,7 +245,7 @@ fn alternate_with_go(flags: &[&str], options: &Options, seed: u64) {
     }
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("db");
-    let mut random = Random(seed);
+    let mut random = Rng::new(seed);
     if seed.is_multiple_of(2) {
         write(&file, options, &mut random, 200);
     }
@@ -334,7 +335,7 @@ fn both_sides_append_and_compact_etcd_workload() {
         go(&["-no-sync"], "etcd", &file, &[turn, 3000]);
         assert_eq!(dump(&file, &no_sync_options()), go(&[], "dump", &file, &[]));
         let db = open(&file, no_sync_options());
-        append_and_compact(&db, &mut Random(turn));
+        append_and_compact(&db, &mut Rng::new(turn));
         db.close().unwrap();
         go(&["-no-sync"], "check", &file, &[]);
         assert_eq!(dump(&file, &no_sync_options()), go(&[], "dump", &file, &[]));
@@ -343,7 +344,7 @@ fn both_sides_append_and_compact_etcd_workload() {
     }
 }
 
-fn append_and_compact(db: &bbolt::Db, random: &mut Random) {
+fn append_and_compact(db: &bbolt::Db, random: &mut Rng) {
     for _ in 0..5 {
         let mut tx = db.write().unwrap();
         let mut bucket = tx.bucket(b"key").unwrap().unwrap();
@@ -358,7 +359,7 @@ fn append_and_compact(db: &bbolt::Db, random: &mut Random) {
         let next = u64::from_be_bytes(last[..8].try_into().unwrap()) + 1;
         for revision in next..next + 500 {
             let key = [&revision.to_be_bytes()[..], b"_", &[0; 8]].concat();
-            let len = 30 + random.below(300) as usize;
+            let len = 30 + random.below(300);
             bucket.put(&key, &random.bytes(len)).unwrap();
         }
         let keys: Vec<Vec<u8>> = {
@@ -394,7 +395,7 @@ fn go_opens_a_copy_made_while_writing() {
     }
     let dir = tempfile::tempdir().unwrap();
     let (file, copy) = (dir.path().join("db"), dir.path().join("copy"));
-    let mut random = Random(11);
+    let mut random = Rng::new(11);
     write(&file, &no_sync_options(), &mut random, 400);
     let expected = dump(&file, &no_sync_options());
     let db = open(&file, no_sync_options());
@@ -484,6 +485,6 @@ fn file_beyond_four_gib_round_trips_through_go() {
     assert_eq!(dump(&file, &no_sync_options()), go(&[], "dump", &file, &[]));
     go(&["-no-sync"], "write", &file, &[1, 100]);
     check_after_go(&["-no-sync"], &file);
-    write(&file, &no_sync_options(), &mut Random(1), 100);
+    write(&file, &no_sync_options(), &mut Rng::new(1), 100);
     go(&["-no-sync"], "check", &file, &[]);
 }

@@ -6,19 +6,19 @@
 //!
 //! Architecture invariant: this crate knows no file format.
 
-mod write_behind;
-mod unlinked;
 mod ownership;
 mod real;
 pub mod testing;
+mod unlinked;
+mod write_behind;
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-pub use write_behind::WriteBehind;
 pub use ownership::{for_file, for_member};
 pub use real::RealFs;
+pub use write_behind::WriteBehind;
 
 /// Options for opening a file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -203,7 +203,9 @@ impl Map {
     pub fn prefault(&self, offset: u64, len: u64) -> io::Result<()> {
         let to_usize = |value| usize::try_from(value).map_err(|_| io::ErrorKind::InvalidInput);
         let advice = memmap2::Advice::PopulateRead;
-        let result = self.inner.advise_range(advice, to_usize(offset)?, to_usize(len)?);
+        let result = self
+            .inner
+            .advise_range(advice, to_usize(offset)?, to_usize(len)?);
         match result.as_ref().map_err(io::Error::raw_os_error) {
             Err(Some(libc::EFAULT | libc::EHWPOISON)) => {
                 Err(io::Error::from_raw_os_error(libc::EIO))
@@ -276,7 +278,10 @@ pub fn create_dir_durably(fs: &dyn Fs, path: &Path, mode: u32) -> io::Result<()>
         parents.push(missing.clone());
     }
     fs.create_dir_all(path, mode)?;
-    parents.iter().rev().try_for_each(|dir| sync_dir_if_supported(fs, dir))
+    parents
+        .iter()
+        .rev()
+        .try_for_each(|dir| sync_dir_if_supported(fs, dir))
 }
 
 /// Syncs a directory if possible. A killed process may have left unsynced changes to it that exist

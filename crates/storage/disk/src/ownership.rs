@@ -92,9 +92,9 @@ impl Fs for OwnedFs {
         RealFs.create_dir_all(path, mode)?;
         // Innermost first, so that the new owner cannot redirect a path: its parents still belong
         // to root.
-        missing
-            .into_iter()
-            .try_for_each(|dir| ignore_if_not_permitted(lchown(dir, Some(self.uid), Some(self.gid))))
+        missing.into_iter().try_for_each(|dir| {
+            ignore_if_not_permitted(lchown(dir, Some(self.uid), Some(self.gid)))
+        })
     }
 
     fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {

@@ -249,7 +249,9 @@ impl Fs for RealFs {
         // Keep a large file open, so that it can be truncated gradually. The open may fail, because
         // deleting a file does not require write permission on it.
         let metadata = fs::symlink_metadata(path);
-        let is_large = metadata.is_ok_and(|metadata| metadata.is_file() && metadata.len() > unlinked::TRUNCATE_STEP_BYTES);
+        let is_large = metadata.is_ok_and(|metadata| {
+            metadata.is_file() && metadata.len() > unlinked::TRUNCATE_STEP_BYTES
+        });
         let file = is_large.then(|| self.open(path, OpenOptions::write()));
         fs::remove_file(path)?;
         drop(file);

@@ -33,7 +33,10 @@ const F_SETSIG: libc::c_int = 10;
 static QUEUE: LazyLock<Option<SyncSender<(File, u64)>>> = LazyLock::new(|| {
     let (turn, files) = sync_channel(MAX_QUEUED_FILES);
     let thread = thread::Builder::new().name("free-space".to_owned());
-    thread.spawn(move || truncation_loop(&files)).ok().map(|_| turn)
+    thread
+        .spawn(move || truncation_loop(&files))
+        .ok()
+        .map(|_| turn)
 });
 
 /// Total size of the files that are queued or being truncated. They are freed at once if disk space
@@ -43,7 +46,9 @@ static QUEUED_BYTES: AtomicU64 = AtomicU64::new(0);
 /// Queues `file` for gradual truncation if it is large and unlinked. Call this just before closing
 /// it, once this process no longer maps it.
 pub(crate) fn on_close(file: &File) {
-    let Ok(metadata) = file.metadata() else { return };
+    let Ok(metadata) = file.metadata() else {
+        return;
+    };
     if metadata.nlink() == 0
         && metadata.len() > TRUNCATE_STEP_BYTES
         && let Some(queue) = &*QUEUE
@@ -71,7 +76,9 @@ fn truncation_loop(files: &Receiver<(File, u64)>) {
 fn truncate_gradually(file: &File) -> io::Result<()> {
     let mut len = file.metadata()?.len();
     let queued = || QUEUED_BYTES.load(Ordering::Relaxed);
-    while len > TRUNCATE_STEP_BYTES && is_sole_user(file) && has_headroom(free_bytes(&fstatvfs(file)?), queued())
+    while len > TRUNCATE_STEP_BYTES
+        && is_sole_user(file)
+        && has_headroom(free_bytes(&fstatvfs(file)?), queued())
     {
         len -= TRUNCATE_STEP_BYTES;
         file.set_len(len)?;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use api::raftpb::ConfState;
-use membership::{Change, Member, Membership, Version, attributes_json, raft_attributes_json};
 use go_compat::Hex;
+use membership::{Change, Member, Membership, Version, attributes_json, raft_attributes_json};
 
 use crate::Store;
 use crate::tree::NewNode;

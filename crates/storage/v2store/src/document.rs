@@ -6,8 +6,10 @@ use std::sync::Arc;
 use go_compat::{Escape, push_json_string};
 
 use crate::json::{DocumentError, Reader};
-use crate::timestamp;
 use crate::tree::{Content, Id, Node, ROOT, Store};
+
+/// Go's zero time, which marks a node without expiry.
+const NEVER: &str = "0001-01-01T00:00:00Z";
 
 /// A JSON object that is being parsed.
 struct OpenObject {
@@ -107,8 +109,9 @@ impl Store {
             }
         } else if key.eq_ignore_ascii_case("ExpireTime") {
             let text = reader.string()?;
-            if text != timestamp::NEVER {
-                let expires = timestamp::parse(&text).ok_or_else(|| reader.error("invalid time"))?;
+            if text != NEVER {
+                let expires =
+                    go_compat::parse_rfc3339(&text).ok_or_else(|| reader.error("invalid time"))?;
                 self.set_expiry(id, Some(expires));
             }
         } else if key.eq_ignore_ascii_case("CreatedIndex") {
@@ -196,7 +199,7 @@ fn push_fields(out: &mut String, node: &Node, path: &str) {
     push_json_string(out, path, Escape::Html);
     let expires = node
         .expires
-        .map_or(timestamp::NEVER.to_owned(), timestamp::format);
+        .map_or(NEVER.to_owned(), go_compat::format_rfc3339);
     let fields = format!(
         ",\"CreatedIndex\":{},\"ModifiedIndex\":{},\"ExpireTime\":\"{expires}\",\"Value\":",
         node.created, node.modified
@@ -243,7 +246,10 @@ mod tests {
             (r#"{"Root":null}"#, "missing root at byte 13"),
             (r#"{"Root":{} "x":1}"#, "expected a comma at byte 11"),
             (r#"{"Root":{"Value":1}}"#, "expected a string at byte 17"),
-            (r#"{"Root":{"ExpireTime":"soon"}}"#, "invalid time at byte 28"),
+            (
+                r#"{"Root":{"ExpireTime":"soon"}}"#,
+                "invalid time at byte 28",
+            ),
             (
                 r#"{"Root":{"CreatedIndex":-1}}"#,
                 "expected an unsigned integer at byte 24",

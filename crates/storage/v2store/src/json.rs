@@ -24,7 +24,10 @@ impl<'t> Reader<'t> {
     }
 
     pub fn error(&self, reason: &'static str) -> DocumentError {
-        DocumentError { reason, offset: self.offset }
+        DocumentError {
+            reason,
+            offset: self.offset,
+        }
     }
 
     /// Skips whitespace and returns the next byte.

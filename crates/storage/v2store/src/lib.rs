@@ -35,13 +35,11 @@ mod document;
 mod json;
 mod keys;
 mod request;
-mod timestamp;
 mod tree;
 
 pub use clock::LogClock;
 pub use cluster_tree::{Cluster, ClusterError};
 pub use json::DocumentError;
 pub use keys::{Key, Keys};
-pub use request::{RequestError, Request};
-pub use timestamp::{format as format_time, parse as parse_time};
+pub use request::{Request, RequestError};
 pub use tree::Store;

@@ -308,7 +308,10 @@ mod tests {
         store.request(&put("/1/a/b", "1")).unwrap();
         store.request(&put("/1//a/./c/../b", "2")).unwrap();
         assert_eq!(keys(&store), [("/a/b".into(), "2".into(), 2, 2)]);
-        assert_eq!(store.request(&put("/1/a", "x")), Err(RequestError::NotAFile));
+        assert_eq!(
+            store.request(&put("/1/a", "x")),
+            Err(RequestError::NotAFile)
+        );
         assert_eq!(
             store.request(&put("/1/a/b/c", "x")),
             Err(RequestError::NotADirectory)
@@ -348,14 +351,21 @@ mod tests {
         };
         for (value, index) in [("1", 0), ("", 1), ("2", 1), ("1", 2)] {
             let rejected = store.request(&swap(value, index));
-            assert_eq!(rejected, Err(RequestError::CompareFailed), "{value} {index}");
+            assert_eq!(
+                rejected,
+                Err(RequestError::CompareFailed),
+                "{value} {index}"
+            );
         }
         store.request(&swap("2", 2)).unwrap();
         let delete = |prev_value: &str| Request {
             method: b"DELETE".to_vec(),
             ..swap(prev_value, 0)
         };
-        assert_eq!(store.request(&delete("2")), Err(RequestError::CompareFailed));
+        assert_eq!(
+            store.request(&delete("2")),
+            Err(RequestError::CompareFailed)
+        );
         store.request(&delete("3")).unwrap();
         assert_eq!((keys(&store), store.index()), (vec![], 4));
     }
@@ -370,8 +380,14 @@ mod tests {
             recursive,
             ..put("/1/d", "")
         };
-        assert_eq!(store.request(&delete(false, false)), Err(RequestError::NotAFile));
-        assert_eq!(store.request(&delete(true, false)), Err(RequestError::NotEmpty));
+        assert_eq!(
+            store.request(&delete(false, false)),
+            Err(RequestError::NotAFile)
+        );
+        assert_eq!(
+            store.request(&delete(true, false)),
+            Err(RequestError::NotEmpty)
+        );
         store.request(&delete(false, true)).unwrap();
         assert_eq!(store.find(&["1", "d"]), None);
         let empty = Request {

@@ -165,7 +165,12 @@ impl Store {
     }
 
     /// Creates a node and its parent directories. Only a file can be replaced.
-    pub(crate) fn create(&mut self, path: &[&str], new: NewNode, replace: bool) -> Result<(), RequestError> {
+    pub(crate) fn create(
+        &mut self,
+        path: &[&str],
+        new: NewNode,
+        replace: bool,
+    ) -> Result<(), RequestError> {
         let Some((name, above)) = path.split_last() else {
             return Err(RequestError::ReadOnly);
         };

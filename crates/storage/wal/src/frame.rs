@@ -59,12 +59,10 @@ impl<const N: usize> StackBuf<N> {
         self.len += 1;
     }
 
-    fn varint(&mut self, mut v: u64) {
-        while v >= 0x80 {
-            self.byte(v as u8 | 0x80);
-            v >>= 7;
-        }
-        self.byte(v as u8);
+    fn varint(&mut self, value: u64) {
+        let mut free = &mut self.bytes[self.len..];
+        prost::encoding::encode_varint(value, &mut free);
+        self.len = N - free.len();
     }
 
     fn field(&mut self, tag: u8, v: u64) {
@@ -181,18 +179,7 @@ fn take_bytes<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
 }
 
 fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
-    let mut value = 0u64;
-    for shift in (0..70).step_by(7) {
-        let b = take(bytes, 1)?[0];
-        if shift == 63 && b > 1 {
-            return None;
-        }
-        value |= u64::from(b & 0x7f) << shift;
-        if b < 0x80 {
-            return Some(value);
-        }
-    }
-    None
+    prost::encoding::decode_varint(bytes).ok()
 }
 
 #[cfg(test)]

@@ -71,8 +71,9 @@ pub fn exists(fs: &dyn Fs, dir: &Path) -> bool {
 /// was not closed cleanly.
 pub(crate) fn was_interrupted(fs: &dyn Fs, dir: &Path) -> bool {
     // Assume the worst if the directory cannot be read.
-    fs.read_dir(dir)
-        .map_or(true, |entries| entries.iter().any(|e| is_preallocated(&e.name)))
+    fs.read_dir(dir).map_or(true, |entries| {
+        entries.iter().any(|e| is_preallocated(&e.name))
+    })
 }
 
 /// Returns whether `name` is that of a preallocated segment, created by Stele or by etcd.

@@ -152,7 +152,10 @@ impl SegmentAllocator {
 
 /// Body of the thread. Stays one segment ahead of the WAL until the receiver is dropped or creating
 /// a segment fails.
-fn run_pipeline(mut allocator: SegmentAllocator, sender: &SyncSender<Result<PreallocatedSegment, Error>>) {
+fn run_pipeline(
+    mut allocator: SegmentAllocator,
+    sender: &SyncSender<Result<PreallocatedSegment, Error>>,
+) {
     loop {
         let result = allocator.create_segment();
         let failed = result.is_err();

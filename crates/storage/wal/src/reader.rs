@@ -72,7 +72,10 @@ impl Window {
             }
             let missing = n - self.buf.len();
             let old = self.buf.len();
-            self.buf.resize(old + missing.clamp(READ_CHUNK_BYTES, 4 * READ_CHUNK_BYTES), 0);
+            self.buf.resize(
+                old + missing.clamp(READ_CHUNK_BYTES, 4 * READ_CHUNK_BYTES),
+                0,
+            );
             let got = match self.source.file.read_at(&mut self.buf[old..], self.next) {
                 Ok(got) => got,
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {
@@ -163,7 +166,8 @@ impl Decoder {
         self.valid += frame as u64;
         // Parse again, because the checks above need to borrow `self`. This costs only a few
         // instructions.
-        let record = Record::parse(&self.window.available()[LENGTH_WORD_BYTES..LENGTH_WORD_BYTES + length]);
+        let record =
+            Record::parse(&self.window.available()[LENGTH_WORD_BYTES..LENGTH_WORD_BYTES + length]);
         Ok(record)
     }
 
@@ -207,7 +211,8 @@ impl Decoder {
 
     /// Parses the frame, verifies its checksum and advances the rolling checksum.
     fn check(&mut self, length: usize, padding: usize) -> Result<(), Error> {
-        let data = &self.window.available()[LENGTH_WORD_BYTES..LENGTH_WORD_BYTES + length + padding];
+        let data =
+            &self.window.available()[LENGTH_WORD_BYTES..LENGTH_WORD_BYTES + length + padding];
         let (expected, computed, malformed) = match Record::parse(&data[..length]) {
             None => (0, 0, true),
             Some(record) if record.kind == kind::CRC => {

@@ -61,7 +61,12 @@ pub(crate) fn open_segments(
         .collect()
 }
 
-fn open_one(fs: &dyn Fs, path: &Path, name: SegmentName, write: bool) -> Result<OpenSegment, Error> {
+fn open_one(
+    fs: &dyn Fs,
+    path: &Path,
+    name: SegmentName,
+    write: bool,
+) -> Result<OpenSegment, Error> {
     let options = if write {
         OpenOptions::write()
     } else {
@@ -139,7 +144,9 @@ impl Replay {
             match self.step(decoder) {
                 Ok(true) => {}
                 Ok(false) => return Ok(()),
-                Err(e) if tail_policy == TailPolicy::MayBeTorn && e.is_unexpected_eof() => return Ok(()),
+                Err(e) if tail_policy == TailPolicy::MayBeTorn && e.is_unexpected_eof() => {
+                    return Ok(());
+                }
                 Err(e) => return Err(e),
             }
         }

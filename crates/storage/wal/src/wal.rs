@@ -14,7 +14,7 @@ use crate::frame::kind;
 use crate::names::{SegmentName, is_preallocated, was_interrupted};
 use crate::pipeline::Pipeline;
 use crate::reader::{Decoder, Source};
-use crate::replay::{TailPolicy, OpenSegment, Recovered, Replay, open_segments};
+use crate::replay::{OpenSegment, Recovered, Replay, TailPolicy, open_segments};
 use crate::{Error, Options, WalSnapshot, repair};
 
 /// A WAL that is open for writing. All segments from the one at which it was opened stay locked
@@ -273,7 +273,10 @@ impl Wal {
     /// them.
     pub fn release_to(&mut self, index: u64) {
         let last = self.segments.len() - 1;
-        let newer = self.segments.iter().position(|segment| segment.name.index >= index);
+        let newer = self
+            .segments
+            .iter()
+            .position(|segment| segment.name.index >= index);
         // The segment before the first one that starts at or after `index` may contain `index + 1`.
         let keep_from = newer.map_or(last, |newer| newer.saturating_sub(1));
         for released in self.segments.drain(..keep_from) {
@@ -362,7 +365,10 @@ impl Wal {
         Ok(())
     }
 
-    fn poison_on_error<T>(&mut self, f: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
+    fn poison_on_error<T>(
+        &mut self,
+        f: impl FnOnce(&mut Self) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         if self.poisoned {
             return Err(Error::Poisoned);
         }
@@ -416,7 +422,10 @@ fn reject_unknown_files(
 ) -> Result<(), Error> {
     const MAX_LISTED_NAMES: usize = 5;
     let others = entries.iter().map(|e| e.name.as_str());
-    let others: Vec<&str> = others.filter(|name| !known(name)).take(MAX_LISTED_NAMES).collect();
+    let others: Vec<&str> = others
+        .filter(|name| !known(name))
+        .take(MAX_LISTED_NAMES)
+        .collect();
     if others.is_empty() {
         return Ok(());
     }
@@ -530,24 +539,10 @@ fn rename_broken(fs: &dyn Fs, dir: &Path) {
 
 /// Formats a time as `yyyymmdd.hhmmss.ffffff` in UTC.
 fn timestamp(since_epoch: std::time::Duration) -> String {
-    let (days, seconds) = (since_epoch.as_secs() / 86400, since_epoch.as_secs() % 86400);
-    // Convert days to a civil date. Years start in March, so that the leap day comes last.
-    let z = days + 719_468;
-    let (era, day_of_era) = (z / 146_097, z % 146_097);
-    let year_of_era =
-        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 {
-        shifted + 3
-    } else {
-        shifted - 9
-    };
-    let year = year_of_era + era * 400 + u64::from(month <= 2);
-    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
-    let micros = since_epoch.subsec_micros();
-    format!("{year:04}{month:02}{day:02}.{hour:02}{minute:02}{second:02}.{micros:06}")
+    let time = jiff::Timestamp::UNIX_EPOCH
+        .checked_add(since_epoch)
+        .unwrap_or(jiff::Timestamp::MAX);
+    time.strftime("%Y%m%d.%H%M%S.%6f").to_string()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ mod common;
 
 use std::sync::Arc;
 
-use common::{WalOp, Driver, METADATA, Model, open, small_segments};
+use common::{Driver, METADATA, Model, WalOp, open, small_segments};
 use disk::testing::RecordingFs;
 use disk::{Fs, OpenOptions, RealFs};
 use wal::{Preallocation, Wal, WalSnapshot};
@@ -74,7 +74,10 @@ fn check(image: &std::path::Path, steps: &[common::Step], durable: usize, contex
         model.apply(step);
         found = model.matches(&recovered);
     }
-    assert!(found, "{context}: not a prefix that includes all synced records");
+    assert!(
+        found,
+        "{context}: not a prefix that includes all synced records"
+    );
 
     let valid = wal::valid_snapshots(&RealFs, &dir).unwrap();
     let commit = recovered.hard_state.commit;
@@ -104,7 +107,13 @@ fn check_crash_images(preallocation: Preallocation, every: usize) {
     let root = tempfile::tempdir().unwrap();
     let fs = RecordingFs::new(root.path()).unwrap();
     let dir = root.path().join("wal");
-    let wal = Wal::create(Arc::new(fs.clone()), &dir, METADATA, small_segments(preallocation)).unwrap();
+    let wal = Wal::create(
+        Arc::new(fs.clone()),
+        &dir,
+        METADATA,
+        small_segments(preallocation),
+    )
+    .unwrap();
     let created = fs.op_count();
     let mut driver = Driver::new(wal);
     let mut acknowledged = vec![Acknowledged {

@@ -5,7 +5,7 @@ mod common;
 
 use std::sync::Arc;
 
-use common::{WalOp, Driver, METADATA, Model, open, small_segments};
+use common::{Driver, METADATA, Model, WalOp, open, small_segments};
 use disk::RealFs;
 use disk::testing::{Fault, OpKind, RecordingFs};
 use wal::{Error, Preallocation, Wal, WalSnapshot};
@@ -78,7 +78,10 @@ fn run(fault: Fault) -> bool {
         matches!(driver.wal.append(None, &[entry]), Err(Error::Poisoned)),
         "{context}"
     );
-    assert!(matches!(driver.wal.sync(), Err(Error::Poisoned)), "{context}");
+    assert!(
+        matches!(driver.wal.sync(), Err(Error::Poisoned)),
+        "{context}"
+    );
     let snapshot = common::snapshot(9, 9);
     assert!(
         matches!(driver.wal.save_snapshot(&snapshot), Err(Error::Poisoned)),
@@ -93,8 +96,8 @@ fn run(fault: Fault) -> bool {
     for seed in 0..12 {
         let image = tempfile::tempdir().unwrap();
         fs.crash_image(fs.op_count(), seed, image.path()).unwrap();
-        let (_, found) =
-            open(&image.path().join("wal")).unwrap_or_else(|e| panic!("{context} seed {seed}: {e}"));
+        let (_, found) = open(&image.path().join("wal"))
+            .unwrap_or_else(|e| panic!("{context} seed {seed}: {e}"));
         assert!(is_prefix(&driver, &found), "{context} seed {seed}");
     }
     let Driver {
@@ -183,7 +186,13 @@ fn failed_create_can_be_retried() {
 fn failed_open_can_be_retried() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
-    let wal = Wal::create(common::real(), &dir, METADATA, small_segments(Preallocation::OnDemand)).unwrap();
+    let wal = Wal::create(
+        common::real(),
+        &dir,
+        METADATA,
+        small_segments(Preallocation::OnDemand),
+    )
+    .unwrap();
     let mut driver = Driver::new(wal);
     driver
         .op(&WalOp::Save {

@@ -6,7 +6,7 @@ mod common;
 use std::path::Path;
 use std::sync::OnceLock;
 
-use common::{WalOp, Driver, METADATA, open, real, small_segments};
+use common::{Driver, METADATA, WalOp, open, real, small_segments};
 use disk::{Fs, OpenOptions, RealFs};
 use proptest::prelude::*;
 use wal::{Error, Preallocation, Wal, WalSnapshot};
@@ -19,7 +19,13 @@ fn valid_files() -> &'static Files {
     FILES.get_or_init(|| {
         let root = tempfile::tempdir().unwrap();
         let dir = root.path().join("wal");
-        let wal = Wal::create(real(), &dir, METADATA, small_segments(Preallocation::OnDemand)).unwrap();
+        let wal = Wal::create(
+            real(),
+            &dir,
+            METADATA,
+            small_segments(Preallocation::OnDemand),
+        )
+        .unwrap();
         let mut driver = Driver::new(wal);
         for i in 0..9u64 {
             let lens = vec![700, 2500, 30];
@@ -144,7 +150,10 @@ fn huge_length_is_not_allocated() {
         &WalSnapshot::default(),
         small_segments(Preallocation::OnDemand),
     );
-    assert!(err.is_ok(), "the length should be treated as a torn write: {err:?}");
+    assert!(
+        err.is_ok(),
+        "the length should be treated as a torn write: {err:?}"
+    );
 
     // A sparse file can be large enough for any claimed length.
     let file = RealFs.open(&path, OpenOptions::create()).unwrap();

@@ -226,5 +226,8 @@ fn restored_wal_matches_etcdutl() {
         "--count-only",
         "--write-out=fields",
     ]);
-    assert!(listed.contains(&format!("\"Count\" : {PUT_COUNT}")), "{listed}");
+    assert!(
+        listed.contains(&format!("\"Count\" : {PUT_COUNT}")),
+        "{listed}"
+    );
 }

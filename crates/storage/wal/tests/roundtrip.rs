@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::raftpb::HardState;
-use common::{WalOp, Driver, METADATA, Model, open, real, segment_names, small_segments};
+use common::{Driver, METADATA, Model, WalOp, open, real, segment_names, small_segments};
 use disk::{Fs, LockKind, OpenOptions, RealFs};
 use proptest::prelude::*;
 use wal::{Error, Observer, Options, Preallocation, Wal, WalSnapshot};
@@ -90,7 +90,13 @@ fn new_wal_has_locked_preallocated_segment() {
 fn full_segments_are_truncated_to_exact_length() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
-    let wal = Wal::create(real(), &dir, METADATA, small_segments(Preallocation::Background)).unwrap();
+    let wal = Wal::create(
+        real(),
+        &dir,
+        METADATA,
+        small_segments(Preallocation::Background),
+    )
+    .unwrap();
     let mut driver = Driver::new(wal);
     while driver.steps.len() < 500 {
         driver
@@ -124,7 +130,13 @@ fn full_segments_are_truncated_to_exact_length() {
         index: second - 1,
         ..WalSnapshot::default()
     };
-    let (_, recovered) = Wal::open(real(), &dir, &start, small_segments(Preallocation::OnDemand)).unwrap();
+    let (_, recovered) = Wal::open(
+        real(),
+        &dir,
+        &start,
+        small_segments(Preallocation::OnDemand),
+    )
+    .unwrap();
     assert_eq!(recovered.entries[0].index, second);
 }
 
@@ -132,7 +144,13 @@ fn full_segments_are_truncated_to_exact_length() {
 fn only_entries_terms_and_votes_force_a_sync() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
-    let mut wal = Wal::create(real(), &dir, METADATA, small_segments(Preallocation::OnDemand)).unwrap();
+    let mut wal = Wal::create(
+        real(),
+        &dir,
+        METADATA,
+        small_segments(Preallocation::OnDemand),
+    )
+    .unwrap();
     let state = |term, vote, commit| HardState { term, vote, commit };
     assert!(wal.save(Some(&state(1, 0, 0)), &[]).unwrap());
     assert!(wal.save(Some(&state(1, 5, 0)), &[]).unwrap());
@@ -153,7 +171,13 @@ fn only_entries_terms_and_votes_force_a_sync() {
 fn append_rejects_gap_before_writing() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
-    let mut wal = Wal::create(real(), &dir, METADATA, small_segments(Preallocation::OnDemand)).unwrap();
+    let mut wal = Wal::create(
+        real(),
+        &dir,
+        METADATA,
+        small_segments(Preallocation::OnDemand),
+    )
+    .unwrap();
     let gap = wal.append(None, &[common::entry(1, 2, 3)]);
     assert!(matches!(gap, Err(Error::Gap { last: 0, got: 2 })));
     let gap = wal.append(None, &[common::entry(1, 1, 3), common::entry(1, 3, 3)]);
@@ -168,7 +192,13 @@ fn append_rejects_gap_before_writing() {
 fn snapshot_record_requires_conf_state() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
-    let mut wal = Wal::create(real(), &dir, METADATA, small_segments(Preallocation::OnDemand)).unwrap();
+    let mut wal = Wal::create(
+        real(),
+        &dir,
+        METADATA,
+        small_segments(Preallocation::OnDemand),
+    )
+    .unwrap();
     let bare = WalSnapshot {
         index: 5,
         term: 1,
@@ -187,7 +217,13 @@ fn snapshot_record_requires_conf_state() {
 fn another_process_cannot_open_a_log_in_use() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
-    let wal = Wal::create(real(), &dir, METADATA, small_segments(Preallocation::OnDemand)).unwrap();
+    let wal = Wal::create(
+        real(),
+        &dir,
+        METADATA,
+        small_segments(Preallocation::OnDemand),
+    )
+    .unwrap();
     let err = open(&dir).unwrap_err();
     assert_eq!(err.to_string(), "fileutil: file already locked");
     // The lock does not block readers.
@@ -200,7 +236,13 @@ fn another_process_cannot_open_a_log_in_use() {
 fn releasing_and_purging_keep_what_replay_needs() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("wal");
-    let wal = Wal::create(real(), &dir, METADATA, small_segments(Preallocation::OnDemand)).unwrap();
+    let wal = Wal::create(
+        real(),
+        &dir,
+        METADATA,
+        small_segments(Preallocation::OnDemand),
+    )
+    .unwrap();
     let mut driver = Driver::new(wal);
     while segment_names(&dir).len() < 7 {
         driver
@@ -234,7 +276,13 @@ fn releasing_and_purging_keep_what_replay_needs() {
         "wal: file not found which matches the snapshot index '0'"
     );
     let start = common::snapshot(1, index(6));
-    let (_, recovered) = Wal::open(real(), &dir, &start, small_segments(Preallocation::OnDemand)).unwrap();
+    let (_, recovered) = Wal::open(
+        real(),
+        &dir,
+        &start,
+        small_segments(Preallocation::OnDemand),
+    )
+    .unwrap();
     assert_eq!(recovered.metadata, METADATA);
 }
 

@@ -15,7 +15,13 @@ use wal::{Error, Preallocation, Wal, WalSnapshot};
 const FIRST_SEGMENT: &str = "0000000000000000-0000000000000000.wal";
 
 fn create(dir: &Path) -> Wal {
-    Wal::create(real(), dir, METADATA, small_segments(Preallocation::OnDemand)).unwrap()
+    Wal::create(
+        real(),
+        dir,
+        METADATA,
+        small_segments(Preallocation::OnDemand),
+    )
+    .unwrap()
 }
 
 fn error_message<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
@@ -101,8 +107,13 @@ fn snapshot_record_must_match_requested_snapshot() {
     );
     assert_eq!(wal::verify(&RealFs, &dir, &snapshot(1, 5)).unwrap(), state);
     // A missing record is not an error when opening for writing.
-    let (_, recovered) =
-        Wal::open(real(), &dir, &snapshot(1, 4), small_segments(Preallocation::OnDemand)).unwrap();
+    let (_, recovered) = Wal::open(
+        real(),
+        &dir,
+        &snapshot(1, 4),
+        small_segments(Preallocation::OnDemand),
+    )
+    .unwrap();
     assert_eq!(recovered.entries, entries[4..]);
 }
 
@@ -152,7 +163,15 @@ fn log_continues_after_received_snapshot() {
     wal.save(Some(&state), &[]).unwrap();
     wal.close().unwrap();
 
-    let again = || Wal::open(real(), &dir, &received, small_segments(Preallocation::OnDemand)).unwrap();
+    let again = || {
+        Wal::open(
+            real(),
+            &dir,
+            &received,
+            small_segments(Preallocation::OnDemand),
+        )
+        .unwrap()
+    };
     let (mut wal, recovered) = again();
     assert_eq!(recovered.entries, []);
     assert_eq!(wal.last_index(), 90);
@@ -178,7 +197,9 @@ fn rejects_segments_of_different_logs() {
     put(&dir.join("1-1.wal"), &second);
     // The second segment starts with checksum 0, which does not continue the first.
     let mismatch = "walpb: crc mismatch: expected: 0 computed: ";
-    assert!(error_message(wal::verify(&RealFs, &dir, &WalSnapshot::default())).starts_with(mismatch));
+    assert!(
+        error_message(wal::verify(&RealFs, &dir, &WalSnapshot::default())).starts_with(mismatch)
+    );
 
     // With a matching checksum, the metadata reveals the mismatch.
     let whole = std::fs::read(dir.join(FIRST_SEGMENT)).unwrap();
@@ -355,7 +376,9 @@ fn corruption_other_than_torn_write_is_not_repaired() {
         "{err}"
     );
     assert!(error_message(wal::valid_snapshots(&RealFs, &dir)).starts_with("walpb: crc mismatch"));
-    assert!(error_message(wal::read_only(&RealFs, &dir, &WalSnapshot::default())).starts_with("walpb"));
+    assert!(
+        error_message(wal::read_only(&RealFs, &dir, &WalSnapshot::default())).starts_with("walpb")
+    );
     assert_eq!(std::fs::read(&path).unwrap(), corrupt);
     assert!(!RealFs.exists(&dir.join(format!("{FIRST_SEGMENT}.broken"))));
 }
@@ -420,7 +443,14 @@ fn rejects_log_that_ends_before_applied_index() {
 fn create_rejects_directory_with_unrelated_files() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("disk");
-    let try_create = || Wal::create(real(), &dir, METADATA, small_segments(Preallocation::OnDemand));
+    let try_create = || {
+        Wal::create(
+            real(),
+            &dir,
+            METADATA,
+            small_segments(Preallocation::OnDemand),
+        )
+    };
     std::fs::create_dir_all(dir.join("lost+found")).unwrap();
     put(&dir.join("mine"), b"x");
     put(&dir.join("0.tmp"), b"left by a crash");
@@ -436,7 +466,10 @@ fn create_rejects_directory_with_unrelated_files() {
         METADATA,
         small_segments(Preallocation::OnDemand),
     ));
-    assert!(error.ends_with("not part of a write-ahead log: mine"), "{error}");
+    assert!(
+        error.ends_with("not part of a write-ahead log: mine"),
+        "{error}"
+    );
     assert!(sibling.join("mine").exists());
 
     try_create().unwrap().close().unwrap();
@@ -485,7 +518,13 @@ fn empty_last_segment_gets_initial_records() {
     wal.save(None, &[entry(1, 2, 5)]).unwrap();
     wal.close().unwrap();
     let start = snapshot(1, 2);
-    let (_, recovered) = Wal::open(real(), &dir, &start, small_segments(Preallocation::OnDemand)).unwrap();
+    let (_, recovered) = Wal::open(
+        real(),
+        &dir,
+        &start,
+        small_segments(Preallocation::OnDemand),
+    )
+    .unwrap();
     assert_eq!(recovered.metadata, METADATA);
     assert_eq!(recovered.hard_state, state);
 }

@@ -1,7 +1,7 @@
 //! Command definitions.
 
 use crate::flag::{Flag, Spec};
-use crate::{Invocation, Failure};
+use crate::{Failure, Invocation};
 
 pub(crate) type Handler = Box<dyn Fn(&mut Invocation) -> Result<(), Failure>>;
 
@@ -103,7 +103,10 @@ impl Command {
     }
 
     /// Sets the handler. A command without one prints its help.
-    pub fn run(mut self, handler: impl Fn(&mut Invocation) -> Result<(), Failure> + 'static) -> Self {
+    pub fn run(
+        mut self,
+        handler: impl Fn(&mut Invocation) -> Result<(), Failure> + 'static,
+    ) -> Self {
         self.handler = Some(Box::new(handler));
         self
     }

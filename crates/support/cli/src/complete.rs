@@ -122,7 +122,10 @@ impl Program {
                 !hidden.iter().any(|hidden| hidden.name == spec.name) && (is_list || !is_given)
             };
             let open: Vec<&Spec> = flags.iter().filter(is_open).collect();
-            return Ok((flag_names(&open, &partial, command.name()), Directive::NoFiles));
+            return Ok((
+                flag_names(&open, &partial, command.name()),
+                Directive::NoFiles,
+            ));
         }
         let is_help = path.len() == 2 && command.name() == "help";
         let parent = if is_help {

@@ -49,7 +49,11 @@ fn plain<'a>(text: &str, rest: &'a str) -> Result<(String, &'a str), String> {
     let end = rest.find([',', '\n']).unwrap_or(rest.len());
     let (field, after) = rest.split_at(end);
     match field.find('"') {
-        Some(at) => Err(parse_error(text, &rest[at..], "bare \" in non-quoted-field")),
+        Some(at) => Err(parse_error(
+            text,
+            &rest[at..],
+            "bare \" in non-quoted-field",
+        )),
         None => Ok((field.trim_end_matches('\r').to_owned(), after)),
     }
 }

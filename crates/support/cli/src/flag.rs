@@ -223,7 +223,9 @@ impl Spec {
             DefaultValue::Uint(number) => Value::Uint(number),
             DefaultValue::Uint32(number) => Value::Uint(number.into()),
             DefaultValue::Text(text) => Value::Text(text.into()),
-            DefaultValue::List(items) => Value::List(items.iter().map(|&item| item.to_owned()).collect()),
+            DefaultValue::List(items) => {
+                Value::List(items.iter().map(|&item| item.to_owned()).collect())
+            }
             DefaultValue::Duration(duration) => {
                 Value::Duration(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX))
             }

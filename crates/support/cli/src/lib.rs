@@ -46,22 +46,20 @@ mod parse;
 mod program;
 mod progress;
 mod shells;
-mod size;
 mod suggest;
 mod table;
 mod value;
 
 pub use command::Command;
 pub use failure::{Failure, exit};
-pub use flag::{Flag, Hint, DefaultValue, Spec};
+pub use flag::{DefaultValue, Flag, Hint, Spec};
 pub use flags::Flags;
 pub use help::{Layout, flag_lines};
 pub use output::Output;
-pub use parse::{UsageError, Parsed};
-pub use program::{Invocation, Echo, Program};
+pub use parse::{Parsed, UsageError};
+pub use program::{Echo, Invocation, Program};
 pub use progress::{Progress, Step};
 pub use shells::{completion, completion_script};
-pub use size::human_size;
 pub use table::Table;
 pub use value::{FlagType, Value};
 

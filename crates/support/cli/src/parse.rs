@@ -151,7 +151,9 @@ impl Parser {
                     return Ok(());
                 }
                 [b'-', b'-', body @ ..] => self.long(arg, body, &mut args)?,
-                [b'-', letters @ ..] if !letters.is_empty() => self.shorthands(letters, &mut args)?,
+                [b'-', letters @ ..] if !letters.is_empty() => {
+                    self.shorthands(letters, &mut args)?
+                }
                 _ => self.args.push(arg.clone()),
             }
         }
@@ -231,7 +233,12 @@ impl Parser {
         if let Some(expected) = command.arity.filter(|&expected| expected != given) {
             return Err(format!("accepts {expected} arg(s), received {given}"));
         }
-        let is_known = |arg: &&Vec<u8>| command.valid_args.iter().any(|word| word.as_bytes() == **arg);
+        let is_known = |arg: &&Vec<u8>| {
+            command
+                .valid_args
+                .iter()
+                .any(|word| word.as_bytes() == **arg)
+        };
         if !command.valid_args.is_empty()
             && let Some(other) = self.args.iter().find(|arg| !is_known(arg))
         {

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStringExt;
 
 use crate::failure::exit;
 use crate::help::names;
-use crate::parse::{UsageError, Parsed};
+use crate::parse::{Parsed, UsageError};
 use crate::{Command, Failure, Flags, Layout, Output, text};
 
 /// A command tree with its help and error settings.
@@ -85,7 +85,9 @@ impl Program {
         }
         let result = match self.root.parse(args) {
             Ok(parsed) => self.dispatch(parsed, out.clone(), &mut err),
-            Err(usage_error) => self.report_usage_error(&usage_error, args, &mut err).map(|()| exit::ERROR),
+            Err(usage_error) => self
+                .report_usage_error(&usage_error, args, &mut err)
+                .map(|()| exit::ERROR),
         };
         match result.and_then(|code| out.flush().map(|()| code).map_err(Failure::from)) {
             Ok(code) => code,
@@ -98,7 +100,12 @@ impl Program {
     }
 
     /// Runs the command and returns its exit code. `Err` means that writing the output failed.
-    fn dispatch(&self, parsed: Parsed<'_>, mut out: Output, err: &mut Output) -> Result<u8, Failure> {
+    fn dispatch(
+        &self,
+        parsed: Parsed<'_>,
+        mut out: Output,
+        err: &mut Output,
+    ) -> Result<u8, Failure> {
         let wants_help = parsed.wants_help();
         let Parsed {
             path,
@@ -192,7 +199,12 @@ impl Program {
     }
 
     /// Prints an error message followed by the usage.
-    fn print_with_usage(&self, message: &str, path: &[&Command], err: &mut Output) -> Result<(), Failure> {
+    fn print_with_usage(
+        &self,
+        message: &str,
+        path: &[&Command],
+        err: &mut Output,
+    ) -> Result<(), Failure> {
         writeln!(err, "Error: {message}\n{}", self.layout.usage(path, true))?;
         self.echo(message, err)
     }

@@ -77,7 +77,11 @@ impl Progress {
     pub fn reached(&self, done: u64) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.step.done = done.min(state.step.total);
-        let interval = if self.log.is_none() { REDRAW_INTERVAL } else { LOG_INTERVAL };
+        let interval = if self.log.is_none() {
+            REDRAW_INTERVAL
+        } else {
+            LOG_INTERVAL
+        };
         if state.last_shown.elapsed() < interval {
             return;
         }
@@ -115,7 +119,8 @@ impl Step {
     }
 
     fn bar(&self, elapsed: Duration) -> String {
-        let full = (u128::from(self.done) * BAR_WIDTH as u128 / u128::from(self.total.max(1))) as usize;
+        let full =
+            (u128::from(self.done) * BAR_WIDTH as u128 / u128::from(self.total.max(1))) as usize;
         let rate = self.done as f64 / elapsed.as_secs_f64().max(0.001);
         let left = ((self.total - self.done) as f64 / rate.max(1e-9)).ceil() as u64;
         let left = match left {
@@ -146,7 +151,7 @@ mod tests {
                 what: "copying",
                 done,
                 total,
-                unit: crate::human_size,
+                unit: go_compat::human_bytes,
             };
             step.bar(Duration::from_secs(seconds))
         };

@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use crate::{Invocation, Command, Failure, text};
+use crate::{Command, Failure, Invocation, text};
 
 /// Builds the `completion` command, which prints a script for a shell. The scripts query the binary
 /// for candidates, so they never go out of date.

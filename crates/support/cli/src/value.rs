@@ -28,7 +28,12 @@ pub enum Value {
 impl Value {
     /// Parses `text` into this value. A list is appended to if the flag was `given` before. The
     /// error is the bare cause.
-    pub(crate) fn assign(&mut self, default: DefaultValue, text: &[u8], given: bool) -> Result<(), String> {
+    pub(crate) fn assign(
+        &mut self,
+        default: DefaultValue,
+        text: &[u8],
+        given: bool,
+    ) -> Result<(), String> {
         let string = String::from_utf8_lossy(text);
         let new = match default {
             DefaultValue::Bool(_) => Self::Bool(parse_bool(&string).ok_or_else(|| {
@@ -38,8 +43,12 @@ impl Value {
                 )
             })?),
             DefaultValue::Int(_) => Self::Int(parse_int(&string, 0).map_err(|e| e.to_string())?),
-            DefaultValue::Uint(_) => Self::Uint(parse_uint(&string, 0, 64).map_err(|e| e.to_string())?),
-            DefaultValue::Uint32(_) => Self::Uint(parse_uint(&string, 0, 32).map_err(|e| e.to_string())?),
+            DefaultValue::Uint(_) => {
+                Self::Uint(parse_uint(&string, 0, 64).map_err(|e| e.to_string())?)
+            }
+            DefaultValue::Uint32(_) => {
+                Self::Uint(parse_uint(&string, 0, 32).map_err(|e| e.to_string())?)
+            }
             DefaultValue::Text(_) => Self::Text(text.to_vec()),
             DefaultValue::List(_) => Self::List(csv::list(&string)?),
             DefaultValue::Duration(_) => {

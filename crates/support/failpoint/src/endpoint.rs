@@ -237,7 +237,10 @@ mod tests {
         // The thread runs until the process exits.
         drop(sleeper.spawn(|| beforeSyncMetaPage.pass()).unwrap());
         while send_request(server, "GET /beforeSyncMetaPage/count", "").1 != "1" {}
-        assert_eq!(send_request(server, "DELETE /beforeSyncMetaPage", "").0, 204);
+        assert_eq!(
+            send_request(server, "DELETE /beforeSyncMetaPage", "").0,
+            204
+        );
     }
 
     /// Runs as a child process of the test below: prints its address, and evaluates a failpoint

@@ -5,22 +5,27 @@
 //!
 //! Architecture invariant: this crate is independent of etcd, does no I/O and has no state.
 
+mod bom;
 mod duration;
 mod hex;
 mod json;
-mod bom;
 mod number;
 mod os_error;
+pub mod pem;
 mod quote;
+mod size;
+mod timestamp;
 mod unquote;
 mod url;
 
+pub use bom::decode_bom;
 pub use duration::{DurationError, GoDuration, format_nanos, parse_duration};
 pub use hex::Hex;
 pub use json::{Escape, push_json_string};
-pub use bom::decode_bom;
 pub use number::{NumberError, NumberErrorKind, parse_bool, parse_int, parse_uint};
 pub use os_error::os_error;
 pub use quote::{quote, quote_bytes};
+pub use size::human_bytes;
+pub use timestamp::{format_rfc3339, parse_rfc3339, unix_nanos};
 pub use unquote::unquote;
 pub use url::{Url, UrlError, join_host_port, parse_host_port, parse_url_list, split_host_port};

@@ -55,8 +55,14 @@ mod tests {
     #[test]
     fn paths_are_cut_to_directory_and_file() {
         for (file, want) in [
-            ("crates/state/membership/src/member.rs", "cluster/member.rs:7"),
-            ("crates/server/frontend/src/http/health.rs", "http/health.rs:7"),
+            (
+                "crates/state/membership/src/member.rs",
+                "cluster/member.rs:7",
+            ),
+            (
+                "crates/server/frontend/src/http/health.rs",
+                "http/health.rs:7",
+            ),
             ("main.rs", "main.rs:7"),
             ("", ":7"),
         ] {

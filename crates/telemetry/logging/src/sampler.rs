@@ -47,7 +47,8 @@ impl Sampler {
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |old| Some(next(old)))
             .unwrap_or_else(|old| old);
         let count = next(old) & MAX_COUNT;
-        count <= UNSAMPLED_LINES_PER_SECOND || (count - UNSAMPLED_LINES_PER_SECOND).is_multiple_of(SAMPLING_INTERVAL)
+        count <= UNSAMPLED_LINES_PER_SECOND
+            || (count - UNSAMPLED_LINES_PER_SECOND).is_multiple_of(SAMPLING_INTERVAL)
     }
 }
 

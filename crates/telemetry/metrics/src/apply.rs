@@ -6,8 +6,8 @@ use api::Error;
 use apply::{Op, Response};
 
 use super::buckets::COMMIT;
-use super::lazy::ByOperation;
 use super::factory::MetricFactory;
+use super::lazy::ByOperation;
 use super::storage::LeaseMetrics;
 
 /// `etcd_server_apply_duration_seconds`.

@@ -96,7 +96,12 @@ mod tests {
     #[test]
     fn a_duration_counts_in_the_bucket_of_its_bound_and_all_above() {
         let registry = prometheus::Registry::new();
-        let durations = DurationHistogram::new(&MetricFactory(&registry), "took".into(), "How long.", &[0.5, 1.0]);
+        let durations = DurationHistogram::new(
+            &MetricFactory(&registry),
+            "took".into(),
+            "How long.",
+            &[0.5, 1.0],
+        );
         for millis in [1, 500, 501, 1000, 1001] {
             durations.observe(Duration::from_millis(millis));
         }

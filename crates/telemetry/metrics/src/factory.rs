@@ -19,7 +19,9 @@ impl MetricFactory<'_> {
         metric: prometheus::Result<C>,
     ) -> C {
         let metric = metric.expect(VALID_NAMES);
-        self.0.register(Box::new(metric.clone())).expect(VALID_NAMES);
+        self.0
+            .register(Box::new(metric.clone()))
+            .expect(VALID_NAMES);
         metric
     }
 

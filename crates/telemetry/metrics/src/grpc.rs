@@ -197,7 +197,8 @@ impl GrpcMetrics {
     }
 
     fn count(&self, method: Method, what: Count) {
-        self.counts.add(method as usize * COUNTS_PER_METHOD + what as usize, 1);
+        self.counts
+            .add(method as usize * COUNTS_PER_METHOD + what as usize, 1);
     }
 
     /// Counts a started call.

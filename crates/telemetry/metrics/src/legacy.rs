@@ -1,7 +1,7 @@
 //! Metrics of the v2 store, of which only the member list in snapshots remains.
 
-use super::lazy::LazyCounter;
 use super::factory::MetricFactory;
+use super::lazy::LazyCounter;
 
 /// Counters of the v2 store.
 #[derive(Debug)]

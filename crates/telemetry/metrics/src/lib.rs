@@ -10,11 +10,11 @@
 mod apply;
 mod buckets;
 mod durations;
+mod factory;
 mod go;
 mod grpc;
 mod lazy;
 mod legacy;
-mod factory;
 mod own;
 mod peers;
 mod process;
@@ -27,8 +27,8 @@ mod text;
 mod tls;
 mod watch;
 
-use go::GoMetrics;
 use factory::MetricFactory;
+use go::GoMetrics;
 use prometheus::{IntCounter, IntGauge, IntGaugeVec, Registry};
 use scraped::ScrapedGauges;
 use service::Frontend;
@@ -42,7 +42,7 @@ pub use proxy::ProxyMetrics;
 pub use server::ServerMetrics;
 pub use storage::{CompactionMetrics, DiskMetrics, LeaseMetrics, MvccMetrics};
 pub use tls::{PortMetrics, TlsMetrics};
-pub use watch::{WatchResponseKind, WatchMetrics};
+pub use watch::{WatchMetrics, WatchResponseKind};
 
 /// The value reported in place of etcd's Go version.
 const COMPILER: &str = concat!("rust", env!("CARGO_PKG_RUST_VERSION"));

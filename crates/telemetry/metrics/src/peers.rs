@@ -7,8 +7,8 @@ use go_compat::Hex;
 use prometheus::{HistogramVec, IntCounterVec, IntGaugeVec};
 
 use super::buckets::{ROUND_TRIP, SNAPSHOT_SAVE};
-use super::lazy::{Lazy, LazyCounter, LazyGauge, LazyHistogram};
 use super::factory::MetricFactory;
+use super::lazy::{Lazy, LazyCounter, LazyGauge, LazyHistogram};
 
 /// Maximum number of peers with series. Any further IDs are assumed to be forged and are not
 /// counted.
@@ -71,10 +71,13 @@ pub struct Peer {
 impl Families {
     fn new(factory: &MetricFactory<'_>) -> Self {
         let name = |name: &str| format!("etcd_network_{name}");
-        let counter = |suffix: &str, help, label| factory.counter_vec(&name(suffix), help, &[label]);
-        let inflights = |suffix: &str, help, label| factory.gauge_vec(&name(suffix), help, &[label]);
-        let duration =
-            |suffix: &str, help, label| factory.histogram_vec(&name(suffix), help, &[label], SNAPSHOT_SAVE);
+        let counter =
+            |suffix: &str, help, label| factory.counter_vec(&name(suffix), help, &[label]);
+        let inflights =
+            |suffix: &str, help, label| factory.gauge_vec(&name(suffix), help, &[label]);
+        let duration = |suffix: &str, help, label| {
+            factory.histogram_vec(&name(suffix), help, &[label], SNAPSHOT_SAVE)
+        };
         let pair = ["Local", "Remote"];
         Self {
             active: factory.gauge_vec(

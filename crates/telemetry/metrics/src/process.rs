@@ -82,7 +82,8 @@ impl ProcessMetrics {
             self.resident.set(stat.resident_pages * PAGE_BYTES);
             self.virtual_bytes.set(stat.virtual_bytes);
             if let Some(boot) = boot_time() {
-                self.start_time.set(boot + stat.start_ticks as f64 / TICKS_PER_SECOND);
+                self.start_time
+                    .set(boot + stat.start_ticks as f64 / TICKS_PER_SECOND);
             }
         }
         if let Some(limits) = read("/proc/self/limits") {

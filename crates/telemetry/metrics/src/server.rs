@@ -6,8 +6,8 @@ use std::sync::{PoisonError, RwLock};
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 
 use super::buckets::{COMMIT, DISK};
-use super::lazy::{ByOperation, Lazy, LazyHistogram};
 use super::factory::MetricFactory;
+use super::lazy::{ByOperation, Lazy, LazyHistogram};
 
 /// The `etcd_server_*` metrics that are updated as events happen.
 #[derive(Debug)]

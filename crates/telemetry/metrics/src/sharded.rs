@@ -38,14 +38,17 @@ impl ShardedCounters {
     pub fn new(count: usize) -> Self {
         let stride = count.div_ceil(COUNTERS_PER_LINE);
         Self {
-            lines: (0..SHARD_COUNT * stride).map(|_| CacheLine::default()).collect(),
+            lines: (0..SHARD_COUNT * stride)
+                .map(|_| CacheLine::default())
+                .collect(),
             stride,
             reported: Mutex::new(vec![0; count]),
         }
     }
 
     fn counter(&self, shard: usize, counter: usize) -> &AtomicU64 {
-        &self.lines[shard * self.stride + counter / COUNTERS_PER_LINE].0[counter % COUNTERS_PER_LINE]
+        &self.lines[shard * self.stride + counter / COUNTERS_PER_LINE].0
+            [counter % COUNTERS_PER_LINE]
     }
 
     /// Adds to a counter.

@@ -311,6 +311,7 @@ impl LeaseMetrics {
 
     /// Flushes the sharded count into the Prometheus counter.
     pub(super) fn flush(&self) {
-        self.renewals.drain_deltas(|_, delta| self.renewed.inc_by(delta));
+        self.renewals
+            .drain_deltas(|_, delta| self.renewed.inc_by(delta));
     }
 }

@@ -16,8 +16,9 @@ pub struct TlsMetrics {
 impl Default for TlsMetrics {
     fn default() -> Self {
         let valid_names = "metrics have valid, unique names";
-        let counter =
-            |name, help, labels| IntCounterVec::new(Opts::new(name, help), labels).expect(valid_names);
+        let counter = |name, help, labels| {
+            IntCounterVec::new(Opts::new(name, help), labels).expect(valid_names)
+        };
         Self {
             expiry: IntGaugeVec::new(
                 Opts::new(

@@ -149,7 +149,9 @@ impl Exporter {
                     return;
                 }
                 // Do not retry after a timeout: the request has already waited for the collector.
-                Err(error) if attempt == MAX_ATTEMPTS || error == client::Error::DeadlineExceeded => {
+                Err(error)
+                    if attempt == MAX_ATTEMPTS || error == client::Error::DeadlineExceeded =>
+                {
                     let cause = self
                         .cause
                         .0
@@ -171,7 +173,10 @@ impl Exporter {
         let connect = || Client::new(self.config.clone());
         let client = self.client.get_or_try_init(connect).await?;
         // Ignore the response, which only reports how many spans the collector rejected.
-        client.with_timeout(EXPORT_TIMEOUT).relay(EXPORT_METHOD, message).await?;
+        client
+            .with_timeout(EXPORT_TIMEOUT)
+            .relay(EXPORT_METHOD, message)
+            .await?;
         Ok(())
     }
 

@@ -20,4 +20,4 @@ mod tracer;
 pub use context::Parent;
 pub use message::Value;
 pub use span::Span;
-pub use tracer::{Config, Observer, ExporterHandle, Tracer};
+pub use tracer::{Config, ExporterHandle, Observer, Tracer};

@@ -58,7 +58,10 @@ pub struct ExporterHandle {
 
 impl Tracer {
     /// Starts the exporter thread. The collector does not have to be reachable yet.
-    pub fn start(config: &Config, observer: Arc<dyn Observer>) -> io::Result<(Arc<Self>, ExporterHandle)> {
+    pub fn start(
+        config: &Config,
+        observer: Arc<dyn Observer>,
+    ) -> io::Result<(Arc<Self>, ExporterHandle)> {
         let (queue, spans) = mpsc::channel(QUEUE_CAPACITY);
         let (stop, stopped) = oneshot::channel();
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -67,7 +70,9 @@ impl Tracer {
         let exporter = Exporter::new(config, Arc::clone(&observer))?;
         let thread = std::thread::Builder::new()
             .name("tracing".into())
-            .spawn(move || runtime.block_on(exporter.run(spans, stopped, SHUTDOWN_FLUSH_TIMEOUT)))?;
+            .spawn(move || {
+                runtime.block_on(exporter.run(spans, stopped, SHUTDOWN_FLUSH_TIMEOUT))
+            })?;
         let tracer = Arc::new(Self {
             queue,
             per_million: config.per_million.min(MILLION),

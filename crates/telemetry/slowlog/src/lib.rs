@@ -13,7 +13,7 @@ mod text;
 
 pub use breakdown::Breakdown;
 pub use lines::{
-    ResponseSummary, UnaryCall, apply_took_too_long, failed_to_apply, read_took_too_long, request_stats,
-    response_size,
+    ResponseSummary, UnaryCall, apply_took_too_long, failed_to_apply, read_took_too_long,
+    request_stats, response_size,
 };
 pub use text::RequestText;

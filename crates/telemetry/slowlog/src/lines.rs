@@ -70,7 +70,9 @@ fn took_too_long(
         .field("request", request);
     match result {
         Ok(response) => record.field("response", response),
-        Err(error) => record.field("response", "").field("error", internal_message(error)),
+        Err(error) => record
+            .field("response", "")
+            .field("error", internal_message(error)),
     }
 }
 
@@ -86,8 +88,10 @@ pub fn apply_took_too_long(
     if !admitted(&SLOW_APPLY_LIMIT, metrics) {
         return;
     }
-    let request =
-        Request::decode(data).map_or_else(|_| String::new(), |request| RequestText::of_request(&request));
+    let request = Request::decode(data).map_or_else(
+        |_| String::new(),
+        |request| RequestText::of_request(&request),
+    );
     let response = result.map(|size| size.map_or_else(String::new, |size| format!("size:{size}")));
     logging::emit(&took_too_long(took, expected, "", request, response));
 }
@@ -98,8 +102,10 @@ pub fn failed_to_apply(metrics: &Metrics, took: Duration, data: &Bytes, error: &
     if !admitted(&FAILED_APPLY_LIMIT, metrics) {
         return;
     }
-    let request =
-        Request::decode(data).map_or_else(|_| String::new(), |request| RequestText::of_request(&request));
+    let request = Request::decode(data).map_or_else(
+        |_| String::new(),
+        |request| RequestText::of_request(&request),
+    );
     let record = Record::new(Level::Warn, "failed to apply request")
         .field("took", took)
         .field("request", request)

@@ -14,18 +14,18 @@
 //!
 //! **Architecture invariant:** this crate depends on no other crate of the workspace.
 
-mod fast_encode;
 mod deep_txn;
 mod error;
+mod fast_encode;
 mod kv;
 mod raft;
 mod raw_kv;
 mod request_id;
 mod wal;
 
-pub use fast_encode::{Headers, put_event};
 pub use deep_txn::{TXN_LEVELS, TxnError, decode_internal, decode_txn};
 pub use error::Error;
+pub use fast_encode::{Headers, put_event};
 pub use raw_kv::RawKv;
 pub use request_id::raft_request_id;
 pub use tonic::{Code, Status};

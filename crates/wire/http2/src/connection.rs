@@ -13,13 +13,15 @@ use http::Method;
 
 use crate::backlog::Backlog;
 use crate::field::Value;
-use crate::frame::{self, HEADER_BYTES, FrameHeader, MAX_PAYLOAD_BYTES, Reason, flag, kind, setting};
+use crate::frame::{
+    self, FrameHeader, HEADER_BYTES, MAX_PAYLOAD_BYTES, Reason, flag, kind, setting,
+};
 use crate::head_cache::HeadCache;
 use crate::header_memory::PartialBlock;
 use crate::hpack::Decoder;
 use crate::options::Options;
 use crate::pings::Strikes;
-use crate::request::{RequestBuilder, Rejection};
+use crate::request::{Rejection, RequestBuilder};
 use crate::sender::Sender;
 use crate::stream::{Opening, Stream};
 use crate::trace::Trace;
@@ -194,7 +196,10 @@ impl<S: Service> Connection<S> {
     /// Processes received bytes. New calls start only in the next [`Self::run`], so a call that is
     /// reset immediately costs nothing.
     pub fn receive(&mut self, bytes: &[u8]) {
-        if let Err(error) = self.frames(bytes).and_then(|()| self.wake_unblocked_streams()) {
+        if let Err(error) = self
+            .frames(bytes)
+            .and_then(|()| self.wake_unblocked_streams())
+        {
             self.fail(error);
         }
     }
@@ -282,7 +287,10 @@ impl<S: Service> Connection<S> {
         Ok(())
     }
 
-    fn parse_frame_header(&self, bytes: &[u8; HEADER_BYTES]) -> Result<FrameHeader, ConnectionError> {
+    fn parse_frame_header(
+        &self,
+        bytes: &[u8; HEADER_BYTES],
+    ) -> Result<FrameHeader, ConnectionError> {
         let head = FrameHeader::parse(bytes);
         if head.length > MAX_PAYLOAD_BYTES {
             return Err(connection_error(Reason::FrameSize, "a frame is too long"));
@@ -341,7 +349,8 @@ impl<S: Service> Connection<S> {
         // Padding counts toward flow control.
         let length = payload.len();
         self.return_connection_window(length);
-        let data = frame::without_padding(head, payload).ok_or(protocol_error("too much padding"))?;
+        let data =
+            frame::without_padding(head, payload).ok_or(protocol_error("too much padding"))?;
         let Some(&slot) = self.slots.get(&head.stream) else {
             if !self.is_abandoned(head) {
                 self.sender.reset(head.stream, Reason::StreamClosed);
@@ -369,7 +378,8 @@ impl<S: Service> Connection<S> {
         let consumed = match &stream.inbox {
             Some(inbox) if !data.is_empty() && inbox.is_awaited() => {
                 let at = self.read_at;
-                self.sender.respond_inline(stream, ReceivedData { data, at })
+                self.sender
+                    .respond_inline(stream, ReceivedData { data, at })
             }
             _ => 0,
         };
@@ -416,7 +426,8 @@ impl<S: Service> Connection<S> {
         let mut block =
             frame::without_padding(head, payload).ok_or(protocol_error("too much padding"))?;
         if head.has(flag::PRIORITY) {
-            let dependency = frame::read_u32(block).ok_or(connection_error(Reason::FrameSize, "no priority"))?;
+            let dependency =
+                frame::read_u32(block).ok_or(connection_error(Reason::FrameSize, "no priority"))?;
             if dependency & (u32::MAX >> 1) == head.stream {
                 return Err(protocol_error("a stream depends on itself"));
             }
@@ -441,7 +452,10 @@ impl<S: Service> Connection<S> {
             return Err(protocol_error("CONTINUATION of nothing"));
         };
         if block.extend(payload, limit).is_err() {
-            return Err(connection_error(Reason::EnhanceYourCalm, "headers are too long"));
+            return Err(connection_error(
+                Reason::EnhanceYourCalm,
+                "headers are too long",
+            ));
         }
         if !head.has(flag::END_HEADERS) {
             return Ok(());
@@ -455,7 +469,12 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    fn header_block(&mut self, id: u32, end_stream: bool, block: &[u8]) -> Result<(), ConnectionError> {
+    fn header_block(
+        &mut self,
+        id: u32,
+        end_stream: bool,
+        block: &[u8],
+    ) -> Result<(), ConnectionError> {
         let read = self.read_head(block)?;
         if id <= self.last_id {
             return self.trailers(id, end_stream);
@@ -502,7 +521,10 @@ impl<S: Service> Connection<S> {
     }
 
     /// Parses a header block, or reuses the cached result of an equivalent one.
-    fn read_head(&mut self, block: &[u8]) -> Result<Result<Opening<S::Head>, Rejection>, ConnectionError> {
+    fn read_head(
+        &mut self,
+        block: &[u8],
+    ) -> Result<Result<Opening<S::Head>, Rejection>, ConnectionError> {
         let varying = self.options.varying;
         let repeated = varying.and_then(|varying| {
             let key = &mut self.head_cache.key;
@@ -548,7 +570,10 @@ impl<S: Service> Connection<S> {
                 stream: id,
             };
             if !self.is_abandoned(head) {
-                return Err(connection_error(Reason::StreamClosed, "HEADERS on a closed stream"));
+                return Err(connection_error(
+                    Reason::StreamClosed,
+                    "HEADERS on a closed stream",
+                ));
             }
             if !end_stream {
                 self.sender.reset(id, Reason::Protocol);

@@ -118,7 +118,8 @@ fn escape(text: &[u8]) -> Vec<u8> {
 
 fn authority(value: Bytes) -> Value {
     let parsed = Authority::from_maybe_shared(value.clone()).ok();
-    HeaderValue::from_maybe_shared(value).map_or(Value::Invalid, |text| Value::Authority(parsed, text))
+    HeaderValue::from_maybe_shared(value)
+        .map_or(Value::Invalid, |text| Value::Authority(parsed, text))
 }
 
 #[cfg(test)]

@@ -32,7 +32,11 @@ impl HeaderReservation {
         }
         let total = PROCESS_BYTES.fetch_add(more, Ordering::Relaxed) + more;
         self.0 += more;
-        if total > MAX_PROCESS_BYTES { Err(LimitExceeded) } else { Ok(()) }
+        if total > MAX_PROCESS_BYTES {
+            Err(LimitExceeded)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -78,7 +82,10 @@ impl PartialBlock {
         }
         self.reservation.grow(self.length)?;
         while !bytes.is_empty() {
-            let room = self.chunks.last().map_or(0, |last| CHUNK_BYTES - last.len());
+            let room = self
+                .chunks
+                .last()
+                .map_or(0, |last| CHUNK_BYTES - last.len());
             let (now, rest) = bytes.split_at(bytes.len().min(room));
             match self.chunks.last_mut() {
                 Some(last) if room > 0 => last.extend_from_slice(now),
@@ -142,11 +149,20 @@ mod tests {
         }
         assert_eq!(blocks.len(), 2);
         // The guaranteed size is always available, and rejected blocks release their memory.
-        let mut calls: Vec<HeaderReservation> = (0..1000).map(|_| HeaderReservation::default()).collect();
-        assert!(calls.iter_mut().all(|call| call.grow(GUARANTEED_BYTES).is_ok()));
+        let mut calls: Vec<HeaderReservation> =
+            (0..1000).map(|_| HeaderReservation::default()).collect();
+        assert!(
+            calls
+                .iter_mut()
+                .all(|call| call.grow(GUARANTEED_BYTES).is_ok())
+        );
         blocks.clear();
         assert!(fill().is_some());
-        assert!(calls[0].grow(MAX_PROCESS_BYTES + GUARANTEED_BYTES + 1).is_err());
+        assert!(
+            calls[0]
+                .grow(MAX_PROCESS_BYTES + GUARANTEED_BYTES + 1)
+                .is_err()
+        );
         assert!(calls[1].grow(GUARANTEED_BYTES + 1).is_err());
         calls.clear();
         assert!(fill().is_some());

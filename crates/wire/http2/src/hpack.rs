@@ -214,7 +214,10 @@ impl Decoder {
             // A pending insertion shifts the indices of all dynamic entries by one.
             let dynamic = index.checked_sub(STATIC_TABLE.len() + 1);
             let entry = match dynamic {
-                Some(at) => Some(self.table.get(at.checked_sub(usize::from(found.inserts))?)?),
+                Some(at) => Some(
+                    self.table
+                        .get(at.checked_sub(usize::from(found.inserts))?)?,
+                ),
                 None => None,
             };
             if let Some(entry) = entry.filter(|entry| varies(&entry.field)) {
@@ -225,7 +228,11 @@ impl Decoder {
                     entry.field.clone()
                 } else {
                     let (name, length) = (entry.field.name.clone(), entry.field.name_length);
-                    Field::new(name, length, decode_string(&mut block, &mut self.scratch).ok()?)
+                    Field::new(
+                        name,
+                        length,
+                        decode_string(&mut block, &mut self.scratch).ok()?,
+                    )
                 };
                 found = Repetition {
                     varying: Some(field),
@@ -415,7 +422,7 @@ mod tests {
         for block in [
             &[0x80][..],         // index 0
             &[0xbe],             // an empty table
-            &[0x82, 0x20], // a size update after a field
+            &[0x82, 0x20],       // a size update after a field
             &[0x3f, 0xe2, 0x1f], // a table size of 4097
             &[0x40, 0x05, b'a'], // a truncated literal
             &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01],

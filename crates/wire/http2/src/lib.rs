@@ -82,7 +82,12 @@ pub trait Content: http_body::Body<Data = Bytes, Error = Infallible> + Unpin {
     /// Responds to request data without waking the request's reader. Appends at most `room` bytes
     /// to `out` and returns the number of request bytes consumed. The rest goes to the reader,
     /// which is waiting and has read all earlier data.
-    fn respond_inline(&mut self, received: ReceivedData<'_>, room: usize, out: &mut Vec<u8>) -> usize {
+    fn respond_inline(
+        &mut self,
+        received: ReceivedData<'_>,
+        room: usize,
+        out: &mut Vec<u8>,
+    ) -> usize {
         let _ = (received, room, out);
         0
     }

@@ -5,7 +5,7 @@ use std::io::IoSlice;
 
 use bytes::{Buf, Bytes};
 
-use crate::frame::{HEADER_BYTES, FrameHeader};
+use crate::frame::{FrameHeader, HEADER_BYTES};
 
 /// Payloads of at least this size are written from their own buffer instead of being copied.
 const MIN_ZERO_COPY_BYTES: usize = 2048;

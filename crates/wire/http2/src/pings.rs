@@ -22,13 +22,23 @@ pub(crate) struct Strikes {
 impl Strikes {
     /// Records a ping and returns whether the client has exceeded the limit. `responded` is whether
     /// response headers or data were sent since the previous ping.
-    pub fn ping(&mut self, now: Instant, min_interval: Duration, open: bool, responded: bool) -> bool {
+    pub fn ping(
+        &mut self,
+        now: Instant,
+        min_interval: Duration,
+        open: bool,
+        responded: bool,
+    ) -> bool {
         let since = self.last.replace(now).map(|last| now - last);
         if responded {
             self.count = 0;
             return false;
         }
-        let min_interval = if open { min_interval } else { IDLE_MIN_INTERVAL };
+        let min_interval = if open {
+            min_interval
+        } else {
+            IDLE_MIN_INTERVAL
+        };
         if since.is_some_and(|since| since < min_interval) {
             self.count += 1;
         }
@@ -50,7 +60,8 @@ mod tests {
         assert!((0..100).all(|n| !strikes.ping(at(n * 5), min_interval, true, false)));
         // Without an open call, the same rate earns strikes.
         let mut strikes = Strikes::default();
-        let tolerated = (0..10).take_while(|n| !strikes.ping(at(n * 5), min_interval, false, false));
+        let tolerated =
+            (0..10).take_while(|n| !strikes.ping(at(n * 5), min_interval, false, false));
         assert_eq!(tolerated.count(), 3);
         // A response between pings resets the strikes.
         let mut strikes = Strikes::default();

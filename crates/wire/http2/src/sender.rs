@@ -15,9 +15,9 @@ use crate::encoder::Encoder;
 use crate::frame::{MAX_PAYLOAD_BYTES, Reason, flag, kind};
 use crate::output::Output;
 use crate::request::CONNECTION_HEADERS;
-use crate::stream::{Phase, Sending, Stream, AfterData};
+use crate::stream::{AfterData, Phase, Sending, Stream};
 use crate::trace::Trace;
-use crate::{ReceivedData, Content, Service};
+use crate::{Content, ReceivedData, Service};
 
 /// The protocol's initial window size.
 const DEFAULT_WINDOW: i64 = 65_535;
@@ -112,7 +112,11 @@ impl Sender {
 
     /// Lets a response body respond to request data inline, unless it has unsent output. Returns
     /// the number of request bytes consumed.
-    pub fn respond_inline<S: Service>(&mut self, stream: &mut Stream<S>, received: ReceivedData<'_>) -> usize {
+    pub fn respond_inline<S: Service>(
+        &mut self,
+        stream: &mut Stream<S>,
+        received: ReceivedData<'_>,
+    ) -> usize {
         let Phase::Sending(sending) = &mut stream.phase else {
             return 0;
         };
@@ -176,7 +180,8 @@ impl Sender {
                     let Poll::Ready(response) = Pin::new(future).poll(cx) else {
                         return false;
                     };
-                    let Some(sending) = self.send_head(stream.id, stream.head_only, response) else {
+                    let Some(sending) = self.send_head(stream.id, stream.head_only, response)
+                    else {
                         return true;
                     };
                     stream.phase = Phase::Sending(sending);
@@ -189,14 +194,17 @@ impl Sender {
                     let window = self.window_for(stream.send_balance);
                     if window == 0 {
                         let has_stream_window = self.initial_window + stream.send_balance > 0;
-                        if has_stream_window && !std::mem::replace(&mut stream.blocked_on_window, true) {
+                        if has_stream_window
+                            && !std::mem::replace(&mut stream.blocked_on_window, true)
+                        {
                             self.blocked_on_window.push_back(slot);
                         }
                         return false;
                     }
                     let length = sending.rest.len().min(window).min(self.max_payload);
                     let chunk = sending.rest.split_to(length);
-                    let end = sending.rest.is_empty() && matches!(sending.after_data, AfterData::End);
+                    let end =
+                        sending.rest.is_empty() && matches!(sending.after_data, AfterData::End);
                     self.window -= length as i64;
                     stream.send_balance -= length as i64;
                     quantum = quantum.saturating_sub(length);
@@ -258,7 +266,8 @@ impl Sender {
         self.scratch.clear();
         self.encoder
             .headers(parts.status, &parts.headers, &mut self.scratch);
-        self.encoder.static_fields(body.static_headers(), &mut self.scratch);
+        self.encoder
+            .static_fields(body.static_headers(), &mut self.scratch);
         self.header_frames(stream, end);
         (!end).then(|| Sending {
             body,

@@ -13,7 +13,7 @@ use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use crate::Service;
-use crate::connection::{Connection, POLL_BUDGET, DRAIN_ACK_TIMEOUT};
+use crate::connection::{Connection, DRAIN_ACK_TIMEOUT, POLL_BUDGET};
 use crate::options::Options;
 use crate::output::MAX_IO_SLICES;
 use crate::trace::Trace;
@@ -58,7 +58,12 @@ where
             connection.receive(received);
         }
         None if preface.starts_with(received) => rest -= received.len(),
-        None => return Err(io::Error::new(io::ErrorKind::InvalidData, "invalid HTTP/2 preface")),
+        None => {
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "invalid HTTP/2 preface",
+            ));
+        }
     }
     // The timers use a slot index that no stream has.
     let timer_waker = SlotWaker::new(connection.ready(), usize::MAX);
@@ -227,7 +232,10 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> ConnectionFuture<I, 
         let expected = &crate::PREFACE[crate::PREFACE.len() - self.preface..];
         let (now, rest) = bytes.split_at(bytes.len().min(expected.len()));
         if !expected.starts_with(now) {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "invalid HTTP/2 preface"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "invalid HTTP/2 preface",
+            ));
         }
         self.preface -= now.len();
         Ok(rest)
@@ -252,7 +260,10 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> ConnectionFuture<I, 
             return Ok(());
         };
         while keepalive.timer.as_mut().poll(cx).is_ready() {
-            if keepalive.ping_sent.is_some_and(|sent| keepalive.last_read < sent) {
+            if keepalive
+                .ping_sent
+                .is_some_and(|sent| keepalive.last_read < sent)
+            {
                 return Err(io::Error::new(
                     io::ErrorKind::TimedOut,
                     "keep-alive ping timed out",

@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue};
 use crate::Service;
 use crate::body::Inbox;
 use crate::header_memory::HeaderReservation;
-use crate::wake::{SlotWaker, ReadyQueue};
+use crate::wake::{ReadyQueue, SlotWaker};
 
 /// Maximum capacity of a request buffer that is reused by the next call in the same slot.
 const MAX_REUSED_BYTES: usize = 512;

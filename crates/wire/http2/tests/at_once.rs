@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body::Frame;
-use http2::{Body, Call, ReceivedData, Content, Options, Service, Trace};
+use http2::{Body, Call, Content, Options, ReceivedData, Service, Trace};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio_util::sync::CancellationToken;
 
@@ -35,7 +35,12 @@ impl http_body::Body for Shout {
 }
 
 impl Content for Shout {
-    fn respond_inline(&mut self, received: ReceivedData<'_>, room: usize, out: &mut Vec<u8>) -> usize {
+    fn respond_inline(
+        &mut self,
+        received: ReceivedData<'_>,
+        room: usize,
+        out: &mut Vec<u8>,
+    ) -> usize {
         let words = received.data.split(|byte| *byte == b'!').next().unwrap();
         let words = &words[..words.len().min(room)];
         out.extend(words.to_ascii_uppercase());

@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 mod wire;
-use wire::{frame, client_preface};
+use wire::{client_preface, frame};
 
 type Frames = std::vec::IntoIter<Result<Frame<Bytes>, Infallible>>;
 
@@ -449,7 +449,8 @@ fn flood_of_empty_frames_closes_the_connection() {
             })
             .await;
             let goaway = frames.iter().find(|frame| frame.0 == 7);
-            let goaway = goaway.unwrap_or_else(|| panic!("a flood of {name} did not close the connection"));
+            let goaway =
+                goaway.unwrap_or_else(|| panic!("a flood of {name} did not close the connection"));
             assert_eq!(goaway.2[4..8], [0, 0, 0, 11], "{name}");
         }
     });

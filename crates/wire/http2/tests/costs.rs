@@ -17,12 +17,12 @@ use std::task::{Context, Poll, Wake, Waker};
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body::Frame;
-use http2::{Body, Call, Content, Options, Service, Trace, StaticHeaders};
+use http2::{Body, Call, Content, Options, Service, StaticHeaders, Trace};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
 mod wire;
-use wire::{frame, client_preface};
+use wire::{client_preface, frame};
 
 thread_local! {
     static ALLOCATIONS: Cell<usize> = const { Cell::new(0) };
@@ -196,7 +196,14 @@ impl Connection {
             traffic,
             streams: 0,
         };
-        connection.send(&[client_preface(), windows(size), frame(8, 0, 0, &[64, 0, 0, 0])].concat());
+        connection.send(
+            &[
+                client_preface(),
+                windows(size),
+                frame(8, 0, 0, &[64, 0, 0, 0]),
+            ]
+            .concat(),
+        );
         connection.poll_until_idle();
         connection
     }
@@ -245,7 +252,12 @@ impl Connection {
     /// Polls until the connection is idle and returns the number of allocations.
     fn poll_until_idle(&mut self) -> usize {
         let cost = self.poll_once();
-        cost.allocations + if cost.woke_itself { self.poll_until_idle() } else { 0 }
+        cost.allocations
+            + if cost.woke_itself {
+                self.poll_until_idle()
+            } else {
+                0
+            }
     }
 }
 
@@ -304,7 +316,10 @@ fn applies_only_the_last_window_setting_of_a_read() {
     (0..1000).for_each(|_| connection.send_echo());
     connection.poll_until_idle();
     connection.send(&[windows(8), windows(0)].concat().repeat(100));
-    assert!(!connection.poll_once().woke_itself, "no response may be woken");
+    assert!(
+        !connection.poll_once().woke_itself,
+        "no response may be woken"
+    );
     assert_eq!(connection.take_responses(), 0);
     connection.send(&[windows(1), windows(8)].concat());
     connection.poll_until_idle();

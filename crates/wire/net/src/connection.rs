@@ -16,11 +16,13 @@ use tokio::io::AsyncReadExt as _;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
-use super::listener::Raw;
 use super::half_close::Activity;
+use super::listener::Raw;
 use super::normalize::Normalized;
 use super::security::{Secured, Security, Stream};
-use super::{ResponseFuture, Handler, Incoming, Prepared, VARYING_HEADER, header_dump, yield_policy};
+use super::{
+    Handler, Incoming, Prepared, ResponseFuture, VARYING_HEADER, header_dump, yield_policy,
+};
 
 /// Connection options of a listener.
 #[derive(Clone, Copy, Debug)]
@@ -124,7 +126,14 @@ pub(super) async fn serve(
     trace.debug("a client has connected");
     let result = if first.starts_with(b"PRI ") {
         let options = options.http2(connection_service.secured.is_some());
-        let connection = http2::serve(io, &first, connection_service, &options, trace.clone(), stop);
+        let connection = http2::serve(
+            io,
+            &first,
+            connection_service,
+            &options,
+            trace.clone(),
+            stop,
+        );
         connection.await.map_err(Into::into)
     } else {
         Box::pin(serve_http1(io, &first, connection_service, stop)).await

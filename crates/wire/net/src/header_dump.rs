@@ -52,7 +52,11 @@ fn lines<B>(request: &Request<B>, time: &str) -> String {
     );
     for (name, value) in request.headers() {
         let text = String::from_utf8_lossy(value.as_bytes());
-        let text = if REDACTED_HEADERS.contains(name) { "…" } else { &text };
+        let text = if REDACTED_HEADERS.contains(name) {
+            "…"
+        } else {
+            &text
+        };
         line(name.as_str(), text);
     }
     out

@@ -12,14 +12,14 @@
 
 mod body;
 mod connection;
+mod half_close;
 mod header_dump;
 mod listen;
 mod listener;
-mod yield_policy;
-mod half_close;
 mod normalize;
 mod security;
 mod threads;
+mod yield_policy;
 
 use std::future::Future;
 use std::net::SocketAddr;

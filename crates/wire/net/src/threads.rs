@@ -51,8 +51,9 @@ impl Threads {
     /// Starts `count` threads, at least one. Canceling `stop` shuts down all listeners and
     /// connections gracefully.
     pub fn start(count: usize, stop: CancellationToken) -> io::Result<Self> {
-        let (queues, jobs): (Vec<_>, Vec<_>) =
-            (0..count.max(1)).map(|_| mpsc::channel(MAX_QUEUED_CONNECTIONS)).unzip();
+        let (queues, jobs): (Vec<_>, Vec<_>) = (0..count.max(1))
+            .map(|_| mpsc::channel(MAX_QUEUED_CONNECTIONS))
+            .unzip();
         let shared = Arc::new(PoolState {
             queues,
             next: AtomicUsize::new(0),
@@ -169,7 +170,11 @@ struct ListenerConfig<H> {
     options: Options,
 }
 
-async fn accept(listener: AsyncListener, shared: Arc<PoolState>, config: ListenerConfig<impl Handler>) {
+async fn accept(
+    listener: AsyncListener,
+    shared: Arc<PoolState>,
+    config: ListenerConfig<impl Handler>,
+) {
     let limit = Arc::new(Semaphore::new(config.options.max_connections));
     loop {
         let accepted = tokio::select! {

@@ -145,7 +145,11 @@ impl<'a> Certificate<'a> {
             }
             Err(_) => return Err(VerifyError::malformed()),
         };
-        if allowed { Ok(()) } else { Err(VerifyError::IncompatibleUsage) }
+        if allowed {
+            Ok(())
+        } else {
+            Err(VerifyError::IncompatibleUsage)
+        }
     }
 
     /// Rejects critical extensions that this crate does not handle.

@@ -188,7 +188,9 @@ impl ClientTls {
             .dangerous()
             .with_custom_certificate_verifier(Arc::clone(&verifier) as _);
         let mut config = match pair {
-            Some(pair) => builder.with_client_cert_resolver(Arc::new(FixedCertResolver(Arc::clone(&*pair)))),
+            Some(pair) => {
+                builder.with_client_cert_resolver(Arc::new(FixedCertResolver(Arc::clone(&*pair))))
+            }
             None => builder.with_no_client_auth(),
         };
         config.resumption = Resumption::disabled();

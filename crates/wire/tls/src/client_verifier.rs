@@ -12,10 +12,10 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use crate::allowlist::Allowlist;
 use crate::certificate::{Certificate, SubjectAltNames, Usage};
 use crate::identity::Identity;
-use crate::verify_error::VerifyError;
 use crate::server_name;
 use crate::server_verifier::{check_tls12_signature, check_tls13_signature};
 use crate::trust::TrustStore;
+use crate::verify_error::VerifyError;
 
 /// Result of verifying a client certificate: its identity, or why it was rejected. rustls cannot
 /// return either.
@@ -51,10 +51,19 @@ impl ConnectionVerifier {
 
     /// Takes the verification result. Call this once, after the handshake.
     pub(crate) fn take_verification(&self) -> Verification {
-        std::mem::take(&mut *self.verification.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(
+            &mut *self
+                .verification
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner),
+        )
     }
 
-    fn check(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> (Verification, Result<(), VerifyError>) {
+    fn check(
+        &self,
+        chain: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> (Verification, Result<(), VerifyError>) {
         let mut verification = Verification::default();
         let result = self.verify_chain(chain, now, &mut verification);
         if let Err(error) = &result {
@@ -116,7 +125,10 @@ impl ClientCertVerifier for ConnectionVerifier {
         chain.push(end_entity.clone());
         chain.extend_from_slice(intermediates);
         let (verification, result) = self.check(&chain, now);
-        *self.verification.lock().unwrap_or_else(PoisonError::into_inner) = verification;
+        *self
+            .verification
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = verification;
         result
             .map(|()| ClientCertVerified::assertion())
             .map_err(|error| error.alert())

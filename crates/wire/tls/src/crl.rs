@@ -32,7 +32,8 @@ impl Revoked {
             }
             if let Some(next) = list.next_update() {
                 let next = next.timestamp();
-                next_update = Some(next_update.map_or(next, |next_update: i64| next_update.min(next)));
+                next_update =
+                    Some(next_update.map_or(next, |next_update: i64| next_update.min(next)));
             }
         }
         Ok((Self(serials), next_update))

@@ -38,7 +38,11 @@ where
     loop {
         let count = io.read(&mut buffer).await.map_err(HelloError::Io)?;
         if count == 0 {
-            return Err(if started { HelloError::Truncated } else { HelloError::Closed });
+            return Err(if started {
+                HelloError::Truncated
+            } else {
+                HelloError::Closed
+            });
         }
         if !started && !looks_like_tls(buffer[0]) {
             return Err(HelloError::Plaintext);

@@ -56,7 +56,11 @@ pub(crate) fn verify<'a>(
 impl Search<'_> {
     /// Searches for a path from `subject` to a root. `path` holds the intermediates used so far,
     /// which prevents cycles.
-    fn find_path(&self, subject: &Certificate<'_>, path: &mut Vec<usize>) -> Result<(), VerifyError> {
+    fn find_path(
+        &self,
+        subject: &Certificate<'_>,
+        path: &mut Vec<usize>,
+    ) -> Result<(), VerifyError> {
         let mut reason = VerifyError::UnknownAuthority;
         for root in &self.roots {
             match self.check_issuer(root, subject, path.len(), true) {
@@ -152,5 +156,9 @@ fn signed_by(
         .iter()
         .filter(|algorithm| algorithm.signature_alg_id().as_ref() == named)
         .any(|algorithm| key.verify_signature(*algorithm, message, signature).is_ok());
-    if valid { Ok(()) } else { Err(VerifyError::UnknownAuthority) }
+    if valid {
+        Ok(())
+    } else {
+        Err(VerifyError::UnknownAuthority)
+    }
 }

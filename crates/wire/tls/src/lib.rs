@@ -13,7 +13,6 @@
 
 mod allowlist;
 mod auto;
-mod blocks;
 mod certificate;
 mod client;
 mod client_verifier;
@@ -27,11 +26,10 @@ mod identity;
 mod lenient;
 mod malformed;
 mod observer;
-mod raw_hello;
 mod pair;
 mod pem;
 mod protocol;
-mod verify_error;
+mod raw_hello;
 mod rejection;
 mod remote;
 mod resolver;
@@ -41,6 +39,7 @@ mod server_verifier;
 mod sniff;
 mod suites;
 mod trust;
+mod verify_error;
 mod watched;
 
 pub use auto::{AutoTls, self_signed};
@@ -53,7 +52,7 @@ pub use observer::{Material, NoObserver, Observer};
 pub use protocol::Protocol;
 pub use rejection::Rejection;
 pub use resolver::{LookupFuture, Resolver, SystemResolver};
-pub use server::{Accepted, Endpoint, ConnAddrs, ServerOptions, ServerTls};
+pub use server::{Accepted, ConnAddrs, Endpoint, ServerOptions, ServerTls};
 pub use sniff::looks_like_tls;
 
 /// The server side of a TLS connection.

@@ -39,7 +39,8 @@ fn parse(
     let malformed_error = |text: &str| Error::Malformed(text.to_owned());
     let chain = pem::chain(cert)?;
     let key = pem::key(key)?;
-    let leaf = Certificate::parse(&chain[0]).map_err(|_| malformed_error(malformed::go_parse_error(&chain[0])))?;
+    let leaf = Certificate::parse(&chain[0])
+        .map_err(|_| malformed_error(malformed::go_parse_error(&chain[0])))?;
     leaf.check_curve().map_err(malformed_error)?;
     let key = provider
         .key_provider

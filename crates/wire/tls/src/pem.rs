@@ -1,35 +1,31 @@
-//! Go-compatible PEM file parsing.
+//! Certificates, keys and revocation lists from PEM files, with Go's error messages.
 
-use rustls::pki_types::pem::{PemObject as _, SectionKind};
+use go_compat::pem::{blocks, to_ascii};
 use rustls::pki_types::{
     CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer,
 };
 
-use crate::blocks::{blocks, without_marks};
 use crate::certificate::Certificate;
 use crate::{Error, malformed};
 
-type Section = (SectionKind, Vec<u8>);
-
-/// Returns the sections of a file that have a known type. Stops at the first malformed section, as
-/// Go does.
-fn sections(file: &[u8]) -> impl Iterator<Item = Section> + use<> {
-    let text = without_marks(file);
-    let sections = Section::pem_slice_iter(&text).map_while(Result::ok);
-    sections.collect::<Vec<_>>().into_iter()
+/// Returns the content of every block with this label.
+fn labelled(file: &[u8], label: &str) -> impl Iterator<Item = Vec<u8>> {
+    blocks(file)
+        .into_iter()
+        .filter(move |block| block.name == label)
+        .map(|block| block.der)
 }
 
 fn has_marker(file: &[u8], marker: &str) -> bool {
-    let text = without_marks(file);
+    let text = to_ascii(file);
     text.windows(marker.len())
         .any(|window| window == marker.as_bytes())
 }
 
 /// Returns the certificates of a file, in order.
 pub(crate) fn certificates(text: &[u8]) -> Vec<CertificateDer<'static>> {
-    sections(text)
-        .filter(|(kind, _)| *kind == SectionKind::Certificate)
-        .map(|(_, der)| CertificateDer::from(der))
+    labelled(text, "CERTIFICATE")
+        .map(CertificateDer::from)
         .collect()
 }
 
@@ -64,7 +60,8 @@ fn names(text: &[u8]) -> Vec<String> {
 pub(crate) fn strict_ca_bundle(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
     let check = |der: Vec<u8>| {
         let malformed_error = |text: &str| Error::Malformed(text.to_owned());
-        let parsed = Certificate::parse(&der).map_err(|_| malformed_error(malformed::go_parse_error(&der)))?;
+        let parsed = Certificate::parse(&der)
+            .map_err(|_| malformed_error(malformed::go_parse_error(&der)))?;
         parsed.check_curve().map_err(malformed_error)?;
         Ok(CertificateDer::from(der))
     };
@@ -76,11 +73,11 @@ pub(crate) fn strict_ca_bundle(text: &[u8]) -> Result<Vec<CertificateDer<'static
 
 /// Returns the first private key in a key file.
 pub(crate) fn key(text: &[u8]) -> Result<PrivateKeyDer<'static>, Error> {
-    for (kind, der) in sections(text) {
-        return Ok(match kind {
-            SectionKind::PrivateKey => PrivatePkcs8KeyDer::from(der).into(),
-            SectionKind::RsaPrivateKey => PrivatePkcs1KeyDer::from(der).into(),
-            SectionKind::EcPrivateKey => PrivateSec1KeyDer::from(der).into(),
+    for block in blocks(text) {
+        return Ok(match block.name.as_str() {
+            "PRIVATE KEY" => PrivatePkcs8KeyDer::from(block.der).into(),
+            "RSA PRIVATE KEY" => PrivatePkcs1KeyDer::from(block.der).into(),
+            "EC PRIVATE KEY" => PrivateSec1KeyDer::from(block.der).into(),
             _ => continue,
         });
     }
@@ -106,10 +103,7 @@ pub(crate) fn revocation_lists(bytes: &[u8]) -> Vec<Vec<u8>> {
     if !has_marker(bytes, "-----BEGIN X509 CRL-----") {
         return vec![bytes.to_vec()];
     }
-    sections(bytes)
-        .filter(|(kind, _)| *kind == SectionKind::Crl)
-        .map(|(_, der)| der)
-        .collect()
+    labelled(bytes, "X509 CRL").collect()
 }
 
 #[cfg(test)]
@@ -156,10 +150,13 @@ mod tests {
             error_message(key(b"junk")),
             "tls: failed to find any PEM data in key input"
         );
-        assert!(error_message(key(CERTIFICATE.as_bytes())).contains("certificate rather than a key"));
+        assert!(
+            error_message(key(CERTIFICATE.as_bytes())).contains("certificate rather than a key")
+        );
         let others = CERTIFICATE.replace("CERTIFICATE", "A B") + CERTIFICATE;
         assert!(
-            error_message(key(others.as_bytes())).ends_with("of the following types: [A B CERTIFICATE]")
+            error_message(key(others.as_bytes()))
+                .ends_with("of the following types: [A B CERTIFICATE]")
         );
         let other = CERTIFICATE.replace("CERTIFICATE", "A B");
         assert!(error_message(chain(other.as_bytes())).ends_with("of the following types: [A B]"));

@@ -92,7 +92,11 @@ impl Protocol {
             "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
         ];
         let names = &self.suite_names;
-        if !names.is_empty() && !names.iter().any(|name| HTTP2_REQUIRED_SUITES.contains(&name.as_str())) {
+        if !names.is_empty()
+            && !names
+                .iter()
+                .any(|name| HTTP2_REQUIRED_SUITES.contains(&name.as_str()))
+        {
             return Err(Error::SuiteOfHttp2);
         }
         Ok(())

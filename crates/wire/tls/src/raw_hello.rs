@@ -12,7 +12,8 @@ impl RawHello {
     /// Appends received bytes, up to the limit.
     pub fn add(&mut self, bytes: &[u8]) {
         let remaining = MAX_RETAINED_BYTES.saturating_sub(self.0.len());
-        self.0.extend_from_slice(&bytes[..bytes.len().min(remaining)]);
+        self.0
+            .extend_from_slice(&bytes[..bytes.len().min(remaining)]);
     }
 
     /// Returns all received bytes, or `None` if some were dropped.

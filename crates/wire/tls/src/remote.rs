@@ -118,16 +118,24 @@ mod tests {
     async fn matches_by_ip_reverse_lookup_or_forward_lookup() {
         assert_eq!(check_remote(&[], &[], "10.9.9.9").await, Ok(()));
         assert_eq!(check_remote(&[], &["10.0.0.1"], "10.0.0.1").await, Ok(()));
-        assert_eq!(check_remote(&[], &["10.0.0.1"], "::ffff:10.0.0.1").await, Ok(()));
+        assert_eq!(
+            check_remote(&[], &["10.0.0.1"], "::ffff:10.0.0.1").await,
+            Ok(())
+        );
         assert_eq!(check_remote(&["a.example"], &[], "10.0.0.1").await, Ok(()));
-        assert_eq!(check_remote(&["*.example"], &["10.5.5.5"], "10.0.0.1").await, Ok(()));
+        assert_eq!(
+            check_remote(&["*.example"], &["10.5.5.5"], "10.0.0.1").await,
+            Ok(())
+        );
         assert_eq!(check_remote(&["b.example"], &[], "10.0.0.2").await, Ok(()));
     }
 
     #[tokio::test]
     async fn mismatch_errors_match_etcd() {
         assert_eq!(
-            check_remote(&[], &["10.9.9.9"], "127.0.0.1").await.unwrap_err(),
+            check_remote(&[], &["10.9.9.9"], "127.0.0.1")
+                .await
+                .unwrap_err(),
             "x509: certificate is valid for 10.9.9.9, not 127.0.0.1"
         );
         assert_eq!(
@@ -137,7 +145,9 @@ mod tests {
             "tls: \"10.0.0.1\" does not match any of DNSNames [\"c.example\" \"d.example\"] (lookup d.example: no such host)"
         );
         assert_eq!(
-            check_remote(&["b.example"], &[], "10.0.0.1").await.unwrap_err(),
+            check_remote(&["b.example"], &[], "10.0.0.1")
+                .await
+                .unwrap_err(),
             "tls: \"10.0.0.1\" does not match any of DNSNames [\"b.example\"]"
         );
         // A wildcard matches one whole label.

@@ -25,8 +25,8 @@ use crate::resolver::{Resolver, SystemResolver};
 use crate::trust::TrustStore;
 use crate::watched::Watched;
 use crate::{
-    Error, HANDSHAKE_TIMEOUT, Identity, Protocol, Rejection, ServerStream, TlsFiles, go, hello, pair,
-    pem, remote, server_name,
+    Error, HANDSHAKE_TIMEOUT, Identity, Protocol, Rejection, ServerStream, TlsFiles, go, hello,
+    pair, pem, remote, server_name,
 };
 
 /// Timeout for sending `close_notify` to a client whose certificate was rejected.
@@ -100,12 +100,6 @@ impl ServerOptions {
     /// Sets the observer.
     pub fn with_observer(mut self, observer: Arc<dyn Observer>) -> Self {
         self.observer = observer;
-        self
-    }
-
-    /// Sets the resolver.
-    pub fn with_resolver(mut self, resolver: Arc<dyn Resolver>) -> Self {
-        self.resolver = resolver;
         self
     }
 }
@@ -288,16 +282,19 @@ impl ServerTls {
     {
         let timed_out = || Rejection::new(addrs.read_error("i/o timeout"));
         let handshake = self.handshake(io, addrs);
-        let (mut stream, verification, server_name) = timeout(self.0.options.handshake_timeout, handshake)
-            .await
-            .map_err(|_| timed_out())??;
+        let (mut stream, verification, server_name) =
+            timeout(self.0.options.handshake_timeout, handshake)
+                .await
+                .map_err(|_| timed_out())??;
         let checks = self.check_certificate(&verification, addrs);
         let verdict = timeout(self.0.options.handshake_timeout, checks)
             .await
             .unwrap_or_else(|_| Err(addrs.read_error("i/o timeout")));
         if let Err(text) = verdict {
             let _ = timeout(SHUTDOWN_TIMEOUT, stream.shutdown()).await;
-            return Err(Rejection::new(text).with_server_name(&server_name).with_names(verification.names));
+            return Err(Rejection::new(text)
+                .with_server_name(&server_name)
+                .with_names(verification.names));
         }
         let http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
         Ok(Accepted {
@@ -385,7 +382,11 @@ impl ServerTls {
     }
 
     /// Runs the checks that follow the handshake: revocation and the remote address.
-    async fn check_certificate(&self, verification: &Verification, addrs: &ConnAddrs) -> Result<(), String> {
+    async fn check_certificate(
+        &self,
+        verification: &Verification,
+        addrs: &ConnAddrs,
+    ) -> Result<(), String> {
         if !verification.identity.is_verified() {
             return Ok(());
         }
@@ -456,14 +457,23 @@ fn hello_rejection(reason: HelloError, addrs: &ConnAddrs) -> Rejection {
     match reason {
         HelloError::Closed => Rejection::disconnected(),
         HelloError::Truncated => Rejection::new("unexpected EOF"),
-        HelloError::Plaintext => Rejection::new("tls: first record does not look like a TLS handshake"),
-        HelloError::Invalid(error) => Rejection::new(go::handshake_error(&error, &Offer::default())),
+        HelloError::Plaintext => {
+            Rejection::new("tls: first record does not look like a TLS handshake")
+        }
+        HelloError::Invalid(error) => {
+            Rejection::new(go::handshake_error(&error, &Offer::default()))
+        }
         HelloError::Io(error) => Rejection::new(io_error_message(&error, addrs)),
     }
 }
 
 /// Converts a failed handshake into a rejection. An error from our own verifier takes precedence.
-fn handshake_rejection(error: &io::Error, verification: Verification, offer: &Offer, addrs: &ConnAddrs) -> Rejection {
+fn handshake_rejection(
+    error: &io::Error,
+    verification: Verification,
+    offer: &Offer,
+    addrs: &ConnAddrs,
+) -> Rejection {
     let tls = error
         .get_ref()
         .and_then(|inner| inner.downcast_ref::<rustls::Error>());
@@ -473,7 +483,9 @@ fn handshake_rejection(error: &io::Error, verification: Verification, offer: &Of
         (None, None) if error.kind() == io::ErrorKind::UnexpectedEof => Rejection::disconnected(),
         (None, None) => Rejection::new(io_error_message(error, addrs)),
     };
-    rejection.with_server_name(&offer.server_name).with_names(verification.names)
+    rejection
+        .with_server_name(&offer.server_name)
+        .with_names(verification.names)
 }
 
 fn io_error_message(error: &io::Error, addrs: &ConnAddrs) -> String {

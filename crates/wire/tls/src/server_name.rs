@@ -81,7 +81,9 @@ fn extension(message: &[u8], wanted: [u8; 2]) -> Option<(Range<usize>, Range<usi
 pub(crate) fn provider(base: &CryptoProvider) -> CryptoProvider {
     let mut provider = base.clone();
     for suite in &mut provider.cipher_suites {
-        let restoring = RESTORING_SUITES.iter().find(|other| other.suite() == suite.suite());
+        let restoring = RESTORING_SUITES
+            .iter()
+            .find(|other| other.suite() == suite.suite());
         *suite = *restoring.unwrap_or(suite);
     }
     provider
@@ -189,9 +191,15 @@ mod tests {
         let mut hidden = sent.clone();
         assert_eq!(hide(&mut hidden).unwrap(), "etcd.1");
         assert_ne!(hidden, sent);
-        assert_eq!(*restored(&hidden[RECORD_HEADER_LEN..]), sent[RECORD_HEADER_LEN..]);
+        assert_eq!(
+            *restored(&hidden[RECORD_HEADER_LEN..]),
+            sent[RECORD_HEADER_LEN..]
+        );
         assert_eq!(hide(&mut hidden), None);
-        assert!(matches!(restored(&sent[RECORD_HEADER_LEN..]), Cow::Borrowed(_)));
+        assert!(matches!(
+            restored(&sent[RECORD_HEADER_LEN..]),
+            Cow::Borrowed(_)
+        ));
     }
 
     #[test]

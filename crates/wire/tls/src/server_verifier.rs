@@ -10,8 +10,8 @@ use rustls::{DigitallySignedStruct, Error, PeerMisbehaved, SignatureScheme};
 
 use crate::allowlist::Allowlist;
 use crate::certificate::{Certificate, Usage};
-use crate::verify_error::VerifyError;
 use crate::trust::TrustStore;
+use crate::verify_error::VerifyError;
 
 /// Verifies the server certificate of one connection.
 pub(crate) struct ConnectionVerifier {

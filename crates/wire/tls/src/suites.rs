@@ -82,7 +82,9 @@ static KNOWN_SUITES: &[SuiteEntry] = &[
 
 /// Returns the suite for a `--cipher-suites` name, or `None` if it is known but not supported.
 pub(crate) fn by_name(name: &str) -> Result<Option<SupportedCipherSuite>, Error> {
-    let known = KNOWN_SUITES.iter().find(|known| known.names.contains(&name));
+    let known = KNOWN_SUITES
+        .iter()
+        .find(|known| known.names.contains(&name));
     let known = known.ok_or_else(|| Error::UnknownSuite(go_compat::quote(name)))?;
     Ok(known.suite)
 }

@@ -77,7 +77,9 @@ impl TrustStore {
             self.issuers.push(Issuer {
                 not_before: certificate.not_before(),
                 not_after,
-                path_length: certificate.basic_constraints().and_then(|(_, length)| length),
+                path_length: certificate
+                    .basic_constraints()
+                    .and_then(|(_, length)| length),
             });
         }
         self.all.push(der);

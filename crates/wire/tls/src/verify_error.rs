@@ -23,7 +23,8 @@ pub(crate) enum VerifyError {
 
 impl fmt::Display for VerifyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const VALIDITY_PREFIX: &str = "x509: certificate has expired or is not yet valid: current time";
+        const VALIDITY_PREFIX: &str =
+            "x509: certificate has expired or is not yet valid: current time";
         match self {
             Self::UnknownAuthority => f.write_str("x509: certificate signed by unknown authority"),
             Self::Expired { now, not_after } => {
@@ -42,7 +43,9 @@ impl fmt::Display for VerifyError {
                     go::rfc3339(*not_before)
                 )
             }
-            Self::IncompatibleUsage => f.write_str("x509: certificate specifies an incompatible key usage"),
+            Self::IncompatibleUsage => {
+                f.write_str("x509: certificate specifies an incompatible key usage")
+            }
             Self::Other(text) => f.write_str(text),
         }
     }

@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::{Ca, Dir, Leaf, client, dns, ip, handshake, anonymous_client, server};
+use common::{Ca, Dir, Leaf, anonymous_client, client, dns, handshake, ip, server};
 use rcgen::{BasicConstraints, ExtendedKeyUsagePurpose, IsCa};
 use tls::{ClientOptions, ClientTls, Protocol, ServerTls, TlsFiles};
 
@@ -32,7 +32,9 @@ impl Fixture {
     }
 
     async fn rejection(&self, leaf: &Leaf) -> String {
-        handshake(&self.server, &self.client(leaf)).await.rejection()
+        handshake(&self.server, &self.client(leaf))
+            .await
+            .rejection()
     }
 
     async fn accepts(&self, leaf: &Leaf) -> tls::Identity {
@@ -49,7 +51,11 @@ const INCOMPATIBLE_USAGE: &str =
 async fn trusted_ca_makes_client_certificates_mandatory() {
     let fixture = fixture();
     assert!(fixture.server.verifies_clients());
-    let outcome = handshake(&fixture.server, &anonymous_client(&fixture.dir, &fixture.ca)).await;
+    let outcome = handshake(
+        &fixture.server,
+        &anonymous_client(&fixture.dir, &fixture.ca),
+    )
+    .await;
     assert!(
         outcome
             .client
@@ -117,8 +123,14 @@ async fn rejects_certificate_from_unknown_ca() {
     );
     // A different CA with the same name is not trusted.
     let twin = Ca::new("ca");
-    assert_eq!(fixture.rejection(&twin.issue("alice", |_| {})).await, UNKNOWN_AUTHORITY);
-    assert_eq!(fixture.rejection(&twin.issue_v1("alice")).await, UNKNOWN_AUTHORITY);
+    assert_eq!(
+        fixture.rejection(&twin.issue("alice", |_| {})).await,
+        UNKNOWN_AUTHORITY
+    );
+    assert_eq!(
+        fixture.rejection(&twin.issue_v1("alice")).await,
+        UNKNOWN_AUTHORITY
+    );
 }
 
 #[tokio::test]
@@ -309,7 +321,9 @@ async fn accepts_only_allowed_host_names() {
         assert_eq!(outcome.server.is_ok(), accepted, "{name:?} {outcome:?}");
     }
     // A common name does not count as a host name.
-    fixture.rejection(&fixture.ca.issue("a.example", |_| {})).await;
+    fixture
+        .rejection(&fixture.ca.issue("a.example", |_| {}))
+        .await;
 }
 
 /// Members are both clients and servers to each other, so the allowlist applies in both directions.

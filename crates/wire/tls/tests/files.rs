@@ -4,7 +4,7 @@ mod common;
 
 use std::sync::{Arc, Mutex};
 
-use common::{Ca, Dir, client, handshake, anonymous_client, server};
+use common::{Ca, Dir, anonymous_client, client, handshake, server};
 use tls::{Error, Material, Observer, Protocol, ServerOptions, ServerTls, TlsFiles};
 
 fn startup_error(files: &TlsFiles) -> String {
@@ -108,12 +108,13 @@ async fn ca_bundle_is_reloaded_only_if_valid() {
     let (old, new) = (Ca::new("old"), Ca::new("new"));
     let files = dir.trusting("server", &old.server(), &old);
     let server = server(&files);
-    let of = |ca: &Ca, name: &str| {
-        client(&dir.trusting(name, &ca.issue(name, |_| {}), &old))
-    };
+    let of = |ca: &Ca, name: &str| client(&dir.trusting(name, &ca.issue(name, |_| {}), &old));
     let (first, second) = (of(&old, "first"), of(&new, "second"));
     let verdicts = async || {
-        let (first, second) = (handshake(&server, &first).await, handshake(&server, &second).await);
+        let (first, second) = (
+            handshake(&server, &first).await,
+            handshake(&server, &second).await,
+        );
         (first.server.is_ok(), second.server.is_ok())
     };
     assert_eq!(verdicts().await, (true, false));
@@ -153,7 +154,10 @@ async fn revocation_applies_from_next_connection() {
         format!("open {}: no such file or directory", files.crl)
     );
     dir.put("crl", "junk");
-    assert_eq!(rejection(&alice_client).await.unwrap(), "x509: malformed crl");
+    assert_eq!(
+        rejection(&alice_client).await.unwrap(),
+        "x509: malformed crl"
+    );
 
     let (der, pem) = ca.revoke(&[&alice]);
     dir.put("crl", &der);

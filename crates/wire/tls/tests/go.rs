@@ -12,7 +12,8 @@ use disk::RealFs;
 use testkit::ports::Port;
 use testkit::{Etcdctl, Version, interop, need};
 use tls::{
-    AutoTls, ClientTls, ConnAddrs, Identity, Protocol, ServerOptions, ServerTls, TlsFiles, self_signed,
+    AutoTls, ClientTls, ConnAddrs, Identity, Protocol, ServerOptions, ServerTls, TlsFiles,
+    self_signed,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -89,7 +90,9 @@ async fn etcdctl_connects_to_our_listener() {
         assert_eq!(identity.common_name, "old");
 
         assert_eq!(
-            accept_etcdctl(&server, &etcdctl, &args[..2]).await.unwrap_err(),
+            accept_etcdctl(&server, &etcdctl, &args[..2])
+                .await
+                .unwrap_err(),
             "tls: client didn't provide a certificate"
         );
         let other = dir.put("other.crt", Ca::new("other").pem());
@@ -180,7 +183,9 @@ impl Etcd {
 
     async fn get_health(&self, client: &ClientTls) -> Result<String, String> {
         let address = ("127.0.0.1", self.client.number());
-        let io = TcpStream::connect(address).await.map_err(|e| e.to_string())?;
+        let io = TcpStream::connect(address)
+            .await
+            .map_err(|e| e.to_string())?;
         let mut stream = client
             .connect(io, "127.0.0.1")
             .await

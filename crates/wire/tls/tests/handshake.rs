@@ -4,15 +4,21 @@ mod common;
 
 use std::time::Duration;
 
-use common::{Ca, Dir, client, connection, dns, ip, handshake, handshake_with_host, anonymous_client, server};
+use common::{
+    Ca, Dir, anonymous_client, client, connection, dns, handshake, handshake_with_host, ip, server,
+};
 use tls::{
-    ClientOptions, ClientTls, ConnAddrs, Protocol, ServerOptions, ServerTls, TlsFiles, looks_like_tls,
+    ClientOptions, ClientTls, ConnAddrs, Protocol, ServerOptions, ServerTls, TlsFiles,
+    looks_like_tls,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// Connects a plain rustls client that offers these ALPN protocols, and returns what each side
 /// negotiated.
-async fn negotiate(server: &ServerTls, offered: &[&[u8]]) -> Result<(Option<Vec<u8>>, bool), String> {
+async fn negotiate(
+    server: &ServerTls,
+    offered: &[&[u8]],
+) -> Result<(Option<Vec<u8>>, bool), String> {
     let provider = rustls::crypto::aws_lc_rs::default_provider();
     let mut config = rustls::ClientConfig::builder_with_provider(provider.into())
         .with_safe_default_protocol_versions()
@@ -25,8 +31,10 @@ async fn negotiate(server: &ServerTls, offered: &[&[u8]]) -> Result<(Option<Vec<
     let (server_io, client_io) = connection().await;
     let addrs = ConnAddrs::of(&server_io);
     let name = "foo.bar".try_into().unwrap();
-    let (accepted, connected) =
-        tokio::join!(server.accept(server_io, &addrs), connector.connect(name, client_io));
+    let (accepted, connected) = tokio::join!(
+        server.accept(server_io, &addrs),
+        connector.connect(name, client_io)
+    );
     let http2 = accepted.map_err(|error| error.to_string())?.http2;
     let stream = connected.unwrap();
     Ok((
@@ -81,7 +89,10 @@ async fn client_listener_negotiates_h2_and_serves_http1_without_alpn() {
     let server = server(&dir.pair("server", &Ca::new("ca").server()));
     let h2 = Some(b"h2".to_vec());
     assert_eq!(negotiate(&server, &[b"h2"]).await, Ok((h2.clone(), true)));
-    assert_eq!(negotiate(&server, &[b"http/1.1", b"h2"]).await, Ok((h2, true)));
+    assert_eq!(
+        negotiate(&server, &[b"http/1.1", b"h2"]).await,
+        Ok((h2, true))
+    );
     assert_eq!(negotiate(&server, &[b"http/1.1"]).await, Ok((None, false)));
     assert_eq!(negotiate(&server, &[]).await, Ok((None, false)));
     assert_eq!(
@@ -121,7 +132,9 @@ async fn versions_and_suites_are_limited() {
     assert_eq!(connect(old(), Protocol::default()).await, Ok(()));
     assert_eq!(connect(Protocol::default(), old()).await, Ok(()));
     assert_eq!(
-        connect(protocol("TLS1.3", "", &[]), old()).await.unwrap_err(),
+        connect(protocol("TLS1.3", "", &[]), old())
+            .await
+            .unwrap_err(),
         "tls: client offered only unsupported versions: [303]"
     );
     let text = connect(
@@ -181,7 +194,8 @@ async fn broken_handshake_errors_match_go() {
         rejection(b"\x16\x03\x01\x00\x20\x01", true).await,
         "unexpected EOF"
     );
-    let (response, text) = send_raw(&server, b"\x16\x03\x01\x00\x05\x01\x00\x00\x01\x00", false).await;
+    let (response, text) =
+        send_raw(&server, b"\x16\x03\x01\x00\x05\x01\x00\x00\x01\x00", false).await;
     assert_eq!(text, "local error: tls: error decoding message");
     // A fatal `decode_error` alert.
     assert_eq!((response[0], &response[5..]), (0x15, &[2, 50][..]));
@@ -190,7 +204,10 @@ async fn broken_handshake_errors_match_go() {
     endless.resize(200_000, 7);
     let (server_io, mut client_io) = connection().await;
     let addrs = ConnAddrs::of(&server_io);
-    let (rejection, _) = tokio::join!(server.accept(server_io, &addrs), client_io.write_all(&endless));
+    let (rejection, _) = tokio::join!(
+        server.accept(server_io, &addrs),
+        client_io.write_all(&endless)
+    );
     rejection.unwrap_err();
 }
 
@@ -206,7 +223,10 @@ async fn silent_client_times_out() {
         let (server_io, mut client_io) = connection().await;
         let addrs = ConnAddrs::of(&server_io);
         client_io.write_all(sent).await.unwrap();
-        let (local, remote) = (server_io.local_addr().unwrap(), server_io.peer_addr().unwrap());
+        let (local, remote) = (
+            server_io.local_addr().unwrap(),
+            server_io.peer_addr().unwrap(),
+        );
         let rejection = server.accept(server_io, &addrs).await.unwrap_err();
         assert_eq!(
             rejection.to_string(),
@@ -276,7 +296,8 @@ async fn client_reports_server_verification_errors() {
     let (mut server_io, client_io) = connection().await;
     let client = anonymous_client(&dir, &ca);
     let response = async {
-        server_io.write_all(b"HTTP/1.0 400 Bad Request\r\n\r\n")
+        server_io
+            .write_all(b"HTTP/1.0 400 Bad Request\r\n\r\n")
             .await
             .unwrap();
         let _ = server_io.read(&mut [0; 4096]).await;
@@ -302,7 +323,12 @@ async fn client_can_override_server_name_or_skip_verification() {
         ..ClientOptions::default()
     };
     let named = ClientTls::new(&files, &Protocol::default(), options).unwrap();
-    assert!(handshake_with_host(&server, &named, "10.0.0.1").await.client.is_ok());
+    assert!(
+        handshake_with_host(&server, &named, "10.0.0.1")
+            .await
+            .client
+            .is_ok()
+    );
 
     files.trusted_ca = dir.put("other.crt", Ca::new("other").pem());
     assert!(
@@ -352,7 +378,9 @@ async fn peer_certificate_must_match_remote_address() {
     handshake(&port(&files), &elsewhere).await.identity();
     // Client listeners never check the remote address.
     files.skip_client_san_verification = false;
-    handshake(&common::server(&files), &elsewhere).await.identity();
+    handshake(&common::server(&files), &elsewhere)
+        .await
+        .identity();
 }
 
 /// The ClientHello may arrive one byte at a time.
@@ -368,8 +396,10 @@ async fn slow_clients_are_served() {
         let _ = tokio::io::copy_bidirectional(&mut near, &mut client_io).await;
     });
     let addrs = ConnAddrs::of(&server_io);
-    let (accepted, connected) =
-        tokio::join!(server.accept(server_io, &addrs), client.connect(far, "localhost"));
+    let (accepted, connected) = tokio::join!(
+        server.accept(server_io, &addrs),
+        client.connect(far, "localhost")
+    );
     accepted.unwrap();
     connected.unwrap();
     relay.abort();
@@ -430,7 +460,10 @@ async fn client_verifies_names_that_rustls_rejects() {
     let client = anonymous_client(&dir, &ca);
     for name in ["etcd.1", "a-"] {
         assert!(
-            handshake_with_host(&server, &client, name).await.client.is_ok(),
+            handshake_with_host(&server, &client, name)
+                .await
+                .client
+                .is_ok(),
             "{name}"
         );
     }

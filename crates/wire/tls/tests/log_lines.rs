@@ -2,7 +2,7 @@
 
 mod common;
 
-use common::{Ca, Dir, client, connection, dns, ip, handshake, anonymous_client, server};
+use common::{Ca, Dir, anonymous_client, client, connection, dns, handshake, ip, server};
 use tls::{ConnAddrs, Protocol, ServerOptions, ServerTls};
 use tokio::io::AsyncWriteExt as _;
 

@@ -13,10 +13,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use disk::testing::{Fault, OpKind};
 use disk::{DirEntry, File, FileId, Fs, LockKind, Map, OpenOptions, RealFs};
-use testkit::rng::Rng;
+use rng::Rng;
 
 use names::Names;
-use pages::{Survival, Pages, SECTOR_BYTES};
+use pages::{Pages, SECTOR_BYTES, Survival};
 
 /// The error (`ESRCH`) that every call returns once the process has been killed.
 const KILLED_ERRNO: i32 = libc::ESRCH;

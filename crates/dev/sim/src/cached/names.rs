@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use disk::parent;
-use testkit::rng::Rng;
+use rng::Rng;
 
 use super::pages::Survival;
 
@@ -53,7 +53,8 @@ impl Names {
     pub(super) fn remove(&mut self, path: &Path) -> io::Result<()> {
         let kept = self.park(path)?;
         let to = path.to_path_buf();
-        self.changes.push((parent(path), Undo::Restore { kept, to }));
+        self.changes
+            .push((parent(path), Undo::Restore { kept, to }));
         Ok(())
     }
 

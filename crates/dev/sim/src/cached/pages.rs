@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use disk::File;
-use testkit::rng::Rng;
+use rng::Rng;
 
 /// The largest unit that a disk writes atomically.
 pub(super) const SECTOR_BYTES: u64 = 512;
@@ -102,7 +102,10 @@ impl Pages {
             end.div_ceil(PAGE_BYTES) * PAGE_BYTES / SECTOR_BYTES,
         );
         let first = offset / SECTOR_BYTES;
-        let old = self.read(first * SECTOR_BYTES, end.div_ceil(SECTOR_BYTES) * SECTOR_BYTES)?;
+        let old = self.read(
+            first * SECTOR_BYTES,
+            end.div_ceil(SECTOR_BYTES) * SECTOR_BYTES,
+        )?;
         for (sector, old) in (first..).zip(old.chunks(SECTOR_BYTES as usize)) {
             self.dirty.entry(sector).or_default().push(old.into());
         }
@@ -203,7 +206,8 @@ impl Pages {
             if let Some(old) = older.get(kept) {
                 // The file may end within the sector.
                 let inside = len.saturating_sub(sector * SECTOR_BYTES).min(SECTOR_BYTES) as usize;
-                self.file.write_all_at(&old[..inside], sector * SECTOR_BYTES)?;
+                self.file
+                    .write_all_at(&old[..inside], sector * SECTOR_BYTES)?;
             }
         }
         let kept = survival.prefix(self.resized.len(), rng);

@@ -3,9 +3,9 @@
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use prost::Message as _;
 use transport::codec::StreamDecoder;
 use transport::queues::{StreamKind, Taken};
-use prost::Message as _;
 
 use super::{MAX_MEMBERS, Network, Packet, is_proposal};
 use crate::world::Event;
@@ -34,7 +34,11 @@ pub enum TransportEvent {
     },
     /// The next queued `POST` request is sent.
     #[allow(missing_docs)]
-    Post { from: usize, to: usize, incarnation: u64 },
+    Post {
+        from: usize,
+        to: usize,
+        incarnation: u64,
+    },
     /// A `POST` request completes or fails.
     #[allow(missing_docs)]
     PostDone {
@@ -75,7 +79,11 @@ impl Network {
                 kind,
                 connection,
             } => self.close_stream(now, (from, to), kind, connection),
-            TransportEvent::Post { from, to, incarnation } => self.post(now, (from, to), incarnation),
+            TransportEvent::Post {
+                from,
+                to,
+                incarnation,
+            } => self.post(now, (from, to), incarnation),
             TransportEvent::PostDone {
                 from,
                 to,
@@ -137,7 +145,8 @@ impl Network {
     fn current_address(&self, from: usize, to: usize) -> usize {
         let url = self.links[from * MAX_MEMBERS + to].picker.pick();
         let addresses = super::addresses(to);
-        let address = url.and_then(|url| addresses.iter().position(|address| address == url.as_str()));
+        let address =
+            url.and_then(|url| addresses.iter().position(|address| address == url.as_str()));
         address.expect("an address of the member")
     }
 
@@ -148,7 +157,12 @@ impl Network {
     }
 
     /// Schedules a write on a stream, unless one is already scheduled.
-    pub(super) fn schedule_write(&mut self, now: u64, (from, to): (usize, usize), kind: StreamKind) {
+    pub(super) fn schedule_write(
+        &mut self,
+        now: u64,
+        (from, to): (usize, usize),
+        kind: StreamKind,
+    ) {
         let link = &mut self.links[from * MAX_MEMBERS + to];
         let connection = link.connections[kind as usize].as_mut();
         let Some(connection) = connection.filter(|connection| !connection.is_writing) else {
@@ -256,7 +270,13 @@ impl Network {
         self.schedule(sender, event);
     }
 
-    fn close_stream(&mut self, now: u64, (from, to): (usize, usize), kind: StreamKind, number: u64) {
+    fn close_stream(
+        &mut self,
+        now: u64,
+        (from, to): (usize, usize),
+        kind: StreamKind,
+        number: u64,
+    ) {
         let link = &mut self.links[from * MAX_MEMBERS + to];
         let Some(connection) = link.connection(kind, number) else {
             return;

@@ -105,7 +105,8 @@ impl Connection {
                     "an outbox has lost {first:?}; next is {message:?}"
                 );
                 // An identical later message may have superseded this one.
-                let again = self.accepted.front() == Some(message) && is_superseded_by(message, message);
+                let again =
+                    self.accepted.front() == Some(message) && is_superseded_by(message, message);
                 if is_match && !again {
                     break;
                 }

@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use api::raftpb::{Message, MessageType};
+use rng::Rng;
 use transport::codec::{StreamDecoder, decode_message};
 use transport::queues::{Posted, Sent, StreamKind};
-use testkit::rng::Rng;
 
 pub use events::TransportEvent;
 use link::Link;
@@ -197,7 +197,14 @@ impl Network {
                 Posted::Queued | Posted::Closed => {}
                 Posted::NeedsWorker => {
                     let incarnation = link.incarnation;
-                    self.schedule(now + 20, TransportEvent::Post { from, to, incarnation });
+                    self.schedule(
+                        now + 20,
+                        TransportEvent::Post {
+                            from,
+                            to,
+                            incarnation,
+                        },
+                    );
                 }
                 Posted::Full(_) => self.report_unreachable(now, from, to),
             },
@@ -209,7 +216,8 @@ impl Network {
     }
 
     fn report_unreachable(&mut self, now: u64, from: usize, to: usize) {
-        self.pending_events.push((now, Event::Unreachable { from, to }));
+        self.pending_events
+            .push((now, Event::Unreachable { from, to }));
     }
 
     /// Decodes the messages in a packet.

@@ -115,6 +115,9 @@ mod tests {
         clocks.shift_wall_clock(-5_000_000);
         let now = 3_000_000;
         assert_eq!(clocks.since_start(now), Duration::from_secs(3));
-        assert_eq!(clocks.unix_time(now), Duration::from_secs(START_UNIX_SECS - 2));
+        assert_eq!(
+            clocks.unix_time(now),
+            Duration::from_secs(START_UNIX_SECS - 2)
+        );
     }
 }

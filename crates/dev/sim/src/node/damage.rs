@@ -42,7 +42,10 @@ impl Damage {
             original: record.encoded().to_vec(),
             corrupted: corrupted.encoded().to_vec(),
         };
-        let found = replace(file, [(&corruption.original[..], &corruption.corrupted[..])])?;
+        let found = replace(
+            file,
+            [(&corruption.original[..], &corruption.corrupted[..])],
+        )?;
         if found {
             self.corruptions.push(corruption);
         }
@@ -58,13 +61,18 @@ impl Damage {
             .corruptions
             .iter()
             .filter(|corruption| !keep.contains(&corruption.revision));
-        replace(file, corruptions.map(|corruption| (&corruption.corrupted[..], &corruption.original[..])))?;
+        replace(
+            file,
+            corruptions.map(|corruption| (&corruption.corrupted[..], &corruption.original[..])),
+        )?;
         Ok(())
     }
 
     /// Returns whether a record of this revision was ever corrupted.
     pub fn has_hit(&self, revision: i64) -> bool {
-        self.corruptions.iter().any(|corruption| corruption.revision == revision)
+        self.corruptions
+            .iter()
+            .any(|corruption| corruption.revision == revision)
     }
 
     /// Returns whether any record was ever corrupted.

@@ -17,8 +17,8 @@ use super::probe::Probe;
 use super::process::Process;
 use super::start::{self, Flags, StartParams};
 use crate::cached::CachedFs;
-use crate::script::InjectedBug;
 use crate::oracle::Oracle;
+use crate::script::InjectedBug;
 
 /// `--initial-cluster-token` of all members.
 pub(super) const TOKEN: &str = "sim";

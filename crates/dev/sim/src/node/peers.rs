@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use api::raftpb::Message;
 use bytes::Bytes;
-use member::{PeerFuture, Network, Runtime};
+use member::{Network, PeerFuture, Runtime};
+use tokio::sync::oneshot;
 use transport::{
     BoxFuture, ClientError, ForwardError, HashKv, HashKvError, IntegrityReport, LeaseError,
     PeerApi, PromoteError, Sink, SnapshotToSend, Versions,
 };
-use tokio::sync::oneshot;
 
 use super::lock;
 
@@ -94,7 +94,9 @@ impl Peers {
 }
 
 /// Adapts a call whose response can itself be an error.
-fn forwarded<'a, T: 'a, E: 'a>(call: PeerFuture<'a, Result<T, E>>) -> PeerFuture<'a, T, ForwardError<E>> {
+fn forwarded<'a, T: 'a, E: 'a>(
+    call: PeerFuture<'a, Result<T, E>>,
+) -> PeerFuture<'a, T, ForwardError<E>> {
     Box::pin(async move { call.await?.map_err(ForwardError::Remote) })
 }
 

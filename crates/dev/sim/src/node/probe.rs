@@ -57,7 +57,8 @@ impl Probe {
             && !self.is_diverged()
             && let Ok(content) = content(&backend.view())
         {
-            self.oracle.record_content(self.number, position.index, &content);
+            self.oracle
+                .record_content(self.number, position.index, &content);
         }
     }
 
@@ -96,7 +97,9 @@ struct Sink(Arc<Probe>, Arc<dyn EventSink>);
 impl EventSink for Sink {
     fn publish(&self, revision: i64, events: Arc<[Event]>) {
         if !self.0.is_diverged() {
-            self.0.oracle.record_changes(self.0.number, revision, &events);
+            self.0
+                .oracle
+                .record_changes(self.0.number, revision, &events);
         }
         self.1.publish(revision, events);
     }

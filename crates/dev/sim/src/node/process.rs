@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use member::{ApplyThread, Member, Runtime as _, Scrubber};
-use transport::Sink;
 use service::State as _;
+use transport::Sink;
 
 use super::executor::Executor;
 use super::lock;

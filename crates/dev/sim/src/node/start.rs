@@ -15,10 +15,10 @@ use consensus::{LogStore, Node, StoreError};
 use disk::Fs;
 use member::{Environment, Intervals, Loaded, Runtime, Settings};
 use metrics::Metrics;
-use transport::{BoxFuture, BoxIo, Dialer, PeerUrl};
 use process::{SERVER_VERSION, StartError};
 use prost::Message as _;
-use testkit::rng::Rng;
+use rng::Rng;
+use transport::{BoxFuture, BoxIo, Dialer, PeerUrl};
 
 use super::executor::Executor;
 use super::peers::Peers;

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use super::history::{Response, Request, Change, ResponseBody, History, Op, WatchLog};
+use super::history::{Change, History, Op, Request, Response, ResponseBody, WatchLog};
 use super::timeline::{Timeline, in_range};
 
 /// Maximum number of violations in a report.
@@ -106,7 +106,10 @@ fn attribute_changes(
             let key = change.key.as_str();
             if let Some(index) = deletes.get(&(key, change.revision)) {
                 applied.insert(*index, change.revision);
-            } else if let Some(left) = unacknowledged_deletes.get_mut(key).filter(|left| **left > 0) {
+            } else if let Some(left) = unacknowledged_deletes
+                .get_mut(key)
+                .filter(|left| **left > 0)
+            {
                 *left -= 1;
             } else if !by_lease {
                 violations.push(format!("unrequested delete: {change:?}"));
@@ -167,7 +170,9 @@ fn check_applied(op: &Op, revision: i64, timeline: &Timeline, violations: &mut V
 /// Returns whether the keys had the expected mod revisions at `revision`.
 fn compares_hold(expects: &[(String, i64)], revision: i64, timeline: &Timeline) -> bool {
     expects.iter().all(|(key, expected)| {
-        let modified = timeline.at(key, revision).map_or(0, |pair| pair.mod_revision);
+        let modified = timeline
+            .at(key, revision)
+            .map_or(0, |pair| pair.mod_revision);
         modified == *expected
     })
 }
@@ -194,7 +199,9 @@ fn check_response(op: &Op, response: &Response, timeline: &Timeline) -> Result<(
             }
             same(Some(before), timeline.at(key, revision - 1))
         }
-        (Request::Delete { key }, ResponseBody::Deleted(None)) => same(None, timeline.at(key, revision)),
+        (Request::Delete { key }, ResponseBody::Deleted(None)) => {
+            same(None, timeline.at(key, revision))
+        }
         (Request::Swap { .. }, ResponseBody::Swapped) => check_acknowledged(op, revision, timeline),
         (Request::Swap { expects, .. }, ResponseBody::CompareFailed(returned)) => {
             if compares_hold(expects, revision, timeline) {
@@ -233,7 +240,9 @@ fn check_acknowledged(op: &Op, revision: i64, timeline: &Timeline) -> Result<(),
     if all {
         Ok(())
     } else {
-        Err(format!("acknowledged, but its revision contains {changes:?}"))
+        Err(format!(
+            "acknowledged, but its revision contains {changes:?}"
+        ))
     }
 }
 
@@ -291,7 +300,11 @@ fn observed_revisions(history: &History) -> ObservedRevisions {
 /// Checks real-time order: a linearizable read is no older than any revision observed before it was
 /// sent, and a write is newer. The rule for writes also detects a read that returns a change before
 /// it was requested.
-fn check_real_time_order(history: &History, applied: &BTreeMap<usize, i64>, violations: &mut Vec<String>) {
+fn check_real_time_order(
+    history: &History,
+    applied: &BTreeMap<usize, i64>,
+    violations: &mut Vec<String>,
+) {
     let known = observed_revisions(history);
     for (index, op) in history.ops.iter().enumerate() {
         let before = known.before(op.sent);

@@ -1,7 +1,7 @@
 //! Tests of the checker.
 
 use super::*;
-use crate::checked::history::{LeaseHistory, KeyState, Observation};
+use crate::checked::history::{KeyState, LeaseHistory, Observation};
 
 fn ms(number: u64) -> Duration {
     Duration::from_millis(number)
@@ -26,7 +26,12 @@ fn change(revision: i64, key: &str, now: Option<KeyState>, before: Option<KeySta
     }
 }
 
-fn op(endpoint: usize, sent: u64, request: Request, response: Option<(u64, i64, ResponseBody)>) -> Op {
+fn op(
+    endpoint: usize,
+    sent: u64,
+    request: Request,
+    response: Option<(u64, i64, ResponseBody)>,
+) -> Op {
     Op {
         endpoint,
         sent: ms(sent),
@@ -88,8 +93,18 @@ fn valid_history() -> History {
         key: "b".to_owned(),
     };
     let ops = vec![
-        op(0, 10, put("a", "a-1"), Some((20, 2, ResponseBody::Put(None)))),
-        op(1, 21, put("b", "b-1"), Some((30, 3, ResponseBody::Put(None)))),
+        op(
+            0,
+            10,
+            put("a", "a-1"),
+            Some((20, 2, ResponseBody::Put(None))),
+        ),
+        op(
+            1,
+            21,
+            put("b", "b-1"),
+            Some((30, 3, ResponseBody::Put(None))),
+        ),
         op(0, 31, put("a", "a-2"), None),
         op(1, 60, swap, Some((70, 5, ResponseBody::Swapped))),
         op(0, 71, late, Some((80, 5, compare_failed))),
@@ -273,9 +288,12 @@ fn detects_write_ordered_before_completed_operation() {
 fn detects_unrequested_delete_and_wrong_prev_kv() {
     let found = violations_after(|history| drop(history.ops.pop()));
     assert!(found.contains("unrequested delete"), "{found}");
-    let found = violations_after(|history| response_mut(history, 7).body = ResponseBody::Deleted(None));
+    let found =
+        violations_after(|history| response_mut(history, 7).body = ResponseBody::Deleted(None));
     assert!(found.contains("unrequested delete"), "{found}");
-    let found = violations_after(|history| response_mut(history, 1).body = ResponseBody::Put(Some(pair("x", 1, 1, 1))));
+    let found = violations_after(|history| {
+        response_mut(history, 1).body = ResponseBody::Put(Some(pair("x", 1, 1, 1)))
+    });
     assert!(found.contains("the previous pair"), "{found}");
 }
 

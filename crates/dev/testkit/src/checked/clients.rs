@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use tonic::{Code, Status};
 
-use super::history::{Request, ResponseBody, LeaseHistory, KeyState};
+use super::history::{KeyState, LeaseHistory, Request, ResponseBody};
 use super::worker::{Record, Worker};
 
 /// Number of keys that all register clients write concurrently.
@@ -48,7 +48,11 @@ pub(super) async fn registers(mut worker: Worker) -> Record {
                 }
             }
             30..40 => {
-                if worker.request(Request::Delete { key: key.clone() }).await.is_some() {
+                if worker
+                    .request(Request::Delete { key: key.clone() })
+                    .await
+                    .is_some()
+                {
                     known.insert(key, 0);
                 }
             }
@@ -61,7 +65,9 @@ pub(super) async fn registers(mut worker: Worker) -> Record {
                 let response = worker.request(request).await;
                 if let Some(response) = response {
                     let modified = match response.body {
-                        ResponseBody::CompareFailed(current) => current.get(&key).map_or(0, |pair| pair.mod_revision),
+                        ResponseBody::CompareFailed(current) => {
+                            current.get(&key).map_or(0, |pair| pair.mod_revision)
+                        }
                         _ => response.revision,
                     };
                     known.insert(key, modified);
@@ -102,7 +108,10 @@ pub(super) async fn open_bank(worker: &mut Worker) -> bool {
 }
 
 /// Reads all accounts and records a violation if the total balance is wrong.
-async fn read_accounts(worker: &mut Worker, serializable: bool) -> Option<BTreeMap<String, KeyState>> {
+async fn read_accounts(
+    worker: &mut Worker,
+    serializable: bool,
+) -> Option<BTreeMap<String, KeyState>> {
     let from = worker.shared.key("bank/");
     let request = Request::Read {
         end: prefix_end(&from),
@@ -130,7 +139,10 @@ pub(super) async fn bank(mut worker: Worker) -> Record {
         let Some(pairs) = read_accounts(&mut worker, false).await else {
             continue;
         };
-        let (from, to) = (worker.rng.below(ACCOUNT_COUNT), worker.rng.below(ACCOUNT_COUNT));
+        let (from, to) = (
+            worker.rng.below(ACCOUNT_COUNT),
+            worker.rng.below(ACCOUNT_COUNT),
+        );
         let (from, to) = (account(&worker, from), account(&worker, to));
         if let (Some(left), Some(right)) = (pairs.get(&from), pairs.get(&to))
             && from != to
@@ -139,7 +151,10 @@ pub(super) async fn bank(mut worker: Worker) -> Record {
             let less = worker.value(&format!("{} ", balance_of(left) - amount));
             let more = worker.value(&format!("{} ", balance_of(right) + amount));
             let request = Request::Swap {
-                expects: vec![(from.clone(), left.mod_revision), (to.clone(), right.mod_revision)],
+                expects: vec![
+                    (from.clone(), left.mod_revision),
+                    (to.clone(), right.mod_revision),
+                ],
                 writes: vec![(from, less), (to, more)],
             };
             worker.request(request).await;

@@ -27,9 +27,9 @@ use tokio::task::JoinSet;
 
 use crate::cluster::Cluster;
 use crate::wait;
-use history::{Request, ResponseBody, History};
+use history::{History, Request, ResponseBody};
 use watchers::WatchResult;
-use worker::{Record, LoadState, Worker};
+use worker::{LoadState, Record, Worker};
 
 /// Number of watchers that run for the whole load.
 const LONG_LIVED_WATCHERS: usize = 3;
@@ -193,7 +193,9 @@ impl CheckedLoad {
             compacted: AtomicI64::new(base),
             base,
             old_leaders_renew: config.old_leaders_renew,
-            watched: (0..LONG_LIVED_WATCHERS).map(|_| AtomicI64::new(base)).collect(),
+            watched: (0..LONG_LIVED_WATCHERS)
+                .map(|_| AtomicI64::new(base))
+                .collect(),
             end: AtomicI64::new(0),
         });
         let mut first = Worker::new(&shared, "first", config.seed);
@@ -222,7 +224,12 @@ impl CheckedLoad {
             self.watchers.spawn(watch);
         }
         let (shared, seed, base) = (Arc::clone(&self.shared), config.seed, self.base);
-        let hop = async move { (LONG_LIVED_WATCHERS, watchers::short_lived(shared, seed, base).await) };
+        let hop = async move {
+            (
+                LONG_LIVED_WATCHERS,
+                watchers::short_lived(shared, seed, base).await,
+            )
+        };
         self.watchers.spawn(hop);
         for number in 0..config.registers {
             let worker = self.worker(&format!("r{number}"));
@@ -426,7 +433,12 @@ async fn write_end_marker(worker: &mut Worker) -> i64 {
 
 /// Merges the records of all clients and watchers into one history, and fills in the statistics of
 /// `report`.
-fn merge_records(base: i64, records: Vec<Record>, results: Vec<WatchResult>, report: &mut Report) -> History {
+fn merge_records(
+    base: i64,
+    records: Vec<Record>,
+    results: Vec<WatchResult>,
+    report: &mut Report,
+) -> History {
     let mut history = History {
         base,
         ..Default::default()
@@ -442,9 +454,16 @@ fn merge_records(base: i64, records: Vec<Record>, results: Vec<WatchResult>, rep
         report.violations.extend(result.violations);
         add_error_counts(&mut report.errors, result.errors);
     }
-    report.completed = history.ops.iter().filter(|op| op.response.is_some()).count();
+    report.completed = history
+        .ops
+        .iter()
+        .filter(|op| op.response.is_some())
+        .count();
     report.unknown = history.ops.len() - report.completed;
-    report.changes = history.watch_logs.first().map_or(0, |seen| seen.changes.len());
+    report.changes = history
+        .watch_logs
+        .first()
+        .map_or(0, |seen| seen.changes.len());
     report.watchers = history.watch_logs.len();
     report.leases = history.leases.len();
     history

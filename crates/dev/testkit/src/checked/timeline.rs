@@ -96,6 +96,8 @@ fn metadata_violation(change: &Change, before: Option<&KeyState>) -> Option<Stri
     let (create, version) = before.map_or((change.revision, 1), |before| {
         (before.create_revision, before.version + 1)
     });
-    let is_valid = after.mod_revision == change.revision && after.create_revision == create && after.version == version;
+    let is_valid = after.mod_revision == change.revision
+        && after.create_revision == create
+        && after.version == version;
     (!is_valid).then(|| format!("wrong metadata in {change:?} after {before:?}"))
 }

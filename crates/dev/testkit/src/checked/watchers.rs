@@ -11,10 +11,10 @@ use api::mvccpb::event::EventType;
 use tonic::Status;
 
 use super::clients::prefix_end;
-use super::history::{Change, KeyState, WatchLog, Observation};
+use super::history::{Change, KeyState, Observation, WatchLog};
 use super::worker::{LoadState, error_kind};
 use crate::grpc::{Clients, WatchStream};
-use crate::rng::Rng;
+use rng::Rng;
 
 /// A stream is abandoned if it stays silent for this long despite progress requests.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);

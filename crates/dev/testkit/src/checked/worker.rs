@@ -11,9 +11,9 @@ use api::etcdserverpb::request_op::Request as Op_;
 use api::etcdserverpb::response_op::Response as Answer_;
 use tonic::{Code, Status};
 
-use super::history::{Response, Request, ResponseBody, LeaseHistory, Op, KeyState};
+use super::history::{KeyState, LeaseHistory, Op, Request, Response, ResponseBody};
 use crate::grpc::Clients;
-use crate::rng::Rng;
+use rng::Rng;
 
 /// The usual request timeout. It exceeds the server's own timeout (7 s), so that late responses
 /// from a paused server are checked too.
@@ -133,7 +133,11 @@ impl Worker {
     pub(super) async fn request(&mut self, request: Request) -> Option<Response> {
         let (sent, endpoint) = (self.shared.now(), self.endpoint);
         let call = send(&mut self.clients[endpoint], &request);
-        let limit = if self.rng.chance(30) { SHORT_REQUEST_TIMEOUT } else { LONG_REQUEST_TIMEOUT };
+        let limit = if self.rng.chance(30) {
+            SHORT_REQUEST_TIMEOUT
+        } else {
+            LONG_REQUEST_TIMEOUT
+        };
         let result = tokio::time::timeout(limit, call).await;
         let response = match result {
             Ok(Ok((revision, body))) => Some(Response {
@@ -198,7 +202,8 @@ impl Worker {
 /// Returns the code and message of an error, without details that vary between occurrences.
 pub(super) fn error_kind(status: &Status) -> String {
     let message = status.message();
-    let message = if message.contains("error trying to connect") || message.contains("tcp connect") {
+    let message = if message.contains("error trying to connect") || message.contains("tcp connect")
+    {
         "cannot connect"
     } else {
         message
@@ -208,7 +213,8 @@ pub(super) fn error_kind(status: &Status) -> String {
 
 /// Sends a request and returns the header revision and the response body.
 async fn send(clients: &mut Clients, request: &Request) -> Result<(i64, ResponseBody), Status> {
-    let revision_of = |header: Option<pb::ResponseHeader>| header.map_or(0, |header| header.revision);
+    let revision_of =
+        |header: Option<pb::ResponseHeader>| header.map_or(0, |header| header.revision);
     let kv = &mut clients.kv;
     match request {
         Request::Put { key, value, lease } => {

@@ -72,7 +72,11 @@ pub fn compare(left: &[Record], right: &[Record], script: &Script) -> Vec<Differ
 }
 
 /// Returns the location of the first difference between two outputs, and both sides of it.
-fn first_difference(left: &[u8], right: &[u8], unordered: bool) -> Option<(String, String, String)> {
+fn first_difference(
+    left: &[u8],
+    right: &[u8],
+    unordered: bool,
+) -> Option<(String, String, String)> {
     if left == right {
         return None;
     }
@@ -87,7 +91,13 @@ fn first_difference(left: &[u8], right: &[u8], unordered: bool) -> Option<(Strin
     let count = a.len().max(b.len());
     if a == b {
         let differ = !unordered || left.ends_with(b"\n") != right.ends_with(b"\n");
-        return differ.then(|| ("line ends".to_owned(), escaped_tail(left), escaped_tail(right)));
+        return differ.then(|| {
+            (
+                "line ends".to_owned(),
+                escaped_tail(left),
+                escaped_tail(right),
+            )
+        });
     }
     for index in 0..count {
         let (l, r) = (a.get(index), b.get(index));

@@ -8,9 +8,9 @@
 
 mod compare;
 mod document;
+mod execute;
 mod help;
 mod normalize;
-mod execute;
 mod script;
 mod table;
 
@@ -18,8 +18,8 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 pub use compare::{Difference, compare};
-pub use normalize::Normaliser;
 pub use execute::{Record, execute, execute_at};
+pub use normalize::Normaliser;
 pub use script::{Format, Script, ScriptError, Step};
 
 use crate::etcdctl::Output;

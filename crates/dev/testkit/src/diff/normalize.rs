@@ -99,7 +99,9 @@ impl Normaliser {
                 {
                     table_lines.push(line);
                 }
-                lines.extend(table::masked(&table_lines, mask_hash, |cell| self.replace_known_values(cell)));
+                lines.extend(table::masked(&table_lines, mask_hash, |cell| {
+                    self.replace_known_values(cell)
+                }));
                 continue;
             }
             let line = self.replace_known_values(line);

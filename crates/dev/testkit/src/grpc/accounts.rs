@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::admin::Admin;
 use super::generate::{Generator, KEYS};
 use super::request::Request;
-use crate::rng::Rng;
+use rng::Rng;
 
 /// The credentials that a request carries.
 #[derive(Clone, Debug)]
@@ -416,7 +416,9 @@ fn avoid_empty_ranges_in_txn(txn: &mut pb::TxnRequest) {
     for op in txn.success.iter_mut().chain(&mut txn.failure) {
         match &mut op.request {
             Some(Op::RequestRange(range)) => clear_end_if_empty(&range.key, &mut range.range_end),
-            Some(Op::RequestDeleteRange(delete)) => clear_end_if_empty(&delete.key, &mut delete.range_end),
+            Some(Op::RequestDeleteRange(delete)) => {
+                clear_end_if_empty(&delete.key, &mut delete.range_end)
+            }
             Some(Op::RequestTxn(nested)) => avoid_empty_ranges_in_txn(nested),
             _ => {}
         }

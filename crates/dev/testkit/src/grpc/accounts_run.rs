@@ -5,9 +5,9 @@ use std::path::Path;
 
 use api::etcdserverpb as pb;
 
-use super::accounts::{Action, Step, Caller, generate};
-use super::normalize::{self, RenderedResponse};
+use super::accounts::{Action, Caller, Step, generate};
 use super::clients::{Clients, Credentials};
+use super::normalize::{self, RenderedResponse};
 use super::run::{Mismatch, histories, shrink};
 use super::watcher::WatchLog;
 use crate::server::Server;
@@ -153,7 +153,10 @@ async fn compare_steps(
         let checkpoint = (index + 1) % STEPS_PER_CHECKPOINT == 0
             || index + 1 == steps.len()
             || matches!(step.action, Action::OpenStream | Action::Restart);
-        let mut pair = (RenderedResponse(String::new()), RenderedResponse(String::new()));
+        let mut pair = (
+            RenderedResponse(String::new()),
+            RenderedResponse(String::new()),
+        );
         if checkpoint {
             pair = histories(&left.watch, &right.watch).await;
         }

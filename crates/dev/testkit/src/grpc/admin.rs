@@ -6,8 +6,8 @@ use api::v3lockpb as lock;
 use bytes::Bytes;
 use tonic::Status;
 
-use super::normalize::{self, RenderedResponse};
 use super::clients::Clients;
+use super::normalize::{self, RenderedResponse};
 
 /// An administrative request. None of these leaves a single-member cluster unable to serve later
 /// requests.
@@ -254,5 +254,8 @@ async fn snapshot(clients: &mut Clients) -> Result<RenderedResponse, Status> {
     while let Some(chunk) = stream.message().await? {
         bytes += chunk.blob.len();
     }
-    Ok(RenderedResponse(format!("non-empty snapshot: {}", bytes > 0)))
+    Ok(RenderedResponse(format!(
+        "non-empty snapshot: {}",
+        bytes > 0
+    )))
 }

@@ -32,7 +32,10 @@ impl Credentials {
     /// # Panics
     /// If the token is not a valid header value.
     pub fn token(token: &str) -> Self {
-        Self(Some(("token", token.parse().expect("a valid header value"))))
+        Self(Some((
+            "token",
+            token.parse().expect("a valid header value"),
+        )))
     }
 
     /// Sends the token as `authorization: Bearer …`, as JSON gateway clients do.

@@ -6,7 +6,7 @@ use api::etcdserverpb::request_op::Request as Op;
 use bytes::Bytes;
 
 use super::request::Request;
-use crate::rng::Rng;
+use rng::Rng;
 
 /// Returns the first `count` requests for `seed`. For one seed, a shorter list is a prefix of a
 /// longer one.
@@ -107,7 +107,7 @@ impl Generator {
         match self.rng.below(10) {
             0..4 => Bytes::new(),
             4 => Bytes::from_static(b"\x00"),
-            5 | 6 => prefix_end(key),
+            5 | 6 => client::prefix_end(key),
             7 => [key, &b"\x00"[..]].concat().into(),
             _ => self.key(),
         }
@@ -409,16 +409,4 @@ impl Generator {
             fragment: self.rng.chance(30),
         }
     }
-}
-
-/// Returns the range end that selects all keys with `prefix`.
-fn prefix_end(prefix: &[u8]) -> Bytes {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if last < 0xff {
-            end.push(last + 1);
-            return end.into();
-        }
-    }
-    Bytes::from_static(b"\x00")
 }

@@ -6,8 +6,8 @@ use api::etcdserverpb as pb;
 use tonic::{Status, Streaming};
 
 use super::admin::Admin;
-use super::normalize::{self, RenderedResponse};
 use super::clients::Clients;
+use super::normalize::{self, RenderedResponse};
 use super::stream::WatchStream;
 use super::watcher::WatchLog;
 
@@ -70,7 +70,11 @@ impl Request {
         }
     }
 
-    async fn execute(&self, clients: &mut Clients, watch: &mut WatchLog) -> Result<RenderedResponse, Status> {
+    async fn execute(
+        &self,
+        clients: &mut Clients,
+        watch: &mut WatchLog,
+    ) -> Result<RenderedResponse, Status> {
         match self {
             Self::Range(_)
             | Self::RangeStream(_)
@@ -99,7 +103,11 @@ impl Request {
         }
     }
 
-    async fn kv(&self, clients: &mut Clients, watch: &mut WatchLog) -> Result<RenderedResponse, Status> {
+    async fn kv(
+        &self,
+        clients: &mut Clients,
+        watch: &mut WatchLog,
+    ) -> Result<RenderedResponse, Status> {
         let kv = &mut clients.kv;
         Ok(match self {
             Self::Range(request) => {

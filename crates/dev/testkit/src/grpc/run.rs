@@ -4,9 +4,9 @@ use std::fmt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::normalize::RenderedResponse;
 use super::clients::Clients;
 use super::generate::generate;
+use super::normalize::RenderedResponse;
 use super::request::Request;
 use super::watcher::WatchLog;
 use crate::server::Server;
@@ -107,7 +107,10 @@ pub async fn run_list(left: &Path, right: &Path, requests: &[Request]) -> Option
 }
 
 /// Returns both watch histories as soon as they are equal, or after a timeout.
-pub(super) async fn histories(left: &WatchLog, right: &WatchLog) -> (RenderedResponse, RenderedResponse) {
+pub(super) async fn histories(
+    left: &WatchLog,
+    right: &WatchLog,
+) -> (RenderedResponse, RenderedResponse) {
     let start = Instant::now();
     loop {
         let pair = (left.history(), right.history());

@@ -14,8 +14,8 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::normalize::{self, RenderedResponse};
 use super::clients::Clients;
+use super::normalize::{self, RenderedResponse};
 
 /// Time after which unsynced watchers of a small store have caught up. etcd syncs them every 100
 /// ms.
@@ -140,7 +140,10 @@ impl WatchLog {
         let _ = self.requests.send(request).await;
     }
 
-    async fn wait(&self, mut probe: impl FnMut(&Received) -> Option<RenderedResponse>) -> RenderedResponse {
+    async fn wait(
+        &self,
+        mut probe: impl FnMut(&Received) -> Option<RenderedResponse>,
+    ) -> RenderedResponse {
         let deadline = Instant::now() + RESPONSE_TIMEOUT;
         loop {
             {

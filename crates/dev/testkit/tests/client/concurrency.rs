@@ -24,7 +24,9 @@ pub async fn wait_for_keys(client: &Client, prefix: &str, count: i64) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(TIMEOUT, waiting).await.expect("the key count is reached");
+    timeout(TIMEOUT, waiting)
+        .await
+        .expect("the key count is reached");
 }
 
 fn spawn(server: &Server, binary: &std::path::Path, args: &[&str]) -> Child {
@@ -77,7 +79,10 @@ async fn locks_and_elections_interoperate_with_go_client() {
     expect("still we").await;
     leadership.clone().resign().await.unwrap();
     expect("they").await;
-    assert_eq!(leadership.proclaim("we").await.unwrap_err(), Error::NotElected);
+    assert_eq!(
+        leadership.proclaim("we").await.unwrap_err(),
+        Error::NotElected
+    );
     other.kill().unwrap();
     other.wait().unwrap();
 }

@@ -91,9 +91,7 @@ async fn connects_with_mutual_tls() {
     let dir = tempfile::tempdir().unwrap();
     let ca = Ca::new("us");
     let ca_file = ca.write(dir.path(), "ca.crt");
-    let [cert, key] = ca
-        .issue(dir.path(), "server", "server")
-        .server_flags("");
+    let [cert, key] = ca.issue(dir.path(), "server", "server").server_flags("");
     let pair = ca.issue(dir.path(), "client", "client");
     let args = [
         cert,
@@ -132,7 +130,11 @@ async fn connects_with_mutual_tls() {
     tls.key_file = pair.key.clone();
     config.tls = Some(tls);
     let client = Client::new(config).await.unwrap();
-    client.with_timeout(TIMEOUT).put(put("a", "1")).await.unwrap();
+    client
+        .with_timeout(TIMEOUT)
+        .put(put("a", "1"))
+        .await
+        .unwrap();
 }
 
 #[tokio::test]

@@ -33,8 +33,7 @@ fn start(args: &[&str]) -> Server {
 /// Starts three members and a client that has all their endpoints.
 async fn cluster() -> (Cluster, Client) {
     let binary = own::etcd();
-    let cluster =
-        tokio::task::block_in_place(|| Cluster::start(&[&binary, &binary, &binary], &[]));
+    let cluster = tokio::task::block_in_place(|| Cluster::start(&[&binary, &binary, &binary], &[]));
     let endpoints = cluster.servers.iter().map(Server::endpoint);
     let client = Client::new(Config::new(endpoints)).await.unwrap();
     (cluster, client)

@@ -25,7 +25,8 @@ impl Commands {
     fn start(etcdctl: &Etcdctl, destination: &Server) -> Self {
         let granted = etcdctl.ok(&[USER, LONG_DIAL_TIMEOUT, "lease", "grant", "6"]);
         let lease = granted.split(' ').nth(1).unwrap();
-        let start = |args: &[&str]| Running::start(etcdctl, &[&[USER, LONG_DIAL_TIMEOUT], args].concat());
+        let start =
+            |args: &[&str]| Running::start(etcdctl, &[&[USER, LONG_DIAL_TIMEOUT], args].concat());
         let keep_alive = start(&["lease", "keep-alive", lease]);
         etcdctl.ok(&[USER, LONG_DIAL_TIMEOUT, "put", "q/holder", "first"]);
         let watch = ["watch", "q/holder", "--rev=1"];
@@ -115,7 +116,10 @@ fn keep_alive_logs_in_once_for_all_renewals() {
     let etcdctl = server.etcdctl(own::etcdctl());
     let granted = etcdctl.ok(&[USER, LONG_DIAL_TIMEOUT, "lease", "grant", "4"]);
     let lease = granted.split(' ').nth(1).unwrap();
-    let mut keep_alive = Running::start(&etcdctl, &[USER, LONG_DIAL_TIMEOUT, "lease", "keep-alive", lease]);
+    let mut keep_alive = Running::start(
+        &etcdctl,
+        &[USER, LONG_DIAL_TIMEOUT, "lease", "keep-alive", lease],
+    );
     keep_alive.wait_for("keepalived");
     let logins = || metric(&server, "grpc_server_started_total", "Authenticate") as u64;
     let before = logins();

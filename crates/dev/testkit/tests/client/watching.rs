@@ -63,7 +63,9 @@ async fn write(client: &Client, progress: &Progress) -> usize {
 async fn read(mut watch: Watch, progress: &Progress, at: usize) -> Vec<(i64, usize)> {
     let mut seen: Vec<(i64, usize)> = Vec::new();
     while seen.last().is_none_or(|(_, number)| *number != usize::MAX) {
-        let next = timeout(TIMEOUT * 3, watch.next()).await.expect("events arrive");
+        let next = timeout(TIMEOUT * 3, watch.next())
+            .await
+            .expect("events arrive");
         for event in next.unwrap().unwrap().events {
             let kv = event.kv.unwrap();
             let value = String::from_utf8(kv.value().to_vec()).unwrap();

@@ -66,7 +66,10 @@ async fn a_contradicted_voter_stops_while_the_others_are_a_quorum_and_otherwise_
         diverged.wait_exit(wait::TIMEOUT).expect("it stops").code(),
         Some(1)
     );
-    let error = diverged.restart().expect_err("the restart must fail").to_string();
+    let error = diverged
+        .restart()
+        .expect_err("the restart must fail")
+        .to_string();
     assert!(
         error.contains("remove the member and add it again"),
         "{error}"

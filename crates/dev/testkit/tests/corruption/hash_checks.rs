@@ -73,7 +73,9 @@ async fn initial_check_blocks_start(binaries: &[PathBuf], corrupted: usize) {
     let args = ["--feature-gates=InitialCorruptCheck=true"];
     let mut cluster = cluster_with_corruption(binaries, corrupted, &args).await;
     let server = &mut cluster.servers[corrupted];
-    let error = server.restart().expect_err("a corrupt member must not start");
+    let error = server
+        .restart()
+        .expect_err("a corrupt member must not start");
     assert!(
         error
             .to_string()
@@ -109,7 +111,8 @@ async fn corrupt_stele_member_does_not_join_stele() {
 
 /// `--corrupt-check-time`: the leader detects a corrupt follower.
 async fn periodic_check_detects(binaries: &[PathBuf], corrupted: usize, leader: usize) {
-    let mut cluster = cluster_with_corruption(binaries, corrupted, &["--corrupt-check-time=1s"]).await;
+    let mut cluster =
+        cluster_with_corruption(binaries, corrupted, &["--corrupt-check-time=1s"]).await;
     cluster.servers[corrupted].restart().unwrap();
     cluster.move_leader(leader).await;
     let corrupted_id = cluster.member_id(corrupted).await;

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use api::etcdserverpb as pb;
 use pb::request_op::Request;
+use rng::Rng;
 use testkit::grpc::{Clients, WatchStream};
 use testkit::interop::{self, Version};
-use testkit::rng::Rng;
 use testkit::{Server, need, own};
 
 use super::{clients, eventually, metric, status};

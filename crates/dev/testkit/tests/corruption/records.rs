@@ -196,7 +196,8 @@ async fn a_member_that_cannot_apply_stops_only_once_the_others_are_a_quorum() {
     cluster.servers[2].stop();
     eventually(async || pay(clients(&cluster.servers[1])).await).await;
     assert_quarantined(&cluster.servers[0]).await;
-    cluster.servers[0].wait_for_log("transferring leadership because this member's data is corrupt");
+    cluster.servers[0]
+        .wait_for_log("transferring leadership because this member's data is corrupt");
     put(&mut clients(&cluster.servers[1]), "with-its-vote", "yes").await;
     assert!(cluster.servers[0].exited().is_none());
     cluster.servers[2].restart().unwrap();

@@ -1,6 +1,6 @@
 //! Generated requests: input that every route rejects, JSON encoding variants, and random bodies.
 
-use testkit::rng::Rng;
+use rng::Rng;
 
 use crate::runner::Step;
 

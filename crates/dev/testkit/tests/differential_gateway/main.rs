@@ -9,7 +9,7 @@ mod runner;
 mod script;
 mod sockets;
 
-use runner::{Step, posts, assert_same, assert_same_with};
+use runner::{Step, assert_same, assert_same_with, posts};
 use testkit::raw_http::Until;
 use testkit::{Version, interop, need, own, raw_http};
 

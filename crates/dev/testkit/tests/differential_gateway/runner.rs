@@ -137,7 +137,11 @@ const HEADERS: [&str; 13] = [
 pub fn normalize(response: &Response) -> String {
     let mut lines = vec![response.status.to_string()];
     for name in HEADERS {
-        lines.extend(response.header(name).map(|value| format!("{name}: {value}")));
+        lines.extend(
+            response
+                .header(name)
+                .map(|value| format!("{name}: {value}")),
+        );
     }
     if !response.is_complete {
         lines.push("<goes on>".to_owned());
@@ -150,7 +154,14 @@ pub fn normalize(response: &Response) -> String {
         }
     }
     let ends_with_newline = response.text().ends_with('\n');
-    lines.push(if ends_with_newline { "<line ends>\n" } else { "" }.to_owned());
+    lines.push(
+        if ends_with_newline {
+            "<line ends>\n"
+        } else {
+            ""
+        }
+        .to_owned(),
+    );
     lines.join("\n")
 }
 

@@ -212,7 +212,11 @@ fn handshakes_match_etcd() {
     ];
     for (method, headers) in cases {
         let handshake = |server: &Server| Socket::open(server, method, "/v3/watch", &headers).0;
-        assert_eq!(handshake(&ours), handshake(&theirs), "left: Stele, for {method} {headers}");
+        assert_eq!(
+            handshake(&ours),
+            handshake(&theirs),
+            "left: Stele, for {method} {headers}"
+        );
     }
 }
 
@@ -282,7 +286,10 @@ fn unary_routes_respond_over_websockets() {
         assert_eq!(kind, TEXT);
         assert!(response.starts_with(expected), "{response}");
         if !path.ends_with("snapshot") {
-            assert_eq!(socket.receive(wait::TIMEOUT).expect("a close frame").0, CLOSE);
+            assert_eq!(
+                socket.receive(wait::TIMEOUT).expect("a close frame").0,
+                CLOSE
+            );
         }
     }
 }
@@ -306,5 +313,9 @@ fn closed_socket_releases_its_watchers() {
     let metric_line = |count: u32| Some(format!("etcd_debugging_mvcc_watcher_total {count}"));
     assert_eq!(watchers(), metric_line(1));
     socket.send(CLOSE, b"");
-    assert!(wait::until(wait::TIMEOUT, || (watchers() == metric_line(0)).then_some(())).is_some());
+    assert!(
+        wait::until(wait::TIMEOUT, || (watchers() == metric_line(0))
+            .then_some(()))
+        .is_some()
+    );
 }

@@ -89,7 +89,11 @@ fn invalid_tls_files_are_rejected_like_etcd() {
             vec![format!("--cert={name}")],
         ] {
             let actual = outcome(&ours, &port, dir.path(), &flags);
-            assert_eq!(actual, outcome(&real, &port, dir.path(), &flags), "{flags:?}");
+            assert_eq!(
+                actual,
+                outcome(&real, &port, dir.path(), &flags),
+                "{flags:?}"
+            );
             rejected += usize::from(actual.0 == Some(128));
         }
     }

@@ -55,7 +55,8 @@ fn dead_member_errors_match_etcd() {
                 }
                 let (ours, real, normaliser) = (&ours, &real, &normaliser);
                 scope.spawn(move || {
-                    let expected = scope.spawn(move || run_command(real, endpoints, line, normaliser));
+                    let expected =
+                        scope.spawn(move || run_command(real, endpoints, line, normaliser));
                     let output = run_command(ours, endpoints, line, normaliser);
                     let expected = expected.join().expect("etcd's client can be run");
                     assert_eq!(output, expected, "{line} at {endpoints}");

@@ -41,7 +41,9 @@ fn interrupted(client: &Path, line: &str, dir: &Path) -> Option<i32> {
     let mut command = client.command(line.split(' '));
     let child = command.spawn().expect("the client can be started");
     guard::watch(&child);
-    member.set_nonblocking(true).expect("the socket can be non-blocking");
+    member
+        .set_nonblocking(true)
+        .expect("the socket can be non-blocking");
     let connection = wait::until(wait::TIMEOUT, || member.accept().ok());
     assert!(connection.is_some(), "{line}: the client does not connect");
     interrupt(&child);

@@ -6,10 +6,10 @@
 mod certificates;
 mod checks;
 mod dead_endpoint;
+mod edge_cases;
 mod http_proxy;
 mod interrupted;
 mod mirror;
-mod edge_cases;
 mod old_commands;
 mod old_servers;
 mod several_endpoints;
@@ -562,7 +562,11 @@ check datascale
 
 #[test]
 fn invalid_admin_commands_are_rejected_like_etcd() {
-    assert_same("care", &need!(interop::etcd(Version::V37)), INVALID_ADMIN_COMMANDS);
+    assert_same(
+        "care",
+        &need!(interop::etcd(Version::V37)),
+        INVALID_ADMIN_COMMANDS,
+    );
 }
 
 /// Reads a script from `scripts/`.

@@ -8,7 +8,7 @@ use prost::Message as _;
 use testkit::cluster::Cluster;
 use testkit::grpc::{Clients, Credentials, WatchStream, watch_key};
 use testkit::proxy::{Kind, Proxy};
-use testkit::raw::{Received, RawConnection, kind};
+use testkit::raw::{RawConnection, Received, kind};
 use testkit::server::Server;
 use testkit::{own, wait};
 use tokio::task::block_in_place;
@@ -162,7 +162,11 @@ async fn unread_lists_take_bounded_memory() {
     while let Received::Frame(_) = stalled
         .next_of(
             kind::HEADERS,
-            if held < 8 { wait::TIMEOUT } else { POLL_INTERVAL * 10 },
+            if held < 8 {
+                wait::TIMEOUT
+            } else {
+                POLL_INTERVAL * 10
+            },
         )
         .await
     {

@@ -182,14 +182,7 @@ fn proxy_supports_tls_on_both_sides() {
     // user.
     let nameless = issuer.issue(dir.path(), "proxy", "").client_flags();
     let cacert = format!("--cacert={ca}");
-    let args = [
-        &cert,
-        &key,
-        &trusted,
-        &nameless[0],
-        &nameless[1],
-        &cacert,
-    ];
+    let args = [&cert, &key, &trusted, &nameless[0], &nameless[1], &cacert];
     let args = args.map(String::as_str);
     let proxy = Proxy::start(&own::etcd(), Kind::Grpc, &[server.url()], &args);
     let mut client = proxy.etcdctl(&etcdctl);
@@ -440,7 +433,8 @@ async fn leased_keys_are_served_locally_and_never_stale() {
     };
     tokio::time::timeout(wait::TIMEOUT, owned).await.unwrap();
     server.pause();
-    let response = tokio::time::timeout(Duration::from_secs(10), reader.kv.range(range_of("free"))).await;
+    let response =
+        tokio::time::timeout(Duration::from_secs(10), reader.kv.range(range_of("free"))).await;
     server.resume();
     assert_eq!(response.unwrap().unwrap().into_inner().count, 0);
 }

@@ -80,10 +80,7 @@ async fn reloads_certificates_cas_and_crls() {
     assert!(scrape(&server, &pki.ca, &bob).await.is_err());
     // Add a second CA.
     let ca = Path::new(&pki.ca);
-    write_atomically(
-        ca,
-        format!("{}{}", pki.issuer.pem(), next.pem()).as_bytes(),
-    );
+    write_atomically(ca, format!("{}{}", pki.issuer.pem(), next.pem()).as_bytes());
     wait_for_admission(&server, &pki.ca, &bob, true).await;
     assert!(scrape(&server, &pki.ca, &alice).await.is_ok());
     // An invalid file is ignored, and is logged even if no client connects.

@@ -144,7 +144,10 @@ impl ServerPair {
     }
 }
 
-fn start_both(build: impl Fn(&std::path::Path) -> testkit::Builder, real: &std::path::Path) -> ServerPair {
+fn start_both(
+    build: impl Fn(&std::path::Path) -> testkit::Builder,
+    real: &std::path::Path,
+) -> ServerPair {
     let (mut ours, mut real) = (build(&own::etcd()).spawn(), build(real).spawn());
     ours.wait_ready().unwrap();
     real.wait_ready().unwrap();
@@ -189,7 +192,11 @@ impl ClientCerts {
 
 /// Starts both servers with all checks on all ports. Also returns the metrics ports of Stele and
 /// etcd.
-fn start_strictest(pki: &Pki, certs: &ClientCerts, real: &std::path::Path) -> (ServerPair, [Port; 2]) {
+fn start_strictest(
+    pki: &Pki,
+    certs: &ClientCerts,
+    real: &std::path::Path,
+) -> (ServerPair, [Port; 2]) {
     let crl = pki.issuer.revoke(pki.path(), "crl", &[&certs.revoked]);
     let scrape = [Port::reserve(), Port::reserve()];
     let build = |binary: &std::path::Path| {
@@ -227,9 +234,13 @@ async fn certificate_checks_match_etcd() {
         (&certs.expired, false),
         (&certs.server_only, false),
     ] {
-        servers.assert_agree(&pki, at, TestClient::new(pair), accepted).await;
+        servers
+            .assert_agree(&pki, at, TestClient::new(pair), accepted)
+            .await;
     }
-    servers.assert_agree(&pki, at, TestClient::anonymous(), false).await;
+    servers
+        .assert_agree(&pki, at, TestClient::anonymous(), false)
+        .await;
     // Peer ports check the client's address and, with these flags, its common name.
     for (pair, accepted) in [
         (&certs.alice, true),
@@ -238,7 +249,9 @@ async fn certificate_checks_match_etcd() {
         (&certs.revoked, false),
     ] {
         let at = Server::peer_endpoint;
-        servers.assert_agree(&pki, at, TestClient::new(pair), accepted).await;
+        servers
+            .assert_agree(&pki, at, TestClient::new(pair), accepted)
+            .await;
     }
     let at = |server: &Server| {
         let port = &scrape[usize::from(server.binary() == real)];
@@ -281,8 +294,12 @@ async fn hostname_version_and_cipher_checks_match_etcd() {
         .assert_agree(&pki, Server::peer_endpoint, member, true)
         .await;
     let at = Server::endpoint;
-    servers.assert_agree(&pki, at, TestClient::new(&friend), true).await;
-    servers.assert_agree(&pki, at, TestClient::new(&alice), false).await;
+    servers
+        .assert_agree(&pki, at, TestClient::new(&friend), true)
+        .await;
+    servers
+        .assert_agree(&pki, at, TestClient::new(&alice), false)
+        .await;
     let old = TestClient::new(&friend).versions("", "TLS1.2");
     servers.assert_agree(&pki, at, old, false).await;
     let servers = start_both(
@@ -293,7 +310,9 @@ async fn hostname_version_and_cipher_checks_match_etcd() {
         },
         &real,
     );
-    servers.assert_agree(&pki, at, TestClient::anonymous(), true).await;
+    servers
+        .assert_agree(&pki, at, TestClient::anonymous(), true)
+        .await;
     let new = TestClient::anonymous().versions("TLS1.3", "");
     servers.assert_agree(&pki, at, new, false).await;
     let other = TestClient {

@@ -83,9 +83,7 @@ fn listeners_use_the_protocol_of_their_url() {
             .collect();
         expected.sort();
         // The listeners start one after another.
-        wait::until(wait::TIMEOUT, || {
-            (served(&server).len() == 4).then_some(())
-        });
+        wait::until(wait::TIMEOUT, || (served(&server).len() == 4).then_some(()));
         assert_eq!(served(&server), expected);
         let mut etcdctl = server.etcdctl(&etcdctl);
         for url in urls.split(',') {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use testkit::interop::{self, Version};
 use testkit::ports::Port;
-use testkit::raw::{ACK, Received, RawConnection, kind};
+use testkit::raw::{ACK, RawConnection, Received, kind};
 use testkit::{need, own};
 use tls::{ClientOptions, ClientTls, Protocol, TlsFiles};
 use tokio::net::TcpStream;
@@ -39,7 +39,9 @@ async fn ping(pki: &Pki, binary: &Path, extra_args: &[String]) -> String {
                 Received::Frame(frame) if frame.kind == kind::GOAWAY => {
                     return String::from_utf8_lossy(&frame.payload[8..]).into_owned();
                 }
-                Received::Frame(frame) if frame.kind == kind::PING && frame.flags & ACK != 0 => break,
+                Received::Frame(frame) if frame.kind == kind::PING && frame.flags & ACK != 0 => {
+                    break;
+                }
                 Received::Frame(_) => {}
                 Received::Closed => return "closed".to_owned(),
                 Received::TimedOut => panic!("a ping was not acknowledged"),
@@ -61,7 +63,10 @@ async fn ping_policy_over_tls_applies_only_on_grpc_only_ports() {
             "--listen-client-http-urls=http://127.0.0.1:{}",
             http.number()
         );
-        assert_eq!(ping(&pki, &binary, &[separate_http_port]).await, "too_many_pings");
+        assert_eq!(
+            ping(&pki, &binary, &[separate_http_port]).await,
+            "too_many_pings"
+        );
         assert_eq!(ping(&pki, &binary, &[]).await, "welcome");
     }
 }

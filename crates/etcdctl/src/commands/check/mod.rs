@@ -22,9 +22,9 @@ const LOAD: Flag<String> = Flag::text(
     "workload size: s (small), m (medium), l (large) or xl (xLarge)",
 )
 .values(&["small", "medium", "large", "xLarge"]);
-const AUTO_COMPACT: Flag<bool> =
-    Flag::switch("auto-compact", "compact the history after the test");
-const AUTO_DEFRAG: Flag<bool> = Flag::switch("auto-defrag", "defragment the endpoints after the test");
+const AUTO_COMPACT: Flag<bool> = Flag::switch("auto-compact", "compact the history after the test");
+const AUTO_DEFRAG: Flag<bool> =
+    Flag::switch("auto-defrag", "defragment the endpoints after the test");
 
 /// Timeout for each cleanup step: delete, compact and defragment.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);

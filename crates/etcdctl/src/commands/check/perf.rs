@@ -7,7 +7,9 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use super::load::{Load, Report};
-use super::{CLEANUP_TIMEOUT, clients, compact, defragment, delete, expect_no_keys, load_index, print_errors};
+use super::{
+    CLEANUP_TIMEOUT, clients, compact, defragment, delete, expect_no_keys, load_index, print_errors,
+};
 use crate::Ctl;
 use crate::progress::progress;
 use crate::signals::StopSignal;

@@ -10,9 +10,10 @@ use std::time::Instant;
 
 use api::etcdserverpb::SnapshotResponse;
 use bytes::Bytes;
-use cli::{Command, Failure, Output, exit, human_size};
+use cli::{Command, Failure, Output, exit};
 use disk::{File, WriteBehind};
 use go_compat::GoDuration;
+use go_compat::human_bytes;
 use logging::{Format, Level, Record};
 use signal_hook::low_level::emulate_default_handler;
 use tokio::sync::mpsc;
@@ -140,7 +141,7 @@ async fn download(
     log(err, &completed.logger("client"))?;
     let fetched = Record::new(Level::Info, "fetched snapshot")
         .field("endpoint", endpoint)
-        .field("size", human_size(size))
+        .field("size", human_bytes(size))
         .field("took", GoDuration(started.elapsed()).to_string())
         .field("etcd-version", version.clone());
     log(err, &fetched)?;
@@ -162,7 +163,7 @@ async fn fetch(
     let total = first
         .remaining_bytes
         .saturating_add(first.blob.len() as u64);
-    let progress = progress(err, "saving", total, human_size);
+    let progress = progress(err, "saving", total, human_bytes);
     let (queue, receiver) = mpsc::channel(MAX_QUEUED_CHUNKS);
     let file = Arc::clone(&part.file);
     let writer = spawn_blocking(move || write(&file, receiver));
@@ -235,7 +236,10 @@ mod tests {
                 let found = std::fs::read(image.path().join("db")).unwrap();
                 let is_new = found == expected;
                 assert!(is_new || found == b"older", "operation {ops}, seed {seed}");
-                assert!(is_new || ops < fs.op_count(), "a completed save must be durable");
+                assert!(
+                    is_new || ops < fs.op_count(),
+                    "a completed save must be durable"
+                );
             }
         }
     }

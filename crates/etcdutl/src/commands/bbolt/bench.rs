@@ -3,16 +3,21 @@
 use std::io::Write as _;
 use std::path::PathBuf;
 
-use cli::{Invocation, Command, Failure, Flag};
+use cli::{Command, Failure, Flag, Invocation};
 
 use crate::bolt::bench::{Bench, Measurement};
 use crate::bolt::profiles::Profiles;
 
 const BATCH_SIZE: Flag<u64> = Flag::uint("batch-size", 0, "keys per transaction; 0 means all");
-const BLOCK_PROFILE: Flag<String> = Flag::text("blockprofile", "", "write a blocking profile to this file");
+const BLOCK_PROFILE: Flag<String> =
+    Flag::text("blockprofile", "", "write a blocking profile to this file");
 const COUNT: Flag<u64> = Flag::uint("count", 1000, "number of keys to write");
 const CPU_PROFILE: Flag<String> = Flag::text("cpuprofile", "", "write a CPU profile to this file");
-const FILL_PERCENT: Flag<String> = Flag::text("fill-percent", "0.5", "target page fill ratio, from 0.1 to 1");
+const FILL_PERCENT: Flag<String> = Flag::text(
+    "fill-percent",
+    "0.5",
+    "target page fill ratio, from 0.1 to 1",
+);
 const GOBENCH: Flag<bool> = Flag::switch(
     "gobench-output",
     "print the result in Go's benchmark format",
@@ -23,7 +28,8 @@ const MMAP_SIZE: Flag<u64> = Flag::uint(
     "Set initial mmap size in bytes for database file.",
 );
 const KEY_SIZE: Flag<u64> = Flag::uint("key-size", 8, "key size in bytes, at least 4");
-const MEMORY_PROFILE: Flag<String> = Flag::text("memprofile", "", "write a memory profile to this file");
+const MEMORY_PROFILE: Flag<String> =
+    Flag::text("memprofile", "", "write a memory profile to this file");
 const NO_SYNC: Flag<bool> = Flag::switch("no-sync", "skip fsync on commit");
 const PAGE_SIZE: Flag<u64> = Flag::uint("page-size", 4096, "Set page size in bytes.");
 const PATH: Flag<String> = Flag::text("path", "", "database file; a temporary file by default");
@@ -33,8 +39,8 @@ const PROFILE_MODE: Flag<String> = Flag::text(
     "phases to profile: rw (both), w (write) or r (read)",
 )
 .values(&["rw", "w", "r"]);
-const READ_MODE: Flag<String> =
-    Flag::text("read-mode", "seq", "order of reading: seq or rnd").values(&["seq", "read order: seq or rnd"]);
+const READ_MODE: Flag<String> = Flag::text("read-mode", "seq", "order of reading: seq or rnd")
+    .values(&["seq", "read order: seq or rnd"]);
 const VALUE_SIZE: Flag<u64> = Flag::uint("value-size", 32, "value size in bytes");
 const WORK: Flag<bool> = Flag::switch("work", "print the database path and keep the file");
 const WRITE_MODE: Flag<String> = Flag::text(
@@ -87,7 +93,10 @@ fn bench(call: &Invocation) -> Result<Bench, Failure> {
     if !["seq", "rnd"].contains(&read.as_str()) {
         return Err(Failure::usage(format!("invalid read mode: {read}")));
     }
-    let (key, value) = (flags.get(&KEY_SIZE) as usize, flags.get(&VALUE_SIZE) as usize);
+    let (key, value) = (
+        flags.get(&KEY_SIZE) as usize,
+        flags.get(&VALUE_SIZE) as usize,
+    );
     if !(4..=::bbolt::MAX_KEY_LEN).contains(&key) || value > ::bbolt::MAX_VALUE_LEN {
         return Err(Failure::usage("key or value size is out of range"));
     }

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::path::Path;
 
-use cli::{Invocation, Command, Failure, Flag};
+use cli::{Command, Failure, Flag, Invocation};
 
 use super::{FORMAT, FORMATS, must_exist};
 use crate::bolt;

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::path::Path;
 
 use ::bbolt::MetaFields;
-use cli::{Invocation, Command, Failure, Flag};
+use cli::{Command, Failure, Flag, Invocation};
 
 use super::{OUTPUT, file_command, must_exist};
 use crate::Error;
@@ -183,7 +183,13 @@ fn page(call: &Invocation) -> Result<u64, Failure> {
 }
 
 /// Clears elements of a page. `command` is the name used in error messages.
-fn clear(call: &mut Invocation, command: &str, id: u64, start: i64, end: i64) -> Result<(), Failure> {
+fn clear(
+    call: &mut Invocation,
+    command: &str,
+    id: u64,
+    start: i64,
+    end: i64,
+) -> Result<(), Failure> {
     let leaked_pages = operate(call, |from, to| {
         surgery::clear(from, to, id, start, end)
             .map_err(|error| Error::Other(format!("{command} command failed: {error}")))

@@ -90,7 +90,11 @@ impl Core {
     }
 
     fn request_confirmation(&mut self, leader: u64) {
-        let Some(state) = self.catch_up.as_mut().filter(|s| self.ticks >= s.next_request_at) else {
+        let Some(state) = self
+            .catch_up
+            .as_mut()
+            .filter(|s| self.ticks >= s.next_request_at)
+        else {
             return;
         };
         state.next_request_at = self.ticks + self.config.ticks(self.config.read_resend);

@@ -370,7 +370,8 @@ impl Core {
 
     fn deliver(&mut self, entries: &[eraftpb::Entry], bytes: usize) {
         let Some(last) = entries.last() else { return };
-        self.window.record_delivery(last.index, bytes, entries.len());
+        self.window
+            .record_delivery(last.index, bytes, entries.len());
         let entries = entries.iter().map(translate::entry_out);
         match self.out.apply.last_mut() {
             Some(batch) => batch.entries.extend(entries),

@@ -11,7 +11,7 @@ use crate::disk::Disk;
 use crate::history::History;
 use crate::machine::Machine;
 use crate::member::Member;
-use crate::rng::Rng;
+use rng::Rng;
 
 /// Time units per tick.
 const TICK: u64 = 10;
@@ -68,7 +68,7 @@ impl Cluster {
         let initial_members: Vec<_> = (1..=plan.initial_members)
             .map(|id| (id, Bytes::from_static(b"{}")))
             .collect();
-        let mut rng = Rng::new(seed);
+        let mut rng = Rng::new(seed ^ 0x5851_f42d_4c95_7f2d);
         let mut members = BTreeMap::new();
         for (id, _) in &initial_members {
             let start = Start::bootstrap(&initial_members);
@@ -122,7 +122,7 @@ impl Cluster {
         let before = self.history.acknowledged.len();
         let others: Vec<u64> = self.ids().into_iter().filter(|id| *id != stalled).collect();
         while self.now < until {
-            let at = *self.rng.pick(&others);
+            let at = self.rng.pick(&others);
             if self.rng.one_in(5) {
                 self.propose(at, 1);
             }
@@ -132,7 +132,10 @@ impl Cluster {
         let done = self.history.acknowledged.len() - before;
         if others.len() > 1 {
             assert!(after.is_some() && after != Some(stalled), "{self}");
-            assert!(done > 50, "{done} proposals of {STALL_DURATION} steps:{self}");
+            assert!(
+                done > 50,
+                "{done} proposals of {STALL_DURATION} steps:{self}"
+            );
         } else {
             assert_eq!(after, Some(stalled), "{self}");
         }
@@ -270,7 +273,7 @@ impl Cluster {
 
     fn faults(&mut self) {
         let ids = self.ids();
-        let id = *self.rng.pick(&ids);
+        let id = self.rng.pick(&ids);
         if self.rng.one_in(self.plan.crash) {
             let member = self.members.get_mut(&id).unwrap();
             if member.core.is_some() {
@@ -305,7 +308,7 @@ impl Cluster {
 
     fn clients(&mut self) {
         let ids = self.ids();
-        let id = *self.rng.pick(&ids);
+        let id = self.rng.pick(&ids);
         if self.rng.one_in(3) {
             let count = 1 + self.rng.below(4);
             self.propose(id, count);
@@ -318,7 +321,7 @@ impl Cluster {
             core.read_index(&[self.next_id]);
         }
         if self.rng.one_in(self.plan.transfer) {
-            core.transfer_leader(*self.rng.pick(&ids));
+            core.transfer_leader(self.rng.pick(&ids));
         }
         if self.rng.one_in(self.plan.conf_change) {
             self.change_members();
@@ -344,17 +347,17 @@ impl Cluster {
     /// or lost.
     fn change_members(&mut self) {
         let ids = self.ids();
-        let at = *self.rng.pick(&ids);
+        let at = self.rng.pick(&ids);
         let known = self.members[&at].members().clone();
         let joiner = self.plan.initial_members + 1 + self.rng.below(self.plan.joiners);
         let used = self.members.contains_key(&joiner);
         let (kind, node_id) = match self.rng.below(4) {
             0 if self.plan.joiners > 0 && !used => (ConfChangeType::AddLearnerNode, joiner),
             1 if !known.learners.is_empty() && self.plan.promote => {
-                (ConfChangeType::AddNode, *self.rng.pick(&known.learners))
+                (ConfChangeType::AddNode, self.rng.pick(&known.learners))
             }
             2 if known.voters.len() > 2 && self.rng.one_in(3) => {
-                (ConfChangeType::RemoveNode, *self.rng.pick(&known.voters))
+                (ConfChangeType::RemoveNode, self.rng.pick(&known.voters))
             }
             _ => (ConfChangeType::UpdateNode, 1),
         };

@@ -5,7 +5,7 @@ use api::raftpb::{ConfState, Entry, HardState, Snapshot};
 use consensus::{Persist, Position, Start};
 
 use crate::machine::Machine;
-use crate::rng::Rng;
+use rng::Rng;
 
 #[derive(Clone, Debug)]
 pub enum Record {

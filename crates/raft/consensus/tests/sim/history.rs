@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::raftpb::{ConfState, Entry};
 
+use crate::hash::mix;
 use crate::machine::Machine;
-use crate::rng::mix;
 
 #[derive(Default)]
 pub struct History {

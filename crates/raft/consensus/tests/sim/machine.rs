@@ -3,7 +3,7 @@
 use api::raftpb::{ConfChange, ConfChangeType, ConfState, Entry, EntryType};
 use prost::Message as _;
 
-use crate::rng::mix;
+use crate::hash::mix;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Machine {

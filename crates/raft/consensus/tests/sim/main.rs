@@ -8,10 +8,10 @@
 
 mod cluster;
 mod disk;
+mod hash;
 mod history;
 mod machine;
 mod member;
-mod rng;
 
 use cluster::{Cluster, Plan};
 
@@ -86,7 +86,13 @@ fn fault_free_cluster_makes_progress() {
 #[test]
 fn leadership_leaves_a_member_whose_disk_stalls() {
     for (initial_members, seed) in (0..10).map(|seed| (3 + 2 * (seed % 2), seed)) {
-        let mut cluster = Cluster::new(Plan { initial_members, ..NO_FAULTS }, seed);
+        let mut cluster = Cluster::new(
+            Plan {
+                initial_members,
+                ..NO_FAULTS
+            },
+            seed,
+        );
         cluster.run_with_stalled_leader();
     }
 }

@@ -11,7 +11,7 @@ use consensus::{ApplyBatch, Config, Core, Output, Role, Start};
 use crate::disk::{Disk, Record};
 use crate::history::History;
 use crate::machine::{Machine, conf_change};
-use crate::rng::Rng;
+use rng::Rng;
 
 pub struct Member {
     pub id: u64,
@@ -68,7 +68,7 @@ impl Member {
         }
         let is_sole_voter = start.conf_state.voters == [self.id];
         self.epoch += 1;
-        let mut core = Core::new(config(self.id, rng.next()), start, self.epoch)
+        let mut core = Core::new(config(self.id, rng.bits()), start, self.epoch)
             .unwrap_or_else(|error| panic!("member {} cannot start: {error}", self.id));
         if is_sole_voter {
             core.campaign();

@@ -254,7 +254,8 @@ impl HttpPool {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         // Also evict connections to URLs that are no longer used.
         idle.retain(|_, connections| {
-            connections.retain(|idle| idle.since.elapsed() < IDLE_TIMEOUT && !idle.sender.is_closed());
+            connections
+                .retain(|idle| idle.since.elapsed() < IDLE_TIMEOUT && !idle.sender.is_closed());
             !connections.is_empty()
         });
         let connections = idle.entry(url.as_str().to_owned()).or_default();

@@ -26,7 +26,13 @@ impl PeerClient {
     ) -> Result<IntegrityReport, ClientError> {
         self.try_urls(urls, |url| async move {
             let request = Request::new(full(Bytes::new()));
-            let fetched = self.fetch(&url, "/members/digests", request, timeout, MAX_RESPONSE_BYTES);
+            let fetched = self.fetch(
+                &url,
+                "/members/digests",
+                request,
+                timeout,
+                MAX_RESPONSE_BYTES,
+            );
             let response = fetched.await?;
             match response.status() {
                 StatusCode::OK => {}
@@ -36,7 +42,9 @@ impl PeerClient {
             let (from, digests): (String, _) = serde_json::from_slice(response.body())
                 .map_err(|error| ClientError::InvalidResponse(error.to_string()))?;
             if from != Hex(id).to_string() {
-                return Err(ClientError::InvalidResponse(format!("{url} is member {from}")));
+                return Err(ClientError::InvalidResponse(format!(
+                    "{url} is member {from}"
+                )));
             }
             let condition = response.headers().get(integrity::HEADER);
             let condition = condition.map(|name| Condition::parse(name.as_bytes()));
@@ -94,7 +102,13 @@ impl PeerClient {
             let kind = HeaderValue::from_static("application/json");
             headers.insert(header::CONTENT_TYPE, kind);
             async move {
-                let sent = self.fetch(&url, "/members/given-up", request, timeout, MAX_RESPONSE_BYTES);
+                let sent = self.fetch(
+                    &url,
+                    "/members/given-up",
+                    request,
+                    timeout,
+                    MAX_RESPONSE_BYTES,
+                );
                 let response = sent.await?;
                 if response.status() == StatusCode::NO_CONTENT {
                     Ok(())

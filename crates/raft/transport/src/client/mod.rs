@@ -9,4 +9,4 @@ pub use error::{ClientError, ForwardError};
 pub use queries::{PeerClient, RemoteCluster};
 
 pub(crate) use error::SendError;
-pub(crate) use http::{HttpPool, RequestBody, set_target, collect, error_text, full, open};
+pub(crate) use http::{HttpPool, RequestBody, collect, error_text, full, open, set_target};

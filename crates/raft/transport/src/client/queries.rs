@@ -9,11 +9,11 @@ use api::etcdserverpb::{
 };
 use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use bytes::Bytes;
-use membership::{Member, Version};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesOrdered;
 use go_compat::Hex;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use membership::{Member, Version};
 use prost::Message as _;
 use serde_json::Value;
 use tokio::runtime::Handle;
@@ -223,11 +223,14 @@ impl PeerClient {
             request.headers_mut().insert(header::AUTHORIZATION, token);
         }
         let path = format!("/members/promote/{id}");
-        let response = self.fetch(url, &path, request, timeout, MAX_RESPONSE_BYTES).await?;
+        let response = self
+            .fetch(url, &path, request, timeout, MAX_RESPONSE_BYTES)
+            .await?;
         let body = String::from_utf8_lossy(response.body());
         let error = match response.status() {
             StatusCode::OK => {
-                let members = Member::list_from_json(response.body()).map_err(ClientError::InvalidResponse)?;
+                let members = Member::list_from_json(response.body())
+                    .map_err(ClientError::InvalidResponse)?;
                 return Ok(members);
             }
             StatusCode::NOT_FOUND => PromoteError::NotFound,
@@ -370,7 +373,9 @@ fn parse_hash_kv(body: &[u8]) -> Result<HashKv, String> {
         None => Ok(0),
         Some(value) => value.as_i64().ok_or("non-numeric field in the response"),
     };
-    let header = value.get("header").ok_or("missing header in the response")?;
+    let header = value
+        .get("header")
+        .ok_or("missing header in the response")?;
     Ok(HashKv {
         revision: number(header.get("revision"))?,
         hash: u32::try_from(number(value.get("hash"))?).map_err(|error| error.to_string())?,

@@ -5,13 +5,13 @@ use std::fmt::Write as _;
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, ResponseHeader};
 use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use bytes::{Bytes, BytesMut};
-use membership::Member;
 use go_compat::{Escape, push_json_string};
 use http::{HeaderValue, Method, Request, StatusCode, header};
 use http_body::Body as HttpBody;
+use membership::Member;
 
 use super::raft::next_data;
-use super::{PeerServer, Reply, reply, reject_wrong_method};
+use super::{PeerServer, Reply, reject_wrong_method, reply};
 use crate::body::Body;
 use crate::{HashKv, LeaseError, PromoteError, Versions, headers};
 
@@ -82,7 +82,9 @@ impl PeerServer {
             return rejection;
         }
         let remote_cluster = headers::text(request.headers(), &headers::CLUSTER_ID);
-        if !remote_cluster.is_empty() && remote_cluster != self.members.shared().config.cluster_id_hex().to_string() {
+        if !remote_cluster.is_empty()
+            && remote_cluster != self.members.shared().config.cluster_id_hex().to_string()
+        {
             return reply::error(StatusCode::PRECONDITION_FAILED, headers::CLUSTER_MISMATCH);
         }
         let body = match read_body(request.into_body()).await {

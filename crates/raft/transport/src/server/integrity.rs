@@ -8,7 +8,7 @@ use http::{HeaderValue, Method, Request, StatusCode};
 use http_body::Body as HttpBody;
 
 use super::endpoints::read_body;
-use super::{PeerServer, Reply, reply, reject_wrong_method};
+use super::{PeerServer, Reply, reject_wrong_method, reply};
 use crate::body::Body;
 use crate::{headers, integrity};
 
@@ -67,7 +67,8 @@ impl PeerServer {
             Err(rejection) => return rejection,
         };
         let notice = serde_json::from_slice::<(String, String)>(&body).ok();
-        let Some((id, reason)) = notice.and_then(|(id, text)| Some((Hex::parse(&id)?, text))) else {
+        let Some((id, reason)) = notice.and_then(|(id, text)| Some((Hex::parse(&id)?, text)))
+        else {
             return reply::error(StatusCode::BAD_REQUEST, "error unmarshalling request");
         };
         self.api
@@ -78,7 +79,8 @@ impl PeerServer {
     /// Returns an error response if the request has the wrong method or lacks this cluster's ID.
     fn reject_foreign<B>(&self, request: &Request<B>, method: &Method) -> Option<Reply> {
         let remote_cluster = headers::text(request.headers(), &headers::CLUSTER_ID);
-        let is_foreign = remote_cluster != self.members.shared().config.cluster_id_hex().to_string();
+        let is_foreign =
+            remote_cluster != self.members.shared().config.cluster_id_hex().to_string();
         let mismatch = || reply::error(StatusCode::PRECONDITION_FAILED, headers::CLUSTER_MISMATCH);
         reject_wrong_method(request, method).or_else(|| is_foreign.then(mismatch))
     }

@@ -17,9 +17,9 @@ use tokio::sync::Semaphore;
 
 pub use listen::{Listener, ListenerHandle};
 
+use crate::PeerApi;
 use crate::body::Body;
 use crate::transport::PeerRegistry;
-use crate::{PeerApi, text};
 
 /// A response to a peer.
 pub type Reply = Response<Body>;
@@ -79,7 +79,7 @@ impl PeerServer {
 
 /// Responds with the current time, for clock drift detection. Accepts any method.
 fn probing() -> Reply {
-    let now = text::timestamp(SystemTime::now());
+    let now = go_compat::format_rfc3339(go_compat::unix_nanos(SystemTime::now()));
     reply::text(format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n"))
 }
 

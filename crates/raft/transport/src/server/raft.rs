@@ -8,7 +8,7 @@ use http::{HeaderMap, Method, Request, StatusCode};
 use http_body::Body as HttpBody;
 use http_body_util::BodyExt as _;
 
-use super::{PeerServer, Reply, reply, reject_wrong_method};
+use super::{PeerServer, Reply, reject_wrong_method, reply};
 use crate::body::Body;
 use crate::codec::{MAX_MESSAGE_BYTES, decode_message};
 use crate::headers;

@@ -12,7 +12,7 @@ use super::raft::next_data;
 use super::{PeerServer, Reply, reply};
 use crate::codec::{CodecError, MAX_SNAPSHOT_MESSAGE_BYTES, decode_message};
 use crate::shared::type_name;
-use crate::{BoxError, SnapshotFile, headers, text};
+use crate::{BoxError, SnapshotFile, headers};
 
 /// Number of bytes buffered before each write to disk.
 const WRITE_CHUNK_BYTES: usize = 1 << 20;
@@ -96,7 +96,7 @@ impl PeerServer {
             "remote-snapshot-sender-id" = %from,
             "incoming-snapshot-index" = index,
             "incoming-snapshot-message-size-bytes" = size,
-            "incoming-snapshot-message-size" = text::size(size as u64),
+            "incoming-snapshot-message-size" = go_compat::human_bytes(size as u64),
             "receiving database snapshot"
         );
         let saved = self.save(index, rest, body).await.map_err(|error| {
@@ -115,7 +115,7 @@ impl PeerServer {
             "remote-snapshot-sender-id" = %from,
             "incoming-snapshot-index" = index,
             "incoming-snapshot-size-bytes" = saved,
-            "incoming-snapshot-size" = text::size(saved),
+            "incoming-snapshot-size" = go_compat::human_bytes(saved),
             "download-took" = %go_compat::GoDuration(start.elapsed()),
             "received and saved database snapshot"
         );

@@ -19,17 +19,17 @@ use api::raftpb::{
     SnapshotMetadata,
 };
 use bytes::Bytes;
-use membership::Version;
 use consensus::{
     Apply, ApplyBatch, Events, LogStore, Node, Proposal, ReadOutcome, ReadSink, Start, StepError,
     StoreError, Wiring,
 };
+use membership::Version;
+use prost::Message as _;
 use transport::{
-    BoxError, BoxFuture, Config, HashKv, HashKvError, LeaseError, Listener, ListenerHandle, NoObserver,
-    PeerApi, PeerRuntime, PlainAcceptor, PlainDialer, PromoteError, Sink, SnapshotFile,
+    BoxError, BoxFuture, Config, HashKv, HashKvError, LeaseError, Listener, ListenerHandle,
+    NoObserver, PeerApi, PeerRuntime, PlainAcceptor, PlainDialer, PromoteError, Sink, SnapshotFile,
     SnapshotToSend, Transport, Versions,
 };
-use prost::Message as _;
 
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 pub const CLUSTER: u64 = 0xc1;
@@ -341,7 +341,10 @@ impl Member {
         api: Arc<dyn PeerApi>,
     ) -> Self {
         let id = config.id;
-        let own = initial_members.iter().find(|initial| initial.id == id).unwrap();
+        let own = initial_members
+            .iter()
+            .find(|initial| initial.id == id)
+            .unwrap();
         let runtime = Arc::new(PeerRuntime::start(1).unwrap());
         let transport = Transport::new(
             &runtime,
@@ -525,7 +528,13 @@ pub fn start_cluster(count: u64, configure: impl Fn(&mut consensus::Config)) -> 
                 ..consensus::Config::new(id)
             };
             configure(&mut config);
-            Member::start(listener, CLUSTER, config, &initial_members, Arc::clone(&api))
+            Member::start(
+                listener,
+                CLUSTER,
+                config,
+                &initial_members,
+                Arc::clone(&api),
+            )
         })
         .collect()
 }

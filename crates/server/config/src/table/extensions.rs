@@ -24,6 +24,11 @@ pub(super) static FLAGS: &[Flag] = &[
     ),
 ];
 
-const fn extension(name: &'static str, kind: Kind, default: &'static str, help: &'static str) -> Flag {
+const fn extension(
+    name: &'static str,
+    kind: Kind,
+    default: &'static str,
+    help: &'static str,
+) -> Flag {
     Flag::new(Section::Own, name, kind, default, help)
 }

@@ -11,10 +11,10 @@ use http_body::{Body, Frame, SizeHint};
 use http2::ReceivedData;
 use tonic::Status;
 
-use super::wake_gated::WakeGated;
+use super::chunks::RangeChunks;
 use super::in_flight::InFlight;
 use super::outbox::{Outbox, OutboxReceiver, new_outbox};
-use super::chunks::RangeChunks;
+use super::wake_gated::WakeGated;
 
 /// The body and trailers of a gRPC or plain HTTP response.
 #[derive(Debug, Default)]
@@ -290,9 +290,11 @@ impl http2::Content for ResponseBody {
         match self.0 {
             // A Trailers-Only or plain HTTP response sets all its headers itself.
             Kind::Done | Kind::Text(_) | Kind::TextStream(_) => &[],
-            Kind::Message(_) | Kind::Chunks(_) | Kind::Stream(_) | Kind::FeedStream(_) | Kind::Ok => {
-                GRPC_HEADERS
-            }
+            Kind::Message(_)
+            | Kind::Chunks(_)
+            | Kind::Stream(_)
+            | Kind::FeedStream(_)
+            | Kind::Ok => GRPC_HEADERS,
         }
     }
 
@@ -311,7 +313,12 @@ impl http2::Content for ResponseBody {
         }
     }
 
-    fn respond_inline(&mut self, received: ReceivedData<'_>, room: usize, out: &mut Vec<u8>) -> usize {
+    fn respond_inline(
+        &mut self,
+        received: ReceivedData<'_>,
+        room: usize,
+        out: &mut Vec<u8>,
+    ) -> usize {
         match &mut self.0 {
             Kind::Stream(stream) if stream.work.is_some() && stream.receiver.is_empty() => stream
                 .responder

@@ -100,7 +100,11 @@ impl Call {
         timeout: Option<Duration>,
         messages: Messages,
     ) -> Self {
-        Self::from_parts(Arc::new(CallHead::from_headers(method, headers, None)), timeout, messages)
+        Self::from_parts(
+            Arc::new(CallHead::from_headers(method, headers, None)),
+            timeout,
+            messages,
+        )
     }
 
     fn from_parts(head: Arc<CallHead>, timeout: Option<Duration>, messages: Messages) -> Self {
@@ -232,9 +236,11 @@ fn parse_timeout(text: &[u8]) -> Result<Duration, String> {
             quoted(digits)
         ));
     }
-    Ok(to_duration(digits
-        .iter()
-        .fold(0, |sum, digit| sum * 10 + u64::from(digit - b'0'))))
+    Ok(to_duration(
+        digits
+            .iter()
+            .fold(0, |sum, digit| sum * 10 + u64::from(digit - b'0')),
+    ))
 }
 
 #[cfg(test)]

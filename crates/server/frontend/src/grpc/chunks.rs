@@ -11,8 +11,8 @@ use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::in_flight::{self, InFlight};
 use super::frame;
+use super::in_flight::{self, InFlight};
 
 /// Target size of a chunk.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -161,7 +161,11 @@ impl RangeChunks {
             if chunk.is_empty() {
                 // Reserve once, because growing would copy. A large pair follows its length as a
                 // separate chunk.
-                chunk.reserve(if length < CHUNK_BYTES { max_bytes.max(needed) } else { 16 });
+                chunk.reserve(if length < CHUNK_BYTES {
+                    max_bytes.max(needed)
+                } else {
+                    16
+                });
             } else if length < CHUNK_BYTES && chunk.len() + needed > max_bytes {
                 return Some(chunk.freeze());
             }
@@ -248,6 +252,9 @@ mod tests {
     #[test]
     fn small_responses_are_not_chunked() {
         let response = list(&[10, 20]);
-        assert_eq!(RangeChunks::try_new(response.clone()).unwrap_err(), response);
+        assert_eq!(
+            RangeChunks::try_new(response.clone()).unwrap_err(),
+            response
+        );
     }
 }

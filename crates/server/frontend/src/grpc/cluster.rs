@@ -23,7 +23,9 @@ impl<F: Frontend> Services<F> {
             }
         };
         let request = self.receive_with(call, tally, needs).await?;
-        self.member.authorize(&call.caller(), Requirement::User).await?;
+        self.member
+            .authorize(&call.caller(), Requirement::User)
+            .await?;
         let members = self.member.member_list(request.linearizable).await?;
         let header = pb::ResponseHeader {
             revision: 0,
@@ -49,7 +51,9 @@ impl<F: Frontend> Services<F> {
     ) -> Result<pb::MemberAddResponse, Status> {
         let request: pb::MemberAddRequest = self.receive(call, tally).await?;
         let urls = peer_urls(&request.peer_urls)?;
-        self.member.authorize(&call.caller(), Requirement::Root).await?;
+        self.member
+            .authorize(&call.caller(), Requirement::Root)
+            .await?;
         let member = self.member.member_add(urls, request.is_learner).await?;
         Ok(pb::MemberAddResponse {
             header: Some(self.cluster_header()),
@@ -64,7 +68,9 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<pb::MemberRemoveResponse, Status> {
         let request: pb::MemberRemoveRequest = self.receive(call, tally).await?;
-        self.member.authorize(&call.caller(), Requirement::Root).await?;
+        self.member
+            .authorize(&call.caller(), Requirement::Root)
+            .await?;
         self.member.member_remove(request.id).await?;
         Ok(pb::MemberRemoveResponse {
             header: Some(self.cluster_header()),
@@ -78,7 +84,9 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<pb::MemberUpdateResponse, Status> {
         let request: pb::MemberUpdateRequest = self.receive(call, tally).await?;
-        self.member.authorize(&call.caller(), Requirement::Root).await?;
+        self.member
+            .authorize(&call.caller(), Requirement::Root)
+            .await?;
         // Like etcd, check the URLs last. etcd crashes on URLs that it cannot parse.
         let members = self.member.member_list(false).await?;
         if !members.iter().any(|member| member.id == request.id) {
@@ -98,7 +106,9 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<pb::MemberPromoteResponse, Status> {
         let request: pb::MemberPromoteRequest = self.receive(call, tally).await?;
-        self.member.authorize(&call.caller(), Requirement::Root).await?;
+        self.member
+            .authorize(&call.caller(), Requirement::Root)
+            .await?;
         self.member
             .member_promote(&call.caller(), request.id)
             .await?;

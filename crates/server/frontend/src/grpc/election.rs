@@ -76,7 +76,8 @@ impl<F: Frontend> Services<F> {
         let caller = &self.member.pin_identity(caller).await;
         let (member, request) = (Arc::clone(&self.member), resignation(leader));
         let guard_caller = caller.clone();
-        let guard = CleanupGuard::new(async move { member.txn(&guard_caller, request).await.map(drop) });
+        let guard =
+            CleanupGuard::new(async move { member.txn(&guard_caller, request).await.map(drop) });
         let own = match self.wait_for_turn(caller, queue, leader.rev).await {
             Ok(()) => self.read_own(caller, &leader.key, leader.rev).await,
             Err(status) => Err(status),

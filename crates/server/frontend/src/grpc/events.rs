@@ -69,17 +69,24 @@ impl<F: Frontend> WatchResponses<F> {
         if let Body::Events(events) = &item.body
             && events.are_plain()
         {
-            return Some((WatchResponseKind::Events(events.len()), self.encode_events(&item, events)));
+            return Some((
+                WatchResponseKind::Events(events.len()),
+                self.encode_events(&item, events),
+            ));
         }
         let history = self.services.member.watch_hub().history();
         let limit = self.services.settings.max_receive_bytes();
         let header = self.services.member.header();
         let Ok(responses) = item.responses(header, &*history, limit) else {
-            self.held = Some(Box::new((item, Box::pin(tokio::time::sleep(REPAIR_RETRY_INTERVAL)))));
+            self.held = Some(Box::new((
+                item,
+                Box::pin(tokio::time::sleep(REPAIR_RETRY_INTERVAL)),
+            )));
             return None;
         };
         let responses = responses.into_iter();
-        let mut messages = responses.map(|response| (classify(&response), frame::encode(&response)));
+        let mut messages =
+            responses.map(|response| (classify(&response), frame::encode(&response)));
         let first = messages.next();
         self.rest.extend(messages);
         first
@@ -89,7 +96,8 @@ impl<F: Frontend> WatchResponses<F> {
     fn encode_events(&self, item: &WatchItem, encode_events: &Events) -> Bytes {
         let length = |event: &watch::Event| event.kv.encoded().len() + OVERHEAD_BYTES;
         let term = self.services.member.header().raft_term;
-        let mut message = Vec::with_capacity(encode_events.iter().map(length).sum::<usize>() + OVERHEAD_BYTES);
+        let mut message =
+            Vec::with_capacity(encode_events.iter().map(length).sum::<usize>() + OVERHEAD_BYTES);
         frame::put(&mut message, |out| {
             self.services.headers.put(item.revision, term, out);
             let response = pb::WatchResponse {

@@ -185,7 +185,9 @@ impl Messages {
             match self.source.next().await {
                 Some(data) => self.append(data?),
                 None if self.buffer.is_empty() => return Ok(None),
-                None if self.buffer.len() < HEADER_BYTES => return Err(Status::new(Code::Unknown, "EOF")),
+                None if self.buffer.len() < HEADER_BYTES => {
+                    return Err(Status::new(Code::Unknown, "EOF"));
+                }
                 None => return Err(Status::new(Code::Unknown, "unexpected EOF")),
             }
         }
@@ -285,7 +287,8 @@ pub fn check_sendable(length: usize) -> Result<(), Status> {
     if length <= MAX_SEND_BYTES {
         return Ok(());
     }
-    let text = format!("grpc: trying to send message larger than max ({length} vs. {MAX_SEND_BYTES})");
+    let text =
+        format!("grpc: trying to send message larger than max ({length} vs. {MAX_SEND_BYTES})");
     Err(Status::new(Code::ResourceExhausted, text))
 }
 

@@ -52,7 +52,8 @@ impl<F: Frontend> Services<F> {
     ) -> Result<(), Status> {
         let request: HealthCheckRequest = single_message(&mut call, &out.tally).await?;
         if request.service != SERVER {
-            out.send(&health_response(ServingStatus::ServiceUnknown)).await;
+            out.send(&health_response(ServingStatus::ServiceUnknown))
+                .await;
             self.stop.cancelled().await;
             return Err(Error::Stopped.into());
         }

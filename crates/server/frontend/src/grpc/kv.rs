@@ -6,8 +6,8 @@ use tonic::Status;
 
 use super::body::ResponseBody;
 use super::call::Call;
-use super::frame;
 use super::chunks::RangeChunks;
+use super::frame;
 use super::services::{Needs, Services};
 use super::tally::Tally;
 use super::{trace, validate};
@@ -98,7 +98,9 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<pb::CompactionResponse, Status> {
         let request = self.receive(call, tally).await?;
-        self.member.authorize(&call.caller(), Requirement::Root).await?;
+        self.member
+            .authorize(&call.caller(), Requirement::Root)
+            .await?;
         let span = trace::compact(tally, &request);
         let result = self.member.compact(request).await;
         trace::finish(span);

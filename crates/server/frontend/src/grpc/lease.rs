@@ -12,13 +12,13 @@ use prost::Message as _;
 use service::Frontend;
 use tonic::{Code, Status};
 
-use super::wake_gated::WakeGated;
 use super::body::{InlineResponder, ResponseBody};
 use super::call::Call;
 use super::frame::{self, BoundaryFlag};
 use super::services::{ResponseSender, Services};
 use super::tally::Tally;
 use super::trace;
+use super::wake_gated::WakeGated;
 
 impl<F: Frontend> Services<F> {
     pub(super) async fn lease_grant(
@@ -88,7 +88,10 @@ impl<F: Frontend> Services<F> {
     }
 
     /// Serves a LeaseKeepAlive stream.
-    pub(super) fn keep_alive_stream(self: Arc<Self>, mut call: Box<Call>) -> Response<ResponseBody> {
+    pub(super) fn keep_alive_stream(
+        self: Arc<Self>,
+        mut call: Box<Call>,
+    ) -> Response<ResponseBody> {
         let opened = match self.open_stream(&call) {
             Ok(opened) => opened,
             Err(rejection) => return *rejection,
@@ -105,7 +108,11 @@ impl<F: Frontend> Services<F> {
     }
 
     /// Sends one response per request, in order. An unknown lease yields TTL 0, not an error.
-    async fn lease_keep_alive(self: Arc<Self>, mut call: Call, out: ResponseSender) -> Result<(), Status> {
+    async fn lease_keep_alive(
+        self: Arc<Self>,
+        mut call: Call,
+        out: ResponseSender,
+    ) -> Result<(), Status> {
         let caller = call.caller();
         let mut stopped = pin!(self.stop.cancelled());
         let mut stopped = WakeGated::new(stopped.as_mut());
@@ -180,7 +187,12 @@ impl<F: Frontend> InlineRenewals<F> {
 }
 
 impl<F: Frontend> InlineResponder for InlineRenewals<F> {
-    fn respond(&mut self, ReceivedData { data, at }: ReceivedData<'_>, room: usize, out: &mut Vec<u8>) -> usize {
+    fn respond(
+        &mut self,
+        ReceivedData { data, at }: ReceivedData<'_>,
+        room: usize,
+        out: &mut Vec<u8>,
+    ) -> usize {
         if !self.boundary.is_set() {
             return 0;
         }

@@ -69,7 +69,8 @@ impl<F: Frontend> Services<F> {
         let caller = &self.member.pin_identity(caller).await;
         let (member, request) = (Arc::clone(&self.member), recipe::release(key, created));
         let guard_caller = caller.clone();
-        let guard = CleanupGuard::new(async move { member.txn(&guard_caller, request).await.map(drop) });
+        let guard =
+            CleanupGuard::new(async move { member.txn(&guard_caller, request).await.map(drop) });
         self.wait_for_turn(caller, queue, created).await?;
         let own = self.read_own(caller, key, created).await?;
         guard.disarm();

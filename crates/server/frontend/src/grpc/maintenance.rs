@@ -38,7 +38,9 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<pb::StatusResponse, Status> {
         let pb::StatusRequest {} = self.receive_with(call, tally, |_| Needs::Nothing).await?;
-        self.member.authorize(&call.caller(), Requirement::User).await?;
+        self.member
+            .authorize(&call.caller(), Requirement::User)
+            .await?;
         Ok(self.member.status())
     }
 
@@ -49,7 +51,9 @@ impl<F: Frontend> Services<F> {
     ) -> Result<pb::DefragmentResponse, Status> {
         // etcd's learners reject this request, so they can only be shrunk by a restart.
         let pb::DefragmentRequest {} = self.receive_with(call, tally, |_| Needs::LocalData).await?;
-        self.member.authorize(&call.caller(), Requirement::Root).await?;
+        self.member
+            .authorize(&call.caller(), Requirement::Root)
+            .await?;
         self.member
             .defragment(call.deadline(tally.started()))
             .await?;
@@ -62,7 +66,9 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<pb::HashResponse, Status> {
         let pb::HashRequest {} = self.receive_with(call, tally, |_| Needs::Voter).await?;
-        self.member.authorize(&call.caller(), Requirement::Root).await?;
+        self.member
+            .authorize(&call.caller(), Requirement::Root)
+            .await?;
         let started = Instant::now();
         let hash = self.member.hash().await?;
         self.metrics
@@ -81,7 +87,9 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<pb::HashKvResponse, Status> {
         let request: pb::HashKvRequest = self.receive_with(call, tally, |_| Needs::Voter).await?;
-        self.member.authorize(&call.caller(), Requirement::Root).await?;
+        self.member
+            .authorize(&call.caller(), Requirement::Root)
+            .await?;
         let started = Instant::now();
         let response = self.member.hash_kv(request.revision).await?;
         self.metrics
@@ -97,7 +105,9 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<pb::MoveLeaderResponse, Status> {
         let request: pb::MoveLeaderRequest = self.receive(call, tally).await?;
-        self.member.authorize(&call.caller(), Requirement::Root).await?;
+        self.member
+            .authorize(&call.caller(), Requirement::Root)
+            .await?;
         self.member.move_leader(request.target_id).await?;
         Ok(pb::MoveLeaderResponse { header: None })
     }
@@ -108,7 +118,9 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<pb::DowngradeResponse, Status> {
         let request: pb::DowngradeRequest = self.receive(call, tally).await?;
-        self.member.authorize(&call.caller(), Requirement::Root).await?;
+        self.member
+            .authorize(&call.caller(), Requirement::Root)
+            .await?;
         Ok(self.member.downgrade(request).await?)
     }
 }

@@ -8,22 +8,22 @@
 //! from the transport's buffers without copying, sends large lists in chunks, and rejects requests
 //! with the grpc-go messages that clients expect.
 
-mod wake_gated;
 mod auth;
 mod body;
 mod call;
+mod chunks;
 mod cluster;
 mod election;
 mod events;
-mod in_flight;
 mod frame;
 mod health;
+mod in_flight;
 mod kv;
 mod lease;
 mod lock;
 mod maintenance;
 mod outbox;
-mod chunks;
+mod partial;
 mod range_stream;
 mod recipe;
 pub mod relay;
@@ -33,15 +33,15 @@ mod status;
 mod stream;
 mod tally;
 mod trace;
-mod partial;
 pub mod validate;
+mod wake_gated;
 mod watch;
 
 pub use body::ResponseBody;
 pub(crate) use frame::{HEADER_BYTES as FRAME_HEADER, LocalMessages, put_header};
+pub(crate) use partial::PartialRequest;
 pub use services::{Services, Settings};
 pub(crate) use status::read as read_status;
-pub(crate) use partial::PartialRequest;
 
 /// A pending response; see [`net::ResponseFuture`].
 pub type ResponseFuture = net::ResponseFuture<ResponseBody>;

@@ -248,7 +248,9 @@ impl<F: Frontend> Services<F> {
         created: i64,
     ) -> Result<(), Status> {
         loop {
-            let response = self.recipe_range(caller, queue.predecessor(created)).await?;
+            let response = self
+                .recipe_range(caller, queue.predecessor(created))
+                .await?;
             let Some(predecessor) = response.kvs.first() else {
                 return Ok(());
             };

@@ -21,9 +21,9 @@ use tonic::{Code, Status};
 use super::ResponseFuture;
 use super::body::ResponseBody;
 use super::call::{self, Call, CallHead};
+use super::chunks::SendBudget;
 use super::frame::{self, Encoding, LocalMessages, Messages};
 use super::outbox::Outbox;
-use super::chunks::SendBudget;
 use super::stream::OpenStream;
 use super::tally::Tally;
 use super::{status, trace};
@@ -84,7 +84,11 @@ impl<F: Frontend> Services<F> {
     }
 
     /// Handles a request.
-    pub fn call(self: Arc<Self>, request: Request<Incoming>, remote: Option<SocketAddr>) -> ResponseFuture {
+    pub fn call(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+        remote: Option<SocketAddr>,
+    ) -> ResponseFuture {
         match open(request, self.settings.max_receive_bytes()) {
             Ok(mut call) => {
                 call.remote = remote;
@@ -546,7 +550,9 @@ const GRPC_CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grp
 pub(super) fn status_response(result: &Status, http: StatusCode) -> Box<Response<ResponseBody>> {
     let mut response = Response::new(ResponseBody::default());
     *response.status_mut() = http;
-    response.headers_mut().insert(header::CONTENT_TYPE, GRPC_CONTENT_TYPE);
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, GRPC_CONTENT_TYPE);
     status::write(result, response.headers_mut());
     Box::new(response)
 }

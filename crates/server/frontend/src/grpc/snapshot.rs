@@ -45,11 +45,13 @@ impl<F: Frontend> Services<F> {
         out: ResponseSender,
     ) -> Result<(), Status> {
         let pb::SnapshotRequest {} = single_message(&mut call, &out.tally).await?;
-        self.member.authorize(&call.caller(), Requirement::Root).await?;
+        self.member
+            .authorize(&call.caller(), Requirement::Root)
+            .await?;
         let started = Instant::now();
         let deadline = call.deadline(out.tally.started());
         let snapshot = self.member.snapshot(deadline).await?;
-        let (length, size) = (snapshot.length, backend::human_bytes(snapshot.length));
+        let (length, size) = (snapshot.length, go_compat::human_bytes(snapshot.length));
         let version = snapshot.version.clone();
         tracing::info!(
             "total-bytes" = length,

@@ -140,7 +140,10 @@ impl<'a> Writes<'a> {
         }
         for op in branch {
             if let Some(Request::RequestTxn(nested)) = &op.request {
-                writes.nested(Self::collect(&nested.success)?, Self::collect(&nested.failure)?)?;
+                writes.nested(
+                    Self::collect(&nested.success)?,
+                    Self::collect(&nested.failure)?,
+                )?;
             }
         }
         for op in branch {
@@ -197,7 +200,9 @@ impl<'a> Writes<'a> {
     /// and crash again at every restart because the entry is in their log.
     fn check_required_keys(&self) -> Result<(), Error> {
         match self.deletes_from {
-            Some(start) if self.must_exist.iter().any(|key| *key >= start) => Err(Error::DuplicateKey),
+            Some(start) if self.must_exist.iter().any(|key| *key >= start) => {
+                Err(Error::DuplicateKey)
+            }
             _ => Ok(()),
         }
     }
@@ -228,7 +233,9 @@ impl End<'_> {
     fn exceeds(self, other: Self) -> bool {
         match (self, other) {
             (Self::Inclusive(a), Self::Exclusive(b)) => a >= b,
-            (Self::Inclusive(a) | Self::Exclusive(a), Self::Inclusive(b) | Self::Exclusive(b)) => a > b,
+            (Self::Inclusive(a) | Self::Exclusive(a), Self::Inclusive(b) | Self::Exclusive(b)) => {
+                a > b
+            }
         }
     }
 }

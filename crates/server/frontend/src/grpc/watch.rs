@@ -33,7 +33,8 @@ impl<F: Frontend> Services<F> {
         let (services, tally) = (&opened.services, &opened.tally);
         let (control, receiver) = services.member.watch_hub().stream(StreamConfig::default());
         let responses = WatchResponses::new(services, tally, receiver);
-        let requests = Arc::clone(services).handle_watch_requests(*call, control, Arc::clone(tally));
+        let requests =
+            Arc::clone(services).handle_watch_requests(*call, control, Arc::clone(tally));
         let work = Box::pin(opened.run(requests));
         Response::new(ResponseBody::from_feed(work, Box::new(responses)))
     }

@@ -27,10 +27,7 @@ const MAX_CPU_SECONDS: u64 = 600;
 /// The available profiles. Go's scheduler and lock profiles have no equivalent.
 const PROFILES: [(&str, &str); 5] = [
     ("cmdline", "The command line of the process."),
-    (
-        "heap",
-        "Memory in use, by purpose; parameters are ignored.",
-    ),
+    ("heap", "Memory in use, by purpose; parameters are ignored."),
     (
         "profile",
         "CPU profile; the seconds parameter sets its duration. Open it with go tool pprof.",

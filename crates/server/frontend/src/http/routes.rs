@@ -155,7 +155,8 @@ impl<F: Frontend> Endpoints<F> {
 
 /// Builds the `/metrics` response, gzipped if the client accepts that.
 pub fn metrics<B>(request: &Request<B>, text: String) -> Reply {
-    const PROMETHEUS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
+    const PROMETHEUS_CONTENT_TYPE: &str =
+        "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
     let text = text.into_bytes();
     let accepts = request
         .headers()
@@ -167,7 +168,10 @@ pub fn metrics<B>(request: &Request<B>, text: String) -> Reply {
     });
     let compressed = wants_gzip.then(|| gzip(&text)).flatten();
     let encoded = compressed.is_some();
-    let mut reply = reply::with_type(compressed.unwrap_or(text), HeaderValue::from_static(PROMETHEUS_CONTENT_TYPE));
+    let mut reply = reply::with_type(
+        compressed.unwrap_or(text),
+        HeaderValue::from_static(PROMETHEUS_CONTENT_TYPE),
+    );
     if encoded {
         reply
             .headers_mut()

@@ -17,7 +17,7 @@ use pb::maintenance_client::MaintenanceClient;
 use prost::Message;
 use tonic::{Code, Request, Status};
 
-use crate::fake::{Recorded, CLUSTER_ID, MAX_REQUEST_BYTES, MEMBER_ID, TestServer};
+use crate::fake::{CLUSTER_ID, MAX_REQUEST_BYTES, MEMBER_ID, Recorded, TestServer};
 use crate::raw;
 
 fn error_of<T: std::fmt::Debug>(result: Result<T, Status>) -> (Code, String) {
@@ -281,7 +281,10 @@ async fn rejects_oversized_message() {
         "grpc: received message larger than max ({} vs. {limit})",
         large.encoded_len()
     );
-    assert_eq!(error_of(kv.put(large).await), (Code::ResourceExhausted, text));
+    assert_eq!(
+        error_of(kv.put(large).await),
+        (Code::ResourceExhausted, text)
+    );
     let fits = a_put("k", limit - 20);
     kv.put(fits.clone()).await.unwrap();
     assert_eq!(server.fake.take_recorded().pop(), Some(Recorded::Put(fits)));
@@ -298,7 +301,8 @@ async fn limits_decompressed_request_size() {
     let path = "/etcdserverpb.KV/Put";
     let headers = [("grpc-encoding", "gzip")];
     let send = async |body: Vec<u8>, headers: &[(&str, &str)]| {
-        let response = raw::http2(server.client, raw::call(server.client, path, body, headers)).await;
+        let response =
+            raw::http2(server.client, raw::call(server.client, path, body, headers)).await;
         (
             response.field("grpc-status").to_owned(),
             response.field("grpc-message").to_owned(),
@@ -306,7 +310,10 @@ async fn limits_decompressed_request_size() {
     };
     let put = a_put("k", 5000);
     assert_eq!(send(gzip(&put.encode_to_vec()), &headers).await.0, "0");
-    assert_eq!(server.fake.take_recorded().pop(), Some(Recorded::Put(put.clone())));
+    assert_eq!(
+        server.fake.take_recorded().pop(),
+        Some(Recorded::Put(put.clone()))
+    );
     assert_eq!(
         send(raw::framed(false, &put.encode_to_vec()), &headers)
             .await
@@ -340,7 +347,10 @@ async fn broken_requests_get_a_status() {
     ];
     for (body, code) in cases {
         let response = raw::http2(server.client, raw::call(server.client, path, body, &[])).await;
-        assert_eq!((response.status, response.field("grpc-status")), (200, code));
+        assert_eq!(
+            (response.status, response.field("grpc-status")),
+            (200, code)
+        );
     }
     let response = raw::http2(server.client, raw::call(server.client, path, good, &[])).await;
     assert_eq!(response.field("grpc-status"), "0");
@@ -408,7 +418,10 @@ async fn reports_unknown_method_or_service() {
     for (path, text) in cases {
         let response = raw::http2(server.client, raw::call(server.client, path, "", &[])).await;
         assert_eq!(
-            (response.field("grpc-status"), response.field("grpc-message")),
+            (
+                response.field("grpc-status"),
+                response.field("grpc-message")
+            ),
             ("12", text)
         );
     }

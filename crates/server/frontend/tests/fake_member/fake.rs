@@ -15,8 +15,8 @@ use frontend::{ClientHandler, MetricsHandler};
 use metrics::Metrics;
 use net::{Options, Threads};
 use service::{
-    Auth, Caller, Cluster, Downgrade, Gauges, Kv, Lease, Maintenance, Requirement, RaftStatus, Snapshot,
-    State, Versions,
+    Auth, Caller, Cluster, Downgrade, Gauges, Kv, Lease, Maintenance, RaftStatus, Requirement,
+    Snapshot, State, Versions,
 };
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
@@ -261,7 +261,9 @@ impl Auth for Fake {
     /// Denies watches on keys that start with `secret`.
     async fn authorize(&self, _: &Caller, need: Requirement<'_>) -> Result<(), Error> {
         match need {
-            Requirement::Watch(key, _) if key.starts_with(b"secret") => Err(Error::PermissionDenied),
+            Requirement::Watch(key, _) if key.starts_with(b"secret") => {
+                Err(Error::PermissionDenied)
+            }
             _ => Ok(()),
         }
     }

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Streaming};
 
-use crate::fake::{Recorded, CORRUPT_CHUNK, MAX_REQUEST_BYTES, TestServer};
+use crate::fake::{CORRUPT_CHUNK, MAX_REQUEST_BYTES, Recorded, TestServer};
 use crate::raw::{self, framed};
 
 async fn all<T>(mut stream: Streaming<T>) -> Vec<T> {

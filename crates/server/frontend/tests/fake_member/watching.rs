@@ -31,7 +31,10 @@ impl Stream {
         let mut client =
             WatchClient::new(server.channel().await).max_decoding_message_size(usize::MAX);
         let responses = client.watch(request).await.unwrap().into_inner();
-        Self { requests, responses }
+        Self {
+            requests,
+            responses,
+        }
     }
 
     async fn send(&self, request: RequestUnion) {
@@ -220,7 +223,10 @@ async fn replays_history_and_cancels_compacted_watcher() {
     let compacted = stream.next().await;
     assert!(compacted.canceled && compacted.cancel_reason.is_empty());
     assert_eq!(
-        (compacted.compact_revision, compacted.header.unwrap().revision),
+        (
+            compacted.compact_revision,
+            compacted.header.unwrap().revision
+        ),
         (first + 1, 0)
     );
 }

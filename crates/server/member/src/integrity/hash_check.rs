@@ -11,8 +11,8 @@ use apply::Op;
 use config::{Config, Feature};
 use go_compat::{GoDuration, Hex};
 use mvcc::{CompactionHash, HashKv};
-use transport::{ForwardError, HashKvError};
 use service::State as _;
+use transport::{ForwardError, HashKvError};
 
 use crate::peers::Peer;
 use crate::{Member, Network, Runtime};

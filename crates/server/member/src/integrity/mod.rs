@@ -23,8 +23,8 @@ use std::time::Duration;
 
 use bootstrap::Marker;
 use config::Config;
-use transport::Condition;
 use tokio::sync::Notify;
+use transport::Condition;
 
 pub(crate) use self::hash_check::HashClient;
 pub(crate) use self::markers::Markers;

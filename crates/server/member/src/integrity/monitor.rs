@@ -6,9 +6,9 @@ use std::time::Instant;
 
 use futures_util::future::join_all;
 use go_compat::Hex;
-use transport::{Condition, IntegrityReport};
 use process::{Event, StartError};
 use service::State as _;
+use transport::{Condition, IntegrityReport};
 
 use super::CORRUPT_RECORD;
 use super::survey::{Exit, Mismatch, Report, Survey};

@@ -7,8 +7,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use go_compat::Hex;
-use transport::ClientError;
 use service::ShutdownNotice;
+use transport::ClientError;
 
 use crate::Member;
 use crate::peers::Peer;

@@ -88,8 +88,13 @@ async fn forward(mut client: TcpStream, picker: Arc<Picker>, retry: Duration) {
     if let Some(mut member) = member {
         set_socket_options(&client);
         // If either side fails, the other sees its connection close.
-        let _ = tokio::io::copy_bidirectional_with_sizes(&mut client, &mut member, COPY_BUFFER_BYTES, COPY_BUFFER_BYTES)
-            .await;
+        let _ = tokio::io::copy_bidirectional_with_sizes(
+            &mut client,
+            &mut member,
+            COPY_BUFFER_BYTES,
+            COPY_BUFFER_BYTES,
+        )
+        .await;
     }
 }
 
@@ -158,7 +163,9 @@ async fn dial(remote: &Remote) -> Result<TcpStream, String> {
 /// Sets Go's default socket options. Failures are ignored.
 fn set_socket_options(connection: &TcpStream) {
     let _ = connection.set_nodelay(true);
-    let keepalive = TcpKeepalive::new().with_time(TCP_KEEPALIVE_PERIOD).with_interval(TCP_KEEPALIVE_PERIOD);
+    let keepalive = TcpKeepalive::new()
+        .with_time(TCP_KEEPALIVE_PERIOD)
+        .with_interval(TCP_KEEPALIVE_PERIOD);
     let _ = SockRef::from(connection).set_tcp_keepalive(&keepalive);
 }
 

@@ -8,7 +8,7 @@ use std::io::Write as _;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::time::Duration;
 
-use cli::{Invocation, Command, Failure, Flag, exit};
+use cli::{Command, Failure, Flag, Invocation, exit};
 use discovery::SrvRecord;
 use net::Listener;
 
@@ -82,8 +82,10 @@ fn start(call: &mut Invocation) -> Result<(), Failure> {
     };
     if services.is_empty() {
         let given = call.flags.get(&ENDPOINTS);
-        let parsed: Result<Vec<SrvRecord>, String> =
-            given.iter().map(|endpoint| parse_endpoint(endpoint)).collect();
+        let parsed: Result<Vec<SrvRecord>, String> = given
+            .iter()
+            .map(|endpoint| parse_endpoint(endpoint))
+            .collect();
         services = parsed.or_else(|error| fail_on_stdout(call, &error))?;
     }
     if services.is_empty() {

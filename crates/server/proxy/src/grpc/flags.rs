@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cli::{Invocation, Command, Failure, Flag, Flags};
+use cli::{Command, Failure, Flag, Flags, Invocation};
 use tls::{Protocol, TlsFiles};
 
 use super::registry;

@@ -8,7 +8,7 @@ use api::etcdserverpb as pb;
 use bytes::Bytes;
 use client::Endpoint;
 use frontend::grpc::relay::{ListBudget, RelayServer};
-use frontend::grpc::{ResponseFuture, ResponseBody};
+use frontend::grpc::{ResponseBody, ResponseFuture};
 use frontend::http::reply::{self, Reply};
 use frontend::http::{self as endpoints, path};
 use http::{HeaderMap, HeaderValue, Request, StatusCode, header};

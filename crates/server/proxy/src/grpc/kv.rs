@@ -197,7 +197,9 @@ impl Kv {
                 txn.encode_to_vec()
             }
             Response::ResponseRange(_) => {
-                return Err(Status::internal("grpcproxy: malformed response from member"));
+                return Err(Status::internal(
+                    "grpcproxy: malformed response from member",
+                ));
             }
         };
         let encoded: Bytes = encoded.into();
@@ -272,7 +274,8 @@ impl InvalidationGuard<'_> {
     fn done(mut self, response: &Bytes) {
         let spans = std::mem::take(&mut self.spans);
         if !spans.is_empty() {
-            self.cache.invalidate(&spans, OnlyHeader::revision(response));
+            self.cache
+                .invalidate(&spans, OnlyHeader::revision(response));
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use frontend::grpc::relay::{Responses, Requests};
+use frontend::grpc::relay::{Requests, Responses};
 use http::HeaderMap;
 use service::method::Method;
 use tokio::time::{Instant, sleep_until};

@@ -111,7 +111,11 @@ impl Leasing {
     }
 
     /// Serves a read of one key at the current revision; `None` leaves it to a member. Keys are as clients see them.
-    pub async fn read(&self, info: &CallInfo, range: &pb::RangeRequest) -> Option<pb::RangeResponse> {
+    pub async fn read(
+        &self,
+        info: &CallInfo,
+        range: &pb::RangeRequest,
+    ) -> Option<pb::RangeResponse> {
         let has_user = ["token", "authorization"]
             .iter()
             .any(|name| info.headers.contains_key(*name));
@@ -168,7 +172,9 @@ impl Leasing {
         let txn_response = self.txn(&info.headers, &txn).await?;
         let mut responses = txn_response.responses.into_iter().map(|op| op.response);
         let Some(Some(Response::ResponseRange(mut found))) = responses.next() else {
-            return Err(Status::internal("grpcproxy: malformed response from member"));
+            return Err(Status::internal(
+                "grpcproxy: malformed response from member",
+            ));
         };
         found.header = txn_response.header;
         self.namespace.strip_range(&mut found);
@@ -215,7 +221,10 @@ impl Leasing {
             };
             let txn_response = self.txn(&info.headers, &txn).await?;
             let header = txn_response.header.unwrap_or_default();
-            let mut responses = txn_response.responses.into_iter().filter_map(|op| op.response);
+            let mut responses = txn_response
+                .responses
+                .into_iter()
+                .filter_map(|op| op.response);
             if txn_response.succeeded {
                 change.revision = header.revision;
                 let response = responses.next();
@@ -331,7 +340,10 @@ impl Leasing {
     /// the cluster may have been restored from a snapshot by the time another stream is open.
     async fn session(self: &Arc<Self>) -> Result<Infallible, Status> {
         let (no_headers, started) = (HeaderMap::new(), Instant::now());
-        let grant = pb::LeaseGrantRequest { ttl: LEASE_TTL_SECONDS, id: 0 };
+        let grant = pb::LeaseGrantRequest {
+            ttl: LEASE_TTL_SECONDS,
+            id: 0,
+        };
         let lease: pb::LeaseGrantResponse =
             calls::call(&self.upstream, Method::LeaseGrant, &no_headers, &grant).await?;
         let ttl = Duration::from_secs(lease.ttl.max(1).unsigned_abs());
@@ -370,7 +382,9 @@ impl Leasing {
     /// Releases keys whose owner key another writer has revoked or deleted.
     fn on_owner_events(self: &Arc<Self>, lease: i64, events: Vec<Event>) {
         let mut state = self.lock();
-        state.revoked.retain(|_, (at, _)| at.elapsed() < HISTORY_WINDOW);
+        state
+            .revoked
+            .retain(|_, (at, _)| at.elapsed() < HISTORY_WINDOW);
         for event in events {
             let deleted = event.r#type() == EventType::Delete;
             let kv = event.kv.unwrap_or_default();
@@ -406,7 +420,8 @@ impl Leasing {
 
 impl State {
     fn is_alive(&self) -> bool {
-        self.valid_until.is_some_and(|valid_until| Instant::now() < valid_until)
+        self.valid_until
+            .is_some_and(|valid_until| Instant::now() < valid_until)
     }
 
     fn trim_finished(&mut self) {
@@ -443,7 +458,12 @@ impl State {
         let revoked = self.revoked.get(key).is_some_and(|(_, at)| *at > revision);
         // A key with a lease disappears without a write that would ask its owner first.
         let may_expire = found.kvs.iter().any(|kv| kv.lease() != 0);
-        if self.lease == lease && started.elapsed() < HISTORY_WINDOW && !changed && !revoked && !may_expire {
+        if self.lease == lease
+            && started.elapsed() < HISTORY_WINDOW
+            && !changed
+            && !revoked
+            && !may_expire
+        {
             if self.owned_bytes > MAX_OWNED_BYTES {
                 self.forget_all();
             }

@@ -136,7 +136,10 @@ impl Namespace {
     }
 
     pub fn strip_delete(&self, response: &mut pb::DeleteRangeResponse) {
-        response.prev_kvs.iter_mut().for_each(|kv| self.strip_kv(kv));
+        response
+            .prev_kvs
+            .iter_mut()
+            .for_each(|kv| self.strip_kv(kv));
     }
 
     pub fn strip_txn(&self, response: &mut pb::TxnResponse) {

@@ -162,7 +162,8 @@ impl Registry {
             range_end: range_end.clone(),
             ..Default::default()
         };
-        let all: pb::RangeResponse = calls::call(upstream, Method::Range, &no_headers, &range).await?;
+        let all: pb::RangeResponse =
+            calls::call(upstream, Method::Range, &no_headers, &range).await?;
         let known = all
             .kvs
             .iter()

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use client::Encoded;
-use frontend::grpc::relay::{Responses, CallInfo, Relay, Requests};
+use frontend::grpc::relay::{CallInfo, Relay, Requests, Responses};
 use pb::request_op::Request;
 use prost::Message as _;
 use service::method::Method;

@@ -184,7 +184,8 @@ fn clients_security(config: &mut Config) -> Result<Security, String> {
             hosts: std::slice::from_ref(&config.listen),
             years: config.years,
         };
-        let generated = tls::self_signed(&disk::RealFs, &auto_tls).map_err(|error| error.to_string())?;
+        let generated =
+            tls::self_signed(&disk::RealFs, &auto_tls).map_err(|error| error.to_string())?;
         *files = TlsFiles {
             crl: std::mem::take(&mut files.crl),
             ..generated
@@ -316,7 +317,8 @@ async fn wait_for_members(upstream: &Upstream) {
     };
     loop {
         let no_headers = HeaderMap::new();
-        let read = calls::call::<pb::RangeResponse>(upstream, Method::Range, &no_headers, &request).await;
+        let read =
+            calls::call::<pb::RangeResponse>(upstream, Method::Range, &no_headers, &request).await;
         match read {
             Ok(_) => return,
             Err(error) => {

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
-use super::hub::{WatchService, Topic};
+use super::hub::{Topic, WatchService};
 use super::inbox::{Inbox, Update};
 use super::{NO_WATCHER, progress_request, request};
 use crate::upstream::MemberStream;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use api::etcdserverpb as pb;
 use api::mvccpb::Event;
 use bytes::Bytes;
-use frontend::grpc::relay::{Responses, Requests};
+use frontend::grpc::relay::{Requests, Responses};
 use http::HeaderMap;
 use metrics::Metrics;
 use tokio::runtime::Handle;

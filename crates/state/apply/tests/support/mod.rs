@@ -10,14 +10,14 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use api::raftpb::ConfChange;
 use apply::{
-    AlarmView, Applied, ConfChangeOutcome, Effect, Fatal, Op, StateMachineParts, Quota, Request, Response,
-    StateMachine,
+    AlarmView, Applied, ConfChangeOutcome, Effect, Fatal, Op, Quota, Request, Response,
+    StateMachine, StateMachineParts,
 };
 use auth::{AuthOp, AuthStore, AuthView, Cost, TokenConfig, TokenProvider};
 use backend::{Backend, Bucket, Position};
 use bytes::Bytes;
-use membership::{Change, Member, Membership, Settings, Version};
 use lease::Lessor;
+use membership::{Change, Member, Membership, Settings, Version};
 use pb::request_op::Request as RequestOp;
 
 pub const LOCAL: u64 = 1;

@@ -76,7 +76,11 @@ pub fn hash(password: &str, cost: Cost, salt: [u8; SALT_BYTES]) -> Result<String
         return Err(HashError::TooLong);
     }
     let hash = digest_of(password.as_bytes(), cost.0, salt);
-    Ok(format!("$2a${:02}${}{hash}", cost.0, BCRYPT_BASE64.encode(salt)))
+    Ok(format!(
+        "$2a${:02}${}{hash}",
+        cost.0,
+        BCRYPT_BASE64.encode(salt)
+    ))
 }
 
 /// Returns whether a password matches the hash. As in Go, only its first 72 bytes count. A
@@ -111,7 +115,9 @@ fn parse(text: &[u8]) -> Option<(u32, [u8; SALT_BYTES], &[u8])> {
     };
     let (cost, rest) = rest.split_at_checked(2)?;
     let cost: u32 = std::str::from_utf8(cost).ok()?.parse().ok()?;
-    let (salt, hash) = rest.strip_prefix(b"$")?.split_at_checked(ENCODED_SALT_LEN)?;
+    let (salt, hash) = rest
+        .strip_prefix(b"$")?
+        .split_at_checked(ENCODED_SALT_LEN)?;
     let salt = BCRYPT_BASE64.decode(salt).ok()?.try_into().ok()?;
     (Cost::MIN..=Cost::MAX)
         .contains(&cost)

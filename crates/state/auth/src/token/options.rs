@@ -131,8 +131,9 @@ impl JwtOptions {
     ) -> Result<KeyFiles, OptionsError> {
         let read = |file: &Option<String>| match file {
             None => Ok(Vec::new()),
-            Some(path) => read_file(path)
-                .map_err(|error| log_invalid(&format!("open {path}: {}", go_compat::os_error(&error)))),
+            Some(path) => read_file(path).map_err(|error| {
+                log_invalid(&format!("open {path}: {}", go_compat::os_error(&error)))
+            }),
         };
         Ok((read(&self.public_file)?, read(&self.private_file)?))
     }

@@ -189,7 +189,8 @@ impl SimpleTokens {
 
 impl Token {
     fn is_valid(&self, now: u64) -> bool {
-        self.deadline.load(Ordering::Relaxed) >= now && !self.session.revoked.load(Ordering::Acquire)
+        self.deadline.load(Ordering::Relaxed) >= now
+            && !self.session.revoked.load(Ordering::Acquire)
     }
 }
 

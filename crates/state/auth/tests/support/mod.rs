@@ -208,7 +208,8 @@ pub fn user_add_with(name: &str, password: &str) -> AuthOp {
 pub fn hashed(password: &str) -> String {
     static CACHE: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
     let mut cache = CACHE.lock().unwrap();
-    cache.entry(password.to_owned())
+    cache
+        .entry(password.to_owned())
         .or_insert_with(|| auth::wrap_hash(&auth::hash(password, cheap(), [3; 16]).unwrap()))
         .clone()
 }

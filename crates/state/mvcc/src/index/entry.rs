@@ -191,11 +191,15 @@ impl Entry {
     }
 
     fn revisions(&self) -> &[Stamp] {
-        self.history.as_ref().map_or(&[], |history| &history.revisions)
+        self.history
+            .as_ref()
+            .map_or(&[], |history| &history.revisions)
     }
 
     fn generations(&self) -> &[Generation] {
-        self.history.as_ref().map_or(&[], |history| &history.generations)
+        self.history
+            .as_ref()
+            .map_or(&[], |history| &history.generations)
     }
 
     /// Returns the key's metadata at revision `at`, or `None` if it did not exist then.
@@ -322,7 +326,8 @@ impl Entry {
             let revisions = match oldest {
                 Oldest::Closed(i) => {
                     history.generations.drain(..i);
-                    history.generations
+                    history
+                        .generations
                         .first_mut()
                         .map(|generation| &mut generation.revisions)
                 }

@@ -148,7 +148,10 @@ impl<T: Keyed> Sorted<T> {
     pub fn split_off(&mut self, i: usize) -> Self {
         let right = self.items.split_off(i);
         self.rebuild();
-        (self.items, self.heads) = (move_to_exact_fit(&mut self.items), move_to_exact_fit(&mut self.heads));
+        (self.items, self.heads) = (
+            move_to_exact_fit(&mut self.items),
+            move_to_exact_fit(&mut self.heads),
+        );
         Self::new(right)
     }
 

@@ -366,7 +366,11 @@ fn sweep_leaf(
 
 /// Removes child `i` if it is empty and merges it with a neighbour if the two are small.
 fn rebalance(children: &mut Sorted<Child>, i: usize) {
-    let len = |i: usize| children.get(i).map_or(MAX_NODE_LEN, |child| child.node.len());
+    let len = |i: usize| {
+        children
+            .get(i)
+            .map_or(MAX_NODE_LEN, |child| child.node.len())
+    };
     if children.len() > 1 && len(i) == 0 {
         if i == 0 {
             // The second child takes over the first child's key range.

@@ -1,6 +1,6 @@
 //! Regression tests for etcd's watch bugs, named after their upstream issue numbers.
 
-use super::sim::{Sim, summarize, drain, key, watch};
+use super::sim::{Sim, drain, key, summarize, watch};
 use crate::{LogLimits, StreamConfig, WatchSpec};
 
 /// Returns a hub whose log keeps only the latest revision, so that catching up always reads the
@@ -357,5 +357,8 @@ fn issue_22264_watchers_of_stuck_receiver_are_parked() {
     }
     sim.settle();
     let stats = sim.shared.stats.snapshot();
-    assert_eq!((stats.unsynced, stats.queue_full, stats.events), (50, 50, 4));
+    assert_eq!(
+        (stats.unsynced, stats.queue_full, stats.events),
+        (50, 50, 4)
+    );
 }

@@ -140,7 +140,10 @@ impl Client {
                     assert!(view.progress_notify);
                     Self::check_progress(store, view, revision);
                 }
-                assert!(revision >= self.max_seen, "progress revision went backwards");
+                assert!(
+                    revision >= self.max_seen,
+                    "progress revision went backwards"
+                );
                 self.max_seen = revision;
             }
             Body::Canceled => {

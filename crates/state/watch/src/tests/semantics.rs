@@ -4,7 +4,7 @@ use api::etcdserverpb::{ResponseHeader, WatchCreateRequest};
 use bytes::Bytes;
 use prost::Message;
 
-use super::sim::{Sim, summarize, drain, key, watch};
+use super::sim::{Sim, drain, key, summarize, watch};
 use crate::{Filters, History, StreamConfig, WatchSpec};
 
 #[test]

@@ -8,8 +8,8 @@ use bytes::Bytes;
 
 use crate::hub_state::HubState;
 use crate::{
-    Body, Config, Event, EventKind, History, HistoryChunk, HistoryError, Hub, LogLimits, Revision,
-    ManualDriver, StreamConfig, StreamControl, StreamReceiver, WatchItem, WatchSpec,
+    Body, Config, Event, EventKind, History, HistoryChunk, HistoryError, Hub, LogLimits,
+    ManualDriver, Revision, StreamConfig, StreamControl, StreamReceiver, WatchItem, WatchSpec,
 };
 
 /// One change: a key, and its new value or `None` for a deletion.

@@ -6,7 +6,9 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use super::{Chooser, OpKind};
+use rng::Rng;
+
+use super::OpKind;
 
 /// The largest unit that a disk writes atomically.
 const SECTOR_BYTES: u64 = 512;
@@ -107,7 +109,7 @@ pub(super) struct Base {
 enum Mode {
     LoseAll,
     KeepAll,
-    Choose(Chooser),
+    Choose(Rng),
 }
 
 impl Mode {
@@ -116,7 +118,7 @@ impl Mode {
         match self {
             Mode::LoseAll => 0,
             Mode::KeepAll => count,
-            Mode::Choose(chooser) => chooser.below(count + 1),
+            Mode::Choose(rng) => rng.below(count + 1),
         }
     }
 }
@@ -132,7 +134,7 @@ pub(super) fn build(
     let mode = match seed {
         0 => Mode::LoseAll,
         1 => Mode::KeepAll,
-        _ => Mode::Choose(Chooser::new(seed)),
+        _ => Mode::Choose(Rng::new(seed)),
     };
     let mut builder = Builder {
         disk: base.clone(),
@@ -243,17 +245,17 @@ impl Builder {
 
     fn write(&mut self, node: NodeId, offset: u64, data: &[u8], synced: bool) {
         let content = self.disk.content.entry(node).or_default();
-        let chooser = match &mut self.mode {
+        let rng = match &mut self.mode {
             _ if synced => return put(content, offset, data),
             Mode::LoseAll => return,
             Mode::KeepAll => return put(content, offset, data),
-            Mode::Choose(chooser) => chooser,
+            Mode::Choose(rng) => rng,
         };
-        match chooser.below(4) {
+        match rng.below(4) {
             0 => {}
             1 => put(content, offset, data),
             _ => {
-                if chooser.coin() {
+                if rng.below(2) == 1 {
                     // The new length reached the disk, but not all of the data.
                     let len = content.len().max(offset as usize + data.len());
                     content.resize(len, 0);
@@ -262,7 +264,7 @@ impl Builder {
                 while at < data.len() {
                     let here = offset + at as u64;
                     let len = ((SECTOR_BYTES - here % SECTOR_BYTES) as usize).min(data.len() - at);
-                    if chooser.coin() {
+                    if rng.below(2) == 1 {
                         put(content, here, &data[at..at + len]);
                     }
                     at += len;

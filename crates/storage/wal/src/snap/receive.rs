@@ -41,7 +41,10 @@ impl DbReceiver {
     ) -> Result<Self, Error> {
         let start = Instant::now();
         let (file, temporary) = loop {
-            let path = dir.join(format!("tmp{:09}", NEXT_TRANSFER_ID.fetch_add(1, Ordering::Relaxed)));
+            let path = dir.join(format!(
+                "tmp{:09}",
+                NEXT_TRANSFER_ID.fetch_add(1, Ordering::Relaxed)
+            ));
             let options = OpenOptions {
                 create_new: true,
                 ..OpenOptions::create()

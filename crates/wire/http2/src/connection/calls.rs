@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 
-use super::{Connection, MAX_IDLE_SLOTS, BYTES_PER_POLL};
+use super::{BYTES_PER_POLL, Connection, MAX_IDLE_SLOTS};
 use crate::body::{Body, Inbox};
 use crate::frame::Reason;
 use crate::stream::Phase;

@@ -2,12 +2,18 @@
 
 use std::time::Instant;
 
-use super::{Connection, DRAIN_PING, ConnectionError, MAX_WINDOW, connection_error, protocol_error};
+use super::{
+    Connection, ConnectionError, DRAIN_PING, MAX_WINDOW, connection_error, protocol_error,
+};
 use crate::Service;
 use crate::frame::{self, FrameHeader, MAX_PAYLOAD_BYTES, Reason, flag, kind, setting};
 
 impl<S: Service> Connection<S> {
-    pub(super) fn window_update(&mut self, head: FrameHeader, payload: &[u8]) -> Result<(), ConnectionError> {
+    pub(super) fn window_update(
+        &mut self,
+        head: FrameHeader,
+        payload: &[u8],
+    ) -> Result<(), ConnectionError> {
         let malformed = connection_error(Reason::FrameSize, "a wrong WINDOW_UPDATE");
         if payload.len() != 4 {
             return Err(malformed);
@@ -19,12 +25,17 @@ impl<S: Service> Connection<S> {
                 return Err(protocol_error("a window grows by nothing"));
             }
             if self.sender.window > MAX_WINDOW {
-                return Err(connection_error(Reason::FlowControl, "the window is too large"));
+                return Err(connection_error(
+                    Reason::FlowControl,
+                    "the window is too large",
+                ));
             }
             return Ok(());
         }
         if self.is_idle(head.stream) {
-            return Err(protocol_error("WINDOW_UPDATE on a stream that was never opened"));
+            return Err(protocol_error(
+                "WINDOW_UPDATE on a stream that was never opened",
+            ));
         }
         let Some(&slot) = self.slots.get(&head.stream) else {
             if increment == 0 {
@@ -45,12 +56,18 @@ impl<S: Service> Connection<S> {
         Ok(())
     }
 
-    pub(super) fn rst_stream(&mut self, head: FrameHeader, payload: &[u8]) -> Result<(), ConnectionError> {
+    pub(super) fn rst_stream(
+        &mut self,
+        head: FrameHeader,
+        payload: &[u8],
+    ) -> Result<(), ConnectionError> {
         if payload.len() != 4 {
             return Err(connection_error(Reason::FrameSize, "a wrong RST_STREAM"));
         }
         if self.is_idle(head.stream) {
-            return Err(protocol_error("RST_STREAM on a stream that was never opened"));
+            return Err(protocol_error(
+                "RST_STREAM on a stream that was never opened",
+            ));
         }
         if let Some(&slot) = self.slots.get(&head.stream) {
             self.close(slot);
@@ -64,7 +81,11 @@ impl<S: Service> Connection<S> {
         Ok(())
     }
 
-    pub(super) fn ping(&mut self, head: FrameHeader, payload: &[u8]) -> Result<(), ConnectionError> {
+    pub(super) fn ping(
+        &mut self,
+        head: FrameHeader,
+        payload: &[u8],
+    ) -> Result<(), ConnectionError> {
         let Ok(payload) = <[u8; 8]>::try_from(payload) else {
             return Err(connection_error(Reason::FrameSize, "a wrong PING"));
         };
@@ -81,7 +102,10 @@ impl<S: Service> Connection<S> {
             let responded = std::mem::take(&mut self.sender.responded);
             let open = !self.slots.is_empty();
             // Pings are rare, so reading the clock here is cheap.
-            if self.strikes.ping(Instant::now(), min_interval, open, responded) {
+            if self
+                .strikes
+                .ping(Instant::now(), min_interval, open, responded)
+            {
                 return Err(connection_error(Reason::EnhanceYourCalm, "too_many_pings"));
             }
         }
@@ -89,7 +113,11 @@ impl<S: Service> Connection<S> {
         Ok(())
     }
 
-    pub(super) fn settings(&mut self, head: FrameHeader, payload: &[u8]) -> Result<(), ConnectionError> {
+    pub(super) fn settings(
+        &mut self,
+        head: FrameHeader,
+        payload: &[u8],
+    ) -> Result<(), ConnectionError> {
         if head.stream != 0 {
             return Err(protocol_error("SETTINGS on a stream"));
         }
@@ -115,11 +143,16 @@ impl<S: Service> Connection<S> {
     pub(super) fn setting(&mut self, name: u16, value: u32) -> Result<(), ConnectionError> {
         match name {
             setting::HEADER_TABLE_SIZE => self.sender.encoder.limit_table(value as usize),
-            setting::ENABLE_PUSH if value > 1 => return Err(protocol_error("a strange ENABLE_PUSH")),
+            setting::ENABLE_PUSH if value > 1 => {
+                return Err(protocol_error("a strange ENABLE_PUSH"));
+            }
             setting::INITIAL_WINDOW_SIZE => {
                 let value = i64::from(value);
                 if value > MAX_WINDOW {
-                    return Err(connection_error(Reason::FlowControl, "the window is too large"));
+                    return Err(connection_error(
+                        Reason::FlowControl,
+                        "the window is too large",
+                    ));
                 }
                 let before = std::mem::replace(&mut self.sender.initial_window, value);
                 self.windows_grew |= value > before;
@@ -146,7 +179,10 @@ impl<S: Service> Connection<S> {
         for stream in self.streams.iter().filter(|stream| stream.id != 0) {
             let window = self.sender.initial_window + stream.send_balance;
             if window > MAX_WINDOW {
-                return Err(connection_error(Reason::FlowControl, "a window is too large"));
+                return Err(connection_error(
+                    Reason::FlowControl,
+                    "a window is too large",
+                ));
             }
             if window > 0 && stream.has_unsent() {
                 stream.waker.wake_by_ref();
@@ -155,13 +191,19 @@ impl<S: Service> Connection<S> {
         Ok(())
     }
 
-    pub(super) fn priority(&mut self, head: FrameHeader, payload: &[u8]) -> Result<(), ConnectionError> {
+    pub(super) fn priority(
+        &mut self,
+        head: FrameHeader,
+        payload: &[u8],
+    ) -> Result<(), ConnectionError> {
         if head.stream == 0 {
             return Err(protocol_error("PRIORITY of the connection"));
         }
         let dependency = frame::read_u32(payload).map(|dependency| dependency & (u32::MAX >> 1));
         let reason = match dependency {
-            Some(dependency) if payload.len() == 5 && dependency != head.stream => return self.idle_frame(),
+            Some(dependency) if payload.len() == 5 && dependency != head.stream => {
+                return self.idle_frame();
+            }
             _ if payload.len() == 5 => Reason::Protocol,
             _ => Reason::FrameSize,
         };

@@ -9,7 +9,9 @@ use rcgen::{
     ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, RevokedCertParams, SanType,
     SerialNumber, SigningKey as _,
 };
-use tls::{ClientOptions, ClientTls, ConnAddrs, Identity, Protocol, ServerOptions, ServerTls, TlsFiles};
+use tls::{
+    ClientOptions, ClientTls, ConnAddrs, Identity, Protocol, ServerOptions, ServerTls, TlsFiles,
+};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -58,7 +60,11 @@ impl Ca {
         self.intermediate_with(name, |_| {})
     }
 
-    pub fn intermediate_with(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Self {
+    pub fn intermediate_with(
+        &self,
+        name: &str,
+        change: impl FnOnce(&mut CertificateParams),
+    ) -> Self {
         let mut params = ca_params(name, BasicConstraints::Unconstrained);
         change(&mut params);
         let key = KeyPair::generate().unwrap();

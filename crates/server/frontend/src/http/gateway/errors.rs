@@ -72,7 +72,10 @@ impl ErrorStyle {
             }
             // Old releases wrote no newline after the last line.
             Self::Legacy => {
-                let reason = self.http_status(status).canonical_reason().unwrap_or_default();
+                let reason = self
+                    .http_status(status)
+                    .canonical_reason()
+                    .unwrap_or_default();
                 ::json_gateway::legacy_stream_error(code, status.message(), reason)
             }
         }

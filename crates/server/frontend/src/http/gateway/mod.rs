@@ -5,10 +5,10 @@
 //! limits and metrics. This module does not interpret the messages, and the `gateway` crate
 //! transcodes them.
 
-mod response;
 mod bodies;
 mod errors;
 mod metadata;
+mod response;
 mod socket;
 
 use std::future::Future;
@@ -79,7 +79,10 @@ impl<F: Frontend> Gateway<F> {
             return None;
         }
         let (member, anonymous) = (self.services.member(), Caller::Anonymous);
-        member.authorize(&anonymous, Requirement::User).await.err()?;
+        member
+            .authorize(&anonymous, Requirement::User)
+            .await
+            .err()?;
         Some(reply::error(StatusCode::BAD_REQUEST, MESSAGE))
     }
 
@@ -91,7 +94,9 @@ impl<F: Frontend> Gateway<F> {
         path: &str,
         original_path: &str,
     ) -> Reply {
-        let style = if self.legacy && (original_path.starts_with(BETA_PREFIX) || original_path.starts_with(ALPHA_PREFIX)) {
+        let style = if self.legacy
+            && (original_path.starts_with(BETA_PREFIX) || original_path.starts_with(ALPHA_PREFIX))
+        {
             ErrorStyle::Legacy
         } else {
             ErrorStyle::Current
@@ -174,7 +179,8 @@ impl<F: Frontend> Gateway<F> {
         let reply = services
             .call_local(method, headers, deadline.remaining()?, requests)
             .await;
-        let reply = response::JsonResponse::new(reply, Arc::clone(&self.schema), response, style, permit);
+        let reply =
+            response::JsonResponse::new(reply, Arc::clone(&self.schema), response, style, permit);
         match method.info().kind {
             Kind::Unary => reply.unary().await,
             Kind::ServerStream | Kind::BidiStream => Ok(reply.stream().await),

@@ -78,7 +78,8 @@ fn accept_key<B>(request: &Request<B>) -> Result<HeaderValue, Box<Reply>> {
     if !is_key || !has_token(headers, &header::SEC_WEBSOCKET_VERSION, "13") {
         return Err(handshake_error(StatusCode::BAD_REQUEST));
     }
-    HeaderValue::try_from(derive_accept_key(key)).map_err(|_| handshake_error(StatusCode::BAD_REQUEST))
+    HeaderValue::try_from(derive_accept_key(key))
+        .map_err(|_| handshake_error(StatusCode::BAD_REQUEST))
 }
 
 fn handshake_error(status: StatusCode) -> Box<Reply> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use frontend::grpc::relay::{Responses, Requests};
+use frontend::grpc::relay::{Requests, Responses};
 use http::HeaderMap;
 use pb::watch_request::RequestUnion;
 use prost::Message as _;

@@ -1,11 +1,10 @@
-//! Every block of a PEM file, with the name it has there. Complaints repeat these names, and the tools take authorities
-//! from blocks of any name, as Go's do.
+//! PEM decoder that follows Go's `encoding/pem`, and also accepts byte order marks and UTF-16.
 
 use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
-/// What Go's decoder takes.
+/// Accepts the same input as Go's standard base64 decoder.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new()
@@ -13,16 +12,19 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_padding_mode(DecodePaddingMode::RequireCanonical),
 );
 
-/// What stands between `-----BEGIN name-----` and `-----END name-----`.
+/// One block of a PEM file.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Block {
-    pub(crate) name: String,
-    pub(crate) der: Vec<u8>,
+pub struct Block {
+    /// The label after `BEGIN`, such as `CERTIFICATE`.
+    pub name: String,
+    /// The decoded content.
+    pub der: Vec<u8>,
 }
 
-/// The file with a line break in place of each byte order mark. A bundle that was concatenated from
-/// several files has a mark at the start of each part, and the parts may differ in their encoding.
-pub(crate) fn without_marks(file: &[u8]) -> Vec<u8> {
+/// Converts a PEM file to ASCII and replaces each byte order mark with a line break. A bundle that
+/// was concatenated from several files has a mark at the start of each part, and the parts may
+/// differ in their encoding.
+pub fn to_ascii(file: &[u8]) -> Vec<u8> {
     let mut text = Vec::with_capacity(file.len());
     let mut has_utf16 = false;
     let mut rest = file;
@@ -44,9 +46,9 @@ pub(crate) fn without_marks(file: &[u8]) -> Vec<u8> {
     }
 }
 
-/// The blocks of a file in its order, without damaged ones. Text between them does not count.
-pub(crate) fn blocks(file: &[u8]) -> Vec<Block> {
-    let text = without_marks(file);
+/// Returns the blocks of a file in order. Malformed blocks and text between blocks are skipped.
+pub fn blocks(file: &[u8]) -> Vec<Block> {
+    let text = to_ascii(file);
     let mut lines = text
         .split(|byte| matches!(byte, b'\r' | b'\n'))
         .map(<[u8]>::trim_ascii_end);
@@ -56,7 +58,7 @@ pub(crate) fn blocks(file: &[u8]) -> Vec<Block> {
         let Some(name) = name.and_then(|name| name.strip_suffix(b"-----")) else {
             continue;
         };
-        // After a damaged block the search goes on behind its first line.
+        // After a malformed block, the search resumes below its `BEGIN` line.
         let mut rest = lines.clone();
         if let Some(der) = content(&mut rest, name) {
             lines = rest;
@@ -67,7 +69,7 @@ pub(crate) fn blocks(file: &[u8]) -> Vec<Block> {
     blocks
 }
 
-/// Reads to the end of a block.
+/// Decodes the lines up to the `END` line of the block labelled `name`.
 fn content<'a>(lines: &mut impl Iterator<Item = &'a [u8]>, name: &[u8]) -> Option<Vec<u8>> {
     let mut encoded = Vec::new();
     for line in lines {
@@ -77,7 +79,7 @@ fn content<'a>(lines: &mut impl Iterator<Item = &'a [u8]>, name: &[u8]) -> Optio
                 .then(|| BASE64.decode(&encoded).ok())
                 .flatten();
         }
-        // Blocks may begin with headers: those of locked keys say how they are locked.
+        // Headers may precede the content, for example the cipher of an encrypted key.
         if !(encoded.is_empty() && line.contains(&b':')) {
             encoded.extend(line.iter().filter(|byte| !byte.is_ascii_whitespace()));
         }
@@ -90,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocks_have_any_name_and_damaged_ones_are_passed_over() {
+    fn accepts_any_label_and_skips_malformed_blocks() {
         let file = "text\n-----BEGIN A B-----\r\nAA AA\r\n-----END A B-----\r\nmore: text\n\
             -----BEGIN DAMAGED-----\nAAAA\n-----BEGIN LOCKED-----\nProc-Type: 4,ENCRYPTED\n\nAQ==\n-----END LOCKED-----\n\
             -----BEGIN X-----\n!!!!\n-----END X-----\n-----BEGIN X-----\nAAAA\n-----END Y-----\n\
