@@ -6,11 +6,11 @@ use std::time::Duration;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::time::Instant;
 
-use crate::balancer::Balancer;
-use crate::connection::Connector;
 use crate::endpoint::{Endpoint, TlsMode, redact_credentials};
 use crate::options::{Options, REQUIRE_LEADER};
 use crate::token::Token;
+use crate::transport::balancer::Balancer;
+use crate::transport::connection::Connector;
 use crate::{Config, ConfigError, Error, Tls};
 
 /// A client for an etcd cluster. Cloning is cheap, and all clones share the connections.

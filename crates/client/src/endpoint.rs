@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::dial::dial;
+use crate::transport::dial::dial;
 
 /// A parsed entry of [`crate::Config::endpoints`]: the address, and what its scheme implies about
 /// TLS.

@@ -22,63 +22,48 @@
 // A network client needs the real clock for deadlines and backoff.
 #![allow(clippy::disallowed_methods)]
 
-mod balancer;
-mod body;
 mod client;
+mod concurrency;
 mod config;
-mod connection;
-mod dial;
-mod election;
 mod encoded;
 mod endpoint;
 mod error;
-mod frame;
-mod http_proxy;
 mod keys;
-mod lease;
-mod lease_stream;
-mod lease_task;
-mod liveness;
-mod lock;
+mod leases;
 mod namespace;
-mod observed;
 mod observer;
 mod options;
 mod ordered;
-mod preface;
-mod queue;
 mod reconnect;
-mod response;
 mod retry;
 mod rpc;
-mod session;
 mod streams;
 mod sync;
 mod token;
+mod transport;
 mod txn;
-mod watch_task;
-mod watcher;
+mod watch;
 
 pub use api;
 pub use api::Code;
 pub use client::Client;
+pub use concurrency::election::{Election, Leadership};
+pub use concurrency::lock::Lock;
+pub use concurrency::observed::Observed;
+pub use concurrency::session::Session;
 pub use config::{Config, Tls};
-pub use election::{Election, Leadership};
 pub use encoded::Encoded;
 pub use endpoint::Endpoint;
 pub use error::{ConfigError, Error, Status};
 pub use keys::{delete, delete_prefix, get, get_prefix, prefix_end, prefix_range, put};
-pub use lease::{KeptLease, LeaseKeeper};
-pub use lock::Lock;
+pub use leases::{KeptLease, LeaseKeeper};
 pub use namespace::{Namespace, NamespaceWatch};
-pub use observed::Observed;
 pub use observer::{Event, Observer, Peer};
 pub use ordered::Ordered;
 pub use reconnect::Reconnect;
-pub use session::Session;
 pub use streams::{Duplex, Messages, Requests};
 pub use txn::{Key, Op, Operand, Txn, key, keys_with_prefix};
-pub use watcher::{Watch, WatchCanceled, Watcher};
+pub use watch::{Watch, WatchCanceled, Watcher};
 
 /// The `User-Agent` sent to servers and proxies.
 const USER_AGENT: &str = concat!("stele-client/", env!("CARGO_PKG_VERSION"));

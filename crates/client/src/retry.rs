@@ -9,12 +9,12 @@ use bytes::Bytes;
 use prost::Message;
 use tokio::time::Instant;
 
-use crate::balancer::PickStrategy;
-use crate::body::RequestBody;
-use crate::connection::Connection;
-use crate::frame::{decode, encode};
-use crate::liveness::Liveness;
-use crate::response::{ResponseReader, with_deadline};
+use crate::transport::balancer::PickStrategy;
+use crate::transport::body::RequestBody;
+use crate::transport::connection::Connection;
+use crate::transport::frame::{decode, encode};
+use crate::transport::liveness::Liveness;
+use crate::transport::response::{ResponseReader, with_deadline};
 use crate::{Client, Error, Event, Peer, Status};
 
 /// Relative jitter of the backoff.

@@ -13,14 +13,14 @@ use prost::Message;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::balancer::PickStrategy;
-use crate::body::RequestBody;
-use crate::connection::SendFailure;
-use crate::frame::{decode, encode};
-use crate::liveness::Liveness;
-use crate::response::{ResponseReader, with_deadline};
 use crate::retry::{Repeat, final_error};
 use crate::rpc::{LEASE_KEEP_ALIVE, OBSERVE};
+use crate::transport::balancer::PickStrategy;
+use crate::transport::body::RequestBody;
+use crate::transport::connection::SendFailure;
+use crate::transport::frame::{decode, encode};
+use crate::transport::liveness::Liveness;
+use crate::transport::response::{ResponseReader, with_deadline};
 use crate::{Client, Error, Event, Status};
 
 /// Capacity of a stream's queue of unsent requests.

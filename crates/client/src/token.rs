@@ -9,8 +9,8 @@ use http::HeaderValue;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::response::with_deadline;
 use crate::retry::Repeat;
+use crate::transport::response::with_deadline;
 use crate::{Client, Config, ConfigError, Error, Event, Status};
 
 /// Maximum age of a token that a new stream may use. A stream keeps its token, so it should start

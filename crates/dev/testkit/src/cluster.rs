@@ -7,7 +7,7 @@ use tonic::Status;
 
 use crate::Server;
 use crate::grpc::{Clients, KvHash};
-use crate::links::Links;
+use crate::inject::links::Links;
 use crate::ports::Port;
 use crate::server::Builder;
 use crate::wait;

@@ -11,12 +11,12 @@ use rustix::process::{Pid, Signal};
 use tempfile::TempDir;
 
 use crate::etcdctl::Etcdctl;
-use crate::failpoints::Failpoints;
 use crate::grpc::Clients;
 use crate::guard;
+use crate::inject::failpoints::Failpoints;
+use crate::inject::syncs::SyncFaults;
 use crate::ports::Port;
-use crate::raw_http;
-use crate::syncs::SyncFaults;
+use crate::raw::http as raw_http;
 use crate::wait;
 
 /// The message that every etcd release logs once the member is published and a client listener is
@@ -258,7 +258,7 @@ impl Server {
         self.proxy_url.clone().unwrap_or_else(|| self.listen_url())
     }
 
-    /// Makes [`Server::url`] return the URL of an intermediary, such as a [`crate::tunnel`].
+    /// Makes [`Server::url`] return the URL of an intermediary, such as a [`crate::mocks::tunnel`].
     pub fn set_proxy_url(&mut self, url: String) {
         self.proxy_url = Some(url);
     }

@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use testkit::grpc::Clients;
+use testkit::inject::tmpfs::Tmpfs;
 use testkit::interop::{self, Version};
 use testkit::load::{Ledger, Load, LoadConfig};
-use testkit::tmpfs::Tmpfs;
 use testkit::{Builder, Server, Skip, etcdctl, files, need, own};
 
 /// Creates a data directory with etcd: 200 revisions, then SIGKILL, so that some are only in the

@@ -7,8 +7,8 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Map, Value as Json};
 use testkit::certs::Ca;
-use testkit::dns::{DnsServer, Zone};
 use testkit::interop::{self, Version};
+use testkit::mocks::dns::{DnsServer, Zone};
 use testkit::need;
 use testkit::ports::Port;
 use testkit::{Builder, Server, Skip, own, wait};

@@ -12,11 +12,11 @@ use api::etcdserverpb as pb;
 use rng::Rng;
 use testkit::grpc::{Clients, WatchStream, watch_key, watch_prefix};
 use testkit::isolation_fixture::{IsolationFixture, scaled};
+use testkit::raw::call::{RawCall, UnfinishedCalls, gzip, message};
 use testkit::raw::{
     ACK, END_HEADERS, END_STREAM, RawConnection, Received, call_headers, call_headers_to, frame,
     kind,
 };
-use testkit::raw_call::{RawCall, UnfinishedCalls, gzip, message};
 use testkit::{Server, own};
 
 const RANGE: &str = "/etcdserverpb.KV/Range";

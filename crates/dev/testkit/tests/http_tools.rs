@@ -7,7 +7,7 @@ use std::process::Command;
 
 use api::etcdserverpb as pb;
 use prost::Message as _;
-use testkit::raw_call::message;
+use testkit::raw::call::message;
 use testkit::third_party::{self, Fixture};
 use testkit::{Server, own};
 

@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use testkit::grpc::Clients;
-use testkit::links::Cut;
+use testkit::inject::links::Cut;
 use testkit::{Cluster, own, wait};
 
 /// With `--auto-promote-learners`, a learner is promoted without a request.

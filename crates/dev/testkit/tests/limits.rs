@@ -10,8 +10,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
+use testkit::raw::call::{RawCall, gzip, message};
 use testkit::raw::{RawConnection, Received, kind};
-use testkit::raw_call::{RawCall, gzip, message};
 use testkit::{Server, Skip, need, own};
 use tonic::{Response, Status};
 

@@ -7,12 +7,12 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use prost::Message as _;
 use testkit::grpc::Clients;
+use testkit::raw::call::message;
+use testkit::raw::http::{Connection, Until, exchange, request};
 use testkit::raw::{
     END_HEADERS, END_STREAM, Frame, RawConnection, Received, call_headers, call_headers_to, frame,
     kind,
 };
-use testkit::raw_call::message;
-use testkit::raw_http::{Connection, Until, exchange, request};
 use testkit::{Server, own, wait};
 
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -11,7 +11,7 @@ use api::raftpb::{Entry, Message, MessageType};
 use prost::Message as _;
 use testkit::grpc::Clients;
 use testkit::ports::Port;
-use testkit::raw_http::{self, Until};
+use testkit::raw::http::{self, Until};
 use testkit::{Server, own};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};

@@ -9,9 +9,9 @@ use std::path::Path;
 
 use api::etcdserverpb as pb;
 use otlp::message::{Span, Value};
-use testkit::collector::Collector;
 use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
+use testkit::mocks::collector::Collector;
 use testkit::{Server, need, own, wait};
 
 fn server(binary: &Path, collector: &Collector, rate: &str) -> Server {

@@ -16,23 +16,23 @@ use membership::Membership;
 use metrics::Metrics;
 use process::{Event, StartError, server_version};
 
-use super::applier::{Applier, ApplyObserver};
-use super::background::{self, Signals};
-use super::consensus_hooks::{ConsensusHooks, ReadIndexHook};
-use super::integrity::{HashClient, Integrity, Markers, Scrubber};
-use super::leadership::Leadership;
-use super::network::RaftTransport;
-use super::proposer::Proposer;
-use super::scheduling::{self, ApplyThread};
-use super::snapshot_receiver::SnapshotReceiver;
-use super::snapshots::Snapshots;
-use super::state::State;
-use super::{
+use crate::applying::applier::{Applier, ApplyObserver};
+use crate::applying::consensus_hooks::{ConsensusHooks, ReadIndexHook};
+use crate::applying::scheduling::{self, ApplyThread};
+use crate::applying::state::State;
+use crate::integrity::{HashClient, Integrity, Markers, Scrubber};
+use crate::leadership::Leadership;
+use crate::network::RaftTransport;
+use crate::propose::proposer::Proposer;
+use crate::snapshot::receive::SnapshotReceiver;
+use crate::snapshot::save::Snapshots;
+use crate::tasks::background::{self, Signals};
+use crate::{
     IdGenerator, LargeRangePool, Member, Network, PeerSink, PendingReads, Runtime, Settings,
 };
 
 /// Wraps an error in a generic startup failure.
-pub(super) fn failed(error: impl std::fmt::Display) -> StartError {
+pub(crate) fn failed(error: impl std::fmt::Display) -> StartError {
     StartError::Failed(error.to_string())
 }
 
@@ -138,7 +138,7 @@ impl<'a> Loaded<'a> {
     }
 
     /// Runs the `InitialCorruptCheck` feature: fails if this member's data differs from a peer's.
-    pub(super) async fn initial_corruption_check(&self) -> Result<(), StartError> {
+    pub(crate) async fn initial_corruption_check(&self) -> Result<(), StartError> {
         let gates = &self.config.feature_gates;
         if !self.log.initialized || !gates.is_enabled(Feature::InitialCorruptCheck) {
             return Ok(());

@@ -19,9 +19,9 @@ use process::{Event, SERVER_VERSION, StartError};
 use service::{Auth as _, Caller, Cluster as _, Kv as _, Lease as _};
 use transport::{Dialer, PlainDialer};
 
-use super::observers::DiskObserver;
-use super::pending::Proposed;
-use super::{Launch, Running};
+use crate::observers::DiskObserver;
+use crate::propose::pending::Proposed;
+use crate::{Launch, Running};
 
 fn real_fs() -> Arc<dyn Fs> {
     Arc::new(RealFs)
@@ -771,7 +771,7 @@ fn snapshot_waiting_for_commit_does_not_block_requests() {
         to: 9,
         ..Default::default()
     };
-    super::snapshot_sender::start(&started.running.member, message);
+    crate::snapshot::send::start(&started.running.member, message);
     started.put("after");
     assert!(started.has("after"));
     drop(stall);

@@ -13,10 +13,10 @@ use metrics::Metrics;
 use process::{Event, StartError, server_version};
 use transport::{Dialer, PeerRuntime};
 
-use super::assembly::failed;
-use super::observers::PeerObserver;
-use super::os::{OsRuntime, SocketNetwork};
-use super::{Environment, Loaded, Member, Scrubber, Settings, large_range_pool};
+use crate::assembly::failed;
+use crate::observers::PeerObserver;
+use crate::os::{OsRuntime, SocketNetwork};
+use crate::{Environment, Loaded, Member, Scrubber, Settings, tasks::large_range_pool};
 
 /// How long transfers in flight may delay a stop.
 const PEER_STOP_TIMEOUT: Duration = Duration::from_secs(1);

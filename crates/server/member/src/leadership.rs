@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use consensus::LeadershipChange;
 use service::State as _;
 
-use super::Member;
+use crate::Member;
 
 /// How often to check for a leader change while a forwarded request is in flight.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -12,65 +12,43 @@
 // Tests use real files, clocks and threads.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
-mod applier;
+mod applying;
 mod assembly;
-mod auth;
-mod background;
 #[cfg(test)]
 mod boot_tests;
-mod cluster;
-mod compactor;
-mod compat_3_4;
-mod consensus_hooks;
-mod downgrade;
-mod ids;
 mod integrity;
-mod kv;
-mod large_range_pool;
 mod launch;
 mod leadership;
-mod lease;
-mod maintenance;
 mod member;
-mod membership_repair;
 mod network;
 mod observers;
 mod os;
-mod pause;
 mod peer_api;
 mod peers;
-mod pending;
-mod promotion;
-mod proposer;
-mod read_index;
+mod propose;
+mod rpc;
 mod runtime;
-mod scheduling;
 mod serving;
 mod settings;
-mod snapshot_receiver;
-mod snapshot_sender;
-mod snapshots;
-mod state;
-mod status;
-mod versions;
-mod waiter;
+mod snapshot;
+mod tasks;
 
-pub use applier::ApplyObserver;
+pub use applying::applier::ApplyObserver;
+pub use applying::scheduling::ApplyThread;
 pub use assembly::{Environment, Loaded, StartHub, Started};
 pub use integrity::Scrubber;
 pub use launch::{Launch, Running};
 pub use member::Member;
 pub use network::{Network, PeerFuture};
 pub use observers::DiskObserver;
+pub use propose::waiter::Wakeups;
 pub use runtime::Runtime;
-pub use scheduling::ApplyThread;
 pub use serving::log_serving_status;
 pub use settings::{Intervals, Limits, Settings};
-pub use waiter::Wakeups;
 
-use ids::IdGenerator;
-use large_range_pool::LargeRangePool;
 use peers::PeerSink;
-use pending::Pending;
-use read_index::PendingReads;
-use waiter::{Wait, WakeBatch};
+use propose::ids::IdGenerator;
+use propose::pending::Pending;
+use propose::read_index::PendingReads;
+use propose::waiter::{Wait, WakeBatch};
+use tasks::large_range_pool::LargeRangePool;

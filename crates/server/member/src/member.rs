@@ -14,12 +14,12 @@ use metrics::Metrics;
 use process::Event;
 use service::Caller;
 
-use super::background::Signals;
-use super::integrity::Integrity;
-use super::leadership::Leadership;
-use super::proposer::Proposer;
-use super::serving::Serving;
-use super::{Intervals, LargeRangePool, Limits, Network, PendingReads, Runtime};
+use crate::integrity::Integrity;
+use crate::leadership::Leadership;
+use crate::propose::proposer::Proposer;
+use crate::serving::Serving;
+use crate::tasks::background::Signals;
+use crate::{Intervals, LargeRangePool, Limits, Network, PendingReads, Runtime};
 
 /// A cluster member, as used by its frontends.
 pub struct Member {
@@ -52,13 +52,13 @@ pub struct Member {
     pub(crate) signals: Arc<Signals>,
     pub(crate) reads: PendingReads,
     pub(crate) metrics: Arc<Metrics>,
-    pub(super) epoch: Instant,
-    pub(super) applied: AtomicU64,
-    pub(super) stopping: AtomicBool,
+    pub(crate) epoch: Instant,
+    pub(crate) applied: AtomicU64,
+    pub(crate) stopping: AtomicBool,
     /// The serving status reported to health checks.
-    pub(super) serving: Arc<Serving>,
-    pub(super) leader_changes: AtomicU64,
-    pub(super) leadership: Leadership,
+    pub(crate) serving: Arc<Serving>,
+    pub(crate) leader_changes: AtomicU64,
+    pub(crate) leadership: Leadership,
 }
 
 impl Member {
@@ -95,7 +95,7 @@ impl Member {
     /// must not restart it, and a quarantined leader still has to expire leases.
     pub(crate) fn check_quarantine(&self, caller: &Caller) -> Result<(), api::Error> {
         if self.serving.is_quarantined() && !matches!(caller, Caller::Root) {
-            return Err(super::serving::quarantine_error());
+            return Err(crate::serving::quarantine_error());
         }
         Ok(())
     }

@@ -99,7 +99,7 @@ impl wal::Observer for DiskObserver {
 
 /// Records compaction metrics.
 #[derive(Debug)]
-pub(super) struct CompactionObserver(pub Arc<Metrics>);
+pub(crate) struct CompactionObserver(pub Arc<Metrics>);
 
 impl mvcc::Observer for CompactionObserver {
     fn index_compacted(&self, took: Duration) {
@@ -121,7 +121,7 @@ impl mvcc::Observer for CompactionObserver {
 
 /// Records peer traffic metrics.
 #[derive(Debug)]
-pub(super) struct PeerObserver(pub Arc<Metrics>);
+pub(crate) struct PeerObserver(pub Arc<Metrics>);
 
 impl transport::Observer for PeerObserver {
     fn sent(&self, to: u64, bytes: usize) {

@@ -15,11 +15,11 @@ use transport::{
     SnapshotToSend, Versions,
 };
 
-use super::network::PeerFuture;
-use super::{Network, Runtime, large_range_pool};
+use crate::network::PeerFuture;
+use crate::{Network, Runtime, tasks::large_range_pool};
 
 /// Spawns tasks on the member's background runtime. Timers run on the runtime of the task that waits.
-pub(super) struct OsRuntime(pub tokio::runtime::Handle);
+pub(crate) struct OsRuntime(pub tokio::runtime::Handle);
 
 impl Runtime for OsRuntime {
     fn now(&self) -> Instant {
@@ -50,7 +50,7 @@ impl Runtime for OsRuntime {
 }
 
 /// A [`Network`] that speaks etcd's peer protocol.
-pub(super) struct SocketNetwork {
+pub(crate) struct SocketNetwork {
     pub id: u64,
     pub cluster_id: u64,
     pub transport: transport::Transport,

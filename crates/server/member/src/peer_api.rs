@@ -6,7 +6,7 @@ use api::etcdserverpb as pb;
 use service::{Auth as _, Caller, Cluster as _, Maintenance as _, Requirement};
 use transport::{BoxFuture, HashKv, HashKvError, LeaseError, PromoteError, Versions};
 
-use super::Member;
+use crate::Member;
 
 /// Implements [`peer::PeerApi`] for a member.
 struct PeerService(Arc<Member>);
@@ -28,7 +28,7 @@ fn lease_error(error: api::Error) -> LeaseError {
 }
 
 /// Converts a promotion error to its form in the peer protocol.
-pub(super) fn promote_error(error: &api::Error) -> PromoteError {
+pub(crate) fn promote_error(error: &api::Error) -> PromoteError {
     match error {
         api::Error::MemberNotFound => PromoteError::NotFound,
         api::Error::MemberNotLearner => PromoteError::NotLearner,

@@ -11,8 +11,8 @@ use membership::{Effect, Membership, Version};
 use process::{Event, server_version};
 use service::Maintenance as _;
 
-use super::Member;
-use super::snapshot_receiver::SnapshotReceiver;
+use crate::Member;
+use crate::snapshot::receive::SnapshotReceiver;
 
 /// Another member.
 #[derive(Clone, Debug)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::Member;
+use crate::Member;
 
 /// How often a member that has not published itself checks for a leader.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -103,7 +103,7 @@ impl Member {
     /// Returns true once this member should serve clients without a leader: after two election
     /// timeouts, and once it has applied all entries that it knows to be committed. Returns false
     /// if the member publishes itself or stops first.
-    pub(super) async fn lacks_leader(&self) -> bool {
+    pub(crate) async fn lacks_leader(&self) -> bool {
         self.runtime.sleep(2 * self.limits.election_timeout).await;
         while !self.is_stopping() && !self.serving.is_published() {
             let status = self.node.status();

@@ -12,15 +12,15 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use crate::allowlist::Allowlist;
 use crate::go::Offer;
 use crate::observer::{Material, NoObserver, Observer};
 use crate::pair::{self, WatchedPair};
 use crate::server::{now, watch_trust};
-use crate::server_verifier::ConnectionVerifier;
-use crate::trust::TrustStore;
+use crate::verify::allowlist::Allowlist;
+use crate::verify::server_verifier::ConnectionVerifier;
+use crate::verify::trust::TrustStore;
 use crate::watched::Watched;
-use crate::{ClientStream, Error, HANDSHAKE_TIMEOUT, Protocol, TlsFiles, go, pem};
+use crate::{ClientStream, Error, HANDSHAKE_TIMEOUT, Protocol, TlsFiles, formats::pem, go};
 
 /// Options of a TLS client.
 #[derive(Clone)]

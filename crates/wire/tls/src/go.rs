@@ -2,7 +2,7 @@
 
 use rustls::{AlertDescription, CipherSuite, Error, PeerIncompatible};
 
-use crate::raw_hello::RawHello;
+use crate::formats::raw_hello::RawHello;
 
 /// Formats a list of strings like Go's `%q`.
 pub(crate) fn quoted_list<T: AsRef<str>>(items: &[T]) -> String {

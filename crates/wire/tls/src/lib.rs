@@ -11,42 +11,30 @@
 // Certificate validity and handshake timeouts depend on the real clock.
 #![allow(clippy::disallowed_methods)]
 
-mod allowlist;
 mod auto;
-mod certificate;
 mod client;
-mod client_verifier;
-mod crl;
-mod der;
 mod error;
 mod files;
+mod formats;
 mod go;
-mod hello;
 mod identity;
-mod lenient;
-mod malformed;
 mod observer;
 mod pair;
-mod pem;
 mod protocol;
-mod raw_hello;
 mod rejection;
-mod remote;
 mod resolver;
 mod server;
 mod server_name;
-mod server_verifier;
 mod sniff;
 mod suites;
-mod trust;
-mod verify_error;
+mod verify;
 mod watched;
 
 pub use auto::{AutoTls, self_signed};
-pub use certificate::common_name;
 pub use client::{ClientOptions, ClientTls, HandshakeError};
 pub use error::Error;
 pub use files::TlsFiles;
+pub use formats::certificate::common_name;
 pub use identity::Identity;
 pub use observer::{Material, NoObserver, Observer};
 pub use protocol::Protocol;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use rustls::crypto::CryptoProvider;
 use rustls::sign::CertifiedKey;
 
-use crate::certificate::{self, Certificate};
+use crate::formats::certificate::{self, Certificate};
 use crate::observer::{Material, Observer};
 use crate::watched::{Parsed, Watched};
-use crate::{Error, malformed, pem};
+use crate::{Error, formats::malformed, formats::pem};
 
 /// A certificate and key whose files are checked for changes at every handshake.
 pub(crate) type WatchedPair = Watched<Arc<CertifiedKey>>;

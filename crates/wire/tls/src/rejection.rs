@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::certificate::SubjectAltNames;
+use crate::formats::certificate::SubjectAltNames;
 use crate::server::Endpoint;
 
 /// Why a connection was rejected. The rejection has already been logged.

@@ -14,19 +14,19 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::StartHandshake;
 
-use crate::allowlist::Allowlist;
-use crate::client_verifier::{ConnectionVerifier, Verification};
-use crate::crl::Revoked;
+use crate::formats::hello::HelloError;
 use crate::go::Offer;
-use crate::hello::HelloError;
 use crate::observer::{Material, NoObserver, Observer};
 use crate::pair::WatchedPair;
 use crate::resolver::{Resolver, SystemResolver};
-use crate::trust::TrustStore;
+use crate::verify::allowlist::Allowlist;
+use crate::verify::client_verifier::{ConnectionVerifier, Verification};
+use crate::verify::crl::Revoked;
+use crate::verify::trust::TrustStore;
 use crate::watched::Watched;
 use crate::{
-    Error, HANDSHAKE_TIMEOUT, Identity, Protocol, Rejection, ServerStream, TlsFiles, go, hello,
-    pair, pem, remote, server_name,
+    Error, HANDSHAKE_TIMEOUT, Identity, Protocol, Rejection, ServerStream, TlsFiles,
+    formats::hello, formats::pem, go, pair, server_name, verify::remote,
 };
 
 /// Timeout for sending `close_notify` to a client whose certificate was rejected.
@@ -439,7 +439,7 @@ pub(crate) fn watch_trust(
             tracing::warn!(path = %file, reason = text, "the trusted CA file vouches for nobody");
         }
         first.store(false, std::sync::atomic::Ordering::Relaxed);
-        let expiry = crate::certificate::earliest_expiry(trust.certificates());
+        let expiry = crate::formats::certificate::earliest_expiry(trust.certificates());
         Ok((trust, expiry))
     });
     watched.get()?;

@@ -12,7 +12,7 @@ use rustls::crypto::hash::{Context, Hash, HashAlgorithm, Output};
 use rustls::crypto::{CipherSuiteCommon, CryptoProvider, aws_lc_rs};
 use rustls::{SupportedCipherSuite, Tls12CipherSuite, Tls13CipherSuite};
 
-use crate::raw_hello::Reader;
+use crate::formats::raw_hello::Reader;
 
 /// Extension types: `server_name`, and the unassigned type that replaces it.
 const SERVER_NAME: [u8; 2] = [0, 0];

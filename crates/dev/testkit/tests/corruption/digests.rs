@@ -2,7 +2,7 @@
 //! that.
 
 use api::etcdserverpb as pb;
-use testkit::{Cluster, Server, damage, own, wait};
+use testkit::{Cluster, Server, inject::damage, own, wait};
 
 use super::{
     assert_quarantined, clients, error_with, errors_until, eventually, metric, passes, put, value,

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb as pb;
 use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
-use testkit::{Cluster, damage, need, own, wait};
+use testkit::{Cluster, inject::damage, need, own, wait};
 
 use super::{CORRUPTED, HEALTHY, put};
 

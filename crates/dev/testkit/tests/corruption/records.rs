@@ -4,7 +4,7 @@ use api::etcdserverpb as pb;
 use pb::compare::{CompareTarget, TargetUnion};
 use testkit::grpc::{Clients, WatchStream};
 use testkit::interop::{self, Version};
-use testkit::{Cluster, Server, damage, need, own, wait};
+use testkit::{Cluster, Server, inject::damage, need, own, wait};
 use tonic::{Code, Status};
 
 use super::{

@@ -10,8 +10,8 @@ mod script;
 mod sockets;
 
 use runner::{Step, assert_same, assert_same_with, posts};
-use testkit::raw_http::Until;
-use testkit::{Version, interop, need, own, raw_http};
+use testkit::raw::http::Until;
+use testkit::{Version, interop, need, own, raw::http as raw_http};
 
 /// Stops reading after 700 ms without data.
 const SILENCE: Until = Until::Quiet(std::time::Duration::from_millis(700));

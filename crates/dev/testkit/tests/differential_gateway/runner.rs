@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use testkit::raw_http::{self, Response, Until};
+use testkit::raw::http::{self, Response, Until};
 use testkit::{Server, own};
 
 /// One HTTP request.

@@ -1,6 +1,6 @@
 //! Fixed request sequences.
 
-use testkit::raw_http::Until;
+use testkit::raw::http::Until;
 
 use crate::SILENCE;
 use crate::runner::{Step, posts};

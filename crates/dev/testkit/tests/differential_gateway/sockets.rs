@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use testkit::raw_http::{Connection, Until};
+use testkit::raw::http::{Connection, Until};
 use testkit::{Server, Version, interop, need, own, wait};
 
 use crate::runner::{masked, normalize};
@@ -171,8 +171,8 @@ fn websocket_streams_match_etcd() {
     let theirs = Server::fresh(need!(interop::etcd(Version::V37)));
     let ours = Server::fresh(own::etcd());
     for server in [&theirs, &ours] {
-        let put = testkit::raw_http::request("POST", "/v3/kv/put", "", br#"{"key":"Zm9v"}"#);
-        testkit::raw_http::exchange(&server.endpoint(), &put, Until::End);
+        let put = testkit::raw::http::request("POST", "/v3/kv/put", "", br#"{"key":"Zm9v"}"#);
+        testkit::raw::http::exchange(&server.endpoint(), &put, Until::End);
     }
     for case in EXCHANGES {
         assert_eq!(
@@ -227,8 +227,8 @@ fn websocket_tokens_match_etcd() {
     let ours = Server::fresh(own::etcd());
     let run = |server: &Server| {
         let post = |path: &str, body: &str| {
-            let request = testkit::raw_http::request("POST", path, "", body.as_bytes());
-            testkit::raw_http::exchange(&server.endpoint(), &request, Until::End).text()
+            let request = testkit::raw::http::request("POST", path, "", body.as_bytes());
+            testkit::raw::http::exchange(&server.endpoint(), &request, Until::End).text()
         };
         post("/v3/auth/user/add", r#"{"name":"root","password":"r"}"#);
         post("/v3/auth/role/add", r#"{"name":"root"}"#);
@@ -299,8 +299,8 @@ fn unary_routes_respond_over_websockets() {
 fn closed_socket_releases_its_watchers() {
     let ours = Server::fresh(own::etcd());
     let watchers = || {
-        let request = testkit::raw_http::request("GET", "/metrics", "", b"");
-        let text = testkit::raw_http::exchange(&ours.endpoint(), &request, Until::End).text();
+        let request = testkit::raw::http::request("GET", "/metrics", "", b"");
+        let text = testkit::raw::http::exchange(&ours.endpoint(), &request, Until::End).text();
         let line = text
             .lines()
             .find(|line| line.starts_with("etcd_debugging_mvcc_watcher_total "));

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use testkit::certs::CertPair;
 use testkit::interop::{self, Version};
-use testkit::raw_http::{self, Response};
+use testkit::raw::http::{self, Response};
 use testkit::{Server, need, own, wait};
 use tls::{ClientOptions, ClientTls, Protocol, TlsFiles};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -31,7 +31,7 @@ pub(crate) use self::markers::Markers;
 use self::notices::Notices;
 pub use self::scrubber::Scrubber;
 use self::survey::Mismatch;
-use super::Member;
+use crate::Member;
 
 /// The reason reported for a corrupt record that could not be repaired. Operators match this
 /// string, so it must not change.

@@ -1,0 +1,147 @@
+//! Liveness monitor: detects a member that keeps its connection open but has stopped responding.
+//!
+//! HTTP/2 keepalive pings cannot do this in time: gRPC allows one ping in 10 s, which is longer
+//! than many leases live. The monitor sends a health check instead, and only while a request is
+//! waiting on a silent connection.
+
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep};
+
+use crate::options::Options;
+use crate::transport::body::RequestBody;
+use crate::transport::connection::Connection;
+
+/// Time without any received bytes after which a monitored connection is probed.
+const IDLE_BEFORE_PROBE: Duration = Duration::from_secs(1);
+/// The monitor's polling interval. The probe timeout is counted in these steps, so that a pause of
+/// the client's own process is not blamed on the member.
+const PROBE_STEP: Duration = Duration::from_millis(250);
+/// Steps of `PROBE_STEP` without a response after which the member counts as stalled.
+const PROBE_STEPS: u32 = 4;
+/// Any response proves liveness, including an error from a server without this service.
+const PROBE_METHOD: &str = "/grpc.health.v1.Health/Check";
+/// An empty gRPC message with its length prefix.
+const PROBE_REQUEST: &[u8] = &[0; 5];
+
+/// Whether the member at the other end of one connection responds.
+pub(crate) struct Liveness {
+    last_read: Mutex<Instant>,
+    /// An urgent request was sent and nothing has arrived since.
+    is_urgent: AtomicBool,
+    /// A response is overdue. The balancer prefers other connections until bytes arrive.
+    suspect: AtomicBool,
+    /// A probe timed out. Each receiver is a request that would move to another member.
+    stalled: watch::Sender<bool>,
+    demand: Notify,
+}
+
+impl Liveness {
+    pub(crate) fn new() -> Self {
+        Self {
+            last_read: Mutex::new(Instant::now()),
+            is_urgent: AtomicBool::new(false),
+            suspect: AtomicBool::new(false),
+            stalled: watch::Sender::new(false),
+            demand: Notify::new(),
+        }
+    }
+
+    /// Records that bytes arrived.
+    pub(crate) fn record_read(&self) {
+        let last_read = self.last_read.lock();
+        *last_read.unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        self.is_urgent.store(false, Ordering::Relaxed);
+        if self.suspect.swap(false, Ordering::Relaxed) {
+            self.stalled.send_replace(false);
+        }
+    }
+
+    /// Records a request that cannot wait for [`IDLE_BEFORE_PROBE`].
+    pub(crate) fn expect_response(&self) {
+        self.is_urgent.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn last_read(&self) -> Instant {
+        let last_read = self.last_read.lock();
+        *last_read.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn is_suspect(&self) -> bool {
+        self.suspect.load(Ordering::Relaxed)
+    }
+
+    /// Steers new requests away from this connection until the member responds again.
+    pub(crate) fn mark_suspect(&self) {
+        self.suspect.store(true, Ordering::Relaxed);
+        self.demand.notify_one();
+    }
+
+    /// Monitors the connection while the receiver exists. The value is true during a stall.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<bool> {
+        let receiver = self.stalled.subscribe();
+        self.demand.notify_one();
+        receiver
+    }
+
+    fn is_in_demand(&self) -> bool {
+        self.stalled.receiver_count() > 0 || self.is_suspect()
+    }
+
+    /// Waits until a monitored connection has been silent for [`IDLE_BEFORE_PROBE`], or is found
+    /// silent after an urgent request.
+    async fn silence(&self) {
+        loop {
+            while !self.is_in_demand() {
+                self.demand.notified().await;
+            }
+            let monitored = Instant::now();
+            loop {
+                sleep(PROBE_STEP).await;
+                if !self.is_in_demand() {
+                    break;
+                }
+                let silence = monitored.max(self.last_read()).elapsed();
+                if silence >= IDLE_BEFORE_PROBE || self.is_urgent.load(Ordering::Relaxed) {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Unless bytes arrive, marks the connection suspect after one step and stalled after the last.
+    async fn time_probe(&self) -> Infallible {
+        let sent = Instant::now();
+        for step in 1..=PROBE_STEPS {
+            sleep(PROBE_STEP).await;
+            if self.last_read() > sent {
+                break;
+            }
+            self.suspect.store(true, Ordering::Relaxed);
+            if step == PROBE_STEPS {
+                self.stalled.send_replace(true);
+            }
+        }
+        std::future::pending().await
+    }
+}
+
+/// Probes a connection whenever it is silent while requests wait. Runs until it is dropped.
+pub(crate) async fn monitor(mut connection: Connection) -> Infallible {
+    loop {
+        connection.liveness.silence().await;
+        let headers = Options::default().headers(None, None);
+        let body = RequestBody::One(Some(Bytes::from_static(PROBE_REQUEST)));
+        let probe = connection.send(PROBE_METHOD, headers, body);
+        tokio::select! {
+            _ = probe => {}
+            never = connection.liveness.time_probe() => match never {},
+        }
+        connection.liveness.stalled.send_replace(false);
+    }
+}

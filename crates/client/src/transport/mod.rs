@@ -1,0 +1,11 @@
+//! Connections to members: dialing, load balancing and gRPC framing.
+
+pub(crate) mod balancer;
+pub(crate) mod body;
+pub(crate) mod connection;
+pub(crate) mod dial;
+pub(crate) mod frame;
+pub(crate) mod http_proxy;
+pub(crate) mod liveness;
+pub(crate) mod preface;
+pub(crate) mod response;

@@ -1,0 +1,5 @@
+//! Test servers that stand in for external services.
+
+pub mod collector;
+pub mod dns;
+pub mod tunnel;

@@ -1,0 +1,464 @@
+//! The applier: feeds committed entries to the state machine in log order and completes the waiting
+//! requests. The `scheduling` module decides which thread runs it.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::raftpb::{ConfChange, ConfState, Entry, Message, Snapshot};
+use apply::{
+    Applied, ApplyHost, ConfChangeOutcome, Effect, Fatal, Op, Request, Response, StateMachine,
+};
+use backend::Position;
+use bytes::Bytes;
+use consensus::ApplyBatch;
+use metrics::op_name;
+use process::{Event, StartError};
+use wal::snap::Snapshotter;
+
+use crate::applying::pause::Pause;
+use crate::propose::pending::{Completion, Waiter};
+use crate::snapshot::save::Snapshots;
+use crate::{Member, WakeBatch, snapshot::send as snapshot_sender};
+
+/// Waiters are woken after this many entries even in the middle of a batch, so that a long batch
+/// does not delay its first responses.
+const ENTRIES_PER_WAKE: usize = 64;
+
+/// Whether to apply the following entries. `Break` means that the member is stopping.
+pub(crate) type ApplyFlow = ControlFlow<()>;
+
+/// Observes the state machine's progress on the applying thread. The simulator checks its
+/// invariants here.
+pub trait ApplyObserver: Send + Sync {
+    /// Called after an entry was applied, or skipped because the database already contains it.
+    fn applied(&self, member: &Member, entry: &Entry);
+    /// Called after the database was replaced by one from the leader.
+    fn restored(&self, member: &Member);
+}
+
+/// Applies the entries that Raft commits.
+pub(crate) struct Applier {
+    pub machine: StateMachine,
+    pub member: Arc<Member>,
+    /// Takes disk snapshots.
+    pub snapshots: Snapshots,
+    /// Locates received databases.
+    snapshotter: Snapshotter,
+    /// Raft's conf state after the last applied conf change.
+    conf_state: ConfState,
+    /// The store's counters as last added to the metrics.
+    reported_work: mvcc::OpCounts,
+    /// v2 requests up to this index need no warning, because they have already been logged.
+    v2_logged_until: u64,
+    /// The waiter of an entry that has just hit a corrupt record.
+    pub postponed: Option<Waiter>,
+    pub pause: Option<Pause>,
+    /// Set once the member is stopping; nothing is applied after that.
+    stopped: bool,
+    observer: Option<Arc<dyn ApplyObserver>>,
+}
+
+impl Applier {
+    pub fn new(
+        machine: StateMachine,
+        member: &Arc<Member>,
+        (snapshots, snapshotter): (Snapshots, Snapshotter),
+        conf_state: ConfState,
+        observer: Option<Arc<dyn ApplyObserver>>,
+    ) -> Self {
+        Self {
+            machine,
+            member: Arc::clone(member),
+            snapshots,
+            snapshotter,
+            conf_state,
+            reported_work: mvcc::OpCounts::default(),
+            v2_logged_until: member.integrity.replay_end(),
+            postponed: None,
+            pause: None,
+            stopped: false,
+            observer,
+        }
+    }
+
+    /// Applies a batch, or queues it while apply is paused.
+    pub fn submit(&mut self, batch: ApplyBatch) {
+        self.run(|applier| applier.apply_batch(batch));
+    }
+
+    /// Returns whether an entry is waiting for the repair of a record.
+    pub fn is_paused(&self) -> bool {
+        self.pause.is_some() && !self.stopped
+    }
+
+    /// Retries the paused entry, if there is one.
+    pub fn retry(&mut self) {
+        if self.is_paused() {
+            self.run(Self::retry_paused);
+        }
+    }
+
+    fn run(&mut self, work: impl FnOnce(&mut Self) -> Result<ApplyFlow, Fatal>) {
+        if self.stopped {
+            return;
+        }
+        let result = work(self);
+        self.stopped = !matches!(result, Ok(ControlFlow::Continue(())));
+        if let Err(fatal) = result {
+            self.member.notify(Event::Fatal(StartError::Panic {
+                message: "failed to apply an entry".into(),
+                error: fatal.to_string(),
+            }));
+        }
+    }
+
+    pub fn apply_batch(&mut self, batch: ApplyBatch) -> Result<ApplyFlow, Fatal> {
+        let Some(batch) = self.defer(batch) else {
+            return Ok(ControlFlow::Continue(()));
+        };
+        if let Some(snapshot) = batch.snapshot
+            && self.restore(&snapshot)?.is_break()
+        {
+            return Ok(ControlFlow::Break(()));
+        }
+        if self.apply_entries(batch.entries)?.is_break() {
+            return Ok(ControlFlow::Break(()));
+        }
+        for message in batch.send_snapshots {
+            self.send_snapshot(message);
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    fn apply_entries(&mut self, entries: Vec<Entry>) -> Result<ApplyFlow, Fatal> {
+        let (mut wakes, mut last) = (WakeBatch::default(), None);
+        let mut entries = entries.into_iter();
+        let mut count = 0_usize;
+        while let Some(entry) = entries.next() {
+            let (machine, mut host) = self.split(&mut wakes);
+            match machine.apply_entry(&entry, &mut host) {
+                Ok(ControlFlow::Continue(())) => {}
+                Ok(ControlFlow::Break(())) => return Ok(ControlFlow::Break(())),
+                Err(Fatal::CorruptRecord) => {
+                    if !self.fail_or_pause(&entry, || entries.by_ref().collect())? {
+                        break;
+                    }
+                }
+                Err(fatal) => return Err(fatal),
+            }
+            self.observe(&entry);
+            (last, count) = (Some(entry.index), count + 1);
+            if count.is_multiple_of(ENTRIES_PER_WAKE) {
+                self.publish(entry.index, &mut wakes);
+            }
+        }
+        if let Some(last) = last {
+            self.finish_batch(last, &mut wakes);
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    pub fn observe(&self, entry: &Entry) {
+        if let Some(observer) = &self.observer {
+            observer.applied(&self.member, entry);
+        }
+    }
+
+    /// Publishes that everything up to entry `last` is applied, and takes a snapshot if one is due.
+    pub fn finish_batch(&mut self, last: u64, wakes: &mut WakeBatch) {
+        self.publish(last, wakes);
+        self.member.node.applied(last);
+        self.snapshots
+            .after_batch(&self.machine, &self.member, &self.conf_state, last);
+    }
+
+    /// Restores from a snapshot sent by the leader. Its WAL record is already durable.
+    fn restore(&mut self, snapshot: &Snapshot) -> Result<ApplyFlow, Fatal> {
+        let metadata = &snapshot.metadata;
+        if metadata.index <= self.member.applied() {
+            return Ok(ControlFlow::Continue(()));
+        }
+        self.log_snapshot("applying snapshot", snapshot);
+        self.member.metrics.server.snapshot_apply_in_progress.set(1);
+        // A database that is ahead of its log may already contain the snapshot.
+        if self.machine.position().index < metadata.index {
+            self.replace_database(snapshot)?;
+        }
+        self.conf_state = metadata.conf_state.clone();
+        let index = self.machine.position().index;
+        if index > metadata.index {
+            // The entries in between will be skipped, so raft would never see their membership changes.
+            tracing::info!(
+                "snapshot-index" = metadata.index,
+                "consistent-index" = index,
+                "the database is ahead of the snapshot; skipping the entries it contains"
+            );
+            self.conf_state = self.member.membership().conf_state();
+            match self
+                .member
+                .node
+                .adopt_configuration(index, self.conf_state.clone())
+            {
+                Ok(()) => {}
+                Err(consensus::ConfChangeError::Stopped(_)) => return Ok(ControlFlow::Break(())),
+                Err(error) => return Err(Fatal::ConfChange(error.to_string())),
+            }
+        }
+        self.snapshots.received(metadata.index);
+        if let Err(error) = self.snapshotter.release_db_before(metadata.index + 1) {
+            tracing::warn!(%error, "failed to remove databases of earlier snapshots");
+        }
+        self.publish(metadata.index, &mut WakeBatch::default());
+        self.member.node.applied(metadata.index);
+        self.member.signals.cluster_version.notify_one();
+        self.member.metrics.server.snapshot_apply_in_progress.set(0);
+        self.log_snapshot("applied snapshot", snapshot);
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Installs the database that came with a snapshot. It was validated when it arrived.
+    fn replace_database(&mut self, snapshot: &Snapshot) -> Result<(), Fatal> {
+        let (member, index) = (&self.member, snapshot.metadata.index);
+        let database = self.snapshotter.find_db(index);
+        let database = database.map_err(|error| Fatal::Restore(error.to_string()))?;
+        member.replace_database(|| self.machine.restore(&database))?;
+        if let Some(observer) = &self.observer {
+            observer.restored(member);
+        }
+        let found = self.machine.position().index;
+        if found < index {
+            return Err(Fatal::Restore(format!(
+                "the database is at entry {found}, the snapshot at {index}"
+            )));
+        }
+        member.repair_members(snapshot)?;
+        member.update_compat_mode();
+        tracing::info!("applySnapshot: opened snapshot backend");
+        member.hub.restored();
+        member.network.remove_all_peers();
+        for peer in member.membership().members() {
+            member.network.add_peer(peer.id, &peer.peer_urls);
+        }
+        Ok(())
+    }
+
+    fn log_snapshot(&self, message: &'static str, snapshot: &Snapshot) {
+        tracing::info!(
+            "current-snapshot-index" = self.snapshots.last(),
+            "current-applied-index" = self.member.applied(),
+            "incoming-leader-snapshot-index" = snapshot.metadata.index,
+            "incoming-leader-snapshot-term" = snapshot.metadata.term,
+            "{message}"
+        );
+    }
+
+    /// Starts sending a snapshot to a member that lags too far to catch up from the log.
+    fn send_snapshot(&self, message: Message) {
+        if self.machine.position_at(self.member.applied()).is_some() {
+            snapshot_sender::start(&self.member, message);
+        } else {
+            // A stopped node sends no snapshots, so it needs no report.
+            let _ = self.member.node.report_snapshot(message.to, false);
+        }
+    }
+
+    /// Publishes `index` as the applied index and wakes the requests that were waiting for it.
+    fn publish(&mut self, index: u64, wakes: &mut WakeBatch) {
+        let work = self.machine.op_counts();
+        self.member
+            .metrics
+            .mvcc
+            .record_work(&work.since(&self.reported_work));
+        self.reported_work = work;
+        self.member.set_applied(index);
+        self.member.reads.applied(index, wakes);
+        wakes.flush();
+    }
+
+    /// Splits the applier into the state machine and its host.
+    pub fn split<'a>(
+        &'a mut self,
+        wakes: &'a mut WakeBatch,
+    ) -> (&'a mut StateMachine, MemberHost<'a>) {
+        let host = MemberHost {
+            member: &self.member,
+            snapshots: &mut self.snapshots,
+            conf_state: &mut self.conf_state,
+            v2_logged_until: &mut self.v2_logged_until,
+            postponed: &mut self.postponed,
+            op_name: "",
+            wakes,
+        };
+        (&mut self.machine, host)
+    }
+}
+
+/// The state outside the state machine that applying an entry affects.
+pub(crate) struct MemberHost<'a> {
+    member: &'a Arc<Member>,
+    snapshots: &'a mut Snapshots,
+    conf_state: &'a mut ConfState,
+    v2_logged_until: &'a mut u64,
+    postponed: &'a mut Option<Waiter>,
+    /// Name of the request that is being applied.
+    op_name: &'static str,
+    wakes: &'a mut WakeBatch,
+}
+
+impl ApplyHost for MemberHost<'_> {
+    type Waiter = Waiter;
+
+    fn now(&self) -> Duration {
+        self.member.now()
+    }
+
+    fn take_request(&mut self, id: u64, data: &Bytes) -> Option<(Request, Waiter)> {
+        self.member.proposer.pending.take_request(id, data)
+    }
+
+    fn take_conf_change_waiter(&mut self, id: u64, data: &Bytes) -> Option<Waiter> {
+        self.member
+            .proposer
+            .pending
+            .take_conf_change_waiter(id, data)
+    }
+
+    fn begin_term(&mut self, term: u64) {
+        // Check the role under the lessor lock. A loss of leadership is published before the lessor
+        // is demoted, so a demotion cannot slip in between the check and the promotion and be
+        // undone.
+        let mut lessor = self.member.lessor();
+        let status = self.member.node.status();
+        if status.role == consensus::Role::Leader && status.term == term {
+            lessor.promote(self.member.now(), self.member.limits.election_timeout);
+        }
+    }
+
+    fn before_apply(&mut self, at: Position, request: &Request) {
+        if matches!(request.op, Op::Skipped) && at.index > *self.v2_logged_until {
+            *self.v2_logged_until = u64::MAX;
+            tracing::warn!("skipping requests for the v2 store: other members still serve it");
+        }
+        self.op_name = op_name(&request.op);
+    }
+
+    fn after_apply(
+        &mut self,
+        entry: &Entry,
+        applied: Applied,
+        started: Duration,
+        waiter: Option<Waiter>,
+    ) {
+        let took = self.member.now().saturating_sub(started);
+        if let Some(result) = &applied.result {
+            let metrics = &self.member.metrics;
+            metrics.applied(self.op_name, result, took);
+            let expected = self.member.limits.warning_apply;
+            if took > expected {
+                let size = result.as_ref().map(slowlog::response_size);
+                slowlog::apply_took_too_long(metrics, (took, expected), &entry.data, size);
+            }
+            if let Err(error) = result
+                && !matches!(error, api::Error::Compacted)
+            {
+                slowlog::failed_to_apply(metrics, took, &entry.data, error);
+            }
+        }
+        if let Some(effect) = applied.effect {
+            self.run_effect(&effect);
+        }
+        if let Some((outcome, waiter)) = applied.result.zip(waiter) {
+            let applied = Some((started, took));
+            waiter.complete(Completion { outcome, applied }, self.wakes);
+        }
+    }
+
+    fn postpone(&mut self, waiter: Option<Waiter>) {
+        *self.postponed = waiter;
+    }
+
+    fn apply_raft_conf_change(
+        &mut self,
+        index: u64,
+        change: Option<ConfChange>,
+    ) -> Result<Option<ConfState>, Fatal> {
+        match self.member.node.apply_conf_change(index, change) {
+            Ok(state) => {
+                self.conf_state.clone_from(&state);
+                Ok(Some(state))
+            }
+            Err(consensus::ConfChangeError::Stopped(_)) => Ok(None),
+            Err(error) => Err(Fatal::ConfChange(error.to_string())),
+        }
+    }
+
+    fn finish_conf_change(
+        &mut self,
+        index: u64,
+        verdict: ConfChangeOutcome,
+        waiter: Option<Waiter>,
+    ) {
+        if verdict.for_raft.is_some() {
+            // Report this before the client gets its response: Raft would reject an immediate next
+            // conf change while this one counts as unapplied.
+            self.member.node.applied(index);
+        }
+        if let Ok(effect) = &verdict.result {
+            self.member.update_peers(effect);
+        }
+        if verdict.removed_self {
+            self.leave();
+        }
+        if let Some(waiter) = waiter {
+            let outcome = verdict.result.map(|_| Response::Done);
+            let applied = None;
+            waiter.complete(Completion { outcome, applied }, self.wakes);
+        }
+    }
+}
+
+impl MemberHost<'_> {
+    fn run_effect(&mut self, effect: &Effect) {
+        match effect {
+            Effect::RaiseNoSpace => {
+                let quota = self.member.quota.bytes();
+                tracing::warn!(
+                    "quota-size-bytes" = quota,
+                    "quota-size" = %go_compat::human_bytes(quota.max(0) as u64),
+                    error = %api::Error::NoSpace,
+                    "message exceeded backend quota; raising alarm"
+                );
+                self.member.raise_no_space_alarm();
+            }
+            Effect::ClusterVersion(change) => {
+                if change.from != Some(change.to) {
+                    tracing::info!(
+                        "cluster-version" = change.to.short(),
+                        "enabled capabilities for version"
+                    );
+                }
+                if change.is_downgrade() {
+                    if let Some(from) = change.from {
+                        tracing::info!(
+                            "prev-cluster-version" = %from,
+                            "new-cluster-version" = %change.to,
+                            "Cluster version downgrade detected, forcing snapshot"
+                        );
+                    }
+                    self.snapshots.force();
+                }
+                self.member.update_compat_mode();
+                self.member.signals.cluster_version.notify_one();
+            }
+        }
+    }
+
+    /// Schedules the shutdown of this member, which was removed from the cluster.
+    fn leave(&self) {
+        self.member.spawn(|member| async move {
+            member.runtime.sleep(member.intervals.leave).await;
+            member.notify(Event::Removed);
+        });
+    }
+}

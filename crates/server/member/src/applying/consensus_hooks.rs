@@ -1,0 +1,105 @@
+//! Consensus hooks: callbacks from the consensus threads into the member.
+
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use consensus::{Events, Leadership, LeadershipChange, ReadError, ReadOutcome};
+use process::{Event, StartError};
+
+use crate::Member;
+use crate::tasks::background::Signals;
+
+/// Connects the consensus threads to a member that does not exist yet when they start.
+pub(crate) struct ConsensusHooks {
+    member: OnceLock<Arc<Member>>,
+    /// The last leadership state that consensus reported. The lock is held while the member is
+    /// notified, so the member sees each leader once and in order.
+    reported: Mutex<Leadership>,
+    signals: Arc<Signals>,
+    to_main: Mutex<Sender<Event>>,
+}
+
+impl ConsensusHooks {
+    pub(crate) fn new(signals: Arc<Signals>, to_main: Sender<Event>) -> Arc<Self> {
+        Arc::new(Self {
+            member: OnceLock::new(),
+            reported: Mutex::default(),
+            signals,
+            to_main: Mutex::new(to_main),
+        })
+    }
+
+    /// Starts forwarding events to `member`. Must be called only once.
+    pub(crate) fn connect(&self, member: &Arc<Member>) {
+        let reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.member.set(Arc::clone(member)).is_err() {
+            unreachable!("the consensus hooks were connected twice");
+        }
+        let (now, before) = (*reported, Leadership::default());
+        member.on_leadership_change(&LeadershipChange { now, before });
+    }
+}
+
+impl Events for ConsensusHooks {
+    fn leadership(&self, change: LeadershipChange) {
+        let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        *reported = change.now;
+        let Some(member) = self.member.get() else {
+            return;
+        };
+        if change.stepped_down() {
+            member.lessor().demote();
+        }
+        member.on_leadership_change(&change);
+    }
+
+    fn heartbeat_late(&self) {
+        if let Some(member) = self.member.get() {
+            member.metrics.server.heartbeat_send_failures.inc();
+        }
+    }
+
+    fn first_commit_in_term(&self, _term: u64) {
+        self.signals.first_commit_in_term.notify_one();
+    }
+
+    fn fatal(&self, error: &consensus::Error) {
+        let to_main = self.to_main.lock().unwrap_or_else(PoisonError::into_inner);
+        // Without a receiver the process is already exiting.
+        let _ = to_main.send(Event::Fatal(StartError::Fatal {
+            message: "failed to save Raft hard state and entries",
+            error: error.to_string(),
+        }));
+    }
+}
+
+/// Passes the results of ReadIndex rounds to the member.
+pub(crate) struct ReadIndexHook(pub Arc<ConsensusHooks>);
+
+impl consensus::ReadSink for ReadIndexHook {
+    fn read_done(&self, outcome: ReadOutcome) {
+        let Some(member) = self.0.member.get() else {
+            return;
+        };
+        for number in outcome.ids {
+            let now = member.runtime.now();
+            let next = match outcome.result {
+                Ok(index) => member
+                    .reads
+                    .round_confirmed(number, index, || member.applied(), now),
+                Err(error) => {
+                    let error = match error {
+                        ReadError::LeaderChanged => api::Error::LeaderChanged,
+                        ReadError::TimedOut => {
+                            member.record_slow_read();
+                            api::Error::Timeout
+                        }
+                        ReadError::Stopped => api::Error::Stopped,
+                    };
+                    member.reads.round_failed(Some(number), &error, now)
+                }
+            };
+            member.start_read_round(next);
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! Apply scheduling: committed entries are applied by the apply thread, or by the consensus thread
+//! in a single-member cluster.
+//!
+//! For a single client's request, waking the apply thread costs more than applying the entry. So
+//! while the apply thread is idle, the consensus thread applies such an entry itself. It does so
+//! only for cheap entries, because new proposals wait for it meanwhile.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use api::raftpb::EntryType;
+use bytes::Bytes;
+use consensus::ApplyBatch;
+
+use crate::applying::applier::Applier;
+
+/// How often a paused apply thread checks whether a repair lets it continue.
+const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The applier, shared between the apply thread and the consensus thread.
+#[derive(Default)]
+struct SharedApplier {
+    /// `None` until the member is assembled, and after the apply thread has exited.
+    applier: Mutex<Option<Applier>>,
+    /// Number of batches that were sent to the apply thread and are not applied yet.
+    waiting: AtomicUsize,
+}
+
+impl SharedApplier {
+    fn lock(&self) -> MutexGuard<'_, Option<Applier>> {
+        // A panic leaves an entry half applied, so this thread must not continue either.
+        self.applier.lock().expect("the applier panicked")
+    }
+
+    /// Locks the applier if the calling thread may apply `batch` inline. Only the thread that hands
+    /// out all batches may call this.
+    fn try_lock_inline(&self, batch: &ApplyBatch) -> Option<MutexGuard<'_, Option<Applier>>> {
+        // A failpoint that sleeps must not stall the election clock.
+        if failpoint::may_sleep!(beforeApplyOneEntryNormal)
+            || self.waiting.load(Ordering::Acquire) > 0
+        {
+            return None;
+        }
+        let request = only_request(batch)?;
+        let applier = self.applier.try_lock().ok()?;
+        let pending = &applier.as_ref()?.member.proposer.pending;
+        pending.is_short(request).then_some(applier)
+    }
+}
+
+/// Applies a batch, if the applier exists.
+fn apply(slot: &mut Option<Applier>, batch: ApplyBatch) {
+    if let Some(applier) = slot {
+        applier.submit(batch);
+    }
+}
+
+/// Returns the entry's data if the batch is just one normal entry. Conf changes are excluded,
+/// because applying them waits for the consensus thread.
+fn only_request(batch: &ApplyBatch) -> Option<&Bytes> {
+    let [entry] = &batch.entries[..] else {
+        return None;
+    };
+    let has_no_snapshots = batch.snapshot.is_none() && batch.send_snapshots.is_empty();
+    (has_no_snapshots && entry.r#type == EntryType::Normal as i32).then_some(&entry.data)
+}
+
+/// Passes committed entries to the applier.
+pub(crate) struct ApplySender {
+    batches: Sender<ApplyBatch>,
+    shared: Arc<SharedApplier>,
+}
+
+/// The work of the apply thread. Production calls [`ApplyThread::run`]; the simulator calls [`ApplyThread::step`].
+pub struct ApplyThread {
+    batches: Receiver<ApplyBatch>,
+    shared: Arc<SharedApplier>,
+}
+
+/// Creates both ends of the channel to the apply thread.
+pub(crate) fn apply_thread() -> (ApplySender, ApplyThread) {
+    let (sender, batches) = channel();
+    let shared = Arc::new(SharedApplier::default());
+    let to_applier = ApplySender {
+        batches: sender,
+        shared: Arc::clone(&shared),
+    };
+    (to_applier, ApplyThread { batches, shared })
+}
+
+impl ApplyThread {
+    /// Installs the applier, which can only be built once Raft is running.
+    pub(crate) fn install(&self, applier: Applier) {
+        *self.shared.lock() = Some(applier);
+    }
+
+    /// Applies batches until Raft has stopped.
+    pub fn run(self) {
+        let mut is_paused = false;
+        loop {
+            let batch = if is_paused {
+                self.batches.recv_timeout(PAUSE_POLL_INTERVAL)
+            } else {
+                self.batches
+                    .recv()
+                    .map_err(|_| RecvTimeoutError::Disconnected)
+            };
+            if matches!(batch, Err(RecvTimeoutError::Disconnected)) {
+                return;
+            }
+            is_paused = self.work(batch.ok());
+        }
+    }
+
+    /// Runs one iteration of [`ApplyThread::run`] without blocking.
+    pub fn step(&self) {
+        self.work(self.batches.try_recv().ok());
+    }
+
+    /// Returns the number of queued batches.
+    pub fn waiting(&self) -> usize {
+        self.shared.waiting.load(Ordering::Acquire)
+    }
+
+    /// Returns whether an entry is waiting for the repair of a record.
+    pub fn is_paused(&self) -> bool {
+        self.shared.lock().as_ref().is_some_and(Applier::is_paused)
+    }
+
+    /// Retries a paused entry, then applies the batch. Returns whether apply is paused afterwards.
+    fn work(&self, batch: Option<ApplyBatch>) -> bool {
+        let mut applier = self.shared.lock();
+        if let Some(applier) = &mut *applier {
+            applier.retry();
+        }
+        let taken = usize::from(batch.is_some());
+        if let Some(batch) = batch {
+            apply(&mut applier, batch);
+        }
+        let is_paused = applier.as_ref().is_some_and(Applier::is_paused);
+        drop(applier);
+        self.shared.waiting.fetch_sub(taken, Ordering::Release);
+        is_paused
+    }
+}
+
+impl Drop for ApplyThread {
+    fn drop(&mut self) {
+        // Break the reference cycle: the applier holds the member, which holds the Raft node, which
+        // holds the `ApplySender`.
+        let applier = self
+            .shared
+            .applier
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
+        drop(applier);
+    }
+}
+
+impl consensus::Apply for ApplySender {
+    fn apply(&self, batch: ApplyBatch) {
+        self.shared.waiting.fetch_add(1, Ordering::Relaxed);
+        // The apply thread exits only when the process does.
+        let _ = self.batches.send(batch);
+    }
+
+    fn apply_inline(&self, batch: ApplyBatch) {
+        match self.shared.try_lock_inline(&batch) {
+            Some(mut applier) => apply(&mut applier, batch),
+            None => self.apply(batch),
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! State loading: builds the state machine and its shared views from an opened database.
+
+use std::sync::{Arc, Mutex, RwLock};
+
+use apply::{AlarmView, Quota, StateMachine, StateMachineParts};
+use auth::{AuthStore, AuthView, Cost, PasswordPool, PoolConfig, TokenConfig, TokenProvider};
+use backend::Backend;
+use config::{Config, Feature};
+use lease::Lessor;
+use membership::Membership;
+use metrics::Metrics;
+use process::StartError;
+
+use crate::assembly::failed;
+use crate::observers::CompactionObserver;
+use crate::{Settings, StartHub};
+
+/// The state machine, and the views of it that other threads read.
+pub(crate) struct State {
+    pub machine: StateMachine,
+    pub store: Arc<mvcc::Store>,
+    pub hub: Arc<watch::Hub>,
+    pub lessor: Arc<Mutex<Lessor>>,
+    pub membership: Arc<RwLock<Membership>>,
+    pub alarms: Arc<AlarmView>,
+    pub quota: Quota,
+    pub auth: Arc<AuthView>,
+    pub passwords: PasswordPool,
+}
+
+impl State {
+    /// Restores everything from the database; `db` is its write side.
+    pub(crate) fn open(
+        (backend, mut db, membership): (Arc<Backend>, backend::Writer, Membership),
+        config: &Config,
+        settings: &Settings,
+        metrics: &Arc<Metrics>,
+        start_hub: StartHub<'_>,
+    ) -> Result<Self, StartError> {
+        let (member_id, backend) = (settings.raft.id, &backend);
+        let store = mvcc::Config {
+            observer: Some(Arc::new(CompactionObserver(Arc::clone(metrics)))),
+            ..settings.store.clone()
+        };
+        let restored = mvcc::open(Arc::clone(backend), store).map_err(failed)?;
+        let hub = start_hub(&restored.store).map_err(failed)?;
+
+        let lessor = recover_leases(backend, config, settings, restored.leases)?;
+        let lessor = Arc::new(Mutex::new(lessor));
+        let membership = Arc::new(RwLock::new(membership));
+        let alarms = Arc::new(AlarmView::default());
+        let quota = Quota::new(config.quota_backend_bytes);
+        log_quota(config.quota_backend_bytes, quota);
+        let auth = AuthView::new(token_provider(config)?);
+        // An overflowing cost is replaced like any other invalid cost.
+        let cost = Cost::new(u32::try_from(config.bcrypt_cost).unwrap_or(u32::MAX));
+        let users = AuthStore::open(backend.as_ref(), &mut db, Arc::clone(&auth), cost);
+        let machine = StateMachine::new(StateMachineParts {
+            member_id,
+            db,
+            backend: Arc::clone(backend),
+            kv: restored.writer,
+            lessor: Arc::clone(&lessor),
+            membership: Arc::clone(&membership),
+            quota,
+            alarm_view: Arc::clone(&alarms),
+            auth: users.map_err(failed)?,
+        });
+        let mut machine = machine.map_err(failed)?;
+        machine.set_digest_span(settings.digest_span);
+        Ok(Self {
+            machine,
+            store: restored.store,
+            hub: Arc::new(hub),
+            lessor,
+            membership,
+            alarms,
+            quota,
+            auth,
+            passwords: password_pool(cost).map_err(failed)?,
+        })
+    }
+}
+
+/// etcd's name for the component that enforces the quota.
+const QUOTA_NAME: &str = "v3-applier";
+/// etcd warns about quotas above this size.
+const MAX_QUOTA_BYTES: i64 = 8 << 30;
+
+fn log_quota(configured: i64, quota: Quota) {
+    let bytes = quota.bytes();
+    let size = go_compat::human_bytes(bytes.max(0) as u64);
+    if configured == 0 {
+        tracing::info!(
+            "quota-name" = QUOTA_NAME,
+            "quota-size-bytes" = bytes,
+            "quota-size" = size,
+            "enabled backend quota with default value"
+        );
+    } else if bytes < 0 {
+        tracing::info!(
+            "quota-name" = QUOTA_NAME,
+            "quota-size-bytes" = bytes,
+            "disabled backend quota"
+        );
+    } else if bytes > MAX_QUOTA_BYTES {
+        tracing::warn!(
+            "quota-name" = QUOTA_NAME,
+            "quota-size-bytes" = bytes,
+            "quota-size" = size,
+            "quota-maximum-size-bytes" = MAX_QUOTA_BYTES,
+            "quota-maximum-size" = go_compat::human_bytes(MAX_QUOTA_BYTES as u64),
+            "quota exceeds the maximum value"
+        );
+    } else {
+        tracing::info!(
+            "quota-name" = QUOTA_NAME,
+            "quota-size-bytes" = bytes,
+            "quota-size" = size,
+            "enabled backend quota"
+        );
+    }
+}
+
+fn token_provider(config: &Config) -> Result<TokenProvider, StartError> {
+    let tokens = TokenConfig::parse(&config.auth_token, config.auth_token_ttl).map_err(failed)?;
+    TokenProvider::new(tokens, |path| std::fs::read(path)).map_err(failed)
+}
+
+#[allow(clippy::disallowed_methods)] // a secret, not a decision
+fn password_pool(cost: Cost) -> std::io::Result<PasswordPool> {
+    let mut key = [0; 32];
+    aws_lc_rs::rand::fill(&mut key)
+        .map_err(|_| std::io::Error::other("failed to generate random bytes"))?;
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    PasswordPool::start(PoolConfig::new(cores, cost, key))
+}
+
+/// Loads the leases from the database and attaches the keys that the store found for them.
+fn recover_leases(
+    backend: &Backend,
+    config: &Config,
+    settings: &Settings,
+    attached: Vec<(i64, bytes::Bytes)>,
+) -> Result<Lessor, StartError> {
+    let (ticks, heartbeat) = (config.election_ticks() as u32, config.heartbeat_interval);
+    let mut leases = lease::Config::new(lease::min_ttl(ticks, heartbeat));
+    leases.retry_interval = settings.limits.request_timeout;
+    if config.feature_gates.is_enabled(Feature::LeaseCheckpoint) {
+        leases.checkpoint_interval = Some(lease::CHECKPOINT_INTERVAL);
+    }
+    let mut lessor = Lessor::with_config(leases);
+    lessor.recover(backend).map_err(|error| StartError::Panic {
+        message: "failed to recover leases".into(),
+        error: error.to_string(),
+    })?;
+    for (id, key) in attached {
+        if lessor.attach(id, key).is_err() {
+            tracing::error!("lease-id" = %format_args!("{id:016x}"), "failed to attach a lease");
+        }
+    }
+    Ok(lessor)
+}

@@ -1,0 +1,8 @@
+//! Requests that go through Raft: proposals, ReadIndex rounds and their waiters.
+
+pub(crate) mod compat_3_4;
+pub(crate) mod ids;
+pub(crate) mod pending;
+pub(crate) mod proposer;
+pub(crate) mod read_index;
+pub(crate) mod waiter;

@@ -1,0 +1,291 @@
+//! ReadIndex batching for linearizable reads.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use crate::propose::waiter::{Slot, Wait, WakeBatch};
+
+/// The result of waiting until everything that was committed when a read began is applied locally.
+pub type ReadOutcome = Result<(), api::Error>;
+
+type Waiters = Vec<Arc<Slot<ReadOutcome>>>;
+
+/// Linearizable reads that wait for their read index or for the apply thread to reach it.
+///
+/// All reads that arrive while a ReadIndex round is in flight share the next one
+/// (docs/internals/consensus.md). The consensus node runs the rounds; this type only tracks their
+/// waiters.
+#[derive(Debug, Default)]
+pub struct PendingReads {
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Readers for the next round.
+    next: Waiters,
+    /// The round in flight: its number, start time and readers.
+    round: Option<(u64, Instant, Waiters)>,
+    /// Readers whose index is known but not applied yet.
+    confirmed: BTreeMap<u64, Waiters>,
+    rounds: u64,
+    /// The error for new reads once the member has stopped.
+    closed: Option<api::Error>,
+}
+
+/// The number of the round that the caller must start, if any.
+pub type StartRound = Option<u64>;
+
+impl PendingReads {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Joins the next round; the second value says whether this reader must start it.
+    pub fn join(&self, now: Instant) -> (Wait<ReadOutcome>, StartRound) {
+        let (slot, wait) = Slot::new();
+        let mut state = self.lock();
+        if let Some(error) = &state.closed {
+            slot.complete(Err(error.clone()), &mut WakeBatch::default());
+            return (wait, None);
+        }
+        state.next.push(slot);
+        let start = state.begin_round(now);
+        (wait, start)
+    }
+
+    /// Returns a wait for `index` to be applied, or `None` if it already is. Starts no round.
+    pub fn wait_applied(&self, index: u64, applied: impl Fn() -> u64) -> Option<Wait<ReadOutcome>> {
+        if applied() >= index {
+            return None;
+        }
+        let (slot, wait) = Slot::new();
+        let mut state = self.lock();
+        // The apply thread publishes its index before it takes the lock to look for readers.
+        if applied() >= index {
+            return None;
+        }
+        if let Some(error) = &state.closed {
+            slot.complete(Err(error.clone()), &mut WakeBatch::default());
+            return Some(wait);
+        }
+        state.confirmed.entry(index).or_default().push(slot);
+        Some(wait)
+    }
+
+    /// Completes a round with its read index. Returns the number of the next round if one must
+    /// start.
+    ///
+    /// `applied` is called with the lock held. The apply thread publishes its index before it takes
+    /// the lock, so either this call sees the index, or the apply thread sees the readers.
+    pub fn round_confirmed(
+        &self,
+        number: u64,
+        index: u64,
+        applied: impl Fn() -> u64,
+        now: Instant,
+    ) -> StartRound {
+        let mut wakes = WakeBatch::default();
+        let mut state = self.lock();
+        let waiters = match state.round.take() {
+            Some((current, _, waiters)) if current == number => waiters,
+            other => {
+                state.round = other;
+                return None;
+            }
+        };
+        if applied() >= index {
+            for slot in waiters {
+                slot.complete(Ok(()), &mut wakes);
+            }
+        } else {
+            state.confirmed.entry(index).or_default().extend(waiters);
+        }
+        state.begin_round(now)
+    }
+
+    /// Fails the readers of round `number`, or of whichever round is in flight for `None`. Returns
+    /// the next round to start.
+    pub fn round_failed(
+        &self,
+        number: Option<u64>,
+        error: &api::Error,
+        now: Instant,
+    ) -> StartRound {
+        let mut wakes = WakeBatch::default();
+        let mut state = self.lock();
+        match state.round.take() {
+            Some((current, _, waiters)) if number.is_none_or(|n| n == current) => {
+                for slot in waiters {
+                    slot.complete(Err(error.clone()), &mut wakes);
+                }
+                state.begin_round(now)
+            }
+            other => {
+                state.round = other;
+                None
+            }
+        }
+    }
+
+    /// Wakes the readers whose read index is at most `applied`.
+    pub fn applied(&self, applied: u64, wakes: &mut WakeBatch) {
+        let mut state = self.lock();
+        while let Some(first) = state.confirmed.first_entry() {
+            if *first.key() > applied {
+                break;
+            }
+            for slot in first.remove() {
+                slot.complete(Ok(()), wakes);
+            }
+        }
+    }
+
+    /// Fails a round that is older than `limit`.
+    pub fn expire(&self, now: Instant, limit: Duration) -> StartRound {
+        let started = self.lock().round.as_ref().map(|(n, at, _)| (*n, *at));
+        match started {
+            Some((number, at)) if now.saturating_duration_since(at) >= limit => {
+                self.round_failed(Some(number), &api::Error::Timeout, now)
+            }
+            _ => None,
+        }
+    }
+
+    /// Fails all current and future reads with `error`, when the member stops.
+    pub fn fail_all(&self, error: &api::Error) {
+        let mut wakes = WakeBatch::default();
+        let mut state = self.lock();
+        state.closed = Some(error.clone());
+        let round = state
+            .round
+            .take()
+            .map(|(_, _, waiters)| waiters)
+            .unwrap_or_default();
+        let next = std::mem::take(&mut state.next);
+        let confirmed = std::mem::take(&mut state.confirmed);
+        for slot in round
+            .into_iter()
+            .chain(next)
+            .chain(confirmed.into_values().flatten())
+        {
+            slot.complete(Err(error.clone()), &mut wakes);
+        }
+    }
+}
+
+impl State {
+    fn begin_round(&mut self, now: Instant) -> StartRound {
+        if self.round.is_some() || self.next.is_empty() {
+            return None;
+        }
+        self.rounds += 1;
+        self.round = Some((self.rounds, now, std::mem::take(&mut self.next)));
+        Some(self.rounds)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::Future;
+
+    use super::*;
+
+    fn block_on<T>(work: impl Future<Output = T>) -> T {
+        tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .build()
+            .unwrap()
+            .block_on(work)
+    }
+
+    async fn with_timeout(wait: Wait<ReadOutcome>) -> ReadOutcome {
+        tokio::time::timeout(Duration::from_secs(5), wait)
+            .await
+            .expect("a lost wake-up")
+    }
+
+    #[test]
+    fn an_index_applied_while_its_round_is_confirmed_wakes_the_readers() {
+        block_on(async {
+            let reads = PendingReads::default();
+            let (wait, round) = reads.join(Instant::now());
+            // The apply thread reaches the index just before the confirmation takes the lock, and
+            // finds no readers.
+            let applied = Cell::new(9);
+            reads.applied(10, &mut WakeBatch::default());
+            applied.set(10);
+            let next = reads.round_confirmed(round.unwrap(), 10, || applied.get(), Instant::now());
+            assert_eq!(next, None);
+            assert!(with_timeout(wait).await.is_ok());
+        });
+    }
+
+    #[test]
+    fn readers_wait_until_their_index_is_applied_and_not_for_more() {
+        block_on(async {
+            let reads = PendingReads::default();
+            let (wait, round) = reads.join(Instant::now());
+            let later = reads.wait_applied(11, || 9).unwrap();
+            reads.round_confirmed(round.unwrap(), 10, || 9, Instant::now());
+            let mut wakes = WakeBatch::default();
+            reads.applied(9, &mut wakes);
+            reads.applied(10, &mut wakes);
+            drop(wakes);
+            assert!(with_timeout(wait).await.is_ok());
+            assert!(
+                tokio::time::timeout(Duration::from_millis(20), later)
+                    .await
+                    .is_err()
+            );
+        });
+    }
+
+    #[test]
+    fn readers_arriving_during_a_round_share_the_next_one() {
+        block_on(async {
+            let reads = PendingReads::default();
+            let (first, one) = reads.join(Instant::now());
+            let (second, none) = reads.join(Instant::now());
+            let (third, none_either) = reads.join(Instant::now());
+            assert_eq!((one, none, none_either), (Some(1), None, None));
+            let next = reads.round_confirmed(1, 5, || 5, Instant::now());
+            assert_eq!(next, Some(2));
+            assert!(with_timeout(first).await.is_ok());
+            // A result of the old round must not complete the new one: its index could be too low.
+            assert_eq!(reads.round_confirmed(1, 5, || 5, Instant::now()), None);
+            assert_eq!(reads.round_confirmed(2, 6, || 6, Instant::now()), None);
+            assert!(with_timeout(second).await.is_ok() && with_timeout(third).await.is_ok());
+        });
+    }
+
+    #[test]
+    fn expired_round_fails_its_readers_and_starts_the_next() {
+        block_on(async {
+            let (reads, begin) = (PendingReads::default(), Instant::now());
+            let (wait, _) = reads.join(begin);
+            let (_next, _) = reads.join(begin);
+            let limit = Duration::from_secs(7);
+            assert_eq!(reads.expire(begin + limit / 2, limit), None);
+            assert_eq!(reads.expire(begin + limit, limit), Some(2));
+            assert!(matches!(with_timeout(wait).await, Err(api::Error::Timeout)));
+        });
+    }
+
+    #[test]
+    fn reads_fail_after_stop() {
+        block_on(async {
+            let reads = PendingReads::default();
+            let (before, _) = reads.join(Instant::now());
+            reads.fail_all(&api::Error::Stopped);
+            let (after, round) = reads.join(Instant::now());
+            assert_eq!(round, None);
+            let applied = reads.wait_applied(5, || 4).unwrap();
+            for wait in [before, after, applied] {
+                assert!(matches!(with_timeout(wait).await, Err(api::Error::Stopped)));
+            }
+        });
+    }
+}

@@ -1,0 +1,182 @@
+//! Auth API: caller identification, permission checks, logins, and changes to users and roles.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::Error;
+use api::etcdserverpb as pb;
+use apply::{Op, Response};
+use auth::{AuthInfo, AuthOp, AuthResponse, Credentials, Identity, Login, PasswordCheck};
+use service::{Auth, Caller, Requirement};
+use tokio::sync::oneshot;
+
+use crate::Member;
+use crate::rpc::kv::expect_response;
+
+/// How often a request polls the applied index when its token comes from an entry that is not
+/// applied here yet.
+const TOKEN_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Clears any password hash supplied by the client. Only members may set that field.
+fn clear_password_hash(op: &mut AuthOp) {
+    match op {
+        AuthOp::UserAdd(request) => request.hashed_password.clear(),
+        AuthOp::UserChangePassword(request) => request.hashed_password.clear(),
+        _ => {}
+    }
+}
+
+/// Fills `bytes` from a cryptographically secure source.
+#[allow(clippy::disallowed_methods)] // salts and tokens are secrets, not decisions
+fn fill_random(bytes: &mut [u8]) -> Result<(), Error> {
+    aws_lc_rs::rand::fill(bytes).map_err(|_| {
+        Error::other(
+            api::Code::Internal,
+            "failed to generate random bytes".to_owned(),
+        )
+    })
+}
+
+impl auth::Clock for Member {
+    fn since_start(&self) -> Duration {
+        self.now()
+    }
+
+    fn since_unix_epoch(&self) -> Duration {
+        self.runtime.unix_time()
+    }
+}
+
+impl Auth for Member {
+    async fn authorize(&self, caller: &Caller, requirement: Requirement<'_>) -> Result<(), Error> {
+        if !self.auth.enabled() {
+            return Ok(());
+        }
+        let info = self.identify(caller).await?;
+        let permissions = self.auth.permissions();
+        match requirement {
+            Requirement::User => permissions.is_identified(info.is_some()),
+            Requirement::Root => permissions.is_admin((&info).into()),
+            Requirement::Watch(key, end) => permissions.check_watch((&info).into(), key, end),
+        }
+    }
+
+    async fn pin_identity(&self, caller: &Caller) -> Caller {
+        match (caller, self.identify(caller).await) {
+            (Caller::Token(_), Ok(Some(info))) => Caller::CommonName(info.username),
+            _ => caller.clone(),
+        }
+    }
+
+    async fn auth(&self, caller: &Caller, mut op: AuthOp) -> Result<AuthResponse, Error> {
+        if self.proposer.has_legacy_members() {
+            // 3.4 members do not support hashes in the log. Every member, this one included, hashes
+            // the logged password itself.
+            clear_password_hash(&mut op);
+        } else if let Some(password) = op.take_password() {
+            let hash = self.hash_password(password).await?;
+            op.set_hash(&hash);
+        }
+        Ok(expect_response!(
+            self.propose_for(caller, Op::Auth(op)).await?,
+            Auth
+        ))
+    }
+
+    /// Exchanges a password for a token. The password is checked again if users, roles or
+    /// permissions changed before the login was applied.
+    async fn authenticate(&self, request: pb::AuthenticateRequest) -> Result<String, Error> {
+        self.linearizable().await?;
+        loop {
+            let check = self.auth.permissions().login(&request.name)?;
+            let revision = check.revision;
+            self.check_password(check, &request.password).await?;
+            let login = self.propose_login(&request.name).await?;
+            if login.revision == revision {
+                return self.auth.finish_login(login, self);
+            }
+            tracing::info!("revision when password checked became stale; retrying");
+        }
+    }
+}
+
+impl Member {
+    /// Identifies the caller. Waits if the token comes from an entry that only other members have
+    /// applied so far.
+    pub(crate) async fn identify(&self, caller: &Caller) -> Result<Option<AuthInfo>, Error> {
+        match caller {
+            Caller::Anonymous => Ok(None),
+            _ if !self.auth.enabled() => Ok(None),
+            Caller::Root => Ok(Some(AuthInfo {
+                username: "root".into(),
+                revision: self.auth.revision(),
+            })),
+            Caller::CommonName(name) => Ok(Some(AuthInfo {
+                username: Arc::clone(name),
+                revision: self.auth.revision(),
+            })),
+            Caller::Token(token) => {
+                // Boxed, because waiting is rare and would enlarge the future of every request.
+                Box::pin(self.identify_token(token)).await
+            }
+        }
+    }
+
+    async fn identify_token(&self, token: &str) -> Result<Option<AuthInfo>, Error> {
+        let deadline = self.runtime.now() + self.limits.request_timeout;
+        loop {
+            let credentials = Credentials::Token(token);
+            match self.auth.identify(&credentials, self.applied(), self)? {
+                Identity::Known(info) => return Ok(info),
+                // The index comes from the client and is untrusted, so poll instead of registering
+                // a waiter.
+                Identity::AfterIndex(_) if self.runtime.now() >= deadline => {
+                    return Err(Error::InvalidAuthToken);
+                }
+                Identity::AfterIndex(_) if self.is_stopping() => return Err(Error::Stopped),
+                Identity::AfterIndex(_) => self.runtime.sleep(TOKEN_POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    async fn hash_password(&self, password: String) -> Result<String, Error> {
+        let mut salt = [0; 16];
+        fill_random(&mut salt)?;
+        let (done, result) = oneshot::channel();
+        // The caller may be gone by the time the hash is ready.
+        self.passwords.hash(password, salt, move |hash| {
+            let _ = done.send(hash);
+        })?;
+        Ok(result.await.map_err(|_| Error::Stopped)??)
+    }
+
+    async fn check_password(&self, check: PasswordCheck, password: &str) -> Result<(), Error> {
+        let (done, result) = oneshot::channel();
+        self.passwords.check(check, password, move |is_valid| {
+            let _ = done.send(is_valid);
+        })?;
+        if result.await.map_err(|_| Error::Stopped)? {
+            Ok(())
+        } else {
+            Err(Error::AuthFailed)
+        }
+    }
+
+    async fn propose_login(&self, name: &str) -> Result<Login, Error> {
+        let mut failed = Ok(());
+        let simple_token = self
+            .auth
+            .provider()
+            .token_prefix(|bytes| failed = fill_random(bytes));
+        failed?;
+        let op = AuthOp::Authenticate(pb::InternalAuthenticateRequest {
+            name: name.to_owned(),
+            simple_token,
+            ..Default::default()
+        });
+        match expect_response!(self.propose(Op::Auth(op)).await?, Auth) {
+            AuthResponse::Authenticate(login) => Ok(login),
+            other => unreachable!("unexpected response to a login: {other:?}"),
+        }
+    }
+}

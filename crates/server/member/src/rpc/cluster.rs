@@ -1,0 +1,233 @@
+//! Cluster API: listing and changing the membership.
+
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use membership::{Change, Reconfiguration};
+use prost::Message as _;
+use service::{Caller, Cluster, State as _};
+
+use crate::Member;
+use crate::peer_api::promote_error;
+use crate::propose::pending::Proposed;
+
+/// How long a promotion waits for this member to apply what is committed.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Delay between attempts to forward a promotion to the leader.
+const PROMOTE_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// How often to check whether a forwarded promotion has been applied locally.
+const PROMOTE_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+fn to_wire(member: &membership::Member) -> pb::Member {
+    pb::Member {
+        id: member.id,
+        name: member.name.clone(),
+        peer_urls: member.peer_urls.clone(),
+        client_urls: member.client_urls.clone(),
+        is_learner: member.is_learner,
+    }
+}
+
+impl Cluster for Member {
+    /// Adds a member and returns it. Its ID is derived from its URLs and the current time.
+    async fn member_add(
+        &self,
+        peer_urls: Vec<String>,
+        as_learner: bool,
+    ) -> Result<pb::Member, api::Error> {
+        let now = self.runtime.unix_time();
+        let mut member = membership::Member::new("", &peer_urls, "", Some(now.as_secs() as i64));
+        member.is_learner = as_learner;
+        let added = to_wire(&member);
+        self.add_member(member).await?;
+        Ok(added)
+    }
+
+    async fn member_remove(&self, id: u64) -> Result<(), api::Error> {
+        // Apply checks this too, but the entry must not reach the log: etcd members crash on it.
+        if self.membership().is_last_voter(id) {
+            return Err(membership::Error::LastVoter.into());
+        }
+        self.check_strict(Reconfiguration::Remove(id))?;
+        self.propose_conf_change(&Change::Remove(id)).await
+    }
+
+    async fn member_update(&self, id: u64, peer_urls: Vec<String>) -> Result<(), api::Error> {
+        self.propose_conf_change(&Change::Update { id, peer_urls })
+            .await
+    }
+
+    /// Promotes a learner. Only the leader knows whether the learner is ready, so other members
+    /// forward the request with the caller's token.
+    async fn member_promote(&self, caller: &Caller, id: u64) -> Result<(), api::Error> {
+        let token = match caller {
+            Caller::Token(token) => Some(token.to_string()),
+            Caller::Anonymous | Caller::CommonName(_) | Caller::Root => None,
+        };
+        let deadline = self.runtime.now() + self.limits.request_timeout;
+        loop {
+            if self.is_leader() {
+                let result = self.promote_as_leader(id).await;
+                return result.inspect_err(|error| self.count_failed_promotion(error));
+            }
+            for url in self.leader_urls().unwrap_or_default() {
+                let timeout = self.limits.request_timeout;
+                let token = token.as_deref();
+                match self.network.promote(&url, id, token, timeout).await {
+                    Ok(_) => {
+                        self.wait_for_promotion(id).await;
+                        return Ok(());
+                    }
+                    Err(transport::ForwardError::Remote(error)) => match error {
+                        transport::PromoteError::NotFound => {
+                            return Err(api::Error::MemberNotFound);
+                        }
+                        transport::PromoteError::NotLearner => {
+                            return Err(api::Error::MemberNotLearner);
+                        }
+                        transport::PromoteError::NotReady => {
+                            return Err(api::Error::LearnerNotReady);
+                        }
+                        transport::PromoteError::Other(_) => {}
+                    },
+                    Err(error) => {
+                        tracing::debug!(url, %error, "failed to have the leader promote a member");
+                    }
+                }
+            }
+            if self.is_stopping() {
+                return Err(api::Error::Stopped);
+            }
+            if self.runtime.now() >= deadline {
+                return Err(api::Error::Timeout);
+            }
+            self.runtime.sleep(PROMOTE_RETRY_INTERVAL).await;
+        }
+    }
+
+    async fn member_list(&self, linearizable: bool) -> Result<Vec<pb::Member>, api::Error> {
+        if linearizable {
+            self.linearizable().await?;
+        }
+        Ok(self.membership().members().map(to_wire).collect())
+    }
+}
+
+impl Member {
+    /// Adds a member whose ID is already chosen.
+    pub async fn add_member(&self, member: membership::Member) -> Result<(), api::Error> {
+        // A new member needs a snapshot. This member cannot send one, and there is no other voter
+        // that could.
+        let is_only_voter = self.membership().is_last_voter(self.id);
+        if is_only_voter && !self.limits.report_only && !self.store.unrepaired_records().is_empty()
+        {
+            return Err(api::Error::Corrupt);
+        }
+        let as_learner = member.is_learner;
+        self.check_strict(if as_learner {
+            Reconfiguration::AddLearner
+        } else {
+            Reconfiguration::AddVoter
+        })?;
+        self.propose_conf_change(&Change::Add { member, as_learner })
+            .await
+    }
+
+    /// Waits until a forwarded promotion is applied locally. The response lists the local
+    /// membership, which lags behind the leader's.
+    async fn wait_for_promotion(&self, id: u64) {
+        let deadline = self.runtime.now() + APPLY_TIMEOUT;
+        let is_still_learner = || {
+            let membership = self.membership();
+            membership
+                .member(id)
+                .is_some_and(|member| member.is_learner)
+        };
+        while is_still_learner() && !self.is_stopping() && self.runtime.now() < deadline {
+            self.runtime.sleep(PROMOTE_POLL_INTERVAL).await;
+        }
+    }
+
+    pub(crate) async fn promote_as_leader(&self, id: u64) -> Result<(), api::Error> {
+        self.wait_applied_committed(APPLY_TIMEOUT).await?;
+        let progress = self.node.progress().map_err(|_| api::Error::Stopped)?;
+        let matched = |id: u64| progress.iter().find(|p| p.id == id).map(|p| p.matched);
+        let learner = matched(id).ok_or(api::Error::MemberNotFound)?;
+        let leader = matched(self.id).unwrap_or(0);
+        if !membership::is_learner_ready(learner, leader) {
+            tracing::error!(
+                "learner-ready-percent" = learner as f64 / leader as f64,
+                "ready-percent-threshold" = 0.9,
+                "rejecting promote learner: learner is not ready"
+            );
+            return Err(api::Error::LearnerNotReady);
+        }
+        membership::check_promotable(self.membership().member(id))?;
+        if self.is_suspect_learner(id).await {
+            tracing::error!("learner-id" = %go_compat::Hex(id), "rejecting promote learner: its data is corrupt or incomplete");
+            return Err(api::Error::LearnerNotReady);
+        }
+        self.check_strict(Reconfiguration::Promote(id))?;
+        self.propose_conf_change(&Change::Promote(id)).await?;
+        self.metrics.server.learner_promote_successes.inc();
+        Ok(())
+    }
+
+    fn count_failed_promotion(&self, error: &api::Error) {
+        let reason = promote_error(error).to_string();
+        let failures = &self.metrics.server.learner_promote_failures;
+        failures.with_label_values(&[&reason]).inc();
+    }
+
+    fn check_strict(&self, change: Reconfiguration) -> Result<(), api::Error> {
+        if !self.limits.strict_reconfig {
+            return Ok(());
+        }
+        let result = membership::check_strict(&self.membership(), change, &|id| self.link(id));
+        result.inspect_err(|error| {
+            let too_few_started = matches!(error, api::Error::MemberNotEnoughStarted);
+            let request = match change {
+                Reconfiguration::Remove(_) => "remove",
+                Reconfiguration::Promote(_) => "promote",
+                _ => "add",
+            };
+            let reason = if too_few_started {
+                "not enough healthy members"
+            } else {
+                "local member has not been connected to majority peers, reconfigure breaks active quorum"
+            };
+            let message = format!("rejecting member {request} request; {reason}");
+            let record = logging::Record::new(logging::Level::Warn, message)
+                .field("local-member-id", go_compat::Hex(self.id))
+                .field(format!("requested-member-{request}"), format!("{change:?}"))
+                .field("error", error.to_string());
+            logging::emit(&record);
+        })
+    }
+
+    /// Proposes a membership change and waits until it is applied locally.
+    async fn propose_conf_change(&self, change: &Change) -> Result<(), api::Error> {
+        if self.is_stopping() {
+            return Err(api::Error::Stopped);
+        }
+        let id = self.proposer.ids.next();
+        let change = change.encode(id);
+        let proposed = Proposed::ConfChange(change.encode_to_vec().into());
+        let wait = self
+            .proposer
+            .pending
+            .register(id, proposed, self.runtime.now());
+        let (kind, node_id) = (change.r#type(), change.node_id);
+        if self.node.propose_conf_change(change).is_err() {
+            self.proposer.pending.reject(id, api::Error::Stopped);
+        }
+        wait.await.outcome?;
+        tracing::info!(
+            "local-member-id" = %go_compat::Hex(self.id),
+            "raft-conf-change" = format!("ConfChange{kind:?}"),
+            "raft-conf-change-node-id" = %go_compat::Hex(node_id),
+            "applied a configuration change through raft"
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,332 @@
+//! Lease API. Only the leader tracks lease deadlines; renewals are not replicated.
+
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb as pb;
+use apply::{Op, Response};
+use lease::Renewal;
+use service::{Auth as _, Caller, Lease, Requirement, State as _};
+
+use crate::Member;
+use crate::rpc::kv::expect_response;
+
+/// How long a renewal waits for this member to apply what is committed before the lease counts as unknown.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Delay between attempts of a lease request, for example while an expired lease is being revoked.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+impl Lease for Member {
+    /// Grants a lease. With ID 0, this member chooses the ID.
+    async fn lease_grant(
+        &self,
+        caller: &Caller,
+        mut request: pb::LeaseGrantRequest,
+    ) -> Result<pb::LeaseGrantResponse, api::Error> {
+        self.authorize(caller, Requirement::User).await?;
+        let is_generated_id = request.id == 0;
+        let response = loop {
+            while is_generated_id && request.id == 0 {
+                request.id = (self.proposer.ids.next() & (i64::MAX as u64)) as i64;
+            }
+            match self.propose_for(caller, Op::LeaseGrant(request)).await {
+                // Another member or a client may have chosen the same ID.
+                Err(api::Error::LeaseExist) if is_generated_id => request.id = 0,
+                result => break result?,
+            }
+        };
+        let mut response = expect_response!(response, LeaseGrant);
+        self.fill_header(&mut response.header);
+        Ok(response)
+    }
+
+    async fn lease_revoke(
+        &self,
+        caller: &Caller,
+        request: pb::LeaseRevokeRequest,
+    ) -> Result<pb::LeaseRevokeResponse, api::Error> {
+        self.authorize(caller, Requirement::User).await?;
+        let op = Op::LeaseRevoke(request);
+        let response = self.propose_for(caller, op).await?;
+        let mut response = expect_response!(response, LeaseRevoke);
+        self.fill_header(&mut response.header);
+        Ok(response)
+    }
+
+    async fn lease_renew(&self, caller: &Caller, id: i64) -> Result<i64, api::Error> {
+        if self.auth.enabled() {
+            self.authorize(caller, Requirement::User).await?;
+            let info = self.identify(caller).await?;
+            let lessor = self.lessor();
+            let keys = |lease| lessor.keys(lease).into_iter().flatten();
+            self.auth
+                .permissions()
+                .check_lease_write((&info).into(), id, &keys)?;
+        }
+        let deadline = self.runtime.now() + self.limits.request_timeout;
+        loop {
+            let renewed = match self.leader_urls() {
+                Some(urls) => self.renew_at_leader(&urls, id).await,
+                None if self.confirm_leadership().await => self.renew_locally(id).await?,
+                None => None,
+            };
+            match renewed {
+                Some(ttl) => return Ok(ttl),
+                None => self.wait_before_lease_retry(deadline).await?,
+            }
+        }
+    }
+
+    fn lease_renew_now(&self, id: i64, at: Instant) -> Option<i64> {
+        // This path must not block, which a failpoint that sleeps would do.
+        if failpoint::may_sleep!(beforeCheckpointInLeaseRenew)
+            || self.auth.enabled()
+            || self.is_stopping()
+        {
+            return None;
+        }
+        // A sole voter is the leader as long as it has a read index.
+        let index = self.node.read_index_now()?;
+        if self.applied() < index {
+            return None;
+        }
+        failpoint::pass!(beforeCheckpointInLeaseRenew);
+        let now = at.saturating_duration_since(self.epoch);
+        match self.lessor().renew(id, now) {
+            Ok(Renewal::Renewed {
+                ttl,
+                clear_checkpoint: false,
+            }) => Some(ttl),
+            // The slow path renews the lease again, which is harmless.
+            _ => None,
+        }
+    }
+
+    async fn lease_time_to_live(
+        &self,
+        caller: &Caller,
+        request: pb::LeaseTimeToLiveRequest,
+    ) -> Result<pb::LeaseTimeToLiveResponse, api::Error> {
+        self.check_quarantine(caller)?;
+        self.authorize(caller, Requirement::User).await?;
+        let info = self.identify(caller).await?;
+        let revision = self.auth.revision();
+        if request.keys && self.auth.enabled() {
+            // Every member knows the keys attached to a lease.
+            let lessor = self.lessor();
+            let keys = |lease| lessor.keys(lease).into_iter().flatten();
+            self.auth
+                .permissions()
+                .check_lease_read((&info).into(), request.id, &keys)?;
+        }
+        let response = self.find_time_to_live(request).await?;
+        if request.keys {
+            self.check_auth_revision(revision)?;
+        }
+        Ok(response)
+    }
+
+    async fn lease_leases(&self, caller: &Caller) -> Result<Vec<i64>, api::Error> {
+        self.check_quarantine(caller)?;
+        self.authorize(caller, Requirement::User).await?;
+        let info = self.identify(caller).await?;
+        let revision = self.auth.revision();
+        let listing = self.lessor().leases();
+        let leases = listing.sorted();
+        if self.auth.enabled() {
+            let lessor = self.lessor();
+            let keys = |lease| lessor.keys(lease).into_iter().flatten();
+            let permissions = self.auth.permissions();
+            for id in &leases {
+                permissions.check_lease_read((&info).into(), *id, &keys)?;
+            }
+        }
+        self.check_auth_revision(revision)?;
+        Ok(leases)
+    }
+}
+
+impl Member {
+    /// Renews a lease in the local lessor. Returns the TTL, 0 if the lease does not exist, or
+    /// `None` if the caller must retry.
+    async fn renew_locally(&self, id: i64) -> Result<Option<i64>, api::Error> {
+        // Unlike in etcd, the lookup, the checkpoint reset and the renewal are a single step.
+        failpoint::pass_async!(beforeCheckpointInLeaseRenew);
+        let mut renewal = self.lessor().renew(id, self.now());
+        if matches!(renewal, Err(lease::Error::NotFound)) {
+            // The grant may be committed but not applied yet.
+            self.wait_applied_committed(APPLY_TIMEOUT).await?;
+            renewal = self.lessor().renew(id, self.now());
+        }
+        match renewal {
+            Ok(Renewal::Renewed {
+                ttl,
+                clear_checkpoint,
+            }) => {
+                if clear_checkpoint {
+                    self.clear_checkpoint(id).await;
+                }
+                Ok(Some(ttl))
+            }
+            Err(lease::Error::NotFound) => Ok(Some(0)),
+            // Its revocation is in flight, or leadership is changing.
+            Ok(Renewal::Expired) | Err(_) => Ok(None),
+        }
+    }
+
+    /// Sleeps before a retry. Fails if the deadline has passed or the member is stopping.
+    async fn wait_before_lease_retry(&self, deadline: Instant) -> Result<(), api::Error> {
+        if self.is_stopping() {
+            return Err(api::Error::Stopped);
+        }
+        if self.runtime.now() >= deadline {
+            return Err(if self.node.leader() == 0 {
+                api::Error::NoLeader
+            } else {
+                api::Error::Timeout
+            });
+        }
+        self.runtime.sleep(RETRY_INTERVAL).await;
+        Ok(())
+    }
+
+    /// Forwards a renewal to the leader. Returns `None` if the caller must retry.
+    async fn renew_at_leader(&self, urls: &[String], id: i64) -> Option<i64> {
+        let timeout = self.limits.request_timeout;
+        for url in urls {
+            let forwarded = self.network.renew_lease(url, id, timeout);
+            match self.unless_leader_changes(forwarded).await? {
+                Ok(ttl) => return Some(ttl),
+                Err(transport::ForwardError::Remote(transport::LeaseError::NotFound)) => {
+                    return Some(0);
+                }
+                Err(error) => tracing::debug!(url, %error, "failed to renew a lease at the leader"),
+            }
+        }
+        None
+    }
+
+    /// Renews a lease for a peer that considers this member the leader.
+    pub(crate) async fn renew_for_peer(&self, id: i64) -> Result<i64, api::Error> {
+        let deadline = self.runtime.now() + self.limits.request_timeout;
+        while self.confirm_leadership().await {
+            match self.renew_locally(id).await? {
+                Some(0) => return Err(api::Error::LeaseNotFound),
+                Some(ttl) => return Ok(ttl),
+                None => self.wait_before_lease_retry(deadline).await?,
+            }
+        }
+        Err(api::Error::NotPrimaryLessor)
+    }
+
+    /// Resets the replicated remaining TTL of a lease, which is stale after a renewal.
+    async fn clear_checkpoint(&self, id: i64) {
+        let checkpoints = vec![pb::LeaseCheckpoint {
+            id,
+            remaining_ttl: 0,
+        }];
+        let op = Op::LeaseCheckpoint(pb::LeaseCheckpointRequest { checkpoints });
+        if let Err(error) = self.propose(op).await {
+            tracing::warn!("lease-id" = %format_args!("{id:016x}"), %error, "failed to checkpoint lease");
+        }
+    }
+
+    async fn find_time_to_live(
+        &self,
+        request: pb::LeaseTimeToLiveRequest,
+    ) -> Result<pb::LeaseTimeToLiveResponse, api::Error> {
+        let deadline = self.runtime.now() + self.limits.request_timeout;
+        loop {
+            let found = match self.leader_urls() {
+                Some(urls) => self.time_to_live_at_leader(&urls, request).await,
+                None if self.is_leader() => {
+                    self.wait_applied_committed(APPLY_TIMEOUT).await?;
+                    failpoint::pass_async!(beforeLookupWhenLeaseTimeToLive);
+                    match self.time_to_live_locally(&request) {
+                        // This member has just gained or lost leadership.
+                        Err(lease::Error::NotPrimary) => None,
+                        found => Some(found.unwrap_or_else(|_| no_lease(request.id))),
+                    }
+                }
+                None => None,
+            };
+            if let Some(response) = found {
+                let header = Some(self.header());
+                return Ok(pb::LeaseTimeToLiveResponse { header, ..response });
+            }
+            self.wait_before_lease_retry(deadline).await?;
+        }
+    }
+
+    /// Forwards a TTL query to the leader. Returns `None` if the caller must retry.
+    async fn time_to_live_at_leader(
+        &self,
+        urls: &[String],
+        request: pb::LeaseTimeToLiveRequest,
+    ) -> Option<pb::LeaseTimeToLiveResponse> {
+        let timeout = self.limits.request_timeout;
+        for url in urls {
+            let forwarded = self.network.lease_time_to_live(url, request, timeout);
+            match self.unless_leader_changes(forwarded).await? {
+                Ok(response) => return Some(response),
+                Err(transport::ForwardError::Remote(transport::LeaseError::NotFound)) => {
+                    return Some(no_lease(request.id));
+                }
+                Err(error) => {
+                    tracing::debug!(url, %error, "failed to ask the leader for a lease");
+                }
+            }
+        }
+        None
+    }
+
+    fn time_to_live_locally(
+        &self,
+        request: &pb::LeaseTimeToLiveRequest,
+    ) -> Result<pb::LeaseTimeToLiveResponse, lease::Error> {
+        let lessor = self.lessor();
+        let time = lessor.time_to_live(request.id, self.now())?;
+        let mut keys = Vec::new();
+        if request.keys {
+            keys = lessor.keys(request.id)?.cloned().collect();
+        }
+        Ok(pb::LeaseTimeToLiveResponse {
+            header: None,
+            id: request.id,
+            ttl: time.ttl,
+            granted_ttl: time.granted_ttl,
+            keys,
+        })
+    }
+
+    /// Returns the TTL of a lease for a peer that considers this member the leader.
+    pub(crate) async fn time_to_live_for_peer(
+        &self,
+        request: &pb::LeaseTimeToLiveRequest,
+    ) -> Result<pb::LeaseTimeToLiveResponse, api::Error> {
+        self.wait_applied_committed(APPLY_TIMEOUT).await?;
+        failpoint::pass_async!(beforeLookupWhenForwardLeaseTimeToLive);
+        self.time_to_live_locally(request)
+            .map_err(|error| match error {
+                lease::Error::NotPrimary => api::Error::NotPrimaryLessor,
+                _ => api::Error::LeaseNotFound,
+            })
+    }
+
+    /// Fails if the auth revision is no longer `revision`. Unlike key reads, lease requests accept
+    /// a token from an older auth revision.
+    fn check_auth_revision(&self, revision: u64) -> Result<(), api::Error> {
+        if self.auth.enabled() && self.auth.revision() != revision {
+            return Err(api::Error::AuthOldRevision);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the response for a lease that does not exist.
+fn no_lease(id: i64) -> pb::LeaseTimeToLiveResponse {
+    pb::LeaseTimeToLiveResponse {
+        id,
+        ttl: -1,
+        ..Default::default()
+    }
+}

@@ -1,0 +1,265 @@
+//! Maintenance API: alarms, status, defragmentation, hashes, snapshots and leadership transfer.
+
+use std::cell::RefCell;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
+
+use api::etcdserverpb as pb;
+use apply::{Op, Response};
+use process::server_version;
+use service::{Maintenance, Snapshot, State as _};
+
+use crate::rpc::kv::expect_response;
+use crate::serving::log_serving_status;
+use crate::tasks::versions::storage_version_of;
+use crate::{Member, tasks::large_range_pool};
+
+fn unknown(error: &dyn std::fmt::Display) -> api::Error {
+    api::Error::Other {
+        code: api::Code::Unknown,
+        text: error.to_string(),
+    }
+}
+
+impl Maintenance for Member {
+    async fn alarm(&self, request: pb::AlarmRequest) -> Result<pb::AlarmResponse, api::Error> {
+        let mut response = expect_response!(self.propose(Op::Alarm(request)).await?, Alarm);
+        response.header.get_or_insert_default().revision = self.store.current_revision();
+        self.fill_header(&mut response.header);
+        Ok(response)
+    }
+
+    fn alarms(&self) -> Vec<pb::AlarmMember> {
+        self.alarms.list()
+    }
+
+    fn status(&self) -> pb::StatusResponse {
+        let node = self.node.status();
+        let mut errors = Vec::new();
+        if node.leader == 0 {
+            errors.push(api::Error::NoLeader.text().to_owned());
+        }
+        for alarm in self.alarms.list() {
+            errors.push(alarm_text(&alarm));
+        }
+        errors.extend(self.integrity_errors());
+        let membership = self.membership();
+        let downgrade = membership.downgrade();
+        pb::StatusResponse {
+            header: Some(self.header()),
+            version: server_version().to_string(),
+            db_size: self.backend.size() as i64,
+            leader: node.leader,
+            raft_index: node.committed,
+            raft_term: node.term,
+            raft_applied_index: self.applied(),
+            errors,
+            db_size_in_use: self.backend.size_in_use() as i64,
+            is_learner: membership.local().is_some_and(|member| member.is_learner),
+            storage_version: self.storage_version(),
+            db_size_quota: self.quota.bytes(),
+            downgrade_info: Some(pb::DowngradeInfo {
+                enabled: downgrade.is_enabled(),
+                target_version: downgrade
+                    .target()
+                    .map(|v| v.to_string())
+                    .unwrap_or_default(),
+            }),
+        }
+    }
+
+    async fn defragment(&self, deadline: Option<Instant>) -> Result<(), api::Error> {
+        tracing::info!("starting defragment");
+        let (backend, metrics) = (Arc::clone(&self.backend), Arc::clone(&self.metrics));
+        let (serving, stop_serving) = (
+            Arc::clone(&self.serving),
+            self.limits.stop_serving_on_defrag,
+        );
+        let throttle_budget = self.throttle_budget(deadline);
+        // The cleanup runs on the thread too, because the client may disconnect before the end.
+        let work = move || {
+            if stop_serving {
+                tracing::warn!(
+                    service = "",
+                    status = "NOT_SERVING",
+                    reason = "defrag is active",
+                    "grpc service status changed"
+                );
+                serving.set_suspended(true);
+            }
+            metrics.disk.defrag_inflight.set(1);
+            // Do not throttle while the member reports NOT_SERVING, so that it serves again sooner.
+            let result = if stop_serving {
+                backend.defrag()
+            } else {
+                backend.defrag_throttled(throttle_budget)
+            };
+            metrics.disk.defrag_inflight.set(0);
+            match &result {
+                Ok(()) => tracing::info!("finished defragment"),
+                Err(error) => tracing::warn!(%error, "failed to defragment"),
+            }
+            if serving.set_suspended(false) {
+                log_serving_status();
+            }
+            result
+        };
+        let result = self.runtime.blocking("defrag", work).await?;
+        result.map_err(|e| unknown(&e))
+    }
+
+    async fn hash(&self) -> Result<u32, api::Error> {
+        let backend = Arc::clone(&self.backend);
+        self.runtime
+            .blocking("hash", move || backend.hash())
+            .await?
+            .map_err(|e| unknown(&e))
+    }
+
+    async fn hash_kv(&self, revision: i64) -> Result<pb::HashKvResponse, api::Error> {
+        let store = Arc::clone(&self.store);
+        let hash = self
+            .runtime
+            .blocking("hash-kv", move || store.hash_kv(revision))
+            .await?
+            .map_err(apply::store_error)?;
+        Ok(pb::HashKvResponse {
+            header: Some(self.header()),
+            hash: hash.hash,
+            compact_revision: hash.compact_revision,
+            hash_revision: hash.hash_revision,
+        })
+    }
+
+    async fn snapshot(&self, deadline: Option<Instant>) -> Result<Snapshot, api::Error> {
+        if self.is_stopping() {
+            return Err(api::Error::Stopped);
+        }
+        self.check_quarantine(&service::Caller::Anonymous)?;
+        // The image is verified while it is sent, and would fail with a record whose repair is in progress.
+        self.retry_after_repair(|| std::future::ready(Ok(())))
+            .await?;
+        let store = Arc::clone(&self.store);
+        let throttle_budget = self.throttle_budget(deadline);
+        let snapshot = self.runtime.blocking("snapshot", move || {
+            let image = store.image()?;
+            let throttle = Mutex::new(store.backend().throttle(image.bytes.len(), throttle_budget));
+            Ok::<_, mvcc::Error>(ClientSnapshot {
+                image,
+                store,
+                throttle,
+                throttle_budget,
+            })
+        });
+        let snapshot = snapshot.await?.map_err(|error| unknown(&error))?;
+        // Read the version from the image: the live database may have migrated since.
+        let contents = snapshot
+            .image
+            .bytes
+            .view()
+            .map_err(|error| unknown(&error))?;
+        Ok(Snapshot {
+            length: snapshot.image.bytes.len(),
+            version: storage_version_of(&contents),
+            image: Box::new(snapshot),
+        })
+    }
+
+    async fn move_leader(&self, target: u64) -> Result<(), api::Error> {
+        if !self.is_leader() {
+            return Err(api::Error::NotLeader);
+        }
+        if self
+            .membership()
+            .member(target)
+            .is_none_or(|member| member.is_learner)
+        {
+            return Err(api::Error::BadLeaderTransferee);
+        }
+        if target == self.id {
+            return Ok(());
+        }
+        self.node
+            .transfer_leader(target)
+            .map_err(|_| api::Error::Stopped)?;
+        let deadline = self.runtime.now() + self.limits.request_timeout;
+        while self.node.leader() != target {
+            if self.runtime.now() >= deadline {
+                return Err(api::Error::TimeoutLeaderTransfer);
+            }
+            self.runtime
+                .sleep(std::time::Duration::from_millis(20))
+                .await;
+        }
+        Ok(())
+    }
+}
+
+impl Member {
+    /// Returns the time and space that a database copy starting now may spend on throttling.
+    fn throttle_budget(&self, deadline: Option<Instant>) -> backend::ThrottleBudget {
+        // A negative quota means no limit.
+        let quota = u64::try_from(self.quota.bytes()).unwrap_or(u64::MAX);
+        let room = quota.saturating_sub(self.backend.size_in_use());
+        backend::ThrottleBudget {
+            deadline,
+            max_growth_bytes: room,
+        }
+    }
+}
+
+/// A database image that is being streamed to a client.
+#[derive(Debug)]
+struct ClientSnapshot {
+    image: mvcc::Image,
+    store: Arc<mvcc::Store>,
+    /// Throttles the transfer, because backups are often written to the member's own disk.
+    throttle: Mutex<backend::Throttle>,
+    throttle_budget: backend::ThrottleBudget,
+}
+
+impl service::Image for ClientSnapshot {
+    fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
+        self.throttle
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .on_progress(offset);
+        self.image.bytes.read_at(offset, buf)
+    }
+
+    fn check(&self, is_wanted: &dyn Fn() -> bool) -> Result<(), api::Error> {
+        large_range_pool::lower_thread_priority();
+        // Use the same budget as the transfer, so that the check finishes well before the deadline.
+        let throttle = self
+            .store
+            .backend()
+            .throttle(self.image.bytes.len(), self.throttle_budget);
+        let progress = RefCell::new((throttle, 0));
+        let step = |bytes| {
+            let (throttle, read) = &mut *progress.borrow_mut();
+            *read += bytes as u64;
+            throttle.on_progress(*read);
+            is_wanted()
+        };
+        match self.store.check_image(&self.image, &step) {
+            // The database has been replaced, so the checksums no longer describe this image.
+            Err(mvcc::Error::Closed) => Ok(()),
+            checked => checked.map_err(apply::store_error),
+        }
+    }
+}
+
+/// Formats an alarm for Status, in the protobuf text format, which omits zero fields.
+fn alarm_text(alarm: &pb::AlarmMember) -> String {
+    let mut fields = Vec::new();
+    if alarm.member_id != 0 {
+        fields.push(format!("memberID:{}", alarm.member_id));
+    }
+    match pb::AlarmType::try_from(alarm.alarm) {
+        Ok(pb::AlarmType::None) => {}
+        Ok(known) => fields.push(format!("alarm:{}", known.as_str_name())),
+        Err(_) => fields.push(format!("alarm:{}", alarm.alarm)),
+    }
+    fields.join(" ")
+}

@@ -1,0 +1,164 @@
+//! Member status, for frontends and metrics.
+
+use std::sync::Arc;
+
+use api::Error;
+use api::etcdserverpb as pb;
+use process::server_version;
+use service::{Gauges, MemberProgress, RaftStatus, ShutdownNotice, State, Versions};
+
+use crate::Member;
+
+impl State for Member {
+    fn header(&self) -> pb::ResponseHeader {
+        pb::ResponseHeader {
+            cluster_id: self.cluster_id,
+            member_id: self.id,
+            revision: self.store.current_revision(),
+            raft_term: self.node.term(),
+        }
+    }
+
+    fn has_leader(&self) -> bool {
+        self.node.leader() != 0
+    }
+
+    fn is_leader(&self) -> bool {
+        self.node.leader() == self.id
+    }
+
+    /// Returns whether the member can serve requests. Before it has published itself, its
+    /// permissions may be stale. Without a leader it cannot catch up, but its data and its
+    /// permissions are consistent with each other, and `allow_leaderless` accepts that.
+    fn is_ready(&self, allow_leaderless: bool) -> bool {
+        self.serving.is_published() || allow_leaderless && self.node.leader() == 0
+    }
+
+    async fn wait_until_ready(&self) -> Result<(), Error> {
+        let mut published = self.serving.published();
+        let limit = self.limits.request_timeout;
+        let published = async { published.wait_for(|published| *published).await.is_ok() };
+        match self.runtime.timeout(limit, published).await {
+            Some(true) => Ok(()),
+            _ if self.is_stopping() => Err(Error::Stopped),
+            _ if self.node.leader() == 0 => Err(Error::NoLeader),
+            _ => Err(Error::Timeout),
+        }
+    }
+
+    fn is_learner(&self) -> bool {
+        self.membership()
+            .local()
+            .is_some_and(|member| member.is_learner)
+    }
+
+    /// Checks the quota before any other validation, as etcd does. Raises the NOSPACE alarm if it
+    /// is exceeded.
+    fn check_quota(&self, cost: i64) -> Result<(), Error> {
+        let fits = if self.alarms.no_space() {
+            // The request will be rejected anyway. Choose the error as etcd does, from the file
+            // size only.
+            let size = self.backend.size();
+            self.quota.available(size, size, cost)
+        } else {
+            self.quota.admits(&self.backend, &self.store, cost)
+        };
+        if fits {
+            return Ok(());
+        }
+        self.raise_no_space_alarm();
+        Err(Error::NoSpace)
+    }
+
+    fn versions(&self) -> Versions {
+        let cluster = self.membership().version().map(|v| v.to_string());
+        Versions {
+            server: server_version().to_string(),
+            cluster: cluster.unwrap_or_default(),
+            storage: self.storage_version(),
+        }
+    }
+
+    fn raft_status(&self) -> RaftStatus {
+        let status = self.node.status();
+        RaftStatus {
+            id: self.id,
+            term: status.term,
+            vote: status.vote,
+            commit: status.committed,
+            applied: self.applied(),
+            leader: status.leader,
+        }
+    }
+
+    fn raft_progress(&self) -> Vec<MemberProgress> {
+        if !self.is_leader() {
+            return Vec::new();
+        }
+        // A stopped node has no progress.
+        let progress = self.node.progress().unwrap_or_default();
+        let members = progress.into_iter().map(|member| MemberProgress {
+            id: member.id,
+            matched: member.matched,
+            next: member.next,
+            active: member.active,
+        });
+        members.collect()
+    }
+
+    fn gauges(&self) -> Gauges {
+        let store = self.store.stats();
+        let watch = self.hub.stats();
+        Gauges {
+            leader_changes: self.leader_changes(),
+            committed: self.node.status().committed,
+            applied: self.applied(),
+            proposals_pending: self.proposer.pending.count() as u64,
+            quota_bytes: self.quota.bytes(),
+            db_size: self.backend.size(),
+            db_size_in_use: self.backend.size_in_use(),
+            cached_bytes: store.cached_bytes as u64,
+            auth_revision: self.auth.permissions().revision(),
+            open_reads: self.backend.open_read_txs(),
+            current_revision: store.revision,
+            compact_revision: store.compacted,
+            keys: store.keys as u64,
+            watch_streams: watch.streams,
+            watchers: watch.watchers,
+            slow_watchers: watch.unsynced,
+            pending_events: 0,
+        }
+    }
+
+    fn member_ids(&self) -> Vec<u64> {
+        let membership = self.membership();
+        membership.members().map(|member| member.id).collect()
+    }
+
+    fn peer_shutdown_notices(&self) -> Vec<ShutdownNotice> {
+        self.shutdown_notices()
+    }
+
+    fn corruption(&self) -> Option<String> {
+        // Failing readiness takes the member out of service, which is more than a report.
+        let errors = self.corruption_errors();
+        (!errors.is_empty() && !self.limits.report_only).then(|| errors.join("; "))
+    }
+
+    fn is_quarantined(&self) -> bool {
+        self.serving.is_quarantined()
+    }
+
+    async fn quarantined(&self) -> Error {
+        self.serving.quarantined().await;
+        crate::serving::quarantine_error()
+    }
+
+    fn serving(&self) -> tokio::sync::watch::Receiver<bool> {
+        self.serving.subscribe()
+    }
+
+    fn watch_hub(&self) -> &Arc<watch::Hub> {
+        &self.hub
+    }
+}

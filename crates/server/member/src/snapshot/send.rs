@@ -1,0 +1,151 @@
+//! Snapshot sender: sends the database to a member that lags too far to catch up from the log.
+//!
+//! Taking an image waits for a commit and verifies the record checksums, so it runs on its own
+//! thread while apply continues. The image may therefore be newer than the request, so its log
+//! position and membership are read from the image itself.
+
+use std::error::Error;
+use std::sync::Arc;
+
+use api::raftpb::{Message, Snapshot, SnapshotMetadata};
+use backend::View;
+use consensus::CompactionPause;
+use membership::{Membership, Settings};
+
+use crate::Member;
+
+/// Takes an image and sends it to the recipient of `message`, unless this member's data is corrupt.
+pub(crate) fn start(member: &Arc<Member>, message: Message) {
+    // Pause log compaction now, because the recipient will need the entries after the image.
+    let hold = member.node.pause_compaction();
+    member.spawn(|member| async move {
+        let (sender, to) = (Arc::clone(&member), message.to);
+        let send = move || {
+            sender.runtime.lower_priority();
+            send(&sender, message, hold).map_err(|error| error.to_string())
+        };
+        let sent = member.runtime.blocking("snapshot", send).await;
+        let Err(error) = sent.unwrap_or_else(|error| Err(error.to_string())) else {
+            return;
+        };
+        // The backend closes when the member stops, which needs no warning.
+        if !member.is_stopping() {
+            tracing::warn!(error, "failed to open the database for a snapshot");
+        }
+        if check_data(&member).is_err() {
+            // Delay the report, because Raft would retry at once, before a repair or leadership
+            // transfer could finish.
+            member.runtime.sleep(member.intervals.recovery).await;
+        }
+        // A stopped node sends no snapshots, so it needs no report.
+        let _ = member.node.report_snapshot(to, false);
+    });
+}
+
+/// Fails if this member's data is corrupt. The receiver computes its checksums from the image, so
+/// it would accept the corruption.
+fn check_data(member: &Member) -> Result<(), &'static str> {
+    let is_corrupt = member.serving.is_quarantined() || member.store.has_corrupt_records();
+    if is_corrupt && !member.limits.report_only {
+        return Err("this member's data is corrupt");
+    }
+    Ok(())
+}
+
+fn send(
+    member: &Member,
+    mut message: Message,
+    hold: CompactionPause,
+) -> Result<(), Box<dyn Error>> {
+    check_data(member)?;
+    let image = member.store.verified_image()?;
+    check_data(member)?;
+    let settings = member.membership().settings();
+    message.snapshot = Some(describe(&image.view()?, settings, message.term)?);
+    member.network.send_snapshot(transport::SnapshotToSend {
+        message,
+        length: image.len(),
+        database: Box::new(ImageReader { image, offset: 0 }),
+        hold: Box::new(hold),
+    });
+    Ok(())
+}
+
+/// Builds the Raft snapshot for an image, from its log position and membership. `term` is the term
+/// of the message.
+fn describe(content: &View, settings: Settings, term: u64) -> Result<Snapshot, Box<dyn Error>> {
+    let position = content.position().ok_or("the database is empty")?;
+    if position.term > term {
+        // The member lost leadership and applied its successor's entries while the image was taken.
+        return Err("the database is newer than the term in which it was requested".into());
+    }
+    let membership = Membership::load(settings, content)?;
+    Ok(Snapshot {
+        data: v2store::Cluster::from(&membership).to_document().into(),
+        metadata: SnapshotMetadata {
+            conf_state: membership.conf_state(),
+            index: position.index,
+            term: position.term,
+        },
+    })
+}
+
+/// Reads a database image sequentially.
+struct ImageReader {
+    image: backend::SnapshotImage,
+    offset: u64,
+}
+
+impl std::io::Read for ImageReader {
+    fn read(&mut self, buf: &mut [u8]) -> std::io::Result<usize> {
+        let read = self.image.read_at(self.offset, buf)?;
+        self.offset += read as u64;
+        Ok(read)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use backend::{Bucket, Position};
+    use disk::RealFs;
+
+    use super::*;
+
+    /// Describes an image of entry 5 in term 3, taken before another member was added.
+    fn describe_in(term: u64) -> Result<Snapshot, Box<dyn Error>> {
+        let dir = tempfile::tempdir().unwrap();
+        let config = backend::Config::new(dir.path().join("db"));
+        let (backend, mut writer) = backend::open(Arc::new(RealFs), config).unwrap();
+        let mut add = |id: u64, index| {
+            let member = membership::Member {
+                id,
+                ..membership::Member::default()
+            };
+            let key = go_compat::Hex(id).to_string();
+            writer.put(Bucket::Members, key, member.to_json().into());
+            writer.end_entry(Position { index, term: 3 });
+        };
+        add(7, 5);
+        let image = backend.snapshot().unwrap();
+        add(8, 6);
+        let settings = Settings {
+            local_id: 7,
+            cluster_id: 1,
+            max_learners: 1,
+            server_version: membership::Version::RELEASE,
+        };
+        describe(&image.view().unwrap(), settings, term)
+    }
+
+    #[test]
+    fn a_deposed_leader_sends_no_snapshot_of_a_later_term() {
+        assert!(describe_in(2).is_err());
+    }
+
+    #[test]
+    fn snapshot_metadata_comes_from_image_not_live_database() {
+        let metadata = describe_in(3).unwrap().metadata;
+        assert_eq!((metadata.index, metadata.term), (5, 3));
+        assert_eq!(metadata.conf_state.voters, [7]);
+    }
+}

@@ -1,0 +1,275 @@
+//! Background tasks of a member: attribute publishing, lease expiry, request timeouts and file
+//! purging.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use apply::Op;
+use config::Config;
+use process::Event;
+use service::Caller;
+use tokio::sync::Notify;
+
+use crate::Member;
+
+/// How often pending requests are checked for timeouts.
+const TIMEOUT_SWEEP_INTERVAL: Duration = Duration::from_millis(250);
+/// How often expired tokens are removed.
+const TOKEN_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// Duration of one full sweep of the value cache. A value that is read at least this often stays in
+/// memory.
+const CACHE_SWEEP_PERIOD: Duration = Duration::from_mins(1);
+/// Interval between two steps of the value cache sweep.
+const CACHE_SWEEP_STEP_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum number of expired leases that are revoked concurrently.
+const MAX_CONCURRENT_REVOCATIONS: usize = 16;
+
+/// Notifications from the member's threads to its background tasks.
+#[derive(Debug, Default)]
+pub struct Signals {
+    /// An entry of the current term was committed for the first time.
+    pub first_commit_in_term: Notify,
+    /// The cluster version changed.
+    pub cluster_version: Notify,
+    /// The member is stopping.
+    pub stop: Notify,
+}
+
+/// How many old files to keep; 0 keeps all.
+#[derive(Clone, Copy, Debug)]
+struct Retention {
+    snapshots: usize,
+    segments: usize,
+}
+
+/// Spawns all tasks of a member.
+pub(crate) fn start(member: &Arc<Member>, config: &Config) {
+    // An invalid option was rejected at start-up.
+    if let Ok(Some(option)) = config.auto_compaction() {
+        member.spawn(|member| crate::tasks::compactor::run(member, option));
+    }
+    crate::integrity::start(member, config);
+    if config.auto_promote_learners {
+        member.spawn(crate::tasks::promotion::run);
+    }
+    let retention = Retention {
+        snapshots: config.max_snapshots as usize,
+        segments: config.max_wals as usize,
+    };
+    member.spawn(|member| purge(member, retention));
+    member.spawn(expire_requests);
+    member.spawn(run_internal_proposals);
+    member.spawn(expire_leases);
+    member.spawn(sweep_tokens);
+    member.spawn(evict_cold_values);
+    crate::tasks::versions::start(member, config.downgrade_check_time);
+    member.spawn(|member| async move {
+        if member.lacks_leader().await {
+            member.notify(Event::Leaderless);
+        }
+    });
+    let config = config.clone();
+    member.spawn(|member| async move {
+        if publish(&member, &config).await {
+            member.finish_catching_up().await;
+            member.serving.publish();
+            // `etcdutl migrate` may have taken the database back to an earlier release.
+            member.signals.cluster_version.notify_one();
+            member.notify(Event::Published);
+        }
+    });
+}
+
+/// Times out pending proposals and reads.
+async fn expire_requests(member: Arc<Member>) {
+    let limit = member.limits.request_timeout;
+    while !member.is_stopping() {
+        member.runtime.sleep(TIMEOUT_SWEEP_INTERVAL).await;
+        let now = member.runtime.now();
+        member
+            .proposer
+            .pending
+            .expire(now, limit, |started| member.timeout_error(started));
+        let start = member.reads.expire(now, limit);
+        if start.is_some() {
+            member.record_slow_read();
+        }
+        member.start_read_round(start);
+    }
+}
+
+/// Removes expired tokens.
+async fn sweep_tokens(member: Arc<Member>) {
+    while !member.is_stopping() {
+        member.runtime.sleep(TOKEN_SWEEP_INTERVAL).await;
+        member.auth.provider().sweep(member.now());
+    }
+}
+
+/// Evicts values that have not been read recently from the cache.
+async fn evict_cold_values(member: Arc<Member>) {
+    while !member.is_stopping() {
+        member.runtime.sleep(CACHE_SWEEP_STEP_INTERVAL).await;
+        // A `prev_kv` watcher needs the old value of any key that changes. Once that value is only
+        // in the file, a compaction could delete it before the event is sent.
+        if member.hub.stats().with_prev_kv == 0 {
+            member
+                .store
+                .age_values(CACHE_SWEEP_STEP_INTERVAL.div_duration_f64(CACHE_SWEEP_PERIOD));
+        }
+    }
+}
+
+/// Proposes the member's queued internal proposals.
+async fn run_internal_proposals(member: Arc<Member>) {
+    let Some(mut proposals) = member.proposer.take_internal_receiver() else {
+        return;
+    };
+    while let Some(op) = proposals.recv().await {
+        if let Err(error) = member.propose(op).await {
+            tracing::warn!(%error, "failed to propose a request of the member's own");
+        }
+    }
+}
+
+/// Proposes the revocation of expired leases. Leases expire only in the leader's lessor.
+async fn expire_leases(member: Arc<Member>) {
+    let permits = Arc::new(tokio::sync::Semaphore::new(MAX_CONCURRENT_REVOCATIONS));
+    while !member.is_stopping() {
+        member.runtime.sleep(lease::SCAN_INTERVAL).await;
+        let mut left = lease::MAX_EXPIRED_PER_SCAN;
+        loop {
+            let expired = member.lessor().expired(member.now(), left);
+            left -= expired.ids.len().min(left);
+            for id in expired.ids {
+                let Ok(permit) = Arc::clone(&permits).acquire_owned().await else {
+                    return;
+                };
+                member.spawn(|member| revoke(member, id, permit));
+            }
+            if !expired.more || left == 0 {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+        propose_checkpoints(&member).await;
+    }
+}
+
+async fn revoke(member: Arc<Member>, id: i64, permit: tokio::sync::OwnedSemaphorePermit) {
+    // A deposed leader that has not heard of its successor would expire leases by its own stale
+    // deadlines.
+    if !member.confirm_leadership().await {
+        tracing::warn!("Ignore the lease revoking request because current member isn't a leader");
+        return;
+    }
+    let request = api::etcdserverpb::LeaseRevokeRequest { id };
+    // Propose as root, because the attached keys may belong to any user.
+    let result = member
+        .propose_for(&Caller::Root, Op::LeaseRevoke(request))
+        .await;
+    if result.is_ok() {
+        member.metrics.server.lease_expired.inc();
+    }
+    match result {
+        Ok(_) | Err(api::Error::LeaseNotFound | api::Error::Stopped) => {}
+        Err(error) => {
+            let lease = format!("{id:016x}");
+            tracing::warn!("lease-id" = lease, %error, "failed to revoke lease");
+        }
+    }
+    drop(permit);
+}
+
+async fn propose_checkpoints(member: &Arc<Member>) {
+    for _ in 0..lease::MAX_CHECKPOINT_ENTRIES_PER_SCAN {
+        let due = member
+            .lessor()
+            .due_checkpoints(member.now(), lease::MAX_CHECKPOINTS_PER_ENTRY);
+        if due.is_empty() {
+            return;
+        }
+        let checkpoints = due
+            .into_iter()
+            .map(|(id, remaining_ttl)| api::etcdserverpb::LeaseCheckpoint { id, remaining_ttl })
+            .collect();
+        let op = Op::LeaseCheckpoint(api::etcdserverpb::LeaseCheckpointRequest { checkpoints });
+        if member.propose(op).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Publishes this member's name and client URLs, retrying until it succeeds. Returns false if the
+/// member stops first.
+async fn publish(member: &Arc<Member>, config: &Config) -> bool {
+    let (name, client_urls) = (&config.name, config.advertise_client_urls.iter());
+    let client_urls: Vec<String> = client_urls.map(ToString::to_string).collect();
+    let member_hex = format!("{:x}", member.id);
+    let attributes = format!("{{Name:{name} ClientURLs:[{}]}}", client_urls.join(" "));
+    let request = api::membershippb::ClusterMemberAttrSetRequest {
+        member_id: member.id,
+        member_attributes: Some(api::membershippb::Attributes {
+            name: name.to_owned(),
+            client_urls,
+        }),
+    };
+    failpoint::pass_async!(beforePublishing);
+    loop {
+        match member
+            .propose(Op::ClusterMemberAttrSet(request.clone()))
+            .await
+        {
+            Ok(_) => {
+                tracing::info!(
+                    "local-member-id" = member_hex,
+                    "local-member-attributes" = attributes,
+                    "cluster-id" = %format_args!("{:x}", member.cluster_id),
+                    "publish-timeout" = %go_compat::GoDuration(member.limits.request_timeout),
+                    "published local member to cluster through raft"
+                );
+                return true;
+            }
+            Err(api::Error::Stopped) => return false,
+            Err(error) => {
+                tracing::warn!(
+                    "local-member-id" = member_hex,
+                    "local-member-attributes" = attributes,
+                    "publish-timeout" = %go_compat::GoDuration(member.limits.request_timeout),
+                    %error,
+                    "failed to publish local member to cluster through raft"
+                );
+                member.runtime.sleep(Duration::from_millis(100)).await;
+            }
+        }
+    }
+}
+
+/// Periodically removes old WAL segments and snapshots.
+async fn purge(member: Arc<Member>, keep: Retention) {
+    let (dirs, interval) = (&member.dirs, member.intervals.purge);
+    for (dir, suffix, max) in [
+        (&dirs.snap, "snap.db", keep.snapshots),
+        (&dirs.snap, "snap", keep.snapshots),
+        (&dirs.wal, "wal", keep.segments),
+    ] {
+        if max > 0 {
+            let dir = dir.display().to_string();
+            let interval = go_compat::GoDuration(interval);
+            tracing::info!(dir, suffix, max, %interval, "started to purge file");
+        }
+    }
+    while !member.is_stopping() {
+        let (fs, dirs) = (Arc::clone(&member.fs), dirs.clone());
+        let purge = move || {
+            wal::purge::snapshots(fs.as_ref(), &dirs.snap, keep.snapshots)?;
+            wal::purge::segments(fs.as_ref(), &dirs.wal, keep.segments).map(drop)
+        };
+        match member.runtime.blocking("purge", purge).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::error!(%error, "failed to purge files"),
+            Err(_) => return,
+        }
+        member.runtime.sleep(interval).await;
+    }
+}

@@ -1,0 +1,7 @@
+//! Work that runs outside the request path.
+
+pub(crate) mod background;
+pub(crate) mod compactor;
+pub(crate) mod large_range_pool;
+pub(crate) mod promotion;
+pub(crate) mod versions;

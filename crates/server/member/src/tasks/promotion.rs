@@ -1,0 +1,67 @@
+//! Automatic learner promotion (`--auto-promote-learners`): the leader promotes learners as soon as
+//! they have caught up. With etcd, an operator has to retry the promotion until it succeeds.
+
+use std::sync::Arc;
+
+use go_compat::Hex;
+use service::State as _;
+
+use crate::Member;
+
+/// Maximum lag of a member that counts as caught up. etcd's condition, 90% of the leader's log,
+/// allows a much larger lag.
+const MAX_LAG_ENTRIES: u64 = 100;
+
+/// Promotes ready learners until the member stops.
+pub(crate) async fn run(member: Arc<Member>) {
+    loop {
+        member.runtime.sleep(member.intervals.promotion).await;
+        if member.is_stopping() {
+            return;
+        }
+        if !member.is_leader() {
+            continue;
+        }
+        for id in member.ready_learners() {
+            let learner = Hex(id);
+            match member.promote_as_leader(id).await {
+                Ok(()) => {
+                    tracing::info!("promoted-member-id" = %learner, "promoted a learner that has caught up");
+                }
+                Err(error) => {
+                    tracing::debug!("learner-id" = %learner, %error, "a learner cannot be promoted yet");
+                }
+            }
+        }
+    }
+}
+
+impl Member {
+    /// Returns the learners that have started, are responsive and have caught up.
+    fn ready_learners(&self) -> Vec<u64> {
+        let started: Vec<u64> = self
+            .membership()
+            .members()
+            .filter(|member| member.is_learner && member.is_started())
+            .map(|member| member.id)
+            .collect();
+        if started.is_empty() {
+            return started;
+        }
+        let caught_up = self.caught_up_members();
+        started
+            .into_iter()
+            .filter(|id| caught_up.contains(id))
+            .collect()
+    }
+
+    /// Returns the members that respond to this leader and have nearly all of its log.
+    pub(crate) fn caught_up_members(&self) -> Vec<u64> {
+        let progress = self.node.progress().unwrap_or_default();
+        let last = self.node.status().last_index;
+        let caught_up = progress
+            .iter()
+            .filter(|p| p.active && p.matched + MAX_LAG_ENTRIES >= last);
+        caught_up.map(|progress| progress.id).collect()
+    }
+}

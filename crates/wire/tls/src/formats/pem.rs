@@ -1,0 +1,198 @@
+//! Certificates, keys and revocation lists from PEM files, with Go's error messages.
+
+use go_compat::pem::{blocks, to_ascii};
+use rustls::pki_types::{
+    CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer,
+};
+
+use crate::formats::certificate::Certificate;
+use crate::{Error, formats::malformed};
+
+/// Returns the content of every block with this label.
+fn labelled(file: &[u8], label: &str) -> impl Iterator<Item = Vec<u8>> {
+    blocks(file)
+        .into_iter()
+        .filter(move |block| block.name == label)
+        .map(|block| block.der)
+}
+
+fn has_marker(file: &[u8], marker: &str) -> bool {
+    let text = to_ascii(file);
+    text.windows(marker.len())
+        .any(|window| window == marker.as_bytes())
+}
+
+/// Returns the certificates of a file, in order.
+pub(crate) fn certificates(text: &[u8]) -> Vec<CertificateDer<'static>> {
+    labelled(text, "CERTIFICATE")
+        .map(CertificateDer::from)
+        .collect()
+}
+
+/// Returns the chain in a certificate file. Fails if it contains no certificate.
+pub(crate) fn chain(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
+    let chain = certificates(text);
+    if !chain.is_empty() {
+        return Ok(chain);
+    }
+    Err(Error::Malformed(match &names(text)[..] {
+        [] => "tls: failed to find any PEM data in certificate input".to_owned(),
+        [name] if name.ends_with("PRIVATE KEY") => {
+            "tls: failed to find certificate PEM data in certificate input, but did find a private key; PEM inputs may \
+             have been switched"
+                .to_owned()
+        }
+        names => format!(
+            "tls: failed to find \"CERTIFICATE\" PEM block in certificate input after skipping PEM blocks of the \
+             following types: [{}]",
+            names.join(" ")
+        ),
+    }))
+}
+
+/// Returns the types of the PEM blocks in a file.
+fn names(text: &[u8]) -> Vec<String> {
+    blocks(text).into_iter().map(|block| block.name).collect()
+}
+
+/// Parses a CA file strictly, as etcd's tools do: every block must be a certificate, regardless of
+/// its type.
+pub(crate) fn strict_ca_bundle(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
+    let check = |der: Vec<u8>| {
+        let malformed_error = |text: &str| Error::Malformed(text.to_owned());
+        let parsed = Certificate::parse(&der)
+            .map_err(|_| malformed_error(malformed::go_parse_error(&der)))?;
+        parsed.check_curve().map_err(malformed_error)?;
+        Ok(CertificateDer::from(der))
+    };
+    blocks(text)
+        .into_iter()
+        .map(|block| check(block.der))
+        .collect()
+}
+
+/// Returns the first private key in a key file.
+pub(crate) fn key(text: &[u8]) -> Result<PrivateKeyDer<'static>, Error> {
+    for block in blocks(text) {
+        return Ok(match block.name.as_str() {
+            "PRIVATE KEY" => PrivatePkcs8KeyDer::from(block.der).into(),
+            "RSA PRIVATE KEY" => PrivatePkcs1KeyDer::from(block.der).into(),
+            "EC PRIVATE KEY" => PrivateSec1KeyDer::from(block.der).into(),
+            _ => continue,
+        });
+    }
+    let text = match &names(text)[..] {
+        [] => "tls: failed to find any PEM data in key input".to_owned(),
+        names if names.iter().any(|name| name.ends_with(" PRIVATE KEY")) => {
+            "tls: failed to parse private key".to_owned()
+        }
+        [name] if name == "CERTIFICATE" => {
+            "tls: found a certificate rather than a key in the PEM for the private key".to_owned()
+        }
+        names => format!(
+            "tls: failed to find PEM block with type ending in \"PRIVATE KEY\" in key input after skipping PEM blocks of \
+             the following types: [{}]",
+            names.join(" ")
+        ),
+    };
+    Err(Error::Malformed(text))
+}
+
+/// Returns the revocation lists of a file: its PEM sections, or else the whole file as DER.
+pub(crate) fn revocation_lists(bytes: &[u8]) -> Vec<Vec<u8>> {
+    if !has_marker(bytes, "-----BEGIN X509 CRL-----") {
+        return vec![bytes.to_vec()];
+    }
+    labelled(bytes, "X509 CRL").collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Windows editors save files with a byte order mark.
+    #[test]
+    fn files_with_a_byte_order_mark_are_read() {
+        let marked = |text: &str| {
+            let utf16 = format!("\u{feff}{text}")
+                .encode_utf16()
+                .flat_map(u16::to_le_bytes)
+                .collect();
+            [format!("\u{feff}{text}").into_bytes(), utf16]
+        };
+        for file in marked(CERTIFICATE) {
+            assert_eq!(chain(&file).unwrap().len(), 1);
+        }
+        for file in marked(KEY) {
+            assert!(key(&file).is_ok());
+        }
+        let list = "-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\n";
+        for file in marked(list) {
+            assert_eq!(revocation_lists(&file), [[0; 3]]);
+        }
+    }
+
+    fn error_message<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
+        result.unwrap_err().to_string()
+    }
+
+    const CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+    const KEY: &str = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
+
+    #[test]
+    fn missing_section_errors_match_go() {
+        assert_eq!(
+            error_message(chain(b"junk")),
+            "tls: failed to find any PEM data in certificate input"
+        );
+        assert!(error_message(chain(KEY.as_bytes())).contains("may have been switched"));
+        assert_eq!(
+            error_message(key(b"junk")),
+            "tls: failed to find any PEM data in key input"
+        );
+        assert!(
+            error_message(key(CERTIFICATE.as_bytes())).contains("certificate rather than a key")
+        );
+        let others = CERTIFICATE.replace("CERTIFICATE", "A B") + CERTIFICATE;
+        assert!(
+            error_message(key(others.as_bytes()))
+                .ends_with("of the following types: [A B CERTIFICATE]")
+        );
+        let other = CERTIFICATE.replace("CERTIFICATE", "A B");
+        assert!(error_message(chain(other.as_bytes())).ends_with("of the following types: [A B]"));
+        let locked = KEY.replace("PRIVATE", "ENCRYPTED PRIVATE");
+        assert_eq!(
+            error_message(key(locked.as_bytes())),
+            "tls: failed to parse private key"
+        );
+    }
+
+    #[test]
+    fn skips_unrelated_sections() {
+        let both = format!("{KEY}{CERTIFICATE}{CERTIFICATE}");
+        assert_eq!(chain(both.as_bytes()).unwrap().len(), 2);
+        assert!(key(format!("{CERTIFICATE}{KEY}").as_bytes()).is_ok());
+    }
+
+    #[test]
+    fn a_bundle_joined_from_files_with_byte_order_marks_has_every_certificate() {
+        let marked = format!("\u{feff}{CERTIFICATE}");
+        let parts: [Vec<u8>; 4] = [
+            marked.clone().into(),
+            marked.trim_end().into(),
+            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        ];
+        for first in parts
+            .iter()
+            .map(Vec::as_slice)
+            .chain([CERTIFICATE.as_bytes()])
+        {
+            for second in &parts {
+                let bundle = [first, second].concat();
+                assert_eq!(certificates(&bundle).len(), 2);
+                assert_eq!(blocks(&bundle).len(), 2);
+            }
+        }
+    }
+}

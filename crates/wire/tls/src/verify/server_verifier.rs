@@ -1,0 +1,160 @@
+//! Per-connection verifier for server certificates, and handshake signature checks for both sides.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::{DigitallySignedStruct, Error, PeerMisbehaved, SignatureScheme};
+
+use crate::formats::certificate::{Certificate, Usage};
+use crate::verify::allowlist::Allowlist;
+use crate::verify::trust::TrustStore;
+use crate::verify::verify_error::VerifyError;
+
+/// Verifies the server certificate of one connection.
+pub(crate) struct ConnectionVerifier {
+    /// The host that the certificate must be valid for.
+    host: String,
+    /// `None` accepts any certificate.
+    trust: Option<Arc<TrustStore>>,
+    allowlist: Arc<Allowlist>,
+    algorithms: WebPkiSupportedAlgorithms,
+    error: Mutex<Option<String>>,
+}
+
+/// Error message for a valid certificate that is not on the allowlist.
+const NOT_ALLOWED: &str = "client certificate authentication failed";
+
+impl ConnectionVerifier {
+    pub(crate) fn new(
+        host: String,
+        trust: Option<Arc<TrustStore>>,
+        allowlist: Arc<Allowlist>,
+        algorithms: WebPkiSupportedAlgorithms,
+    ) -> Self {
+        Self {
+            host,
+            trust,
+            allowlist,
+            algorithms,
+            error: Mutex::default(),
+        }
+    }
+
+    /// Takes the reason why the certificate was rejected, if it was.
+    pub(crate) fn take_error(&self) -> Option<String> {
+        self.error
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take()
+    }
+
+    /// Verifies the chain and the host name, and returns whether the server is on the allowlist.
+    fn check(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<bool, VerifyError> {
+        let Some(trust) = &self.trust else {
+            return Ok(true);
+        };
+        trust.verify(chain, now, Usage::Server, &self.algorithms)?;
+        let leaf = Certificate::parse(&chain[0])?;
+        let names = leaf.names();
+        if names.is_empty() && leaf.common_name().eq_ignore_ascii_case(&self.host) {
+            return Err(VerifyError::Other(
+                "x509: certificate relies on legacy Common Name field, use SANs instead".to_owned(),
+            ));
+        }
+        names.check_host(&self.host).map_err(VerifyError::Other)?;
+        Ok(self.allowlist.permits(&leaf.common_name(), &names))
+    }
+}
+
+impl fmt::Debug for ConnectionVerifier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ConnectionVerifier").finish_non_exhaustive()
+    }
+}
+
+impl ServerCertVerifier for ConnectionVerifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _server_name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let mut chain = Vec::with_capacity(1 + intermediates.len());
+        chain.push(end_entity.clone());
+        chain.extend_from_slice(intermediates);
+        let error = match self.check(&chain, now) {
+            Ok(true) => return Ok(ServerCertVerified::assertion()),
+            Ok(false) => NOT_ALLOWED.to_owned(),
+            Err(error) => format!("tls: failed to verify certificate: {error}"),
+        };
+        *self.error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+        // Go clients send the alert `bad_certificate` for any verification error.
+        Err(rustls::CertificateError::BadEncoding.into())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        check_tls12_signature(message, cert, dss, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        check_tls13_signature(message, cert, dss, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+/// Verifies a TLS 1.3 handshake signature. rustls's own check requires a version 3 certificate.
+pub(crate) fn check_tls13_signature(
+    message: &[u8],
+    cert: &CertificateDer<'_>,
+    dss: &DigitallySignedStruct,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> Result<HandshakeSignatureValid, Error> {
+    let leaf = Certificate::parse(cert).map_err(|error| error.alert())?;
+    let key = SubjectPublicKeyInfoDer::from(leaf.x509.public_key().raw);
+    verify_tls13_signature_with_raw_key(message, &key, dss, algorithms)
+}
+
+/// Verifies a TLS 1.2 handshake signature. A TLS 1.2 scheme does not determine the curve, so all of
+/// its algorithms are tried.
+pub(crate) fn check_tls12_signature(
+    message: &[u8],
+    cert: &CertificateDer<'_>,
+    dss: &DigitallySignedStruct,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> Result<HandshakeSignatureValid, Error> {
+    let unadvertised = || Error::from(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme);
+    let (_, candidates) = algorithms
+        .mapping
+        .iter()
+        .find(|(scheme, _)| *scheme == dss.scheme)
+        .ok_or_else(unadvertised)?;
+    let leaf = Certificate::parse(cert).map_err(|error| error.alert())?;
+    let key = SubjectPublicKeyInfoDer::from(leaf.x509.public_key().raw);
+    let key = webpki::RawPublicKeyEntity::try_from(&key).map_err(|_| Error::DecryptError)?;
+    let valid = candidates.iter().any(|algorithm| {
+        key.verify_signature(*algorithm, message, dss.signature())
+            .is_ok()
+    });
+    if !valid {
+        return Err(rustls::CertificateError::BadSignature.into());
+    }
+    Ok(HandshakeSignatureValid::assertion())
+}
