@@ -22,7 +22,7 @@ impl World {
             Action::Read => self.send_read(member, false, 0),
             Action::Peek => self.send_read(member, true, 0),
             Action::Recall => {
-                self.send_read(member, step.b.is_multiple_of(2), 1 + 3 * step.a as i64)
+                self.send_read(member, step.b.is_multiple_of(2), 1 + 3 * step.a as i64);
             }
             Action::Lease => self.send_lease_grant(member, step.a as i64, step.b),
             Action::Compact => self.send_compaction(member),

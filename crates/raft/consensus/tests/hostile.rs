@@ -155,7 +155,7 @@ fn core_in(core_in: Scenario) -> Core {
             core.poll();
         }
         Scenario::Leader | Scenario::SoleVoterLeader | Scenario::LeaderRemoved => {
-            become_leader(&mut core)
+            become_leader(&mut core);
         }
     }
     if matches!(core_in, Scenario::LeaderRemoved) {

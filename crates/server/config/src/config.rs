@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use go_compat::Url;
 
-use crate::{FeatureGates, Flag, Origin, Settings, Value, table};
+use crate::{FeatureGates, Origin, Settings, Value, table};
 
 /// The server configuration, with defaults filled in.
 ///

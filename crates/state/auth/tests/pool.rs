@@ -98,7 +98,7 @@ fn verified_password_is_cached_until_revision_changes() {
     ] {
         let sender = sender.clone();
         pool.check(check, password, move |matches| {
-            sender.send(matches).unwrap()
+            sender.send(matches).unwrap();
         })
         .unwrap();
     }
@@ -122,7 +122,7 @@ fn identical_checks_are_merged() {
     let submit = || {
         let sender = sender.clone();
         pool.check(ann.clone(), "pw", move |matches| {
-            sender.send(matches).unwrap()
+            sender.send(matches).unwrap();
         })
     };
     for _ in 0..6 {

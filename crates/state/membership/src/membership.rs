@@ -141,7 +141,7 @@ impl Membership {
                     Bucket::MembersRemoved,
                     key,
                     "invalid member ID".to_owned(),
-                ))
+                ));
             }
         };
         source

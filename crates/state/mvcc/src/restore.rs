@@ -151,7 +151,7 @@ fn read_partitions(
                 scope.spawn(move || {
                     partitioned
                         .iter()
-                        .for_each(|chunk| partition.add_records(&chunk.partitions[i]))
+                        .for_each(|chunk| partition.add_records(&chunk.partitions[i]));
                 });
             }
         });

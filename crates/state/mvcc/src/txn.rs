@@ -334,7 +334,7 @@ impl<'a> WriteTxn<'a> {
             .entry(change.event.key.clone())
             .or_insert(Latest {
                 change: index,
-                existed: existed,
+                existed,
             });
         latest.change = index;
         self.changes.push(change);

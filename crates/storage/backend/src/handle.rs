@@ -14,7 +14,7 @@ use crate::shared::BackendState;
 use crate::view::Frozen;
 use crate::{
     Bucket, Error, SnapshotImage, Throttle, ThrottleBudget, Ticket, View, defrag, hash, replace,
-    text, writer,
+    writer,
 };
 
 /// Callback for each key and value. Returning `Break` stops the iteration.

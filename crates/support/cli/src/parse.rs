@@ -152,7 +152,7 @@ impl Parser {
                 }
                 [b'-', b'-', body @ ..] => self.long(arg, body, &mut args)?,
                 [b'-', letters @ ..] if !letters.is_empty() => {
-                    self.shorthands(letters, &mut args)?
+                    self.shorthands(letters, &mut args)?;
                 }
                 _ => self.args.push(arg.clone()),
             }

@@ -71,7 +71,7 @@ impl Tracer {
         let thread = std::thread::Builder::new()
             .name("tracing".into())
             .spawn(move || {
-                runtime.block_on(exporter.run(spans, stopped, SHUTDOWN_FLUSH_TIMEOUT))
+                runtime.block_on(exporter.run(spans, stopped, SHUTDOWN_FLUSH_TIMEOUT));
             })?;
         let tracer = Arc::new(Self {
             queue,

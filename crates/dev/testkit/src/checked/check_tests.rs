@@ -292,7 +292,7 @@ fn detects_unrequested_delete_and_wrong_prev_kv() {
         violations_after(|history| response_mut(history, 7).body = ResponseBody::Deleted(None));
     assert!(found.contains("unrequested delete"), "{found}");
     let found = violations_after(|history| {
-        response_mut(history, 1).body = ResponseBody::Put(Some(pair("x", 1, 1, 1)))
+        response_mut(history, 1).body = ResponseBody::Put(Some(pair("x", 1, 1, 1)));
     });
     assert!(found.contains("the previous pair"), "{found}");
 }

@@ -417,7 +417,7 @@ fn avoid_empty_ranges_in_txn(txn: &mut pb::TxnRequest) {
         match &mut op.request {
             Some(Op::RequestRange(range)) => clear_end_if_empty(&range.key, &mut range.range_end),
             Some(Op::RequestDeleteRange(delete)) => {
-                clear_end_if_empty(&delete.key, &mut delete.range_end)
+                clear_end_if_empty(&delete.key, &mut delete.range_end);
             }
             Some(Op::RequestTxn(nested)) => avoid_empty_ranges_in_txn(nested),
             _ => {}

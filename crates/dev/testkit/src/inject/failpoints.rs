@@ -1,6 +1,6 @@
 //! Client for the failpoint control API of a running server.
 
-use crate::raw::http::{self, Until};
+use crate::raw::http::{self as raw_http, Until};
 
 /// The control endpoint of one server.
 #[derive(Clone, Debug)]

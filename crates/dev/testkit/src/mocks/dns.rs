@@ -211,7 +211,7 @@ fn serve_streams(zone: &Zone, listener: &TcpListener, stop: &AtomicBool) {
                 let _ = serve_connection(zone, stream);
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                std::thread::sleep(POLL_INTERVAL)
+                std::thread::sleep(POLL_INTERVAL);
             }
             Err(_) => return,
         }

@@ -1,0 +1,75 @@
+//! Leases that are kept alive while the application holds them.
+
+use std::time::Duration;
+
+use client::api::etcdserverpb as pb;
+use client::{KeptLease, Session};
+use tokio::time::timeout;
+
+use super::{TIMEOUT, client_of, start};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_stream_keeps_thousands_of_leases_alive() {
+    const LEASES: i64 = 3000;
+    let mut server = start(&[]);
+    let client = client_of(&server).await;
+    let keeper = client.lease_keeper();
+    let mut granting = tokio::task::JoinSet::new();
+    for id in 1..=LEASES {
+        let (client, keeper) = (client.clone(), keeper.clone());
+        granting.spawn(async move {
+            client
+                .lease_grant(pb::LeaseGrantRequest { id, ttl: 5 })
+                .await
+                .unwrap();
+            keeper.keep(id).await.unwrap()
+        });
+    }
+    let mut kept: Vec<KeptLease> = granting.join_all().await;
+    let count = async || {
+        let leases = client.lease_leases(pb::LeaseLeasesRequest {}).await;
+        leases.unwrap().leases.len() as i64
+    };
+    // Restart the server, then wait for longer than the TTL.
+    tokio::task::block_in_place(|| server.kill());
+    tokio::task::block_in_place(|| server.restart()).unwrap();
+    tokio::time::sleep(Duration::from_secs(7)).await;
+    assert_eq!(count().await, LEASES);
+
+    let revoked = kept.pop().unwrap();
+    let id = revoked.id();
+    client
+        .lease_revoke(pb::LeaseRevokeRequest { id })
+        .await
+        .unwrap();
+    timeout(TIMEOUT, revoked.lost())
+        .await
+        .expect("the revocation is detected");
+    kept.truncate(10);
+    timeout(TIMEOUT, async {
+        while count().await != 10 {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    })
+    .await
+    .expect("dropped leases expire");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unknown_lease_is_rejected_and_session_expires_without_server() {
+    let mut server = start(&[]);
+    let client = client_of(&server).await;
+    let error = client.lease_keeper().keep(77).await.unwrap_err();
+    assert_eq!(error.to_string(), "etcdserver: requested lease not found");
+    let session = Session::new(&client, 2).await.unwrap();
+    let pause = tokio::time::sleep(Duration::from_secs(3));
+    tokio::select! {
+        () = session.expired() => panic!("the session expired despite keep-alives"),
+        () = pause => {}
+    }
+    tokio::task::block_in_place(|| server.kill());
+    // No server can report the expiry, so the client detects it from the TTL.
+    timeout(TIMEOUT, session.expired())
+        .await
+        .expect("the session expires locally");
+}

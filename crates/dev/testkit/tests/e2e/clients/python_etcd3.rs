@@ -1,0 +1,78 @@
+//! Python client compatibility: runs the python-etcd3 scenario `interop/python/scenario.py` against
+//! Stele.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use testkit::third_party::{self, Fixture};
+use testkit::{Server, Skip, cache, need, own};
+
+/// Packages with pinned versions, so that the test is reproducible.
+const PACKAGES: [&str; 4] = [
+    "etcd3==0.12.0",
+    "protobuf==3.20.3",
+    "grpcio==1.71.0",
+    "tenacity==6.3.1",
+];
+
+/// Creates a virtual environment with etcd3 in `target` once, and returns its interpreter.
+fn python() -> Result<PathBuf, Skip> {
+    let home = cache::dir("python-etcd3");
+    let lock = std::fs::File::create(home.join(".lock")).expect("a writable target directory");
+    lock.lock().expect("a lock file can be locked");
+    let python = home.join("venv/bin/python");
+    let stamp = home.join(".stamp");
+    let wanted = PACKAGES.join(" ");
+    if std::fs::read_to_string(&stamp).is_ok_and(|made| made == wanted) {
+        return Ok(python);
+    }
+    let venv = home.join("venv").display().to_string();
+    third_party::prepare(Command::new("python3").args(["-m", "venv", "--clear", &venv]))?;
+    let install = [
+        "-m",
+        "pip",
+        "install",
+        "--quiet",
+        "--disable-pip-version-check",
+    ];
+    third_party::prepare(Command::new(&python).args(install).args(PACKAGES))?;
+    std::fs::write(stamp, wanted).expect("a writable target directory");
+    Ok(python)
+}
+
+fn scenario() -> Result<Command, Skip> {
+    let mut command = Command::new(python()?);
+    command
+        .arg(cache::workspace().join("interop/python/scenario.py"))
+        // etcd3's generated code predates protobuf's native parser.
+        .env("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", "python");
+    Ok(command)
+}
+
+const PARTS: [&str; 7] = [
+    "keys",
+    "transactions",
+    "leases",
+    "watches",
+    "locks",
+    "maintenance",
+    "auth",
+];
+
+#[test]
+fn python_etcd3_passes_scenario() {
+    let command = need!(scenario());
+    Fixture::plaintext(Server::builder(own::etcd())).run(command, &PARTS);
+}
+
+#[test]
+fn python_etcd3_passes_scenario_over_tls() {
+    let command = need!(scenario());
+    Fixture::mutual_tls(Server::builder(own::etcd())).run(command, &PARTS);
+}
+
+#[test]
+fn python_etcd3_passes_scenario_through_proxy() {
+    let command = need!(scenario());
+    Fixture::proxied(Server::builder(own::etcd())).run(command, &PARTS);
+}

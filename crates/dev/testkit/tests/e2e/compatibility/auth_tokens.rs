@@ -1,0 +1,260 @@
+//! Token and password tests: token lifetime, token exchange between servers, and the cost of logins
+//! for other clients.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use api::authpb::permission::Type;
+use api::etcdserverpb as pb;
+use testkit::grpc::{Clients, Credentials};
+use testkit::interop::{self, Version};
+use testkit::{Server, Skip, need, own};
+use tonic::Status;
+
+fn both_binaries() -> Result<[PathBuf; 2], Skip> {
+    Ok([own::etcd(), interop::etcd(Version::V37)?])
+}
+
+fn start(binary: &Path, args: &[String]) -> Server {
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let builder = Server::builder(binary).args(&args);
+    tokio::task::block_in_place(|| builder.start()).unwrap_or_else(|error| panic!("{error}"))
+}
+
+async fn add_user(clients: &mut Clients, name: &str) {
+    let request = pb::AuthUserAddRequest {
+        name: name.into(),
+        password: "pw".into(),
+        ..Default::default()
+    };
+    clients.auth.user_add(request).await.unwrap();
+}
+
+async fn login(clients: &Clients, name: &str, password: &str) -> Result<String, Status> {
+    let request = pb::AuthenticateRequest {
+        name: name.into(),
+        password: password.into(),
+    };
+    let response = clients.auth.clone().authenticate(request).await?;
+    Ok(response.into_inner().token)
+}
+
+async fn grant_role(clients: &mut Clients, user: &str, role: &str) -> Result<(), Status> {
+    let (user, role) = (user.into(), role.into());
+    let request = pb::AuthUserGrantRoleRequest { user, role };
+    clients.auth.user_grant_role(request).await.map(drop)
+}
+
+/// Creates `root`, enables authentication and returns clients that are logged in as `root`.
+async fn enable_auth(server: &Server) -> Clients {
+    let mut clients = Clients::new(&server.url());
+    add_user(&mut clients, "root").await;
+    grant_role(&mut clients, "root", "root").await.unwrap();
+    clients
+        .auth
+        .auth_enable(pb::AuthEnableRequest {})
+        .await
+        .unwrap();
+    let token = login(&clients, "root", "pw").await.unwrap();
+    clients.with(Credentials::token(&token))
+}
+
+fn outcome<T>(result: Result<T, Status>) -> String {
+    match result {
+        Ok(_) => "done".to_owned(),
+        Err(status) => format!("{:?}: {}", status.code(), status.message()),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn use_extends_simple_tokens_but_not_jwts() {
+    let dir = tempfile::tempdir().unwrap();
+    let key = dir.path().join("key");
+    std::fs::write(&key, b"secret").unwrap();
+    let signed = format!("jwt,sign-method=HS256,priv-key={},ttl=2s", key.display());
+    for (kind, used) in [("simple", "done"), (&signed, "Unauthenticated")] {
+        for binary in need!(both_binaries()) {
+            let args = [
+                format!("--auth-token={kind}"),
+                "--auth-token-ttl=2".to_owned(),
+                "--bcrypt-cost=4".to_owned(),
+            ];
+            let server = start(&binary, &args);
+            let mut root = enable_auth(&server).await;
+            let mut last = String::new();
+            // Use the token for longer than its TTL, with short idle gaps. A JWT carries a fixed
+            // expiry time.
+            for _ in 0..8 {
+                tokio::time::sleep(Duration::from_millis(500)).await;
+                last = outcome(root.get("k", 0).await);
+            }
+            assert!(last.starts_with(used), "{binary:?} {kind}: {last}");
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            let end = outcome(root.get("k", 0).await);
+            assert_eq!(end, "Unauthenticated: etcdserver: invalid auth token");
+        }
+    }
+}
+
+/// Servers that share a signing key accept each other's tokens.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn jwts_are_accepted_by_the_other_implementation() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    std::fs::write(path("hmac"), b"any bytes \xff").unwrap();
+    let mut methods = vec![format!("HS384,priv-key={}", path("hmac"))];
+    for (method, algorithm) in [
+        ("ES256", &rcgen::PKCS_ECDSA_P256_SHA256),
+        ("EdDSA", &rcgen::PKCS_ED25519),
+    ] {
+        let pair = rcgen::KeyPair::generate_for(algorithm).unwrap();
+        std::fs::write(path(method), pair.serialize_pem()).unwrap();
+        methods.push(format!("{method},priv-key={}", path(method)));
+    }
+    for method in methods {
+        let args = [
+            format!("--auth-token=jwt,sign-method={method}"),
+            "--bcrypt-cost=4".to_owned(),
+        ];
+        let servers = need!(both_binaries()).map(|binary| start(&binary, &args));
+        enable_auth(&servers[0]).await;
+        enable_auth(&servers[1]).await;
+        for (from, to) in [(0, 1), (1, 0)] {
+            let token = login(&Clients::new(&servers[from].url()), "root", "pw")
+                .await
+                .unwrap();
+            let clients = Clients::new(&servers[to].url());
+            let mut root = clients.with(Credentials::token(&token));
+            root.put("k", "v").await.unwrap();
+            let mut bytes = token.into_bytes();
+            // Corrupt one byte of the claims.
+            let at = bytes.iter().position(|byte| *byte == b'.').unwrap() + 9;
+            bytes[at] = if bytes[at] == b'x' { b'y' } else { b'x' };
+            let forged = String::from_utf8(bytes).unwrap();
+            let mut forger = clients.with(Credentials::token(&forged));
+            assert_eq!(
+                outcome(forger.put("k", "v").await),
+                "Unauthenticated: etcdserver: invalid auth token",
+                "{method}"
+            );
+        }
+    }
+}
+
+/// While permissions keep changing, each write either succeeds or fails with a stale auth revision,
+/// and no acknowledged write is lost.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_survive_concurrent_permission_changes() {
+    for binary in need!(both_binaries()) {
+        let server = start(&binary, &["--bcrypt-cost=4".to_owned()]);
+        let mut root = enable_auth(&server).await;
+        add_user(&mut root, "alice").await;
+        let request = pb::AuthRoleAddRequest { name: "r".into() };
+        root.auth.role_add(request).await.unwrap();
+        let request = pb::AuthRoleGrantPermissionRequest {
+            name: "r".into(),
+            perm: Some(api::authpb::Permission {
+                perm_type: Type::Readwrite as i32,
+                key: "a".into(),
+                range_end: "b".into(),
+            }),
+        };
+        root.auth
+            .role_grant_permission(request.clone())
+            .await
+            .unwrap();
+        grant_role(&mut root, "alice", "r").await.unwrap();
+        let token = login(&root, "alice", "pw").await.unwrap();
+        let mut writers = tokio::task::JoinSet::new();
+        for number in 0..8 {
+            let mut alice = root.with(Credentials::token(&token));
+            writers.spawn(async move {
+                let mut done = 0;
+                for _ in 0..150 {
+                    match outcome(alice.put(&format!("a{number}"), "v").await).as_str() {
+                        "done" => done += 1,
+                        "InvalidArgument: etcdserver: revision of auth store is old" => {}
+                        other => panic!("{other}"),
+                    }
+                }
+                (number, done)
+            });
+        }
+        let (mut changer, stop) = (root.clone(), Arc::new(AtomicBool::new(false)));
+        let should_stop = Arc::clone(&stop);
+        let changes = tokio::spawn(async move {
+            while !should_stop.load(Ordering::Relaxed) {
+                changer
+                    .auth
+                    .role_grant_permission(request.clone())
+                    .await
+                    .unwrap();
+            }
+        });
+        let done = writers.join_all().await;
+        stop.store(true, Ordering::Relaxed);
+        // A permission change still in flight would make the reads below fail.
+        changes.await.unwrap();
+        let mut versions = 0;
+        for (number, done) in done {
+            let (kv, _) = root.get(&format!("a{number}"), 0).await.unwrap();
+            let version = kv.map_or(0, |kv| kv.version);
+            assert_eq!(version, done, "{binary:?}");
+            versions += version;
+        }
+        assert!(versions > 0, "{binary:?}: no write succeeded");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn passwords_use_configured_bcrypt_cost() {
+    for binary in need!(both_binaries()) {
+        let mut server = start(&binary, &["--bcrypt-cost=5".to_owned()]);
+        add_user(&mut Clients::new(&server.url()), "u").await;
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        server.kill();
+        let file = std::fs::read(server.data_dir().join("member/snap/db")).unwrap();
+        let hash = b"$2a$05$";
+        assert!(
+            file.windows(hash.len()).any(|window| window == hash),
+            "{binary:?}"
+        );
+    }
+}
+
+/// At this cost, each password check takes about 250 ms of CPU. Writes must continue meanwhile.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn logins_do_not_block_writes() {
+    let server = start(&own::etcd(), &["--bcrypt-cost=12".to_owned()]);
+    let mut root = enable_auth(&server).await;
+    let pending = Arc::new(AtomicUsize::new(0));
+    let mut logins = tokio::task::JoinSet::new();
+    for number in 0..24 {
+        let (clients, pending) = (root.clone(), Arc::clone(&pending));
+        pending.fetch_add(1, Ordering::Relaxed);
+        logins.spawn(async move {
+            // Distinct passwords, so that no two checks are identical.
+            let result = outcome(login(&clients, "root", &format!("guess {number}")).await);
+            pending.fetch_sub(1, Ordering::Relaxed);
+            result
+        });
+    }
+    let mut written = 0;
+    while pending.load(Ordering::Relaxed) > 0 {
+        root.put("k", "v").await.unwrap();
+        written += usize::from(pending.load(Ordering::Relaxed) > 0);
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    for result in logins.join_all().await {
+        assert_eq!(
+            result,
+            "InvalidArgument: etcdserver: authentication failed, invalid user ID or password"
+        );
+    }
+    assert!(
+        written >= 24,
+        "{written} writes while 24 logins were checked"
+    );
+}

@@ -1,0 +1,224 @@
+//! Overload: when more than 5,000 committed entries await apply, a member rejects new proposals
+//! with etcd's error, and later recovers automatically.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb as pb;
+use pb::range_request::{SortOrder, SortTarget};
+use pb::request_op::Request as Op;
+use testkit::grpc::Clients;
+use testkit::interop::{self, Version};
+use testkit::{Server, need, own, wait};
+use tokio::task::{JoinHandle, JoinSet};
+use tonic::{Code, Status};
+
+/// Number of keys that the slow transaction sorts.
+const KEY_COUNT: usize = 20_000;
+/// How long the slow transaction blocks the apply thread.
+const APPLY_BLOCK_DURATION: Duration = Duration::from_secs(5);
+/// Number of concurrent puts, somewhat above the limit of unapplied entries.
+const FLOOD_PUTS: usize = 5500;
+
+fn operation(op: Op) -> pb::RequestOp {
+    pb::RequestOp { request: Some(op) }
+}
+
+fn put(key: &str) -> pb::PutRequest {
+    pb::PutRequest {
+        key: key.as_bytes().to_vec().into(),
+        value: b"v".to_vec().into(),
+        ..Default::default()
+    }
+}
+
+/// Returns a small but slow transaction that sorts all keys `times` times. It includes a put, so
+/// that it goes through the log.
+fn slow_txn(times: usize) -> pb::TxnRequest {
+    let sorted = pb::RangeRequest {
+        key: vec![0].into(),
+        range_end: vec![0].into(),
+        limit: 1,
+        sort_target: SortTarget::Value as i32,
+        sort_order: SortOrder::Descend as i32,
+        ..Default::default()
+    };
+    let mut success = vec![operation(Op::RequestRange(sorted)); times];
+    success.push(operation(Op::RequestPut(put("slow"))));
+    pb::TxnRequest {
+        success,
+        ..Default::default()
+    }
+}
+
+async fn fill(clients: &mut Clients) {
+    let keys: Vec<usize> = (0..KEY_COUNT).collect();
+    for part in keys.chunks(1000) {
+        let put = |number: &usize| {
+            let mut put = put(&format!("{number:06}"));
+            put.value = format!("{:06}", number * 7919 % KEY_COUNT)
+                .into_bytes()
+                .into();
+            operation(Op::RequestPut(put))
+        };
+        let request = pb::TxnRequest {
+            success: part.iter().map(put).collect(),
+            ..Default::default()
+        };
+        clients.kv.txn(request).await.unwrap();
+    }
+}
+
+/// Measures how many sorts keep this server busy for `APPLY_BLOCK_DURATION`.
+async fn calibrate_sorts(clients: &mut Clients) -> usize {
+    let mut times = 4;
+    loop {
+        let start = Instant::now();
+        clients.kv.txn(slow_txn(times)).await.unwrap();
+        let took = start.elapsed();
+        if took > APPLY_BLOCK_DURATION / 40 {
+            return (times as f64 * APPLY_BLOCK_DURATION.as_secs_f64() / took.as_secs_f64())
+                as usize;
+        }
+        times *= 2;
+    }
+}
+
+/// Returns the number of committed entries that are not yet applied.
+async fn apply_backlog(clients: &mut Clients) -> u64 {
+    let status = clients.maintenance.status(pb::StatusRequest {}).await;
+    let status = status.unwrap().into_inner();
+    status.raft_index - status.raft_applied_index
+}
+
+type CallResult = Result<(), Status>;
+
+/// Blocks apply with `times` sorts, and sends puts until the backlog exceeds the limit. Returns
+/// `None` if the sorts finished first, which can happen because machine speed varies.
+async fn block(
+    server: &Server,
+    clients: &mut Clients,
+    times: usize,
+) -> Option<(JoinHandle<CallResult>, JoinSet<CallResult>)> {
+    let mut busy = clients.clone();
+    let busy = tokio::spawn(async move { busy.kv.txn(slow_txn(times)).await.map(drop) });
+    while apply_backlog(clients).await == 0 {
+        if busy.is_finished() {
+            return None;
+        }
+    }
+    let mut flood = JoinSet::new();
+    for part in 0..10 {
+        let clients = Clients::new(&server.url());
+        for number in 0..FLOOD_PUTS / 10 {
+            let mut clients = clients.clone();
+            let key = format!("flood/{part}/{number}");
+            flood.spawn(async move { clients.kv.put(put(&key)).await.map(drop) });
+        }
+    }
+    while apply_backlog(clients).await <= 5001 {
+        if busy.is_finished() {
+            flood.join_all().await;
+            return None;
+        }
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    Some((busy, flood))
+}
+
+fn describe<T>(label: &str, result: Result<T, Status>) -> String {
+    match result {
+        Ok(_) => format!("{label}: done"),
+        Err(status) => format!("{label}: {:?} {}", status.code(), status.message()),
+    }
+}
+
+/// Returns the results that clients get during and after an overload.
+async fn overload(binary: &Path) -> Vec<String> {
+    let args = [
+        "--max-txn-ops=1000000",
+        // This raises the request timeout to 15 seconds.
+        "--election-timeout=5000",
+        // Lease revocations are then accepted at a higher backlog than other requests.
+        "--feature-gates=PriorityRequest=true",
+    ];
+    let builder = Server::builder(binary).args(&args);
+    let server = tokio::task::block_in_place(|| builder.start()).unwrap();
+    let mut clients = Clients::new(&server.url());
+    fill(&mut clients).await;
+    let lease = pb::LeaseGrantRequest { ttl: 600, id: 7 };
+    clients.lease.lease_grant(lease).await.unwrap();
+    let mut blocked = None;
+    for _ in 0..5 {
+        let times = calibrate_sorts(&mut clients).await;
+        blocked = block(&server, &mut clients, times).await;
+        if blocked.is_some() {
+            break;
+        }
+    }
+    let (busy, flood) = blocked.expect("the flood is too slow every time");
+
+    let mut other = clients.clone();
+    let revoked = tokio::spawn(async move {
+        let lease = pb::LeaseRevokeRequest { id: 7 };
+        other.lease.lease_revoke(lease).await
+    });
+    let mut results = Vec::new();
+    results.push(describe("put", clients.kv.put(put("late")).await));
+    results.push(describe("txn", clients.kv.txn(slow_txn(1)).await));
+    let delete = pb::DeleteRangeRequest {
+        key: b"000001".to_vec().into(),
+        ..Default::default()
+    };
+    results.push(describe("delete", clients.kv.delete_range(delete).await));
+    let compaction = pb::CompactionRequest {
+        revision: 2,
+        physical: false,
+    };
+    results.push(describe("compaction", clients.kv.compact(compaction).await));
+    let lease = pb::LeaseGrantRequest { ttl: 600, id: 8 };
+    results.push(describe("grant", clients.lease.lease_grant(lease).await));
+    let user = pb::AuthUserAddRequest {
+        name: "u".into(),
+        password: "p".into(),
+        ..Default::default()
+    };
+    results.push(describe("user", clients.auth.user_add(user).await));
+    let read = pb::RangeRequest {
+        key: b"000001".to_vec().into(),
+        serializable: true,
+        ..Default::default()
+    };
+    results.push(describe("read", clients.kv.range(read).await));
+    assert!(!busy.is_finished(), "the member had caught up: {results:?}");
+
+    results.push(describe("busy", busy.await.unwrap()));
+    results.push(describe("revoke", revoked.await.unwrap()));
+    let rejected = |result: Result<(), Status>| match result {
+        Ok(()) => 0,
+        Err(status) => {
+            assert_eq!(status.code(), Code::Unknown, "{status}");
+            assert_eq!(status.message(), "etcdserver: too many requests");
+            1
+        }
+    };
+    let rejected: usize = flood.join_all().await.into_iter().map(rejected).sum();
+    assert!(rejected < FLOOD_PUTS - 5000 + 1, "{rejected} were rejected");
+    let recovered = async { while clients.kv.put(put("late")).await.is_err() {} };
+    tokio::time::timeout(wait::TIMEOUT, recovered)
+        .await
+        .expect("the member accepts requests again");
+    results.push(describe("put", clients.kv.put(put("late")).await));
+    results
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lagging_member_rejects_proposals_like_etcd() {
+    let ours = overload(&own::etcd()).await;
+    let rejections = ours
+        .iter()
+        .filter(|line| line.contains("too many requests"));
+    assert_eq!(rejections.count(), 6, "{ours:#?}");
+    let real = need!(interop::etcd(Version::V37));
+    assert_eq!(ours, overload(&real).await);
+}

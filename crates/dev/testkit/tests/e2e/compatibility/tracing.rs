@@ -1,0 +1,179 @@
+//! Distributed tracing. Stele sends the same spans to a collector as etcd 3.7.3, and continues a
+//! caller's trace.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::path::Path;
+
+use api::etcdserverpb as pb;
+use otlp::message::{Span, Value};
+use testkit::grpc::Clients;
+use testkit::interop::{self, Version};
+use testkit::mocks::collector::Collector;
+use testkit::{Server, need, own, wait};
+
+fn server(binary: &Path, collector: &Collector, rate: &str) -> Server {
+    Server::builder(binary)
+        .arg("--enable-distributed-tracing")
+        .arg(format!(
+            "--distributed-tracing-address={}",
+            collector.address()
+        ))
+        .arg(format!("--distributed-tracing-sampling-rate={rate}"))
+        .arg("--distributed-tracing-instance-id=one")
+        .arg("--distributed-tracing-service-name=test")
+        .start()
+        .unwrap()
+}
+
+/// Describes a span without its times and IDs.
+fn shape(span: &Span, all: &[Span]) -> String {
+    let parent = all
+        .iter()
+        .find(|other| other.span_id == span.parent_span_id);
+    let parent = parent.map_or("-", |parent| &parent.name);
+    let attributes = span.attributes.iter().map(|attribute| {
+        let value = attribute.value.as_ref().and_then(|any| any.value.as_ref());
+        let value = match value {
+            // Mask ports and random lease IDs.
+            Some(Value::Number(number)) if *number > 1000 => "*".to_owned(),
+            other => format!("{other:?}"),
+        };
+        format!("{}={value}", attribute.key)
+    });
+    let attributes: BTreeSet<String> = attributes.collect();
+    let events: Vec<&str> = span.events.iter().map(|event| &*event.name).collect();
+    assert!(span.start > 0 && span.end >= span.start && span.trace_id.len() == 16);
+    format!(
+        "{} kind {} flags {:x} in {parent} {attributes:?} {events:?} {:?}",
+        span.name, span.kind, span.flags, span.status
+    )
+}
+
+fn collect_span_shapes(binary: &Path, etcdctl: &Path) -> BTreeSet<String> {
+    let collector = Collector::start();
+    let mut server = server(binary, &collector, "1000000");
+    let ctl = server.etcdctl(etcdctl);
+    for line in [
+        "put a 1",
+        "get a",
+        "get a b --limit=3",
+        "del a",
+        "compaction 2",
+        "lease grant 100",
+        "put a 2 --lease=77",
+        "member list",
+    ] {
+        ctl.run(line.split(' '));
+    }
+    for txn in [
+        "mod(\"a\") > \"0\"\n\nput b 3\nget a\n\n\n",
+        "\nget b\nget a\n\n\n",
+    ] {
+        ctl.run_with_input(["txn"], txn.as_bytes());
+    }
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    runtime.block_on(async {
+        // A call that fails with a status that gRPC counts as a server error.
+        let mut clients = Clients::new(&server.url());
+        let nothing = api::v3electionpb::ResignRequest::default();
+        clients.elections.resign(nothing).await.unwrap_err();
+    });
+    let events = server.home().join("events");
+    let mut watch = ctl.command(["watch", "a", "--rev=3"]);
+    let mut watch = watch
+        .stdout(File::create(&events).unwrap())
+        .spawn()
+        .unwrap();
+    let received = wait::until(wait::TIMEOUT, || std::fs::read(&events).unwrap().pop());
+    watch.kill().unwrap();
+    watch.wait().unwrap();
+    assert!(received.is_some(), "the watch has no event");
+    // Let the last spans end, so that they are flushed on shutdown.
+    std::thread::sleep(std::time::Duration::from_millis(500));
+    server.stop();
+    assert_eq!(
+        collector.resource(),
+        ["service.instance.id=one", "service.name=test"]
+    );
+    let spans = collector.spans();
+    let shapes = spans.iter().map(|span| shape(span, &spans));
+    // Ignore the harness's readiness probe, which may be cancelled and retried.
+    let is_probe = |shape: &String| {
+        shape.contains("\\0") || (shape.contains("KV/Range") && shape.contains("CANCELLED"))
+    };
+    shapes.filter(|shape| !is_probe(shape)).collect()
+}
+
+#[test]
+fn spans_match_etcd() {
+    let real = need!(interop::etcd(Version::V37));
+    let etcdctl = need!(interop::etcdctl(Version::V37));
+    let (ours, real) = (
+        collect_span_shapes(&own::etcd(), &etcdctl),
+        collect_span_shapes(&real, &etcdctl),
+    );
+    let only_ours: Vec<_> = ours.difference(&real).collect();
+    let only_real: Vec<_> = real.difference(&ours).collect();
+    assert!(
+        only_ours.is_empty() && only_real.is_empty(),
+        "only ours: {only_ours:#?}\nonly real: {only_real:#?}"
+    );
+}
+
+fn put(traceparent: Option<&str>) -> tonic::Request<pb::PutRequest> {
+    let mut request = tonic::Request::new(pb::PutRequest {
+        key: "k".into(),
+        value: "v".into(),
+        ..Default::default()
+    });
+    if let Some(header) = traceparent {
+        let header = header.parse().unwrap();
+        request.metadata_mut().insert("traceparent", header);
+    }
+    request
+}
+
+/// The sampling rate is zero, so only the caller decides what is traced.
+#[tokio::test]
+async fn continues_callers_trace() {
+    let collector = Collector::start();
+    let server = server(&own::etcd(), &collector, "0");
+    let mut clients = Clients::new(&server.url());
+    clients.kv.put(put(None)).await.unwrap();
+    let unsampled = "00-4bf92f3577b34da6a3ce929d0e0e4737-00f067aa0ba902b7-00";
+    clients.kv.put(put(Some(unsampled))).await.unwrap();
+    let sampled = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+    clients.kv.put(put(Some(sampled))).await.unwrap();
+    let spans = tokio::task::spawn_blocking(move || {
+        wait::until(wait::TIMEOUT, || {
+            let spans = collector.spans();
+            (spans.len() >= 2).then_some(spans)
+        })
+        .expect("spans are sent")
+    })
+    .await
+    .unwrap();
+    assert_eq!(spans.len(), 2);
+    for span in &spans {
+        assert_eq!(span.trace_id[..3], [0x4b, 0xf9, 0x2f]);
+        assert_eq!(span.trace_id[15], 0x36);
+    }
+    let call = spans.iter().find(|span| span.kind == 2).unwrap();
+    assert_eq!(
+        call.parent_span_id,
+        [0x00, 0xf0, 0x67, 0xaa, 0x0b, 0xa9, 0x02, 0xb7]
+    );
+}
+
+#[tokio::test]
+async fn unreachable_collector_does_not_affect_requests() {
+    let server = {
+        let gone = Collector::start();
+        server(&own::etcd(), &gone, "1000000")
+    };
+    let mut clients = Clients::new(&server.url());
+    for _ in 0..5000 {
+        clients.kv.put(put(None)).await.unwrap();
+    }
+}

@@ -1,0 +1,13 @@
+//! Tests that inject crashes, disk errors, corruption and malicious input.
+
+mod broken_disks;
+mod checked_load;
+mod corruption;
+mod disruptions;
+mod failpoints;
+mod hostile_clients;
+mod hostile_peers;
+mod leadership;
+mod request_ids;
+mod sigkill;
+mod upstream_bugs;

@@ -1,0 +1,11 @@
+//! Tests that pass data directories and snapshots between Stele and etcd, or mix both in a cluster.
+
+mod cluster;
+mod divergence;
+mod downgrade;
+mod lost_quorum;
+mod old_clusters;
+mod old_directories;
+mod old_log;
+mod snapshot_exchange;
+mod swap;

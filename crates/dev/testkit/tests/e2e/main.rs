@@ -1,0 +1,13 @@
+//! End-to-end tests with real binaries.
+//!
+//! They share one test binary, so it is linked once and a slow test never leaves the other test
+//! threads idle. Select a part by its module path: `cargo test --test e2e faults::sigkill`.
+
+// The tests use real clocks, threads and files.
+#![allow(clippy::disallowed_methods)]
+
+mod clients;
+mod compatibility;
+mod faults;
+mod interop;
+mod tooling;

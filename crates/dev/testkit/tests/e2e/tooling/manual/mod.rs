@@ -1,0 +1,61 @@
+//! Tests of the manual: its command blocks run as printed, and its links resolve.
+//!
+//! # Command blocks
+//!
+//! Each page in the list below runs in one `bash`, in a temporary directory, against the built
+//! binaries. To add a page, add a line to the list. Only `console` blocks run; use `sh` for
+//! commands that need systemd or several hosts.
+//!
+//! * A command starts with `$ `. It continues after a trailing `\` or `|`, up to the end of a
+//!   `<<'END'` here-document, or from a trailing `{` up to a line that holds only `}`.
+//! * The lines up to the next command are its standard output and standard error, without the info
+//!   and warning logs of `etcdctl` and `etcdutl`. Exit codes are not compared.
+//! * A last output line `^C` interrupts the command once it has printed the lines before it.
+//! * `<!-- setup: PAGE#ANCHOR -->` runs the blocks of that section at this point.
+//! * `<!-- varies: WORD… -->` lets these words in the next block's output match any word.
+//!
+//! # Values that change from run to run
+//!
+//! * Pages use ports 2379 and 2380, on one loopback address per member. The test replaces both with
+//!   reserved ports, also where a command relies on the defaults.
+//! * A word of 15 or 16 hexadecimal digits is an ID. Its first appearance in an output binds it to
+//!   the actual ID, which later outputs must repeat and later commands receive.
+//! * Any duration matches a duration, and any size a size. Spacing and table borders are ignored.
+//! * Members are listed in the order of their IDs or responses. Line order is therefore ignored for
+//!   `member list`, `alarm` and `endpoint`, and so is the order within `ETCD_INITIAL_CLUSTER`.
+//!
+//! # Waiting
+//!
+//! Pages contain no `sleep`. A read-only command is repeated until its output matches, so follow
+//! the start of a member with `etcdctl endpoint health`. Any other command is repeated only while
+//! the cluster rejects it as premature. After `member add` and changes of permissions, the test
+//! waits until all endpoints have applied them. If an election or a timeout leaves the outcome of a
+//! write unknown, the whole page starts again. `run.rs` lists these commands and errors.
+
+mod links;
+mod markdown;
+mod output;
+mod page;
+mod run;
+mod shell;
+
+macro_rules! pages {
+    ($($name:ident: $path:literal $(needs $tool:literal)?,)*) => {$(
+        #[test]
+        fn $name() {
+            $(testkit::need!(shell::require($tool));)?
+            run::page($path);
+        }
+    )*};
+}
+
+pages! {
+    getting_started: "docs/getting-started.md",
+    backup_restore: "docs/operating/backup-restore.md",
+    clustering: "docs/operating/clustering.md",
+    corruption: "docs/operating/corruption.md",
+    maintenance: "docs/operating/maintenance.md",
+    membership: "docs/operating/membership.md",
+    security: "docs/operating/security.md" needs "openssl",
+    upgrade_downgrade: "docs/operating/upgrade-downgrade.md",
+}
