@@ -133,8 +133,7 @@ fn show_entries(
             } else {
                 "ConfigChange"
             };
-            selected.eq_ignore_ascii_case(class)
-                || text.contains(&format!("{}:", selected.to_lowercase()))
+            selected.eq_ignore_ascii_case(class) || is_request(&text, selected)
         };
         if selection.kinds.is_empty() || selection.kinds.iter().any(matches_type) {
             write!(out, "{:4}\t{:10}\t{kind}\t{text}", entry.term, entry.index)?;
@@ -268,6 +267,16 @@ fn describe(entry: &Entry) -> (&'static str, String) {
     )
 }
 
+/// Returns whether a summary from [`request_text`] is that of the request `name`. Only the word
+/// after the ID counts, because the rest quotes keys and values.
+fn is_request(summary: &str, name: &str) -> bool {
+    let request = summary
+        .split(' ')
+        .nth(1)
+        .and_then(|word| word.split_once(':'));
+    request.is_some_and(|(found, _)| found.eq_ignore_ascii_case(name))
+}
+
 /// Summarizes a request, omitting passwords.
 fn request_text(request: &InternalRaftRequest) -> String {
     let id = request
@@ -390,4 +399,23 @@ fn request_text(request: &InternalRaftRequest) -> String {
         add(name, String::new());
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entry_type_filter_ignores_keys_and_values() {
+        let summary = request_text(&InternalRaftRequest {
+            put: Some(api::etcdserverpb::PutRequest {
+                value: " txn:<".into(),
+                ..Default::default()
+            }),
+            ..Default::default()
+        });
+        assert!(is_request(&summary, "Put"));
+        assert!(!is_request(&summary, "txn"));
+        assert!(!is_request(&summary, "key"));
+    }
 }

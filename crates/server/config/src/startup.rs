@@ -156,7 +156,7 @@ impl Config {
             .field("discovery-cert", discovery.cert.clone())
             .field("discovery-key", discovery.key.clone())
             .field("discovery-cacert", discovery.cacert.clone())
-            .field("discovery-user", discovery.user.clone())
+            .field("discovery-user", logging::redact_login(&discovery.user))
     }
 }
 

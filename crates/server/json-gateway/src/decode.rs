@@ -9,7 +9,7 @@ use crate::tokens::{self, Token, Tokens, number_length};
 
 /// Maximum message nesting depth. It allows more nested transactions than the default
 /// `--max-txn-ops` does.
-const MAX_DEPTH: usize = 400;
+pub(crate) const MAX_DEPTH: usize = 400;
 
 /// A JSON value does not match the message type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

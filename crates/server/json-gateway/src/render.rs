@@ -11,9 +11,10 @@ use crate::schema::{Field, Kind, MessageId, Schema};
 #[error("a message is malformed")]
 pub struct Malformed;
 
-/// Maximum message nesting depth. It covers the deepest transaction that the default
-/// `--max-txn-ops` allows.
-const MAX_DEPTH: usize = 300;
+/// Maximum message nesting depth. The response to every request that the decoder accepts must fit,
+/// or a transaction would be applied and then reported as failed. A response is deeper than its
+/// request by the headers and key-value pairs of the innermost operation.
+const MAX_DEPTH: usize = crate::decode::MAX_DEPTH + 4;
 
 /// Renders a message incrementally as its encoding arrives, buffering at most one field.
 ///

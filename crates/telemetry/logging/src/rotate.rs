@@ -70,6 +70,7 @@ impl RotatingFile {
             .name("log-rotate".to_owned())
             .spawn(clean)
             .map(drop)
+            .inspect_err(|_| self.cleaning.store(false, Ordering::Release))
     }
 }
 

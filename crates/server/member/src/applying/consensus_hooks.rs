@@ -89,7 +89,10 @@ impl consensus::ReadSink for ReadIndexHook {
                     .round_confirmed(number, index, || member.applied(), now),
                 Err(error) => {
                     let error = match error {
-                        ReadError::LeaderChanged => api::Error::LeaderChanged,
+                        ReadError::LeaderChanged => {
+                            member.metrics.server.read_indexes_failed.inc();
+                            api::Error::LeaderChanged
+                        }
                         ReadError::TimedOut => {
                             member.record_slow_read();
                             api::Error::Timeout
