@@ -1,5 +1,9 @@
-# Everything a person runs before a change is offered.
+# Everything to run before submitting a change.
 verify: ci deny
+
+# The tests that need neither Go nor a network.
+test *args:
+    scripts/test.sh --quick {{args}}
 
 # What CI runs: tests, formatting, lints, documentation.
 ci:
@@ -16,7 +20,7 @@ bench *args:
     cargo build --release -p etcd -p etcdctl -p etcdutl -p bench
     cargo run --release -p bench -- {{args}}
 
-# Manual pages and completions of `etcd`, `etcdctl` and `etcdutl` into a directory; the tables in docs/reference/configuration.md.
+# Writes man pages and completions to a directory, and updates the generated tables in docs/.
 manual dir:
     cargo run --quiet -p manual -- {{dir}}
 
@@ -24,29 +28,29 @@ manual dir:
 long:
     STELE_LONG=1 cargo test --workspace
 
-# Panics at every failpoint and steps that fail, on a server built for that (docs/internals/testing.md).
+# Panics and errors at every failpoint, on a server built with failpoints (docs/internals/testing.md).
 failpoints:
-    cargo test -p testkit --test failpoints -- --ignored --nocapture --test-threads=1
+    cargo test --test e2e faults::failpoints -- --ignored --nocapture --test-threads=1
 
-# The same and all other faults, under load, round after round (hours).
+# Failpoints and all other faults under load, repeatedly (hours).
 soak:
-    STELE_LONG=1 cargo test -p testkit --test faults --test checked_load --test sigkill -- --nocapture --test-threads=1
-    STELE_LONG=1 cargo test -p testkit --test failpoints -- --ignored --nocapture --test-threads=1
+    STELE_LONG=1 cargo test --test e2e -- faults::disruptions faults::checked_load faults::sigkill --nocapture --test-threads=1
+    STELE_LONG=1 cargo test --test e2e faults::failpoints -- --ignored --nocapture --test-threads=1
 
-# Simulated clusters: new seeds until one fails, which is then made short; `just sim 600` stops after ten minutes.
+# Simulated clusters: runs new seeds until one fails, then shrinks it; `just sim 600` stops after ten minutes.
 sim *args:
     cargo run --release -p sim -- {{args}}
 
-# Clients of other languages, with and without TLS: needs Go, Python, Node, Java, Maven, curl and nghttp.
+# Third-party clients, with and without TLS: needs Go, Python, Node, Java, Maven, curl and nghttp.
 clients:
-    CI=true STELE_CLIENTS=1 cargo test -p testkit --test python_etcd3 --test node_etcd3 --test java_jetcd --test rust_etcd_client --test go_clients --test http_tools
+    CI=true STELE_CLIENTS=1 cargo test --test e2e -- python_etcd3 node_etcd3 java_jetcd rust_etcd_client go_clients http_tools
 
-# Hostile bytes for everything that reads files or frames of others (docs/internals/testing.md); installs cargo-fuzz when missing.
+# Fuzzes every parser of untrusted input (docs/internals/testing.md); installs cargo-fuzz when missing.
 fuzz seconds="300" targets="bbolt wal snap peer http2 v2store gateway tokens entries config":
     command -v cargo-fuzz >/dev/null || cargo install --locked cargo-fuzz
     cp Cargo.lock fuzz/Cargo.lock
     for target in {{targets}}; do mkdir -p fuzz/corpus/$target fuzz/seeds/$target && RUSTC_BOOTSTRAP=1 cargo fuzz run -O -a $target fuzz/corpus/$target fuzz/seeds/$target -- -max_total_time={{seconds}} || exit 1; done
 
-# What people install, into dist/: a Debian package, static programs, a folder for a container image.
+# Builds a Debian package, static binaries and a container image context into dist/.
 package *args:
     bash packaging/build.sh {{args}}

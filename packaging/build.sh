@@ -31,7 +31,7 @@ export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/n
 target=${CARGO_TARGET_DIR:-target}
 
 build() {
-  cargo build --release --locked "$@" -p etcd -p etcdctl -p etcdutl -p manual
+  cargo build --profile dist --locked "$@" -p etcd -p etcdctl -p etcdutl -p manual
 }
 
 if [ -n "$programs" ]; then
@@ -43,8 +43,8 @@ else
   rustup target add "$musl"
   build
   build --target "$musl"
-  dynamic=$target/release
-  static=$target/$musl/release
+  dynamic=$target/dist
+  static=$target/$musl/dist
 fi
 
 # pack NAME FOLDER [NAME…]: a tar archive that depends on its contents only.

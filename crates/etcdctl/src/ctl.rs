@@ -1,6 +1,7 @@
 //! Command context: flags, cluster access and output.
 
 use std::io::Write as _;
+use std::pin::{Pin, pin};
 use std::time::{Duration, Instant};
 
 use cli::{Failure, FlagType, Invocation, exit};
@@ -27,15 +28,19 @@ pub struct Ctl<'a> {
 pub fn online(
     work: impl AsyncFn(&mut Ctl<'_>) -> Result<(), Failure> + 'static,
 ) -> impl Fn(&mut Invocation) -> Result<(), Failure> + 'static {
-    move |call| {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
-        let result = runtime.block_on(work(&mut Ctl::new(call)));
-        // A blocking task may still be waiting for standard input.
-        runtime.shutdown_background();
-        result
-    }
+    move |call| block_on(pin!(work(&mut Ctl::new(call))))
+}
+
+/// Runs a command's future on a new runtime. The future is a trait object so that the runtime is
+/// compiled once instead of once per command.
+fn block_on(work: Pin<&mut dyn Future<Output = Result<(), Failure>>>) -> Result<(), Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let result = runtime.block_on(work);
+    // A blocking task may still be waiting for standard input.
+    runtime.shutdown_background();
+    result
 }
 
 impl<'a> Ctl<'a> {

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::Mutex;
 
 use crate::cache;
-use crate::skip::Skip;
+use crate::skip::{self, Skip};
 
 /// A release of etcd that is pinned under `interop/`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -43,6 +43,7 @@ impl Version {
 static BUILT: Mutex<Option<HashMap<&'static str, Result<(), Skip>>>> = Mutex::new(None);
 
 fn build(target: &'static str) -> Result<(), Skip> {
+    skip::require_online()?;
     let mut guard = BUILT
         .lock()
         .unwrap_or_else(std::sync::PoisonError::into_inner);
@@ -112,6 +113,7 @@ pub fn h2spec() -> Result<PathBuf, Skip> {
 /// # Panics
 /// If compilation fails for a reason other than missing network access.
 pub fn build_go_binary(name: &str) -> Result<PathBuf, Skip> {
+    skip::require_online()?;
     // Serialize builds within this process. Other processes use a different temporary file name.
     static BUILD_LOCK: Mutex<()> = Mutex::new(());
     let _guard = BUILD_LOCK

@@ -109,6 +109,7 @@ impl Fixture {
 /// Runs a tool that fetches or builds a scenario's dependencies. Returns [`Skip`] if the tool is
 /// missing or fails.
 pub fn prepare(command: &mut Command) -> Result<Output, Skip> {
+    crate::skip::require_online()?;
     let shown = format!("{command:?}");
     let output = command
         .stdin(Stdio::null())
@@ -146,8 +147,8 @@ pub fn all_clients_required() -> bool {
     std::env::var_os("STELE_CLIENTS").is_some()
 }
 
-/// Returns whether one of `binaries` is missing, in which case it prints `skipped: …` and the test
-/// should return.
+/// Returns whether one of `binaries` is missing, in which case the test is reported as skipped
+/// and should return.
 ///
 /// # Panics
 /// If one is missing and all clients are required.
@@ -156,6 +157,6 @@ pub fn skip_if_missing(binaries: &[&str]) -> bool {
         return false;
     };
     assert!(!all_clients_required(), "{missing} is not installed");
-    println!("skipped: {missing} is not installed");
+    crate::skip::report(&Skip(format!("{missing} is not installed")));
     true
 }

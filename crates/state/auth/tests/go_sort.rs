@@ -3,31 +3,11 @@
 //!
 //! The test needs a Go toolchain and is skipped without one, unless `CI=true`.
 
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
-use testkit::{Skip, need};
-
-fn build() -> Result<PathBuf, Skip> {
-    let interop = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../interop");
-    let binary = testkit::cache::dir("sortcheck").join("sortcheck");
-    let output = Command::new("go")
-        .args(["build", "-trimpath", "-mod=readonly", "-o"])
-        .arg(&binary)
-        .arg(".")
-        .env("CGO_ENABLED", "0")
-        .current_dir(interop.join("sortcheck"))
-        .output()
-        .map_err(|error| Skip::new(format!("no Go toolchain: {error}")))?;
-    if output.status.success() {
-        Ok(binary)
-    } else {
-        let text = String::from_utf8_lossy(&output.stderr);
-        Err(Skip::new(format!("go build: {text}")))
-    }
-}
+use testkit::{interop, need};
 
 /// Returns lists that cover all paths of the sort: random, nearly sorted, with few distinct
 /// elements, in waves, and etcd's actual case, a sorted list with one element appended.
@@ -115,7 +95,7 @@ fn killer(length: usize) -> Vec<u32> {
 
 #[test]
 fn orders_equal_elements_as_go_does() {
-    let binary = need!(build());
+    let binary = need!(interop::build_go_binary("sortcheck"));
     let lists = lists();
     let mut input = String::new();
     for list in &lists {

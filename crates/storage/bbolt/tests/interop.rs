@@ -14,46 +14,13 @@ use bbolt::{Bucket, BucketMut, Error, Options};
 use rng::Rng;
 use support::{assert_valid, open};
 
-/// Builds `interop/boltcheck` once per test run.
+/// Builds `interop/boltcheck` once per test run. Reports the test as skipped if that fails.
 fn tool() -> Option<&'static Path> {
-    static TOOL: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    match TOOL.get_or_init(build) {
-        Ok(path) => Some(path),
-        Err(reason) => {
-            assert!(
-                std::env::var("CI").as_deref() != Ok("true"),
-                "CI=true, but: {reason}"
-            );
-            println!("skipped: {reason}");
-            None
-        }
-    }
-}
-
-#[allow(clippy::disallowed_methods)] // Writes a build artifact, not database files.
-fn build() -> Result<PathBuf, String> {
-    let interop = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../interop");
-    let bin = interop.join("bin");
-    std::fs::create_dir_all(&bin).map_err(|e| e.to_string())?;
-    let fresh = bin.join(format!(".boltcheck.{}", std::process::id()));
-    let output = Command::new("go")
-        .args(["build", "-trimpath", "-mod=readonly", "-o"])
-        .arg(&fresh)
-        .arg(".")
-        .env("CGO_ENABLED", "0")
-        .current_dir(interop.join("boltcheck"))
-        .output()
-        .map_err(|e| format!("no Go toolchain: {e}"))?;
-    if !output.status.success() {
-        return Err(format!(
-            "go build: {}",
-            String::from_utf8_lossy(&output.stderr)
-        ));
-    }
-    // Rename into place, so that concurrent test binaries never see a partial file.
-    let path = bin.join("boltcheck");
-    std::fs::rename(&fresh, &path).map_err(|e| e.to_string())?;
-    Ok(path)
+    static TOOL: OnceLock<Result<PathBuf, testkit::Skip>> = OnceLock::new();
+    TOOL.get_or_init(|| testkit::interop::build_go_binary("boltcheck"))
+        .as_deref()
+        .inspect_err(|reason| testkit::skip::skipped(reason))
+        .ok()
 }
 
 fn go(flags: &[&str], command: &str, file: &Path, args: &[u64]) -> String {

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use api::etcdserverpb::request_op::Request as Op_;
-use api::etcdserverpb::response_op::Response as Answer_;
+use api::etcdserverpb::request_op::Request as OpRequest;
+use api::etcdserverpb::response_op::Response as OpResponse;
 use tonic::{Code, Status};
 
 use super::history::{KeyState, LeaseHistory, Op, Request, Response, ResponseBody};
@@ -251,7 +251,7 @@ async fn send(clients: &mut Clients, request: &Request) -> Result<(i64, Response
             }
             let mut read = BTreeMap::new();
             for item in response.responses {
-                if let Some(Answer_::ResponseRange(range)) = item.response {
+                if let Some(OpResponse::ResponseRange(range)) = item.response {
                     read.extend(range.kvs.iter().map(KeyState::from_kv));
                 }
             }
@@ -289,14 +289,14 @@ fn swap(expects: &[(String, i64)], writes: &[(String, String)]) -> pb::TxnReques
         ..Default::default()
     });
     let puts = writes.iter().map(|(key, value)| {
-        op(Op_::RequestPut(pb::PutRequest {
+        op(OpRequest::RequestPut(pb::PutRequest {
             key: key.clone().into(),
             value: value.clone().into(),
             ..Default::default()
         }))
     });
     let reads = expects.iter().map(|(key, _)| {
-        op(Op_::RequestRange(pb::RangeRequest {
+        op(OpRequest::RequestRange(pb::RangeRequest {
             key: key.clone().into(),
             ..Default::default()
         }))

@@ -161,8 +161,10 @@ impl<F: Frontend> Services<F> {
     async fn dispatch_cold(self: Arc<Self>, call: Box<Call>) -> Response<ResponseBody> {
         macro_rules! unary {
             ($method:ident) => {
-                self.unary(call, async |call, tally| self.$method(call, tally).await)
-                    .await
+                self.unary(call, async |call, tally| {
+                    erase(self.$method(call, tally)).await
+                })
+                .await
             };
         }
         match call.method {
@@ -526,6 +528,14 @@ pub(super) async fn with_timeout<T>(
             .await
             .unwrap_or_else(|_| Err(Error::DeadlineExceeded.into())),
     }
+}
+
+/// Boxes the future of a rarely used method. Otherwise the compiler inlines it into each of the
+/// paths with and without a timeout, which multiplies the build time of the server.
+fn erase<'a, T>(
+    work: impl Future<Output = T> + Send + 'a,
+) -> std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>> {
+    Box::pin(work)
 }
 
 pub(super) fn finish(

@@ -9,6 +9,7 @@ use testkit::{Server, Skip, cache, etcdctl, need, own};
 
 /// Builds the scenario binary. Cargo caches the build.
 fn build_scenario() -> Result<PathBuf, Skip> {
+    testkit::skip::require_online()?;
     let target = cache::dir("rust-client");
     let output = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
         .args(["build", "--quiet", "--locked", "--manifest-path"])

@@ -7,6 +7,7 @@ use testkit::{Server, Skip, need, own, web};
 
 /// Opens a server's profile with `go tool pprof -top` and returns the output.
 fn top(server: &Server, path: &str) -> Result<String, Skip> {
+    testkit::skip::require_online()?;
     let url = format!("{}/debug/pprof/{path}", server.url());
     let output = Command::new("go")
         .args(["tool", "pprof", "-top", &url])

@@ -1,0 +1,16 @@
+//! Smoke test of the client binary. It also makes `cargo test` build the binary together with the
+//! tests, so that the end-to-end tests need no second build.
+
+use std::process::Command;
+
+#[test]
+fn prints_the_etcd_release() {
+    let output = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
+        .arg("version")
+        .env_clear()
+        .output()
+        .unwrap();
+    assert!(output.status.success());
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    assert!(stdout.starts_with("etcdctl version: 3.7."), "{stdout}");
+}
