@@ -6,8 +6,8 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use member::Member;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
-use pb::request_op::Request as Asked;
-use pb::response_op::Response as Told;
+use pb::request_op::Request as OpRequest;
+use pb::response_op::Response as OpResponse;
 use service::{Caller, Kv as _, Lease as _, State as _};
 use testkit::checked::history::{
     self, History, KeyState, LeaseHistory, Request, Response, ResponseBody,
@@ -335,8 +335,9 @@ fn put(key: &str, value: &str) -> pb::PutRequest {
 }
 
 fn swap(expects: &[(String, i64)], writes: &[(String, String)]) -> pb::TxnRequest {
-    let write = |(key, value): &(String, String)| request_op(Asked::RequestPut(put(key, value)));
-    let read = |(key, _): &(String, i64)| request_op(Asked::RequestRange(range(key, "")));
+    let write =
+        |(key, value): &(String, String)| request_op(OpRequest::RequestPut(put(key, value)));
+    let read = |(key, _): &(String, i64)| request_op(OpRequest::RequestRange(range(key, "")));
     let compare = |expected| [unchanged(expected), has_no_lease(expected)];
     pb::TxnRequest {
         compare: expects.iter().flat_map(compare).collect(),
@@ -353,7 +354,7 @@ fn swapped(response: &pb::TxnResponse) -> ResponseBody {
         .responses
         .iter()
         .filter_map(|op| match &op.response {
-            Some(Told::ResponseRange(range)) => Some(&range.kvs),
+            Some(OpResponse::ResponseRange(range)) => Some(&range.kvs),
             _ => None,
         });
     ResponseBody::CompareFailed(ranges.flatten().map(KeyState::from_kv).collect())
@@ -367,7 +368,7 @@ fn range(from: &str, end: &str) -> pb::RangeRequest {
     }
 }
 
-fn request_op(request: Asked) -> pb::RequestOp {
+fn request_op(request: OpRequest) -> pb::RequestOp {
     pb::RequestOp {
         request: Some(request),
     }

@@ -15,8 +15,8 @@ const CONSISTENCY: Flag<String> = Flag::text(
     "read consistency: l (linearizable) or s (serializable, may be stale)",
 )
 .values(&["l", "s"]);
-const ORDER: Flag<String> = Flag::text("order", "", "ASCEND or DESCEND")
-    .values(&["ASCEND", "sort order: ASCEND or DESCEND"]);
+const ORDER: Flag<String> =
+    Flag::text("order", "", "sort order: ASCEND or DESCEND").values(&["ASCEND", "DESCEND"]);
 const SORT_BY: Flag<String> = Flag::text(
     "sort-by",
     "",

@@ -4,7 +4,7 @@
 //! The member is accessed only through [`service::Frontend`], so this crate can be tested against a
 //! fake.
 //!
-//! Architecture invariant: this crate is independent of Raft, files and threads.
+//! Architecture invariant: this crate is independent of Raft and of file formats.
 
 // Deadlines and latency metrics need the real clock.
 #![allow(clippy::disallowed_methods)]

@@ -14,7 +14,7 @@ use transport::{
 /// The pending response to a request to a peer.
 pub type PeerFuture<'a, T, E = ClientError> = BoxFuture<'a, Result<T, E>>;
 
-/// Raft's transport, and requests to other members. The methods are those of [`peer::Transport`] and [`peer::PeerClient`].
+/// Raft's transport, and requests to other members. The methods are those of [`transport::Transport`] and [`transport::PeerClient`].
 pub trait Network: Send + Sync + 'static {
     /// Delivers everything that arrives to `sink` from now on.
     fn connect(&self, sink: Arc<dyn transport::Sink>);

@@ -8,7 +8,7 @@ use transport::{BoxFuture, HashKv, HashKvError, LeaseError, PromoteError, Versio
 
 use crate::Member;
 
-/// Implements [`peer::PeerApi`] for a member.
+/// Implements [`transport::PeerApi`] for a member.
 struct PeerService(Arc<Member>);
 
 impl Member {

@@ -149,9 +149,9 @@ fn read_partitions(
             for (i, partition) in partitions.iter_mut().enumerate() {
                 let partitioned = &partitioned;
                 scope.spawn(move || {
-                    partitioned
-                        .iter()
-                        .for_each(|chunk| partition.add_records(&chunk.partitions[i]));
+                    for chunk in partitioned {
+                        partition.add_records(&chunk.partitions[i]);
+                    }
                 });
             }
         });

@@ -57,7 +57,7 @@ mod tests {
         for (file, want) in [
             (
                 "crates/state/membership/src/member.rs",
-                "cluster/member.rs:7",
+                "membership/member.rs:7",
             ),
             (
                 "crates/server/frontend/src/http/health.rs",
@@ -74,6 +74,6 @@ mod tests {
             file: "crates/state/membership/src/member.rs",
             line: 1,
         };
-        assert_eq!(caller.package(), "cluster");
+        assert_eq!(caller.package(), "membership");
     }
 }

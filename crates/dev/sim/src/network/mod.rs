@@ -1,6 +1,6 @@
 //! Simulated peer network.
 //!
-//! Outgoing messages wait in the production queues of [`peer::queues`], which route, coalesce and
+//! Outgoing messages wait in the production queues of [`transport::queues`], which route, coalesce and
 //! drop them. Connections carry them in the real wire encoding. A stream delivers in order until it
 //! breaks. Without a stream, each message travels in its own `POST` request.
 

@@ -39,8 +39,8 @@ const PROFILE_MODE: Flag<String> = Flag::text(
     "phases to profile: rw (both), w (write) or r (read)",
 )
 .values(&["rw", "w", "r"]);
-const READ_MODE: Flag<String> = Flag::text("read-mode", "seq", "order of reading: seq or rnd")
-    .values(&["seq", "read order: seq or rnd"]);
+const READ_MODE: Flag<String> =
+    Flag::text("read-mode", "seq", "read order: seq or rnd").values(&["seq", "rnd"]);
 const VALUE_SIZE: Flag<u64> = Flag::uint("value-size", 32, "value size in bytes");
 const WORK: Flag<bool> = Flag::switch("work", "print the database path and keep the file");
 const WRITE_MODE: Flag<String> = Flag::text(

@@ -1,4 +1,4 @@
-//! Plain HTTP endpoints: health, version and metrics. The `peer` crate serves the endpoints that
+//! Plain HTTP endpoints: health, version and metrics. The crate `transport` serves the endpoints that
 //! members call on each other.
 //!
 //! `handler` routes by protocol: HTTP/2 goes to gRPC and HTTP/1 comes here.

@@ -470,8 +470,8 @@ fn corrupt_revision_terminates_only_watchers_that_need_it() {
     assert_eq!(
         received,
         [
-            "1 created @5",
             "1 corrupt @0",
+            "1 created @5",
             "1 events 2 @5",
             "2 created @5",
             "2 events 5 @5"

@@ -2,7 +2,7 @@
 //! specifies its behaviour.
 //!
 //! Each request becomes an in-process call to the gRPC services, which apply their usual checks,
-//! limits and metrics. This module does not interpret the messages, and the `gateway` crate
+//! limits and metrics. This module does not interpret the messages, and the crate `json-gateway`
 //! transcodes them.
 
 mod bodies;
