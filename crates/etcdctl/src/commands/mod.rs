@@ -72,7 +72,11 @@ pub fn program() -> Program {
         )
         .retired(
             "backup",
-            "etcd 3 has no `backup`: use `etcdctl snapshot save FILE`",
+            "etcd 3 has no `backup`: use `etcdctl snapshot save FILE`, or `etcdutl backup` for a member with v2 keys",
+        )
+        .retired(
+            "migrate",
+            "`migrate` works offline: use `etcdutl migrate-v2 DATA_DIR`",
         );
     let layout = Layout {
         groups: &[KEYS, CLUSTER, CONCURRENCY, USERS, UTILITY],

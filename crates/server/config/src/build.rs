@@ -15,16 +15,12 @@ pub(crate) const DROP_V2_DATA: &str = "write-only-drop-data";
 pub(crate) fn build(settings: Settings, logging: logging::Config) -> Config {
     let s = &settings;
     let name = s.text("name");
-    let (data_dir, data_dir_is_default) = match s.text("data-dir") {
-        dir if dir.is_empty() => (format!("{name}.etcd"), true),
-        dir => (dir, false),
-    };
     let wal_dir = s.text("wal-dir");
     let state = s.text("initial-cluster-state");
     let mode = s.text("auto-compaction-mode");
     let mut config = Config {
-        data_dir: data_dir.into(),
-        data_dir_is_default,
+        data_dir: data_dir(s),
+        data_dir_is_default: s.text("data-dir").is_empty(),
         wal_dir: (!wal_dir.is_empty()).then(|| wal_dir.into()),
         snapshot_count: s.unsigned("snapshot-count"),
         snapshot_catchup_entries: s.unsigned("snapshot-catchup-entries"),
@@ -130,6 +126,14 @@ pub(crate) fn initial_cluster(s: &Settings) -> String {
         return String::new();
     }
     s.text("initial-cluster")
+}
+
+/// Returns `--data-dir`, or its default, which derives from the member's name.
+pub(crate) fn data_dir(s: &Settings) -> std::path::PathBuf {
+    match s.text("data-dir").as_str() {
+        "" => format!("{}.etcd", s.text("name")).into(),
+        dir => dir.into(),
+    }
 }
 
 fn grpc(s: &Settings) -> GrpcConfig {

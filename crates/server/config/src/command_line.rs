@@ -2,11 +2,14 @@
 
 use go_compat::quote;
 
-use crate::{Flag, Kind, Origin, Settings, table};
+use crate::removed::Occurrence;
+use crate::{Flag, Kind, Origin, RemovedOption, Settings, Value, removed_options, table};
 
-/// The parts of the command line that are not options.
+/// The parts of the command line that are not current options.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CommandLine {
+    /// Options that etcd 3.7 removed, in the given order.
+    pub(crate) removed: Vec<Occurrence>,
     /// `-h` or `--help` was given.
     pub(crate) help: bool,
     /// The first argument that is not an option.
@@ -35,34 +38,71 @@ pub(crate) fn parse(args: &[String], settings: &mut Settings) -> Result<CommandL
         let (name, value) = body
             .split_once('=')
             .map_or((body, None), |(n, v)| (n, Some(v)));
-        let Some(flag) = table::find(name).filter(|flag| on_command_line(flag)) else {
+        let flag = table::find(name).filter(|flag| on_command_line(flag));
+        let removed = removed_options().iter().find(|option| option.name == name);
+        let Some(kind) = flag
+            .map(|flag| flag.kind)
+            .or(removed.map(RemovedOption::kind))
+        else {
             if matches!(name, "h" | "help") {
                 parsed.help = true;
                 return Ok(parsed);
             }
-            return Err(format!("flag provided but not defined: -{name}"));
+            return Err(undefined(name));
         };
         let value = match value {
             Some(value) => value,
-            None if flag.is_boolean() => "true",
+            None if kind.is_boolean() => "true",
             None => args
                 .next()
                 .ok_or_else(|| format!("flag needs an argument: -{name}"))?,
         };
-        settings
-            .parse(flag, value, Origin::CommandLine)
-            .map_err(|cause| invalid(flag, value, &cause))?;
+        let invalid = |cause: String| invalid(name, kind, value, &cause);
+        if let Some(option) = removed.filter(|option| option.covers(value)) {
+            option
+                .kind()
+                .parse(value, &Value::Ignored)
+                .map_err(invalid)?;
+            parsed.removed.push(Occurrence {
+                option,
+                text: value.to_owned(),
+                origin: Origin::CommandLine,
+            });
+        } else if let Some(flag) = flag {
+            settings
+                .parse(flag, value, Origin::CommandLine)
+                .map_err(invalid)?;
+        }
     }
     Ok(parsed)
+}
+
+/// Returns etcd's error for an unknown flag, followed by the flag that was probably meant.
+fn undefined(name: &str) -> String {
+    let error = format!("flag provided but not defined: -{name}");
+    let name = name.strip_prefix("experimental-").unwrap_or(name);
+    let name = name.to_lowercase().replace('_', "-");
+    let closest = table::flags()
+        .filter(|flag| on_command_line(flag) && flag.kind != Kind::Ignored)
+        .map(|flag| (strsim::osa_distance(&name, flag.name), flag.name))
+        .filter(|(distance, flag)| {
+            let is_abbreviation = name.len() >= 4 && flag.starts_with(&name);
+            *distance <= name.len().div_ceil(4) || is_abbreviation
+        })
+        .min();
+    match closest {
+        Some((_, flag)) => format!("{error}\nDid you mean --{flag}?"),
+        None => error,
+    }
 }
 
 fn on_command_line(flag: &Flag) -> bool {
     flag.section != crate::Section::FileOnly
 }
 
-fn invalid(flag: &Flag, value: &str, cause: &str) -> String {
-    let (value, name) = (quote(value), flag.name);
-    if flag.kind == Kind::Bool {
+fn invalid(name: &str, kind: Kind, value: &str, cause: &str) -> String {
+    let value = quote(value);
+    if kind == Kind::Bool {
         format!("invalid boolean value {value} for -{name}: {cause}")
     } else {
         format!("invalid value {value} for flag -{name}: {cause}")
@@ -72,7 +112,6 @@ fn invalid(flag: &Flag, value: &str, cause: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Value;
 
     fn run(args: &[&str]) -> (Result<CommandLine, String>, Settings) {
         let args: Vec<String> = args.iter().map(|&a| a.to_owned()).collect();
@@ -131,7 +170,25 @@ mod tests {
                 "invalid boolean value \"x\" for -auto-tls: parse error",
             ),
         ] {
-            assert_eq!(run(&args).0, Err(want.to_owned()));
+            assert_eq!(run(&args).0.unwrap_err().lines().next(), Some(want));
+        }
+    }
+
+    #[test]
+    fn unknown_flag_gets_the_closest_flag_as_a_suggestion() {
+        for (given, meant) in [
+            ("--datadir", "data-dir"),
+            ("--data_dir", "data-dir"),
+            ("--nmae", "name"),
+            ("--listen-client-url", "listen-client-urls"),
+            ("--quota", "quota-backend-bytes"),
+            ("--experimental-pre-vote", "pre-vote"),
+        ] {
+            let error = run(&[given]).0.unwrap_err();
+            let name = &given[1..];
+            let expected =
+                format!("flag provided but not defined: {name}\nDid you mean --{meant}?");
+            assert_eq!(error, expected);
         }
     }
 

@@ -12,7 +12,7 @@ use crate::{Flag, Kind, Origin, Section, Settings, table};
 /// An error in the environment variables.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum EnvironmentError {
-    /// A variable duplicates a command-line flag. The record is fatal.
+    /// A variable duplicates a command-line flag. The log record is fatal.
     Conflict(Record),
     /// A variable has an invalid value.
     Invalid(String),
@@ -82,7 +82,7 @@ pub(crate) fn apply(
 
 /// Strips the `\r` that a shell leaves on each value when it sources a file with CRLF line endings.
 /// It is kept if a path of that name exists, because that directory is already in use.
-fn strip_carriage_return(value: &str) -> &str {
+pub(crate) fn strip_carriage_return(value: &str) -> &str {
     match value.strip_suffix('\r') {
         Some(rest) if !Path::new(value).exists() => rest,
         _ => value,

@@ -3,7 +3,8 @@
 use go_compat::os_error;
 use serde_json::{Map, Number, Value as Json};
 
-use crate::{Flag, Kind, Origin, Settings, Value, table};
+use crate::removed::Occurrence;
+use crate::{Flag, Kind, Origin, Settings, Value, removed_options, table};
 
 /// An error in a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,16 +57,17 @@ const SECTIONS: [(&[&str], &str); 7] = [
     ),
 ];
 
-/// Applies a YAML or JSON configuration file. `content` is the result of reading `path`.
+/// Applies a YAML or JSON configuration file. `content` is the result of reading `path`. Returns
+/// the removed options that the file sets.
 pub(crate) fn apply(
     path: &str,
     content: std::io::Result<Vec<u8>>,
     settings: &mut Settings,
-) -> Result<(), FileError> {
+) -> Result<Vec<Occurrence>, FileError> {
     let content =
         content.map_err(|e| FileError::Invalid(format!("open {path}: {}", os_error(&e))))?;
     let root = match parse_yaml(&content).map_err(FileError::Invalid)? {
-        Json::Null => return Ok(()),
+        Json::Null => return Ok(Vec::new()),
         Json::Object(root) => root,
         other => {
             let into = "Go value of type embed.configYAML";
@@ -81,13 +83,40 @@ pub(crate) fn apply(
             }
         }
     }
-    let found = find_values(&root);
+    let removed = find_removed(&root);
+    let mut found = find_values(&root);
+    found.retain(|(flag, ..)| removed.iter().all(|one| one.option.name != flag.name));
     for (flag, path, json) in &found {
         if let Err(text) = check_type(flag.kind, path, json) {
             return Err(FileError::Invalid(text));
         }
     }
-    store(&found, settings)
+    store(&found, settings)?;
+    Ok(removed)
+}
+
+/// Returns the removed options in the file, with their values in command-line syntax.
+fn find_removed(root: &Map<String, Json>) -> Vec<Occurrence> {
+    fn as_text(json: &Json) -> String {
+        match json {
+            Json::String(text) => text.clone(),
+            Json::Array(items) => items.iter().map(as_text).collect::<Vec<_>>().join(","),
+            other => other.to_string(),
+        }
+    }
+    let occurrences = removed_options().iter().filter_map(|option| {
+        let json = lookup(root, &option.file_path()).filter(|json| !json.is_null())?;
+        let text = match json {
+            Json::Number(nanos) if option.kind() == Kind::Duration => format!("{nanos}ns"),
+            other => as_text(other),
+        };
+        option.covers(&text).then_some(Occurrence {
+            option,
+            text,
+            origin: Origin::File,
+        })
+    });
+    occurrences.collect()
 }
 
 type Found<'a> = Vec<(&'static Flag, Vec<&'static str>, &'a Json)>;
@@ -337,7 +366,7 @@ mod tests {
 
     fn read(text: &str) -> Result<Settings, FileError> {
         let mut settings = Settings::defaults();
-        apply("/c", Ok(text.as_bytes().to_vec()), &mut settings).map(|()| settings)
+        apply("/c", Ok(text.as_bytes().to_vec()), &mut settings).map(|_| settings)
     }
 
     #[test]

@@ -117,22 +117,27 @@ impl Flag {
 
     /// Returns the name of the environment variable.
     pub fn variable(&self) -> String {
-        format!("ETCD_{}", self.name.to_uppercase().replace('-', "_"))
-    }
-
-    /// Returns whether `--flag` may appear without a value.
-    pub(crate) fn is_boolean(&self) -> bool {
-        matches!(self.kind, Kind::Bool | Kind::Ignored)
+        variable_name(self.name)
     }
 
     /// Returns the key path in a configuration file, or `None` if a file cannot set the option.
     pub(crate) fn file_path(&self) -> Option<Vec<&'static str>> {
-        match self.file {
-            FileKey::Same => Some(vec![self.name]),
-            FileKey::Client(key) => Some(vec!["client-transport-security", key]),
-            FileKey::Peer(key) => Some(vec!["peer-transport-security", key]),
-            FileKey::Path(path) => Some(path.to_vec()),
-            FileKey::None => None,
-        }
+        file_path(self.name, self.file)
+    }
+}
+
+/// Returns the environment variable of the option `name`.
+pub(crate) fn variable_name(name: &str) -> String {
+    format!("ETCD_{}", name.to_uppercase().replace('-', "_"))
+}
+
+/// Returns the key path of the option `name` in a configuration file, if it has one.
+pub(crate) fn file_path(name: &'static str, key: FileKey) -> Option<Vec<&'static str>> {
+    match key {
+        FileKey::Same => Some(vec![name]),
+        FileKey::Client(key) => Some(vec!["client-transport-security", key]),
+        FileKey::Peer(key) => Some(vec!["peer-transport-security", key]),
+        FileKey::Path(path) => Some(path.to_vec()),
+        FileKey::None => None,
     }
 }

@@ -121,6 +121,11 @@ impl FeatureGates {
         self.all().any(|(f, _, _, enabled)| f == feature && enabled)
     }
 
+    /// Returns whether the user has set a gate, by its name or through its group.
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        self.set.contains_key(name)
+    }
+
     /// Returns whether a group gate is enabled.
     pub fn group(&self, name: &str) -> bool {
         self.set.get(name).copied().unwrap_or(false)

@@ -66,6 +66,11 @@ pub enum Value {
 }
 
 impl Kind {
+    /// Returns whether `--flag` may appear without a value.
+    pub(crate) fn is_boolean(self) -> bool {
+        matches!(self, Self::Bool | Self::Ignored)
+    }
+
     /// Parses a value from the command line or the environment. `current` is the option's value so
     /// far. The error is the cause that etcd reports.
     pub(crate) fn parse(self, text: &str, current: &Value) -> Result<Value, String> {

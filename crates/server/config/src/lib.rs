@@ -4,8 +4,9 @@
 //! variable names and the file keys are derived from it. [`parse`] returns either a [`Config`] with
 //! its log records, or the output and exit code. See `docs/reference/configuration.md`.
 //!
-//! Architecture invariant: nothing here touches the process. Arguments, variables and the file
-//! reader are passed in; output and log records are returned.
+//! Architecture invariant: nothing here changes the process. Arguments, variables and the file
+//! reader are passed in; output and log records are returned. The only direct access to the system
+//! checks whether a path exists.
 
 mod architecture;
 mod build;
@@ -19,6 +20,7 @@ mod gates;
 mod help;
 mod kind;
 mod outcome;
+mod removed;
 mod secrets;
 mod settings;
 mod startup;
@@ -35,5 +37,6 @@ pub use flag::{FileKey, Flag, Section};
 pub use gates::{FEATURES, Feature, FeatureGates, GROUPS, Stage};
 pub use kind::{Kind, Value};
 pub use outcome::{Exit, Input, Outcome, Start, Version, failure_records, parse};
+pub use removed::{Fate, RemovedOption, removed_options};
 pub use settings::{Origin, Settings};
 pub use table::{find, flags};

@@ -8,7 +8,8 @@ use crate::build::DROP_V2_DATA;
 use crate::command_line::CommandLine;
 use crate::environment::EnvironmentError;
 use crate::file::FileError;
-use crate::validate::ADVERTISE_MISSING;
+use crate::removed::{self, Occurrence};
+use crate::validate::{ADVERTISE_MISSING, validate};
 use crate::{Config, Origin, Settings, Value, build, command_line, environment, file, help, table};
 
 /// The inputs from the process.
@@ -108,6 +109,8 @@ pub fn parse(input: &Input<'_>) -> Outcome {
 enum Failure {
     /// The error for the `failed to verify flags` line.
     Invalid(String),
+    /// A command-line error, printed before the usage.
+    Usage(String),
     /// A fatal record.
     Fatal(Record),
     /// Text for standard error and an exit code.
@@ -131,23 +134,21 @@ fn configure(
         return Err(format!("{} is not a valid flag", go_compat::quote(&argument)).into());
     }
     let file = config_file(input, &settings);
-    if let Some(path) = &file {
-        settings = from_file(path, input)?;
+    let occurrences = if let Some(path) = &file {
+        settings = Settings::defaults();
+        apply_file(path, input, &mut settings)?
     } else {
-        environment::apply(input.variables, &mut settings, records).map_err(|e| match e {
-            EnvironmentError::Conflict(record) => Failure::Fatal(record),
-            EnvironmentError::Invalid(text) => Failure::Invalid(text),
-        })?;
+        let mut occurrences = apply_environment(input, &mut settings, records)?;
+        occurrences.extend(line.removed);
         raise_raft_timeouts(&mut settings, records);
-        if settings.text("discovery-fallback") == "proxy" {
-            let text =
-                "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"";
-            return Err(text.to_owned().into());
-        }
-    }
+        occurrences
+    };
     let early = records.len();
+    let is_valid = |s: &Settings| log_config(s).is_ok() && validate(s, &mut Vec::new()).is_ok();
+    records
+        .extend(removed::resolve(&occurrences, &mut settings, is_valid).map_err(Failure::Usage)?);
     let log = log_config(&settings)?;
-    let checked = crate::validate::validate(&settings, records);
+    let checked = validate(&settings, records);
     match &file {
         Some(path) if checked.is_ok() => records.push(
             Record::new(
@@ -179,18 +180,34 @@ fn config_file(input: &Input<'_>, settings: &Settings) -> Option<String> {
     (!path.is_empty()).then_some(path)
 }
 
-/// Reads the settings from a file, ignoring the command line and the environment.
-fn from_file(path: &str, input: &Input<'_>) -> Result<Settings, Failure> {
-    let mut settings = Settings::defaults();
+/// Reads the settings from a file, and returns the removed options in it.
+fn apply_file(
+    path: &str,
+    input: &Input<'_>,
+    settings: &mut Settings,
+) -> Result<Vec<Occurrence>, Failure> {
     if let Some(flag) = table::find("config-file") {
         settings.put(flag, Value::Text(path.to_owned()), Origin::File);
     }
-    file::apply(path, (input.read_file)(path), &mut settings).map_err(|error| match error {
+    file::apply(path, (input.read_file)(path), settings).map_err(|error| match error {
         FileError::Invalid(text) => Failure::Invalid(text),
         FileError::Plain(text) => Failure::Plain(text, 1),
         FileError::Panic(text) => Failure::Plain(text, 2),
+    })
+}
+
+/// Reads the settings from the environment, and returns the removed options in it.
+fn apply_environment(
+    input: &Input<'_>,
+    settings: &mut Settings,
+    records: &mut Vec<Record>,
+) -> Result<Vec<Occurrence>, Failure> {
+    let (occurrences, variables) = removed::split_variables(input.variables);
+    environment::apply(&variables, settings, records).map_err(|error| match error {
+        EnvironmentError::Conflict(record) => Failure::Fatal(record),
+        EnvironmentError::Invalid(text) => Failure::Invalid(text),
     })?;
-    Ok(settings)
+    Ok(occurrences)
 }
 
 fn log_config(s: &Settings) -> Result<logging::Config, Failure> {
@@ -260,6 +277,7 @@ fn failed(args: &[String], failure: Failure, mut records: Vec<Record>) -> Exit {
                 ..Exit::default()
             }
         }
+        Failure::Usage(text) => usage_error(&text),
         Failure::Fatal(record) => {
             records.push(record);
             Exit {

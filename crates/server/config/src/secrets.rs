@@ -5,7 +5,10 @@ use logging::{REDACTED, redact_login};
 /// Returns an option's value with any password redacted.
 pub(crate) fn loggable(option: &str, value: &str) -> String {
     match option {
-        "discovery-password" if !value.is_empty() => REDACTED.to_owned(),
+        // A v2 discovery URL contains the cluster's token, and a proxy URL may contain a password.
+        "discovery-password" | "discovery" | "discovery-proxy" if !value.is_empty() => {
+            REDACTED.to_owned()
+        }
         "discovery-user" => redact_login(value),
         _ => value.to_owned(),
     }

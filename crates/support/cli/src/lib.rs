@@ -29,7 +29,7 @@
 //! assert_eq!(err.written(), b"Error: greet needs a name\n");
 //! ```
 //!
-//! [`Table`], [`human_size`] and `go_compat::quote_bytes` (`%q`) help to format output.
+//! [`Table`], [`go_compat::human_bytes`] and `go_compat::quote_bytes` (`%q`) help to format output.
 //!
 //! Architecture invariant: this crate is independent of etcd's data and of the network.
 

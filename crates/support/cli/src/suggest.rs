@@ -15,7 +15,8 @@ pub(crate) fn unknown(parent: &Command, word: &str) -> String {
     );
     let lower = word.to_lowercase();
     let similar = parent.commands.iter().map(Command::name).filter(|name| {
-        name.to_lowercase().starts_with(&lower) || distance(&lower, &name.to_lowercase()) <= 2
+        name.to_lowercase().starts_with(&lower)
+            || strsim::levenshtein(&lower, &name.to_lowercase()) <= 2
     });
     for (at, name) in similar.enumerate() {
         if at == 0 {
@@ -25,38 +26,4 @@ pub(crate) fn unknown(parent: &Command, word: &str) -> String {
         let _ = writeln!(message, "\t{name}");
     }
     message
-}
-
-/// Returns the Levenshtein distance.
-fn distance(from: &str, to: &str) -> usize {
-    let to: Vec<char> = to.chars().collect();
-    let mut row: Vec<usize> = (0..=to.len()).collect();
-    for (i, a) in from.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, b) in to.iter().enumerate() {
-            let changed = diagonal + usize::from(a != *b);
-            diagonal = row[j + 1];
-            row[j + 1] = changed.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[to.len()]
-}
-
-#[cfg(test)]
-mod tests {
-    use super::distance;
-
-    #[test]
-    fn distances() {
-        for (a, b, want) in [
-            ("", "ab", 2),
-            ("gat", "get", 1),
-            ("l", "del", 2),
-            ("kitten", "sitting", 3),
-        ] {
-            assert_eq!(distance(a, b), want);
-            assert_eq!(distance(b, a), want);
-        }
-    }
 }

@@ -12,6 +12,14 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_padding_mode(DecodePaddingMode::RequireCanonical),
 );
 
+/// Also accepts missing padding.
+const LENIENT_BASE64: GeneralPurpose = GeneralPurpose::new(
+    &STANDARD,
+    GeneralPurposeConfig::new()
+        .with_decode_allow_trailing_bits(true)
+        .with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
+
 /// One block of a PEM file.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Block {
@@ -48,6 +56,16 @@ pub fn to_ascii(file: &[u8]) -> Vec<u8> {
 
 /// Returns the blocks of a file in order. Malformed blocks and text between blocks are skipped.
 pub fn blocks(file: &[u8]) -> Vec<Block> {
+    decode(file, false)
+}
+
+/// Like [`blocks`], but tolerates missing base64 padding and text after an `END` marker. Go rejects
+/// both; Stele's released servers start with such certificates, so they must keep working.
+pub fn lenient_blocks(file: &[u8]) -> Vec<Block> {
+    decode(file, true)
+}
+
+fn decode(file: &[u8], is_lenient: bool) -> Vec<Block> {
     let text = to_ascii(file);
     let mut lines = text
         .split(|byte| matches!(byte, b'\r' | b'\n'))
@@ -60,7 +78,7 @@ pub fn blocks(file: &[u8]) -> Vec<Block> {
         };
         // After a malformed block, the search resumes below its `BEGIN` line.
         let mut rest = lines.clone();
-        if let Some(der) = content(&mut rest, name) {
+        if let Some(der) = content(&mut rest, name, is_lenient) {
             lines = rest;
             let name = String::from_utf8_lossy(name).into_owned();
             blocks.push(Block { name, der });
@@ -70,14 +88,20 @@ pub fn blocks(file: &[u8]) -> Vec<Block> {
 }
 
 /// Decodes the lines up to the `END` line of the block labelled `name`.
-fn content<'a>(lines: &mut impl Iterator<Item = &'a [u8]>, name: &[u8]) -> Option<Vec<u8>> {
+fn content<'a>(
+    lines: &mut impl Iterator<Item = &'a [u8]>,
+    name: &[u8],
+    is_lenient: bool,
+) -> Option<Vec<u8>> {
     let mut encoded = Vec::new();
     for line in lines {
         if let Some(end) = line.strip_prefix(b"-----") {
-            let end = end.strip_prefix(b"END ")?.strip_suffix(b"-----")?;
-            return (end == name)
-                .then(|| BASE64.decode(&encoded).ok())
-                .flatten();
+            let end = end.strip_prefix(b"END ")?.strip_prefix(name)?;
+            return match (end.strip_prefix(b"-----")?, is_lenient) {
+                (_, true) => LENIENT_BASE64.decode(&encoded).ok(),
+                ([], false) => BASE64.decode(&encoded).ok(),
+                (_, false) => None,
+            };
         }
         // Headers may precede the content, for example the cipher of an encrypted key.
         if !(encoded.is_empty() && line.contains(&b':')) {
@@ -90,6 +114,17 @@ fn content<'a>(lines: &mut impl Iterator<Item = &'a [u8]>, name: &[u8]) -> Optio
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_lenient_reader_accepts_missing_padding_and_trailing_text() {
+        for file in [
+            "-----BEGIN A-----\nAQ\n-----END A-----\n",
+            "-----BEGIN A-----\nAQ==\n-----END A----------BEGIN B-----\n",
+        ] {
+            assert_eq!(blocks(file.as_bytes()), []);
+            assert_eq!(lenient_blocks(file.as_bytes())[0].der, [1]);
+        }
+    }
 
     #[test]
     fn accepts_any_label_and_skips_malformed_blocks() {

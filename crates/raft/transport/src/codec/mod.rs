@@ -29,7 +29,7 @@ pub const MAX_SNAPSHOT_MESSAGE_BYTES: u64 = 64 << 20;
 /// 200,000 entries.
 pub const MAX_ENTRIES: usize = 1 << 20;
 
-/// Why data from a peer cannot be decoded. Messages that a peer can see are etcd's.
+/// Why data from a peer cannot be decoded. Error texts that a peer can see are etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CodecError {

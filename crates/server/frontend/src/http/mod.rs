@@ -35,6 +35,8 @@ pub struct Endpoints<F> {
     /// Timeout of the read that `/health` performs.
     request_timeout: Duration,
     debug: DebugOptions,
+    /// Logs the first request for the v2 API.
+    v2_hint: std::sync::Once,
 }
 
 impl<F: Frontend> Endpoints<F> {
@@ -56,6 +58,7 @@ impl<F: Frontend> Endpoints<F> {
             metrics,
             request_timeout,
             debug,
+            v2_hint: std::sync::Once::new(),
         })
     }
 }

@@ -90,6 +90,17 @@ impl<F: Frontend> Endpoints<F> {
             path if path.starts_with("/debug/") => {
                 self.debug(request).await.unwrap_or_else(reply::not_found)
             }
+            path if path.starts_with("/v2/") => {
+                // The client sees only a 404, which some clients report as a missing key.
+                self.v2_hint.call_once(|| {
+                    tracing::warn!(
+                        advice = "configure the client for the v3 API (Patroni: replace `etcd:` \
+                                  with `etcd3:`); further v2 requests are not logged",
+                        "received a request for the v2 API, which is not served"
+                    );
+                });
+                reply::not_found()
+            }
             _ => reply::not_found(),
         }
     }

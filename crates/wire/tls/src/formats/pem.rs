@@ -1,6 +1,6 @@
 //! Certificates, keys and revocation lists from PEM files, with Go's error messages.
 
-use go_compat::pem::{blocks, to_ascii};
+use go_compat::pem::{blocks, lenient_blocks, to_ascii};
 use rustls::pki_types::{
     CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer,
 };
@@ -10,7 +10,7 @@ use crate::{Error, formats::malformed};
 
 /// Returns the content of every block with this label.
 fn labelled(file: &[u8], label: &str) -> impl Iterator<Item = Vec<u8>> {
-    blocks(file)
+    lenient_blocks(file)
         .into_iter()
         .filter(move |block| block.name == label)
         .map(|block| block.der)
@@ -73,7 +73,7 @@ pub(crate) fn strict_ca_bundle(text: &[u8]) -> Result<Vec<CertificateDer<'static
 
 /// Returns the first private key in a key file.
 pub(crate) fn key(text: &[u8]) -> Result<PrivateKeyDer<'static>, Error> {
-    for block in blocks(text) {
+    for block in lenient_blocks(text) {
         return Ok(match block.name.as_str() {
             "PRIVATE KEY" => PrivatePkcs8KeyDer::from(block.der).into(),
             "RSA PRIVATE KEY" => PrivatePkcs1KeyDer::from(block.der).into(),

@@ -413,7 +413,7 @@ fn invalid_flags_match_etcd() {
     let real = need!(interop::etcd(Version::V37));
     let cases: [&[&str]; 6] = [
         &["--nonsense"],
-        &["--experimental-corrupt-check-time=1s"],
+        &["--enable-v2=true"],
         &["--heartbeat-interval=abc"],
         &["--listen-client-urls=http://localhost"],
         &["positional"],

@@ -6,6 +6,7 @@ mod downgrade;
 mod lost_quorum;
 mod old_clusters;
 mod old_directories;
+mod old_flags;
 mod old_log;
 mod snapshot_exchange;
 mod swap;

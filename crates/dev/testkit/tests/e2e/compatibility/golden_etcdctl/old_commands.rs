@@ -8,6 +8,8 @@ use testkit::{Server, Version, interop, need, own};
 const LINES: &[(&str, bool, &str)] = &[
     ("cluster-health", false, "endpoint health --cluster"),
     ("backup --data-dir=x", false, "snapshot save"),
+    ("backup", false, "etcdutl backup"),
+    ("migrate --data-dir=x", false, "etcdutl migrate-v2"),
     ("snapshot status x", false, "etcdutl snapshot status"),
     (
         "snapshot status x -w table",

@@ -1,0 +1,167 @@
+//! Mapping of removed options to their replacements.
+
+use std::path::Path;
+
+use logging::{Level, Record};
+
+use super::table::{NO_V2_DISCOVERY, REMOVED};
+use super::{Fate, Occurrence};
+use crate::flag::variable_name;
+use crate::{Origin, Settings, Value};
+
+const REPLACED: &str = "option was removed in etcd 3.7; using its replacement";
+const IGNORED: &str = "option was removed in etcd 3.7; ignoring it";
+
+/// Applies the occurrences to `settings` and returns one warning for each. `is_valid` says whether
+/// a server would accept a set of settings. The error is a usage error.
+pub(crate) fn resolve(
+    occurrences: &[Occurrence],
+    settings: &mut Settings,
+    is_valid: impl Fn(&Settings) -> bool,
+) -> Result<Vec<Record>, String> {
+    let explicit = settings.clone();
+    let mut warnings = Vec::new();
+    for option in REMOVED {
+        // If an option is given more than once, the last occurrence wins.
+        let mut of_option = occurrences.iter();
+        let Some(occurrence) = of_option.rfind(|found| found.option == option) else {
+            continue;
+        };
+        let is_flag = occurrence.origin == Origin::CommandLine;
+        warnings.push(match option.fate {
+            Fate::Renamed(name) => {
+                let replacement = Replacement::new(name, &occurrence.text, None);
+                replacement.apply(occurrence, &explicit, settings, &is_valid)
+            }
+            Fate::Gate(gate) => {
+                let text = format!("{gate}={}", occurrence.text);
+                let replacement = Replacement::new("feature-gates", &text, Some(gate));
+                replacement.apply(occurrence, &explicit, settings, &is_valid)
+            }
+            Fate::Sets(name, value) => {
+                let replacement = Replacement::new(name, value, None);
+                replacement.apply(occurrence, &explicit, settings, &is_valid)
+            }
+            Fate::V2Discovery if is_flag && !occurrence.is_off() && !has_wal(settings) => {
+                return Err(option.rejection(NO_V2_DISCOVERY));
+            }
+            Fate::V2Discovery => ignored(occurrence, NO_V2_DISCOVERY),
+            Fate::Unsupported(advice) if is_flag && !occurrence.is_off() => {
+                return Err(option.rejection(advice));
+            }
+            Fate::Ignored(reason) | Fate::Unsupported(reason) => ignored(occurrence, reason),
+        });
+    }
+    Ok(warnings)
+}
+
+/// The current option that stands in for a removed one.
+struct Replacement<'a> {
+    name: &'static str,
+    text: &'a str,
+    /// The feature gate that `text` sets, if any.
+    gate: Option<&'static str>,
+}
+
+impl<'a> Replacement<'a> {
+    fn new(name: &'static str, text: &'a str, gate: Option<&'static str>) -> Self {
+        Self { name, text, gate }
+    }
+
+    /// Sets the replacement unless there is a reason not to, and returns the warning. `explicit`
+    /// holds what the user set through current options.
+    fn apply(
+        &self,
+        occurrence: &Occurrence,
+        explicit: &Settings,
+        settings: &mut Settings,
+        is_valid: impl Fn(&Settings) -> bool,
+    ) -> Record {
+        let warning = match self.mapped(occurrence, explicit, settings, is_valid) {
+            Ok(mapped) => {
+                *settings = mapped;
+                Record::new(Level::Warn, REPLACED).field("option", occurrence.spelling())
+            }
+            Err(reason) => ignored(occurrence, reason),
+        };
+        let flag = match occurrence.option.fate {
+            Fate::Renamed(_) => format!("--{}", self.name),
+            _ => format!("--{}={}", self.name, self.text),
+        };
+        let warning = warning.field("replacement", flag);
+        match occurrence.origin {
+            Origin::Environment => warning.field("replacement-variable", variable_name(self.name)),
+            _ => warning,
+        }
+    }
+
+    /// Returns the settings with the replacement set, or the reason to leave them unchanged.
+    fn mapped(
+        &self,
+        occurrence: &Occurrence,
+        explicit: &Settings,
+        settings: &Settings,
+        is_valid: impl Fn(&Settings) -> bool,
+    ) -> Result<Settings, &'static str> {
+        const INVALID: &str = "its value is invalid";
+        let is_explicit = match (self.gate, explicit.value(self.name)) {
+            (Some(gate), Value::Gates(gates)) => gates.is_set(gate),
+            // An empty replacement must not win: it would drop a CA, and with it client verification.
+            (_, Value::Text(text)) if text.is_empty() => false,
+            _ => explicit.is_set(self.name),
+        };
+        if is_explicit {
+            return Err("its replacement is set");
+        }
+        let kind = occurrence.option.kind();
+        kind.parse(&occurrence.text, &Value::Ignored)
+            .map_err(|_| INVALID)?;
+        let is_switch = matches!(occurrence.option.fate, Fate::Sets(..));
+        if occurrence.text.is_empty() || (is_switch && occurrence.is_off()) {
+            return Err("it is empty or false");
+        }
+        let mut mapped = settings.clone();
+        let flag = crate::find(self.name).ok_or(INVALID)?;
+        mapped
+            .parse(flag, self.text, occurrence.origin)
+            .map_err(|_| INVALID)?;
+        if occurrence.origin != Origin::CommandLine {
+            if is_valid(settings) && !is_valid(&mapped) {
+                return Err("the configuration would be invalid with it");
+            }
+            if !self.paths_exist() {
+                return Err("it names a path that does not exist");
+            }
+        }
+        Ok(mapped)
+    }
+
+    /// Returns whether the CA file or the directories of the log files exist.
+    fn paths_exist(&self) -> bool {
+        match self.name {
+            "trusted-ca-file" | "peer-trusted-ca-file" => Path::new(self.text).is_file(),
+            "log-outputs" => self
+                .text
+                .split(',')
+                .filter_map(|output| Path::new(output).parent())
+                .all(|dir| dir.as_os_str().is_empty() || dir.is_dir()),
+            _ => true,
+        }
+    }
+}
+
+fn ignored(occurrence: &Occurrence, reason: &str) -> Record {
+    Record::new(Level::Warn, IGNORED)
+        .field("option", occurrence.spelling())
+        .field("reason", reason.to_owned())
+}
+
+/// Returns whether the member has bootstrapped, after which it never uses discovery again.
+fn has_wal(settings: &Settings) -> bool {
+    let dir = match settings.text("wal-dir").as_str() {
+        "" => crate::build::data_dir(settings).join("member/wal"),
+        dir => dir.into(),
+    };
+    let mut files = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    files.any(|file| file.path().extension().is_some_and(|end| end == "wal"))
+}
