@@ -2,7 +2,7 @@
 # Builds the real etcd programs that tests and measurements run against.
 #
 #   interop/build.sh              all of them
-#   interop/build.sh 3.7 3.6      some: 3.7, 3.6, 3.5, benchmark, h2spec
+#   interop/build.sh 3.7 3.6      some: 3.7 to 3.1, benchmark, h2spec
 #
 # The result is interop/bin/<release>/{etcd,etcdctl,etcdutl} and interop/bin/benchmark and interop/bin/h2spec/h2spec. Where the stamp beside
 # the programs still equals the hash of the pins, nothing is done. Any number of callers may run at once: a
@@ -37,7 +37,7 @@ compile() {
   for one in "$@"; do
     name=${one%%=*}
     package=${one#*=}
-    (cd "$module" && CGO_ENABLED=0 go build -trimpath -mod=readonly -o "../$target/.$name.new" "$package")
+    (cd "$module" && CGO_ENABLED=0 go build -trimpath -ldflags='-s -w' -mod=readonly -o "../$target/.$name.new" "$package")
     mv -f "$target/.$name.new" "$target/$name"
   done
   echo "$want" >"$target/.stamp"
@@ -51,16 +51,41 @@ release() {
     etcdutl=go.etcd.io/etcd/etcdutl/v3
 }
 
-[ $# -gt 0 ] || set -- 3.7 3.6 3.5 benchmark h2spec
+# Releases before 3.5 come prebuilt from conda-forge, because not all of them compile with a current Go.
+download() {
+  local target=bin/$1 name
+  mkdir -p "$target"
+  exec 9>"$target/.lock"
+  flock 9
+  if [ ! -x "$target/etcd" ]; then
+    command -v micromamba >/dev/null 2>&1 || { echo "interop: no micromamba on the PATH" >&2; exit 3; }
+    echo "interop: downloading $target" >&2
+    rm -rf "$target/.conda"
+    micromamba create --quiet --yes --no-deps --prefix "$PWD/$target/.conda" \
+      --override-channels --channel conda-forge "etcd==$1" >&2
+    for name in etcdctl etcd; do
+      cp "$target/.conda/bin/$name" "$target/.$name.new"
+      mv -f "$target/.$name.new" "$target/$name"
+    done
+    rm -rf "$target/.conda"
+  fi
+  exec 9>&-
+}
+
+[ $# -gt 0 ] || set -- 3.7 3.6 3.5 3.4 3.3 3.2 3.1 benchmark h2spec
 for what in "$@"; do
   case $what in
-    3.7) release v37 3.7.4 ;;
-    3.6) release v36 3.6.17 ;;
-    3.5) release v35 3.5.36 ;;
+    3.7) release v37 3.7.5 ;;
+    3.6) release v36 3.6.18 ;;
+    3.5) release v35 3.5.37 ;;
+    3.4) download 3.4.16 ;;
+    3.3) download 3.3.15 ;;
+    3.2) download 3.2.21 ;;
+    3.1) download 3.1.16 ;;
     benchmark) compile benchmark bin benchmark=go.etcd.io/etcd/v3/tools/benchmark ;;
     h2spec) compile h2spec bin/h2spec h2spec=github.com/summerwind/h2spec/cmd/h2spec ;;
     *)
-      echo "interop: unknown program set: $what (3.7, 3.6, 3.5, benchmark, h2spec)" >&2
+      echo "interop: unknown program set: $what (3.7 to 3.1, benchmark, h2spec)" >&2
       exit 2
       ;;
   esac

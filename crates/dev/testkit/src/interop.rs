@@ -1,4 +1,4 @@
-//! Upstream etcd binaries, built on demand by `interop/build.sh` and cached in `interop/bin`.
+//! Upstream etcd binaries, provided on demand by `interop/build.sh` and cached in `interop/bin`.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -9,29 +9,45 @@ use crate::cache;
 use crate::skip::{self, Skip};
 
 /// A release of etcd that is pinned under `interop/`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Version {
-    /// 3.5.36
+    /// 3.1.16
+    V31,
+    /// 3.2.21
+    V32,
+    /// 3.3.15
+    V33,
+    /// 3.4.16
+    V34,
+    /// 3.5.37
     V35,
-    /// 3.6.17
+    /// 3.6.18
     V36,
-    /// 3.7.4, the release whose behaviour Stele matches.
+    /// 3.7.5, the release whose behaviour Stele matches.
     V37,
 }
 
 impl Version {
-    /// Returns the full version, such as `3.7.4`.
+    /// Returns the full version, such as `3.7.5`.
     pub fn release(self) -> &'static str {
         match self {
-            Self::V35 => "3.5.36",
-            Self::V36 => "3.6.17",
-            Self::V37 => "3.7.4",
+            Self::V31 => "3.1.16",
+            Self::V32 => "3.2.21",
+            Self::V33 => "3.3.15",
+            Self::V34 => "3.4.16",
+            Self::V35 => "3.5.37",
+            Self::V36 => "3.6.18",
+            Self::V37 => "3.7.5",
         }
     }
 
     /// Returns the major and minor version, as used by `build.sh` and in cluster versions.
     pub fn minor(self) -> &'static str {
         match self {
+            Self::V31 => "3.1",
+            Self::V32 => "3.2",
+            Self::V33 => "3.3",
+            Self::V34 => "3.4",
             Self::V35 => "3.5",
             Self::V36 => "3.6",
             Self::V37 => "3.7",
@@ -91,7 +107,7 @@ pub fn etcdctl(version: Version) -> Result<PathBuf, Skip> {
     binary(version, "etcdctl")
 }
 
-/// Returns the path of a release's `etcdutl`, building it if necessary.
+/// Returns the path of a release's `etcdutl`, building it if necessary. It exists since 3.5.
 pub fn etcdutl(version: Version) -> Result<PathBuf, Skip> {
     binary(version, "etcdutl")
 }

@@ -9,7 +9,7 @@ pub const SERVER_VERSION: &str = api::RELEASE;
 
 /// The releases that `--act-as-release` can select, newest first: [`SERVER_VERSION`] and the
 /// previous minor release.
-const RELEASES: [Version; 2] = [Version::RELEASE, Version::new(3, 6, 17)];
+const RELEASES: [Version; 2] = [Version::RELEASE, Version::new(3, 6, 18)];
 
 /// The selected release. A process runs one server, so this can be global.
 static SELECTED_RELEASE: OnceLock<Version> = OnceLock::new();

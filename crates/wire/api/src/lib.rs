@@ -31,7 +31,7 @@ pub use request_id::raft_request_id;
 pub use tonic::{Code, Status};
 
 /// The etcd release that all binaries emulate.
-pub const RELEASE: &str = "3.7.4";
+pub const RELEASE: &str = "3.7.5";
 
 /// The `.proto` files as an encoded `google.protobuf.FileDescriptorSet`, for code that transcodes
 /// between protobuf and other formats.
