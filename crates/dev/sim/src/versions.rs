@@ -18,7 +18,7 @@ struct VersionState {
 impl World {
     /// Enables a downgrade to the previous release if `enable` is set, and cancels it otherwise.
     pub fn send_downgrade(&mut self, member: usize, enable: bool) {
-        let target = process::server_version().cluster().previous_minor();
+        let target = Version::RELEASE.cluster().previous_minor();
         let action = if enable {
             DowngradeAction::Enable
         } else {
@@ -55,7 +55,7 @@ impl World {
     /// Returns whether all running members agree on the versions, their storage has followed, and
     /// no version change is pending.
     pub fn agrees_on_versions(&self) -> bool {
-        let (states, own) = (self.version_states(), Some(process::server_version()));
+        let (states, own) = (self.version_states(), Some(Version::RELEASE));
         states.iter().all(|state| {
             let next = membership::decide_cluster_version(state.cluster, own, &state.downgrade);
             *state == states[0]
@@ -67,7 +67,7 @@ impl World {
     /// Returns whether the cluster version is that of the members' release, and no downgrade is
     /// enabled.
     pub fn is_at_binary_version(&self) -> bool {
-        let own = Some(process::server_version().cluster());
+        let own = Some(Version::RELEASE.cluster());
         let is_settled =
             |state: &VersionState| state.cluster == own && !state.downgrade.is_enabled();
         self.agrees_on_versions() && self.version_states().iter().all(is_settled)

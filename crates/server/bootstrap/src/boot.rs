@@ -6,7 +6,7 @@ use backend::Backend;
 use config::{ClusterState, Config};
 use consensus::Start;
 use disk::Fs;
-use membership::Membership;
+use membership::{Membership, Version};
 use process::StartError;
 use transport::Dialer;
 use wal::snap::Snapshotter;
@@ -74,6 +74,13 @@ pub struct Boot {
     pub is_sole_voter: bool,
 }
 
+impl Boot {
+    /// Returns the release that the member reports.
+    pub fn release(&self) -> Version {
+        self.membership.settings().server_version
+    }
+}
+
 /// Where a member's identity comes from.
 pub(super) enum Origin {
     /// It restarts from its data directory.
@@ -131,6 +138,11 @@ impl Bootstrap<'_> {
                 || identity.start.conf_state.voters == [identity.member_id],
             start: identity.start,
         })
+    }
+
+    /// Returns the release that `--act-as-release` selects.
+    pub(super) fn release(&self) -> Result<Version, StartError> {
+        process::select_release(&self.config.act_as_release).map_err(StartError::Failed)
     }
 
     /// Decides whether the member restarts or, without a WAL, bootstraps or joins a cluster.

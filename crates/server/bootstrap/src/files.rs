@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use backend::Backend;
 use disk::Fs;
-use process::{StartError, server_version};
+use membership::Version;
+use process::StartError;
 use wal::WalSnapshot;
 use wal::snap::Snapshotter;
 
@@ -20,6 +21,8 @@ const DEFAULT_QUOTA_BYTES: i64 = 2 << 30;
 /// The files of a starting member.
 pub(super) struct Files<'a> {
     pub bootstrap: &'a Bootstrap<'a>,
+    /// The release that the member reports.
+    pub release: Version,
     pub dirs: DataDir,
     pub snapshotter: Snapshotter,
     /// The newest valid snapshot recorded in the WAL, or the zero snapshot if there is none.
@@ -49,6 +52,7 @@ impl<'a> Files<'a> {
         };
         let files = Self {
             bootstrap,
+            release: bootstrap.release()?,
             snapshotter: Snapshotter::new(Arc::clone(bootstrap.fs), &dirs.snap, observer),
             file: SnapshotFile::read(fs, &dirs, &snapshot),
             dirs,
@@ -110,7 +114,7 @@ impl<'a> Files<'a> {
         }
         tracing::info!("bootstrapping cluster");
         if self.had_database {
-            check_storage_version(&backend)?;
+            check_storage_version(&backend, self.release)?;
         }
         tracing::info!("bootstrapping storage");
         Ok((backend, db))
@@ -223,14 +227,12 @@ fn log_recovered(backend: &Backend) {
     );
 }
 
-fn check_storage_version(backend: &Backend) -> Result<(), StartError> {
+fn check_storage_version(backend: &Backend, release: Version) -> Result<(), StartError> {
     match membership::detect_storage_version(backend) {
-        Ok(version) => {
-            membership::check_storage_version(version, server_version()).map_err(|error| {
-                tracing::error!(%error, "bootstrap failed");
-                StartError::Failed(error.to_string())
-            })
-        }
+        Ok(version) => membership::check_storage_version(version, release).map_err(|error| {
+            tracing::error!(%error, "bootstrap failed");
+            StartError::Failed(error.to_string())
+        }),
         Err(error) => {
             tracing::warn!(
                 %error,

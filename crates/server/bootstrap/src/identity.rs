@@ -10,7 +10,7 @@ use config::ClusterState;
 use consensus::Start;
 use go_compat::Hex;
 use membership::{Membership, Settings, Version};
-use process::{StartError, server_version};
+use process::StartError;
 use prost::Message;
 
 use super::boot::Origin;
@@ -63,7 +63,7 @@ impl Files<'_> {
             local_id,
             cluster_id,
             max_learners: self.bootstrap.config.max_learners,
-            server_version: server_version(),
+            server_version: self.release,
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use go_compat::Hex;
 use membership::{InitialCluster, Version};
-use process::{StartError, server_version};
+use process::StartError;
 use resolve::same_urls;
 use transport::{PeerClient, PeerRuntime};
 
@@ -102,9 +102,9 @@ impl Bootstrap<'_> {
             .map_err(|e| failed(e.to_string()))?;
         let members = membership::adopt_existing(cluster.id, members, &cluster.members, &mut same)
             .map_err(failed)?;
-        let name = &self.config.name;
+        let (name, own) = (&self.config.name, self.release()?);
         let (compatible, version) =
-            self.query_peers(|client| check_compatibility(client, name, &members))?;
+            self.query_peers(|client| check_compatibility(client, name, own, &members))?;
         if !compatible {
             return Err(failed("incompatible with current running cluster".into()));
         }
@@ -173,6 +173,7 @@ impl Bootstrap<'_> {
 async fn check_compatibility(
     client: PeerClient,
     name: &str,
+    own: Version,
     members: &[membership::Member],
 ) -> (bool, Option<Version>) {
     let mut versions = Vec::new();
@@ -192,7 +193,6 @@ async fn check_compatibility(
             ),
         }
     }
-    let own = server_version();
     let lowest = versions.iter().min().copied();
     if membership::compatible_with_cluster(own, versions.iter().copied(), false) {
         return (true, lowest);

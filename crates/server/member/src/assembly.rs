@@ -14,7 +14,7 @@ use consensus::{Events, Node, WalStore, Wiring};
 use go_compat::{GoDuration, Hex};
 use membership::Membership;
 use metrics::Metrics;
-use process::{Event, StartError, server_version};
+use process::{Event, StartError};
 
 use crate::applying::applier::{Applier, ApplyObserver};
 use crate::applying::consensus_hooks::{ConsensusHooks, ReadIndexHook};
@@ -167,7 +167,12 @@ impl<'a> Loaded<'a> {
     ) -> Result<Started, StartError> {
         let (config, settings, env, state, log) =
             (self.config, self.settings, self.env, self.state, self.log);
-        let (id, cluster_id) = log_start(&state.membership);
+        let membership::Settings {
+            local_id: id,
+            cluster_id,
+            server_version: release,
+            ..
+        } = log_start(&state.membership);
         let signals = Arc::new(Signals::default());
         let hooks = ConsensusHooks::new(Arc::clone(&signals), env.events.clone());
         let (to_applier, apply) = scheduling::apply_thread();
@@ -197,6 +202,7 @@ impl<'a> Loaded<'a> {
             id,
             cluster_id,
             limits: settings.limits,
+            release,
             intervals: settings.intervals,
             proposer: Proposer::new(
                 &node,
@@ -253,27 +259,26 @@ impl<'a> Loaded<'a> {
     }
 }
 
-/// Logs the stored cluster version, before Raft can change it. Returns the member ID and the
-/// cluster ID.
-fn log_start(membership: &RwLock<Membership>) -> (u64, u64) {
+/// Logs the stored cluster version, before Raft can change it. Returns the member's identity.
+fn log_start(membership: &RwLock<Membership>) -> membership::Settings {
     let membership = membership.read().unwrap_or_else(PoisonError::into_inner);
     let (id, cluster_id) = (membership.settings().local_id, membership.cluster_id());
     match membership.version() {
         None => tracing::info!(
             "local-member-id" = %Hex(id),
-            "local-server-version" = %server_version(),
+            "local-server-version" = %membership.settings().server_version,
             "cluster-version" = "to_be_decided",
             "starting etcd server"
         ),
         Some(version) => tracing::info!(
             "local-member-id" = %Hex(id),
-            "local-server-version" = %server_version(),
+            "local-server-version" = %membership.settings().server_version,
             "cluster-id" = %Hex(cluster_id),
             "cluster-version" = %version,
             "starting etcd server"
         ),
     }
-    (id, cluster_id)
+    membership.settings()
 }
 
 /// Shortens the wait for the first election as far as that is safe.

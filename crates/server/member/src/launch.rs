@@ -10,7 +10,7 @@ use std::time::Duration;
 use bootstrap::Boot;
 use config::Config;
 use metrics::Metrics;
-use process::{Event, StartError, server_version};
+use process::{Event, StartError};
 use transport::{Dialer, PeerRuntime};
 
 use crate::assembly::failed;
@@ -55,7 +55,7 @@ impl Launch<'_> {
             .build()
             .map_err(failed)?;
         let peers = PeerRuntime::start(PeerRuntime::default_threads()).map_err(failed)?;
-        let sockets = self.sockets(&peers, boot.member_id, boot.cluster_id);
+        let sockets = self.sockets(&peers, &boot);
         let transport = sockets.transport.clone();
         let env = Environment {
             runtime: Arc::new(OsRuntime(background.handle().clone())),
@@ -86,10 +86,11 @@ impl Launch<'_> {
         })
     }
 
-    fn sockets(&self, runtime: &PeerRuntime, id: u64, cluster_id: u64) -> SocketNetwork {
+    fn sockets(&self, runtime: &PeerRuntime, boot: &Boot) -> SocketNetwork {
+        let (id, cluster_id) = (boot.member_id, boot.cluster_id);
         let urls = self.config.advertise_peer_urls.iter();
         let urls = urls.map(ToString::to_string).collect();
-        let mut config = transport::Config::new(id, cluster_id, server_version(), urls);
+        let mut config = transport::Config::new(id, cluster_id, boot.release(), urls);
         config.dial_timeout = self.config.dial_timeout();
         config.read_timeout = self.config.raft_read_timeout;
         config.write_timeout = self.config.raft_write_timeout;

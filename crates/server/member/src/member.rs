@@ -9,7 +9,7 @@ use api::etcdserverpb::ResponseHeader;
 use apply::{AlarmView, Digests, Op, Quota, Response};
 use bootstrap::DataDir;
 use lease::Lessor;
-use membership::Membership;
+use membership::{Membership, Version};
 use metrics::Metrics;
 use process::Event;
 use service::Caller;
@@ -29,6 +29,8 @@ pub struct Member {
     pub cluster_id: u64,
     /// Limits on client requests.
     pub limits: Limits,
+    /// The release that this member reports.
+    pub(crate) release: Version,
     pub(crate) intervals: Intervals,
     pub(crate) proposer: Proposer,
     pub(crate) node: consensus::Node,

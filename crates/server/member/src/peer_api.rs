@@ -41,7 +41,7 @@ impl transport::PeerApi for PeerService {
     fn versions(&self) -> Versions {
         let storage = membership::detect_storage_version(self.0.backend.as_ref());
         Versions {
-            server: process::server_version().to_string(),
+            server: self.0.release.to_string(),
             cluster: self.0.membership().version().map(|v| v.to_string()),
             storage: storage.ok().map(|v| v.to_string()),
         }

@@ -8,7 +8,7 @@ use api::raftpb::Message;
 use consensus::StepError;
 use go_compat::Hex;
 use membership::{Effect, Membership, Version};
-use process::{Event, server_version};
+use process::Event;
 use service::Maintenance as _;
 
 use crate::Member;
@@ -151,13 +151,12 @@ impl Member {
     /// Returns the server version of each member, including this one, with `None` for those that do
     /// not respond.
     pub(crate) async fn member_versions(&self) -> Vec<Option<Version>> {
-        let own = server_version();
         let others = self.others();
         let requests = others
             .iter()
             .map(|peer| self.version_of(peer.id, &peer.urls));
         let mut versions = futures_util::future::join_all(requests).await;
-        versions.push(Some(own));
+        versions.push(Some(self.release));
         versions
     }
 
@@ -174,7 +173,7 @@ impl Member {
             });
         match version {
             Ok(version) => {
-                warn_if_newer(id, version);
+                warn_if_newer(id, version, self.release);
                 Some(version)
             }
             Err(error) => {
@@ -252,8 +251,7 @@ impl Member {
 
 /// Warns if a peer runs a newer release: the cluster upgrade is waiting for this member, which
 /// operators tend to forget.
-fn warn_if_newer(id: u64, version: Version) {
-    let own = server_version();
+fn warn_if_newer(id: u64, version: Version, own: Version) {
     if version > own {
         tracing::warn!(
             "local-member-version" = %own,

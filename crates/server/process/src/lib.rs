@@ -16,5 +16,5 @@ pub use descriptors::{RESERVED_FILES, raise_limit};
 pub use error::StartError;
 pub use event::Event;
 pub use notify::ready as notify_ready;
-pub use release::{SERVER_VERSION, act_as, server_version};
+pub use release::{SERVER_VERSION, select_release};
 pub use signals::{SignalWatch, exit_on_signals, reraise_signal};

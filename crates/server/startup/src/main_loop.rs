@@ -48,7 +48,7 @@ pub fn run(config: &Config, record: impl FnOnce(&Config, bool, &str) -> logging:
 /// Runs the configuration checks that are not part of flag parsing. Returns the source address for
 /// peer connections, if one is required.
 fn check(config: &Config) -> Result<Option<IpAddr>, String> {
-    process::act_as(&config.act_as_release)?;
+    process::select_release(&config.act_as_release)?;
     config.auto_compaction()?;
     Ok(local_address(config))
 }

@@ -69,7 +69,7 @@ impl Server {
 
         let observer = DiskObserver::new(events.clone());
         let boot = bootstrap_member(&fs, &config, &ports.dialer, &observer, initialized)?;
-        let metrics = telemetry::metrics(&config, boot.member_id);
+        let metrics = telemetry::metrics(&config, &boot);
         observer.set(&metrics);
         metrics.register_tls(&tls_metrics);
         let tracing = telemetry::start_tracing(&config, &metrics)?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use config::Config;
 use frontend::http::{DebugOptions, PPROF};
 use metrics::Metrics;
-use process::{StartError, server_version};
+use process::StartError;
 
 /// The tracer, and the thread that exports its spans.
 pub(super) type Tracing = (Arc<otlp::Tracer>, otlp::ExporterHandle);
@@ -27,9 +27,9 @@ pub(super) fn log(config: &Config) {
 }
 
 /// Creates the metrics of a member.
-pub(super) fn metrics(config: &Config, member_id: u64) -> Arc<Metrics> {
-    let release = server_version().to_string();
-    let metrics = Metrics::with(&release, member_id, config.extensive_metrics);
+pub(super) fn metrics(config: &Config, boot: &bootstrap::Boot) -> Arc<Metrics> {
+    let release = boot.release().to_string();
+    let metrics = Metrics::with(&release, boot.member_id, config.extensive_metrics);
     for (_, name, stage, enabled) in config.feature_gates.all() {
         metrics.set_feature(name, stage.name(), enabled);
     }

@@ -7,7 +7,6 @@ use std::time::Instant;
 
 use api::etcdserverpb as pb;
 use apply::{Op, Response};
-use process::server_version;
 use service::{Maintenance, Snapshot, State as _};
 
 use crate::rpc::kv::expect_response;
@@ -48,7 +47,7 @@ impl Maintenance for Member {
         let downgrade = membership.downgrade();
         pb::StatusResponse {
             header: Some(self.header()),
-            version: server_version().to_string(),
+            version: self.release.to_string(),
             db_size: self.backend.size() as i64,
             leader: node.leader,
             raft_index: node.committed,

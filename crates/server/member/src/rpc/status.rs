@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use api::Error;
 use api::etcdserverpb as pb;
-use process::server_version;
 use service::{Gauges, MemberProgress, RaftStatus, ShutdownNotice, State, Versions};
 
 use crate::Member;
@@ -73,7 +72,7 @@ impl State for Member {
     fn versions(&self) -> Versions {
         let cluster = self.membership().version().map(|v| v.to_string());
         Versions {
-            server: server_version().to_string(),
+            server: self.release.to_string(),
             cluster: cluster.unwrap_or_default(),
             storage: self.storage_version(),
         }

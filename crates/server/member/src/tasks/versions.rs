@@ -8,7 +8,6 @@ use std::time::Duration;
 use api::membershippb::ClusterVersionSetRequest;
 use apply::Op;
 use membership::{StorageVersionError, Version, VersionDecision};
-use process::server_version;
 use service::State as _;
 
 use crate::Member;
@@ -182,7 +181,7 @@ impl Member {
         } else {
             None
         };
-        let server = server_version();
+        let server = self.release;
         for step in membership::plan_storage_migration(from, target, server, needed)? {
             let version = step.version;
             if self.backend.background(vec![step.into()]).wait().is_err() {
