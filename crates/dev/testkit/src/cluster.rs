@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::Server;
 use crate::grpc::{Clients, KvHash};
@@ -170,8 +170,12 @@ impl Cluster {
         let advertised = self.members[index]
             .split_once('=')
             .map_or("", |(_, url)| url);
-        let client_url = format!("http://127.0.0.1:{}", client.number());
         let builder = (self.customize)(Server::builder(binary));
+        let client_url = format!(
+            "{}://127.0.0.1:{}",
+            builder.client_scheme(),
+            client.number()
+        );
         let builder = if self.secure {
             builder.secure_peers()
         } else {
@@ -231,10 +235,14 @@ impl Cluster {
     /// # Panics
     /// On timeout.
     pub async fn leader(&self) -> usize {
+        self.leader_except(None).await
+    }
+
+    async fn leader_except(&self, paused: Option<usize>) -> usize {
         let start = Instant::now();
         while start.elapsed() < wait::TIMEOUT {
             for (index, server) in self.servers.iter().enumerate() {
-                if server.pid().is_none() {
+                if server.pid().is_none() || paused == Some(index) {
                     continue;
                 }
                 let mut clients = Clients::new(&server.url());
@@ -299,7 +307,8 @@ impl Cluster {
         }
     }
 
-    /// Transfers leadership to the member at index `to`.
+    /// Transfers leadership to the member at index `to`. A leader of 3.2 or earlier, which lacks
+    /// `MoveLeader`, is paused until the others have elected a successor; that needs three members.
     ///
     /// # Panics
     /// On timeout.
@@ -324,8 +333,69 @@ impl Cluster {
                 moved.is_ok() || start.elapsed() < wait::TIMEOUT,
                 "{moved:?}"
             );
+            if moved.is_err_and(|error| error.code() == Code::Unimplemented) {
+                self.depose(leader).await;
+            }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Pauses the leader until another member leads, and waits until it has stepped down.
+    async fn depose(&self, leader: usize) {
+        self.servers[leader].pause();
+        self.leader_except(Some(leader)).await;
+        self.servers[leader].resume();
+        // A linearizable read succeeds only once the member knows the new leader.
+        let mut clients = Clients::new(&self.servers[leader].url());
+        let start = Instant::now();
+        while let Err(error) = with_timeout(clients.revision(), "Range", leader).await {
+            assert!(start.elapsed() < wait::TIMEOUT, "{error}");
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits until all running members can read one revision, and asserts that they have the same
+    /// keys and values at it. Unlike [`Cluster::assert_same_history`], this works with 3.2 and
+    /// earlier, which lack `HashKV`. With authentication enabled, the reads are rejected.
+    ///
+    /// # Panics
+    /// If the members differ, or do not converge in time.
+    pub async fn assert_same_keys(&self) {
+        let start = Instant::now();
+        let listings = loop {
+            match self.listings().await {
+                Ok(listings) => break listings,
+                Err(error) => assert!(start.elapsed() < wait::TIMEOUT, "{error}"),
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        };
+        for (index, listing) in listings.iter().enumerate() {
+            assert_eq!(*listing, listings[0], "running members 0 and {index}");
+        }
+    }
+
+    /// Reads all keys from each running member, at the current revision of the first.
+    async fn listings(&self) -> Result<Vec<Vec<api::mvccpb::KeyValue>>, Status> {
+        let mut clients = self.clients();
+        let request = api::etcdserverpb::RangeRequest {
+            key: "\0".into(),
+            range_end: "\0".into(),
+            revision: with_timeout(clients[0].revision(), "Range", 0).await?,
+            ..Default::default()
+        };
+        let mut listings = Vec::new();
+        for (index, one) in clients.iter_mut().enumerate() {
+            let response = with_timeout(one.kv.range(request.clone()), "Range", index).await?;
+            listings.push(
+                response
+                    .get_ref()
+                    .kvs
+                    .iter()
+                    .map(api::RawKv::to_kv)
+                    .collect(),
+            );
+        }
+        Ok(listings)
     }
 
     /// Asserts that all running members have the same history. This also works under load: hashes

@@ -121,6 +121,11 @@ impl Builder {
         self
     }
 
+    /// Returns the scheme of the client URLs.
+    pub(crate) fn client_scheme(&self) -> &'static str {
+        scheme(self.secure_clients)
+    }
+
     /// Uses `https` peer URLs. The caller passes the certificate flags.
     pub fn secure_peers(mut self) -> Self {
         self.secure_peers = true;

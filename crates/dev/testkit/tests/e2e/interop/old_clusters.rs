@@ -9,7 +9,7 @@ use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
 use testkit::old::{self, OldDirectory};
 use testkit::ports::Port;
-use testkit::{Server, Skip, need, own, wait};
+use testkit::{Cluster, Server, Skip, need, own, wait};
 
 /// The peer ports that are recorded in the archives.
 const PEER_PORTS: [u16; 2] = [24621, 24622];
@@ -181,4 +181,15 @@ async fn members_of_3_4_are_replaced_one_by_one() {
         clients.auth.user_add(request).await.unwrap();
         assert_healthy(&mut servers, &format!("with a user {at}")).await;
     }
+}
+
+/// The harness changes the leader and compares members without `MoveLeader` and `HashKV`.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_harness_drives_a_cluster_of_3_1() {
+    let old_release = need!(interop::etcd(Version::V31));
+    let cluster = Cluster::start(&[&old_release; 3], &[]);
+    let follower = (cluster.leader().await + 1) % 3;
+    cluster.move_leader(follower).await;
+    put(&mut cluster.clients()[follower], "key").await;
+    cluster.assert_same_keys().await;
 }
