@@ -11,7 +11,7 @@ use crate::options::{Options, REQUIRE_LEADER};
 use crate::token::Token;
 use crate::transport::balancer::Balancer;
 use crate::transport::connection::Connector;
-use crate::{Config, ConfigError, Error, Tls};
+use crate::{Config, Error, Tls};
 
 /// A client for an etcd cluster. Cloning is cheap, and all clones share the connections.
 ///
@@ -49,7 +49,7 @@ impl Client {
     pub async fn new(config: Config) -> Result<Self, Error> {
         config.check()?;
         let token = Arc::new(Token::new(&config)?);
-        let tls = config.tls.as_ref().map(load_tls).transpose()?;
+        let tls = config.tls.as_ref().map(Tls::grpc_connector).transpose()?;
         let client = Self::connected_to(config.endpoints.clone(), config, tls, token, None)?;
         let limit = client.shared.config.dial_timeout;
         let deadline = match limit {
@@ -73,7 +73,7 @@ impl Client {
         let first = Endpoint::parse(&endpoints[0]);
         let used = match (first.tls, &tls) {
             (TlsMode::Never, _) => None,
-            (TlsMode::Always, None) => Some(load_tls(&Tls::default())?),
+            (TlsMode::Always, None) => Some(Tls::default().grpc_connector()?),
             (_, tls) => tls.clone(),
         };
         let target = target.unwrap_or_else(|| {
@@ -201,23 +201,4 @@ impl std::fmt::Debug for Client {
             .field("options", &self.options)
             .finish_non_exhaustive()
     }
-}
-
-/// Loads the TLS files.
-fn load_tls(tls: &Tls) -> Result<tls::ClientTls, Error> {
-    let files = tls::TlsFiles {
-        cert: tls.cert_file.clone(),
-        key: tls.key_file.clone(),
-        trusted_ca: tls.ca_file.clone(),
-        insecure_skip_verify: tls.insecure_skip_verify,
-        ..Default::default()
-    };
-    let options = tls::ClientOptions {
-        http2: true,
-        strict: true,
-        server_name: (!tls.server_name.is_empty()).then(|| tls.server_name.clone()),
-        ..Default::default()
-    };
-    tls::ClientTls::new(&files, &tls::Protocol::default(), options)
-        .map_err(|error| ConfigError::Tls(error.to_string()).into())
 }

@@ -12,7 +12,7 @@ const DEFAULT_MAX_SEND_BYTES: usize = 2 << 20;
 const DEFAULT_MAX_RECEIVE_BYTES: usize = i32::MAX as usize;
 
 /// Configuration of a [`crate::Client`]. Start from [`Config::new`], which has the defaults of
-/// etcd's Go client, and set the fields.
+/// etcd's Go client, and set the fields. [`crate::Client::builder`] offers the same settings.
 ///
 /// `Debug` does not show the password or the token.
 #[derive(Clone)]

@@ -67,7 +67,8 @@ impl Endpoint {
         }
     }
 
-    /// Connects directly, with TLS if `tls` is given. Error messages match Go's.
+    /// Connects directly, with TLS if `tls` is given; see [`crate::Tls::connector`]. Error messages
+    /// match Go's.
     pub async fn connect(
         &self,
         tls: Option<&tls::ClientTls>,

@@ -42,7 +42,7 @@ pub enum Error {
     Config(#[from] ConfigError),
 }
 
-/// An invalid [`crate::Config`].
+/// An invalid [`crate::Config`] or [`crate::ClientBuilder`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {

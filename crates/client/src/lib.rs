@@ -6,12 +6,12 @@
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), client::Error> {
-//! use client::api::etcdserverpb::PutRequest;
-//! use client::{Client, Config};
+//! use std::time::Duration;
 //!
-//! let client = Client::new(Config::new(["127.0.0.1:2379"])).await?;
-//! let put = PutRequest { key: "name".into(), value: "value".into(), ..Default::default() };
-//! let response = client.put(put).await?;
+//! use client::{Client, put};
+//!
+//! let client = Client::builder(["127.0.0.1:2379"]).timeout(Duration::from_secs(5)).build().await?;
+//! let response = client.put(put("name", "value")).await?;
 //! println!("revision {}", response.header.unwrap_or_default().revision);
 //! # Ok(()) }
 //! ```
@@ -22,9 +22,11 @@
 // A network client needs the real clock for deadlines and backoff.
 #![allow(clippy::disallowed_methods)]
 
+mod builder;
 mod client;
 mod concurrency;
 mod config;
+pub mod connector;
 mod encoded;
 mod endpoint;
 mod error;
@@ -46,6 +48,8 @@ mod watch;
 
 pub use api;
 pub use api::Code;
+pub use builder::ClientBuilder;
+pub use bytes::Bytes;
 pub use client::Client;
 pub use concurrency::election::{Election, Leadership};
 pub use concurrency::lock::Lock;
@@ -55,6 +59,7 @@ pub use config::{Config, Tls};
 pub use encoded::Encoded;
 pub use endpoint::Endpoint;
 pub use error::{ConfigError, Error, Status};
+pub use http::{HeaderMap, HeaderName, HeaderValue};
 pub use keys::{delete, delete_prefix, get, get_prefix, prefix_end, prefix_range, put};
 pub use leases::{KeptLease, LeaseKeeper};
 pub use namespace::{Namespace, NamespaceWatch};
@@ -64,6 +69,16 @@ pub use reconnect::Reconnect;
 pub use streams::{Duplex, Messages, Requests};
 pub use txn::{Key, Op, Operand, Txn, key, keys_with_prefix};
 pub use watch::{Watch, WatchCanceled, Watcher};
+
+/// The crates whose types and traits appear in this crate's API, in the versions that it uses.
+// At the root, these names would clash with an application's own dependencies in `use client::*`.
+pub mod reexports {
+    pub use {bytes, http, prost, tokio, tonic};
+}
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
 
 /// The `User-Agent` sent to servers and proxies.
 const USER_AGENT: &str = concat!("stele-client/", env!("CARGO_PKG_VERSION"));

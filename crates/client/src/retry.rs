@@ -215,9 +215,7 @@ impl Client {
                     .min(MAX_IDEMPOTENT_BACKOFF),
             );
         }
-        let backoff = backoff.mul_f64(rand::random_range(
-            1.0 - BACKOFF_JITTER..1.0 + BACKOFF_JITTER,
-        ));
+        let backoff = with_jitter(backoff, BACKOFF_JITTER);
         with_deadline(deadline, async {
             tokio::time::sleep(backoff).await;
             Ok(())
@@ -239,4 +237,9 @@ pub(crate) fn final_error(status: Status, deadline: Option<Instant>) -> Error {
     } else {
         Error::Rpc(status)
     }
+}
+
+/// Lengthens or shortens a backoff by a random amount of up to `fraction` of it.
+pub(crate) fn with_jitter(backoff: Duration, fraction: f64) -> Duration {
+    backoff.mul_f64(1.0 + fraction * (2.0 * fastrand::f64() - 1.0))
 }

@@ -216,8 +216,9 @@ impl<Q: Message> Requests<Q> {
 
 impl<Q: Message, A: Message + Default> Duplex<Q, A> {
     /// See [`Requests::send`].
-    pub async fn send(&self, request: &Q) -> Result<(), Error> {
-        self.requests.send(request).await
+    pub fn send(&self, request: &Q) -> impl Future<Output = Result<(), Error>> {
+        // An `async fn` would hold `&self`, which is not `Sync`, and so could not be spawned.
+        self.requests.send(request)
     }
 
     /// See [`Messages::message`].

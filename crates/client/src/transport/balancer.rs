@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::endpoint::Endpoint;
+use crate::retry::with_jitter;
 use crate::transport::connection::{Connection, Connector};
 use crate::transport::liveness::{self, Liveness};
 use crate::{Event, Observer};
@@ -76,7 +77,7 @@ impl Balancer {
             slots: RwLock::default(),
             cursor: AtomicUsize::new(match endpoints.len() {
                 0 | 1 => 0,
-                count => rand::random_range(0..count),
+                count => fastrand::usize(0..count),
             }),
             calls: AtomicUsize::new(0),
             events: Arc::new(ConnectionEvents {
@@ -304,8 +305,7 @@ async fn keep_connected(
             }
         }
         events.changed.notify_waiters();
-        let jitter = rand::random_range(1.0 - BACKOFF_JITTER..1.0 + BACKOFF_JITTER);
-        let delay = backoff.mul_f64(jitter).saturating_sub(started.elapsed());
+        let delay = with_jitter(backoff, BACKOFF_JITTER).saturating_sub(started.elapsed());
         tokio::select! {
             () = removed.cancelled() => return,
             () = sleep(delay) => {}

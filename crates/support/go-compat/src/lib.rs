@@ -14,6 +14,7 @@ mod os_error;
 pub mod pem;
 mod quote;
 mod size;
+#[cfg(feature = "timestamp")]
 mod timestamp;
 mod unquote;
 mod url;
@@ -26,6 +27,7 @@ pub use number::{NumberError, NumberErrorKind, parse_bool, parse_int, parse_uint
 pub use os_error::os_error;
 pub use quote::{quote, quote_bytes};
 pub use size::human_bytes;
+#[cfg(feature = "timestamp")]
 pub use timestamp::{format_rfc3339, parse_rfc3339, unix_nanos};
 pub use unquote::unquote;
 pub use url::{Url, UrlError, join_host_port, parse_host_port, parse_url_list, split_host_port};

@@ -15,7 +15,7 @@ use tokio_rustls::TlsConnector;
 use crate::go::Offer;
 use crate::observer::{Material, NoObserver, Observer};
 use crate::pair::{self, WatchedPair};
-use crate::server::{now, watch_trust};
+use crate::trust_file::{now, watch_trust};
 use crate::verify::allowlist::Allowlist;
 use crate::verify::server_verifier::ConnectionVerifier;
 use crate::verify::trust::TrustStore;

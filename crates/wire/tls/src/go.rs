@@ -35,7 +35,7 @@ pub(crate) struct Offer {
     pub(crate) server_name: String,
     pub(crate) protocols: Vec<Vec<u8>>,
     pub(crate) suites: Vec<CipherSuite>,
-    /// Whether the server name was hidden from rustls (see [`crate::server_name`]).
+    /// Whether the server name was hidden from rustls (see `server/server_name.rs`).
     pub(crate) name_hidden: bool,
     pub(crate) raw: RawHello,
 }

@@ -160,7 +160,7 @@ impl<T> Watched<T> {
                 if state.value.is_some() {
                     tracing::info!(
                         kind = self.material.name(),
-                        files = %logging::Json(&self.paths),
+                        files = ?log_list(&self.paths),
                         "TLS files have changed; the new ones are in use"
                     );
                 }
@@ -176,11 +176,19 @@ impl<T> Watched<T> {
         self.observer.failed(self.material);
         tracing::error!(
             kind = self.material.name(),
-            files = %logging::Json(&self.paths),
+            files = ?log_list(&self.paths),
             error = %error,
             "TLS files have changed and cannot be used; the previous ones stay in use"
         );
     }
+}
+
+/// Formats paths as a log field. The server's logger writes a JSON array, whereas a client's
+/// application has its own subscriber.
+fn log_list(paths: &[String]) -> impl std::fmt::Debug {
+    #[cfg(feature = "server")]
+    let paths = logging::Json(paths);
+    paths
 }
 
 fn read(path: &str) -> Result<Vec<u8>, Error> {

@@ -2,7 +2,6 @@
 
 pub(crate) mod certificate;
 pub(crate) mod der;
-pub(crate) mod hello;
 pub(crate) mod malformed;
 pub(crate) mod pem;
 pub(crate) mod raw_hello;

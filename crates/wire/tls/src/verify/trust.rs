@@ -203,7 +203,7 @@ mod tests {
     use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 
     use super::*;
-    use crate::verify::crl::Revoked;
+    use crate::server::crl::Revoked;
 
     /// Any client that can reach the listener can send an arbitrary certificate.
     #[test]

@@ -10,8 +10,8 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 use crate::formats::certificate::{Certificate, SubjectAltNames, Usage};
-use crate::identity::Identity;
-use crate::server_name;
+use crate::server::identity::Identity;
+use crate::server::server_name;
 use crate::verify::allowlist::Allowlist;
 use crate::verify::server_verifier::{check_tls12_signature, check_tls13_signature};
 use crate::verify::trust::TrustStore;

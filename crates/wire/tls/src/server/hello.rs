@@ -8,8 +8,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use crate::formats::raw_hello::RawHello;
 use crate::go::Offer;
-use crate::server_name;
-use crate::sniff::looks_like_tls;
+use crate::server::server_name;
+use crate::server::sniff::looks_like_tls;
 
 /// Why no ClientHello could be read.
 #[derive(Debug)]

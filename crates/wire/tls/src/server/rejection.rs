@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::formats::certificate::SubjectAltNames;
-use crate::server::Endpoint;
+use crate::server::acceptor::Endpoint;
 
 /// Why a connection was rejected. The rejection has already been logged.
 #[derive(Debug)]

@@ -3,10 +3,9 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use rustls::ServerConfig;
-use rustls::pki_types::CertificateDer;
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::SingleCertAndKey;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
@@ -14,19 +13,21 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::StartHandshake;
 
-use crate::formats::hello::HelloError;
 use crate::go::Offer;
 use crate::observer::{Material, NoObserver, Observer};
 use crate::pair::WatchedPair;
-use crate::resolver::{Resolver, SystemResolver};
+use crate::server::client_verifier::{ConnectionVerifier, Verification};
+use crate::server::crl::Revoked;
+use crate::server::hello::HelloError;
+use crate::server::resolver::{Resolver, SystemResolver};
+use crate::server::{hello, remote, server_name};
+use crate::trust_file::{now, watch_trust};
 use crate::verify::allowlist::Allowlist;
-use crate::verify::client_verifier::{ConnectionVerifier, Verification};
-use crate::verify::crl::Revoked;
 use crate::verify::trust::TrustStore;
 use crate::watched::Watched;
 use crate::{
-    Error, HANDSHAKE_TIMEOUT, Identity, Protocol, Rejection, ServerStream, TlsFiles,
-    formats::hello, formats::pem, go, pair, server_name, verify::remote,
+    Error, HANDSHAKE_TIMEOUT, Identity, Protocol, Rejection, ServerStream, TlsFiles, formats::pem,
+    go, pair,
 };
 
 /// Timeout for sending `close_notify` to a client whose certificate was rejected.
@@ -415,42 +416,6 @@ fn trust_source(
     let read = |text: &[u8]| Ok(pem::certificates(text));
     let watched = watch_trust(&files.trusted_ca, read, observer)?;
     Ok(Some(TrustSource::File(Box::new(watched))))
-}
-
-/// Watches a CA bundle, and loads it immediately so that errors are reported early. `read` extracts
-/// the certificates from the file.
-///
-/// A bundle without a usable CA is accepted at startup with a warning. On reload it is rejected,
-/// because it would lock out every client.
-pub(crate) fn watch_trust(
-    path: &str,
-    read: impl Fn(&[u8]) -> Result<Vec<CertificateDer<'static>>, Error> + Send + Sync + 'static,
-    observer: &Arc<dyn Observer>,
-) -> Result<Watched<TrustStore>, Error> {
-    let first = std::sync::atomic::AtomicBool::new(true);
-    let file = path.to_owned();
-    let watched = Watched::new(Material::TrustedCa, &[path], observer, move |bytes| {
-        let trust = TrustStore::new(read(&bytes[0])?, now())?;
-        if trust.has_no_anchors() {
-            let text = "no authority in it can sign certificates, or all have expired";
-            if !first.load(std::sync::atomic::Ordering::Relaxed) {
-                return Err(Error::Malformed(text.to_owned()));
-            }
-            tracing::warn!(path = %file, reason = text, "the trusted CA file vouches for nobody");
-        }
-        first.store(false, std::sync::atomic::Ordering::Relaxed);
-        let expiry = crate::formats::certificate::earliest_expiry(trust.certificates());
-        Ok((trust, expiry))
-    });
-    watched.get()?;
-    Ok(watched)
-}
-
-/// Returns the current Unix time in seconds.
-pub(crate) fn now() -> i64 {
-    SystemTime::now()
-        .duration_since(SystemTime::UNIX_EPOCH)
-        .map_or(0, |since| since.as_secs() as i64)
 }
 
 fn hello_rejection(reason: HelloError, addrs: &ConnAddrs) -> Rejection {

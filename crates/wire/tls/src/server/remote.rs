@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use crate::formats::certificate::SubjectAltNames;
 use crate::go;
-use crate::resolver::Resolver;
+use crate::server::resolver::Resolver;
 
 /// Maximum number of DNS names that are resolved for one certificate.
 const MAX_LOOKUPS: usize = 64;
@@ -81,7 +81,7 @@ async fn resolves_to(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resolver::LookupFuture;
+    use crate::server::resolver::LookupFuture;
 
     /// 10.0.0.1 reverse-resolves to a.example. b.example resolves to 10.0.0.2, which
     /// reverse-resolves to another name.

@@ -1,0 +1,49 @@
+//! Trusted CA files.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::SystemTime;
+
+use rustls::pki_types::CertificateDer;
+
+use crate::Error;
+use crate::formats::certificate::earliest_expiry;
+use crate::observer::{Material, Observer};
+use crate::verify::trust::TrustStore;
+use crate::watched::Watched;
+
+/// Watches a CA bundle, and loads it immediately so that errors are reported early. `read` extracts
+/// the certificates from the file.
+///
+/// A bundle without a usable CA is accepted at startup with a warning. On reload it is rejected,
+/// because it would lock out every client.
+pub(crate) fn watch_trust(
+    path: &str,
+    read: impl Fn(&[u8]) -> Result<Vec<CertificateDer<'static>>, Error> + Send + Sync + 'static,
+    observer: &Arc<dyn Observer>,
+) -> Result<Watched<TrustStore>, Error> {
+    let first = AtomicBool::new(true);
+    let file = path.to_owned();
+    let watched = Watched::new(Material::TrustedCa, &[path], observer, move |bytes| {
+        let trust = TrustStore::new(read(&bytes[0])?, now())?;
+        if trust.has_no_anchors() {
+            let text = "no authority in it can sign certificates, or all have expired";
+            if !first.load(Ordering::Relaxed) {
+                return Err(Error::Malformed(text.to_owned()));
+            }
+            tracing::warn!(path = %file, reason = text, "the trusted CA file vouches for nobody");
+        }
+        first.store(false, Ordering::Relaxed);
+        let expiry = earliest_expiry(trust.certificates());
+        Ok((trust, expiry))
+    });
+    watched.get()?;
+    Ok(watched)
+}
+
+/// Returns the current Unix time in seconds.
+pub(crate) fn now() -> i64 {
+    SystemTime::now()
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .map_or(0, |since| since.as_secs() as i64)
+}
