@@ -22,6 +22,7 @@ mod permissions;
 mod recover;
 mod response;
 mod roles;
+mod rules;
 mod store;
 mod token;
 mod user_map;
@@ -36,6 +37,7 @@ pub use password::{
 pub use permissions::{LeaseKeys, PasswordCheck, Permissions};
 pub use recover::RecoverError;
 pub use response::{AuthResponse, Login};
+pub use rules::Rules;
 pub use store::{AuthStore, Entry};
 pub use token::{
     Jwt, JwtOptions, KeyError, OptionsError, SimpleTokens, TokenConfig, TokenProvider,

@@ -4,6 +4,11 @@ use api::etcdserverpb as pb;
 use bytes::BufMut;
 use prost::encoding::message;
 
+use crate::permissions::ROOT;
+use crate::roles::is_valid_range;
+use crate::store::check_name_len;
+use crate::{HashError, MAX_PASSWORD_BYTES};
+
 /// Declares each operation with its variant, its `InternalRaftRequest` field number and name, and
 /// its message type.
 macro_rules! operations {
@@ -131,6 +136,40 @@ impl AuthOp {
             self,
             Self::Status(_) | Self::Authenticate(_) | Self::UserGet(_) | Self::RoleGet(_)
         )
+    }
+
+    /// Returns whether the operation takes away the root user or its role.
+    pub fn removes_root(&self) -> bool {
+        match self {
+            Self::UserDelete(request) => request.name == ROOT,
+            Self::UserRevokeRole(request) => request.name == ROOT && request.role == ROOT,
+            Self::RoleDelete(request) => request.role == ROOT,
+            _ => false,
+        }
+    }
+
+    /// Rejects a request that is invalid in any state. Old members store such a request, or crash
+    /// on it.
+    pub fn validate(&self) -> Result<(), api::Error> {
+        let check_password = |password: &str| match password.len() {
+            0..=MAX_PASSWORD_BYTES => Ok(()),
+            _ => Err(HashError::TooLong.into()),
+        };
+        match self {
+            Self::UserAdd(request) if request.name.is_empty() => Err(api::Error::UserEmpty),
+            Self::UserAdd(request) => {
+                check_name_len(&request.name).and_then(|()| check_password(&request.password))
+            }
+            Self::UserChangePassword(request) => check_password(&request.password),
+            Self::RoleAdd(request) if request.name.is_empty() => Err(api::Error::RoleEmpty),
+            Self::RoleAdd(request) => check_name_len(&request.name),
+            Self::RoleGrantPermission(request) => match &request.perm {
+                None => Err(api::Error::PermissionNotGiven),
+                Some(perm) if is_valid_range(&perm.key, &perm.range_end) => Ok(()),
+                Some(_) => Err(api::Error::InvalidAuthMgmt),
+            },
+            _ => Ok(()),
+        }
     }
 
     /// Removes the plaintext password from the request, so that it does not reach the log. Returns

@@ -5,5 +5,5 @@ mod hash;
 mod pool;
 
 pub use hash::{Cost, HashError, MAX_PASSWORD_BYTES, hash, verify, wrap_hash};
-pub(crate) use hash::{derived_salt, unwrap_hash};
+pub(crate) use hash::{derived_salt, hash_truncated, unwrap_hash};
 pub use pool::{PasswordPool, PoolConfig};

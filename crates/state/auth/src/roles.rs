@@ -54,7 +54,9 @@ impl AuthStore {
         let without: Vec<_> = holders
             .map(|user| {
                 let mut user = user.clone();
-                user.roles.retain(|role| *role != request.role);
+                if self.rules.revokes_deleted_roles() {
+                    user.roles.retain(|role| *role != request.role);
+                }
                 user
             })
             .collect();
@@ -72,7 +74,8 @@ impl AuthStore {
         request: pb::AuthRoleGrantPermissionRequest,
     ) -> Result<pb::AuthRoleGrantPermissionResponse, api::Error> {
         let permission = request.perm.ok_or(api::Error::PermissionNotGiven)?;
-        if !is_valid_range(&permission.key, &permission.range_end) {
+        if self.rules.validates_ranges() && !is_valid_range(&permission.key, &permission.range_end)
+        {
             return Err(api::Error::InvalidAuthMgmt);
         }
         let role = self
@@ -159,7 +162,7 @@ impl AuthStore {
 }
 
 /// Returns whether a permission denotes a key or a non-empty range.
-fn is_valid_range(key: &[u8], range_end: &[u8]) -> bool {
+pub(crate) fn is_valid_range(key: &[u8], range_end: &[u8]) -> bool {
     !key.is_empty() && (range_end.is_empty() || is_open(range_end) || key < range_end)
 }
 

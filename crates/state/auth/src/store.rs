@@ -15,6 +15,7 @@ use crate::identity::Caller;
 use crate::password::{self, Cost};
 use crate::permissions::{Grants, Permissions, ROOT, User};
 use crate::response::{AuthResponse, Login};
+use crate::rules::Rules;
 use crate::view::AuthView;
 use crate::{AuthOp, user_map::UserMap};
 
@@ -50,6 +51,7 @@ pub struct AuthStore {
     permissions: Arc<Permissions>,
     view: Arc<AuthView>,
     cost: Cost,
+    pub(crate) rules: Rules,
 }
 
 /// The enabled flag, auth revision, users and roles loaded from a database.
@@ -78,6 +80,7 @@ impl AuthStore {
             permissions: Arc::default(),
             view,
             cost,
+            rules: Rules::default(),
         };
         store.recover(source)?;
         if store.revision == 0 {
@@ -115,6 +118,11 @@ impl AuthStore {
         self.compile(names);
         self.publish();
         Ok(())
+    }
+
+    /// Sets the rules for the following operations.
+    pub fn set_rules(&mut self, rules: Rules) {
+        self.rules = rules;
     }
 
     /// Returns the view through which other threads read this store.
@@ -191,12 +199,18 @@ impl AuthStore {
             return Err(api::Error::AuthFailed);
         }
         let username: Arc<str> = request.name.as_str().into();
-        let token = self.view.provider().assign(
-            &request.simple_token,
-            entry.previous_index,
-            &username,
-            entry.now,
-        );
+        let assign = |index| {
+            let provider = self.view.provider();
+            provider.assign(&request.simple_token, index, &username, entry.now)
+        };
+        let (mut index, mut other) = (entry.previous_index, entry.previous_index + 1);
+        if self.rules.tokens_have_own_index() {
+            (index, other) = (other, index);
+        }
+        if self.rules.accepts_both_token_forms() {
+            assign(other);
+        }
+        let token = assign(index);
         Ok(Login {
             username,
             revision: self.revision,
@@ -245,7 +259,7 @@ impl AuthStore {
     /// Returns whether root is protected from being locked out, which is the case while
     /// authentication is enabled.
     pub(crate) fn protects_root(&self) -> bool {
-        self.enabled
+        self.enabled && self.rules.protects_root()
     }
 
     /// Increments and stores the auth revision.
@@ -264,10 +278,14 @@ impl AuthStore {
         hashed: &str,
         salt_from: (&str, &Entry<'_>),
     ) -> Result<Bytes, api::Error> {
-        if plain.is_empty() || !hashed.is_empty() {
+        let hashes_any = self.rules.hashes_any_password();
+        if plain.is_empty() && !hashes_any || !hashed.is_empty() {
             return password::unwrap_hash(hashed).ok_or(api::Error::NoPasswordUser);
         }
         let salt = password::derived_salt(salt_from.0, salt_from.1.previous_index);
+        if hashes_any {
+            return Ok(password::hash_truncated(plain, self.cost, salt).into());
+        }
         password::hash(plain, self.cost, salt)
             .map(Bytes::from)
             .map_err(|_| api::Error::NoPasswordUser)

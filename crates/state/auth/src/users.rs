@@ -28,7 +28,7 @@ impl AuthStore {
             .options
             .unwrap_or(UserAddOptions { no_password: false });
         let mut user = UserRecord {
-            options: Some(options),
+            options: self.rules.stores_user_options().then_some(options),
             ..Default::default()
         };
         if !options.no_password {

@@ -96,7 +96,8 @@ pub fn check_downgrade_target(
 ) -> Result<Version, DowngradeError> {
     let target = Version::parse_target(target).map_err(|_| DowngradeError::WrongFormat)?;
     let cluster_version = cluster_version.ok_or(DowngradeError::VersionUnavailable)?;
-    if cluster_version.previous_minor() != Some(target) {
+    // Releases before 3.5 do not know the entry that ends a downgrade.
+    if cluster_version.previous_minor() != Some(target) || target < Version::V3_5 {
         return Err(DowngradeError::InvalidTarget);
     }
     if running.is_enabled() {

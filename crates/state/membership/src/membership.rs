@@ -239,6 +239,28 @@ impl Membership {
         self.version
     }
 
+    /// Returns the cluster version if it identifies a release. Version 3.0 does not: a new cluster
+    /// of any release has it until all members have reported their versions.
+    pub fn agreed_version(&self) -> Option<Version> {
+        self.version
+            .filter(|version| *version > Version::MIN_CLUSTER)
+    }
+
+    /// Returns whether the cluster version identifies a release before `release`.
+    pub fn predates(&self, release: Version) -> bool {
+        self.agreed_version()
+            .is_some_and(|version| version < release)
+    }
+
+    /// Returns the maximum number of learners. Releases before 3.6 allow exactly one.
+    fn max_learners(&self) -> usize {
+        if self.predates(Version::V3_6) {
+            1
+        } else {
+            self.settings.max_learners
+        }
+    }
+
     /// Returns the downgrade job.
     pub fn downgrade(&self) -> Downgrade {
         self.downgrade
@@ -278,7 +300,7 @@ impl Membership {
                 }
                 self.check_urls(id, &member.peer_urls)?;
                 let learners = self.members().filter(|m| m.is_learner).count();
-                if *as_learner && learners >= self.settings.max_learners {
+                if *as_learner && learners >= self.max_learners() {
                     return Err(Error::TooManyLearners);
                 }
                 Ok(())

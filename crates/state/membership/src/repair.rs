@@ -38,6 +38,8 @@ impl StoredMembers {
     /// index `index`.
     pub fn read(members: Membership, index: u64, database: &dyn Source) -> Self {
         let conf_state = database.get(Bucket::Meta, CONF_STATE).ok().flatten();
+        // A release before 3.5 that has used the database after a later one leaves a stale record.
+        let conf_state = conf_state.filter(|_| !members.predates(Version::V3_5));
         let storage = detect_storage_version(database);
         Self {
             members,

@@ -28,7 +28,13 @@ impl Version {
     pub const MIN_CLUSTER: Self = Self::new(3, 0, 0);
     /// The etcd release that these binaries implement.
     pub const RELEASE: Self = Self::parse_release(api::RELEASE);
-    /// The oldest version that can run in a mixed cluster with Stele.
+    /// The first version with ReadIndex and auth revisions.
+    pub const V3_1: Self = Self::new(3, 1, 0);
+    /// The first version with `ignore_value` and `ignore_lease`.
+    pub const V3_2: Self = Self::new(3, 2, 0);
+    /// The first version with nested transactions and the CORRUPT alarm.
+    pub const V3_3: Self = Self::new(3, 3, 0);
+    /// The first version with learners.
     pub const V3_4: Self = Self::new(3, 4, 0);
     /// The last version without a storage version record.
     pub const V3_5: Self = Self::new(3, 5, 0);

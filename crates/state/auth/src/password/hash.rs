@@ -75,12 +75,13 @@ pub fn hash(password: &str, cost: Cost, salt: [u8; SALT_BYTES]) -> Result<String
     if password.len() > MAX_PASSWORD_BYTES {
         return Err(HashError::TooLong);
     }
+    Ok(hash_truncated(password, cost, salt))
+}
+
+/// Hashes the first [`MAX_PASSWORD_BYTES`] of a password, as etcd did before 3.5.
+pub(crate) fn hash_truncated(password: &str, cost: Cost, salt: [u8; SALT_BYTES]) -> String {
     let hash = digest_of(password.as_bytes(), cost.0, salt);
-    Ok(format!(
-        "$2a${:02}${}{hash}",
-        cost.0,
-        BCRYPT_BASE64.encode(salt)
-    ))
+    format!("$2a${:02}${}{hash}", cost.0, BCRYPT_BASE64.encode(salt))
 }
 
 /// Returns whether a password matches the hash. As in Go, only its first 72 bytes count. A
