@@ -24,6 +24,8 @@ pub(super) struct Log {
     pub vote: u64,
     /// Commit index of the last hard state.
     pub commit: u64,
+    /// Whether Stele wrote the last hard state, in a cluster with old members.
+    pub is_tagged: bool,
     first: Option<u64>,
     last: u64,
     snapshots: Vec<WalSnapshot>,
@@ -59,6 +61,7 @@ impl Log {
                 interrupt.check()?;
             }
         }
+        log.is_tagged = scan.tag().is_some();
         let commit = log.commit;
         log.snapshots.retain(|snapshot| snapshot.index <= commit);
         if log.corruption.is_none()

@@ -514,8 +514,8 @@ fn v2_rejection(data_dir: &Path, keys: usize) -> String {
 
 fn healthy_start(findings: &Findings) -> String {
     let keys = findings.v2.as_ref().map_or(0, |v2| v2.keys);
-    // If 3.6 or later has already run here, the user has accepted the loss of these keys.
-    if keys > 0 && findings.content.release < Version::V3_6 {
+    // If Stele or etcd 3.6 or later ran here last, the member has not been serving these keys.
+    if keys > 0 && findings.content.release < Version::V3_6 && !findings.log.is_tagged {
         return v2_rejection(&findings.layout.root, keys);
     }
     let (log, position) = (&findings.log, findings.content.position);

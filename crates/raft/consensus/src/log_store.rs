@@ -60,6 +60,11 @@ impl LogStore for WalStore {
 
     /// Writes the file first, because a WAL record implies that the file exists.
     fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), StoreError> {
+        // Old etcd releases start from the newest file even if the WAL has no record of it, so the
+        // WAL must already show its index as committed.
+        if self.wal.is_tagged() {
+            self.wal.sync()?;
+        }
         self.snapshotter.save(snapshot)?;
         // The file is durable, but no WAL record refers to it yet.
         failpoint::pass!(raftBeforeWALSaveSnaphot);

@@ -26,6 +26,8 @@ const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(1);
 pub(crate) struct Appender {
     pub file: Arc<dyn File>,
     pub path: PathBuf,
+    /// The tag for hard states.
+    pub tag: Option<u32>,
     /// Encoded frames that have not been written to the file yet.
     buf: Vec<u8>,
     /// File offset of the first byte of `buf`.
@@ -49,6 +51,7 @@ impl Appender {
         Self {
             file,
             path,
+            tag: None,
             buf: Vec::with_capacity(BUFFER_BYTES + PAGE_SIZE as usize),
             written: offset,
             synced: offset,
@@ -82,7 +85,7 @@ impl Appender {
     }
 
     pub fn put_state(&mut self, state: &HardState) {
-        self.crc = frame::put_state(&mut self.buf, self.crc, state);
+        self.crc = frame::put_state(&mut self.buf, self.crc, state, self.tag);
     }
 
     /// Appends an entry, and writes out whole pages if the buffer is full.

@@ -112,12 +112,29 @@ pub(crate) fn put_entry(buf: &mut Vec<u8>, crc: u32, entry: &Entry) -> u32 {
     put_frame(buf, kind::ENTRY, crc, head.as_slice(), &entry.data)
 }
 
+/// The field that Stele adds to a hard state; see [`crate::Wal::set_tag`].
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct StateTag {
+    #[prost(uint32, optional, tag = "15")]
+    tag: Option<u32>,
+}
+
+impl StateTag {
+    /// Returns the tag of an encoded hard state.
+    pub fn of(state: &[u8]) -> Option<u32> {
+        <Self as prost::Message>::decode(state).ok()?.tag
+    }
+}
+
 /// Appends a hard state, including zero fields.
-pub(crate) fn put_state(buf: &mut Vec<u8>, crc: u32, state: &HardState) -> u32 {
-    let mut data = StackBuf::<{ 3 * (1 + MAX_VARINT_BYTES) }>::new();
+pub(crate) fn put_state(buf: &mut Vec<u8>, crc: u32, state: &HardState, tag: Option<u32>) -> u32 {
+    let mut data = StackBuf::<{ 4 * (1 + MAX_VARINT_BYTES) }>::new();
     data.field(0x08, state.term);
     data.field(0x10, state.vote);
     data.field(0x18, state.commit);
+    if let Some(tag) = tag {
+        data.field(0x78, tag.into());
+    }
     put_frame(buf, kind::STATE, crc, data.as_slice(), &[])
 }
 
@@ -266,7 +283,7 @@ mod tests {
             use prost::Message;
             let state = HardState { term, vote, commit };
             let mut buf = Vec::new();
-            put_state(&mut buf, 0, &state);
+            put_state(&mut buf, 0, &state, None);
             let (len, _) = parse_length_word(u64::from_le_bytes(buf[..8].try_into().unwrap()));
             let record = Record::parse(&buf[8..8 + len as usize]).unwrap();
             prop_assert_eq!(HardState::decode(record.data).unwrap(), state);

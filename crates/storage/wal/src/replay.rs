@@ -7,7 +7,7 @@ use disk::{Fs, LockKind, OpenOptions};
 use prost::Message;
 
 use crate::error::WithPath;
-use crate::frame::kind;
+use crate::frame::{StateTag, kind};
 use crate::names::{SegmentName, list_segments};
 use crate::reader::{Decoder, Source};
 use crate::{Error, WalSnapshot};
@@ -20,6 +20,8 @@ pub struct Recovered {
     pub metadata: Vec<u8>,
     /// The last hard state, or all zeros if there is none.
     pub hard_state: HardState,
+    /// The tag of that hard state; see [`crate::Wal::set_tag`].
+    pub tag: Option<u32>,
     /// The entries after the snapshot, without gaps.
     pub entries: Vec<Entry>,
     /// The snapshot at which replay started.
@@ -174,7 +176,10 @@ impl Replay {
                 Err(_) => return Err(decoder.malformed_last("entry")),
             },
             kind::STATE => match HardState::decode(record.data) {
-                Ok(state) => self.recovered.hard_state = state,
+                Ok(state) => {
+                    self.recovered.hard_state = state;
+                    self.recovered.tag = StateTag::of(record.data);
+                }
                 Err(_) => return Err(decoder.malformed_last("hard state")),
             },
             kind::SNAPSHOT => match WalSnapshot::decode(record.data) {

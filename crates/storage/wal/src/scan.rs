@@ -6,7 +6,7 @@ use api::raftpb::{Entry, HardState};
 use disk::Fs;
 use prost::Message;
 
-use crate::frame::kind;
+use crate::frame::{StateTag, kind};
 use crate::reader::Decoder;
 use crate::replay::{all_segments, open_segments};
 use crate::{Error, WalSnapshot};
@@ -31,20 +31,26 @@ pub enum LogRecord {
 #[derive(Debug)]
 pub struct Scan {
     decoder: Decoder,
+    tag: Option<u32>,
 }
 
 impl Scan {
     /// Scans all segments, starting with the oldest.
     pub fn all(fs: &dyn Fs, dir: &Path) -> Result<Self, Error> {
         let decoder = Decoder::new(all_segments(fs, dir)?)?;
-        Ok(Self { decoder })
+        Ok(Self { decoder, tag: None })
     }
 
     /// Scans from the segment that contains `index`. The sequence numbers must be consecutive.
     pub fn from_index(fs: &dyn Fs, dir: &Path, index: u64) -> Result<Self, Error> {
         let opened = open_segments(fs, dir, index, false)?;
         let decoder = Decoder::new(opened.into_iter().map(|o| o.source).collect())?;
-        Ok(Self { decoder })
+        Ok(Self { decoder, tag: None })
+    }
+
+    /// Returns the tag of the last hard state so far; see [`crate::Wal::set_tag`].
+    pub fn tag(&self) -> Option<u32> {
+        self.tag
     }
 
     /// Returns the next record, or `None` at the end. If the log ends inside a record, fails with
@@ -60,9 +66,11 @@ impl Scan {
             kind::ENTRY => Entry::decode(record.data)
                 .map(LogRecord::Entry)
                 .map_err(|_| "entry"),
-            kind::STATE => HardState::decode(record.data)
-                .map(LogRecord::State)
-                .map_err(|_| "hard state"),
+            kind::STATE => {
+                self.tag = StateTag::of(record.data);
+                let state = HardState::decode(record.data);
+                state.map(LogRecord::State).map_err(|_| "hard state")
+            }
             kind::SNAPSHOT => WalSnapshot::decode(record.data)
                 .map(LogRecord::Snapshot)
                 .map_err(|_| "snapshot"),

@@ -234,6 +234,21 @@ impl Wal {
         })
     }
 
+    /// Adds `tag` to all further hard states, and durably rewrites the current one with it. etcd
+    /// skips the tag as an unknown field and never writes one, so [`Recovered::tag`] shows whether
+    /// etcd has written to the log since.
+    pub fn set_tag(&mut self, tag: u32) -> Result<(), Error> {
+        self.appender.tag = Some(tag);
+        let state = self.state;
+        self.append(Some(&state), &[])?;
+        self.sync()
+    }
+
+    /// Returns whether [`Wal::set_tag`] was called.
+    pub fn is_tagged(&self) -> bool {
+        self.appender.tag.is_some()
+    }
+
     /// Returns whether records appended since the last sync must be synced before they are
     /// acknowledged.
     pub fn needs_sync(&self) -> bool {
