@@ -72,7 +72,7 @@ fn apply_one(machine: &mut StateMachine, entry: &Entry) -> Result<(), apply::Fat
     match request.op {
         apply::Op::ClusterVersionSet(_)
         | apply::Op::ClusterMemberAttrSet(_)
-        | apply::Op::Skipped => machine.apply_empty(at),
+        | apply::Op::Skipped { .. } => machine.apply_empty(at),
         _ => drop(machine.apply(at, request, false, Duration::ZERO)?),
     }
     Ok(())

@@ -68,8 +68,8 @@ pub struct Boot {
     pub start: Start,
     /// A disk snapshot must be taken as soon as this entry is applied.
     pub snapshot_at: Option<u64>,
-    /// Whether the cluster may contain 3.4 members, which do not support all entry types.
-    pub has_legacy_members: bool,
+    /// The oldest release that a member of the cluster may run, with patch 0.
+    pub oldest_release: Version,
     /// Whether this member is the only voter once all committed entries are applied.
     pub is_sole_voter: bool,
 }
@@ -86,13 +86,17 @@ pub(super) enum Origin {
     /// It restarts from its data directory.
     Restart,
     /// It bootstraps a new cluster with these members.
-    NewCluster(Vec<membership::Member>),
+    NewCluster {
+        members: Vec<membership::Member>,
+        /// The oldest release among this member and those that have already started.
+        oldest_release: Version,
+    },
     /// It joins an existing cluster with these members.
     Existing {
         cluster_id: u64,
         members: Vec<membership::Member>,
-        /// Whether some of the members may run 3.4.
-        has_legacy_members: bool,
+        /// The oldest release that one of them may run.
+        oldest_release: Version,
     },
 }
 
@@ -105,20 +109,14 @@ impl Bootstrap<'_> {
         let initialized = wal::exists(self.fs.as_ref(), &dirs.wal);
         let origin = self.origin(initialized)?;
         let files = Files::inspect(self, dirs, initialized)?;
-        let (backend, db) = files.open_database()?;
+        let (backend, db) = files.open_database(&origin)?;
         tracing::info!("bootstrapping raft");
-        let identity = files.identity(&origin, &backend)?;
-        let has_legacy_members = match &origin {
-            Origin::Restart => self.has_legacy_members(&identity.membership)?,
-            Origin::NewCluster(_) => false,
-            Origin::Existing {
-                has_legacy_members, ..
-            } => *has_legacy_members,
-        };
+        let mut identity = files.identity(&origin, &backend)?;
+        super::old_members::tag_log(&mut identity.wal, identity.oldest_release)?;
         tracing::info!("bootstrap successfully");
         let peers = match origin {
             Origin::Restart => identity.membership.members().cloned().collect(),
-            Origin::NewCluster(members) | Origin::Existing { members, .. } => members,
+            Origin::NewCluster { members, .. } | Origin::Existing { members, .. } => members,
         };
         Ok(Boot {
             fs: Arc::clone(self.fs),
@@ -133,7 +131,7 @@ impl Bootstrap<'_> {
             membership: identity.membership,
             peers,
             snapshot_at: identity.snapshot_at,
-            has_legacy_members,
+            oldest_release: identity.oldest_release,
             is_sole_voter: identity.is_sole_voter
                 || identity.start.conf_state.voters == [identity.member_id],
             start: identity.start,
@@ -153,8 +151,13 @@ impl Bootstrap<'_> {
         if self.config.initial_cluster_state == ClusterState::Existing {
             return self.existing_cluster();
         }
-        let initial = (self.initial_members)()?;
-        self.check_not_bootstrapped(&initial)?;
-        Ok(Origin::NewCluster(initial))
+        let members = (self.initial_members)()?;
+        let started = self.check_not_bootstrapped(&members)?;
+        let own = self.release()?.cluster();
+        let oldest = self.oldest_peer(started.iter(), false)?;
+        Ok(Origin::NewCluster {
+            members,
+            oldest_release: oldest.unwrap_or(own).min(own),
+        })
     }
 }

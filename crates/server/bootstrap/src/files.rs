@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use backend::Backend;
 use disk::Fs;
-use membership::Version;
+use membership::{Membership, Version};
 use process::StartError;
 use wal::WalSnapshot;
 use wal::snap::Snapshotter;
 
+use super::boot::Origin;
 use super::members::SnapshotFile;
-use super::v2_keys::V2Content;
+use super::v2_keys::{LastUser, V2Content};
 use super::{Bootstrap, DataDir, Marker, checks};
 
 /// Size of the database's initial memory map, unless a custom quota is set.
@@ -84,13 +85,16 @@ impl<'a> Files<'a> {
         if content.keys == 0 || self.bootstrap.config.drop_v2_data {
             return Ok(());
         }
-        content.check(self.bootstrap.config, false)
+        content.check(self.bootstrap.config, LastUser::OldRelease)
     }
 
     /// Opens the database. If the WAL starts at a newer snapshot, installs the database received
     /// with that snapshot.
-    pub fn open_database(&self) -> Result<(Arc<Backend>, backend::Writer), StartError> {
-        let (mut backend, mut db) = self.open_backend()?;
+    pub fn open_database(
+        &self,
+        origin: &Origin,
+    ) -> Result<(Arc<Backend>, backend::Writer), StartError> {
+        let (mut backend, mut db) = self.open_backend(false)?;
         if !self.initialized {
             checks::no_foreign_database(&self.dirs, &backend)?;
         }
@@ -116,11 +120,36 @@ impl<'a> Files<'a> {
         if self.had_database {
             check_storage_version(&backend, self.release)?;
         }
+        if self.needs_freelist(origin, &backend) {
+            let closed = backend.close();
+            closed.map_err(|error| StartError::Failed(error.to_string()))?;
+            drop((backend, db));
+            (backend, db) = self.open_backend(true)?;
+        }
         tracing::info!("bootstrapping storage");
         Ok((backend, db))
     }
 
-    fn open_backend(&self) -> Result<(Arc<Backend>, backend::Writer), StartError> {
+    /// Returns whether the database may reach an etcd release before 3.2.10, through a snapshot or
+    /// a rollback. Those releases cannot open a file without a stored freelist.
+    fn needs_freelist(&self, origin: &Origin, backend: &Backend) -> bool {
+        let oldest = match origin {
+            Origin::NewCluster { oldest_release, .. } | Origin::Existing { oldest_release, .. } => {
+                Some(*oldest_release)
+            }
+            Origin::Restart => {
+                let stored = Membership::load(self.settings(0, 0), backend).ok();
+                let is_single = stored.as_ref().is_some_and(|stored| stored.len() == 1);
+                stored.and_then(|s| s.version()).filter(|_| !is_single)
+            }
+        };
+        oldest.unwrap_or(self.release).min(self.release) < Version::V3_3
+    }
+
+    fn open_backend(
+        &self,
+        stores_freelist: bool,
+    ) -> Result<(Arc<Backend>, backend::Writer), StartError> {
         let options = self.bootstrap.config;
         let quota = options.quota_backend_bytes;
         let mut config = backend::Config::new(self.dirs.db());
@@ -136,6 +165,7 @@ impl<'a> Files<'a> {
             INITIAL_MMAP_BYTES
         };
         config.bbolt.writeback_chunk_bytes = NonZeroUsize::new(1 << 20);
+        config.bbolt.no_freelist_sync = !stores_freelist;
         config.bbolt.no_sync = options.unsafe_no_fsync;
         config.bbolt.mlock = options.memory_mlock;
         config.observer = Some(Arc::clone(&self.bootstrap.observers.backend));
@@ -198,7 +228,7 @@ impl<'a> Files<'a> {
         fs.rename(&received, &self.dirs.db())
             .and_then(|()| fs.sync_dir(&self.dirs.snap))
             .map_err(|e| panic(e.to_string()))?;
-        self.open_backend()
+        self.open_backend(false)
     }
 }
 

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use api::etcdserverpb::Metadata;
-use api::raftpb::Entry;
 use backend::Backend;
 use config::ClusterState;
 use consensus::Start;
@@ -16,7 +15,7 @@ use prost::Message;
 use super::boot::Origin;
 use super::files::Files;
 use super::members::{self, Sources};
-use super::v2_keys::V2Content;
+use super::v2_keys::{LastUser, V2Content};
 use super::{Marker, force_new_cluster};
 
 /// A member's IDs, its WAL, and the initial state for consensus.
@@ -30,6 +29,8 @@ pub(super) struct Identity {
     pub snapshot_at: Option<u64>,
     /// Whether this member is the only voter once all committed entries are applied.
     pub is_sole_voter: bool,
+    /// The oldest release that a member of the cluster may run.
+    pub oldest_release: Version,
 }
 
 impl Files<'_> {
@@ -37,15 +38,24 @@ impl Files<'_> {
     pub fn identity(&self, origin: &Origin, backend: &Backend) -> Result<Identity, StartError> {
         match origin {
             Origin::Restart => self.restart(backend),
-            Origin::NewCluster(initial_members) => {
-                let ids: Vec<u64> = initial_members.iter().map(|m| m.id).collect();
-                self.create_wal(membership::cluster_id(&ids), initial_members, true, backend)
+            Origin::NewCluster {
+                members,
+                oldest_release,
+            } => {
+                let ids: Vec<u64> = members.iter().map(|m| m.id).collect();
+                Ok(Identity {
+                    oldest_release: *oldest_release,
+                    ..self.create_wal(membership::cluster_id(&ids), members, true, backend)?
+                })
             }
             Origin::Existing {
                 cluster_id,
                 members,
-                ..
-            } => self.create_wal(*cluster_id, members, false, backend),
+                oldest_release,
+            } => Ok(Identity {
+                oldest_release: *oldest_release,
+                ..self.create_wal(*cluster_id, members, false, backend)?
+            }),
         }
     }
 
@@ -118,6 +128,7 @@ impl Files<'_> {
             start,
             snapshot_at: None,
             is_sole_voter: false,
+            oldest_release: self.release.cluster(),
         }
     }
 
@@ -138,7 +149,10 @@ impl Files<'_> {
         let database = Membership::load(self.settings(member_id, cluster_id), backend)
             .map_err(|e| fatal(&e))?;
         let index = backend.position().map_or(0, |p| p.index);
-        let snapshot_at = self.check_v2_content(&recovered.entries, backend)?;
+        let snapshot_at = self.check_v2_content(&recovered, &database, backend)?;
+        let oldest_release = self
+            .bootstrap
+            .oldest_release(backend, &database, &recovered)?;
         let sources = Sources {
             fs: self.bootstrap.fs.as_ref(),
             wal_dir: &self.dirs.wal,
@@ -178,6 +192,7 @@ impl Files<'_> {
             start,
             snapshot_at,
             is_sole_voter,
+            oldest_release,
         })
     }
 
@@ -239,20 +254,32 @@ impl Files<'_> {
         Ok(ours.then_some(initial_members))
     }
 
-    /// Fails if starting would drop v2 keys without the operator's consent. If they are to be
-    /// dropped, returns the index at which a snapshot without them must be taken, so that the next
-    /// start does not find them again.
+    /// Fails if starting would drop v2 keys without the operator's consent. Returns the index at
+    /// which a snapshot must be taken to remove v2 content from the files: keys that are to be
+    /// dropped, or requests that etcd 3.6 and later cannot replay.
     fn check_v2_content(
         &self,
-        log: &[Entry],
+        log: &wal::Recovered,
+        database: &Membership,
         backend: &Backend,
     ) -> Result<Option<u64>, StartError> {
         let config = self.bootstrap.config;
-        let content = V2Content::find(self.file.as_ref(), log);
-        let storage = membership::detect_storage_version(backend);
-        let is_upgraded = storage.is_ok_and(|version| version >= Version::V3_6);
-        content.check(config, is_upgraded)?;
-        Ok((content.keys > 0 && config.drop_v2_data).then_some(content.last))
+        let content = V2Content::find(self.file.as_ref(), &log.entries);
+        let storage = membership::detect_storage_version(backend).ok();
+        let is_upgraded = storage.max(database.version()) >= Some(Version::V3_6);
+        let last_user = if is_upgraded {
+            LastUser::Upgraded
+        } else if log.tag.is_some() {
+            LastUser::Stele
+        } else {
+            LastUser::OldRelease
+        };
+        content.check(config, last_user)?;
+        let needs_snapshot = match content.keys {
+            0 => is_upgraded && content.requests > 0,
+            _ => config.drop_v2_data,
+        };
+        Ok(needs_snapshot.then_some(content.last))
     }
 }
 

@@ -1,5 +1,5 @@
-//! Peer queries at startup: whether this member was already bootstrapped, which cluster it joins,
-//! and which versions its peers run.
+//! Peer queries at startup: whether this member was already bootstrapped, and which cluster it
+//! joins.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,20 +14,20 @@ use super::Bootstrap;
 use super::boot::Origin;
 
 /// Per-member timeout for probes, which is short because most members may not be up yet.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Per-member timeout when joining a cluster.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for the temporary peer runtime to stop.
 const RUNTIME_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-fn failed(error: String) -> StartError {
+pub(super) fn failed(error: String) -> StartError {
     tracing::error!(%error, "bootstrap failed");
     StartError::Failed(error)
 }
 
 impl Bootstrap<'_> {
     /// Runs `query` on a temporary peer runtime.
-    fn query_peers<T, F: Future<Output = T>>(
+    pub(super) fn query_peers<T, F: Future<Output = T>>(
         &self,
         query: impl FnOnce(PeerClient) -> F,
     ) -> Result<T, StartError> {
@@ -43,13 +43,13 @@ impl Bootstrap<'_> {
     }
 
     /// Fails if a peer knows this member as started. A member that lost its data must not bootstrap
-    /// again.
+    /// again. Returns the initial members that are known to have started without this one.
     pub(super) fn check_not_bootstrapped(
         &self,
         initial_members: &[membership::Member],
-    ) -> Result<(), StartError> {
+    ) -> Result<Vec<membership::Member>, StartError> {
         let Some(own) = initial_members.iter().find(|m| m.name == self.config.name) else {
-            return Ok(());
+            return Ok(Vec::new());
         };
         let urls: Vec<String> = initial_members
             .iter()
@@ -57,22 +57,21 @@ impl Bootstrap<'_> {
             .flat_map(|m| m.peer_urls.clone())
             .collect();
         if urls.is_empty() {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let response = self.query_peers(|client| async move {
             client.get_members(&urls, PROBE_TIMEOUT, false).await
         })?;
-        let known = response.is_ok_and(|cluster| {
-            let mut members = cluster.members.iter();
-            members.any(|m| m.id == own.id && !m.client_urls.is_empty())
-        });
-        if known {
+        let mut started = response.map(|cluster| cluster.members).unwrap_or_default();
+        started.retain(|m| !m.client_urls.is_empty());
+        if started.iter().any(|m| m.id == own.id) {
             return Err(failed(format!(
                 "member {} has already been bootstrapped",
                 Hex(own.id)
             )));
         }
-        Ok(())
+        started.retain(|m| initial_members.iter().any(|initial| initial.id == m.id));
+        Ok(started)
     }
 
     /// Fetches the cluster that the listed members belong to, and adopts its member IDs.
@@ -108,9 +107,10 @@ impl Bootstrap<'_> {
         if !compatible {
             return Err(failed("incompatible with current running cluster".into()));
         }
-        if version < Some(Version::V3_4) {
-            self.check_min_peer_version(members.iter().filter(|m| m.name != self.config.name))?;
-        }
+        let oldest = match version.filter(|version| *version > Version::MIN_CLUSTER) {
+            None => self.oldest_peer(members.iter().filter(|m| m.name != *name), false)?,
+            agreed => agreed,
+        };
         let learners = members.iter().filter(|m| m.is_learner).count();
         if learners > self.config.max_learners {
             return Err(failed(membership::Error::TooManyLearners.to_string()));
@@ -118,53 +118,8 @@ impl Bootstrap<'_> {
         Ok(Origin::Existing {
             cluster_id: cluster.id,
             members,
-            has_legacy_members: is_legacy_version(version).unwrap_or(false),
+            oldest_release: oldest.unwrap_or(own).min(own).cluster(),
         })
-    }
-
-    /// Returns whether the cluster of a restarting member may contain 3.4 members. Fails if there
-    /// are older ones.
-    pub(super) fn has_legacy_members(
-        &self,
-        membership: &membership::Membership,
-    ) -> Result<bool, StartError> {
-        let version = membership.version();
-        if membership.len() < 2 || version.is_none_or(|version| version >= Version::V3_5) {
-            return Ok(false);
-        }
-        if version < Some(Version::V3_4) {
-            let others = membership.members();
-            self.check_min_peer_version(others.filter(|m| m.id != membership.local_id()))?;
-        }
-        Ok(is_legacy_version(version).unwrap_or(false))
-    }
-
-    /// Fails if a member runs 3.3 or earlier, because it would crash on the log entries of later
-    /// releases. Members that do not respond pass: when all members are upgraded together, they
-    /// start at the same time.
-    fn check_min_peer_version<'m>(
-        &self,
-        others: impl Iterator<Item = &'m membership::Member>,
-    ) -> Result<(), StartError> {
-        let versions = self.query_peers(|client| async move {
-            let mut versions = Vec::new();
-            for member in others {
-                let response = client.get_versions(&member.peer_urls, PROBE_TIMEOUT).await;
-                let version = response.ok().and_then(|v| v.server.parse::<Version>().ok());
-                versions.extend(version.map(|version| (member, version)));
-            }
-            versions
-        })?;
-        let too_old = versions.into_iter().find(|(_, v)| *v < Version::V3_4);
-        let Some((member, version)) = too_old else {
-            return Ok(());
-        };
-        Err(failed(format!(
-            "member {} ({}) runs etcd {version}, which crashes on log entries written by this release. Either upgrade all members \
-         to 3.4 first, one at a time, or stop all members and restart them with this release",
-            Hex(member.id),
-            member.name
-        )))
     }
 }
 
@@ -210,30 +165,4 @@ async fn check_compatibility(
     }
     let compatible = membership::compatible_with_cluster(own, versions, downgrade);
     (compatible, lowest)
-}
-
-/// Returns whether a cluster at this version may have members that do not support all entry types,
-/// or `None` if that is unknown. Even a new cluster is at 3.0 until all of its members have
-/// reported their versions.
-pub fn is_legacy_version(version: Option<Version>) -> Option<bool> {
-    let version = version.filter(|version| *version != Version::MIN_CLUSTER)?;
-    Some(version < Version::V3_5)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn versions_before_3_5_are_legacy_except_3_0() {
-        for (version, old) in [
-            ("2.3.0", Some(true)),
-            ("3.0.0", None),
-            ("3.4.0", Some(true)),
-            ("3.5.0", Some(false)),
-        ] {
-            assert_eq!(is_legacy_version(version.parse().ok()), old);
-        }
-        assert_eq!(is_legacy_version(None), None);
-    }
 }

@@ -16,12 +16,12 @@ mod initial_members;
 mod join;
 mod markers;
 mod members;
+mod old_members;
 mod short_log;
 mod v2_keys;
 
 pub use boot::{Boot, Bootstrap, Observers};
 pub use datadir::{DATA_DIVERGED, DataDir};
 pub use initial_members::configured_initial_members;
-pub use join::is_legacy_version;
 pub use markers::Marker;
 pub use members::{members_of, read_store};

@@ -14,6 +14,17 @@ use super::members::SnapshotFile;
 const CUSTOM_CONTENT_MESSAGE: &str =
     "detected disallowed custom content in v2store for stage --v2-deprecation=write-only";
 
+/// What has run on a data directory most recently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LastUser {
+    /// An etcd release that may have served the v2 keys.
+    OldRelease,
+    /// Stele, next to old members. They wrote the v2 keys after this member was replaced.
+    Stele,
+    /// Any release without a v2 store, in a cluster that no longer has old members.
+    Upgraded,
+}
+
 /// The v2 content of the snapshot and the WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct V2Content {
@@ -51,11 +62,17 @@ impl V2Content {
     }
 
     /// Fails if starting would drop keys without the operator's consent, and logs what is skipped
-    /// otherwise. `is_upgraded` means that a release without the v2 store has already run on this
-    /// directory, so the keys are not in use.
-    pub fn check(&self, config: &Config, is_upgraded: bool) -> Result<(), StartError> {
+    /// otherwise. Only keys that this member has served can block its start.
+    pub fn check(&self, config: &Config, last_user: LastUser) -> Result<(), StartError> {
         let Self { keys, requests, .. } = *self;
-        if keys > 0 && is_upgraded && !config.drop_v2_data {
+        if keys > 0 && last_user == LastUser::Stele && !config.drop_v2_data {
+            tracing::error!(
+                keys,
+                "old members have written keys to the v2 store, which this member does not serve"
+            );
+            return Ok(());
+        }
+        if keys > 0 && last_user == LastUser::Upgraded && !config.drop_v2_data {
             tracing::warn!(
                 keys,
                 "the newest snapshot file still holds keys of the v2 store, which are not served; until the next snapshot \

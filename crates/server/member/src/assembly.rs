@@ -12,7 +12,7 @@ use bootstrap::Boot;
 use config::{Config, Feature};
 use consensus::{Events, Node, WalStore, Wiring};
 use go_compat::{GoDuration, Hex};
-use membership::Membership;
+use membership::{Membership, Version};
 use metrics::Metrics;
 use process::{Event, StartError};
 
@@ -20,6 +20,7 @@ use crate::applying::applier::{Applier, ApplyObserver};
 use crate::applying::consensus_hooks::{ConsensusHooks, ReadIndexHook};
 use crate::applying::scheduling::{self, ApplyThread};
 use crate::applying::state::State;
+use crate::compat::{self, Baseline};
 use crate::integrity::{HashClient, Integrity, Markers, Scrubber};
 use crate::leadership::Leadership;
 use crate::network::RaftTransport;
@@ -75,7 +76,10 @@ struct RaftParts {
     peers: Vec<membership::Member>,
     snapshot_at: Option<u64>,
     initialized: bool,
-    has_legacy_members: bool,
+    oldest_release: Version,
+    /// Whether the cluster version rises at once, because the cluster has no other member and no
+    /// downgrade is in progress.
+    upgrades_at_once: bool,
     is_sole_voter: bool,
 }
 
@@ -103,6 +107,11 @@ impl<'a> Loaded<'a> {
         if !settings.limits.report_only {
             settings.store.known_corrupt = markers.corrupt.clone().unwrap_or_default();
         }
+        // etcd 3.0 does not respond to pre-votes.
+        settings.raft.pre_vote &= boot.oldest_release >= Version::V3_1 || boot.is_sole_voter;
+        let upgrades_at_once = boot.is_sole_voter
+            && boot.peers.len() == 1
+            && !boot.membership.downgrade().is_enabled();
         let stored = (boot.backend, boot.db, boot.membership);
         let state = State::open(stored, config, &settings, &env.metrics, start_hub)?;
         let receiver = SnapshotReceiver::new(&boot.fs, &boot.dirs, &boot.snapshotter);
@@ -120,10 +129,11 @@ impl<'a> Loaded<'a> {
             wal: boot.wal,
             snapshotter: boot.snapshotter,
             start: boot.start,
+            upgrades_at_once,
             peers: boot.peers,
             snapshot_at: boot.snapshot_at,
             initialized: boot.initialized,
-            has_legacy_members: boot.has_legacy_members,
+            oldest_release: boot.oldest_release,
             is_sole_voter: boot.is_sole_voter,
         };
         Ok(Self {
@@ -198,6 +208,11 @@ impl<'a> Loaded<'a> {
             IdGenerator::new(id, settings.first_request_id),
             env.runtime.now(),
         );
+        let baseline = if log.upgrades_at_once {
+            release
+        } else {
+            log.oldest_release
+        };
         let member = Arc::new(Member {
             id,
             cluster_id,
@@ -210,7 +225,7 @@ impl<'a> Loaded<'a> {
                 settings.limits,
                 &env,
                 epoch,
-                log.has_legacy_members,
+                Baseline::new(baseline, release),
             ),
             node,
             backend: state.store.backend(),
@@ -241,6 +256,7 @@ impl<'a> Loaded<'a> {
             leadership: Leadership::default(),
         });
         hooks.connect(&member);
+        compat::log_closing_rollback(&member, log.oldest_release);
         background::start(&member, config);
         let files = (snapshots, log.snapshotter);
         apply.install(Applier::new(

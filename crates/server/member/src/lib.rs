@@ -16,6 +16,7 @@ mod applying;
 mod assembly;
 #[cfg(test)]
 mod boot_tests;
+mod compat;
 mod integrity;
 mod launch;
 mod leadership;

@@ -179,7 +179,11 @@ impl Member {
     ) -> Result<Response, api::Error> {
         self.check_can_propose(&op)?;
         self.check_quarantine(caller)?;
-        let info = self.identify(caller).await?;
+        let info = if self.proposer.baseline.is_old() {
+            Box::pin(self.check_before_proposing(caller, &op)).await?
+        } else {
+            self.identify(caller).await?
+        };
         self.proposer.propose(info, op).await
     }
 
@@ -201,6 +205,9 @@ impl Member {
                 None => Ok(()),
                 Some(wait) => wait.await,
             };
+        }
+        if self.proposer.baseline.get() < Version::V3_1 {
+            return Box::pin(self.read_through_log()).await;
         }
         let (wait, start) = self.reads.join(self.runtime.now());
         self.start_read_round(start);

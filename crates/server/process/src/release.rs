@@ -6,7 +6,14 @@ use membership::Version;
 pub const SERVER_VERSION: &str = api::RELEASE;
 
 /// The releases that `--act-as-release` can select, newest first.
-const RELEASES: [Version; 2] = [Version::RELEASE, Version::new(3, 6, 18)];
+const RELEASES: [Version; 6] = [
+    Version::RELEASE,
+    Version::new(3, 6, 18),
+    Version::new(3, 5, 37),
+    Version::new(3, 4, 37),
+    Version::new(3, 3, 27),
+    Version::new(3, 2, 32),
+];
 
 /// Returns the release for a value of `--act-as-release`, such as `3.6`; empty means the newest.
 /// The member reports this release to clients and peers, and rejects data and clusters that are

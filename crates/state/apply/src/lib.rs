@@ -10,10 +10,12 @@
 mod alarm;
 mod digests;
 mod host;
+mod invalid_utf8;
 mod kv;
 mod machine;
 mod quota;
 mod request;
+mod rules;
 mod snapshot_plan;
 mod txn;
 
@@ -24,6 +26,7 @@ pub use kv::{range_options, range_response, store_error};
 pub use machine::{Applied, ConfChangeOutcome, Effect, Fatal, StateMachine, StateMachineParts};
 pub use quota::{Quota, put_cost, txn_cost};
 pub use request::{DecodeError, Op, Request, encode};
+pub use rules::Rules;
 pub use snapshot_plan::SnapshotPlan;
 pub use txn::read_only as read_only_txn;
 

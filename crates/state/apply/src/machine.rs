@@ -10,14 +10,14 @@ use auth::AuthStore;
 use backend::Position;
 use bytes::Bytes;
 use lease::Lessor;
-use membership::{Change, Membership, Persist};
+use membership::{Change, Membership, Persist, Version};
 use pb::alarm_request::AlarmAction;
 
 use crate::alarm::{AlarmView, Alarms};
 use crate::digests::{DigestRecorder, Digests};
 use crate::quota::Quota;
 use crate::request::{Op, Request};
-use crate::{Response, kv, txn};
+use crate::{Response, Rules, kv, txn};
 
 /// The components of a [`StateMachine`].
 pub struct StateMachineParts {
@@ -53,6 +53,8 @@ pub struct StateMachine {
     alarms: Alarms,
     alarm_view: Arc<AlarmView>,
     auth: AuthStore,
+    /// The rules of the current cluster version.
+    rules: Rules,
     /// The consistent index and its term. Entries up to this position are already in the database
     /// and must not change it again.
     consistent: Position,
@@ -122,7 +124,7 @@ impl StateMachine {
         let alarms = Alarms::load(&parts.backend)?;
         parts.alarm_view.set(&alarms);
         let consistent = parts.backend.position().unwrap_or_default();
-        Ok(Self {
+        let mut machine = Self {
             member_id: parts.member_id,
             db: parts.db,
             backend: parts.backend,
@@ -133,9 +135,33 @@ impl StateMachine {
             alarms,
             alarm_view: parts.alarm_view,
             auth: parts.auth,
+            rules: Rules::CURRENT,
             consistent,
             digest_recorder: DigestRecorder::new(consistent.index),
-        })
+        };
+        machine.adopt_stored_version();
+        Ok(machine)
+    }
+
+    /// Adapts to the cluster version of a database that was just opened, received or repaired.
+    pub fn adopt_stored_version(&mut self) {
+        let version = self.update_rules();
+        // A release before 3.5 may have used the database last. It advances the consistent index
+        // and leaves any stored term as it is.
+        if version.is_some_and(|version| version < Version::V3_5) {
+            self.consistent.term = 0;
+        }
+    }
+
+    /// Selects the rules of the cluster version, and returns that version.
+    fn update_rules(&mut self) -> Option<Version> {
+        let membership = self
+            .membership
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
+        self.rules = Rules::of(&membership);
+        self.auth.set_rules(self.rules.auth());
+        membership.version()
     }
 
     /// Returns the position of the last entry written to the backend, which may not be committed
@@ -189,7 +215,11 @@ impl StateMachine {
             Op::ClusterVersionSet(_)
             | Op::ClusterMemberAttrSet(_)
             | Op::DowngradeInfoSet(_)
-            | Op::DowngradeVersionTest => self.apply_cluster(request.op, is_new)?,
+            | Op::DowngradeVersionTest => {
+                let applied = self.apply_cluster(request.op, is_new)?;
+                self.update_rules();
+                applied
+            }
             _ if !is_new => Applied {
                 result: None,
                 effect: None,
@@ -247,17 +277,20 @@ impl StateMachine {
         if !permissions.enabled() {
             return Ok(());
         }
-        let caller = request.caller();
+        let mut caller = request.caller();
+        // etcd 3.0 logs a user without an auth revision.
+        let may_be_3_0 = || {
+            let membership = self.membership.read();
+            let membership = membership.unwrap_or_else(PoisonError::into_inner);
+            membership.agreed_version().is_none()
+        };
+        if caller.revision == 0 && !caller.username.is_empty() && may_be_3_0() {
+            caller.revision = permissions.revision();
+        }
         let lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
         let keys = |lease| lessor.keys(lease).into_iter().flatten();
-        match &request.op {
-            Op::Put(put) => permissions.check_put(caller, put, &keys),
-            Op::Range(range) => permissions.check_range(caller, range),
-            Op::DeleteRange(delete) => permissions.check_delete_range(caller, delete),
-            Op::Txn(txn) => permissions.check_txn(caller, txn, &keys),
-            Op::LeaseRevoke(revoke) => permissions.check_lease_write(caller, revoke.id, &keys),
-            _ => Ok(()),
-        }
+        self.rules
+            .check_permission(permissions, caller, &request.op, &keys)
     }
 
     /// Checks alarms and permissions, executes the request, and then enforces the quota.
@@ -310,15 +343,12 @@ impl StateMachine {
                 | Op::LeaseGrant(_)
                 | Op::LeaseRevoke(_)
         );
-        if changes_data && self.alarms.any(pb::AlarmType::Corrupt) {
+        let is_corrupt = self.alarms.any(pb::AlarmType::Corrupt);
+        if changes_data && is_corrupt && self.rules.enforces_corrupt_alarm() {
             return Some(api::Error::Corrupt);
         }
-        let grows = match op {
-            Op::Put(_) | Op::LeaseGrant(_) => true,
-            Op::Txn(txn) => crate::txn_cost(txn) > 0,
-            _ => false,
-        };
-        (grows && self.alarms.any(pb::AlarmType::Nospace)).then_some(api::Error::NoSpace)
+        let is_full = self.alarms.any(pb::AlarmType::Nospace);
+        (is_full && self.rules.needs_space(op)).then_some(api::Error::NoSpace)
     }
 
     fn dispatch(
@@ -330,7 +360,10 @@ impl StateMachine {
         match op {
             Op::Put(request) => self.put(request).map(Response::Put),
             Op::DeleteRange(request) => self.delete_range(&request).map(Response::DeleteRange),
-            Op::Txn(request) => self.txn(request, has_waiter).map(Response::Txn),
+            Op::Txn(mut request) => {
+                self.rules.rewrite_compares(&mut request);
+                self.txn(request, has_waiter).map(Response::Txn)
+            }
             Op::Range(request) => {
                 if !has_waiter {
                     return Ok(Response::Done);
@@ -357,7 +390,7 @@ impl StateMachine {
             | Op::DowngradeInfoSet(_)
             | Op::DowngradeVersionTest
             | Op::Auth(_)
-            | Op::Skipped => Ok(Response::Done),
+            | Op::Skipped { .. } => Ok(Response::Done),
         }
     }
 
@@ -454,7 +487,7 @@ impl StateMachine {
             .read()
             .unwrap_or_else(PoisonError::into_inner)
             .version();
-        let persist = version.is_some_and(|version| version >= membership::Version::V3_6);
+        let persist = version.is_some_and(|version| version >= Version::V3_6);
         let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
         for checkpoint in &request.checkpoints {
             lessor.checkpoint(
@@ -515,7 +548,13 @@ impl StateMachine {
         };
         let effect = match op {
             Op::ClusterVersionSet(request) => {
+                let had_stale_conf_state = membership.predates(Version::V3_5);
                 let change = membership.set_version(&request.ver, persist)?;
+                // Releases before 3.5 do not maintain the stored conf state. Later ones rely on it.
+                if is_new && had_stale_conf_state && change.to >= Version::V3_5 {
+                    let json = membership::conf_state_json(&membership.conf_state());
+                    self.db.set_conf_state(json.into());
+                }
                 // Versions seen during replay are outdated and need no follow-up.
                 is_new.then_some(Effect::ClusterVersion(change))
             }
@@ -628,6 +667,7 @@ impl StateMachine {
             .write()
             .unwrap_or_else(PoisonError::into_inner) = membership;
         self.consistent = position.unwrap_or_default();
+        self.adopt_stored_version();
         self.digest_recorder.restored(self.consistent.index);
         Ok(())
     }

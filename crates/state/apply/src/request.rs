@@ -43,8 +43,11 @@ pub enum Op {
     DowngradeVersionTest,
     /// A request that concerns users, roles, permissions or tokens.
     Auth(AuthOp),
-    /// A request that changes nothing, since no supported release acts on it.
-    Skipped,
+    /// A request for the v2 store, which Stele does not keep. `is_write` is false for quorum reads
+    /// and clock ticks.
+    Skipped {
+        is_write: bool,
+    },
 }
 
 /// Maximum number of compares, and of operations, in a small transaction.
@@ -127,13 +130,18 @@ impl Request {
         }
     }
 
-    /// Decodes entry data written by any member from 3.5 on.
+    /// Decodes entry data written by a member of any release.
     pub fn decode(data: &Bytes) -> Result<Self, DecodeError> {
         if membership::is_legacy_entry(data) {
             let (id, request) = LegacyRequest::decode(data)?;
             return Ok(Self::from_legacy(id, request));
         }
-        Self::from_internal(api::decode_internal(data.clone())?)
+        let decoded = api::decode_internal(data.clone()).or_else(|error| {
+            let replaced = crate::invalid_utf8::replace(data.clone());
+            let decoded = replaced.and_then(|data| api::decode_internal(data).ok());
+            decoded.ok_or(error)
+        });
+        Self::from_internal(decoded?)
     }
 
     /// The first field that is set determines the operation. The branches are in etcd's dispatch
@@ -183,7 +191,7 @@ impl Request {
     }
 
     /// Converts a v2 request about members or the cluster version to its v3 equivalent. Other v2
-    /// requests are skipped, since no supported release keeps the v2 store.
+    /// requests are skipped.
     fn from_legacy(id: u64, request: LegacyRequest) -> Self {
         let op = match request {
             LegacyRequest::SetAttributes {
@@ -199,7 +207,9 @@ impl Request {
                     ver: version.to_string(),
                 })
             }
-            LegacyRequest::Other { .. } => Op::Skipped,
+            LegacyRequest::Other { method, .. } => Op::Skipped {
+                is_write: matches!(method.as_str(), "PUT" | "POST" | "DELETE"),
+            },
         };
         Self {
             id,
@@ -242,7 +252,7 @@ pub fn encode(request: &Request) -> Bytes {
             buffer.into()
         }
         // Never proposed. It only results from decoding entries that etcd wrote.
-        Op::Skipped => encode_field(header, 2, &pb::Request::default()),
+        Op::Skipped { .. } => encode_field(header, 2, &pb::Request::default()),
     }
 }
 

@@ -309,7 +309,11 @@ fn every_entry_advances_the_consistent_index() {
     let dir = tempfile::tempdir().unwrap();
     let mut host = Host::open(dir.path(), -1);
     let failing = Op::LeaseRevoke(pb::LeaseRevokeRequest { id: 99 });
-    for op in [Op::Skipped, Op::Range(range("a", "", 0)), failing] {
+    for op in [
+        Op::Skipped { is_write: true },
+        Op::Range(range("a", "", 0)),
+        failing,
+    ] {
         let _ = host.run(op);
         assert_eq!(host.machine.position().index, host.index);
     }

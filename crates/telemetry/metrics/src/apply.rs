@@ -43,7 +43,7 @@ pub fn op_name(op: &Op) -> &'static str {
         Op::DowngradeInfoSet(_) => "DowngradeInfoSet",
         Op::DowngradeVersionTest => "DowngradeVersionTest",
         Op::Auth(op) => op.name(),
-        Op::Skipped => "Skipped",
+        Op::Skipped { .. } => "Skipped",
     }
 }
 

@@ -19,6 +19,8 @@ pub struct OwnMetrics {
     pub quarantined: IntGauge,
     /// 1 while the member does not vote because its log is incomplete.
     pub log_incomplete: IntGauge,
+    /// v2 writes from old members, which this member does not store.
+    pub v2_writes_skipped: IntCounter,
     /// Slow-request log lines dropped by the rate limit.
     pub slow_lines_dropped: IntCounter,
     /// Spans dropped because the collector did not accept them.
@@ -56,6 +58,10 @@ impl OwnMetrics {
             log_incomplete: factory.gauge(
                 "stele_log_incomplete",
                 "Whether this member abstains from elections until a leader has completed its log. 1 abstains, 0 votes.",
+            ),
+            v2_writes_skipped: counter(
+                "v2_writes_skipped_total",
+                "Writes to the v2 store that old members have accepted and that this member does not store.",
             ),
             slow_lines_dropped: counter(
                 "slow_request_log_lines_dropped_total",

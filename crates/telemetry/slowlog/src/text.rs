@@ -222,7 +222,7 @@ impl RequestText {
             | Op::ClusterMemberAttrSet(_)
             | Op::DowngradeInfoSet(_)
             | Op::DowngradeVersionTest
-            | Op::Skipped => self.cluster(op),
+            | Op::Skipped { .. } => self.cluster(op),
         }
     }
 

@@ -7,7 +7,7 @@ pub(super) static FLAGS: &[Flag] = &[
         "act-as-release",
         Kind::Text,
         "",
-        "Minor release to report to clients and peers and to use for data on disk, such as '3.6'.\n\
+        "Minor release to act as, from '3.2' to '3.7'. The cluster version stays there, so members can return to that release.\n\
          Empty means the newest.",
     ),
     extension(

@@ -12,11 +12,13 @@ use apply::{
 use backend::Position;
 use bytes::Bytes;
 use consensus::ApplyBatch;
+use membership::Version;
 use metrics::op_name;
 use process::{Event, StartError};
 use wal::snap::Snapshotter;
 
 use crate::applying::pause::Pause;
+use crate::compat::V2Requests;
 use crate::propose::pending::{Completion, Waiter};
 use crate::snapshot::save::Snapshots;
 use crate::{Member, WakeBatch, snapshot::send as snapshot_sender};
@@ -49,8 +51,7 @@ pub(crate) struct Applier {
     conf_state: ConfState,
     /// The store's counters as last added to the metrics.
     reported_work: mvcc::OpCounts,
-    /// v2 requests up to this index need no warning, because they have already been logged.
-    v2_logged_until: u64,
+    v2_requests: V2Requests,
     /// The waiter of an entry that has just hit a corrupt record.
     pub postponed: Option<Waiter>,
     pub pause: Option<Pause>,
@@ -74,7 +75,7 @@ impl Applier {
             snapshotter,
             conf_state,
             reported_work: mvcc::OpCounts::default(),
-            v2_logged_until: member.integrity.replay_end(),
+            v2_requests: V2Requests::new(member.integrity.replay_end()),
             postponed: None,
             pause: None,
             stopped: false,
@@ -233,7 +234,8 @@ impl Applier {
             )));
         }
         member.repair_members(snapshot)?;
-        member.update_compat_mode();
+        self.machine.adopt_stored_version();
+        member.update_baseline();
         tracing::info!("applySnapshot: opened snapshot backend");
         member.hub.restored();
         member.network.remove_all_peers();
@@ -285,7 +287,7 @@ impl Applier {
             member: &self.member,
             snapshots: &mut self.snapshots,
             conf_state: &mut self.conf_state,
-            v2_logged_until: &mut self.v2_logged_until,
+            v2_requests: &mut self.v2_requests,
             postponed: &mut self.postponed,
             op_name: "",
             wakes,
@@ -299,7 +301,7 @@ pub(crate) struct MemberHost<'a> {
     member: &'a Arc<Member>,
     snapshots: &'a mut Snapshots,
     conf_state: &'a mut ConfState,
-    v2_logged_until: &'a mut u64,
+    v2_requests: &'a mut V2Requests,
     postponed: &'a mut Option<Waiter>,
     /// Name of the request that is being applied.
     op_name: &'static str,
@@ -336,9 +338,8 @@ impl ApplyHost for MemberHost<'_> {
     }
 
     fn before_apply(&mut self, at: Position, request: &Request) {
-        if matches!(request.op, Op::Skipped) && at.index > *self.v2_logged_until {
-            *self.v2_logged_until = u64::MAX;
-            tracing::warn!("skipping requests for the v2 store: other members still serve it");
+        if let Op::Skipped { is_write } = request.op {
+            self.v2_requests.skipped(self.member, at.index, is_write);
         }
         self.op_name = op_name(&request.op);
     }
@@ -448,7 +449,14 @@ impl MemberHost<'_> {
                     }
                     self.snapshots.force();
                 }
-                self.member.update_compat_mode();
+                // etcd 3.6 and later cannot replay the v2 requests that earlier releases log.
+                let upgraded_from = self.member.log_upgrade(change);
+                if upgraded_from
+                    .is_some_and(|from| from < Version::V3_6 && change.to >= Version::V3_6)
+                {
+                    self.snapshots.force();
+                }
+                self.member.update_baseline();
                 self.member.signals.cluster_version.notify_one();
             }
         }

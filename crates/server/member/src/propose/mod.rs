@@ -1,6 +1,5 @@
 //! Requests that go through Raft: proposals, ReadIndex rounds and their waiters.
 
-pub(crate) mod compat_3_4;
 pub(crate) mod ids;
 pub(crate) mod pending;
 pub(crate) mod proposer;

@@ -1,6 +1,5 @@
 //! The proposer: submits requests to Raft and waits for their results.
 
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -11,6 +10,7 @@ use consensus::{Node, Proposal, ProposalsRejected};
 use metrics::{Metrics, op_name};
 use tokio::sync::mpsc;
 
+use crate::compat::Baseline;
 use crate::propose::pending::{Outcome, Proposed};
 use crate::{Environment, IdGenerator, Limits, Pending, Runtime, Wait};
 
@@ -28,8 +28,8 @@ pub(crate) struct Proposer {
     pub ids: IdGenerator,
     /// Proposals that wait for their entry to be applied.
     pub pending: Pending,
-    /// Whether the cluster may contain 3.4 members.
-    pub(crate) has_legacy_members: AtomicBool,
+    /// The oldest release that must be able to apply the proposals.
+    pub(crate) baseline: Baseline,
     pub(crate) runtime: Arc<dyn Runtime>,
     node: Node,
     limits: Limits,
@@ -48,13 +48,13 @@ impl Proposer {
         limits: Limits,
         env: &Environment,
         epoch: Instant,
-        has_legacy_members: bool,
+        baseline: Baseline,
     ) -> Self {
         let (internal_tx, receiver) = mpsc::channel(MAX_INTERNAL_PROPOSALS);
         Self {
             ids,
             pending: Pending::default(),
-            has_legacy_members: AtomicBool::new(has_legacy_members),
+            baseline,
             node: node.clone(),
             limits,
             runtime: Arc::clone(&env.runtime),

@@ -7,6 +7,7 @@ use api::Error;
 use api::etcdserverpb as pb;
 use apply::{Op, Response};
 use auth::{AuthInfo, AuthOp, AuthResponse, Credentials, Identity, Login, PasswordCheck};
+use membership::Version;
 use service::{Auth, Caller, Requirement};
 use tokio::sync::oneshot;
 
@@ -69,9 +70,12 @@ impl Auth for Member {
     }
 
     async fn auth(&self, caller: &Caller, mut op: AuthOp) -> Result<AuthResponse, Error> {
-        if self.proposer.has_legacy_members() {
-            // 3.4 members do not support hashes in the log. Every member, this one included, hashes
-            // the logged password itself.
+        if let Some(status) = self.local_auth_status(&op).await? {
+            return Ok(status);
+        }
+        if self.proposer.baseline.get() < Version::V3_5 {
+            // These releases do not support hashes in the log. Every member, this one included,
+            // hashes the logged password itself.
             clear_password_hash(&mut op);
         } else if let Some(password) = op.take_password() {
             let hash = self.hash_password(password).await?;
@@ -126,7 +130,10 @@ impl Member {
         let deadline = self.runtime.now() + self.limits.request_timeout;
         loop {
             let credentials = Credentials::Token(token);
-            match self.auth.identify(&credentials, self.applied(), self)? {
+            // Tokens normally contain the index before their login, but not those of old releases.
+            let rules = auth::Rules::of_minor(self.proposer.baseline.get().minor);
+            let applied = self.applied() + u64::from(rules.tokens_have_own_index());
+            match self.auth.identify(&credentials, applied, self)? {
                 Identity::Known(info) => return Ok(info),
                 // The index comes from the client and is untrusted, so poll instead of registering
                 // a waiter.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use membership::{Change, Reconfiguration};
+use membership::{Change, Reconfiguration, Version};
 use prost::Message as _;
 use service::{Caller, Cluster, State as _};
 
@@ -124,6 +124,14 @@ impl Member {
             return Err(api::Error::Corrupt);
         }
         let as_learner = member.is_learner;
+        if as_learner {
+            self.proposer.require(Version::V3_4, "learner").await?;
+            // Apply checks this too, but etcd 3.6 members go by `--max-learners` instead.
+            let membership = self.membership();
+            if membership.predates(Version::V3_6) && membership.members().any(|m| m.is_learner) {
+                return Err(membership::Error::TooManyLearners.into());
+            }
+        }
         self.check_strict(if as_learner {
             Reconfiguration::AddLearner
         } else {

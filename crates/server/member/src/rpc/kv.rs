@@ -92,6 +92,8 @@ impl Kv for Member {
             }
             self.record_read_only_txn(self.runtime.since(started), &request, &result);
             result?
+        } else if self.proposer.baseline.is_old() {
+            Box::pin(self.txn_for_baseline(caller, request)).await?
         } else {
             let response = self.propose_for(caller, Op::Txn(request)).await?;
             expect_response!(response, Txn)

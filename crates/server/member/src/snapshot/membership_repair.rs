@@ -16,7 +16,8 @@ impl Member {
     pub(crate) fn repair_members(&self, snapshot: &Snapshot) -> Result<(), Fatal> {
         let store = read_store(&snapshot.data);
         if store.as_ref().is_some_and(Store::has_custom_content) {
-            tracing::warn!(
+            self.metrics.own.v2_writes_skipped.inc();
+            tracing::error!(
                 "the leader serves a v2 store with data of users; this member keeps none of them"
             );
         }

@@ -182,6 +182,9 @@ async fn revoke(member: Arc<Member>, id: i64, permit: tokio::sync::OwnedSemaphor
 }
 
 async fn propose_checkpoints(member: &Arc<Member>) {
+    if member.proposer.baseline.get() < membership::Version::V3_4 {
+        return;
+    }
     for _ in 0..lease::MAX_CHECKPOINT_ENTRIES_PER_SCAN {
         let due = member
             .lessor()
