@@ -50,6 +50,9 @@ pub struct Config {
     /// Disables the lease checks. Set it if the test pauses or partitions an etcd leader: a deposed
     /// etcd leader briefly keeps acknowledging the renewals that other members forward to it.
     pub old_leaders_renew: bool,
+    /// Whether watchers request progress notifications. Releases before 3.4 ignore the request, and
+    /// 3.4.16 responds before the watcher has caught up.
+    pub progress_requests: bool,
     /// Seed of all random choices.
     pub seed: u64,
 }
@@ -63,6 +66,7 @@ impl Default for Config {
             compact: true,
             leases: true,
             old_leaders_renew: false,
+            progress_requests: true,
             seed: u64::from(std::process::id()),
         }
     }
@@ -193,6 +197,7 @@ impl CheckedLoad {
             compacted: AtomicI64::new(base),
             base,
             old_leaders_renew: config.old_leaders_renew,
+            progress_requests: config.progress_requests,
             watched: (0..LONG_LIVED_WATCHERS)
                 .map(|_| AtomicI64::new(base))
                 .collect(),
@@ -230,7 +235,9 @@ impl CheckedLoad {
                 watchers::short_lived(shared, seed, base).await,
             )
         };
-        self.watchers.spawn(hop);
+        if config.progress_requests {
+            self.watchers.spawn(hop);
+        }
         for number in 0..config.registers {
             let worker = self.worker(&format!("r{number}"));
             self.clients.spawn(clients::registers(worker));

@@ -200,7 +200,7 @@ async fn read_stream(
         if now > last_response + SILENCE_TIMEOUT {
             return Err(Status::deadline_exceeded("silence"));
         }
-        if now > last_progress_request + PROGRESS_INTERVAL {
+        if watcher.shared.progress_requests && now > last_progress_request + PROGRESS_INTERVAL {
             last_progress_request = now;
             stream.progress().await;
         }

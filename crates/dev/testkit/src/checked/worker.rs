@@ -45,6 +45,8 @@ pub(super) struct LoadState {
     pub(super) base: i64,
     /// Disables the lease checks; see [`super::Config::old_leaders_renew`].
     pub(super) old_leaders_renew: bool,
+    /// See [`super::Config::progress_requests`].
+    pub(super) progress_requests: bool,
     /// The revision that each long-lived watcher has reached.
     pub(super) watched: Vec<AtomicI64>,
     /// The last revision of the load; 0 while it runs, and -1 if the watchers must stop.

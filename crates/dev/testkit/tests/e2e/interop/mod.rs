@@ -4,6 +4,7 @@ mod cluster;
 mod divergence;
 mod downgrade;
 mod lost_quorum;
+mod migration;
 mod old_clusters;
 mod old_directories;
 mod old_flags;

@@ -1,7 +1,6 @@
 //! Upgrades of clusters from old releases, with every mix of releases along the way.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
@@ -9,7 +8,7 @@ use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
 use testkit::old::{self, OldDirectory};
 use testkit::ports::Port;
-use testkit::{Cluster, Server, Skip, need, own, wait};
+use testkit::{Server, need, own, wait};
 
 /// The peer ports that are recorded in the archives.
 const PEER_PORTS: [u16; 2] = [24621, 24622];
@@ -121,49 +120,11 @@ async fn members_of_3_5_are_replaced_one_by_one() {
     }
 }
 
-/// Builds etcd 3.4 from the module files next to the archives. That takes minutes, so it requires
-/// `STELE_LONG`.
-fn etcd_3_4() -> Result<PathBuf, Skip> {
-    if std::env::var_os("STELE_LONG").is_none() {
-        return Err(Skip::new("STELE_LONG is not set"));
-    }
-    let module = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/old-directories/builds/3.4.15");
-    let binary = testkit::cache::workspace().join("interop/bin/3.4.15/etcd");
-    if binary.exists() {
-        return Ok(binary);
-    }
-    // Build in a copy, because Go rewrites go.mod.
-    let copy = tempfile::tempdir().expect("a temporary directory");
-    for name in ["go.mod", "go.sum"] {
-        std::fs::copy(module.join(name), copy.path().join(name)).expect("the module's files");
-    }
-    let built = Command::new("go")
-        .args(["build", "-mod=mod", "-o"])
-        .arg(&binary)
-        .arg("go.etcd.io/etcd")
-        .env("CGO_ENABLED", "0")
-        .current_dir(copy.path())
-        .output()
-        .map_err(|error| Skip::new(format!("no Go toolchain: {error}")))?;
-    if built.status.success() {
-        Ok(binary)
-    } else {
-        let text = String::from_utf8_lossy(&built.stderr).into_owned();
-        Err(Skip::new(format!("etcd 3.4 cannot be built: {text}")))
-    }
-}
-
 /// Entries in the current format crash 3.4 members, so Stele proposes none while such a member
 /// exists.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_of_3_4_are_replaced_one_by_one() {
-    let old_release = match etcd_3_4() {
-        Ok(binary) => binary,
-        Err(skip) => {
-            println!("skipped: {skip}");
-            return;
-        }
-    };
+    let old_release = need!(interop::etcd(Version::V34));
     let directory = old::unpack("3.4.15-two-members");
     let mut servers = [0, 1].map(|at| spawn(&directory, at, &old_release));
     assert_healthy(&mut servers, "old").await;
@@ -181,15 +142,4 @@ async fn members_of_3_4_are_replaced_one_by_one() {
         clients.auth.user_add(request).await.unwrap();
         assert_healthy(&mut servers, &format!("with a user {at}")).await;
     }
-}
-
-/// The harness changes the leader and compares members without `MoveLeader` and `HashKV`.
-#[tokio::test(flavor = "multi_thread")]
-async fn the_harness_drives_a_cluster_of_3_1() {
-    let old_release = need!(interop::etcd(Version::V31));
-    let cluster = Cluster::start(&[&old_release; 3], &[]);
-    let follower = (cluster.leader().await + 1) % 3;
-    cluster.move_leader(follower).await;
-    put(&mut cluster.clients()[follower], "key").await;
-    cluster.assert_same_keys().await;
 }
