@@ -146,3 +146,58 @@ fn token_has_previous_index_and_reads_without_waiter_are_skipped() {
     assert!(matches!(applied.result, Some(Ok(Response::Done))));
     assert_eq!(host.machine.position(), at);
 }
+
+fn host_at_version(version: &str) -> (tempfile::TempDir, Host) {
+    let (dir, mut host) = host();
+    let ver = version.to_owned();
+    let request = api::membershippb::ClusterVersionSetRequest { ver };
+    host.run(Op::ClusterVersionSet(request)).unwrap();
+    (dir, host)
+}
+
+#[test]
+fn permission_checks_follow_the_cluster_version() {
+    let nested = || Op::Txn(success(vec![txn_op(success(vec![put_op("b", "1")]))]));
+    let revoke = || Op::LeaseRevoke(pb::LeaseRevokeRequest { id: 7 });
+    // Whether these succeed: a forbidden nested put, a revocation by root with a stale auth
+    // revision, a revocation without a user, and a put by a user without an auth revision.
+    for (version, expected) in [
+        ("3.0.0", [false, true, false, true]),
+        ("3.2.0", [true, true, true, false]),
+        ("3.4.0", [true, false, false, false]),
+        ("3.5.0", [false, true, false, false]),
+        ("3.7.0", [false, true, false, false]),
+    ] {
+        let requests = [
+            ("u", FRESH_AUTH_REVISION, nested()),
+            ("root", 1, revoke()),
+            ("", 0, revoke()),
+            ("u", 0, Op::Put(put("a", "1"))),
+        ];
+        let results = requests.map(|(user, revision, op)| {
+            let (_dir, mut host) = host_at_version(version);
+            host.grant(7);
+            let leased = Op::Put(pb::PutRequest {
+                lease: 7,
+                ..put("z", "1")
+            });
+            host.run_as("root", FRESH_AUTH_REVISION, leased).unwrap();
+            host.run_as(user, revision, op).is_ok()
+        });
+        assert_eq!(results, expected, "{version}");
+    }
+}
+
+/// A release before 3.5 may have advanced the consistent index without the term.
+#[test]
+fn stored_term_of_an_old_cluster_is_not_used_for_a_snapshot() {
+    for (version, is_used) in [("3.4.0", false), ("3.5.0", true)] {
+        let (dir, host) = host_at_version(version);
+        let index = host.machine.position().index;
+        assert!(host.machine.position_at(index).is_some());
+        host.backend.close().unwrap();
+        drop(host);
+        let host = Host::open(dir.path(), -1);
+        assert_eq!(host.machine.position_at(index).is_some(), is_used);
+    }
+}

@@ -102,7 +102,7 @@ async fn users_tokens_and_leases(version: Version) {
 #[tokio::test(flavor = "multi_thread")]
 async fn users_tokens_and_leases_work_next_to_old_members() {
     for version in releases(&[Version::V32], Version::V31) {
-        users_tokens_and_leases(version).await;
+        Box::pin(users_tokens_and_leases(version)).await;
     }
 }
 
