@@ -87,10 +87,7 @@ fn without_added_flags(command: &str, text: &str) -> String {
 /// Truncates most of a file's preallocated trailing zeros, because the fixture is copied often.
 fn truncate_preallocation(path: &Path, unit: usize) {
     let content = std::fs::read(path).unwrap();
-    let used = content
-        .iter()
-        .rposition(|byte| *byte != 0)
-        .map_or(0, |at| at + 1);
+    let used = testkit::files::without_trailing_zeros(&content).len();
     let file = std::fs::File::options().write(true).open(path).unwrap();
     file.set_len(used.next_multiple_of(unit) as u64).unwrap();
 }

@@ -1,8 +1,9 @@
 //! Helpers for copying and comparing data directories.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 /// Copies a directory recursively.
@@ -19,12 +20,32 @@ pub fn copy_dir(from: &Path, to: &Path) {
             if entry.file_type()?.is_dir() {
                 copy_dir(&entry.path(), &target);
             } else {
-                std::fs::copy(entry.path(), target)?;
+                copy_sparse(&entry.path(), &target)?;
             }
         }
         Ok(())
     };
     copy().unwrap_or_else(|error| panic!("{} → {}: {error}", from.display(), to.display()));
+}
+
+/// Copies a file, with a hole in place of its trailing zeros.
+fn copy_sparse(from: &Path, to: &Path) -> io::Result<()> {
+    let bytes = std::fs::read(from)?;
+    let copy = File::create(to)?;
+    copy.set_len(bytes.len() as u64)?;
+    copy.write_all_at(without_trailing_zeros(&bytes), 0)?;
+    copy.set_permissions(std::fs::metadata(from)?.permissions())
+}
+
+/// Removes trailing zeros, such as the preallocated 64 MB of a WAL segment.
+pub fn without_trailing_zeros(mut bytes: &[u8]) -> &[u8] {
+    // Whole blocks first: an unoptimized loop over single bytes takes seconds per segment.
+    for zeros in [&[0; 4096][..], &[0]] {
+        while let Some(rest) = bytes.strip_suffix(zeros) {
+            bytes = rest;
+        }
+    }
+    bytes
 }
 
 /// A fingerprint of a file, used to detect changes to a directory.
@@ -59,7 +80,7 @@ pub fn state(dir: &Path) -> BTreeMap<PathBuf, FileState> {
         } else {
             let bytes = std::fs::read(&path).expect("a readable file");
             state.length = bytes.len() as u64;
-            state.checksum = fnv(&bytes);
+            state.checksum = fnv(without_trailing_zeros(&bytes));
         }
         let name = path
             .strip_prefix(dir)

@@ -140,12 +140,10 @@ pub fn build_go_binary(name: &str) -> Result<PathBuf, Skip> {
     std::fs::create_dir_all(&bin).expect("the interop directory is writable");
     let temp_path = bin.join(format!(".{name}.{}", std::process::id()));
     // Go's build cache avoids recompiling unchanged sources.
-    let output = Command::new("go")
-        .args(["build", "-trimpath", "-mod=readonly", "-o"])
+    let output = crate::third_party::go_build(&interop.join(name))
+        .args(["-mod=readonly", "-o"])
         .arg(&temp_path)
         .arg(".")
-        .env("CGO_ENABLED", "0")
-        .current_dir(interop.join(name))
         .output()
         .map_err(|error| Skip::new(format!("no Go toolchain: {error}")))?;
     if !output.status.success() {

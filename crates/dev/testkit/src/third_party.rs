@@ -4,6 +4,7 @@
 //! PART...`. A scenario prints the name of each part that passes and then `ok`, or prints an error
 //! and fails.
 
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::certs::Ca;
@@ -104,6 +105,19 @@ impl Fixture {
         let expected: Vec<&str> = parts.iter().copied().chain(["ok"]).collect();
         assert_eq!(done, expected);
     }
+}
+
+/// Returns `go build` in `dir`. The settings are those of `interop/build.sh`, so that all programs
+/// share their entries in Go's build cache.
+pub fn go_build(dir: &Path) -> Command {
+    let mut command = Command::new("go");
+    command
+        .args(["build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w"])
+        .env("CGO_ENABLED", "0")
+        // Fewer garbage collections save a fifth of the compiler's time.
+        .env("GOGC", "400")
+        .current_dir(dir);
+    command
 }
 
 /// Runs a tool that fetches or builds a scenario's dependencies. Returns [`Skip`] if the tool is

@@ -86,7 +86,10 @@ fn open(dir: &Path) -> Member {
 
 fn compare(version: Version) {
     let binary = need!(interop::etcd(version));
-    let runtime = tokio::runtime::Builder::new_current_thread()
+    // A worker thread keeps connections responsive while the server stops. Otherwise etcd waits
+    // seconds for them.
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
         .enable_all()
         .build()
         .unwrap();

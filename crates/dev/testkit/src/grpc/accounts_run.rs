@@ -99,6 +99,7 @@ impl Side {
     }
 
     fn restart(&mut self) -> RenderedResponse {
+        self.watch.close();
         let restart = || {
             // A graceful shutdown commits everything to the database, so the restart replays
             // nothing.

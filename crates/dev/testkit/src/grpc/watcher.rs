@@ -77,6 +77,12 @@ impl WatchLog {
         }
     }
 
+    /// Closes the stream. An open stream delays a graceful shutdown by seconds.
+    pub(super) fn close(&mut self) {
+        self.reader.abort();
+        self.requests = mpsc::channel(1).0;
+    }
+
     /// Creates a watcher and returns the `created` response.
     pub(super) async fn create(&mut self, request: WatchCreateRequest) -> RenderedResponse {
         let before = lock(&self.received).created.len();

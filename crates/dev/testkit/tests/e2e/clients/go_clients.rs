@@ -23,9 +23,7 @@ fn scenario(release: &str, library: &str) -> Result<PathBuf, Skip> {
     }
     let text = fs::read_to_string(source.join("scenario.go")).unwrap();
     fs::write(home.join("main.go"), text.replace(LIBRARY, library)).unwrap();
-    let mut build = Command::new("go");
-    build.args(["build", "-trimpath", "-buildvcs=false", "-o", "scenario"]);
-    third_party::prepare(build.env("CGO_ENABLED", "0").current_dir(&home))?;
+    third_party::prepare(third_party::go_build(&home).args(["-o", "scenario"]))?;
     Ok(home.join("scenario"))
 }
 

@@ -9,6 +9,9 @@ use std::process::Command;
 use testkit::third_party::{self, Fixture};
 use testkit::{Server, Skip, cache, need, own};
 
+/// In short runs, the JVM's optimizing compiler costs more CPU than it saves.
+const NO_OPTIMIZING_JIT: &str = "-XX:TieredStopAtLevel=1";
+
 /// Compiles the scenario into `target` if it has changed, and returns the command that runs it.
 fn scenario() -> Result<Command, Skip> {
     let home = cache::dir("java-jetcd");
@@ -27,6 +30,9 @@ fn scenario() -> Result<Command, Skip> {
             std::fs::write(home.join(file), read(file)).expect("a writable target directory");
         }
         let mut maven = Command::new("mvn");
+        if std::env::var_os("MAVEN_OPTS").is_none() {
+            maven.env("MAVEN_OPTS", NO_OPTIMIZING_JIT);
+        }
         maven
             .args(["--quiet", "--batch-mode", "--no-transfer-progress"])
             .args(["compile", "dependency:build-classpath"])
@@ -38,6 +44,7 @@ fn scenario() -> Result<Command, Skip> {
     let classes = home.join("target/classes");
     let mut command = Command::new("java");
     command
+        .arg(NO_OPTIMIZING_JIT)
         .arg("-cp")
         .arg(format!("{}:{}", classes.display(), packages.trim()))
         .arg("Scenario");

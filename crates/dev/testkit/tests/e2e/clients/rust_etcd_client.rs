@@ -1,11 +1,14 @@
 //! Rust client compatibility: runs the `etcd-client` 0.21 scenario in `interop/rust-client` against
 //! Stele.
+//!
+//! The scenario compiles its own tokio and tonic, which takes a minute. It therefore runs only in
+//! CI and in `just clients`.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use testkit::third_party::Fixture;
-use testkit::{Server, Skip, cache, etcdctl, need, own};
+use testkit::third_party::{self, Fixture};
+use testkit::{Builder, Server, Skip, cache, etcdctl, need, own};
 
 /// Builds the scenario binary. Cargo caches the build.
 fn build_scenario() -> Result<PathBuf, Skip> {
@@ -38,11 +41,15 @@ fn build_scenario() -> Result<PathBuf, Skip> {
 }
 
 fn run(parts: &[&str]) {
-    run_in(&Fixture::plaintext(Server::builder(own::etcd())), parts);
+    run_in(Fixture::plaintext, parts);
 }
 
-fn run_in(setting: &Fixture, parts: &[&str]) {
+fn run_in(fixture: fn(Builder) -> Fixture, parts: &[&str]) {
+    if !third_party::all_clients_required() && std::env::var("CI").as_deref() != Ok("true") {
+        return println!("skipped: run by `just clients` and in CI");
+    }
     let binary = need!(build_scenario());
+    let setting = fixture(Server::builder(own::etcd()));
     let mut command = Command::new(binary);
     command
         .arg(setting.endpoint())
@@ -71,9 +78,8 @@ fn rust_client_uses_auth() {
 
 #[test]
 fn rust_client_passes_scenario_through_proxy() {
-    let setting = Fixture::proxied(Server::builder(own::etcd()));
     run_in(
-        &setting,
+        Fixture::proxied,
         &["keys", "transactions", "leases", "watches", "locks"],
     );
 }

@@ -74,28 +74,35 @@ async fn use_extends_simple_tokens_but_not_jwts() {
     let key = dir.path().join("key");
     std::fs::write(&key, b"secret").unwrap();
     let signed = format!("jwt,sign-method=HS256,priv-key={},ttl=2s", key.display());
+    let binaries = need!(both_binaries());
+    let mut cases = tokio::task::JoinSet::new();
     for (kind, used) in [("simple", "done"), (&signed, "Unauthenticated")] {
-        for binary in need!(both_binaries()) {
+        for binary in &binaries {
             let args = [
                 format!("--auth-token={kind}"),
                 "--auth-token-ttl=2".to_owned(),
                 "--bcrypt-cost=4".to_owned(),
             ];
-            let server = start(&binary, &args);
-            let mut root = enable_auth(&server).await;
-            let mut last = String::new();
-            // Use the token for longer than its TTL, with short idle gaps. A JWT carries a fixed
-            // expiry time.
-            for _ in 0..8 {
-                tokio::time::sleep(Duration::from_millis(500)).await;
-                last = outcome(root.get("k", 0).await);
-            }
-            assert!(last.starts_with(used), "{binary:?} {kind}: {last}");
-            tokio::time::sleep(Duration::from_secs(5)).await;
-            let end = outcome(root.get("k", 0).await);
-            assert_eq!(end, "Unauthenticated: etcdserver: invalid auth token");
+            cases.spawn(use_token_then_idle(start(binary, &args), used));
         }
     }
+    cases.join_all().await;
+}
+
+/// Uses a token for longer than its TTL, with short idle gaps, and expects the outcome `used` at the
+/// end. Then lets the token expire.
+async fn use_token_then_idle(server: Server, used: &str) {
+    let mut root = enable_auth(&server).await;
+    let mut last = String::new();
+    for _ in 0..8 {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        last = outcome(root.get("k", 0).await);
+    }
+    let binary = server.binary();
+    assert!(last.starts_with(used), "{binary:?}: {last}, not {used}");
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let end = outcome(root.get("k", 0).await);
+    assert_eq!(end, "Unauthenticated: etcdserver: invalid auth token");
 }
 
 /// Servers that share a signing key accept each other's tokens.

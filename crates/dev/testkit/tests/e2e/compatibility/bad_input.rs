@@ -210,8 +210,7 @@ fn wal(home: &TempDir) -> PathBuf {
 
 /// Returns the offset after the last non-zero byte of a WAL segment.
 fn wal_end(path: &Path) -> u64 {
-    let bytes = fs::read(path).unwrap();
-    bytes.iter().rposition(|byte| *byte != 0).unwrap() as u64 + 1
+    files::without_trailing_zeros(&fs::read(path).unwrap()).len() as u64
 }
 
 fn write_at(path: &Path, bytes: &[u8], offset: u64) {

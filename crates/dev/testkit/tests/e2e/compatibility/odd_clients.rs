@@ -213,19 +213,9 @@ async fn thousands_of_leases_may_be_renewed_together() {
         stream: initial,
         connection: initial,
     };
-    let (mut sent, mut responses) = (0, Vec::new());
-    let count_messages = |bytes: &[u8]| {
-        let (mut rest, mut count) = (bytes, 0);
-        while let Some((head, tail)) = rest.split_first_chunk::<5>() {
-            let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
-            let Some(tail) = tail.get(length..) else {
-                break;
-            };
-            (rest, count) = (tail, count + 1);
-        }
-        count
-    };
-    while count_messages(&responses) < LEASES {
+    let (mut sent, mut unparsed) = (0, Vec::new());
+    let mut responses: Vec<pb::LeaseKeepAliveResponse> = Vec::new();
+    while responses.len() < LEASES {
         let room = windows.stream.min(windows.connection) / renewal.len();
         let count = room.min(LEASES - sent);
         if count > 0 {
@@ -234,8 +224,6 @@ async fn thousands_of_leases_may_be_renewed_together() {
             windows.stream -= count * renewal.len();
             windows.connection -= count * renewal.len();
         }
-        // Responses arrive in many small frames, so count them only when there is nothing else to
-        // do.
         loop {
             match raw.next(TIMEOUT).await {
                 Received::Frame(frame) if frame.kind == kind::WINDOW_UPDATE => {
@@ -247,8 +235,9 @@ async fn thousands_of_leases_may_be_renewed_together() {
                     break;
                 }
                 Received::Frame(frame) if frame.kind == kind::DATA => {
-                    responses.extend(frame.payload);
-                    if sent == LEASES && count_messages(&responses) == LEASES {
+                    unparsed.extend(frame.payload);
+                    take_messages(&mut unparsed, &mut responses);
+                    if responses.len() == LEASES {
                         break;
                     }
                 }
@@ -272,13 +261,13 @@ async fn thousands_of_leases_may_be_renewed_together() {
 }
 
 /// Moves the complete messages from `bytes` to `messages`.
-fn take_messages(bytes: &mut Vec<u8>, messages: &mut Vec<pb::WatchResponse>) {
+fn take_messages<M: prost::Message + Default>(bytes: &mut Vec<u8>, messages: &mut Vec<M>) {
     while let Some((head, tail)) = bytes.split_first_chunk::<5>() {
         let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
         let Some(message) = tail.get(..length) else {
             return;
         };
-        messages.push(pb::WatchResponse::decode(message).unwrap());
+        messages.push(M::decode(message).unwrap());
         bytes.drain(..5 + length);
     }
 }
@@ -308,7 +297,7 @@ async fn client_with_small_window_receives_all_events() {
     let create = frame(kind::DATA, 0, 1, &message(0, &create.encode_to_vec()));
     raw.send(&create.repeat(WATCHERS)).await.unwrap();
 
-    let (mut bytes, mut messages) = (Vec::new(), Vec::new());
+    let (mut bytes, mut messages) = (Vec::new(), Vec::<pb::WatchResponse>::new());
     while messages.len() < WATCHERS {
         match raw.next_of(kind::DATA, TIMEOUT).await {
             Received::Frame(frame) => bytes.extend(frame.payload),

@@ -10,6 +10,11 @@ use testkit::{Cluster, need, own, wait};
 
 /// Retries a put until it succeeds, because requests may fail while leadership moves.
 async fn put(clients: &mut Clients, key: &str, value: &str) {
+    // A put that was forwarded to a dead leader fails only after seven seconds.
+    let first = tokio::time::timeout(Duration::from_secs(2), clients.put(key, value));
+    if let Ok(Ok(_)) = first.await {
+        return;
+    }
     let start = Instant::now();
     loop {
         match clients.put(key, value).await {

@@ -130,7 +130,7 @@ async fn stele_snapshot_is_served_by_stele() {
 }
 
 /// A raw database file has no trailing checksum, and is restored only with `--skip-hash-check`.
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_database_file_itself_is_a_snapshot_without_checksum() {
     let etcdutl = need!(interop::etcdutl(Version::V37));
     let real = need!(interop::etcd(Version::V37));

@@ -1,5 +1,8 @@
 //! Data directory exchange between Stele and etcd releases, after graceful stops and after SIGKILL.
 //! History, leases and alarms must be the same after every swap.
+//!
+//! The runtimes have a worker thread, so that connections respond while a test blocks on a stopping
+//! server. Otherwise the server waits seconds for them.
 
 use std::path::Path;
 use std::time::Duration;
@@ -192,14 +195,14 @@ async fn swap_with(binaries: &[&Path], kill: bool, args: &[&str], users: bool) {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn swaps_with_3_7_after_clean_stops() {
     let real = need!(interop::etcd(Version::V37));
     let ours = own::etcd();
     swap(&[&ours, &real, &ours, &real], false, &[]).await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn swaps_with_3_7_after_sigkill() {
     let real = need!(interop::etcd(Version::V37));
     let ours = own::etcd();
@@ -207,7 +210,7 @@ async fn swaps_with_3_7_after_sigkill() {
 }
 
 /// With snapshots every few entries: WAL segments are released, `.snap` files written and read.
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn swaps_with_3_7_with_many_snapshots() {
     let real = need!(interop::etcd(Version::V37));
     let ours = own::etcd();
@@ -215,7 +218,7 @@ async fn swaps_with_3_7_with_many_snapshots() {
     swap(&[&ours, &real, &ours, &real], true, &args).await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn swaps_with_3_7_with_users_and_roles() {
     let real = need!(interop::etcd(Version::V37));
     let ours = own::etcd();
@@ -253,12 +256,12 @@ async fn from_3_6(kill: bool) {
     write_data(&mut clients, 9).await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_directory_of_3_6_is_taken_over_after_a_clean_stop() {
     from_3_6(false).await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_directory_of_3_6_is_taken_over_after_sigkill() {
     from_3_6(true).await;
 }
@@ -285,8 +288,7 @@ async fn wait_for_storage_version(clients: &mut Clients, wanted: &str) {
 }
 
 /// After `downgrade enable 3.6`, etcd 3.6 can start on Stele's data directory.
-#[tokio::test]
-
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn downgrades_to_3_6_and_upgrades_again() {
     let old = need!(interop::etcd(Version::V36));
     let etcdctl = need!(interop::etcdctl(Version::V37));
@@ -317,7 +319,7 @@ async fn downgrades_to_3_6_and_upgrades_again() {
 }
 
 /// Offline downgrade with `etcdutl migrate`.
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn migrates_offline_to_3_6() {
     let old = need!(interop::etcd(Version::V36));
     let etcdutl = need!(interop::etcdutl(Version::V37));
@@ -325,46 +327,39 @@ async fn migrates_offline_to_3_6() {
         .args(&["--snapshot-count=20"])
         .start()
         .unwrap();
+    // `migrate` refuses to run unless a snapshot covers the entry that set cluster version 3.7.
+    server.wait_storage_version();
     let mut clients = Clients::new(&server.url());
     for round in 0..3 {
         write_data(&mut clients, round).await;
     }
     let before = state(&mut clients).await;
+    server.wait_for_log("saved snapshot");
     server.stop();
     let dir = server.data_dir().display().to_string();
     let migrate = |version: &str| {
         let tool = Etcdctl::offline(&etcdutl);
         tool.run(["migrate", "--data-dir", &dir, "--target-version", version])
     };
-    let output = migrate("3.6");
-    // Migration fails while the WAL has the entry that set cluster version 3.7, unless a later
-    // snapshot covers it.
-    if output.code != 0 {
-        assert!(
-            output.err().contains("cannot downgrade storage"),
-            "{}",
-            output.err()
-        );
-        println!("not migrated: {}", output.err());
-        return;
-    }
-    let started = server.restart_as(&old);
-    if let Err(error) = started {
-        // The cluster version in the database stays at 3.7, so 3.6 reports that and exits.
-        // Migrating back must work.
-        let log = server.log();
-        assert!(
-            log.contains("lower than determined cluster version"),
-            "{error}"
-        );
-        migrate("3.7").ok();
-        server.restart_as(own::etcd()).unwrap();
-    }
+    migrate("3.6").ok();
+    // A repeated migration reports the version that it finds.
+    let again = migrate("3.6").err();
+    assert!(again.contains("storage version up-to-date"), "{again}");
+    // The cluster version in the database stays at 3.7, so 3.6 reports that and exits.
+    let error = server.restart_as(&old).expect_err("3.6 must not start");
+    assert!(
+        server
+            .log()
+            .contains("lower than determined cluster version"),
+        "{error}"
+    );
+    migrate("3.7").ok();
+    server.restart_as(own::etcd()).unwrap();
     assert_eq!(state(&mut Clients::new(&server.url())).await, before);
 }
 
 /// 3.5 writes v2 requests to its log, which make etcd 3.7 exit. Stele can take over the directory.
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_directory_of_3_5_is_taken_over() {
     let old = need!(interop::etcd(Version::V35));
     if own::is_real() {

@@ -1,30 +1,37 @@
 //! Profiles that `go tool pprof` can open, and the flags that enable the debug pages.
 
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use testkit::interop::{self, Version};
-use testkit::{Server, Skip, need, own, web};
+use testkit::{Server, Skip, cache, need, own, third_party, web};
 
-/// Opens a server's profile with `go tool pprof -top` and returns the output.
-fn top(server: &Server, path: &str) -> Result<String, Skip> {
-    testkit::skip::require_online()?;
+/// Builds the program behind `go tool pprof`. `go tool` would build it with other flags than
+/// `interop/build.sh`, and so compile the standard library again.
+fn pprof() -> Result<PathBuf, Skip> {
+    let home = cache::dir("pprof");
+    let mut build = third_party::go_build(&home);
+    third_party::prepare(build.args(["-o", "pprof", "cmd/pprof"]))?;
+    Ok(home.join("pprof"))
+}
+
+/// Opens a server's profile with `pprof -top` and returns the output.
+fn top(pprof: &Path, server: &Server, path: &str) -> String {
     let url = format!("{}/debug/pprof/{path}", server.url());
-    let output = Command::new("go")
-        .args(["tool", "pprof", "-top", &url])
+    let output = Command::new(pprof)
+        .args(["-top", &url])
         .env("PPROF_TMPDIR", server.home())
         .output()
-        .map_err(|error| Skip::new(format!("go tool pprof cannot run: {error}")))?;
+        .expect("pprof runs");
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
-    if errors.contains("no such tool") {
-        return Err(Skip::new("there is no go tool pprof"));
-    }
     assert!(output.status.success(), "{text}{errors}");
-    Ok(text)
+    text
 }
 
 #[test]
 fn profiles_open_in_pprof() {
+    let pprof = need!(pprof());
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let server = Server::builder(own::etcd())
         .arg("--enable-pprof")
@@ -36,16 +43,16 @@ fn profiles_open_in_pprof() {
             ctl.ok(&["put", &format!("k{count}"), "v"]);
         }
     });
-    let cpu = need!(top(&server, "profile?seconds=1"));
+    let cpu = top(&pprof, &server, "profile?seconds=1");
     busy.join().unwrap();
     assert!(cpu.contains("Type: cpu"), "{cpu}");
     assert!(cpu.contains("flat%"), "{cpu}");
-    let heap = need!(top(&server, "heap"));
+    let heap = top(&pprof, &server, "heap");
     assert!(
         heap.contains("Type: inuse_space") && heap.contains("heap"),
         "{heap}"
     );
-    let threads = need!(top(&server, "threadcreate"));
+    let threads = top(&pprof, &server, "threadcreate");
     assert!(
         threads.contains("consensus") && threads.contains("apply"),
         "{threads}"

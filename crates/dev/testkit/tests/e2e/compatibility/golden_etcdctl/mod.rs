@@ -560,11 +560,16 @@ check datascale
 
 #[test]
 fn invalid_admin_commands_are_rejected_like_etcd() {
-    assert_same(
-        "care",
-        &need!(interop::etcd(Version::V37)),
-        INVALID_ADMIN_COMMANDS,
+    let etcd = need!(interop::etcd(Version::V37));
+    // `--cluster` connects to the advertised URL. It must be the same on both sides, and must not
+    // lead to an etcd that runs on this machine.
+    let unused = testkit::ports::Port::reserve();
+    let flag = format!(
+        "--advertise-client-urls=http://127.0.0.1:{}",
+        unused.number()
     );
+    let lines = format!("@server {flag}\n{INVALID_ADMIN_COMMANDS}");
+    assert_same("care", &etcd, &lines);
 }
 
 /// Reads a script from `scripts/`.

@@ -171,7 +171,9 @@ async fn a_contradicted_learner_stops_and_is_not_promoted() {
             tonic::Code::FailedPrecondition,
             "{rejected}"
         );
-        cluster.servers[1].wait_exit(wait::TIMEOUT);
+        if cluster.servers[1].pid().is_some() {
+            cluster.servers[1].wait_exit(wait::TIMEOUT);
+        }
     }
     assert!(cluster.servers[1].pid().is_none());
     put(&mut clients(&cluster.servers[0]), KEY, "last").await;
