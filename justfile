@@ -1,7 +1,7 @@
 # Everything to run before submitting a change.
 verify: ci deny
 
-# The tests that need neither Go nor a network.
+# The tests that need neither Go nor a network, except the slowest.
 test *args:
     scripts/test.sh --quick {{args}}
 

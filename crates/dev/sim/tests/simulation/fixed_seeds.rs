@@ -22,8 +22,8 @@ fn run_seeds(first: u64) {
         let report = simulate_catching_panics(&generate::script(seed));
         assert!(
             report.violations.is_empty(),
-            "seed {seed} fails; SIM_SEED={seed} cargo test -p sim --test seeds repeats it, cargo run -p sim -- 1 {seed} \
-             shrinks it: {:#?}",
+            "seed {seed} fails; SIM_SEED={seed} cargo test -p sim first_seeds repeats it, \
+             cargo run -p sim -- 1 {seed} shrinks it: {:#?}",
             report.violations
         );
     }

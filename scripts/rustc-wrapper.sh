@@ -1,0 +1,10 @@
+#!/usr/bin/env bash
+# The RUSTC_WRAPPER of scripts/test.sh: compiles test binaries without optimization.
+#
+# A Cargo profile applies one level to a crate and to its tests. The libraries need optimization,
+# because servers run under load, but optimizing the tests would quadruple their compile time. The
+# exception is the simulation in `consensus`, which runs much longer than it compiles.
+if [[ " $* " == *" --test "* && " $* " == *" opt-level=1 "* && $* != *consensus/tests/sim/* ]]; then
+  exec "$@" -C opt-level=0
+fi
+exec "$@"
