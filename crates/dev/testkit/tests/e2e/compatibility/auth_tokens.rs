@@ -98,8 +98,8 @@ async fn use_token_then_idle(server: Server, used: &str) {
         tokio::time::sleep(Duration::from_millis(500)).await;
         last = outcome(root.get("k", 0).await);
     }
-    let binary = server.binary();
-    assert!(last.starts_with(used), "{binary:?}: {last}, not {used}");
+    let binary = server.binary().display();
+    assert!(last.starts_with(used), "{binary}: {last}, not {used}");
     tokio::time::sleep(Duration::from_secs(5)).await;
     let end = outcome(root.get("k", 0).await);
     assert_eq!(end, "Unauthenticated: etcdserver: invalid auth token");
