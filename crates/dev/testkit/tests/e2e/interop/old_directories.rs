@@ -300,9 +300,8 @@ fn files(dir: &Path) -> Vec<(String, Vec<u8>)> {
     let mut found = Vec::new();
     for part in ["member/snap", "member/wal"] {
         for entry in std::fs::read_dir(dir.join(part)).unwrap().flatten() {
-            let mut content = std::fs::read(entry.path()).unwrap();
-            let length = content.iter().rposition(|byte| *byte != 0);
-            content.truncate(length.map_or(0, |last| last + 1));
+            let content = std::fs::read(entry.path()).unwrap();
+            let content = testkit::files::without_trailing_zeros(&content).to_vec();
             found.push((text(entry.file_name().as_encoded_bytes()), content));
         }
     }
