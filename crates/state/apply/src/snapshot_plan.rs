@@ -1,11 +1,17 @@
 //! Scheduling of local snapshots, which bound how much of the log is replayed after a restart.
 
+/// Size of the applied entries that makes a snapshot due, however few they are. A restart holds all
+/// entries after the last snapshot in memory.
+const MAX_BYTES_BETWEEN_SNAPSHOTS: usize = 256 << 20;
+
 /// Decides when the next snapshot is due.
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotPlan {
     /// Applied entries between two snapshots (`--snapshot-count`).
     interval: u64,
     last: u64,
+    /// Size of the entries that were applied since the last snapshot.
+    bytes: usize,
     forced: bool,
     /// A snapshot becomes due as soon as this entry is applied.
     force_at: Option<u64>,
@@ -18,9 +24,15 @@ impl SnapshotPlan {
         Self {
             interval,
             last,
+            bytes: 0,
             forced: false,
             force_at,
         }
+    }
+
+    /// Counts the size of an applied entry.
+    pub fn add_entry(&mut self, bytes: usize) {
+        self.bytes = self.bytes.saturating_add(bytes);
     }
 
     /// Requests a snapshot as soon as possible, regardless of the number of applied entries.
@@ -45,13 +57,13 @@ impl SnapshotPlan {
 
     /// Records that a snapshot at `index` is being written.
     pub fn taken(&mut self, index: u64) {
-        self.last = index;
+        (self.last, self.bytes) = (index, 0);
         self.forced = false;
     }
 
     /// Records that a snapshot from the leader has been stored durably.
     pub fn received(&mut self, index: u64) {
-        self.last = index;
+        (self.last, self.bytes) = (index, 0);
     }
 
     /// Returns whether a snapshot is due, given that all entries up to `applied` are applied.
@@ -60,7 +72,9 @@ impl SnapshotPlan {
             self.force_at = None;
             self.forced = true;
         }
-        self.forced || applied.saturating_sub(self.last) > self.interval
+        self.forced
+            || applied.saturating_sub(self.last) > self.interval
+            || self.bytes >= MAX_BYTES_BETWEEN_SNAPSHOTS
     }
 }
 
@@ -80,5 +94,18 @@ mod tests {
         plan.taken(12);
         plan.force();
         assert!(plan.is_due(13));
+    }
+
+    #[test]
+    fn large_entries_make_a_snapshot_due_before_the_interval() {
+        let mut plan = SnapshotPlan::new(10_000, 0, None);
+        for restart in [SnapshotPlan::taken, SnapshotPlan::received] {
+            plan.add_entry(MAX_BYTES_BETWEEN_SNAPSHOTS - 1);
+            assert!(!plan.is_due(2));
+            plan.add_entry(1);
+            assert!(plan.is_due(2));
+            restart(&mut plan, 2);
+            assert!(!plan.is_due(3));
+        }
     }
 }

@@ -19,7 +19,7 @@ pub(super) static FLAGS: &[Flag] = &[
         "snapshot-count",
         Kind::Unsigned,
         "10000",
-        "Number of applied entries that triggers a snapshot to disk.",
+        "Number of applied entries that triggers a snapshot to disk. So do 256 MiB of entries.",
     ),
     member("heartbeat-interval", Kind::Unsigned, "100", "Interval between leader heartbeats, in milliseconds."),
     member(

@@ -149,6 +149,7 @@ impl Applier {
                 Err(fatal) => return Err(fatal),
             }
             self.observe(&entry);
+            self.snapshots.add_entry(entry.data.len());
             (last, count) = (Some(entry.index), count + 1);
             if count.is_multiple_of(ENTRIES_PER_WAKE) {
                 self.publish(entry.index, &mut wakes);

@@ -39,6 +39,11 @@ impl Snapshots {
         self.plan.force();
     }
 
+    /// Counts an applied entry of this size towards the next snapshot.
+    pub fn add_entry(&mut self, bytes: usize) {
+        self.plan.add_entry(bytes);
+    }
+
     /// Returns the index of the last snapshot.
     pub fn last(&self) -> u64 {
         self.plan.last()
