@@ -1,12 +1,13 @@
 //! The `etcd` server binary.
 
 mod allocator;
+mod server;
 
 use config::{Input, Outcome, Version};
 
 /// The version that `--version` and the startup log line report.
 const VERSION: Version<'static> = Version {
-    release: startup::SERVER_VERSION,
+    release: process::SERVER_VERSION,
     commit: match option_env!("STELE_COMMIT") {
         Some(commit) => commit,
         None => "Not provided (set STELE_COMMIT when building)",
@@ -89,7 +90,7 @@ fn main() {
     std::process::exit(code);
 }
 
-fn serve(mut start: config::Start) -> i32 {
+fn serve(start: config::Start) -> i32 {
     start.early.iter().for_each(logging::emit);
     if let Err(error) = logging::reconfigure(&start.config.logging) {
         let failure = config::failure_records(&error.to_string());
@@ -103,10 +104,5 @@ fn serve(mut start: config::Start) -> i32 {
         return 1;
     }
     start.late.iter().for_each(logging::emit);
-    startup::advertise_default_host(&mut start.config);
-    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-    let record = |config: &config::Config, initialized, from: &str| {
-        config.startup_record(&VERSION, initialized, from, (cpus, cpus))
-    };
-    startup::run(&start.config, record)
+    server::run(start.config, VERSION)
 }

@@ -195,7 +195,7 @@ impl World {
         self.check_reactions(member);
     }
 
-    /// Handles an event as the server's main thread does.
+    /// Handles an event as the `server` thread does.
     fn handle_event(&mut self, member: usize, event: process::Event) {
         let Some(process) = &mut self.hosts[member].process else {
             return;

@@ -171,10 +171,6 @@ impl World {
                 host.is_etcd = rng.below(3) > 0;
             }
         }
-        if !tracing::dispatcher::has_been_set() {
-            // Members log a few lines without `tracing`, such as rejected membership changes.
-            logging::set_level(logging::Level::Fatal);
-        }
         Self {
             now: 0,
             events: BTreeMap::new(),

@@ -127,8 +127,10 @@ impl LogWriter {
         &mut self,
         write: impl FnOnce(&mut Self) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
+        // A write that panics has failed, too.
+        let had_failed = mem::replace(&mut self.failed, true);
         let result = write(self);
-        self.failed |= result.is_err();
+        self.failed = had_failed || result.is_err();
         result
     }
 

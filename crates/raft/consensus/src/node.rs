@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 use crate::driver::{Driver, Sinks};
 use crate::inbox::{Control, Inbox, Queue, message_size};
-use crate::log_thread::{JobQueue, LogThread, LogWriter};
+use crate::log_thread::{Job, JobQueue, LogThread, LogWriter};
 use crate::ready_loop::ReadyLoop;
 use crate::status::{SharedStatus, Status};
 use crate::{
@@ -136,21 +136,21 @@ impl Node {
         let events = Arc::clone(&wiring.events);
         let (node, log) = Self::assemble(config, start, wiring, Arc::new(Instant::now), true)?;
         let ready_loop = Arc::clone(&node.inner.ready_loop);
-        let spawn = |name: &str, run: Box<dyn FnOnce() + Send>| {
-            let guard = PanicGuard {
-                inbox: Arc::clone(&node.inner.inbox),
-                events: Arc::clone(&events),
-            };
-            std::thread::Builder::new()
-                .name(name.to_owned())
-                .spawn(move || {
-                    let _guard = guard;
-                    run();
-                })
+        let jobs = Arc::clone(&log.jobs);
+        let guard = || ExitGuard {
+            inbox: Arc::clone(&node.inner.inbox),
+            shared: Arc::clone(&node.inner.shared),
+            ready_loop: Arc::clone(&node.inner.ready_loop),
+            jobs: Arc::clone(&jobs),
+            events: Arc::clone(&events),
+            has_finished: false,
+        };
+        let spawn = |name: &str, guard: ExitGuard, run: Box<dyn FnOnce() + Send>| {
+            threads::spawn(name, move || guard.run(run)).map_err(Error::Thread)
         };
         let threads = vec![
-            spawn("log", Box::new(move || log.run())).map_err(Error::Thread)?,
-            spawn("consensus", Box::new(move || ready_loop.run())).map_err(Error::Thread)?,
+            spawn("log", guard(), Box::new(move || log.run()))?,
+            spawn("consensus", guard(), Box::new(move || ready_loop.run()))?,
         ];
         *node
             .inner
@@ -504,7 +504,7 @@ impl Node {
                 .unwrap_or_else(PoisonError::into_inner),
         );
         for thread in threads {
-            // `PanicGuard` has already reported a panic.
+            // `ExitGuard` has already reported a panic.
             let _ = thread.join();
         }
     }
@@ -563,20 +563,37 @@ impl Drop for CompactionPause {
     }
 }
 
-/// Closes the inbox and reports a fatal error if its thread panics, so that no caller waits
-/// forever.
-struct PanicGuard {
+/// Stops the node if one of its threads panics or cannot be started, so that neither the other
+/// thread nor any caller waits forever.
+struct ExitGuard {
     inbox: Arc<Inbox>,
+    shared: Arc<SharedStatus>,
+    ready_loop: Arc<ReadyLoop>,
+    jobs: Arc<JobQueue>,
     events: Arc<dyn Events>,
+    has_finished: bool,
 }
 
-impl Drop for PanicGuard {
+impl ExitGuard {
+    fn run(mut self, thread: impl FnOnce()) {
+        thread();
+        self.has_finished = true;
+    }
+}
+
+impl Drop for ExitGuard {
     fn drop(&mut self) {
+        if self.has_finished {
+            return;
+        }
+        self.inbox.close();
         if std::thread::panicking() {
-            self.inbox.close();
             let name = std::thread::current().name().unwrap_or("?").to_owned();
             self.events
                 .fatal(&Error::Panicked(format!("thread {name} panicked")));
         }
+        self.ready_loop.shut_down();
+        self.shared.close();
+        self.jobs.push([Job::Stop]);
     }
 }

@@ -44,7 +44,7 @@ impl Link {
             Posted::NeedsWorker => {
                 self.shared
                     .runtime
-                    .spawn(pipeline::run_worker(Arc::clone(self)));
+                    .spawn(threads::task(pipeline::run_worker(Arc::clone(self))));
             }
             Posted::Full(message) => self.report_dropped(&message, "pipeline"),
         }

@@ -33,9 +33,11 @@ impl Peer {
         for kind in StreamKind::ALL {
             link.shared
                 .runtime
-                .spawn(reader::run(Arc::clone(&peer), kind));
+                .spawn(threads::task(reader::run(Arc::clone(&peer), kind)));
         }
-        link.shared.runtime.spawn(probe::run(Arc::clone(link)));
+        link.shared
+            .runtime
+            .spawn(threads::task(probe::run(Arc::clone(link))));
         tracing::info!("remote-peer-id" = %Hex(link.id), "started remote peer");
         peer
     }

@@ -21,6 +21,8 @@ impl PeerRuntime {
         let runtime = Builder::new_multi_thread()
             .worker_threads(threads.max(1))
             .thread_name("peer")
+            .on_thread_start(threads::on_start())
+            .on_thread_stop(threads::on_stop)
             .enable_all()
             .build()?;
         Ok(Self {
@@ -83,7 +85,7 @@ pub(crate) async fn run_on<T: Send + 'static>(
             self.0.abort();
         }
     }
-    let mut task = Abort(handle.spawn(future));
+    let mut task = Abort(handle.spawn(threads::task(future)));
     // Fails if the runtime shuts down first.
     (&mut task.0).await.ok()
 }

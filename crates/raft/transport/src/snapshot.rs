@@ -135,10 +135,11 @@ async fn post(
         link.picker.unreachable(&url);
         SendError::Io(error)
     })?;
-    let driving = tokio::spawn(driver);
+    let driving = tokio::spawn(threads::task(driver));
     let head = head.freeze();
-    let reading =
-        tokio::task::spawn_blocking(move || stream_database(head, database, length, &chunks));
+    let reading = tokio::task::spawn_blocking(move || {
+        threads::supervised(|| stream_database(head, database, length, &chunks))
+    });
     let result = async {
         let response = sender
             .send_request(request)

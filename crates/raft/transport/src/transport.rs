@@ -140,7 +140,9 @@ impl Transport {
             shared: Arc::new(shared),
             known: RwLock::default(),
         });
-        runtime.handle().spawn(drop_stuck(Arc::clone(&members)));
+        runtime
+            .handle()
+            .spawn(threads::task(drop_stuck(Arc::clone(&members))));
         Self { members }
     }
 
@@ -244,7 +246,9 @@ impl Transport {
         debug_assert_eq!(snapshot.message.r#type, MessageType::MsgSnap as i32);
         match self.members.link(to) {
             Some(link) => {
-                shared.runtime.spawn(snapshot::send(link, snapshot));
+                shared
+                    .runtime
+                    .spawn(threads::task(snapshot::send(link, snapshot)));
             }
             None => {
                 tracing::debug!("unknown-target-peer-id" = %Hex(to), "no such member to send a snapshot to");

@@ -167,11 +167,16 @@ impl<'a> Files<'a> {
         config.bbolt.writeback_chunk_bytes = NonZeroUsize::new(1 << 20);
         config.bbolt.no_freelist_sync = !stores_freelist;
         config.bbolt.no_sync = options.unsafe_no_fsync;
+        config.bbolt.lock_timeout = options.backend.lock_timeout;
         config.bbolt.mlock = options.memory_mlock;
         config.observer = Some(Arc::clone(&self.bootstrap.observers.backend));
         let path = config.path.display().to_string();
         let panic = |error: backend::Error| {
             tracing::error!(path, %error, "failed to open database");
+            if matches!(&error, backend::Error::File(cause) if matches!(**cause, bbolt::Error::Timeout))
+            {
+                return StartError::Failed(format!("{path} is locked by another server"));
+            }
             StartError::Panic {
                 message: "failed to open database".into(),
                 error: error.to_string(),

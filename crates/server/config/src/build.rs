@@ -39,6 +39,7 @@ pub(crate) fn build(settings: Settings, logging: logging::Config) -> Config {
         backend: BackendConfig {
             batch_interval: or_default(s.nanos("backend-batch-interval"), 100_000_000),
             batch_limit: count_or_default(s.signed("backend-batch-limit"), 10_000),
+            lock_timeout: None,
         },
         max_txn_ops: s.unsigned("max-txn-ops"),
         max_request_bytes: s.unsigned("max-request-bytes"),
@@ -107,6 +108,8 @@ pub(crate) fn build(settings: Settings, logging: logging::Config) -> Config {
         act_as_release: s.text("act-as-release"),
         auto_promote_learners: s.flag("auto-promote-learners"),
         integrity_report_only: s.flag("integrity-report-only"),
+        ready_file: s.text("ready-file"),
+        update_peer_urls: false,
         name,
         settings,
     };

@@ -155,6 +155,11 @@ pub struct Config {
     pub auto_promote_learners: bool,
     /// `--integrity-report-only`.
     pub integrity_report_only: bool,
+    /// `--ready-file`; empty means none.
+    pub ready_file: String,
+    /// Whether the member writes its advertised peer URLs to its record when it starts. Not a flag:
+    /// it is set if those URLs had port 0.
+    pub update_peer_urls: bool,
     pub(crate) settings: Settings,
 }
 
@@ -165,6 +170,8 @@ pub struct BackendConfig {
     pub batch_interval: Duration,
     /// `--backend-batch-limit`
     pub batch_limit: usize,
+    /// How long to wait for the file's lock. Not a flag: only an embedded server stops waiting.
+    pub lock_timeout: Option<Duration>,
 }
 
 /// gRPC connections of clients.
@@ -373,13 +380,15 @@ impl Config {
     }
 
     /// Derives a default `--initial-cluster` from the name and the peer URLs, but only if the
-    /// member has a non-default name.
+    /// member has a non-default name or a peer URL with port 0.
     pub(crate) fn fill_initial_cluster(&mut self) {
         let is_default = |flag| !self.settings.is_set(flag);
         let default = table::find("initial-cluster").map_or("", |f| f.default);
         let untouched = is_default("initial-cluster")
             || *self.settings.value("initial-cluster") == Value::Text(default.to_owned());
-        if self.name == "default" || self.initial_cluster.is_empty() || !untouched {
+        let has_port_zero = self.advertise_peer_urls.iter().any(Url::has_port_zero);
+        if self.name == "default" && !has_port_zero || self.initial_cluster.is_empty() || !untouched
+        {
             return;
         }
         let name = if self.name.is_empty() {

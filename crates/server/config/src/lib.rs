@@ -36,7 +36,7 @@ pub use config::{
 pub use flag::{FileKey, Flag, Section};
 pub use gates::{FEATURES, Feature, FeatureGates, GROUPS, Stage};
 pub use kind::{Kind, Value};
-pub use outcome::{Exit, Input, Outcome, Start, Version, failure_records, parse};
+pub use outcome::{Exit, Input, Outcome, Start, Version, failure_records, parse, parse_embedded};
 pub use removed::{Fate, RemovedOption, removed_options};
 pub use settings::{Origin, Settings};
 pub use table::{find, flags};

@@ -105,6 +105,42 @@ pub fn parse(input: &Input<'_>) -> Outcome {
     }
 }
 
+/// Like [`parse`], for an embedded server. The arguments have no binary name, and they override the
+/// file or the environment, where etcd would ignore or reject them. Returns the configuration and
+/// the records to log, or the error.
+pub fn parse_embedded(input: &Input<'_>) -> Result<(Config, Vec<Record>), String> {
+    let mut records = Vec::new();
+    match configure_embedded(input, &mut records) {
+        Ok(config) => Ok((config, records)),
+        Err(Failure::Invalid(text) | Failure::Usage(text) | Failure::Plain(text, _)) => Err(text),
+        Err(Failure::Fatal(record)) => Err(record.message().to_owned()),
+    }
+}
+
+fn configure_embedded(input: &Input<'_>, records: &mut Vec<Record>) -> Result<Config, Failure> {
+    let mut arguments = Settings::defaults();
+    let line = command_line::parse(input.args, &mut arguments)?;
+    if line.help || line.positional.is_some() || arguments.flag("version") {
+        return Err("only the options of a server are allowed".to_owned().into());
+    }
+    let mut settings = Settings::defaults();
+    let mut occurrences = match config_file(input, &arguments) {
+        Some(path) => apply_file(&path, input, &mut settings)?,
+        None => apply_environment(input, &mut settings, records)?,
+    };
+    occurrences.extend(command_line::parse(input.args, &mut settings)?.removed);
+    if let Some(flag) = table::find("config-file").filter(|flag| arguments.is_set(flag.name)) {
+        // This origin selects the validation rules for files.
+        settings.put(flag, arguments.value(flag.name).clone(), Origin::File);
+    }
+    raise_raft_timeouts(&mut settings, records);
+    records.extend(removed::resolve(&occurrences, &mut settings, is_valid)?);
+    let log = log_config(&settings)?;
+    validate(&settings, records)?;
+    warn_deprecated(&settings, records);
+    Ok(build::build(settings, log))
+}
+
 /// A configuration failure.
 enum Failure {
     /// The error for the `failed to verify flags` line.
@@ -144,7 +180,6 @@ fn configure(
         occurrences
     };
     let early = records.len();
-    let is_valid = |s: &Settings| log_config(s).is_ok() && validate(s, &mut Vec::new()).is_ok();
     records
         .extend(removed::resolve(&occurrences, &mut settings, is_valid).map_err(Failure::Usage)?);
     let log = log_config(&settings)?;
@@ -208,6 +243,10 @@ fn apply_environment(
         EnvironmentError::Invalid(text) => Failure::Invalid(text),
     })?;
     Ok(occurrences)
+}
+
+fn is_valid(s: &Settings) -> bool {
+    log_config(s).is_ok() && validate(s, &mut Vec::new()).is_ok()
 }
 
 fn log_config(s: &Settings) -> Result<logging::Config, Failure> {

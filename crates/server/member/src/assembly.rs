@@ -45,7 +45,7 @@ pub struct Environment {
     pub network: Arc<dyn Network>,
     /// The member's metrics.
     pub metrics: Arc<Metrics>,
-    /// Channel to the process's main thread.
+    /// Channel to the thread that supervises the server.
     pub events: Sender<Event>,
     /// Observes every applied entry. Only the simulator sets one.
     pub observer: Option<Arc<dyn ApplyObserver>>,

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bootstrap::Boot;
@@ -21,15 +21,29 @@ use crate::{Environment, Loaded, Member, Scrubber, Settings, tasks::large_range_
 /// How long transfers in flight may delay a stop.
 const PEER_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A running member.
+/// A running member. Dropping it stops the threads and closes the files, without losing
+/// acknowledged writes.
 pub struct Running {
     /// The member, shared with its frontends.
     pub member: Arc<Member>,
     peers: PeerRuntime,
     transport: transport::Transport,
-    threads: [JoinHandle<()>; 3],
+    threads: Vec<JoinHandle<()>>,
     /// Never used for sending: the scrubber thread exits when this is dropped.
-    stop_scrubber: Sender<Infallible>,
+    stop_scrubber: Option<Sender<Infallible>>,
+    has_failed: bool,
+}
+
+/// Stops the Raft node of a member whose start fails. The node and the transport refer to each
+/// other, so dropping their handles would not stop it.
+struct NodeGuard(Option<consensus::Node>);
+
+impl Drop for NodeGuard {
+    fn drop(&mut self) {
+        if let Some(node) = &self.0 {
+            node.stop();
+        }
+    }
 }
 
 /// The inputs for starting a member, apart from its stored state.
@@ -40,7 +54,7 @@ pub struct Launch<'a> {
     pub dialer: &'a Arc<dyn Dialer>,
     /// The member's metrics.
     pub metrics: &'a Arc<Metrics>,
-    /// Channel to the main thread.
+    /// Channel to the thread that supervises the server.
     pub events: &'a Sender<Event>,
 }
 
@@ -65,25 +79,33 @@ impl Launch<'_> {
             observer: None,
         };
         let loaded = Loaded::open(boot, self.config, settings, env, &mut start_hub)?;
-        peers.block_on(loaded.initial_corruption_check())?;
-        let started = loaded.start(consensus::Node::start)?;
+        let checked = peers.block_on(loaded.initial_corruption_check());
+        checked.inspect_err(|_| peers.stop(PEER_STOP_TIMEOUT))?;
+        let mut guard = NodeGuard(None);
+        let started = loaded.start(|config, start, wiring| {
+            let node = consensus::Node::start(config, start, wiring)?;
+            Ok(guard.0.insert(node).clone())
+        })?;
+        guard.0 = None;
 
         let signals = Arc::clone(&started.member.signals);
         let (stop_scrubber, stopped) = channel();
-        let threads = [
-            spawn("apply", move || started.apply.run())?,
-            spawn("background", move || {
-                background.block_on(signals.stop.notified());
-            })?,
-            spawn("scrubber", move || scrub(started.scrubber, &stopped))?,
-        ];
-        Ok(Running {
+        let mut running = Running {
             member: started.member,
             peers,
             transport,
-            threads,
-            stop_scrubber,
-        })
+            threads: Vec::new(),
+            stop_scrubber: Some(stop_scrubber),
+            has_failed: false,
+        };
+        // Report a panic before the applier is dropped, which may wait for the member to stop.
+        let apply = move || _ = threads::catch(|| started.apply.run());
+        let run_tasks = move || background.block_on(signals.stop.notified());
+        let scrub = move || scrub(started.scrubber, &stopped);
+        running.threads.push(spawn("apply", apply)?);
+        running.threads.push(spawn("background", run_tasks)?);
+        running.threads.push(spawn("scrubber", scrub)?);
+        Ok(running)
     }
 
     fn sockets(&self, runtime: &PeerRuntime, boot: &Boot) -> SocketNetwork {
@@ -107,8 +129,9 @@ impl Launch<'_> {
 
 fn random_number() -> Result<u64, StartError> {
     let mut bytes = [0; 8];
-    #[allow(clippy::disallowed_methods)] // the one place that draws the member's seeds
-    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| failed("failed to generate random bytes"))?;
+    // Not from aws-lc: unless it is built with this workspace's settings, its first use spends up to
+    // 100 ms on collecting entropy.
+    getrandom::fill(&mut bytes).map_err(|_| failed("failed to generate random bytes"))?;
     Ok(u64::from_ne_bytes(bytes))
 }
 
@@ -120,7 +143,7 @@ fn start_hub(store: &Arc<mvcc::Store>) -> io::Result<watch::Hub> {
 }
 
 fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, StartError> {
-    Builder::new().name(name.into()).spawn(run).map_err(failed)
+    threads::spawn(name, run).map_err(failed)
 }
 
 fn scrub(mut scrubber: Scrubber, stop: &Receiver<Infallible>) {
@@ -143,25 +166,51 @@ impl Running {
         Ok(())
     }
 
-    /// Transfers leadership before a stop, if another member can take it.
-    pub fn hand_over_leadership(&self) {
-        self.peers.block_on(self.member.hand_over_leadership());
+    /// Transfers leadership before a stop, if another member can take it. Gives up once `abort`
+    /// completes.
+    pub fn hand_over_leadership(&self, abort: impl Future<Output = ()>) {
+        self.peers.block_on(async {
+            tokio::select! {
+                biased;
+                () = abort => {}
+                () = self.member.hand_over_leadership() => {}
+            }
+        });
     }
 
     /// Stops the threads and closes the files, without losing acknowledged writes. The frontends
     /// must have stopped already.
     pub fn stop(self) {
+        drop(self);
+    }
+
+    /// Like [`Running::stop`], after a fatal error or a panic.
+    pub fn stop_after_failure(mut self) {
+        self.has_failed = true;
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
         self.member.stop();
+        if self.has_failed {
+            // Close the database early: an entry may be half applied, and a compaction could wait
+            // forever for its commit. Only complete entries are committed, and the WAL has the
+            // rest. The first error has been reported already.
+            let _ = self.member.backend.close();
+        }
         self.transport.stop();
         self.peers.stop(PEER_STOP_TIMEOUT);
-        drop(self.stop_scrubber);
+        self.stop_scrubber = None;
         // Stopping the node closes the apply thread's channel; the thread finishes its queued
         // batches.
-        for thread in self.threads {
+        for thread in self.threads.drain(..) {
             // A thread that panicked has already reported it.
             let _ = thread.join();
         }
-        if let Err(error) = self.member.close() {
+        if !self.has_failed
+            && let Err(error) = self.member.close()
+        {
             tracing::error!(%error, "failed to close the database");
         }
     }

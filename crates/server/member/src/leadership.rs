@@ -1,20 +1,30 @@
 //! Leadership tracking: classifies request timeouts, and confirms that this member is still the
 //! leader.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use consensus::LeadershipChange;
 use service::State as _;
+use tokio::sync::watch;
 
 use crate::Member;
 
 /// How often to check for a leader change while a forwarded request is in flight.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Times of the most recent leadership changes.
+/// First delay between the campaigns of [`Member::campaign_until_elected`]. It doubles each time.
+const FIRST_CAMPAIGN_DELAY: Duration = Duration::from_millis(50);
+
+/// Receives a member's view of the leadership. A stopped member knows no leader.
+pub type LeaderReceiver = watch::Receiver<consensus::Leadership>;
+
+/// The current leadership, and the times of its most recent changes.
 #[derive(Debug, Default)]
-pub(crate) struct Leadership(Mutex<Times>);
+pub(crate) struct Leadership {
+    times: Mutex<Times>,
+    current: watch::Sender<consensus::Leadership>,
+}
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Times {
@@ -26,7 +36,14 @@ struct Times {
 
 impl Leadership {
     fn lock(&self) -> MutexGuard<'_, Times> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.times.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reports to the subscribers that the member has stopped.
+    pub fn end(&self) {
+        self.current.send_modify(|current| {
+            (current.role, current.leader) = (consensus::Role::Follower, 0);
+        });
     }
 }
 
@@ -45,6 +62,27 @@ impl Member {
             0 => times.lost.or(Some(now)),
             _ => None,
         };
+        self.leadership.current.send_replace(change.now);
+    }
+
+    /// Subscribes to changes of leader, role and term.
+    pub fn watch_leadership(&self) -> LeaderReceiver {
+        self.leadership.current.subscribe()
+    }
+
+    /// Campaigns without waiting for the election timeout, until any leader is known or that
+    /// timeout takes over.
+    pub fn campaign_until_elected(self: &Arc<Self>) {
+        self.spawn(|member| async move {
+            let mut delay = FIRST_CAMPAIGN_DELAY;
+            while delay < member.limits.election_timeout
+                && member.node.leader() == 0
+                && member.node.campaign().is_ok()
+            {
+                member.runtime.sleep(delay).await;
+                delay *= 2;
+            }
+        });
     }
 
     /// Returns etcd's error for a proposal made at `started` that timed out. If there was no leader

@@ -87,7 +87,7 @@ impl Member {
         self.runtime.spawn(Box::pin(task(Arc::clone(self))));
     }
 
-    /// Sends an event to the process's main thread.
+    /// Sends an event to the thread that supervises the server.
     pub(crate) fn notify(&self, event: Event) {
         // Without a receiver the process is exiting already.
         let _ = self.events.send(event);
@@ -252,6 +252,7 @@ impl Member {
         self.signals.stop.notify_one();
         self.hub.shutdown();
         self.node.stop();
+        self.leadership.end();
     }
 
     /// Closes the database after [`Member::stop`], once the apply thread has finished. Blocks.

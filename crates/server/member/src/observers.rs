@@ -7,6 +7,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use metrics::Metrics;
 use process::{Event, StartError};
 
+/// The message of the fatal error after a failed write to the WAL.
+pub const WAL_FAILED: &str = "failed to save Raft hard state and entries";
+/// The message of the fatal error after a failed commit to the database.
+pub const COMMIT_FAILED: &str = "failed to commit tx";
+
 /// Records disk metrics and reports fatal backend errors. The metrics need the member ID, which is
 /// read from the data directory, so earlier measurements are dropped.
 #[derive(Debug)]
@@ -61,7 +66,7 @@ impl backend::Observer for DiskObserver {
         let stop = self.stop.lock().unwrap_or_else(PoisonError::into_inner);
         // Without a receiver the process is already exiting.
         let _ = stop.send(Event::Fatal(StartError::Fatal {
-            message: "failed to commit tx",
+            message: COMMIT_FAILED,
             error: error.to_string(),
         }));
     }

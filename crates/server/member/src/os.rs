@@ -36,12 +36,11 @@ impl Runtime for OsRuntime {
     }
 
     fn spawn(&self, task: BoxFuture<'static, ()>) {
-        drop(self.0.spawn(task));
+        drop(self.0.spawn(threads::task(task)));
     }
 
     fn spawn_blocking(&self, name: &'static str, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
-        let thread = std::thread::Builder::new().name(name.into());
-        thread.spawn(work).map(drop)
+        threads::spawn(name, work).map(drop)
     }
 
     fn lower_priority(&self) {

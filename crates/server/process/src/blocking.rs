@@ -8,12 +8,10 @@ pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, api::Error> {
     let (done, result) = oneshot::channel();
-    let spawned = std::thread::Builder::new()
-        .name(name.into())
-        .spawn(move || {
-            // The client may be gone by then.
-            let _ = done.send(work());
-        });
+    let spawned = threads::spawn(name, move || {
+        // The client may be gone by then.
+        let _ = done.send(work());
+    });
     if let Err(error) = spawned {
         return Err(api::Error::Other {
             code: api::Code::Internal,

@@ -20,6 +20,14 @@ pub fn raise_limit() -> Result<usize, StartError> {
     };
     // If that is not permitted, the current limit stays.
     let _ = setrlimit(Resource::Nofile, raised);
+    connection_limit()
+}
+
+/// Returns the maximum number of connections for a client listener under the current limit.
+///
+/// # Errors
+/// Fails if the limit leaves no descriptors for clients.
+pub fn connection_limit() -> Result<usize, StartError> {
     max_client_connections(getrlimit(Resource::Nofile).current)
 }
 

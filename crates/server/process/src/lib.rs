@@ -12,7 +12,7 @@ mod release;
 mod signals;
 
 pub use blocking::blocking;
-pub use descriptors::{RESERVED_FILES, raise_limit};
+pub use descriptors::{RESERVED_FILES, connection_limit, raise_limit};
 pub use error::StartError;
 pub use event::Event;
 pub use notify::ready as notify_ready;

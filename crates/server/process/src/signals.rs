@@ -4,13 +4,10 @@ use std::fmt::Write as _;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::Sender;
 
 use signal_hook::consts::{
     SIGALRM, SIGINT, SIGIO, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGVTALRM, SIGXCPU, SIGXFSZ,
 };
-
-use super::Event;
 
 /// Signals that terminate a process by default, but that etcd ignores. With SIGXFSZ ignored,
 /// exceeding the file size limit is a write error, which is logged.
@@ -31,8 +28,9 @@ pub struct SignalWatch {
 impl SignalWatch {
     /// Installs the signal handlers. SIGQUIT dumps the threads and exits, stray signals are
     /// ignored, and SIGTERM and SIGINT terminate the process immediately. That also holds for PID 1
-    /// in a container, for which the kernel takes no default action.
-    pub fn start(stop: Sender<Event>) -> io::Result<Self> {
+    /// in a container, for which the kernel takes no default action. After
+    /// [`Self::enable_graceful_shutdown`], those two signals are passed to `stop` instead.
+    pub fn start(stop: impl Fn(i32) + Send + 'static) -> io::Result<Self> {
         for signal in IGNORED_SIGNALS {
             signal_hook::flag::register(signal, Arc::new(AtomicBool::new(false)))?;
         }
@@ -55,9 +53,7 @@ impl SignalWatch {
                             code => code,
                         });
                     }
-                    if stop.send(Event::Signal(signal)).is_err() {
-                        return;
-                    }
+                    stop(signal);
                 }
             })?;
         Ok(watch)
@@ -72,8 +68,7 @@ impl SignalWatch {
 
 /// Installs the signal handling of etcd's proxies, which exit without a graceful shutdown.
 pub fn exit_on_signals() -> io::Result<()> {
-    let (sender, _) = std::sync::mpsc::channel();
-    SignalWatch::start(sender).map(drop)
+    SignalWatch::start(drop).map(drop)
 }
 
 /// Terminates the process with `signal`, so that its parent sees which one it was. PID 1 in a

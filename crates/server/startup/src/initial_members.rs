@@ -7,6 +7,7 @@ use discovery::{Dns, Registrant, srv};
 use go_compat::os_error;
 use membership::{InitialCluster, Member};
 use process::StartError;
+use tokio_util::sync::CancellationToken;
 
 fn failed(error: impl std::fmt::Display) -> StartError {
     let error = error.to_string();
@@ -21,7 +22,7 @@ fn setup_error(error: impl std::fmt::Display) -> StartError {
 /// Resolves `--initial-cluster` and `--initial-cluster-token` for a start without a WAL. DNS
 /// discovery queries the SRV records. With a discovery service, the initial cluster is only this
 /// member, and the token is the discovery token.
-pub(super) fn prepare(config: &mut Config) -> Result<(), StartError> {
+pub(super) fn prepare(config: &mut Config, abort: &CancellationToken) -> Result<(), StartError> {
     if config.discovery.is_used() {
         let mut own = InitialCluster::default();
         own.insert(&config.name, config.advertise_peer_urls.clone());
@@ -33,7 +34,7 @@ pub(super) fn prepare(config: &mut Config) -> Result<(), StartError> {
     }
     let by_dns = !config.discovery_srv.is_empty();
     let text = if by_dns {
-        query_dns(config).map_err(setup_error)?
+        query_dns(config, abort).map_err(setup_error)?
     } else {
         config.initial_cluster.clone()
     };
@@ -49,15 +50,18 @@ pub(super) fn prepare(config: &mut Config) -> Result<(), StartError> {
 }
 
 /// Returns the members of a new cluster. `config` must have been passed to [`prepare`].
-pub(super) fn members(config: &Config) -> Result<Vec<Member>, StartError> {
+pub(super) fn members(
+    config: &Config,
+    abort: &CancellationToken,
+) -> Result<Vec<Member>, StartError> {
     let listed = configured_initial_members(config)?;
     match listed.first() {
-        Some(own) if config.discovery.is_used() => discover(own, config),
+        Some(own) if config.discovery.is_used() => discover(own, config, abort),
         _ => Ok(listed),
     }
 }
 
-fn query_dns(config: &Config) -> Result<String, String> {
+fn query_dns(config: &Config, abort: &CancellationToken) -> Result<String, String> {
     let query = srv::Query {
         domain: &config.discovery_srv,
         service_name: &config.discovery_srv_name,
@@ -65,17 +69,21 @@ fn query_dns(config: &Config) -> Result<String, String> {
         own_urls: &config.advertise_peer_urls,
     };
     let dns = Dns::system();
-    block_on(srv::initial_members(&dns, query)).map_err(|error| os_error(&error))?
+    block_on(srv::initial_members(&dns, query), abort).map_err(|error| os_error(&error))?
 }
 
 /// Registers with the discovery service and waits for the other members.
-fn discover(own: &Member, config: &Config) -> Result<Vec<Member>, StartError> {
+fn discover(
+    own: &Member,
+    config: &Config,
+    abort: &CancellationToken,
+) -> Result<Vec<Member>, StartError> {
     let applicant = Registrant {
         id: own.id,
         name: config.name.clone(),
         urls: own.peer_urls.clone(),
     };
-    let found = block_on(discovery::join(&config.discovery, &applicant)).map_err(failed)?;
+    let found = block_on(discovery::join(&config.discovery, &applicant), abort).map_err(failed)?;
     let text = found.map_err(|error| {
         let error = format!("failed to join discovery cluster ({error})");
         tracing::error!(error, "bootstrap failed");
@@ -105,9 +113,11 @@ fn discover(own: &Member, config: &Config) -> Result<Vec<Member>, StartError> {
     }
 }
 
-fn block_on<T>(future: impl Future<Output = T>) -> std::io::Result<T> {
+/// Runs a query, which may wait for other members forever, unless the start is aborted.
+fn block_on<T>(future: impl Future<Output = T>, abort: &CancellationToken) -> std::io::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    Ok(runtime.block_on(future))
+    let output = runtime.block_on(abort.run_until_cancelled(future));
+    output.ok_or_else(|| std::io::Error::other("the start was aborted"))
 }

@@ -1,21 +1,28 @@
 //! Server startup and shutdown.
 //!
-//! [`run`] opens the listeners, loads the data directory with [`bootstrap`], starts the [`member`]
-//! threads, and serves clients through [`frontend`].
+//! [`Server::start`] opens the listeners, loads the data directory with [`bootstrap`] and starts
+//! the [`member`] threads. The [`Server`] then serves clients through [`frontend`]. Crate `stele`
+//! drives these steps.
+//!
+//! Architecture invariant: nothing here exits or changes the process.
 
-// This crate is the edge of the process, so it uses real clocks and I/O.
+// This crate is the edge of the server, so it uses real clocks and I/O.
 #![allow(clippy::disallowed_methods)]
 
+mod addresses;
 mod default_host;
 mod initial_members;
 mod local_address;
-mod main_loop;
+mod options;
 mod peer_tls;
+mod port_zero;
 mod ports;
+mod ready_file;
 mod reload;
 mod serving;
 mod telemetry;
 
+pub use addresses::Addresses;
 pub use default_host::advertise_default_host;
-pub use main_loop::run;
-pub use process::SERVER_VERSION;
+pub use options::Options;
+pub use serving::Server;

@@ -14,6 +14,7 @@ use process::StartError;
 use tls::{AutoTls, ClientOptions, Protocol, ServerOptions, ServerTls, TlsFiles};
 use transport::Dialer;
 
+use super::addresses::url_strings;
 use super::peer_tls::{TlsAcceptor, tls_dialer};
 
 fn files(config: &TlsConfig) -> TlsFiles {
@@ -42,6 +43,8 @@ pub(super) struct Ports {
     pub client_info: Option<String>,
     /// TLS configurations whose files are polled for changes.
     pub watched: Vec<ServerTls>,
+    /// The bound port of each listen URL with port 0: peers, clients, HTTP clients, then metrics.
+    pub chosen: Vec<u16>,
 }
 
 /// A listener for peers.
@@ -106,6 +109,7 @@ pub(super) fn open(
         dirs,
         metrics,
         watched: Vec::new(),
+        chosen: Vec::new(),
         protocol: Protocol::default(),
     };
     let (peers, dialer) = opener.peers()?;
@@ -119,6 +123,7 @@ pub(super) fn open(
         metrics,
         client_info: (!client_files.is_empty()).then(|| client_files.to_string()),
         watched: opener.watched,
+        chosen: opener.chosen,
     })
 }
 
@@ -130,6 +135,7 @@ struct PortOpener<'a> {
     dirs: &'a DataDir,
     metrics: &'a TlsMetrics,
     watched: Vec<ServerTls>,
+    chosen: Vec<u16>,
     protocol: Protocol,
 }
 
@@ -198,7 +204,7 @@ impl PortOpener<'_> {
                 }
             }
             let name = address(url, false);
-            let listener = listen(url, &name, self.config.socket_reuse_port)?;
+            let listener = self.listen(url, &name)?;
             let acceptor: Arc<dyn transport::Acceptor> = if url.is_tls() {
                 files.require(&name).map_err(|error| error.to_string())?;
                 let server = match &tls {
@@ -278,10 +284,11 @@ impl PortOpener<'_> {
                 client_cert_auth: files.client_cert_auth,
             });
         }
-        process::raise_limit()?;
+        process::connection_limit()?;
         let mut ports = Vec::new();
         for entry in group_by_address(&urls)? {
-            let listener = listen(entry.url, &entry.address, config.socket_reuse_port)
+            let listener = self
+                .listen(entry.url, &entry.address)
                 .map_err(StartError::Failed)?;
             let security = match &tls {
                 Some(tls) if entry.plain && entry.tls => Security::Both(tls.clone()),
@@ -306,8 +313,7 @@ impl PortOpener<'_> {
                 ));
             }
             let name = address(url, false);
-            let listener =
-                listen(url, &name, self.config.socket_reuse_port).map_err(StartError::Failed)?;
+            let listener = self.listen(url, &name).map_err(StartError::Failed)?;
             let mut security = Security::Plain;
             if url.is_tls() {
                 let server = match &tls {
@@ -328,6 +334,19 @@ impl PortOpener<'_> {
             });
         }
         Ok(ports)
+    }
+
+    fn listen(&mut self, url: &Url, address: &str) -> Result<Listener, String> {
+        // With SO_REUSEPORT, the kernel may choose a port that another server is listening on.
+        let reuse_port = self.config.socket_reuse_port && !url.has_port_zero();
+        let listener = listen(url, address, reuse_port)?;
+        if let Listener::Tcp(socket) = &listener
+            && url.has_port_zero()
+        {
+            let bound = socket.local_addr().map_err(|error| error.to_string())?;
+            self.chosen.push(bound.port());
+        }
+        Ok(listener)
     }
 
     fn server(
@@ -372,10 +391,6 @@ impl PortOpener<'_> {
     }
 }
 
-fn url_strings(urls: &[Url]) -> Vec<String> {
-    urls.iter().map(ToString::to_string).collect()
-}
-
 fn check_client_url(url: &Url, files: &TlsFiles) -> Result<(), StartError> {
     let text = url.to_string();
     if url.is_tls() {
@@ -411,12 +426,15 @@ struct ListenAddress<'a> {
     traffic: Traffic,
 }
 
-/// Groups URLs by address, keeping their order.
+/// Groups URLs by address, keeping their order. Each URL with port 0 gets its own listener.
 fn group_by_address<'a>(urls: &[(&'a Url, Traffic)]) -> Result<Vec<ListenAddress<'a>>, StartError> {
     let mut known: BTreeMap<String, usize> = BTreeMap::new();
     let mut addresses: Vec<ListenAddress<'a>> = Vec::new();
     for &(url, traffic) in urls {
         let address = address(url, true);
+        if url.has_port_zero() {
+            known.remove(&address);
+        }
         let at = *known.entry(address.clone()).or_insert_with(|| {
             addresses.push(ListenAddress {
                 url,

@@ -32,10 +32,9 @@ impl Reloader {
                 reload_keys(&auth, &mut last_error);
             }
         };
-        let thread = std::thread::Builder::new().name("reload".into());
         Ok(Self {
             stop,
-            thread: thread.spawn(poll)?,
+            thread: threads::spawn("reload", poll)?,
         })
     }
 

@@ -11,7 +11,7 @@ use disk::Fs;
 use frontend::grpc::{Services, Settings};
 use frontend::http::{Endpoints, Filter, Gateway};
 use frontend::{ClientHandler, MetricsHandler};
-use go_compat::{Hex, Url};
+use go_compat::Hex;
 use member::{DiskObserver, Launch, Member, Running, log_serving_status};
 use metrics::{Metrics, TlsMetrics};
 use net::{Security, SocketFile, Threads};
@@ -19,18 +19,23 @@ use process::{Event, StartError};
 use tokio_util::sync::CancellationToken;
 use transport::Dialer;
 
-use super::initial_members;
+use super::addresses::url_strings;
+use super::local_address::local_address;
 use super::ports::{self, ClientPort, MetricsPort, PeerPort, Ports, Traffic};
+use super::ready_file::ReadyFile;
 use super::reload::Reloader;
 use super::telemetry::{self, Tracing};
+use super::{Addresses, Options, initial_members, port_zero};
 
 /// The member, its frontend threads, and the resources to release at shutdown.
-pub(super) struct Server {
+pub struct Server {
     config: Config,
     running: Running,
     threads: Threads,
     /// Cancelled when the server stops.
     serving: CancellationToken,
+    /// Cancelled when the server must not wait for clients or peers any more.
+    abort: CancellationToken,
     metrics: Arc<Metrics>,
     endpoints: Arc<Endpoints<Member>>,
     /// Client ports that are not served yet.
@@ -43,32 +48,53 @@ pub(super) struct Server {
     files: Vec<SocketFile>,
     reloader: Reloader,
     tracing: Option<Tracing>,
+    ready_file: Option<ReadyFile>,
+    /// Whether the kernel chose any of the ports.
+    has_chosen_ports: bool,
 }
 
 impl Server {
-    /// Opens the ports and the data directory, starts the member and serves its peers. `events`
-    /// leads to the main thread.
+    /// Opens the ports and the data directory, starts the member and serves its peers. The caller
+    /// handles the `events`. Canceling `abort` ends a wait for discovery, closes the client
+    /// connections, and makes [`Server::stop`] skip the leadership transfer. The caller must cancel
+    /// it if this fails.
     pub fn start(
-        mut config: Config,
-        local_address: Option<IpAddr>,
-        record: impl FnOnce(&Config, bool) -> logging::Record,
+        mut configured: Config,
+        options: &Options,
         events: &Sender<Event>,
+        abort: &CancellationToken,
     ) -> Result<Self, StartError> {
-        let fs = disk::for_member(&config.data_dir, config.wal_dir.as_deref());
-        let dirs = DataDir::new(&config.data_dir, config.wal_dir.as_deref());
+        let local_address = check(&configured)?;
+        let ready_file = ReadyFile::prepare(&configured.ready_file)?;
+        let (data_dir, wal_dir) = (&configured.data_dir, configured.wal_dir.as_deref());
+        let (fs, dirs) = (
+            disk::for_member(data_dir, wal_dir),
+            DataDir::new(data_dir, wal_dir),
+        );
         log_kind(&dirs, dirs.kind(fs.as_ref())?);
         let tls_metrics = TlsMetrics::default();
-        let ports = ports::open(fs.as_ref(), &config, local_address, &dirs, &tls_metrics)?;
-        let max_connections = process::raise_limit()?;
-        telemetry::log(&config);
+        let ports = ports::open(fs.as_ref(), &configured, local_address, &dirs, &tls_metrics)?;
+        let max_connections = process::connection_limit()?;
+        telemetry::log(&configured);
         let initialized = wal::exists(fs.as_ref(), &dirs.wal);
         if !initialized {
-            initial_members::prepare(&mut config)?;
+            port_zero::check_new_member(&configured)?;
+            initial_members::prepare(&mut configured, abort)?;
         }
-        logging::emit(&record(&config, initialized));
+        let config = port_zero::resolve(&configured, &ports.chosen)?;
+        log_configuration(&config, options, initialized, local_address);
 
+        // The IDs derive from the URLs as configured, with port 0, so that a restart can complete
+        // an interrupted bootstrap. The member writes the bound ports to its record later.
         let observer = DiskObserver::new(events.clone());
-        let boot = bootstrap_member(&fs, &config, &ports.dialer, &observer, initialized)?;
+        let bootstrap = MemberBootstrap {
+            config: &configured,
+            options,
+            initialized,
+            abort,
+        };
+        let boot = bootstrap.run(&fs, &ports.dialer, &observer)?;
+        port_zero::check_restart(&configured, &boot)?;
         let metrics = telemetry::metrics(&config, &boot);
         observer.set(&metrics);
         metrics.register_tls(&tls_metrics);
@@ -83,8 +109,9 @@ impl Server {
         log_addresses(&running.member, &config);
 
         let serving = CancellationToken::new();
-        let frontends = std::thread::available_parallelism().map_or(1, usize::from);
-        let threads = Threads::start(frontends, serving.clone()).map_err(failed)?;
+        let frontends = options.client_threads.map_or_else(cores, usize::from);
+        let threads =
+            Threads::start_abortable(frontends, serving.clone(), abort).map_err(failed)?;
         metrics.watch_runtimes(threads.runtimes());
         let endpoints = Endpoints::with_debug(
             Arc::clone(&running.member),
@@ -98,6 +125,7 @@ impl Server {
             clients,
             metrics: scrapers,
             watched,
+            chosen,
             ..
         } = ports;
         let auth = Arc::clone(running.member.auth_view());
@@ -106,6 +134,7 @@ impl Server {
             running,
             threads,
             serving,
+            abort: abort.clone(),
             metrics,
             endpoints,
             clients,
@@ -114,11 +143,31 @@ impl Server {
             files: Vec::new(),
             reloader: Reloader::start(watched, auth).map_err(failed)?,
             tracing,
+            ready_file,
+            has_chosen_ports: !chosen.is_empty(),
         };
         server
             .serve_peers_and_metrics(peers, scrapers)
             .map_err(failed)?;
+        if options.campaign {
+            server.member().campaign_until_elected();
+        }
         Ok(server)
+    }
+
+    /// Returns the member.
+    pub fn member(&self) -> &Arc<Member> {
+        &self.running.member
+    }
+
+    /// Returns the configuration, with the bound ports in place of port 0.
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+
+    /// Returns the URLs that the server listens on and advertises.
+    pub fn addresses(&self) -> Addresses {
+        Addresses::of(&self.config)
     }
 
     /// Starts serving the peer and metrics ports, which do not wait for readiness.
@@ -181,14 +230,21 @@ impl Server {
         Ok(())
     }
 
-    /// Logs that the member is ready and notifies systemd. Scripts and orchestrators wait for this.
-    pub fn announce(&mut self) {
+    /// Logs that the member is ready and writes the ready file. Scripts wait for either.
+    pub fn announce(&mut self) -> Result<(), StartError> {
         for served in std::mem::take(&mut self.unannounced) {
             tracing::info!("ready to serve client requests");
             log_serving_status();
             served.log();
         }
-        process::notify_ready();
+        let addresses = self.addresses();
+        if self.has_chosen_ports || self.ready_file.is_some() {
+            log_bound(&addresses);
+        }
+        match &mut self.ready_file {
+            Some(file) => file.write(&self.config.name, &self.running.member, &addresses),
+            None => Ok(()),
+        }
     }
 
     /// Logs that clients are served although the member is not ready.
@@ -213,18 +269,29 @@ impl Server {
 
     /// Finishes the requests in flight and closes everything, without losing acknowledged writes.
     pub fn stop(self) {
+        self.close(Running::stop);
+    }
+
+    /// Closes everything at once, after a fatal error or a panic.
+    pub fn stop_after_failure(self) {
+        self.abort.cancel();
+        self.close(Running::stop_after_failure);
+    }
+
+    fn close(self, stop_member: fn(Running)) {
         let config = self.config;
         log_shutdown(&config, "closing etcd server");
+        drop(self.ready_file);
         self.threads.stop(config.request_timeout());
         if let Some((_, running)) = self.tracing {
             running.stop();
         }
         self.reloader.stop();
-        self.running.hand_over_leadership();
+        self.running.hand_over_leadership(self.abort.cancelled());
         for url in &config.listen_peer_urls {
             tracing::info!(address = url.host, "stopping serving peer traffic");
         }
-        self.running.stop();
+        stop_member(self.running);
         for url in &config.listen_peer_urls {
             tracing::info!(address = url.host, "stopped serving peer traffic");
         }
@@ -237,34 +304,65 @@ fn failed(error: impl std::fmt::Display) -> StartError {
     StartError::Failed(error.to_string())
 }
 
-/// Builds the member's initial state: restarts, bootstraps or joins.
-fn bootstrap_member(
-    fs: &Arc<dyn Fs>,
-    config: &Config,
-    dialer: &Arc<dyn Dialer>,
-    observer: &Arc<DiskObserver>,
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// Runs the configuration checks that are not part of flag parsing. Returns the source address for
+/// peer connections, if one is required.
+fn check(config: &Config) -> Result<Option<IpAddr>, StartError> {
+    process::select_release(&config.act_as_release).map_err(failed)?;
+    config.auto_compaction().map_err(failed)?;
+    let address = local_address(config);
+    if config.data_dir_is_default {
+        tracing::warn!(
+            "data-dir" = %config.data_dir.display(),
+            "'data-dir' was empty; using default"
+        );
+    }
+    Ok(address)
+}
+
+/// The inputs that decide how a member bootstraps.
+struct MemberBootstrap<'a> {
+    config: &'a Config,
+    options: &'a Options,
+    /// Whether a WAL exists.
     initialized: bool,
-) -> Result<Boot, StartError> {
-    let find_members = || {
-        let mut config = config.clone();
-        // An interrupted bootstrap has a WAL, so `start` did not resolve the initial cluster.
-        if initialized {
-            initial_members::prepare(&mut config)?;
-        }
-        initial_members::members(&config)
-    };
-    let start = Bootstrap {
-        fs,
-        config,
-        log: wal::Options::default(),
-        dialer,
-        observers: &Observers {
-            backend: observer.clone(),
-            wal: observer.clone(),
-        },
-        initial_members: &find_members,
-    };
-    start.run()
+    abort: &'a CancellationToken,
+}
+
+impl MemberBootstrap<'_> {
+    /// Builds the member's initial state: restarts, bootstraps or joins.
+    fn run(
+        &self,
+        fs: &Arc<dyn Fs>,
+        dialer: &Arc<dyn Dialer>,
+        observer: &Arc<DiskObserver>,
+    ) -> Result<Boot, StartError> {
+        let find_members = || {
+            let mut config = self.config.clone();
+            // An interrupted bootstrap has a WAL, so `start` did not resolve the initial cluster.
+            if self.initialized {
+                initial_members::prepare(&mut config, self.abort)?;
+            }
+            initial_members::members(&config, self.abort)
+        };
+        let mut log = wal::Options::default();
+        log.segment_size = self.options.wal_segment_bytes.unwrap_or(log.segment_size);
+        let start = Bootstrap {
+            fs,
+            config: self.config,
+            log,
+            dialer,
+            observers: &Observers {
+                backend: observer.clone(),
+                wal: observer.clone(),
+            },
+            initial_members: &find_members,
+        };
+        start.run()
+    }
 }
 
 /// Returns the settings of the gRPC services.
@@ -309,8 +407,20 @@ fn log_kind(dirs: &DataDir, kind: &str) {
     }
 }
 
-fn url_strings(urls: &[Url]) -> Vec<String> {
-    urls.iter().map(ToString::to_string).collect()
+fn log_configuration(config: &Config, options: &Options, initialized: bool, from: Option<IpAddr>) {
+    let from = from.map_or_else(String::new, |address| address.to_string());
+    let cpus = (cores(), cores());
+    logging::emit(&config.startup_record(&options.version, initialized, &from, cpus));
+}
+
+fn log_bound(addresses: &Addresses) {
+    tracing::info!(
+        endpoints = %logging::Json(&addresses.endpoints),
+        "listen-client-http-urls" = %logging::Json(&addresses.listen_client_http_urls),
+        "listen-peer-urls" = %logging::Json(&addresses.listen_peer_urls),
+        "listen-metrics-urls" = %logging::Json(&addresses.listen_metrics_urls),
+        "ready on the bound addresses"
+    );
 }
 
 fn log_addresses(member: &Member, config: &Config) {

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use backend::Ticket;
@@ -232,7 +232,7 @@ pub(crate) fn spawn(store: Arc<Store>) -> Option<JoinHandle<()>> {
             }
         }
     };
-    let spawned = thread::Builder::new().name("compaction".into()).spawn(run);
+    let spawned = threads::spawn("compaction", run);
     if let Err(error) = &spawned {
         tracing::error!(error = %error, "cannot start the compaction thread");
         shared.compaction.fail(Error::Closed);

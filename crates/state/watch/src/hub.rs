@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
@@ -60,12 +60,11 @@ impl Hub {
         let (mut hub, ManualDriver { dispatcher, .. }) = Self::without_threads(history, config);
         let shared = Arc::clone(&hub.shared);
         let (work, jobs) = bounded(1);
-        let history = Builder::new().name("watch-history".into()).spawn({
+        let history = threads::spawn("watch-history", {
             let shared = Arc::clone(&shared);
             move || read_history(&shared, &jobs)
         })?;
-        let dispatch = Builder::new().name("watch-dispatch".into());
-        let dispatch = dispatch.spawn(move || run(dispatcher, &work))?;
+        let dispatch = threads::spawn("watch-dispatch", move || run(dispatcher, &work))?;
         hub.threads = vec![dispatch, history];
         Ok(hub)
     }

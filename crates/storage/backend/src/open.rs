@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use disk::Fs;
@@ -44,9 +43,7 @@ pub fn open(fs: Arc<dyn Fs>, config: Config) -> Result<(Arc<Backend>, Writer), E
     let path = config.path.clone();
     let shared = Arc::new(BackendState::new(fs, config, db, layers));
     let worker = shared.clone();
-    let thread = thread::Builder::new()
-        .name("backend".into())
-        .spawn(move || committer::run(&worker))
+    let thread = threads::spawn("backend", move || committer::run(&worker))
         .map_err(|e| Error::io(&path, e))?;
     tracing::info!(path = %path.display(), took = %go_compat::GoDuration(start.elapsed()), "opened backend db");
     let backend = Arc::new(Backend::new(shared, Mutex::new(Some(thread))));

@@ -4,13 +4,12 @@
 //! file at once when it is last closed. That can take half a millisecond per megabyte, and stalls
 //! every sync of other files meanwhile.
 
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
-use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -28,20 +27,48 @@ const MAX_QUEUED_FILES: usize = 256;
 /// Linux `fcntl` command that selects the signal for a lease break.
 const F_SETSIG: libc::c_int = 10;
 
-/// Queue of the truncation thread, which starts with the first large file. One thread serves all
-/// files, because they share the disk.
-static QUEUE: LazyLock<Option<SyncSender<(File, u64)>>> = LazyLock::new(|| {
-    let (turn, files) = sync_channel(MAX_QUEUED_FILES);
-    let thread = thread::Builder::new().name("free-space".to_owned());
-    thread
-        .spawn(move || truncation_loop(&files))
-        .ok()
-        .map(|_| turn)
-});
+/// The files of one server that wait for truncation. One thread serves them all, because they share
+/// the disk. It runs only while there are any.
+#[derive(Default)]
+struct Truncation(Mutex<Queue>);
 
-/// Total size of the files that are queued or being truncated. They are freed at once if disk space
-/// runs low.
-static QUEUED_BYTES: AtomicU64 = AtomicU64::new(0);
+#[derive(Default)]
+struct Queue {
+    files: VecDeque<(File, u64)>,
+    /// Total size of the files that are queued or being truncated, so zero if the thread is not
+    /// running. They are freed at once if disk space runs low.
+    bytes: u64,
+}
+
+impl Truncation {
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Queues a file. If that is not possible, closes it.
+    fn push(self: &Arc<Self>, file: File, len: u64) {
+        let mut queue = self.queue();
+        let this = Arc::clone(self);
+        if queue.files.len() < MAX_QUEUED_FILES
+            && (queue.bytes > 0 || threads::spawn("free-space", move || this.run()).is_ok())
+        {
+            queue.bytes += len;
+            queue.files.push_back((file, len));
+        }
+    }
+
+    fn run(&self) {
+        let mut queue = self.queue();
+        while let Some((file, len)) = queue.files.pop_front() {
+            drop(queue);
+            // After an error, closing the file frees the rest.
+            let _ = truncate_gradually(&file, || self.queue().bytes);
+            drop(file);
+            queue = self.queue();
+            queue.bytes -= len;
+        }
+    }
+}
 
 /// Queues `file` for gradual truncation if it is large and unlinked. Call this just before closing
 /// it, once this process no longer maps it.
@@ -51,32 +78,18 @@ pub(crate) fn on_close(file: &File) {
     };
     if metadata.nlink() == 0
         && metadata.len() > TRUNCATE_STEP_BYTES
-        && let Some(queue) = &*QUEUE
         && let Ok(file) = file.try_clone()
     {
-        QUEUED_BYTES.fetch_add(metadata.len(), Ordering::Relaxed);
-        // If the queue is full, the file is closed at once.
-        if queue.try_send((file, metadata.len())).is_err() {
-            QUEUED_BYTES.fetch_sub(metadata.len(), Ordering::Relaxed);
-        }
-    }
-}
-
-fn truncation_loop(files: &Receiver<(File, u64)>) {
-    while let Ok((file, len)) = files.recv() {
-        // After an error, closing the file frees the rest.
-        let _ = truncate_gradually(&file);
-        drop(file);
-        QUEUED_BYTES.fetch_sub(len, Ordering::Relaxed);
+        threads::local::<Truncation>().push(file, metadata.len());
     }
 }
 
 /// Truncates the file step by step until one step remains. Stops early if another process is using
-/// the file or disk space runs low.
-fn truncate_gradually(file: &File) -> io::Result<()> {
+/// the file, disk space runs low, or the server has stopped. `queued` returns the queue's size.
+fn truncate_gradually(file: &File, queued: impl Fn() -> u64) -> io::Result<()> {
     let mut len = file.metadata()?.len();
-    let queued = || QUEUED_BYTES.load(Ordering::Relaxed);
     while len > TRUNCATE_STEP_BYTES
+        && !threads::is_closing()
         && is_sole_user(file)
         && has_headroom(free_bytes(&fstatvfs(file)?), queued())
     {
@@ -134,13 +147,13 @@ mod tests {
     #[test]
     fn unlinked_file_is_truncated_after_last_reader_closes() {
         let (file, mut reader) = removed();
-        truncate_gradually(&file).unwrap();
+        truncate_gradually(&file, || 0).unwrap();
         let mut read = Vec::new();
         reader.read_to_end(&mut read).unwrap();
         assert!(read == content());
 
         drop(reader);
-        truncate_gradually(&file).unwrap();
+        truncate_gradually(&file, || 0).unwrap();
         assert_eq!(file.metadata().unwrap().len(), 5);
     }
 

@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 
 use crate::File;
 
@@ -26,9 +26,7 @@ impl WriteBehind {
     /// Starts the thread for a new, empty file.
     pub fn new(file: Arc<dyn File>) -> io::Result<Self> {
         let (written, notifications) = mpsc::channel();
-        let thread = thread::Builder::new()
-            .name("write-behind".to_owned())
-            .spawn(move || sync_loop(&*file, &notifications))?;
+        let thread = threads::spawn("write-behind", move || sync_loop(&*file, &notifications))?;
         Ok(Self {
             written: Some(written),
             thread: Some(thread),

@@ -84,10 +84,10 @@ impl Worker {
     fn start(allocator: SegmentAllocator) -> Result<Self, Error> {
         let (sender, ready) = sync_channel(0);
         let thread_allocator = allocator.clone();
-        let thread = std::thread::Builder::new()
-            .name("wal-pipeline".into())
-            .spawn(move || run_pipeline(thread_allocator, &sender))
-            .at(&allocator.dir)?;
+        let thread = threads::spawn("wal-pipeline", move || {
+            run_pipeline(thread_allocator, &sender);
+        })
+        .at(&allocator.dir)?;
         Ok(Self {
             allocator,
             ready: Some(ready),

@@ -126,6 +126,11 @@ impl Url {
         split_port(&self.host).1
     }
 
+    /// Returns whether this is a TCP URL with port 0, for which the kernel chooses a free port.
+    pub fn has_port_zero(&self) -> bool {
+        !self.is_unix() && self.port().parse() == Ok(0_u16)
+    }
+
     /// Returns the percent-decoded user name and password of `userinfo`. A missing password is
     /// empty.
     pub fn credentials(&self) -> Option<(String, String)> {

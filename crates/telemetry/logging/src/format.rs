@@ -83,7 +83,7 @@ fn console(out: &mut String, record: &Record) {
     out.push('}');
 }
 
-fn push_field(out: &mut String, name: &str, value: &Value) {
+pub(crate) fn push_field(out: &mut String, name: &str, value: &Value) {
     push_json_string(out, name, Escape::Log);
     out.push(':');
     push_value(out, value);

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::fmt::Write as _;
 use std::panic::PanicHookInfo;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,9 @@ use jiff::tz::TimeZone;
 use crate::output::Output;
 use crate::sampler::Sampler;
 use crate::subscriber::LogSubscriber;
-use crate::{Config, Error, Format, Level, Record, Target, Value, format};
+use crate::{Config, Error, Format, Level, Record, Target, Value, format, forward};
+
+static IS_INSTALLED: AtomicBool = AtomicBool::new(false);
 
 static LEVEL: AtomicU8 = AtomicU8::new(Level::Info as u8);
 
@@ -96,6 +98,7 @@ impl Pipeline {
 ///
 /// Also installs a panic hook that logs at level `panic` and exits with code 2, as a Go panic does.
 pub fn init() {
+    IS_INSTALLED.store(true, Ordering::Relaxed);
     if tracing::subscriber::set_global_default(LogSubscriber).is_ok() {
         std::panic::set_hook(Box::new(|info| {
             emit(&panic_record(info));
@@ -104,6 +107,11 @@ pub fn init() {
             std::process::exit(2);
         }));
     }
+}
+
+/// Returns whether [`init`] was called. It never is in a program that embeds the server.
+pub fn is_installed() -> bool {
+    IS_INSTALLED.load(Ordering::Relaxed)
 }
 
 fn panic_record(info: &PanicHookInfo<'_>) -> Record {
@@ -136,6 +144,9 @@ pub fn set_level(level: Level) {
 
 /// Returns the minimum level that is written.
 pub fn level() -> Level {
+    if !is_installed() {
+        return forward::level();
+    }
     Level::from_index(LEVEL.load(Ordering::Relaxed))
 }
 
@@ -200,7 +211,9 @@ fn current() -> Arc<Pipeline> {
 
 /// Queues a record if its level is enabled. Does not wait for the outputs; [`flush`] does.
 pub fn emit(record: &Record) {
-    if record.level >= level() {
+    if !is_installed() {
+        forward::emit(record);
+    } else if record.level >= level() {
         current().write(record);
     }
 }

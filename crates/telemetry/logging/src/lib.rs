@@ -4,7 +4,8 @@
 //! console lines and writes them to the configured outputs. See `docs/operating/logging.md` for the
 //! rules and for how to log lists, durations and IDs.
 //!
-//! Architecture invariant: only the binaries configure logging; libraries only emit events. A
+//! Architecture invariant: only the binaries configure logging; libraries only emit events.
+//! Until [`init`] is called, [`emit`] passes records to the `tracing` subscriber, if there is one. A
 //! logging failure never fails the operation being logged.
 
 #![allow(clippy::disallowed_methods)] // Logging reads the clock, and log files are not durable data.
@@ -13,6 +14,7 @@ mod caller;
 mod clients;
 mod config;
 mod format;
+mod forward;
 mod global;
 mod journal;
 mod level;
@@ -29,8 +31,8 @@ mod value;
 pub use clients::{check_client_level, client_level};
 pub use config::{Config, Error, Format, Rotation, Target};
 pub use global::{
-    emit, fatal, flush, init, level, line, panic, print, print_last, reconfigure, set_level,
-    timestamp,
+    emit, fatal, flush, init, is_installed, level, line, panic, print, print_last, reconfigure,
+    set_level, timestamp,
 };
 pub use go_compat::GoDuration;
 pub use level::Level;

@@ -29,7 +29,11 @@ pub struct Json<T>(pub T);
 impl<T: Serialize> fmt::Display for Json<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = serde_json::to_string(&self.0).unwrap_or_else(|_| "null".to_owned());
-        write!(f, "{JSON_PREFIX}{text}")
+        // Only this crate's subscriber knows the prefix.
+        if crate::is_installed() {
+            write!(f, "{JSON_PREFIX}")?;
+        }
+        f.write_str(&text)
     }
 }
 

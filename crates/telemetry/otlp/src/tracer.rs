@@ -68,11 +68,9 @@ impl Tracer {
             .enable_all()
             .build()?;
         let exporter = Exporter::new(config, Arc::clone(&observer))?;
-        let thread = std::thread::Builder::new()
-            .name("tracing".into())
-            .spawn(move || {
-                runtime.block_on(exporter.run(spans, stopped, SHUTDOWN_FLUSH_TIMEOUT));
-            })?;
+        let thread = threads::spawn("tracing", move || {
+            runtime.block_on(exporter.run(spans, stopped, SHUTDOWN_FLUSH_TIMEOUT));
+        })?;
         let tracer = Arc::new(Self {
             queue,
             per_million: config.per_million.min(MILLION),

@@ -1,7 +1,6 @@
 //! CPU profiles.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 #[cfg(feature = "stacks")]
 use crate::stacks::Recorder;
@@ -62,18 +61,18 @@ impl Recording {
     }
 }
 
-/// Profiles the process for `time`, blocking meanwhile, and returns the profile. There is no
-/// overhead before or after.
-pub fn cpu(time: Duration) -> Result<Vec<u8>, CpuError> {
+/// Profiles the process while `wait` blocks, and returns the profile. There is no overhead before
+/// or after.
+pub fn cpu(wait: impl FnOnce()) -> Result<Vec<u8>, CpuError> {
     let recording = Recording::start()?;
-    std::thread::sleep(time);
+    wait();
     recording.finish()
 }
 
 #[cfg(test)]
 mod tests {
     use std::io::Read;
-    use std::time::Instant;
+    use std::time::{Duration, Instant};
 
     use prost::Message;
 
@@ -105,9 +104,9 @@ mod tests {
         let busy = busy.spawn(move || a_busy_function(until)).unwrap();
         let second = std::thread::spawn(|| {
             std::thread::sleep(Duration::from_millis(300));
-            cpu(Duration::from_millis(1))
+            cpu(|| ())
         });
-        let profile = cpu(Duration::from_secs(2)).unwrap();
+        let profile = cpu(|| std::thread::sleep(Duration::from_secs(2))).unwrap();
         assert!(matches!(second.join().unwrap(), Err(CpuError::InUse)));
         assert_ne!(busy.join().unwrap(), 1);
         let mut bytes = Vec::new();

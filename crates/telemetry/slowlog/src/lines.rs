@@ -20,11 +20,16 @@ use super::{Breakdown, RequestText};
 const MAX_LINES_PER_SECOND: u64 = 100;
 
 /// Counts the lines of one kind in the current second.
+#[derive(Default)]
 struct RateLimit(AtomicU64);
 
-static SLOW_APPLY_LIMIT: RateLimit = RateLimit(AtomicU64::new(0));
-static REQUEST_STATS_LIMIT: RateLimit = RateLimit(AtomicU64::new(0));
-static FAILED_APPLY_LIMIT: RateLimit = RateLimit(AtomicU64::new(0));
+/// The rate limits of one server.
+#[derive(Default)]
+struct RateLimits {
+    slow_apply: RateLimit,
+    request_stats: RateLimit,
+    failed_apply: RateLimit,
+}
 
 impl RateLimit {
     /// Returns whether another line may be written. The second and the count share one word, so no
@@ -44,12 +49,12 @@ impl RateLimit {
     }
 }
 
-fn admitted(limit: &RateLimit, metrics: &Metrics) -> bool {
+fn admitted(limit: fn(&RateLimits) -> &RateLimit, metrics: &Metrics) -> bool {
     let second = SystemTime::UNIX_EPOCH
         .elapsed()
         .unwrap_or_default()
         .as_secs();
-    let admitted = limit.admits(second);
+    let admitted = limit(&threads::local()).admits(second);
     if !admitted {
         metrics.own.slow_lines_dropped.inc();
     }
@@ -85,7 +90,7 @@ pub fn apply_took_too_long(
     result: Result<Option<usize>, &api::Error>,
 ) {
     metrics.server.slow_apply.inc();
-    if !admitted(&SLOW_APPLY_LIMIT, metrics) {
+    if !admitted(|limits| &limits.slow_apply, metrics) {
         return;
     }
     let request = Request::decode(data).map_or_else(
@@ -99,7 +104,7 @@ pub fn apply_took_too_long(
 /// Logs an entry that was rejected at apply time. Clients can trigger this at will, so it is
 /// rate-limited too.
 pub fn failed_to_apply(metrics: &Metrics, took: Duration, data: &Bytes, error: &api::Error) {
-    if !admitted(&FAILED_APPLY_LIMIT, metrics) {
+    if !admitted(|limits| &limits.failed_apply, metrics) {
         return;
     }
     let request = Request::decode(data).map_or_else(
@@ -138,7 +143,7 @@ pub fn read_took_too_long(
     response: Result<String, &api::Error>,
 ) {
     metrics.server.slow_apply.inc();
-    if admitted(&SLOW_APPLY_LIMIT, metrics) {
+    if admitted(|limits| &limits.slow_apply, metrics) {
         logging::emit(&took_too_long(took, expected, prefix, request(), response));
     }
 }
@@ -195,7 +200,7 @@ pub fn response_size(response: &Response) -> Option<usize> {
 /// Logs a call that took longer than `--warning-unary-request-duration`, or any call at debug
 /// level.
 pub fn request_stats(metrics: &Metrics, call: &UnaryCall<'_>, level: Level) {
-    if !admitted(&REQUEST_STATS_LIMIT, metrics) {
+    if !admitted(|limits| &limits.request_stats, metrics) {
         return;
     }
     let took = call.started.elapsed();

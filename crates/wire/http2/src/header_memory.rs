@@ -1,14 +1,12 @@
 //! Memory accounting for large request headers.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use threads::Charge;
 
 /// Header bytes that every request may hold. This is one frame, more than almost any request needs.
 const GUARANTEED_BYTES: usize = 16 * 1024;
-/// Header bytes beyond [`GUARANTEED_BYTES`] that all requests of the process may hold together.
+/// Header bytes beyond [`GUARANTEED_BYTES`] that all requests of the server may hold together.
 /// This fits the largest header list in both its encoded and its decoded form.
-const MAX_PROCESS_BYTES: usize = 32 << 20;
-
-static PROCESS_BYTES: AtomicUsize = AtomicUsize::new(0);
+const MAX_SERVER_BYTES: usize = 32 << 20;
 
 /// A header memory limit was exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,33 +15,23 @@ pub(crate) struct LimitExceeded;
 /// One request's share of the header memory, released on drop.
 ///
 /// Header lists of up to 16 MiB are accepted, so anything beyond [`GUARANTEED_BYTES`] is charged to
-/// a process-wide budget. Many connections with unfinished headers, or many long-lived calls, then
+/// the server's budget. Many connections with unfinished headers, or many long-lived calls, then
 /// use no more memory than a few.
 #[derive(Debug, Default)]
-pub(crate) struct HeaderReservation(usize);
+pub(crate) struct HeaderReservation(Charge<Self>);
 
 impl HeaderReservation {
     /// Grows the reservation to `bytes` in total. It never shrinks.
     pub fn grow(&mut self, bytes: usize) -> Result<(), LimitExceeded> {
         let excess = bytes.saturating_sub(GUARANTEED_BYTES);
-        let more = excess.saturating_sub(self.0);
-        if more == 0 {
+        if excess <= self.0.bytes() {
             return Ok(());
         }
-        let total = PROCESS_BYTES.fetch_add(more, Ordering::Relaxed) + more;
-        self.0 += more;
-        if total > MAX_PROCESS_BYTES {
+        self.0.set(excess);
+        if Charge::<Self>::total() > MAX_SERVER_BYTES {
             Err(LimitExceeded)
         } else {
             Ok(())
-        }
-    }
-}
-
-impl Drop for HeaderReservation {
-    fn drop(&mut self) {
-        if self.0 > 0 {
-            PROCESS_BYTES.fetch_sub(self.0, Ordering::Relaxed);
         }
     }
 }
@@ -74,7 +62,7 @@ impl PartialBlock {
         }
     }
 
-    /// Appends a fragment. Fails if the block exceeds `limit` bytes or the process-wide budget.
+    /// Appends a fragment. Fails if the block exceeds `limit` bytes or the server's budget.
     pub fn extend(&mut self, mut bytes: &[u8], limit: usize) -> Result<(), LimitExceeded> {
         self.length += bytes.len();
         if self.length > limit {
@@ -115,7 +103,7 @@ mod tests {
 
     use super::*;
 
-    /// Serializes the tests, because the budget is process-wide.
+    /// Serializes the tests, because they share one budget.
     static BUDGET_LOCK: Mutex<()> = Mutex::new(());
 
     #[test]
@@ -134,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn long_headers_share_a_process_budget() {
+    fn long_headers_share_a_budget() {
         let _guard = BUDGET_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let chunk = vec![0; 1 << 20];
         let fill = || {
@@ -160,7 +148,7 @@ mod tests {
         assert!(fill().is_some());
         assert!(
             calls[0]
-                .grow(MAX_PROCESS_BYTES + GUARANTEED_BYTES + 1)
+                .grow(MAX_SERVER_BYTES + GUARANTEED_BYTES + 1)
                 .is_err()
         );
         assert!(calls[1].grow(GUARANTEED_BYTES + 1).is_err());

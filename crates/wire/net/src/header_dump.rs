@@ -15,9 +15,9 @@ static ENABLED: LazyLock<bool> = LazyLock::new(|| {
 /// Headers that carry credentials, whose values are redacted.
 const REDACTED_HEADERS: [HeaderName; 2] = [header::AUTHORIZATION, HeaderName::from_static("token")];
 
-/// Returns whether the header dump is enabled.
+/// Returns whether the header dump is enabled. An embedded server never prints it.
 pub(super) fn is_enabled() -> bool {
-    *ENABLED
+    logging::is_installed() && *ENABLED
 }
 
 /// Prints a request's headers if the dump is enabled.

@@ -3,7 +3,8 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread::{Builder, JoinHandle};
+use std::sync::mpsc::RecvTimeoutError;
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use tokio::runtime::RuntimeMetrics;
@@ -51,6 +52,16 @@ impl Threads {
     /// Starts `count` threads, at least one. Canceling `stop` shuts down all listeners and
     /// connections gracefully.
     pub fn start(count: usize, stop: CancellationToken) -> io::Result<Self> {
+        Self::start_abortable(count, stop, &CancellationToken::new())
+    }
+
+    /// Like [`Threads::start`]. Canceling `abort` closes all listeners and connections at once and
+    /// ends the threads, even while [`Threads::stop`] waits for requests.
+    pub fn start_abortable(
+        count: usize,
+        stop: CancellationToken,
+        abort: &CancellationToken,
+    ) -> io::Result<Self> {
         let (queues, jobs): (Vec<_>, Vec<_>) = (0..count.max(1))
             .map(|_| mpsc::channel(MAX_QUEUED_CONNECTIONS))
             .unzip();
@@ -58,7 +69,7 @@ impl Threads {
             queues,
             next: AtomicUsize::new(0),
             stop,
-            abort: CancellationToken::new(),
+            abort: abort.child_token(),
             connections: TaskTracker::new(),
         });
         let (mut joins, mut runtimes) = (Vec::new(), Vec::new());
@@ -72,11 +83,7 @@ impl Threads {
             runtimes.push(runtime.metrics());
             let abort = shared.abort.clone();
             let run = move || runtime.block_on(run(jobs, abort));
-            joins.push(
-                Builder::new()
-                    .name(format!("frontend-{number}"))
-                    .spawn(run)?,
-            );
+            joins.push(threads::spawn(format!("frontend-{number}"), run)?);
         }
         Ok(Self {
             shared,
@@ -105,12 +112,12 @@ impl Threads {
             options,
         };
         let job: Job = Box::new(move || {
-            tokio::spawn(async move {
+            tokio::spawn(threads::task(async move {
                 match AsyncListener::start(listener) {
                     Ok(listener) => accept(listener, shared, config).await,
                     Err(error) => tracing::error!(%error, "listener failed"),
                 }
-            });
+            }));
         });
         self.shared
             .queue()
@@ -132,7 +139,9 @@ impl Threads {
                 let _ = done.send(());
             });
         });
-        if self.shared.queue().try_send(job).is_ok() && finished.recv_timeout(limit).is_err() {
+        if self.shared.queue().try_send(job).is_ok()
+            && finished.recv_timeout(limit) == Err(RecvTimeoutError::Timeout)
+        {
             tracing::warn!("some connections were closed before all their requests were answered");
         }
         self.shared.abort.cancel();
@@ -226,7 +235,7 @@ async fn assign(
                 options,
             } = config;
             let serve = connection::serve(raw, security, options, handler, stop, permit);
-            for_job.connections.spawn(serve);
+            for_job.connections.spawn(threads::task(serve));
         }
         Err(error) => tracing::warn!(%error, "cannot serve a connection"),
     });

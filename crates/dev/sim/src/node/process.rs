@@ -30,7 +30,7 @@ pub struct Process {
     pub(crate) watching: watch::ManualDriver,
     pub(crate) peers: Arc<Peers>,
     pub(crate) probe: Arc<Probe>,
-    /// Events for the server's main thread.
+    /// Events for the `server` thread.
     pub(crate) events: Receiver<process::Event>,
     /// Responses to clients that the world has not collected yet.
     pub(crate) outcomes: Arc<Mutex<Vec<Outcome>>>,

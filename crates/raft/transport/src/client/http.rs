@@ -216,11 +216,11 @@ impl HttpPool {
         }
         let (mut sender, driver) =
             open(self.dialer.as_ref(), url, self.dial_timeout, None, None).await?;
-        tokio::spawn(async move {
+        tokio::spawn(threads::task(async move {
             if let Err(error) = driver.await {
                 tracing::debug!(%error, "a connection to a peer ended");
             }
-        });
+        }));
         match sender.send_request(request).await {
             Ok(response) => self.finish(url, sender, response, max).await,
             Err(error) => Err(ClientError::Io(error_text(&error))),

@@ -78,7 +78,13 @@ impl ListenerHandle {
             stop: stop.clone(),
             connections: connections.clone(),
         };
-        tokio::spawn(accept(socket, acceptor, server, stop, connections));
+        tokio::spawn(threads::task(accept(
+            socket,
+            acceptor,
+            server,
+            stop,
+            connections,
+        )));
         Ok(listening)
     }
 
@@ -110,7 +116,7 @@ async fn accept(
             Ok(accepted) => {
                 let (acceptor, server, stop) =
                     (Arc::clone(&acceptor), server.clone(), stop.clone());
-                connections.spawn(async move {
+                connections.spawn(threads::task(async move {
                     let io = tokio::select! {
                         io = acceptor.accept(accepted) => io,
                         () = stop.cancelled() => None,
@@ -118,7 +124,7 @@ async fn accept(
                     if let Some(io) = io {
                         server.serve_connection(io, stop).await;
                     }
-                });
+                }));
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection of a peer");

@@ -165,7 +165,7 @@ async fn write(
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, BoxError> + Send + 'static,
 ) -> Result<T, BoxError> {
-    tokio::task::spawn_blocking(work).await?
+    tokio::task::spawn_blocking(|| threads::supervised(work)).await?
 }
 
 /// Reads the message that precedes the database. Also returns the database bytes received so far.

@@ -22,6 +22,13 @@ pub(super) static FLAGS: &[Flag] = &[
         "false",
         "Only report corruption, divergence and an incomplete log: serve the stored data, as etcd does, and never repair, quarantine or stop this member.",
     ),
+    extension(
+        "ready-file",
+        Kind::Text,
+        "",
+        "File to write the bound URLs to, as JSON, once the member is ready; '-' means standard output.\n\
+         Useful with port 0 in the listen URLs.",
+    ),
 ];
 
 const fn extension(

@@ -1,4 +1,4 @@
-//! Accounting of encoded but unsent response bytes across all connections.
+//! Accounting of encoded but unsent response bytes across all connections of a server.
 //!
 //! HTTP/2 buffers about 400 KiB of a response before it applies backpressure, even if the client
 //! reads nothing. One such call is cheap, but thousands cost gigabytes. Unsent chunks are therefore
@@ -11,18 +11,16 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
+use threads::Charge;
 
 /// Total unsent bytes above which each response is limited to one chunk at a time.
 const MAX_IN_FLIGHT_BYTES: usize = 64 << 20;
 /// Smaller chunks are not counted, because tracking them costs more than holding them.
 const MIN_TRACKED_BYTES: usize = 8 << 10;
 
-/// Unsent bytes of all responses.
-static TOTAL_BYTES: AtomicUsize = AtomicUsize::new(0);
-
 /// Returns whether the limit is exceeded, in which case chunks should be small.
 pub(super) fn is_over_limit() -> bool {
-    TOTAL_BYTES.load(Ordering::Relaxed) > MAX_IN_FLIGHT_BYTES
+    Charge::<InFlight>::total() > MAX_IN_FLIGHT_BYTES
 }
 
 /// Tracks the unsent bytes of one response.
@@ -40,6 +38,7 @@ struct Counter {
 struct TrackedChunk {
     bytes: Bytes,
     counter: Arc<Counter>,
+    charge: Charge<InFlight>,
 }
 
 impl AsRef<[u8]> for TrackedChunk {
@@ -50,7 +49,8 @@ impl AsRef<[u8]> for TrackedChunk {
 
 impl Drop for TrackedChunk {
     fn drop(&mut self) {
-        TOTAL_BYTES.fetch_sub(self.bytes.len(), Ordering::Relaxed);
+        // Before the wake-up, so that the woken response sees the lower total.
+        self.charge.set(0);
         self.counter
             .bytes
             .fetch_sub(self.bytes.len(), Ordering::Release);
@@ -79,10 +79,15 @@ impl InFlight {
         if bytes.len() < MIN_TRACKED_BYTES {
             return bytes;
         }
-        TOTAL_BYTES.fetch_add(bytes.len(), Ordering::Relaxed);
+        let mut charge = Charge::default();
+        charge.set(bytes.len());
         self.0.bytes.fetch_add(bytes.len(), Ordering::Relaxed);
         let counter = Arc::clone(&self.0);
-        Bytes::from_owner(TrackedChunk { bytes, counter })
+        Bytes::from_owner(TrackedChunk {
+            bytes,
+            counter,
+            charge,
+        })
     }
 }
 

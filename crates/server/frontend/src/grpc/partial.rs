@@ -1,19 +1,15 @@
-//! Process-wide memory limit for partially received requests.
-
-use std::sync::atomic::{AtomicUsize, Ordering};
+//! The server's memory limit for partially received requests.
 
 use api::Error;
+use threads::Charge;
 
 /// Maximum total size of partial requests. A request that arrives in one frame is never counted, so
 /// small requests are served even if clients leave many large ones incomplete.
 const MAX_PARTIAL_BYTES: usize = 128 << 20;
 
-/// Total size of all partial requests.
-static TOTAL_BYTES: AtomicUsize = AtomicUsize::new(0);
-
 /// One call's share of the limit, released on drop.
 #[derive(Debug, Default)]
-pub(crate) struct PartialRequest(usize);
+pub(crate) struct PartialRequest(Charge<Self>);
 
 impl PartialRequest {
     /// Records that the call buffers `bytes` in total and is waiting for more.
@@ -21,10 +17,8 @@ impl PartialRequest {
     /// # Errors
     /// `TooManyRequests` if the limit is exceeded.
     pub fn hold(&mut self, bytes: usize) -> Result<(), Error> {
-        let more = bytes.saturating_sub(self.0);
-        let total = TOTAL_BYTES.fetch_add(more, Ordering::Relaxed) + more;
-        self.0 += more;
-        if total > MAX_PARTIAL_BYTES {
+        self.0.set(bytes.max(self.0.bytes()));
+        if Charge::<Self>::total() > MAX_PARTIAL_BYTES {
             return Err(Error::TooManyRequests);
         }
         Ok(())
@@ -32,16 +26,7 @@ impl PartialRequest {
 
     /// Releases the bytes once the request is complete.
     pub fn release(&mut self) {
-        if self.0 > 0 {
-            TOTAL_BYTES.fetch_sub(self.0, Ordering::Relaxed);
-            self.0 = 0;
-        }
-    }
-}
-
-impl Drop for PartialRequest {
-    fn drop(&mut self) {
-        self.release();
+        self.0.set(0);
     }
 }
 

@@ -342,11 +342,11 @@ impl Drop for CleanupGuard {
     fn drop(&mut self) {
         // Without a runtime the member has stopped. The key is deleted when its lease expires.
         if let (Some(work), Ok(runtime)) = (self.0.take(), tokio::runtime::Handle::try_current()) {
-            runtime.spawn(async {
+            runtime.spawn(threads::task(async {
                 if let Err(error) = work.await {
                     tracing::warn!(%error, "failed to delete the key of a caller that has left");
                 }
-            });
+            }));
         }
     }
 }

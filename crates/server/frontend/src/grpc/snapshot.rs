@@ -60,8 +60,7 @@ impl<F: Frontend> Services<F> {
             "sending database snapshot to client"
         );
         let (messages, mut encoded) = mpsc::channel(MAX_QUEUED_MESSAGES);
-        thread("snapshot")
-            .spawn(move || encode(&snapshot, &messages))
+        threads::spawn("snapshot", move || encode(&snapshot, &messages))
             .map_err(|error| spawn_error(&error))?;
         while let Some(message) = encoded.recv().await {
             out.send_encoded(message?).await;
@@ -81,10 +80,6 @@ impl<F: Frontend> Services<F> {
     }
 }
 
-fn thread(name: &str) -> thread::Builder {
-    thread::Builder::new().name(name.into())
-}
-
 /// Converts a failure to spawn a thread into a status.
 fn spawn_error(error: &std::io::Error) -> Status {
     Status::new(Code::Internal, error.to_string())
@@ -98,7 +93,8 @@ fn encode(snapshot: &Snapshot, out: &Messages) {
             let is_wanted = || is_wanted.load(Ordering::Relaxed);
             snapshot.image.check(&is_wanted)
         };
-        let checking = thread("snapshot-check")
+        let checking = thread::Builder::new()
+            .name("snapshot-check".into())
             .spawn_scoped(scope, check)
             .map_err(|error| spawn_error(&error))?;
         let copied = copy(snapshot, out);

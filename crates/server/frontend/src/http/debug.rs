@@ -213,7 +213,10 @@ async fn cpu(query: Option<&str>) -> Reply {
         .filter(|seconds| *seconds > 0)
         .unwrap_or(DEFAULT_CPU_SECONDS);
     let time = Duration::from_secs(seconds.min(MAX_CPU_SECONDS));
-    match process::blocking("cpu-profile", move || profile::cpu(time)).await {
+    // The profile ends early if this request is dropped, so that it cannot delay a shutdown.
+    let (_request, dropped) = std::sync::mpsc::channel::<()>();
+    let record = move || profile::cpu(|| _ = dropped.recv_timeout(time));
+    match process::blocking("cpu-profile", record).await {
         Ok(Ok(profile)) => attachment("profile", profile),
         Ok(Err(error)) => profile_error(
             StatusCode::INTERNAL_SERVER_ERROR,

@@ -67,7 +67,7 @@ impl Events for ConsensusHooks {
         let to_main = self.to_main.lock().unwrap_or_else(PoisonError::into_inner);
         // Without a receiver the process is already exiting.
         let _ = to_main.send(Event::Fatal(StartError::Fatal {
-            message: "failed to save Raft hard state and entries",
+            message: crate::WAL_FAILED,
             error: error.to_string(),
         }));
     }

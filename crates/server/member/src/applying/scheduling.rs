@@ -97,7 +97,7 @@ impl ApplyThread {
     }
 
     /// Applies batches until Raft has stopped.
-    pub fn run(self) {
+    pub fn run(&self) {
         let mut is_paused = false;
         loop {
             let batch = if is_paused {
@@ -163,7 +163,7 @@ impl Drop for ApplyThread {
 impl consensus::Apply for ApplySender {
     fn apply(&self, batch: ApplyBatch) {
         self.shared.waiting.fetch_add(1, Ordering::Relaxed);
-        // The apply thread exits only when the process does.
+        // The apply thread exits early only after a panic, which stops the member.
         let _ = self.batches.send(batch);
     }
 

@@ -127,10 +127,9 @@ fn token_provider(config: &Config) -> Result<TokenProvider, StartError> {
     TokenProvider::new(tokens, |path| std::fs::read(path)).map_err(failed)
 }
 
-#[allow(clippy::disallowed_methods)] // a secret, not a decision
 fn password_pool(cost: Cost) -> std::io::Result<PasswordPool> {
     let mut key = [0; 32];
-    aws_lc_rs::rand::fill(&mut key)
+    getrandom::fill(&mut key)
         .map_err(|_| std::io::Error::other("failed to generate random bytes"))?;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     PasswordPool::start(PoolConfig::new(cores, cost, key))

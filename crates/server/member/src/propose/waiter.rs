@@ -51,7 +51,7 @@ impl Wakeups {
                 return Arc::clone(runtime);
             }
             let (runtime, drain) = Self::with_task();
-            tokio::spawn(drain);
+            tokio::spawn(threads::task(drain));
             *known = Some(Arc::clone(&runtime));
             runtime
         })

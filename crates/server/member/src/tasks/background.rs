@@ -7,7 +7,7 @@ use std::time::Duration;
 use apply::Op;
 use config::Config;
 use process::Event;
-use service::Caller;
+use service::{Caller, Cluster as _};
 use tokio::sync::Notify;
 
 use crate::Member;
@@ -70,7 +70,7 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
     });
     let config = config.clone();
     member.spawn(|member| async move {
-        if publish(&member, &config).await {
+        if publish(&member, &config).await && update_peer_urls(&member, &config).await {
             member.finish_catching_up().await;
             member.serving.publish();
             // `etcdutl migrate` may have taken the database back to an earlier release.
@@ -246,6 +246,28 @@ async fn publish(member: &Arc<Member>, config: &Config) -> bool {
             }
         }
     }
+}
+
+/// Writes the advertised peer URLs to this member's record if their ports were chosen at startup.
+/// Returns false if the member stops first.
+async fn update_peer_urls(member: &Arc<Member>, config: &Config) -> bool {
+    let urls = config.advertise_peer_urls.iter();
+    let urls: Vec<String> = urls.map(ToString::to_string).collect();
+    let is_outdated = || {
+        let membership = member.membership();
+        membership.local().is_some_and(|own| own.peer_urls != urls)
+    };
+    while config.update_peer_urls && is_outdated() {
+        match member.member_update(member.id, urls.clone()).await {
+            Ok(()) => break,
+            Err(api::Error::Stopped) => return false,
+            Err(error) => {
+                tracing::warn!(%error, "failed to update the peer URLs of the local member");
+                member.runtime.sleep(member.limits.election_timeout).await;
+            }
+        }
+    }
+    true
 }
 
 /// Periodically removes old WAL segments and snapshots.

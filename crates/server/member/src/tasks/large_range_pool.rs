@@ -30,9 +30,7 @@ impl LargeRangePool {
         let queue = Arc::new(Mutex::new(queue));
         for number in 0..THREAD_COUNT {
             let queue = Arc::clone(&queue);
-            std::thread::Builder::new()
-                .name(format!("bulk-{number}"))
-                .spawn(move || run_worker(&queue))?;
+            threads::spawn(format!("bulk-{number}"), move || run_worker(&queue))?;
         }
         Ok(Self { jobs })
     }

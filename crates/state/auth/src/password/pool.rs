@@ -107,11 +107,8 @@ impl PasswordPool {
         for number in 0..pool.inner.config.threads.max(1) {
             let inner = Arc::clone(&pool.inner);
             let name = format!("passwords-{number}");
-            pool.threads.push(
-                std::thread::Builder::new()
-                    .name(name)
-                    .spawn(move || inner.work())?,
-            );
+            pool.threads
+                .push(threads::spawn(name, move || inner.work())?);
         }
         Ok(pool)
     }

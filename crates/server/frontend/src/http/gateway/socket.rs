@@ -62,7 +62,9 @@ pub(super) fn accept<F: Frontend>(
         fields.insert(header::SEC_WEBSOCKET_PROTOCOL, value);
     }
     let upgrade = hyper::upgrade::on(request);
-    tokio::spawn(serve(gateway, upgrade, headers, route, style));
+    tokio::spawn(threads::task(serve(
+        gateway, upgrade, headers, route, style,
+    )));
     reply
 }
 

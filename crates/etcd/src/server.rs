@@ -1,0 +1,92 @@
+//! The server as a process: signals, the file limit, systemd and exit codes.
+
+use config::{Config, Version};
+use process::{RESERVED_FILES, SignalWatch, StartError, reraise_signal};
+use signal_hook::consts::SIGINT;
+use stele::StopReason;
+use stele::standalone::{self, Hooks};
+use tokio::sync::mpsc;
+
+/// Runs a server until it stops, and returns the exit code. After SIGTERM or SIGINT, the process
+/// re-raises that signal instead of returning.
+pub fn run(config: Config, version: Version<'static>) -> i32 {
+    // The server reports a limit that is still too low.
+    let _ = process::raise_limit();
+    let (sender, signals) = mpsc::channel(1);
+    // Signals after the first are ignored.
+    let watch = SignalWatch::start(move |signal| _ = sender.try_send(signal));
+    let hooks = Hooks {
+        // Startup may wait for a file lock forever, so until here a signal terminates the process
+        // immediately, as in etcd. Startup is crash-safe, so that is harmless.
+        started: Box::new(|| match watch {
+            Ok(watch) => watch.enable_graceful_shutdown(),
+            Err(error) => tracing::error!(%error, "failed to watch for signals"),
+        }),
+        ready: process::notify_ready,
+        fatal: exit,
+    };
+    let served = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .map_err(|error| error.to_string())
+        .and_then(|runtime| {
+            let server = runtime.block_on(standalone::start(config, version, hooks));
+            let server = server.map_err(|error| error.to_string())?;
+            Ok(runtime.block_on(serve(&server, signals)))
+        });
+    served.unwrap_or_else(|error| exit(&StartError::Failed(error)))
+}
+
+/// Waits for a signal or for the member's removal. Failures exit the process through [`exit`].
+async fn serve(server: &stele::Server, mut signals: mpsc::Receiver<i32>) -> i32 {
+    let signal = tokio::select! {
+        Some(signal) = signals.recv() => signal,
+        _ = server.stopped() => return 0,
+    };
+    let name = if signal == SIGINT {
+        "interrupt"
+    } else {
+        "terminated"
+    };
+    tracing::info!(signal = name, "received signal; shutting down");
+    match server.shutdown().await {
+        StopReason::Removed => 0,
+        _ => reraise_signal(signal),
+    }
+}
+
+/// Logs a fatal error and exits, without running the destructors that would write to the disk.
+fn exit(error: &StartError) -> ! {
+    log_fatal(error);
+    logging::flush();
+    std::process::exit(error.exit_code())
+}
+
+fn log_fatal(error: &StartError) {
+    let level = if error.exit_code() == 1 {
+        logging::Level::Fatal
+    } else {
+        logging::Level::Panic
+    };
+    let record = logging::Record::new(level, error.message().to_owned());
+    match error {
+        StartError::Discovery {
+            token, endpoints, ..
+        } => {
+            tracing::warn!(
+                "discovery-token" = token,
+                "discovery-endpoints" = %logging::Json(endpoints),
+                error = error.cause(),
+                "{}",
+                error.message()
+            );
+            tracing::warn!(
+                "do not reuse discovery token; generate a new one to bootstrap a cluster"
+            );
+        }
+        StartError::FileLimitTooLow { limit } => {
+            let record = record.field("limit", *limit);
+            logging::emit(&record.field("recommended-limit", RESERVED_FILES));
+        }
+        _ => logging::emit(&record.field("error", error.cause().to_owned())),
+    }
+}

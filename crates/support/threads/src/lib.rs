@@ -1,0 +1,21 @@
+//! Thread groups, which keep the servers of one process apart.
+//!
+//! Each server runs in a [`Group`]. A thread started with [`spawn`] joins the group of the thread
+//! that starts it. The group receives the panics of its threads and [`task`]s, waits for its
+//! threads to exit, passes the host's `tracing` subscriber on to them, and holds the values that
+//! would otherwise be statics ([`local`], [`Charge`]).
+//!
+//! Outside a group, threads and tasks behave as usual, and such values are shared by the process.
+//!
+//! Architecture invariant: nothing here changes the process. In particular, panics are caught where
+//! threads and tasks begin, without a panic hook.
+
+mod charge;
+mod group;
+mod local;
+mod spawn;
+
+pub use charge::Charge;
+pub use group::{Entered, Group, Panic, is_closing};
+pub use local::local;
+pub use spawn::{catch, on_start, on_stop, spawn, supervised, task};
