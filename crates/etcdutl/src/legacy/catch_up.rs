@@ -86,7 +86,7 @@ fn open_state_machine(
     let failed = |error: &dyn std::fmt::Display| Error::Other(error.to_string());
     let config = mvcc::Config {
         value_cache_bytes: 0,
-        compaction_sleep: Duration::ZERO,
+        compaction_sleep: Some(Duration::ZERO),
         ..mvcc::Config::default()
     };
     let restored = mvcc::open(Arc::clone(backend), config)?;

@@ -93,8 +93,8 @@ pub(crate) fn build(settings: Settings, logging: logging::Config) -> Config {
         legacy_gateway_prefixes: s.flag("legacy-gateway-prefixes"),
         corrupt_check_time: duration(s.nanos("corrupt-check-time")),
         compact_hash_check_time: duration(s.nanos("compact-hash-check-time")),
-        compaction_batch_limit: count_or_default(s.signed("compaction-batch-limit"), 1000),
-        compaction_sleep_interval: or_default(s.nanos("compaction-sleep-interval"), 10_000_000),
+        compaction_batch_limit: positive(s.signed("compaction-batch-limit")).map(|n| n as usize),
+        compaction_sleep_interval: positive(s.nanos("compaction-sleep-interval")).map(duration),
         watch_progress_notify_interval: or_default(
             s.nanos("watch-progress-notify-interval"),
             600_000_000_000,
@@ -245,6 +245,10 @@ fn or_default(nanos: i64, default: u64) -> Duration {
     } else {
         Duration::from_nanos(default)
     }
+}
+
+fn positive(number: i64) -> Option<i64> {
+    (number > 0).then_some(number)
 }
 
 fn count_or_default(count: i64, default: usize) -> usize {

@@ -131,10 +131,10 @@ pub struct Config {
     pub corrupt_check_time: Duration,
     /// `--compact-hash-check-time`
     pub compact_hash_check_time: Duration,
-    /// `--compaction-batch-limit`
-    pub compaction_batch_limit: usize,
-    /// `--compaction-sleep-interval`
-    pub compaction_sleep_interval: Duration,
+    /// `--compaction-batch-limit`, if it is positive.
+    pub compaction_batch_limit: Option<usize>,
+    /// `--compaction-sleep-interval`, if it is positive.
+    pub compaction_sleep_interval: Option<Duration>,
     /// `--watch-progress-notify-interval`, before jitter and lower bound.
     pub watch_progress_notify_interval: Duration,
     /// `--bootstrap-defrag-threshold-megabytes`; 0 means never.

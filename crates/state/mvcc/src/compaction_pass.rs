@@ -7,11 +7,12 @@ use backend::{Backend, Bucket, Op};
 use bytes::Bytes;
 
 use crate::compaction::{FINISHED, Job};
+use crate::compaction_pacer::Pacer;
 use crate::hash::{CompactionHash, Hasher, KeepCursor, KeepSet};
 use crate::image::MAX_MAPPED_BYTES;
 use crate::revision::REVISION_LEN;
 use crate::state::State;
-use crate::{Error, Observer, Revision, Store};
+use crate::{Error, Revision, Store};
 
 /// Number of index leaves compacted per lock acquisition.
 const LEAVES_PER_LOCK: usize = 4;
@@ -22,13 +23,9 @@ const LOCKS_PER_PAUSE: usize = 8;
 const INDEX_PAUSE: Duration = Duration::from_micros(200);
 /// How often to check whether `scheduledCompactRev` is durable.
 const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// Maximum number of records scanned per batch, as a multiple of the deletion limit.
-const SCAN_LIMIT_FACTOR: usize = 10;
-/// A batch also ends after reading this many bytes, because WAL syncs queue behind its disk reads.
-const MAX_BATCH_BYTES: usize = 1 << 20;
-/// Maximum pause after a batch that reached the byte limit, which allows 100 MiB/s. A longer
-/// configured pause is meant to throttle deletions only.
-const MAX_READ_PAUSE: Duration = Duration::from_millis(10);
+/// Maximum number of bytes read from one view of the database. A view keeps freed pages from being
+/// reused, and a stop request is only noticed between two views.
+const MAX_BYTES_PER_VIEW: usize = 1 << 20;
 
 /// Runs a compaction. Returns `false` if it was interrupted; it is then resumed at the next start.
 ///
@@ -64,14 +61,13 @@ pub(crate) fn run(store: &Store, job: &Job) -> Result<bool, Error> {
         keep: KeepCursor::new(&keep),
         hasher: Hasher::new(job.previous, job.revision, &keep),
         next: vec![0; REVISION_LEN],
+        pacer: Pacer::new(&store.config),
+        ops: Vec::new(),
         deleted: 0,
         read: 0,
-        pause: Duration::ZERO,
     };
-    while !run_timed_batch(&mut records, observer)? {
-        if !store.compaction.pause(records.pause) {
-            return Ok(false);
-        }
+    if !records.run()? {
+        return Ok(false);
     }
     let (hash, deleted) = (records.hasher.finish(), records.deleted);
     let took = start.elapsed();
@@ -100,19 +96,6 @@ pub(crate) fn run(store: &Store, job: &Job) -> Result<bool, Error> {
         "finished scheduled compaction"
     );
     Ok(true)
-}
-
-/// Runs one batch and reports its duration to the observer.
-fn run_timed_batch(
-    records: &mut RecordScan<'_>,
-    observer: Option<&dyn Observer>,
-) -> Result<bool, Error> {
-    let (began, before) = (now(), records.deleted);
-    let complete = records.batch()?;
-    if let Some(observer) = observer {
-        observer.step(began.elapsed(), records.deleted - before);
-    }
-    Ok(complete)
 }
 
 /// Returns the time for log lines and metrics only. No state depends on it.
@@ -177,27 +160,43 @@ struct RecordScan<'a> {
     job: &'a Job,
     keep: KeepCursor<'a>,
     hasher: Hasher<'a>,
-    /// The key at which the next batch starts.
+    /// The key at which the next read starts.
     next: Vec<u8>,
+    pacer: Pacer,
+    /// The deletions of the current batch.
+    ops: Vec<Op>,
     deleted: usize,
     /// Bytes read since mapped memory was last released.
     read: usize,
-    /// How long to pause before the next batch.
-    pause: Duration,
 }
 
 impl RecordScan<'_> {
-    /// Processes one batch of records. Returns `true` after the last batch, once the deletions and
-    /// `finishedCompactRev` are durable.
-    fn batch(&mut self) -> Result<bool, Error> {
-        let limit = self.store.config.compaction_batch_limit.max(1);
+    /// Returns `true` once all deletions and `finishedCompactRev` are durable, or `false` after a
+    /// stop request.
+    fn run(&mut self) -> Result<bool, Error> {
+        while !self.read_records()? {
+            let mut pause = Duration::ZERO;
+            if self.pacer.is_full() {
+                self.commit(false)?;
+                pause = self.pacer.next_batch();
+            }
+            if !self.store.compaction.pause(pause) {
+                return Ok(false);
+            }
+        }
+        self.commit(true)?;
+        Ok(true)
+    }
+
+    /// Makes the deletions of the current batch durable, with `finishedCompactRev` if `complete`.
+    fn commit(&mut self, complete: bool) -> Result<(), Error> {
+        let began = now();
         let _no_rewrite = self.backend.maintenance();
         // etcd takes the batch transaction lock here. Stele has none, so writers never wait for a
         // compaction.
         failpoint::pass!(compactAfterAcquiredBatchTxLock);
-        let mut ops = Vec::new();
-        let complete = self.collect(limit, &mut ops)?;
-        self.deleted += ops.len();
+        let mut ops = std::mem::take(&mut self.ops);
+        let deleted = ops.len();
         if complete {
             // `finishedCompactRev` is committed with the last deletions, so the two batch commit
             // failpoints fire between this one and its counterpart.
@@ -215,30 +214,29 @@ impl RecordScan<'_> {
             failpoint::pass!(compactAfterCommitBatch);
         }
         failpoint::pass!(compactAfterSetFinishedCompact, if complete);
-        Ok(complete)
+        self.deleted += deleted;
+        if let Some(observer) = &self.store.config.observer {
+            observer.step(began.elapsed(), deleted);
+        }
+        Ok(())
     }
 
-    fn collect(&mut self, limit: usize, ops: &mut Vec<Op>) -> Result<bool, Error> {
-        let view = self.backend.view();
+    /// Reads records from one view until the batch is full. Returns `true` after the last record.
+    fn read_records(&mut self) -> Result<bool, Error> {
         let end = self.job.revision.saturating_add(1).to_be_bytes();
-        let (mut scanned, mut bytes) = (0, 0);
+        let view = self.backend.view_until(Bucket::Key, &end);
+        let mut bytes = 0;
         let mut complete = true;
-        self.pause = self.store.config.compaction_sleep;
         let mut result = Ok(());
         let start = std::mem::take(&mut self.next);
         view.for_each(Bucket::Key, &start, Some(&end), &mut |key, value| {
-            let is_full = ops.len() >= limit || scanned >= limit * SCAN_LIMIT_FACTOR;
-            if is_full || bytes >= MAX_BATCH_BYTES {
+            if self.pacer.is_full() || bytes >= MAX_BYTES_PER_VIEW {
                 complete = false;
-                if !is_full {
-                    self.pause = self.pause.min(MAX_READ_PAUSE);
-                }
                 self.next = key.to_vec();
                 return ControlFlow::Break(());
             }
-            scanned += 1;
             bytes += key.len() + value.len();
-            result = self.scan_record(key, value, ops);
+            result = self.scan_record(key, value);
             if result.is_ok() {
                 ControlFlow::Continue(())
             } else {
@@ -253,11 +251,14 @@ impl RecordScan<'_> {
         result.map(|()| complete)
     }
 
-    fn scan_record(&mut self, key: &[u8], value: &[u8], ops: &mut Vec<Op>) -> Result<(), Error> {
+    fn scan_record(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         self.hasher.add(key, value)?;
         let (revision, _) = Revision::parse(key)?;
-        if !self.keep.contains(revision) {
-            ops.push(Op::Delete {
+        if self.keep.contains(revision) {
+            self.pacer.kept(key.len() + value.len());
+        } else {
+            self.pacer.deleted();
+            self.ops.push(Op::Delete {
                 bucket: Bucket::Key,
                 key: Bytes::copy_from_slice(key),
             });

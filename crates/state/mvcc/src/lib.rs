@@ -15,6 +15,7 @@
 //! * This crate is independent of gRPC and Raft. It treats a lease as an opaque ID in a record.
 
 mod compaction;
+mod compaction_pacer;
 mod compaction_pass;
 mod corrupt;
 mod error;

@@ -6,7 +6,7 @@ use std::time::Duration;
 pub trait Observer: Send + Sync + std::fmt::Debug {
     /// Called after the index has been compacted.
     fn index_compacted(&self, _took: Duration) {}
-    /// Called after each batch, with the number of records that it deleted.
+    /// Called after each batch, with the duration of its commit and the number of deleted records.
     fn step(&self, _took: Duration, _records: usize) {}
     /// Called when a compaction has finished.
     fn compacted(&self, _took: Duration) {}

@@ -19,10 +19,11 @@ use crate::{CorruptList, Error, EventSink, Observer};
 pub struct Config {
     /// The value cache budget in bytes. Uncached values are read from the backend on demand.
     pub value_cache_bytes: usize,
-    /// Records a compaction deletes per batch (`--compaction-batch-limit`).
-    pub compaction_batch_limit: usize,
+    /// Records that a compaction examines per batch (`--compaction-batch-limit`). If neither this
+    /// nor `compaction_sleep` is set, only deleted records count.
+    pub compaction_batch_limit: Option<usize>,
     /// Pause between a compaction's batches (`--compaction-sleep-interval`).
-    pub compaction_sleep: std::time::Duration,
+    pub compaction_sleep: Option<std::time::Duration>,
     /// Receives compaction progress.
     pub observer: Option<Arc<dyn Observer>>,
     /// Records that an earlier process found corrupt. Opening the store must not accept their bytes.
@@ -35,8 +36,8 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             value_cache_bytes: 256 << 20,
-            compaction_batch_limit: 1000,
-            compaction_sleep: std::time::Duration::from_millis(10),
+            compaction_batch_limit: None,
+            compaction_sleep: None,
             observer: None,
             known_corrupt: CorruptList::default(),
             serve_corrupt: false,

@@ -78,8 +78,8 @@ fn list_at_a_revision_is_stable_under_concurrent_writes() {
     let dir = tempfile::tempdir().unwrap();
     let config = Config {
         value_cache_bytes: 20_000,
-        compaction_batch_limit: 100,
-        compaction_sleep: Duration::ZERO,
+        compaction_batch_limit: Some(100),
+        compaction_sleep: Some(Duration::ZERO),
         ..Config::default()
     };
     let mut member = Member::open_with(real(), dir.path(), config);

@@ -108,7 +108,7 @@ fn a_compaction_interrupted_anywhere_ends_in_the_same_state() {
     let dir = tempfile::tempdir().unwrap();
     let fs = RecordingFs::new(dir.path()).unwrap();
     let slow = Config {
-        compaction_batch_limit: 2,
+        compaction_batch_limit: Some(2),
         ..config()
     };
     let mut member = Member::open_with(Arc::new(fs.clone()), dir.path(), slow.clone());
@@ -860,5 +860,42 @@ fn large_range_sees_uncommitted_values() {
         assert_eq!(all(&member, &RangeOptions::default()).len(), i + 1);
         member.end_entry();
         assert_eq!(all(&member, &RangeOptions::default()).len(), i + 1);
+    }
+}
+
+/// Records the number of deletions in each batch of a compaction.
+#[derive(Debug, Default)]
+struct Batches(std::sync::Mutex<Vec<usize>>);
+
+impl mvcc::Observer for Batches {
+    fn step(&self, _took: std::time::Duration, records: usize) {
+        self.0.lock().unwrap().push(records);
+    }
+}
+
+/// Live records count towards a batch only with an explicit limit. The result is the same.
+#[test]
+fn pacing_changes_the_batches_of_a_compaction_but_not_its_result() {
+    for (limit, expected) in [(None, &[250][..]), (Some(1000), &[100, 100, 50])] {
+        let dir = tempfile::tempdir().unwrap();
+        let batches = Arc::new(Batches::default());
+        let config = Config {
+            compaction_batch_limit: limit,
+            observer: Some(batches.clone()),
+            ..Config::default()
+        };
+        let mut member = Member::open_with(real(), dir.path(), config);
+        // The records exceed 2 MiB, so the default batch spans several views of the database.
+        for key in (0..2500).chain((0..2500).step_by(10)) {
+            member.put(&format!("{key:04}"), &"v".repeat(1000));
+        }
+        let revision = member.store.current_revision();
+        let hash = naive_hash_kv(&member.backend, -1, revision);
+        let mut survivors = records(&member.backend);
+        survivors.retain(|(main, ..)| *main >= 2502 || (main - 2) % 10 != 0);
+        member.compact(revision).unwrap();
+        assert_eq!(*batches.0.lock().unwrap(), expected);
+        assert_eq!(member.store.compaction_hashes()[0].hash, hash);
+        assert_eq!(records(&member.backend), survivors);
     }
 }

@@ -254,7 +254,7 @@ fn settings(config: &Config, id: u64, flags: &Flags) -> Settings {
     settings.digest_span = DIGEST_SPAN;
     // Values that do not fit are read from the database.
     settings.store.value_cache_bytes = 1024;
-    settings.store.compaction_sleep = Duration::ZERO;
+    settings.store.compaction_sleep = Some(Duration::ZERO);
     settings.intervals = Intervals {
         purge: ms(700),
         versions: ms(400),

@@ -139,7 +139,7 @@ pub(super) static FLAGS: &[Flag] = &[
         "compaction-batch-limit",
         Kind::Signed,
         "0",
-        "Maximum number of revisions deleted per compaction batch; 0 means 1000.",
+        "Revisions examined per compaction batch; 0 means 1000. If the sleep interval is 0 too, only deleted revisions count.",
     ),
     feature(
         "peer-skip-client-san-verification",

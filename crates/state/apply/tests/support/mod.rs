@@ -40,7 +40,7 @@ impl Host {
         let config = backend::Config::new(dir.join("db"));
         let (backend, mut db) = backend::open(Arc::new(disk::RealFs), config).unwrap();
         let config = mvcc::Config {
-            compaction_sleep: Duration::ZERO,
+            compaction_sleep: Some(Duration::ZERO),
             ..mvcc::Config::default()
         };
         let restored = mvcc::open(Arc::clone(&backend), config).unwrap();

@@ -29,8 +29,8 @@ pub fn open_backend(fs: Arc<dyn Fs>, dir: &Path) -> (Arc<Backend>, backend::Writ
 pub fn config() -> Config {
     Config {
         value_cache_bytes: 2000,
-        compaction_batch_limit: 7,
-        compaction_sleep: Duration::ZERO,
+        compaction_batch_limit: Some(7),
+        compaction_sleep: Some(Duration::ZERO),
         ..Config::default()
     }
 }
