@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use crate::index::{Leaves, Tree};
 use crate::rows::{self, Row};
+use crate::shortlist::Shortlist;
 use crate::span::{Keys, Span};
 use crate::state::ValueSource;
 use crate::{Error, RangeOptions, RangeResult, Store};
@@ -116,7 +117,7 @@ impl Store {
         let index = state.tree.clone();
         let reading = (!options.count_only).then(|| (self.pins.pin(at), state.values()));
         drop(state);
-        let count = index.count(span, at).keys as i64;
+        let count = self.counts.count(&index, epoch, span, at).keys as i64;
         let Some((pin, values)) = reading else {
             return Ok(Some(RangeResult {
                 revision,
@@ -124,7 +125,7 @@ impl Store {
                 ..RangeResult::default()
             }));
         };
-        let leaves = index.leaves(span, FIRST_STEP_LEAVES);
+        let leaves = index.leaves_at(span, at, FIRST_STEP_LEAVES);
         drop(index);
         let mut scan = RangeScan {
             span,
@@ -166,7 +167,7 @@ impl Store {
             let Some(index) = self.index(epoch) else {
                 return false;
             };
-            let leaves = index.leaves(span, max);
+            let leaves = index.leaves_at(span, scan.at, max);
             drop(index);
             scan.take(&leaves, span);
         }
@@ -238,7 +239,8 @@ impl RangeScan<'_> {
         let limit = self.options.read_limit();
         let (at, from_index) = (self.at, self.options.needs_no_records());
         let rows = &mut self.rows;
-        let flow = leaves.visit(span, &mut |entry| {
+        let shortlist = Shortlist::new(self.options, || 0);
+        let flow = shortlist.visit(leaves, span, at, &mut |entry| {
             if rows.len() >= limit {
                 return ControlFlow::Break(());
             }
@@ -258,13 +260,14 @@ impl Store {
         index.count(span, at).keys
     }
 
-    /// Visits the [`Row::of`] of each key in a span that exists at revision `at`, a chunk of leaves
+    /// Visits the [`Row::of`] of each shortlisted key in a span at revision `at`, a chunk of leaves
     /// at a time. The caller must ensure that `at` cannot be compacted meanwhile.
     pub(crate) fn each_at(
         &self,
         span: Span<'_>,
         at: i64,
         from_index: bool,
+        shortlist: Shortlist<'_>,
         visit: &mut dyn FnMut(&[u8], Row) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         let mut next = Some(Box::from(span.start));
@@ -275,13 +278,18 @@ impl Store {
                 end: span.end,
             };
             let index = self.read().tree.clone();
-            let leaves = index.leaves(span, max);
+            let leaves = index.leaves_at(span, at, max);
             drop(index);
             max = next_step_leaves(max);
-            leaves.visit(span, &mut |entry| match Row::of(entry, at, from_index) {
-                Some(row) => visit(entry.key(), row),
-                None => ControlFlow::Continue(()),
-            })?;
+            shortlist.visit(
+                &leaves,
+                span,
+                at,
+                &mut |entry| match Row::of(entry, at, from_index) {
+                    Some(row) => visit(entry.key(), row),
+                    None => ControlFlow::Continue(()),
+                },
+            )?;
             next = leaves.next;
         }
         ControlFlow::Continue(())

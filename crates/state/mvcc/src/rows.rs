@@ -83,19 +83,21 @@ pub(crate) fn load(
     corrupt.map_or(Ok(missing), |revision| Err(Error::CorruptRecord(revision)))
 }
 
-/// Applies the revision filters. Bounds are inclusive, and 0 means no bound.
-pub(crate) fn filter(rows: &mut Vec<Row>, options: &RangeOptions) {
-    if !options.has_filters() {
-        return;
-    }
+/// Returns whether a key passes the revision filters. Bounds are inclusive, and 0 means no bound.
+pub(crate) fn passes(meta: &KeyMeta, options: &RangeOptions) -> bool {
     let at_most = |bound: i64, revision: i64| bound == 0 || revision <= bound;
     let at_least = |bound: i64, revision: i64| bound == 0 || revision >= bound;
-    rows.retain(|Row { meta, .. }| {
-        at_most(options.max_mod_revision, meta.modified.main)
-            && at_least(options.min_mod_revision, meta.modified.main)
-            && at_most(options.max_create_revision, meta.create)
-            && at_least(options.min_create_revision, meta.create)
-    });
+    at_most(options.max_mod_revision, meta.modified.main)
+        && at_least(options.min_mod_revision, meta.modified.main)
+        && at_most(options.max_create_revision, meta.create)
+        && at_least(options.min_create_revision, meta.create)
+}
+
+/// Applies the revision filters.
+pub(crate) fn filter(rows: &mut Vec<Row>, options: &RangeOptions) {
+    if options.has_filters() {
+        rows.retain(|row| passes(&row.meta, options));
+    }
 }
 
 /// Sorts rows that are in key order. Rows with equal targets stay in key order in both directions.

@@ -8,6 +8,7 @@ use backend::Backend;
 
 use crate::compaction::Compaction;
 use crate::corrupt::Registry;
+use crate::count_cache::CountCache;
 use crate::hash::{CompactionHash, Hashes};
 use crate::index::KeyMeta;
 use crate::pins::Pins;
@@ -69,6 +70,7 @@ pub struct Store {
     /// only under that lock.
     current: AtomicI64,
     pub(crate) pins: Pins,
+    pub(crate) counts: CountCache,
     pub(crate) hashes: Hashes,
     pub(crate) compaction: Compaction,
     sink: OnceLock<Arc<dyn EventSink>>,
@@ -90,6 +92,7 @@ impl Store {
             current: AtomicI64::new(state.current),
             state: RwLock::new(state),
             pins: Pins::default(),
+            counts: CountCache::default(),
             hashes: Hashes::default(),
             compaction: Compaction::default(),
             sink: OnceLock::new(),

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use crate::index::{Entry, KeyMeta, Stamp};
 use crate::record;
 use crate::rows::{self, Row};
+use crate::shortlist::Shortlist;
 use crate::span::{Keys, Span};
 use crate::state::{State, ValueSource};
 use crate::{Error, Event, EventKind, RangeOptions, RangeResult, Revision, Store, Writer};
@@ -215,7 +216,8 @@ impl<'a> WriteTxn<'a> {
             Keys::Span(span) => {
                 let mut rows = Vec::new();
                 if limit > 0 {
-                    self.each(span, from_index, &mut |_, row| {
+                    let shortlist = Shortlist::new(options, || self.own_range(span).count());
+                    self.each(span, from_index, shortlist, &mut |_, row| {
                         rows.push(row);
                         if rows.len() < limit {
                             ControlFlow::Continue(())
@@ -251,30 +253,32 @@ impl<'a> WriteTxn<'a> {
         before.saturating_add_signed(change)
     }
 
-    /// Visits the live keys of a span in order, including this transaction's changes.
+    /// Visits the live keys of a span in order: those that this transaction has changed, and the
+    /// others that are on the shortlist.
     fn each(
         &self,
         span: Span<'_>,
         from_index: bool,
+        shortlist: Shortlist<'_>,
         visit: &mut dyn FnMut(&[u8], Row) -> ControlFlow<()>,
     ) {
         let mut own = self.own_range(span).peekable();
-        let mut flow = self
-            .store()
-            .each_at(span, self.base, from_index, &mut |key, row| {
-                while let Some((k, latest)) = own.next_if(|(k, _)| k[..] < *key) {
-                    if let Some(row) = self.own_row(latest, from_index) {
-                        visit(k, row)?;
+        let mut flow =
+            self.store()
+                .each_at(span, self.base, from_index, shortlist, &mut |key, row| {
+                    while let Some((k, latest)) = own.next_if(|(k, _)| k[..] < *key) {
+                        if let Some(row) = self.own_row(latest, from_index) {
+                            visit(k, row)?;
+                        }
                     }
-                }
-                match own.next_if(|(k, _)| k[..] == *key) {
-                    Some((_, latest)) => match self.own_row(latest, from_index) {
-                        Some(row) => visit(key, row),
-                        None => ControlFlow::Continue(()),
-                    },
-                    None => visit(key, row),
-                }
-            });
+                    match own.next_if(|(k, _)| k[..] == *key) {
+                        Some((_, latest)) => match self.own_row(latest, from_index) {
+                            Some(row) => visit(key, row),
+                            None => ControlFlow::Continue(()),
+                        },
+                        None => visit(key, row),
+                    }
+                });
         for (key, latest) in own {
             if flow.is_break() {
                 return;
@@ -369,7 +373,7 @@ impl<'a> WriteTxn<'a> {
                 .collect(),
             Keys::Span(span) => {
                 let mut rows = Vec::new();
-                self.each(span, false, &mut |key, row| {
+                self.each(span, false, Shortlist::All, &mut |key, row| {
                     rows.push((key.to_vec(), row));
                     ControlFlow::Continue(())
                 });

@@ -4,6 +4,7 @@
 //! the revision contributes its stored count, and only the others are descended into. At the
 //! current revision these are just the two paths to the ends of the span.
 
+use crate::index::leaves::inside;
 use crate::index::tree::{Child, Node, child_of};
 use crate::span::Span;
 
@@ -30,10 +31,8 @@ impl Count {
         }
         match &child.node {
             Node::Leaf(leaf) => {
-                let first = leaf.search(span.start).unwrap_or_else(|i| i);
-                let entries = leaf.items()[first..].iter();
-                let inside = entries.take_while(|entry| span.before_end(entry.key()));
-                self.keys += inside.filter(|entry| entry.at(at).is_some()).count();
+                let entries = inside(leaf, span).iter();
+                self.keys += entries.filter(|entry| entry.at(at).is_some()).count();
                 self.leaves += 1;
             }
             Node::Inner(children) => {

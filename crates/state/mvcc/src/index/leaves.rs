@@ -11,7 +11,7 @@ use crate::span::Span;
 /// write.
 pub(super) type Leaf = Arc<Sorted<Entry>>;
 
-/// Consecutive leaves of a span, in key order.
+/// Leaves of a span, in key order.
 ///
 /// A long read holds these instead of a clone of the whole tree, so that only writes to these
 /// leaves have to copy.
@@ -33,21 +33,33 @@ impl Leaves {
         ControlFlow::Continue(())
     }
 
+    /// Returns the number of leaves.
+    #[cfg(test)]
+    pub fn len(&self) -> usize {
+        self.leaves.len()
+    }
+
+    /// Returns the entries of the span for which the leaves were taken, in key order.
+    pub fn entries<'t>(&'t self, span: Span<'_>) -> impl Iterator<Item = &'t Entry> {
+        self.leaves.iter().flat_map(move |leaf| inside(leaf, span))
+    }
+
     /// Visits the entries of a span in key order until `visit` breaks.
     pub fn visit<'t>(
         &'t self,
         span: Span<'_>,
         visit: &mut dyn FnMut(&'t Entry) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
-        for leaf in &self.leaves {
-            let first = leaf.search(span.start).unwrap_or_else(|i| i);
-            for entry in &leaf.items()[first..] {
-                if !span.before_end(entry.key()) {
-                    return ControlFlow::Continue(());
-                }
-                visit(entry)?;
-            }
-        }
-        ControlFlow::Continue(())
+        self.entries(span).try_for_each(visit)
     }
+}
+
+/// Returns the entries of a leaf that lie in a span. Searching for both ends avoids a cache miss
+/// for the key of every entry.
+pub(super) fn inside<'t>(leaf: &'t Leaf, span: Span<'_>) -> &'t [Entry] {
+    let position = |key: &[u8]| leaf.search(key).unwrap_or_else(|i| i);
+    let end = span.end.map_or(leaf.len(), position);
+    leaf.items()
+        .get(position(span.start)..end)
+        .unwrap_or_default()
 }

@@ -10,6 +10,7 @@ mod stamp;
 mod tests;
 mod tree;
 
+pub(crate) use count::Count;
 pub(crate) use entry::Entry;
 pub use entry::KeyMeta;
 pub(crate) use leaves::Leaves;

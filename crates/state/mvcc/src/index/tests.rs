@@ -54,7 +54,7 @@ fn keys_at(tree: &Tree, span: Span<'_>, at: i64) -> Vec<Vec<u8>> {
             start: &start,
             end: span.end,
         };
-        let leaves = tree.leaves(span, 3);
+        let leaves = tree.leaves_at(span, at, 3);
         let _ = leaves.visit(span, &mut |entry| {
             if entry.at(at).is_some() {
                 keys.push(entry.key().to_vec());
@@ -230,6 +230,28 @@ fn count_at_current_revision_scans_at_most_two_leaves() {
     let count = tree.count(span, i64::MAX);
     assert!(count.leaves <= 2);
     assert!(count.keys > 40_000);
+}
+
+/// A read skips deleted keys, unless they were still live at its revision.
+#[test]
+fn the_head_of_a_queue_is_in_the_first_leaf_taken() {
+    let (mut tree, mut model) = (Tree::default(), Model::new());
+    for i in 0..10_100_u32 {
+        apply(&mut tree, &mut model, &i.to_be_bytes(), 2, true);
+    }
+    for i in 0..10_000_u32 {
+        apply(&mut tree, &mut model, &i.to_be_bytes(), 3, false);
+    }
+    let all = Span {
+        start: b"",
+        end: None,
+    };
+    let first = tree.leaves_at(all, 3, 1);
+    assert!(first.entries(all).any(Entry::is_live));
+    assert_eq!(tree.leaves_at(all, 3, usize::MAX).len(), 2);
+    assert_eq!(tree.leaves(all, usize::MAX).entries(all).count(), 10_100);
+    check(&tree, &model, 2);
+    check(&tree, &model, 3);
 }
 
 /// A reader's snapshot is unaffected by later writes.

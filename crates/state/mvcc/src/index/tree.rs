@@ -197,11 +197,23 @@ impl Tree {
         }
     }
 
+    /// Returns whether any key may have changed after revision `at`.
+    pub fn changed_after(&self, at: i64) -> bool {
+        self.root.newest > at
+    }
+
     /// Returns the first `max` leaves that overlap a span.
     pub fn leaves(&self, span: Span<'_>, max: usize) -> Leaves {
+        // Every subtree has changed after this revision, so none is skipped.
+        self.leaves_at(span, i64::MIN, max)
+    }
+
+    /// Like [`Tree::leaves`], but skips the subtrees whose keys were all deleted by revision `at`
+    /// and have not changed since.
+    pub fn leaves_at(&self, span: Span<'_>, at: i64, max: usize) -> Leaves {
         let mut leaves = Leaves::default();
         if !span.is_empty() {
-            let _ = collect(&self.root, span, max, &mut leaves);
+            let _ = collect(&self.root, span, at, max, &mut leaves);
         }
         leaves
     }
@@ -324,7 +336,16 @@ fn split_point(len: usize, inserted: usize) -> usize {
     }
 }
 
-fn collect(child: &Child, span: Span<'_>, max: usize, leaves: &mut Leaves) -> ControlFlow<()> {
+fn collect(
+    child: &Child,
+    span: Span<'_>,
+    at: i64,
+    max: usize,
+    leaves: &mut Leaves,
+) -> ControlFlow<()> {
+    if child.live == 0 && child.newest <= at {
+        return ControlFlow::Continue(());
+    }
     match &child.node {
         Node::Leaf(leaf) => leaves.add(leaf, &child.low, max),
         Node::Inner(children) => {
@@ -332,7 +353,7 @@ fn collect(child: &Child, span: Span<'_>, max: usize, leaves: &mut Leaves) -> Co
                 if !span.before_end(&child.low) {
                     return ControlFlow::Break(());
                 }
-                collect(child, span, max, leaves)?;
+                collect(child, span, at, max, leaves)?;
             }
             ControlFlow::Continue(())
         }

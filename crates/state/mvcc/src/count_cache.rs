@@ -1,0 +1,157 @@
+//! Cache of range counts at past revisions, which keeps the cost of a paginated list linear.
+//!
+//! Each page reports the number of keys from its start to the end of the list. That is the count of
+//! the previous page minus the keys between the two starts.
+//!
+//! The keys of a visible revision never change, whatever is written or compacted later, so an entry
+//! cannot become stale. Only a replaced database can differ, and it has another epoch.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::index::{Count, Tree};
+use crate::span::Span;
+
+/// Maximum number of entries. Each list in progress needs one.
+const MAX_ENTRIES: usize = 256;
+/// Maximum total length of the two keys of an entry, in bytes.
+const MAX_KEY_BYTES: usize = 8 << 10;
+/// A count that scans fewer index leaves than this is not worth an entry.
+const MIN_SCANNED_LEAVES: usize = 4;
+
+/// The number of keys from `start` to `end` at revision `at`.
+#[derive(Debug)]
+struct Counted {
+    epoch: u64,
+    at: i64,
+    start: Box<[u8]>,
+    end: Option<Box<[u8]>>,
+    keys: usize,
+}
+
+/// Recent counts, oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct CountCache(Mutex<VecDeque<Arc<Counted>>>);
+
+impl CountCache {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<Counted>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts the keys of a span like [`Tree::count`]. `index` must have been cloned at `epoch`,
+    /// while revision `at` was readable.
+    pub fn count(&self, index: &Tree, epoch: u64, span: Span<'_>, at: i64) -> Count {
+        let key_bytes = span.start.len() + span.end.map_or(0, <[u8]>::len);
+        if !index.changed_after(at) || span.is_empty() || key_bytes > MAX_KEY_BYTES {
+            return index.count(span, at);
+        }
+        let previous = self.previous_page(epoch, span, at);
+        let count = if let Some(previous) = &previous {
+            let between = Span {
+                start: &previous.start,
+                end: Some(span.start),
+            };
+            let passed = index.count(between, at);
+            Count {
+                keys: previous.keys - passed.keys,
+                ..passed
+            }
+        } else {
+            index.count(span, at)
+        };
+        if previous.is_some() || count.leaves >= MIN_SCANNED_LEAVES {
+            let counted = Counted {
+                epoch,
+                at,
+                start: span.start.into(),
+                end: span.end.map(Into::into),
+                keys: count.keys,
+            };
+            self.replace(previous.as_ref(), Arc::new(counted));
+        }
+        count
+    }
+
+    /// Returns the entry of the same list that starts closest before the span, or with it.
+    fn previous_page(&self, epoch: u64, span: Span<'_>, at: i64) -> Option<Arc<Counted>> {
+        self.lock()
+            .iter()
+            .filter(|entry| entry.at == at && entry.epoch == epoch)
+            .filter(|entry| entry.end.as_deref() == span.end && *entry.start <= *span.start)
+            .max_by_key(|entry| &entry.start)
+            .cloned()
+    }
+
+    /// Adds an entry in place of the previous page's, so that a long list evicts no other list.
+    fn replace(&self, previous: Option<&Arc<Counted>>, counted: Arc<Counted>) {
+        let mut entries = self.lock();
+        if let Some(previous) = previous {
+            entries.retain(|entry| !Arc::ptr_eq(entry, previous));
+        }
+        if entries.len() >= MAX_ENTRIES {
+            entries.pop_front();
+        }
+        entries.push_back(counted);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Revision;
+    use crate::index::{Entry, Stamp};
+
+    /// Returns an index with `keys` keys at revision 2, a tenth of which are deleted at revision 3.
+    fn index(keys: u32) -> Tree {
+        let stamp = |main| Stamp::new(Revision::new(main, 0), 0);
+        Tree::from_sorted((0..keys).map(|key| {
+            let mut entry = Entry::new(&key.to_be_bytes(), stamp(2));
+            if key % 10 == 0 {
+                entry.tombstone(stamp(3));
+            }
+            entry
+        }))
+    }
+
+    fn from(start: &[u8]) -> Span<'_> {
+        Span { start, end: None }
+    }
+
+    /// Returns the number of leaves that three interleaved lists of the same range scan.
+    fn leaves_for_lists(keys: u32) -> usize {
+        let (index, cache) = (index(keys), CountCache::default());
+        let mut leaves = 0;
+        for page in 0..keys / 500 {
+            for first in [page * 500, page * 300, page * 100] {
+                let count = cache.count(&index, 0, from(&first.to_be_bytes()), 2);
+                assert_eq!(count.keys, (keys - first) as usize);
+                leaves += count.leaves;
+            }
+        }
+        assert!(cache.lock().len() <= 3);
+        leaves
+    }
+
+    #[test]
+    fn the_cost_of_paging_is_linear() {
+        assert!(leaves_for_lists(100_000) <= 12 * leaves_for_lists(10_000));
+    }
+
+    #[test]
+    fn a_replaced_database_is_counted_again() {
+        let cache = CountCache::default();
+        assert_eq!(cache.count(&index(1000), 0, from(b""), 2).keys, 1000);
+        assert_eq!(cache.count(&index(2000), 1, from(b""), 2).keys, 2000);
+    }
+
+    #[test]
+    fn the_cache_is_bounded() {
+        let (index, cache) = (index(1000), CountCache::default());
+        cache.count(&index, 0, from(&[0; MAX_KEY_BYTES + 1]), 2);
+        assert!(cache.lock().is_empty());
+        for epoch in 0..2 * MAX_ENTRIES as u64 {
+            cache.count(&index, epoch, from(b""), 2);
+        }
+        assert_eq!(cache.lock().len(), MAX_ENTRIES);
+    }
+}
