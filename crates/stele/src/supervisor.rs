@@ -17,8 +17,9 @@ use tokio_util::sync::CancellationToken;
 use crate::standalone::Hooks;
 use crate::{LeadershipWatch, StopReason};
 
-/// Stack size of the thread, which loads the data directory. It equals that of a main thread.
-const STACK_BYTES: usize = 8 << 20;
+/// Stack size of the thread, which loads the data directory. It decodes nested transactions, and
+/// the host's build may be unoptimized.
+const STACK_BYTES: usize = 16 << 20;
 
 /// The server to run.
 pub(crate) struct Plan {

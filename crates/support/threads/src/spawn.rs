@@ -11,6 +11,10 @@ use futures_util::FutureExt as _;
 use crate::group::RunningThread;
 use crate::{Entered, Group, Panic};
 
+/// Stack size in debug builds. Without optimization, decoding the deepest transaction that a client
+/// may send overflows the default stack, which would abort the host.
+const DEBUG_STACK_BYTES: usize = 16 << 20;
+
 thread_local! {
     /// The membership of a thread that a runtime has started.
     static ADOPTED: RefCell<Option<(Entered, RunningThread)>> = const { RefCell::new(None) };
@@ -22,7 +26,11 @@ pub fn spawn<T: Send + 'static>(
     run: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
     let running = Group::current().map(Group::count_thread);
-    Builder::new().name(name.into()).spawn(move || {
+    let mut builder = Builder::new().name(name.into());
+    if cfg!(debug_assertions) {
+        builder = builder.stack_size(DEBUG_STACK_BYTES);
+    }
+    builder.spawn(move || {
         let running = running;
         let _entered = running.as_ref().map(|running| running.0.enter());
         supervised(run)
