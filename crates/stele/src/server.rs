@@ -96,15 +96,25 @@ impl Server {
             return client::Config::new(plain);
         }
         let tls = &self.started.client_tls;
-        let ca_file = if tls.auto_tls && tls.cert_file.is_empty() {
+        let is_generated = tls.auto_tls && tls.cert_file.is_empty();
+        let ca_file = if is_generated {
             let generated = self.data_dir().join("fixtures/client/cert.pem");
             generated.to_string_lossy().into_owned()
         } else {
             tls.trusted_ca_file.clone()
         };
         let mut config = client::Config::new(secure);
+        // A generated certificate names the listen addresses, which may be wildcards.
+        let listens_on_wildcard = (self.addresses().listen_client_urls.iter())
+            .any(|url| url.starts_with("https://0.0.0.0:"));
+        let server_name = if is_generated && listens_on_wildcard {
+            "0.0.0.0"
+        } else {
+            ""
+        };
         config.tls = Some(client::Tls {
             ca_file,
+            server_name: server_name.to_owned(),
             ..client::Tls::default()
         });
         config

@@ -95,7 +95,8 @@ pub(crate) fn spawn(plan: Plan) -> io::Result<Spawned> {
         abort: CancellationToken::new(),
     };
     let first_panic = Arc::<OnceLock<Panic>>::default();
-    let span = tracing::info_span!("stele", name = plan.config.name);
+    // The span must pass every level filter, and must not keep the caller's span open.
+    let span = tracing::error_span!(parent: None, "stele", name = plan.config.name);
     let group = Group::new(span, on_panic(control.clone(), Arc::clone(&first_panic)));
     let (status_sender, status) = watch::channel(Status::Starting);
     let (started_sender, started) = oneshot::channel();

@@ -193,6 +193,8 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         self.member.stop();
+        // A thread may also have panicked during a graceful shutdown.
+        self.has_failed |= threads::has_panicked();
         if self.has_failed {
             // Close the database early: an entry may be half applied, and a compaction could wait
             // forever for its commit. Only complete entries are committed, and the WAL has the

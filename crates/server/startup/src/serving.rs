@@ -65,7 +65,6 @@ impl Server {
         abort: &CancellationToken,
     ) -> Result<Self, StartError> {
         let local_address = check(&configured)?;
-        let ready_file = ReadyFile::prepare(&configured.ready_file)?;
         let (data_dir, wal_dir) = (&configured.data_dir, configured.wal_dir.as_deref());
         let (fs, dirs) = (
             disk::for_member(data_dir, wal_dir),
@@ -95,6 +94,8 @@ impl Server {
         };
         let boot = bootstrap.run(&fs, &ports.dialer, &observer)?;
         port_zero::check_restart(&configured, &boot)?;
+        // Only now is it certain that the file is not that of a running member.
+        let ready_file = ReadyFile::prepare(&configured.ready_file)?;
         let metrics = telemetry::metrics(&config, &boot);
         observer.set(&metrics);
         metrics.register_tls(&tls_metrics);

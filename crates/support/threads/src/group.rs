@@ -36,6 +36,7 @@ struct GroupState {
     span: Span,
     locals: Locals,
     is_closing: AtomicBool,
+    has_panicked: AtomicBool,
     running: Mutex<usize>,
     exited: Condvar,
 }
@@ -52,6 +53,7 @@ impl Group {
             span,
             locals: Locals::default(),
             is_closing: AtomicBool::new(false),
+            has_panicked: AtomicBool::new(false),
             running: Mutex::new(0),
             exited: Condvar::new(),
         }))
@@ -83,6 +85,7 @@ impl Group {
     }
 
     pub(crate) fn report(&self, panic: Panic) {
+        self.0.has_panicked.store(true, Ordering::Release);
         (self.0.on_panic)(panic);
     }
 
@@ -106,6 +109,11 @@ impl Group {
 /// must then end.
 pub fn is_closing() -> bool {
     Group::current().is_some_and(|group| group.0.is_closing.load(Ordering::Acquire))
+}
+
+/// Returns whether a thread or task of the calling thread's group has panicked.
+pub fn has_panicked() -> bool {
+    Group::current().is_some_and(|group| group.0.has_panicked.load(Ordering::Acquire))
 }
 
 /// A guard that keeps the current thread in a group.

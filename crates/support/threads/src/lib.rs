@@ -16,6 +16,6 @@ mod local;
 mod spawn;
 
 pub use charge::Charge;
-pub use group::{Entered, Group, Panic, is_closing};
+pub use group::{Entered, Group, Panic, has_panicked, is_closing};
 pub use local::local;
 pub use spawn::{catch, on_start, on_stop, spawn, supervised, task};
