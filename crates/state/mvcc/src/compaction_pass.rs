@@ -174,11 +174,16 @@ impl RecordScan<'_> {
     /// Returns `true` once all deletions and `finishedCompactRev` are durable, or `false` after a
     /// stop request.
     fn run(&mut self) -> Result<bool, Error> {
-        while !self.read_records()? {
+        let mut is_last = false;
+        while !is_last {
+            is_last = self.read_records()?;
             let mut pause = Duration::ZERO;
+            // As in etcd, a full batch is followed by a sleep even if it ends with the last record.
             if self.pacer.is_full() {
                 self.commit(false)?;
                 pause = self.pacer.next_batch();
+            } else if is_last {
+                break;
             }
             if !self.store.compaction.pause(pause) {
                 return Ok(false);
@@ -208,11 +213,11 @@ impl RecordScan<'_> {
                 value: Bytes::copy_from_slice(finished.as_ref()),
             });
         }
+        failpoint::pass!(compactBeforeCommitBatch);
         if !ops.is_empty() {
-            failpoint::pass!(compactBeforeCommitBatch);
             self.backend.background(ops).wait()?;
-            failpoint::pass!(compactAfterCommitBatch);
         }
+        failpoint::pass!(compactAfterCommitBatch);
         failpoint::pass!(compactAfterSetFinishedCompact, if complete);
         self.deleted += deleted;
         if let Some(observer) = &self.store.config.observer {

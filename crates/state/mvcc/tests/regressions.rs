@@ -876,7 +876,12 @@ impl mvcc::Observer for Batches {
 /// Live records count towards a batch only with an explicit limit. The result is the same.
 #[test]
 fn pacing_changes_the_batches_of_a_compaction_but_not_its_result() {
-    for (limit, expected) in [(None, &[250][..]), (Some(1000), &[100, 100, 50])] {
+    for (limit, expected) in [
+        (None, &[250][..]),
+        (Some(1000), &[100, 100, 50]),
+        // A batch that the last record fills is followed by a sleep and an empty batch.
+        (Some(2750), &[250, 0]),
+    ] {
         let dir = tempfile::tempdir().unwrap();
         let batches = Arc::new(Batches::default());
         let config = Config {
