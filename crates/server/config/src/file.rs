@@ -66,7 +66,7 @@ pub(crate) fn apply(
 ) -> Result<Vec<Occurrence>, FileError> {
     let content =
         content.map_err(|e| FileError::Invalid(format!("open {path}: {}", os_error(&e))))?;
-    let root = match parse_yaml(&content).map_err(FileError::Invalid)? {
+    let mut root = match parse_yaml(&content).map_err(FileError::Invalid)? {
         Json::Null => return Ok(Vec::new()),
         Json::Object(root) => root,
         other => {
@@ -83,6 +83,7 @@ pub(crate) fn apply(
             }
         }
     }
+    quote_integer_retention(&mut root);
     let removed = find_removed(&root);
     let mut found = find_values(&root);
     found.retain(|(flag, ..)| removed.iter().all(|one| one.option.name != flag.name));
@@ -93,6 +94,16 @@ pub(crate) fn apply(
     }
     store(&found, settings)?;
     Ok(removed)
+}
+
+/// Turns an integer `auto-compaction-retention` into a string. 3.2 requires the former, and later
+/// releases the latter.
+fn quote_integer_retention(root: &mut Map<String, Json>) {
+    for (key, value) in root {
+        if key.eq_ignore_ascii_case("auto-compaction-retention") && value.is_i64() {
+            *value = Json::String(value.to_string());
+        }
+    }
 }
 
 /// Returns the removed options in the file, with their values in command-line syntax.

@@ -227,3 +227,10 @@ fn discovery_user_with_a_colon_is_redacted_at_startup() {
         "{record}"
     );
 }
+
+#[test]
+fn a_file_may_give_the_retention_as_an_integer_like_3_2() {
+    let (config, _) = start_from_file("auto-compaction-retention: 2");
+    let hours = config::AutoCompaction::Periodic(Duration::from_hours(2));
+    assert_eq!(config.auto_compaction(), Ok(Some(hours)));
+}
