@@ -7,7 +7,7 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use prost::Message as _;
 use testkit::grpc::Clients;
-use testkit::raw::call::message;
+use testkit::raw::call::{RawCall, message};
 use testkit::raw::http::{Connection, Until, exchange, request};
 use testkit::raw::{
     END_HEADERS, END_STREAM, Frame, RawConnection, Received, call_headers, call_headers_to, frame,
@@ -473,5 +473,26 @@ async fn range_stream_honours_sort_target() {
         request.sort_order = SortOrder::Ascend.into();
         let sorted = clients.kv.range(request).await.unwrap().into_inner();
         assert_eq!(streamed, sorted.kvs, "{target:?}");
+    }
+}
+
+/// Some encoders write an empty `range_end` instead of omitting it. Before 3.7.5, etcd took that to
+/// mean all keys from the first one on.
+#[tokio::test]
+async fn explicitly_empty_range_end_selects_one_key() {
+    let server = server();
+    let mut clients = Clients::new(&server.url());
+    let delete = |key: u8| [0x0a, 1, key, 0x12, 0];
+    let in_txn = [&[0x12, 7, 0x1a, 5][..], &delete(b'b')].concat();
+    for key in ["a", "b", "c"] {
+        clients.put(key, "value").await.unwrap();
+    }
+    for (method, request) in [("DeleteRange", &delete(b'a')[..]), ("Txn", &in_txn)] {
+        let call = RawCall::new(&format!("/etcdserverpb.KV/{method}"), message(0, request));
+        let outcome = call.send(&server.endpoint()).await;
+        assert!(outcome.contains("status 0"), "{outcome}");
+    }
+    for (key, exists) in [("a", false), ("b", false), ("c", true)] {
+        assert_eq!(clients.get(key, 0).await.unwrap().0.is_some(), exists);
     }
 }
