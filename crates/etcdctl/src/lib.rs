@@ -4,8 +4,8 @@
 //! receives a [`Ctl`], which provides the flags and arguments, a client for the selected cluster,
 //! and the output streams. [`mod@print`] formats the responses.
 //!
-//! Architecture invariant: all cluster access goes through the `client` crate. The only connection
-//! opened here is the one that `check datascale` uses to read metrics.
+//! Architecture invariant: all cluster access goes through the `client` crate. The only
+//! connections opened here are the plain HTTP requests of `check`.
 
 // A command-line tool needs the real clock for its deadlines.
 #![allow(clippy::disallowed_methods)]

@@ -1,7 +1,11 @@
 //! Help output normalization: drops the prose, and keeps the layout, the commands and each flag's
 //! name, type and default.
 
-/// Removes the description before the usage line, the examples and the flag descriptions.
+/// The start of the line that lists `check migration`, which etcd does not have.
+const OWN_COMMAND: &str = "  migration ";
+
+/// Removes the description before the usage line, the examples, the flag descriptions and Stele's
+/// own commands.
 pub(super) fn without_prose(text: &str) -> String {
     let lines: Vec<&str> = text.lines().collect();
     let usage = lines.iter().position(|line| *line == "Usage:");
@@ -14,7 +18,7 @@ pub(super) fn without_prose(text: &str) -> String {
         if is_heading {
             is_example = *line == "Examples:";
         }
-        if (at >= usage && !is_example) || is_error {
+        if (at >= usage && !is_example && !line.starts_with(OWN_COMMAND)) || is_error {
             kept.push(flag(line));
         }
     }

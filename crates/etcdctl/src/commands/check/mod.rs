@@ -1,8 +1,10 @@
-//! `etcdctl check`: load tests for a cluster.
+//! `etcdctl check`: load tests and the migration check.
 
 mod datascale;
+mod http;
 mod load;
 mod memory;
+mod migration;
 mod perf;
 
 use std::io::Write as _;
@@ -55,6 +57,7 @@ pub(super) fn command() -> Command {
         .flag(&AUTO_DEFRAG)
         .run(online(datascale::check)),
     )
+    .command(migration::command())
 }
 
 /// Returns the index of the workload that `--load` selects; 0 is the smallest.

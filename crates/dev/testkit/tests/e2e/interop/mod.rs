@@ -5,6 +5,7 @@ mod divergence;
 mod downgrade;
 mod lost_quorum;
 mod migration;
+mod migration_check;
 mod old_clusters;
 mod old_directories;
 mod old_flags;

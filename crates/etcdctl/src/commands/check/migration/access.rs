@@ -1,0 +1,188 @@
+//! gRPC and HTTP access to single members, bounded in time and response size.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::Code;
+use api::etcdserverpb::{StatusRequest, StatusResponse};
+use client::{Client, Config, Endpoint, Error, Event, Observer, Tls};
+use tokio::sync::watch;
+
+use crate::commands::check::http;
+use crate::connect::Log;
+
+/// Limit of any one response. A longer HTTP response is truncated.
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
+
+/// Records why connections fail. The client would reconnect until its deadline, and then report
+/// only a timeout.
+#[derive(Debug)]
+pub struct ConnectFailures {
+    by_endpoint: watch::Sender<HashMap<String, String>>,
+    log: Option<Log>,
+}
+
+impl ConnectFailures {
+    /// Creates an empty record that also passes all events to `log`.
+    pub fn new(log: Option<Log>) -> Self {
+        Self {
+            by_endpoint: watch::Sender::default(),
+            log,
+        }
+    }
+
+    /// Runs `call` until it completes or all of `endpoints` have failed to connect.
+    async fn abort<T>(
+        &self,
+        endpoints: &[String],
+        call: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let mut failures = self.by_endpoint.subscribe();
+        let causes = |failed: &HashMap<String, String>| {
+            let causes = endpoints
+                .iter()
+                .map(|endpoint| failed.get(endpoint).cloned());
+            causes.collect::<Option<Vec<_>>>()
+        };
+        tokio::select! {
+            biased;
+            result = call => result,
+            Ok(failed) = failures.wait_for(|failed| causes(failed).is_some()) => {
+                let message = causes(&failed).unwrap_or_default().join("; ");
+                Err(Error::Rpc(client::Status { code: Code::Unavailable, message }))
+            }
+        }
+    }
+}
+
+impl Observer for ConnectFailures {
+    fn observe(&self, event: &Event<'_>) {
+        match *event {
+            Event::ConnectFailed { endpoint, error } => self.by_endpoint.send_modify(|failed| {
+                let error = error.trim_start_matches("transport: Error while dialing: ");
+                failed.insert(endpoint.to_owned(), error.to_owned());
+            }),
+            Event::Connected { endpoint, .. } => self.by_endpoint.send_modify(|failed| {
+                failed.remove(endpoint);
+            }),
+            _ => {}
+        }
+        if let Some(log) = &self.log {
+            log.observe(event);
+        }
+    }
+}
+
+/// The credentials and limits for requests to any member.
+pub struct Access {
+    client: Client,
+    tls: Option<Tls>,
+    failures: Arc<ConnectFailures>,
+    timeout: Duration,
+}
+
+/// A connection to one member.
+#[derive(Clone, Debug)]
+pub struct Connection {
+    pub endpoint: String,
+    /// A client for only this endpoint, with a timeout for each request.
+    pub client: Client,
+    /// The member's response to the first request.
+    pub status: StatusResponse,
+}
+
+impl Connection {
+    /// Returns the IDs of the cluster and the member.
+    pub fn ids(&self) -> (u64, u64) {
+        let header = self.status.header.unwrap_or_default();
+        (header.cluster_id, header.member_id)
+    }
+}
+
+impl Access {
+    /// Logs in if a user is configured. All members accept the token, including learners, which
+    /// reject logins.
+    pub async fn log_in(
+        mut config: Config,
+        failures: Arc<ConnectFailures>,
+        timeout: Duration,
+    ) -> Result<Self, Error> {
+        config.observer = failures.clone();
+        config.dial_timeout = config
+            .dial_timeout
+            .max(timeout)
+            .max(Duration::from_millis(1));
+        config.max_send_bytes = 0;
+        config.max_receive_bytes = MAX_RESPONSE_BYTES;
+        let (endpoints, tls) = (config.endpoints.clone(), config.tls.clone());
+        let client = failures.abort(&endpoints, Client::new(config)).await?;
+        Ok(Self {
+            client: client.with_timeout(timeout),
+            tls,
+            failures,
+            timeout,
+        })
+    }
+
+    /// Returns the endpoints that the user gave.
+    pub fn endpoints(&self) -> Vec<String> {
+        self.client.endpoints()
+    }
+
+    /// Connects to an endpoint and requests its status.
+    pub async fn connect(&self, endpoint: &str) -> Result<Connection, Error> {
+        let client = self.client.at(endpoint)?;
+        let (endpoints, status) = ([endpoint.to_owned()], client.status(StatusRequest {}));
+        Ok(Connection {
+            status: self.failures.abort(&endpoints, status).await?,
+            endpoint: endpoint.to_owned(),
+            client,
+        })
+    }
+
+    /// Sends a GET request, with TLS if gRPC calls to the endpoint use it.
+    pub async fn get(&self, endpoint: &str, path: &str) -> Result<http::Response, String> {
+        let member = Endpoint::parse(endpoint);
+        let is_secure = member.wants_tls().unwrap_or(self.tls.is_some());
+        let tls = is_secure.then(|| http::client_tls(&self.tls.clone().unwrap_or_default()));
+        let tls = tls.transpose()?;
+        let request = http::get(&member, tls.as_ref(), path, MAX_RESPONSE_BYTES);
+        let response = tokio::time::timeout(self.timeout, request).await;
+        let response = response.unwrap_or_else(|_| Err(Error::DeadlineExceeded.to_string()));
+        response.map_err(|error| format!("GET {path}: {error}"))
+    }
+
+    /// Sends a GET request and parses the body of a 200 response.
+    pub async fn get_json(&self, endpoint: &str, path: &str) -> Result<serde_json::Value, String> {
+        let response = self.get(endpoint, path).await?;
+        if response.status != 200 {
+            return Err(unexpected(path, &response));
+        }
+        serde_json::from_str(&response.body).map_err(|error| format!("GET {path}: {error}"))
+    }
+}
+
+/// Describes a response with a status that the caller cannot use.
+pub fn unexpected(path: &str, response: &http::Response) -> String {
+    match response.status {
+        0 => format!("GET {path}: the client URL does not serve HTTP"),
+        status => format!("GET {path}: unexpected response with status {status}"),
+    }
+}
+
+/// Whether a request was rejected for lack of credentials or permissions.
+pub fn is_denied(error: &Error) -> bool {
+    error.is(&api::Error::UserEmpty) || error.is(&api::Error::PermissionDenied)
+}
+
+/// Describes an error, with the remedy if it concerns permissions.
+pub fn describe(error: &Error) -> String {
+    match error {
+        Error::Rpc(status) if is_denied(error) => {
+            format!("{} (log in with the root role)", status.message)
+        }
+        Error::Rpc(status) => status.message.clone(),
+        other => other.to_string(),
+    }
+}

@@ -1,0 +1,175 @@
+//! What the survey learns about a cluster. An `Err` says why a fact could not be established.
+
+use std::fmt;
+
+/// The major and minor number of an etcd release.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Release(pub u32, pub u32);
+
+impl Release {
+    /// The oldest release that can share a cluster with Stele, also with authentication.
+    pub const ROLLING: Self = Self(3, 1);
+    /// The oldest release that `--act-as-release` accepts.
+    pub const ROLLBACK: Self = Self(3, 2);
+    /// The first release with `--enable-v2`.
+    pub const V2_OPTIONAL: Self = Self(3, 2);
+    /// The first release with `HashKV`.
+    pub const HASH_KV: Self = Self(3, 3);
+    /// The first release whose status lists the alarms.
+    pub const ALARMS_IN_STATUS: Self = Self(3, 4);
+    /// The first release with `Downgrade`.
+    pub const DOWNGRADE: Self = Self(3, 5);
+    /// The first release that refuses to start with v2 keys.
+    pub const WITHOUT_V2: Self = Self(3, 6);
+    /// The release that Stele implements.
+    pub const OWN: Self = Self(3, 7);
+
+    /// Parses a version such as `3.5.37` or `3.8.0-alpha.0`.
+    pub fn parse(version: &str) -> Option<Self> {
+        let mut numbers = version.split('.').map(str::parse);
+        Some(Self(numbers.next()?.ok()?, numbers.next()?.ok()?))
+    }
+}
+
+impl fmt::Display for Release {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.0, self.1)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Cluster {
+    pub id: u64,
+    /// All members of the member list, sorted by name.
+    pub members: Vec<Member>,
+    /// The endpoints given by the user that did not respond, each with its error.
+    pub dead_endpoints: Vec<String>,
+    /// Active alarms, and other errors that members report in their status.
+    pub alarms: Result<Vec<String>, String>,
+    /// The target version of a downgrade in progress.
+    pub downgrade: Result<Option<String>, String>,
+    pub history: Result<History, String>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Member {
+    pub id: u64,
+    /// The name, or the ID of a member that has not started.
+    pub name: String,
+    pub is_learner: bool,
+    pub state: State,
+}
+
+#[derive(Clone, Debug)]
+pub enum State {
+    /// The member was added but has never run.
+    Unstarted,
+    /// The member did not respond; holds the error.
+    Unreachable(String),
+    Running(Box<Server>),
+}
+
+/// A member that responds.
+#[derive(Clone, Debug)]
+pub struct Server {
+    pub endpoint: String,
+    pub version: String,
+    pub release: Release,
+    pub is_stele: bool,
+    /// The ID of the leader that this member knows; 0 if there is none.
+    pub leader: u64,
+    /// The outcome of a read, which is linearizable unless the member is a learner.
+    pub read: Result<(), String>,
+    pub cluster_version: Result<Release, String>,
+    pub db_bytes: u64,
+    pub quota: Quota,
+    pub v2: Result<V2, String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Quota {
+    Bytes(u64),
+    Disabled,
+    NotReported,
+}
+
+/// What a member shows of the v2 store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum V2 {
+    /// The server would not have started with v2 keys.
+    Absent,
+    /// The v2 API is switched off, but the store may hold keys.
+    Off,
+    Served {
+        /// The number of keys seen, which omits hidden ones and those beyond the response limit.
+        keys: usize,
+        /// Whether v2 authentication is enabled, or v2 users exist.
+        has_auth: bool,
+    },
+}
+
+/// The outcome of comparing the data of the voting members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum History {
+    /// There is only one voting member.
+    Single,
+    Equal {
+        revision: i64,
+        /// The number of members that have `HashKV`.
+        hashed: usize,
+        /// The number of members that were compared.
+        compared: usize,
+    },
+    /// The members differ; holds the evidence.
+    Diverged(String),
+}
+
+impl Member {
+    pub fn server(&self) -> Option<&Server> {
+        match &self.state {
+            State::Running(server) => Some(server),
+            _ => None,
+        }
+    }
+}
+
+impl Cluster {
+    /// Iterates over the members that respond.
+    pub fn servers(&self) -> impl Iterator<Item = (&Member, &Server)> {
+        let members = self.members.iter();
+        members.filter_map(|member| Some((member, member.server()?)))
+    }
+
+    /// Returns the names of the responding members that satisfy `predicate`, or `None`.
+    pub fn names(&self, predicate: impl Fn(&Server) -> bool) -> Option<String> {
+        let matching = self.servers().filter(|(_, server)| predicate(server));
+        let names: Vec<&str> = matching.map(|(member, _)| &*member.name).collect();
+        (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    /// Returns the leader, if all responding members name the same one.
+    pub fn leader(&self) -> Option<&Member> {
+        let mut leaders = self.servers().map(|(_, server)| server.leader);
+        let id = leaders
+            .next()
+            .filter(|first| leaders.all(|id| id == *first))?;
+        self.members.iter().find(|member| member.id == id)
+    }
+
+    pub fn voters(&self) -> usize {
+        self.members.iter().filter(|m| !m.is_learner).count()
+    }
+
+    /// Returns the cluster version, if all responding members report the same one.
+    pub fn version(&self) -> Result<Release, String> {
+        let mut found = None;
+        for (member, server) in self.servers() {
+            let version = server.cluster_version.clone();
+            let version = version.map_err(|error| format!("{}: {error}", member.name))?;
+            if *found.get_or_insert(version) != version {
+                return Err("the members report different cluster versions".to_owned());
+            }
+        }
+        found.ok_or_else(|| "no member responds".to_owned())
+    }
+}

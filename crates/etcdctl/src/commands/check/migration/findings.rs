@@ -1,0 +1,319 @@
+//! The checks: each judges the facts about one aspect of the cluster.
+
+use go_compat::human_bytes;
+
+use super::facts::{Cluster, History, Quota, Release, Server, State, V2};
+
+/// etcd's quota if `--quota-backend-bytes` is not set.
+const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
+/// The largest database that etcd and Stele recommend.
+const RECOMMENDED_MAX_DB_BYTES: u64 = 8 << 30;
+/// The share of the quota at which a database counts as nearly full.
+const NEARLY_FULL_PERCENT: u64 = 80;
+
+const RUN_AGAIN: &str = "Run the check again in a few seconds.";
+const FREE_SPACE: &str = "Compact and defragment, or raise --quota-backend-bytes.";
+
+/// The outcome of a check, in order of severity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Status {
+    Passed,
+    /// This cluster offers no way to make the check, so repeating it cannot help.
+    Skipped,
+    /// The replacement is safe, but the operator must know this.
+    Warning,
+    /// The check could not be made.
+    Unknown,
+    Failed,
+}
+
+/// A check with its outcome.
+#[derive(Clone, Debug)]
+pub struct Check {
+    pub name: &'static str,
+    pub finding: Finding,
+}
+
+#[derive(Clone, Debug)]
+pub struct Finding {
+    pub status: Status,
+    pub message: String,
+    /// What the operator should do; may be empty.
+    pub advice: &'static str,
+}
+
+impl Status {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Passed => "passed",
+            Self::Skipped => "skipped",
+            Self::Warning => "warning",
+            Self::Unknown => "unknown",
+            Self::Failed => "failed",
+        }
+    }
+
+    /// Returns a finding with this status.
+    pub fn because(self, message: impl Into<String>) -> Finding {
+        Finding {
+            status: self,
+            message: message.into(),
+            advice: "",
+        }
+    }
+}
+
+impl Finding {
+    fn advise(self, advice: &'static str) -> Self {
+        Self { advice, ..self }
+    }
+}
+
+/// Runs all checks.
+pub fn checks(cluster: &Cluster) -> Vec<Check> {
+    let of_all_members = |finding| unless_incomplete(cluster, finding);
+    let findings = [
+        ("members", members(cluster)),
+        ("quorum", quorum(cluster)),
+        ("versions", of_all_members(versions(cluster))),
+        ("downgrade", downgrade(cluster)),
+        ("alarms", alarms(cluster)),
+        ("hashes", hashes(cluster)),
+        ("v2", of_all_members(v2(cluster))),
+        ("size", of_all_members(size(cluster))),
+    ];
+    findings
+        .map(|(name, finding)| Check { name, finding })
+        .into()
+}
+
+/// A check of each member has no positive result while one of them is unreachable.
+fn unless_incomplete(cluster: &Cluster, finding: Finding) -> Finding {
+    let mut members = cluster.members.iter();
+    match members.find(|member| matches!(member.state, State::Unreachable(_))) {
+        Some(member) if finding.status != Status::Failed => {
+            Status::Unknown.because(format!("{} is unreachable", member.name))
+        }
+        _ => finding,
+    }
+}
+
+fn members(cluster: &Cluster) -> Finding {
+    let (mut problems, mut remarks) = (Vec::new(), Vec::new());
+    for member in &cluster.members {
+        let name = &member.name;
+        match &member.state {
+            State::Unstarted if member.is_learner => {
+                remarks.push(format!("learner {name} has not started"));
+            }
+            State::Unstarted => problems.push(format!("{name} has not started")),
+            State::Unreachable(error) => problems.push(format!("{name} is unreachable: {error}")),
+            State::Running(server) => match &server.read {
+                Err(error) => problems.push(format!("{name} cannot serve reads: {error}")),
+                Ok(()) if member.is_learner => {
+                    remarks.push(format!(
+                        "{name} is a learner, whose data cannot be compared"
+                    ));
+                }
+                Ok(()) => {}
+            },
+        }
+    }
+    if !problems.is_empty() {
+        return Status::Failed.because(problems.join("; ")).advise(
+            "Start, repair or remove these members. If a member is healthy but its advertised URL \
+             does not work from this host, add one that does to --endpoints.",
+        );
+    }
+    let running = cluster.servers().count();
+    let healthy = format!("{running} of {} healthy", cluster.members.len());
+    remarks.extend(cluster.dead_endpoints.iter().cloned());
+    if remarks.is_empty() {
+        return Status::Passed.because(healthy);
+    }
+    Status::Warning.because(format!("{healthy}; {}", remarks.join("; ")))
+}
+
+fn quorum(cluster: &Cluster) -> Finding {
+    let servers = cluster.servers();
+    let healthy = servers.filter(|(member, server)| !member.is_learner && server.read.is_ok());
+    let (healthy, voters) = (healthy.count(), cluster.voters());
+    let needed = voters / 2 + 1;
+    let counts = format!("{healthy} of {voters} voting members healthy, {needed} needed");
+    let Some(leader) = cluster.leader() else {
+        let message = format!("the members do not agree on a leader; {counts}");
+        return Status::Failed.because(message);
+    };
+    let message = format!("{} leads; {counts}", leader.name);
+    if healthy > needed {
+        Status::Passed.because(message)
+    } else if healthy == voters {
+        Status::Warning.because(message).advise(
+            "The cluster is unavailable while a member restarts. A replacement without downtime \
+             needs three voting members.",
+        )
+    } else {
+        let finding = Status::Failed.because(message);
+        finding.advise("Stopping a healthy member would leave the cluster without a quorum.")
+    }
+}
+
+fn versions(cluster: &Cluster) -> Finding {
+    if let Some(names) = cluster.names(|server| server.release > Release::OWN) {
+        let message = format!("newer than {}: {names}", Release::OWN);
+        let finding = Status::Failed.because(message);
+        return finding.advise("Downgrade the cluster to the release that Stele implements.");
+    }
+    let version = match cluster.version() {
+        Ok(version) => version,
+        Err(error) => return Status::Unknown.because(error),
+    };
+    let mut servers: Vec<&str> = cluster.servers().map(|(_, s)| &*s.version).collect();
+    servers.sort_unstable();
+    servers.dedup();
+    let message = format!("cluster version {version}; servers {}", servers.join(", "));
+    // The flag for the old version would be wrong by the time that the operator uses it.
+    if cluster.servers().all(|(_, s)| s.release > version) {
+        let message = format!("{message}; the cluster version is not settled");
+        return Status::Unknown.because(message).advise(RUN_AGAIN);
+    }
+    if version < Release::ROLLING && cluster.members.len() > 1 {
+        Status::Failed.because(message).advise(
+            "Stele cannot run next to 3.0 with authentication, and there is no way back to 3.0. \
+             Upgrade one member at a time to 3.1 and then to 3.2, or stop all members and start \
+             them all with Stele, as docs/migrating/from-old-releases.md describes.",
+        )
+    } else if version < Release::ROLLBACK {
+        Status::Warning.because(message).advise(
+            "A replaced member cannot return to this release. To keep a way back, upgrade the \
+             cluster to 3.2 first.",
+        )
+    } else {
+        Status::Passed.because(message)
+    }
+}
+
+fn downgrade(cluster: &Cluster) -> Finding {
+    match &cluster.downgrade {
+        Ok(None) => Status::Passed.because("none in progress"),
+        Ok(Some(target)) => Status::Failed
+            .because(format!("a downgrade to {target} is in progress"))
+            .advise("Complete it, or run `etcdctl downgrade cancel`."),
+        Err(error) => Status::Unknown.because(error),
+    }
+}
+
+fn alarms(cluster: &Cluster) -> Finding {
+    match &cluster.alarms {
+        Ok(alarms) if alarms.is_empty() => Status::Passed.because("none"),
+        Ok(alarms) => Status::Failed
+            .because(alarms.join("; "))
+            .advise("Remove the cause, then run `etcdctl alarm disarm`."),
+        Err(error) => Status::Unknown.because(error),
+    }
+}
+
+fn hashes(cluster: &Cluster) -> Finding {
+    match &cluster.history {
+        Ok(History::Single) => Status::Skipped.because("only one voting member"),
+        Ok(History::Equal {
+            revision,
+            hashed,
+            compared,
+        }) if hashed == compared => Status::Passed.because(format!("equal at revision {revision}")),
+        Ok(History::Equal { revision, .. }) => Status::Skipped.because(format!(
+            "releases before 3.3 have no HashKV; the numbers of keys are equal at revision {revision}"
+        )),
+        Ok(History::Diverged(evidence)) => Status::Failed
+            .because(format!("the members have different {evidence}"))
+            .advise(
+                "Save a snapshot of each member. Then remove the members that differ from the \
+                 majority, and add them again with empty data directories.",
+            ),
+        Err(error) => Status::Unknown.because(error),
+    }
+}
+
+fn v2(cluster: &Cluster) -> Finding {
+    let keys = cluster.servers().map(|(_, server)| match server.v2 {
+        Ok(V2::Served { keys, .. }) => keys,
+        _ => 0,
+    });
+    if let Some(keys) = keys.max().filter(|keys| *keys > 0) {
+        let message = format!("the v2 store holds keys (at least {keys}), which Stele rejects");
+        return Status::Failed.because(message).advise(
+            "Move all clients to the v3 API. Then delete the keys, or stop all members and convert \
+             them with `etcdutl migrate-v2`, as docs/migrating/from-old-releases.md describes.",
+        );
+    }
+    for (member, server) in cluster.servers() {
+        if let Err(error) = &server.v2 {
+            let finding = Status::Unknown.because(format!("{}: {error}", member.name));
+            return finding
+                .advise("Run `etcdutl check` on the data directory of a stopped member.");
+        }
+    }
+    if let Some(names) = cluster.names(|server| matches!(server.v2, Ok(V2::Served { .. }))) {
+        return v2_served(cluster, &names);
+    }
+    match cluster.names(|server| server.v2 == Ok(V2::Off)) {
+        Some(_) => Status::Skipped
+            .because("the v2 API is off, so its keys cannot be seen over the network")
+            .advise("Run `etcdutl check` on the data directory of each stopped member."),
+        None => Status::Passed.because("no member runs a release that can hold v2 keys"),
+    }
+}
+
+fn v2_served(cluster: &Cluster, names: &str) -> Finding {
+    let has_auth = |server: &Server| matches!(server.v2, Ok(V2::Served { has_auth: true, .. }));
+    let auth = match cluster.names(has_auth) {
+        Some(_) => "; v2 authentication is set up, and its users and roles will be lost",
+        None => "",
+    };
+    let message = format!("no keys are visible, but the v2 API is served by {names}{auth}");
+    let advice = match cluster.names(|server| server.release < Release::V2_OPTIONAL) {
+        Some(_) => {
+            "Stele does not apply v2 writes, and releases before 3.2 cannot switch the API off. \
+             Stop all v2 clients first."
+        }
+        None => "Stele does not apply v2 writes. Switch the API off first, with --enable-v2=false.",
+    };
+    Status::Warning.because(message).advise(advice)
+}
+
+/// Reports the member whose database is the most critical, or else the largest.
+fn size(cluster: &Cluster) -> Finding {
+    let findings = cluster.servers();
+    let findings =
+        findings.map(|(member, server)| (size_of(&member.name, server), server.db_bytes));
+    let worst = findings.max_by_key(|(finding, bytes)| (finding.status, *bytes));
+    worst.map_or_else(
+        || Status::Unknown.because("no member responds"),
+        |(finding, _)| finding,
+    )
+}
+
+fn size_of(name: &str, server: &Server) -> Finding {
+    let (limit, against) = match server.quota {
+        Quota::Bytes(bytes) => (bytes, format!("its quota is {}", human_bytes(bytes))),
+        Quota::Disabled => (u64::MAX, "its quota is disabled".to_owned()),
+        Quota::NotReported => (
+            DEFAULT_QUOTA_BYTES,
+            "it does not report its quota (2.1 GB by default)".to_owned(),
+        ),
+    };
+    let (bytes, is_known) = (server.db_bytes, server.quota != Quota::NotReported);
+    let message = format!("{name} has {}; {against}", human_bytes(bytes));
+    if is_known && bytes >= limit {
+        Status::Failed.because(message).advise(FREE_SPACE)
+    } else if bytes >= limit / 100 * NEARLY_FULL_PERCENT {
+        Status::Warning.because(message).advise(FREE_SPACE)
+    } else if bytes > RECOMMENDED_MAX_DB_BYTES {
+        let finding = Status::Warning.because(message);
+        finding.advise("The database exceeds the recommended 8 GiB. Expect slow restarts.")
+    } else if is_known {
+        Status::Passed.because(message)
+    } else {
+        Status::Skipped.because(message)
+    }
+}

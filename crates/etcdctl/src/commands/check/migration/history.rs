@@ -1,0 +1,202 @@
+//! Comparison of the voting members' data, while clients keep writing and compacting.
+//!
+//! Two hashes are comparable only if they cover the same revision and start at the same compaction.
+//! A round that does not achieve this is repeated. So is a round that finds a difference, because
+//! etcd does not hash atomically with respect to a running compaction.
+
+use std::time::Duration;
+
+use api::etcdserverpb::{HashKvRequest, RangeRequest, ResponseHeader};
+use client::{Client, Error};
+use futures_util::future::join_all;
+
+use super::access::describe;
+use super::facts::{History, Member, Release};
+use super::survey::Target;
+
+const MAX_ROUNDS: usize = 20;
+/// How many rounds must find a difference before it is reported.
+const CONFIRMATIONS: usize = 3;
+const ROUND_PAUSE: Duration = Duration::from_millis(100);
+
+/// Why a round has no result.
+enum Setback {
+    /// A write or a compaction interfered.
+    Interference(String),
+    Failure(String),
+}
+
+/// A measure of one member's data.
+struct Sample {
+    /// A hash or a number of keys.
+    value: i64,
+    /// The compact revision and the revision that `value` covers.
+    span: (i64, i64),
+}
+
+/// Returns a linearizable read that is as cheap as possible.
+pub fn probe() -> RangeRequest {
+    RangeRequest {
+        key: "health".into(),
+        count_only: true,
+        ..Default::default()
+    }
+}
+
+/// Compares all voting members. Learners reject `HashKV`.
+pub async fn compare(
+    members: &[Member],
+    targets: &[Target<'_>],
+    timeout: Duration,
+) -> Result<History, String> {
+    let is_ready = |target: &&Target<'_>| !target.member.is_learner && target.server.read.is_ok();
+    let voters: Vec<&Target<'_>> = targets.iter().filter(is_ready).collect();
+    if voters.len() < members.iter().filter(|member| !member.is_learner).count() {
+        return Err("not all voting members are healthy".to_owned());
+    }
+    if voters.len() <= 1 {
+        return Ok(History::Single);
+    }
+    let compared = tokio::time::timeout(timeout, repeat_rounds(&voters)).await;
+    compared.unwrap_or_else(|_| Err("the comparison took longer than --hash-timeout".to_owned()))
+}
+
+async fn repeat_rounds(voters: &[&Target<'_>]) -> Result<History, String> {
+    let (mut differences, mut obstacle) = (0, String::new());
+    for number in 0..MAX_ROUNDS {
+        // Alternate, because a steady load can defeat the latest revision every time.
+        match round(voters, number % 2 == 0).await {
+            Ok(History::Diverged(evidence)) if differences + 1 < CONFIRMATIONS => {
+                differences += 1;
+                obstacle = evidence;
+            }
+            Ok(history) => return Ok(history),
+            Err(Setback::Interference(cause)) => obstacle = cause,
+            Err(Setback::Failure(error)) => return Err(error),
+        }
+        tokio::time::sleep(ROUND_PAUSE).await;
+    }
+    Err(format!("no result in {MAX_ROUNDS} attempts: {obstacle}"))
+}
+
+async fn round(voters: &[&Target<'_>], may_use_latest: bool) -> Result<History, Setback> {
+    let before = on_all(voters, read_revision).await?;
+    let mut revision = before.into_iter().max().unwrap_or(0);
+    // A linearizable read cannot return less than a read that completed before it.
+    let after = on_all(voters, read_revision).await?;
+    if after.iter().any(|current| *current < revision) {
+        let revisions = listing(voters, after.into_iter());
+        return Ok(History::Diverged(format!("revisions: {revisions}")));
+    }
+    let has_hash = |target: &&Target<'_>| target.server.release >= Release::HASH_KV;
+    let hashing: Vec<&Target<'_>> = voters.iter().copied().filter(has_hash).collect();
+    if hashing.len() < voters.len() {
+        let counts = on_all(voters, async |client| count_keys(client, revision).await).await?;
+        if let Some(counts) = difference(voters, &counts)? {
+            let evidence = format!("numbers of keys at revision {revision}: {counts}");
+            return Ok(History::Diverged(evidence));
+        }
+    }
+    if hashing.len() > 1 {
+        // If an idle cluster was compacted at its last revision, only 0 (the latest) yields a fresh
+        // hash: older releases reject that number, and newer ones may return a remembered hash.
+        let is_idle = may_use_latest && after.iter().all(|current| *current == revision);
+        let requested = if is_idle { 0 } else { revision };
+        let hashes = on_all(&hashing, async |client| hash(client, requested).await).await?;
+        revision = hashes[0].span.1;
+        if let Some(hashes) = difference(&hashing, &hashes)? {
+            let evidence = format!("hashes at revision {revision}: {hashes}");
+            return Ok(History::Diverged(evidence));
+        }
+    }
+    Ok(History::Equal {
+        revision,
+        hashed: hashing.len(),
+        compared: voters.len(),
+    })
+}
+
+/// Lists the samples if they differ.
+fn difference(targets: &[&Target<'_>], samples: &[Sample]) -> Result<Option<String>, Setback> {
+    let first = &samples[0];
+    if samples.iter().any(|sample| sample.span != first.span) {
+        let spans = samples
+            .iter()
+            .map(|s| format!("{} to {}", s.span.0, s.span.1));
+        let cause = format!(
+            "the hashes cover other revisions: {}",
+            listing(targets, spans)
+        );
+        return Err(Setback::Interference(cause));
+    }
+    let differs = samples.iter().any(|sample| sample.value != first.value);
+    Ok(differs.then(|| listing(targets, samples.iter().map(|sample| sample.value))))
+}
+
+fn listing(targets: &[&Target<'_>], values: impl Iterator<Item = impl ToString>) -> String {
+    let pairs = targets.iter().zip(values);
+    let pairs =
+        pairs.map(|(target, value)| format!("{} {}", target.member.name, value.to_string()));
+    pairs.collect::<Vec<_>>().join(", ")
+}
+
+/// Sends a request to all targets at once. Only the timeout of the whole comparison applies.
+async fn on_all<T>(
+    targets: &[&Target<'_>],
+    request: impl AsyncFn(Client) -> Result<(ResponseHeader, T), Error>,
+) -> Result<Vec<T>, Setback> {
+    let clients = targets.iter().map(|target| &target.connection.client);
+    let responses = join_all(clients.map(|client| request(client.without_deadline()))).await;
+    let checked = targets.iter().zip(responses).map(|(target, response)| {
+        let name = &target.member.name;
+        match response {
+            Ok((header, value)) if header.member_id == target.member.id => Ok(value),
+            // Behind a load balancer, one member could be compared with itself.
+            Ok(_) => Err(Setback::Failure(format!(
+                "{name}: another member responded"
+            ))),
+            Err(error) => {
+                let cause = format!("{name}: {}", describe(&error));
+                Err(if error.is(&api::Error::Compacted) {
+                    Setback::Interference(cause)
+                } else {
+                    Setback::Failure(cause)
+                })
+            }
+        }
+    });
+    checked.collect()
+}
+
+async fn read_revision(client: Client) -> Result<(ResponseHeader, i64), Error> {
+    let header = client.range(probe()).await?.header.unwrap_or_default();
+    Ok((header, header.revision))
+}
+
+async fn count_keys(client: Client, revision: i64) -> Result<(ResponseHeader, Sample), Error> {
+    let request = RangeRequest {
+        key: "\0".into(),
+        range_end: "\0".into(),
+        revision,
+        ..probe()
+    };
+    let response = client.range(request).await?;
+    let sample = Sample {
+        value: response.count,
+        span: (0, revision),
+    };
+    Ok((response.header.unwrap_or_default(), sample))
+}
+
+async fn hash(client: Client, revision: i64) -> Result<(ResponseHeader, Sample), Error> {
+    let response = client.hash_kv(HashKvRequest { revision }).await?;
+    let header = response.header.unwrap_or_default();
+    // `hash_revision` exists since 3.6. Before that, the header has the latest revision hashed.
+    let known = [response.hash_revision, revision, header.revision];
+    let hashed = known.into_iter().find(|known| *known > 0).unwrap_or(0);
+    let sample = Sample {
+        value: i64::from(response.hash),
+        span: (response.compact_revision, hashed),
+    };
+    Ok((header, sample))
+}

@@ -1,0 +1,76 @@
+//! `etcdctl check migration`: whether the members of a running cluster can be replaced with Stele.
+//!
+//! `survey` collects the [`facts`] with read-only requests. `findings` judges them, `plan` derives
+//! the steps, and `report` prints both; these three do no I/O.
+
+mod access;
+mod facts;
+mod findings;
+mod history;
+mod plan;
+mod report;
+mod survey;
+#[cfg(test)]
+mod tests;
+mod v2;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cli::{Command, Failure, Flag, exit};
+use client::Error;
+
+use self::access::Access;
+use self::report::{Report, Verdict};
+use crate::connect::{self, Log};
+use crate::print::{Format, UnsupportedFormat};
+use crate::{Ctl, globals, online};
+
+/// Exit code if a check failed. No other error of `etcdctl` uses it.
+const EXIT_NOT_SAFE: u8 = 6;
+
+const HASH_TIMEOUT: Flag<Duration> = Flag::duration(
+    "hash-timeout",
+    Duration::from_mins(1),
+    "timeout for comparing the data of the members, which reads their whole databases",
+);
+
+pub(super) fn command() -> Command {
+    Command::new(
+        "migration [options]",
+        "Check whether the members of a running etcd 3 cluster can be replaced with Stele",
+    )
+    .long(
+        "Checks the health, versions, alarms, hashes, v2 keys and database size of all members, \
+         and prints the steps to replace them with Stele. Changes nothing. The exit code is 0 if \
+         the replacement is safe, 6 if it is not, and 2 if a check could not be made.",
+    )
+    .flag(&HASH_TIMEOUT)
+    .run(online(check))
+}
+
+async fn check(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+    let config = ctl.config().await?;
+    let format = ctl.style().format;
+    if !matches!(format, Format::Simple | Format::Json) {
+        return Err(Failure::new(exit::BAD_FEATURE, UnsupportedFormat(format)));
+    }
+    // The report names every error, so the client's warnings would only repeat them.
+    let log = ctl.flag(&globals::DEBUG).then(|| Log::new(ctl.call));
+    let failures = Arc::new(access::ConnectFailures::new(log));
+    let surveyed = match Access::log_in(config, failures, ctl.timeout()).await {
+        Ok(access) => survey::cluster(&access, ctl.flag(&HASH_TIMEOUT)).await,
+        Err(error @ Error::Config(_)) => return Err(connect::failure(error)),
+        Err(error) => Err(format!("cannot log in: {}", access::describe(&error))),
+    };
+    let report = match surveyed {
+        Ok(cluster) => Report::of(cluster),
+        Err(error) => Report::without_cluster(error),
+    };
+    ctl.print(&report)?;
+    match report.verdict() {
+        Verdict::Safe => Ok(()),
+        Verdict::NotSafe => Err(Failure::silent(EXIT_NOT_SAFE)),
+        Verdict::Unknown => Err(Failure::silent(exit::BAD_CONNECTION)),
+    }
+}

@@ -1,0 +1,99 @@
+//! Judgements of clusters that the end-to-end tests cannot build: other releases, large databases.
+
+use super::facts::{Cluster, History, Member, Quota, Release, Server, State, V2};
+use super::findings::{Finding, Status};
+use super::report::{Report, Verdict};
+use crate::print::{Format, Style};
+
+/// Judges three healthy members of `release`, after `change` has adjusted each.
+fn judge(release: Release, change: impl Fn(&mut Server)) -> Report {
+    let member = |id: u64| {
+        let mut server = Server {
+            endpoint: format!("http://m{id}:2379"),
+            version: format!("{release}.1"),
+            release,
+            is_stele: false,
+            leader: 1,
+            read: Ok(()),
+            cluster_version: Ok(release),
+            db_bytes: 20_000,
+            quota: Quota::Bytes(2 << 30),
+            v2: Ok(V2::Absent),
+        };
+        change(&mut server);
+        Member {
+            id,
+            name: format!("m{id}"),
+            is_learner: false,
+            state: State::Running(Box::new(server)),
+        }
+    };
+    Report::of(Cluster {
+        id: 9,
+        members: (1..=3).map(member).collect(),
+        dead_endpoints: Vec::new(),
+        alarms: Ok(Vec::new()),
+        downgrade: Ok(None),
+        history: Ok(History::Equal {
+            revision: 5,
+            hashed: 3,
+            compared: 3,
+        }),
+    })
+}
+
+fn finding<'a>(report: &'a Report, name: &str) -> &'a Finding {
+    let check = report.checks.iter().find(|check| check.name == name);
+    &check.unwrap().finding
+}
+
+#[test]
+fn releases_outside_3_1_to_3_7_are_not_safe() {
+    for (release, advice) in [
+        (Release(3, 0), "from-old-releases.md"),
+        (Release(3, 8), "Downgrade"),
+    ] {
+        let report = judge(release, |_| {});
+        assert_eq!(report.verdict(), Verdict::NotSafe);
+        assert!(finding(&report, "versions").advice.contains(advice));
+        assert!(report.plan.is_none());
+    }
+}
+
+#[test]
+fn a_cluster_version_that_is_about_to_rise_yields_no_flags() {
+    let report = judge(Release(3, 5), |s| s.cluster_version = Ok(Release(3, 4)));
+    assert_eq!(report.verdict(), Verdict::Unknown);
+    assert!(report.plan.is_none());
+}
+
+#[test]
+fn size_is_judged_against_the_quota_and_the_recommended_maximum() {
+    for (gib, quota, expected) in [
+        (7, Quota::Bytes(10 << 30), Status::Passed),
+        (7, Quota::Bytes(8 << 30), Status::Warning),
+        (8, Quota::Bytes(8 << 30), Status::Failed),
+        (9, Quota::Bytes(20 << 30), Status::Warning),
+        (3, Quota::Disabled, Status::Passed),
+        (1, Quota::NotReported, Status::Skipped),
+        (3, Quota::NotReported, Status::Warning),
+    ] {
+        let report = judge(Release::OWN, |s| (s.db_bytes, s.quota) = (gib << 30, quota));
+        assert_eq!(finding(&report, "size").status, expected, "{gib} {quota:?}");
+    }
+}
+
+#[test]
+fn strings_from_servers_are_harmless_in_a_terminal_and_a_shell() {
+    let report = judge(Release::OWN, |server| {
+        server.version = "3.7.5\x1b[2J".to_owned();
+        server.endpoint = "http://h:1/';ls".to_owned();
+    });
+    let style = Style {
+        format: Format::Simple,
+        hex: false,
+    };
+    let text = String::from_utf8(style.print(&report).unwrap()).unwrap();
+    assert!(!text.contains('\x1b'), "{text}");
+    assert!(text.contains(r"='http://h:1/'\'';ls' etcdctl"), "{text}");
+}
