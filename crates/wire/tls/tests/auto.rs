@@ -37,6 +37,8 @@ fn certificate_fields_match_etcd() {
             "127.0.0.1:2379",
             "[::1]:2379",
             "127.0.0.1",
+            // Adds no name.
+            ":23790",
         ],
         2,
     )

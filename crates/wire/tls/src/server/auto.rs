@@ -117,7 +117,9 @@ fn generate(hosts: &[String], years: u64) -> Result<(String, String), Error> {
         KeyUsagePurpose::CrlSign,
     ];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    for host in hosts {
+    // An address such as `:23790` has no host to name.
+    let is_named = |host: &&String| !matches!(go_compat::split_host_port(host), Some(("", _)));
+    for host in hosts.iter().filter(is_named) {
         let san = subject_alt_name(host).map_err(failed)?;
         if !params.subject_alt_names.contains(&san) {
             params.subject_alt_names.push(san);
