@@ -260,7 +260,7 @@ fn v2(cluster: &Cluster) -> Finding {
         Some(_) => Status::Skipped
             .because("the v2 API is off, so its keys cannot be seen over the network")
             .advise("Run `etcdutl check` on the data directory of each stopped member."),
-        None => Status::Passed.because("no member runs a release that can hold v2 keys"),
+        None => Status::Passed.because("no member runs a release that serves v2 keys"),
     }
 }
 

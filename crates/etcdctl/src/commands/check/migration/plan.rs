@@ -49,12 +49,14 @@ impl Plan {
 }
 
 fn preparations(pending: &[Running<'_>]) -> Vec<Step> {
-    let Some((_, last)) = pending.last() else {
+    let Some((member, last)) = pending.last() else {
         return Vec::new();
     };
+    // Learners come first, and reject the request for a snapshot.
+    let save = (!member.is_learner).then(|| etcdctl(last, "snapshot save before-stele.db"));
     let mut steps = vec![Step {
         text: "Save a snapshot, and keep the old binaries.".to_owned(),
-        commands: vec![etcdctl(last, "snapshot save before-stele.db")],
+        commands: save.into_iter().collect(),
     }];
     let serves_v2 = |(_, server): &&Running<'_>| matches!(server.v2, Ok(V2::Served { .. }));
     let serving: Vec<&Running<'_>> = pending.iter().filter(serves_v2).collect();
