@@ -3,8 +3,10 @@
 #
 # A Cargo profile applies one level to a crate and to its tests. The libraries need optimization,
 # because servers run under load, but optimizing the tests would quadruple their compile time. The
-# exception is the simulation in `consensus`, which runs much longer than it compiles.
-if [[ " $* " == *" --test "* && " $* " == *" opt-level=1 "* && $* != *consensus/tests/sim/* ]]; then
+# exceptions are the simulation in `consensus`, which runs much longer than it compiles, and `api`,
+# whose tests check how much stack its optimized code needs.
+if [[ " $* " == *" --test "* && " $* " == *" opt-level=1 "* && $* != *consensus/tests/sim/* &&
+  $* != *wire/api/src/lib.rs* ]]; then
   exec "$@" -C opt-level=0
 fi
 exec "$@"

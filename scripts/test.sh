@@ -58,7 +58,7 @@ else
     --test-threads="$(nproc)" "${simulations[@]}" >"$scratch/simulations" 2>&1
   simulator=$!
   excluded+=("${long_simulations[@]}")
-  cargo test --workspace --locked -- "${excluded[@]/#/--skip=}" || status=$?
+  cargo test --workspace --locked --no-fail-fast -- "${excluded[@]/#/--skip=}" || status=$?
   wait "$simulator" || status=$?
   cat "$scratch/simulations"
 fi
