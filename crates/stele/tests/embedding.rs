@@ -73,7 +73,9 @@ async fn cluster_survives_its_leader_and_takes_it_back() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn removed_member_stops_with_that_reason() {
-    let cluster = Cluster::start(3).await.unwrap();
+    // An election would fail the removal.
+    let stable = Builder::test().set("election-timeout", 10_000);
+    let cluster = stable.start_cluster(3).await.unwrap();
     let leader = cluster.leader().await.unwrap();
     let removed = &cluster.members()[(leader + 1) % 3];
     let client = cluster.members()[leader].client().await.unwrap();

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use api::etcdserverpb as pb;
 use serde_json::{Value, json};
@@ -70,10 +71,23 @@ fn await_report(server: &Server, flags: &[&str], code: i32, findings: &[[&str; 3
     found.unwrap_or_else(|| panic!("expected exit code {code} and {findings:?}: {last:#}"))
 }
 
-/// Runs `etcdctl` until it succeeds.
+/// Runs `etcdctl` until it succeeds, or until its error shows that an earlier attempt, which timed
+/// out, has taken effect.
 fn ctl(server: &Server, line: &str) {
     let etcdctl = server.etcdctl(own::etcdctl());
-    let succeeds = || (etcdctl.run(line.split(' ')).code == 0).then_some(());
+    let mut is_repeat = false;
+    let succeeds = || {
+        let output = etcdctl.run(line.split(' ').chain(["--command-timeout=20s"]));
+        let signs = [
+            "already exists",
+            "compacted",
+            "permission denied",
+            "user name",
+        ];
+        let was_done = is_repeat && signs.iter().any(|sign| output.err().contains(sign));
+        is_repeat = true;
+        (output.code == 0 || was_done).then_some(())
+    };
     assert!(wait::until(wait::TIMEOUT, succeeds).is_some(), "{line}");
 }
 
@@ -92,6 +106,17 @@ fn v2_write(server: &Server, method: &str, path: &str, body: &str) {
     assert!(accepted.is_some(), "{method} {path}");
 }
 
+/// Returns the revision, retrying during an election.
+async fn current_revision(server: &Server) -> i64 {
+    let (mut clients, start) = (Clients::new(&server.url()), Instant::now());
+    loop {
+        match clients.revision().await {
+            Ok(revision) => return revision,
+            Err(error) => assert!(start.elapsed() < wait::TIMEOUT, "{error}"),
+        }
+    }
+}
+
 /// Checks three idle members through one endpoint. The store is compacted at its last revision,
 /// which is a deletion: the case in which the releases hash most differently.
 async fn healthy(binary: &Path, findings: &[[&str; 3]], flags: Value) -> Report {
@@ -100,8 +125,7 @@ async fn healthy(binary: &Path, findings: &[[&str; 3]], flags: Value) -> Report 
     for line in ["put a 1", "put b 2", "del b"] {
         ctl(server, line);
     }
-    let mut clients = Clients::new(&server.url());
-    let revision = clients.revision().await.unwrap();
+    let revision = current_revision(server).await;
     ctl(server, &format!("compact {revision}"));
 
     let common = [
@@ -110,7 +134,8 @@ async fn healthy(binary: &Path, findings: &[[&str; 3]], flags: Value) -> Report 
         ["downgrade", "passed", ""],
         ["alarms", "passed", ""],
     ];
-    let report = await_report(server, &[], SAFE, &[&common, findings].concat());
+    let findings = [&common, findings].concat();
+    let report = await_report(server, &["--command-timeout=20s"], SAFE, &findings);
     assert_eq!(report.0["plan"]["flags"], flags);
     if let Some(last) = report.0["plan"]["order"].get(2) {
         let mut members = report.0["members"].as_array().unwrap().iter();
@@ -119,7 +144,7 @@ async fn healthy(binary: &Path, findings: &[[&str; 3]], flags: Value) -> Report 
             "leader"
         );
     }
-    assert_eq!(clients.revision().await.unwrap(), revision);
+    assert_eq!(current_revision(server).await, revision);
     report
 }
 
@@ -211,7 +236,7 @@ async fn under_load(old: &Path, newer: &Path, flag: &str, pending: usize) {
     cluster.servers[2].stop();
     cluster.servers[2].restart_as(newer).unwrap();
     let server = &cluster.servers[0];
-    let report = await_report(server, &[], SAFE, &[]);
+    let report = await_report(server, &["--command-timeout=20s"], SAFE, &[]);
     assert_eq!(report.0["plan"]["flags"], json!([flag]));
     assert_eq!(report.0["plan"]["order"].as_array().unwrap().len(), pending);
 

@@ -5,7 +5,7 @@ use testkit::grpc::{Clients, Credentials};
 use testkit::interop::Version;
 use testkit::{Server, need};
 
-use super::{Migration, releases, retry, writable};
+use super::{Migration, STABLE_LEADER, releases, retry, writable};
 
 async fn add_user(clients: &mut Clients, name: &str, password: &str, role: &str) {
     let user = pb::AuthUserAddRequest {
@@ -48,9 +48,11 @@ async fn log_in(server: &Server, name: &str, password: &str) -> Credentials {
 
 async fn users_tokens_and_leases(version: Version) {
     let migration = need!(Migration::from(version));
-    let cluster = migration.start_mixed(&[]);
+    let cluster = migration.start_mixed(&[STABLE_LEADER]);
     let (stele, old) = (&cluster.servers[0], &cluster.servers[1]);
-    cluster.move_leader(1).await;
+    if cluster.leader().await == 0 {
+        cluster.move_leader(1).await;
+    }
     let (mut at_stele, mut at_old) = (writable(stele).await, writable(old).await);
     add_user(&mut at_stele, "root", "secret", "root").await;
     // Releases before 3.5 accept an empty password and an empty range.
@@ -113,11 +115,12 @@ async fn invalid_utf8_from_an_old_member_does_not_stop_stele() {
     use std::os::unix::ffi::OsStringExt as _;
 
     let migration = need!(Migration::from(Version::V33));
-    let cluster = migration.start_mixed(&[]);
+    let cluster = migration.start_mixed(&[STABLE_LEADER]);
     let etcdctl = cluster.servers[1].etcdctl(need!(testkit::interop::etcdctl(Version::V33)));
     writable(&cluster.servers[1]).await;
     for words in [&b"user add latin1:caf\xe9"[..], b"role add caf\xe9"] {
-        let words = words.split(|byte| *byte == b' ');
+        let timeouts: [&[u8]; 2] = [b"--dial-timeout=30s", b"--command-timeout=30s"];
+        let words = words.split(|byte| *byte == b' ').chain(timeouts);
         let mut command = etcdctl.command(words.map(|word| OsString::from_vec(word.to_vec())));
         command.env("ETCDCTL_API", "3");
         testkit::etcdctl::finish(command, b"").ok();

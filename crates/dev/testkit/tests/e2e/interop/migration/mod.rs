@@ -14,6 +14,11 @@ use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
 use testkit::{Cluster, Server, Skip, own, wait, web};
 
+/// A flag for tests whose requests cannot be repeated: a busy machine then causes no election.
+const STABLE_LEADER: &str = "--election-timeout=5000";
+/// Timeout of one attempt. Old members wait forever for some proposals that were dropped.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The binaries between which a test moves its members.
 #[derive(Clone)]
 struct Migration {
@@ -96,7 +101,9 @@ fn wait_for_cluster_version(cluster: &Cluster, minor: &str) {
 async fn retry<T>(mut call: impl AsyncFnMut() -> Result<T, tonic::Status>) -> T {
     let start = Instant::now();
     loop {
-        match tokio::time::timeout(wait::TIMEOUT, call()).await.unwrap() {
+        let timed_out = |_| Err(tonic::Status::deadline_exceeded("no response"));
+        let attempt = tokio::time::timeout(ATTEMPT_TIMEOUT, call()).await;
+        match attempt.unwrap_or_else(timed_out) {
             Ok(response) => return response,
             Err(error) => assert!(start.elapsed() < wait::TIMEOUT, "{error}"),
         }

@@ -7,7 +7,7 @@ use testkit::grpc::{Clients, Request, WatchLog, generate};
 use testkit::interop::Version;
 use testkit::{Cluster, need};
 
-use super::{Migration, is_long, releases, writable};
+use super::{Migration, STABLE_LEADER, is_long, releases, writable};
 
 fn op(request: RequestOp) -> pb::RequestOp {
     pb::RequestOp {
@@ -40,8 +40,8 @@ fn txn(compare: Vec<pb::Compare>, success: Vec<pb::RequestOp>) -> pb::TxnRequest
 }
 
 /// Starts a mixed cluster in which Stele, member 0, acts as the old release.
-async fn start(migration: &Migration, args: &[&str]) -> (Cluster, Clients) {
-    let mut cluster = migration.start(args);
+async fn start(migration: &Migration) -> (Cluster, Clients) {
+    let mut cluster = migration.start(&[STABLE_LEADER]);
     cluster.servers[0].stop();
     migration.to_stele(&mut cluster.servers[0]);
     let clients = writable(&cluster.servers[0]).await;
@@ -54,7 +54,7 @@ fn assert_not_capable<T: std::fmt::Debug>(result: Result<T, tonic::Status>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_that_3_2_would_misapply_are_rejected() {
-    let (cluster, mut stele) = start(&need!(Migration::from(Version::V32)), &[]).await;
+    let (cluster, mut stele) = start(&need!(Migration::from(Version::V32))).await;
     let compare = pb::Compare {
         key: "a".into(),
         target_union: Some(TargetUnion::Version(0)),
@@ -118,7 +118,7 @@ async fn requests_that_3_2_would_misapply_are_rejected() {
 /// Old members apply the writes of a transaction even if one of its ranges fails on the proposer.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failing_range_stops_its_transaction_on_old_members_too() {
-    let (cluster, mut stele) = start(&need!(Migration::from(Version::V35)), &[]).await;
+    let (cluster, mut stele) = start(&need!(Migration::from(Version::V35))).await;
     let compacted = stele.put("key", "1").await.unwrap();
     let kept = stele.put("key", "2").await.unwrap();
     stele.put("key", "3").await.unwrap();
@@ -145,7 +145,7 @@ async fn a_failing_range_stops_its_transaction_on_old_members_too() {
 
 /// Sends random writes to Stele. The old members must survive them and end up with the same keys.
 async fn random_writes(version: Version, count: usize) {
-    let (cluster, mut stele) = start(&need!(Migration::from(version)), &[]).await;
+    let (cluster, mut stele) = start(&need!(Migration::from(version))).await;
     let mut watch = WatchLog::open(&stele);
     let seed = if is_long() { std::process::id() } else { 1 };
     println!("seed {seed}");
@@ -178,7 +178,7 @@ async fn random_writes_have_the_same_effect_on_old_members() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_learner_is_rejected_as_in_3_5() {
     let migration = need!(Migration::from(Version::V35));
-    let mut cluster = migration.start(&["--strict-reconfig-check=false"]);
+    let mut cluster = migration.start(&["--strict-reconfig-check=false", STABLE_LEADER]);
     cluster.servers[0].stop();
     cluster.servers[0].add_arg("--max-learners=2");
     migration.to_stele(&mut cluster.servers[0]);

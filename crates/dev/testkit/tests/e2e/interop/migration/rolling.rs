@@ -1,10 +1,12 @@
 //! Rolling replacement and rollback under a checked load, and snapshots in both directions.
 
+use std::time::{Duration, Instant};
+
 use api::etcdserverpb as pb;
 use testkit::checked::{CheckedLoad, Config};
 use testkit::interop::{self, Version};
 use testkit::ports::Port;
-use testkit::{Cluster, Server, need, own};
+use testkit::{Cluster, Server, need, own, wait};
 
 use super::{Migration, other_build, releases, retry, wait_for_cluster_version, writable};
 
@@ -22,6 +24,17 @@ async fn start_load(cluster: &Cluster, version: Version) -> CheckedLoad {
     let load = CheckedLoad::start(cluster, config).await;
     load.wait_for_responses(200).await;
     load
+}
+
+/// Stops the load and checks its history. The texts of transient errors differ between releases, so
+/// only Stele's rejection of a request counts as unexpected.
+async fn finish(load: CheckedLoad) {
+    let report = load.stop().await;
+    println!("{report}");
+    assert!(report.violations.is_empty(), "{:#?}", report.violations);
+    assert!(report.completed > 100, "{report}");
+    let is_rejection = |error: &String| error.contains("not capable");
+    assert!(!report.errors.keys().any(is_rejection), "{report}");
 }
 
 /// Restarts each member in turn with `restart`. The second member is killed and not stopped.
@@ -60,7 +73,7 @@ async fn round_trip(version: Version) {
         server.wait_storage_version();
     }
     roll(&mut cluster, &load, |s| s.restart_as(&newest).unwrap()).await;
-    load.stop().await.assert_valid();
+    finish(load).await;
     cluster.assert_same_history().await;
 }
 
@@ -86,7 +99,7 @@ async fn one_way(version: Version) {
         }
     }
     wait_for_cluster_version(&cluster, "3.7");
-    load.stop().await.assert_valid();
+    finish(load).await;
     cluster.assert_same_history().await;
 }
 
@@ -125,8 +138,10 @@ async fn write_entries(server: &Server, count: usize) {
         let mut clients = clients.clone();
         writers.spawn(async move {
             for _ in 0..count / WRITERS {
+                let start = Instant::now();
                 while let Err(error) = clients.put(&format!("fill/{writer}"), "v").await {
-                    assert!(error.message().starts_with("etcdserver:"), "{error}");
+                    assert!(start.elapsed() < wait::TIMEOUT, "{error}");
+                    tokio::time::sleep(Duration::from_millis(50)).await;
                 }
             }
         });
@@ -156,7 +171,7 @@ async fn exchange_snapshots(migration: &Migration) -> Cluster {
     cluster.servers[2].restart().unwrap();
     cluster.assert_same_keys().await;
     let is_sent = || count_in_log(&cluster.servers[0], "sent database snapshot") > sent;
-    let is_sent = testkit::wait::until(testkit::wait::TIMEOUT, || is_sent().then_some(()));
+    let is_sent = wait::until(wait::TIMEOUT, || is_sent().then_some(()));
     assert!(is_sent.is_some() || cluster.leader().await != 0);
 
     // Both members must be able to start from what they received.
@@ -180,17 +195,36 @@ async fn snapshots_flow_both_ways() {
     }
 }
 
-/// Adds a member that never starts, and removes it.
+/// Adds a member that never starts, and removes it. A request that fails may have taken effect, so
+/// each step repeats until the member list shows its result.
 async fn change_members(server: &Server, port: &Port) {
     let mut clients = writable(server).await;
-    let add = pb::MemberAddRequest {
-        peer_urls: vec![format!("http://127.0.0.1:{}", port.number())],
-        is_learner: false,
-    };
-    let added = clients.cluster.member_add(add).await.unwrap().into_inner();
-    let id = added.member.unwrap().id;
-    let remove = pb::MemberRemoveRequest { id };
-    clients.cluster.member_remove(remove).await.unwrap();
+    let peer_urls = vec![format!("http://127.0.0.1:{}", port.number())];
+    for should_exist in [true, false] {
+        retry(async || {
+            // Members before 3.5 list their local state, which a linearizable read updates.
+            clients.revision().await?;
+            let list = clients
+                .cluster
+                .member_list(pb::MemberListRequest::default());
+            let members = list.await?.into_inner().members;
+            match members.iter().find(|member| member.peer_urls == peer_urls) {
+                None if should_exist => {
+                    let add = pb::MemberAddRequest {
+                        peer_urls: peer_urls.clone(),
+                        is_learner: false,
+                    };
+                    clients.cluster.member_add(add).await.map(drop)
+                }
+                Some(&pb::Member { id, .. }) if !should_exist => {
+                    let remove = pb::MemberRemoveRequest { id };
+                    clients.cluster.member_remove(remove).await.map(drop)
+                }
+                _ => Ok(()),
+            }
+        })
+        .await;
+    }
 }
 
 /// Each side changes the membership, compacts, defragments and is killed; the other side must start
@@ -212,10 +246,15 @@ async fn alternate(version: Version) {
         change_members(&cluster.servers[pass % 3], port).await;
         write_entries(&cluster.servers[0], 50).await;
         let mut clients = writable(&cluster.servers[1]).await;
-        let revision = clients.revision().await.unwrap();
-        clients.compact(revision, true).await.unwrap();
-        let defragment = pb::DefragmentRequest {};
-        clients.maintenance.defragment(defragment).await.unwrap();
+        retry(async || {
+            let revision = clients.put("compacted", "").await?;
+            clients.compact(revision, true).await?;
+            clients
+                .maintenance
+                .defragment(pb::DefragmentRequest {})
+                .await
+        })
+        .await;
         cluster.assert_same_keys().await;
     }
     wait_for_cluster_version(&cluster, migration.minor);

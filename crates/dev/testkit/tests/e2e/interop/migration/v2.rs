@@ -16,7 +16,9 @@ async fn only_v2_keys_that_a_member_has_served_block_its_start() {
     let mut cluster = migration.start_mixed(&[]);
     v2_request(&cluster.servers[1], "PUT", "/v2/keys/late?value=v");
     let stele = &mut cluster.servers[0];
-    let line = stele.wait_for_log("skipped a write to the v2 store");
+    let message = "skipped a write to the v2 store";
+    let log = stele.wait_for_log(message);
+    let line = log.lines().find(|line| line.contains(message)).unwrap();
     assert!(line.contains("\"level\":\"error\""), "{line}");
     let metrics = web::get(&stele.endpoint(), "/metrics").text();
     assert!(!metrics.contains("\nstele_v2_writes_skipped_total 0\n"));
