@@ -28,7 +28,7 @@ pub(crate) struct Plan {
     pub owner: Owner,
 }
 
-/// Who runs the server.
+/// The owner of the server.
 pub(crate) enum Owner {
     /// The `etcd` binary.
     Process(Hooks),
