@@ -36,7 +36,7 @@ if [ "${1:-}" = --quick ]; then
   shift
   export STELE_OFFLINE=1 SIM_SEEDS=${SIM_SEEDS:-40}
   simulations=(fixed_seeds::clusters_survive_the_first_seeds)
-  excluded=(faults::{broken_disks,checked_load,disruptions,hostile_clients}:: tooling::package::)
+  excluded=(faults:: tooling::)
 else
   # Provide the etcd releases now, alongside Cargo: on demand, the compiler would compete with running
   # clusters. Failures are reported below, by the tests that need a release. Fewer garbage collections

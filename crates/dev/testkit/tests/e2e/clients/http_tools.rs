@@ -25,7 +25,9 @@ fn run_tool(setting: &Fixture, tool: &[&str], extra_args: &[&str], path: &str) -
     command
         .env("no_proxy", "*")
         .current_dir(setting.server.home());
-    third_party::prepare(&mut command).unwrap().stdout
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{command:?}: {output:?}");
+    output.stdout
 }
 
 /// Sends the same gRPC put twice, with a value larger than the default flow-control window, and
