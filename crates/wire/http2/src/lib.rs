@@ -15,6 +15,7 @@
 #![allow(clippy::disallowed_methods)]
 
 mod backlog;
+mod bandwidth_probe;
 mod body;
 mod connection;
 mod encoder;

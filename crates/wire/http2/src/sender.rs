@@ -11,6 +11,7 @@ use http::Response;
 use http::header::{self, HeaderMap, HeaderValue};
 use http_body::Body as _;
 
+use crate::bandwidth_probe::{self, BandwidthProbe};
 use crate::encoder::Encoder;
 use crate::frame::{MAX_PAYLOAD_BYTES, Reason, flag, kind};
 use crate::output::Output;
@@ -43,6 +44,7 @@ pub(crate) struct Sender {
     pub initial_window: i64,
     /// Whether response headers or data were sent since the last ping, for the ping policy.
     pub responded: bool,
+    pub probe: BandwidthProbe,
     max_payload: usize,
     /// Streams that are waiting for space in the output buffer.
     blocked_on_output: VecDeque<usize>,
@@ -61,6 +63,7 @@ impl Sender {
             window: DEFAULT_WINDOW,
             initial_window: DEFAULT_WINDOW,
             responded: false,
+            probe: BandwidthProbe::default(),
             max_payload: MAX_PAYLOAD_BYTES,
             blocked_on_output: VecDeque::new(),
             blocked_on_window: VecDeque::new(),
@@ -101,6 +104,22 @@ impl Sender {
             .frame(kind::PING, flags, 0, |out| out.extend(payload));
     }
 
+    /// Acknowledges the waiting bandwidth probe, if there is one.
+    pub fn acknowledge_probe(&mut self) {
+        if self.probe.take() {
+            self.ping(flag::ACK, bandwidth_probe::PAYLOAD);
+        }
+    }
+
+    /// Accounts for a DATA frame that was just queued.
+    fn data_sent(&mut self, length: usize) {
+        self.window -= length as i64;
+        self.responded = true;
+        if self.probe.sent(length, self.initial_window) {
+            self.ping(flag::ACK, bandwidth_probe::PAYLOAD);
+        }
+    }
+
     pub fn goaway(&mut self, last: u32, reason: Reason, text: &str) {
         self.trace.sent(kind::GOAWAY, 0, 0);
         self.output.frame(kind::GOAWAY, 0, 0, |out| {
@@ -131,9 +150,8 @@ impl Sender {
             consumed = sending.body.respond_inline(received, room, out);
         });
         if length > 0 {
-            self.window -= length as i64;
+            self.data_sent(length);
             stream.send_balance -= length as i64;
-            self.responded = true;
             self.trace.sent(kind::DATA, 0, stream.id);
         }
         consumed
@@ -205,14 +223,13 @@ impl Sender {
                     let chunk = sending.rest.split_to(length);
                     let end =
                         sending.rest.is_empty() && matches!(sending.after_data, AfterData::End);
-                    self.window -= length as i64;
                     stream.send_balance -= length as i64;
                     quantum = quantum.saturating_sub(length);
-                    self.responded = true;
                     let flags = if end { flag::END_STREAM } else { 0 };
                     self.trace.sent(kind::DATA, flags, stream.id);
                     self.output
                         .frame_with_payload(kind::DATA, flags, stream.id, chunk);
+                    self.data_sent(length);
                     if end {
                         return true;
                     }

@@ -13,6 +13,7 @@ use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use crate::Service;
+use crate::bandwidth_probe::MAX_ACK_DELAY;
 use crate::connection::{Connection, DRAIN_ACK_TIMEOUT, POLL_BUDGET};
 use crate::options::Options;
 use crate::output::MAX_IO_SLICES;
@@ -68,7 +69,7 @@ where
     // The timers use a slot index that no stream has.
     let timer_waker = SlotWaker::new(connection.ready(), usize::MAX);
     timer_waker.wake_by_ref();
-    let serving = ConnectionFuture {
+    let mut serving = ConnectionFuture {
         io,
         connection,
         timer_waker: Waker::from(Arc::clone(&timer_waker)),
@@ -76,6 +77,7 @@ where
         preface: rest,
         stop: Some(Box::pin(stop.cancelled_owned())),
         drain_timer: None,
+        probe_timer: None,
         keepalive: options.keepalive.map(|(interval, timeout)| Keepalive {
             timer: Box::pin(sleep(interval)),
             interval,
@@ -87,6 +89,7 @@ where
         linger: None,
         write_closed: false,
     };
+    serving.start_probe_timer();
     serving.await
 }
 
@@ -113,6 +116,8 @@ struct ConnectionFuture<I, S: Service> {
     stop: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
     /// The timeout for the client's acknowledgement of the first GOAWAY.
     drain_timer: Option<Pin<Box<Sleep>>>,
+    /// Bounds the delay of the acknowledgement of a bandwidth probe.
+    probe_timer: Option<Pin<Box<Sleep>>>,
     keepalive: Option<Keepalive>,
     /// Whether written data may still be buffered by TLS.
     unflushed: bool,
@@ -221,10 +226,20 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> ConnectionFuture<I, 
                         bytes = self.strip_preface(bytes)?;
                     }
                     self.connection.receive(bytes);
+                    self.start_probe_timer();
                     Ok(Poll::Ready(count))
                 }
             }
         })
+    }
+
+    /// Starts the timer for a waiting bandwidth probe. A timer that is running already only makes
+    /// the acknowledgement earlier.
+    fn start_probe_timer(&mut self) {
+        if self.probe_timer.is_none() && self.connection.sender.probe.is_waiting() {
+            self.probe_timer = Some(Box::pin(sleep(MAX_ACK_DELAY)));
+            self.timer_waker.wake_by_ref();
+        }
     }
 
     /// Verifies and strips the remaining bytes of the preface.
@@ -255,6 +270,12 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> ConnectionFuture<I, 
         {
             self.drain_timer = None;
             self.connection.finish_drain();
+        }
+        if let Some(probe_timer) = &mut self.probe_timer
+            && probe_timer.as_mut().poll(cx).is_ready()
+        {
+            self.probe_timer = None;
+            self.connection.sender.acknowledge_probe();
         }
         let Some(keepalive) = &mut self.keepalive else {
             return Ok(());

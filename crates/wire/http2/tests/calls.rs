@@ -806,3 +806,24 @@ fn repeated_headers_are_parsed_once() {
         assert!(read < 50, "{read}");
     });
 }
+
+#[test]
+fn bandwidth_probe_is_acknowledged_after_other_pings() {
+    const PROBE: [u8; 8] = [2, 4, 16, 16, 9, 14, 7, 7];
+    run(async {
+        let stop = CancellationToken::new();
+        let mut io = serve(&Echo::default(), Options::default(), &stop);
+        let pings = [
+            client_preface(),
+            frame(6, 0, 0, &PROBE),
+            frame(6, 0, 0, b"ordinary"),
+        ];
+        io.write_all(&pings.concat()).await.unwrap();
+        let acknowledgements = [frame(6, 1, 0, b"ordinary"), frame(6, 1, 0, &PROBE)].concat();
+        let mut received = Vec::new();
+        while !received.windows(PROBE.len()).any(|bytes| bytes == PROBE) {
+            assert!(io.read_buf(&mut received).await.unwrap() > 0);
+        }
+        assert!(received.ends_with(&acknowledgements));
+    });
+}

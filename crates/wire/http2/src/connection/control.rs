@@ -5,8 +5,8 @@ use std::time::Instant;
 use super::{
     Connection, ConnectionError, DRAIN_PING, MAX_WINDOW, connection_error, protocol_error,
 };
-use crate::Service;
 use crate::frame::{self, FrameHeader, MAX_PAYLOAD_BYTES, Reason, flag, kind, setting};
+use crate::{Service, bandwidth_probe};
 
 impl<S: Service> Connection<S> {
     pub(super) fn window_update(
@@ -109,7 +109,10 @@ impl<S: Service> Connection<S> {
                 return Err(connection_error(Reason::EnhanceYourCalm, "too_many_pings"));
             }
         }
-        self.sender.ping(flag::ACK, payload);
+        let window = self.sender.initial_window;
+        if payload != bandwidth_probe::PAYLOAD || self.sender.probe.received(window) {
+            self.sender.ping(flag::ACK, payload);
+        }
         Ok(())
     }
 
