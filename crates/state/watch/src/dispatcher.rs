@@ -1,7 +1,7 @@
 //! Watch dispatcher: routes each revision's events to the matching watchers.
 //!
-//! It runs on one thread and never blocks on the disk or on a receiver. A watcher that cannot be
-//! served immediately becomes unsynced and keeps the next revision that it needs; see
+//! It runs on one thread at a time and never blocks on the disk or on a receiver. A watcher that
+//! cannot be served immediately becomes unsynced and keeps the next revision that it needs; see
 //! `unsynced.rs`.
 
 use std::borrow::Cow;
@@ -29,6 +29,11 @@ const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream
 
 /// Maximum number of revisions dispatched before the receivers are woken.
 const MAX_REVISIONS_PER_WAKE: usize = 64;
+
+/// Maximum number of events that the publishing thread dispatches itself.
+const MAX_INLINE_EVENTS: usize = 16;
+/// Maximum number of matches between those events and watchers.
+const MAX_INLINE_MATCHES: usize = 48;
 
 /// The watch ID of responses that belong to no watcher.
 const NO_WATCHER: i64 = -1;
@@ -98,6 +103,44 @@ impl Dispatcher {
         !self.waiting.is_empty()
     }
 
+    /// Dispatches the published revisions if they have few events and few matching watchers.
+    /// Returns `false`, without dispatching anything, otherwise.
+    pub(crate) fn dispatch_if_cheap(&mut self) -> bool {
+        let mut entries = std::mem::take(&mut self.entries);
+        // Every revision has an event, so reading one more shows whether there are too many.
+        let bounds = (MAX_INLINE_EVENTS + 1, usize::MAX);
+        let from = self.position + 1;
+        let read = self.shared.log().read(from, i64::MAX, bounds, &mut entries);
+        let is_cheap = read == Read::Done && self.is_cheap(&entries);
+        if is_cheap {
+            self.dispatch_all(&entries);
+        }
+        entries.clear();
+        self.entries = entries;
+        is_cheap
+    }
+
+    fn is_cheap(&mut self, entries: &[Revision]) -> bool {
+        let count: usize = entries.iter().map(|entry| entry.events.len().max(1)).sum();
+        let mut events = entries.iter().flat_map(|entry| entry.events.iter());
+        let is_cheap = count <= MAX_INLINE_EVENTS
+            && events.all(|event| {
+                self.index.search(&event.key, &mut self.found);
+                self.found.len() <= MAX_INLINE_MATCHES
+            });
+        self.found.clear();
+        is_cheap
+    }
+
+    /// Dispatches the revisions that follow the position, and wakes their receivers.
+    fn dispatch_all(&mut self, entries: &[Revision]) {
+        for entry in entries {
+            self.dispatch(entry);
+            self.position = entry.revision;
+        }
+        self.wake();
+    }
+
     /// Closes all streams, including those whose `Open` command is still queued.
     pub(crate) fn close_all(&mut self) {
         let mut commands = Vec::new();
@@ -138,12 +181,9 @@ impl Dispatcher {
             if let Read::OutOfRange(last) = read {
                 self.skip_to(last);
             }
-            for entry in entries.drain(..) {
-                self.dispatch(&entry);
-                self.position = entry.revision;
-            }
+            self.dispatch_all(&entries);
+            entries.clear();
             self.entries = entries;
-            self.wake();
             if matches!(read, Read::OutOfRange(_)) {
                 break;
             }

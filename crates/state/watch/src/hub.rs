@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use crate::catch_up::CatchUp;
 use crate::command::Command;
 use crate::dispatcher::Dispatcher;
 use crate::history::History;
-use crate::hub_state::HubState;
+use crate::hub_state::{HubState, lock};
 use crate::log::{LogLimits, Revision};
 use crate::queue::{Queue, StreamConfig};
 use crate::stats::StatsSnapshot;
@@ -47,11 +47,18 @@ impl Default for Config {
 /// The apply thread publishes revisions and the frontends open streams. The dispatcher thread
 /// routes events to the streams, and the history thread reads the store for watchers that lag
 /// behind the event log. Dropping the hub stops both threads and closes all streams.
-#[derive(Debug)]
 pub struct Hub {
     shared: Arc<HubState>,
+    /// Shared between the dispatcher thread and [`Hub::flush`].
+    dispatcher: Arc<Mutex<Dispatcher>>,
     next_stream: AtomicU64,
     threads: Vec<JoinHandle<()>>,
+}
+
+impl std::fmt::Debug for Hub {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.shared.fmt(f)
+    }
 }
 
 impl Hub {
@@ -64,7 +71,7 @@ impl Hub {
             let shared = Arc::clone(&shared);
             move || read_history(&shared, &jobs)
         })?;
-        let dispatch = threads::spawn("watch-dispatch", move || run(dispatcher, &work))?;
+        let dispatch = threads::spawn("watch-dispatch", move || run(&dispatcher, &work))?;
         hub.threads = vec![dispatch, history];
         Ok(hub)
     }
@@ -73,12 +80,16 @@ impl Hub {
     /// simulations.
     pub fn without_threads(history: Arc<dyn History>, config: Config) -> (Hub, ManualDriver) {
         let shared = Arc::new(HubState::new(history, config.log));
+        let dispatcher = Dispatcher::new(Arc::clone(&shared), config.batch_bytes);
+        let dispatcher = Arc::new(Mutex::new(dispatcher));
         let driver = ManualDriver {
-            dispatcher: Dispatcher::new(Arc::clone(&shared), config.batch_bytes),
+            shared: Arc::clone(&shared),
+            dispatcher: Arc::clone(&dispatcher),
             work: None,
         };
         let hub = Hub {
             shared,
+            dispatcher,
             next_stream: AtomicU64::new(1),
             threads: Vec::new(),
         };
@@ -92,9 +103,21 @@ impl Hub {
     }
 
     /// Publishes the events of a revision. Must be called in revision order, no later than when the
-    /// revision becomes visible to readers. It only takes a short lock and may wake the dispatcher.
+    /// revision becomes visible to readers. Watchers may not receive them until [`Hub::flush`].
     pub fn publish(&self, revision: i64, events: Arc<[Event]>) {
         self.shared.publish(Revision::new(revision, events));
+    }
+
+    /// Starts the delivery of the published revisions. The calling thread delivers a few events
+    /// itself, because that costs less than waking the dispatcher thread. It never blocks.
+    pub fn flush(&self) {
+        if !self.shared.take_unflushed() {
+            return;
+        }
+        let dispatcher = self.dispatcher.try_lock();
+        if !dispatcher.is_ok_and(|mut dispatcher| dispatcher.dispatch_if_cheap()) {
+            self.shared.wake();
+        }
     }
 
     /// Records that revisions below `revision` have been compacted.
@@ -132,7 +155,8 @@ impl Hub {
 
 /// Runs the work of a hub's threads one step at a time.
 pub struct ManualDriver {
-    pub(crate) dispatcher: Dispatcher,
+    pub(crate) shared: Arc<HubState>,
+    dispatcher: Arc<Mutex<Dispatcher>>,
     /// The pending history job.
     work: Option<CatchUp>,
 }
@@ -140,9 +164,10 @@ pub struct ManualDriver {
 impl ManualDriver {
     /// Runs one dispatch pass. Returns `true` if more work can be done immediately.
     pub fn run_pass(&mut self) -> bool {
-        let more = self.dispatcher.run_pass();
+        let mut dispatcher = lock(&self.dispatcher);
+        let more = dispatcher.run_pass();
         if self.work.is_none() {
-            self.work = self.dispatcher.take_catch_up();
+            self.work = dispatcher.take_catch_up();
         }
         more
     }
@@ -153,7 +178,7 @@ impl ManualDriver {
             return false;
         };
         let caught_up = Command::CaughtUp(Box::new(work.run()));
-        self.dispatcher.shared.send(caught_up);
+        self.shared.send(caught_up);
         true
     }
 }
@@ -213,24 +238,22 @@ pub(crate) fn open_stream(
     (control, receiver)
 }
 
-fn run(mut dispatcher: Dispatcher, work: &Sender<CatchUp>) {
-    let shared = Arc::clone(&dispatcher.shared);
-    let mut idle_passes = 0;
+fn run(dispatcher: &Mutex<Dispatcher>, work: &Sender<CatchUp>) {
+    let shared = Arc::clone(&lock(dispatcher).shared);
     while !shared.is_stopping() {
-        let before = dispatcher.position;
+        let mut dispatcher = lock(dispatcher);
         let more = dispatcher.run_pass();
-        if let Some(catch_up) = dispatcher.take_catch_up() {
+        let (catch_up, position) = (dispatcher.take_catch_up(), dispatcher.position);
+        drop(dispatcher);
+        if let Some(catch_up) = catch_up {
             // This never blocks, since a job is issued only after the previous one has returned.
             let _ = work.send(catch_up);
         }
-        // Revisions are no reason to keep polling while there are no watchers.
-        let dispatched = dispatcher.position != before && !dispatcher.watchers.is_empty();
-        idle_passes = if dispatched { 0 } else { idle_passes + 1 };
         if !more {
-            shared.wait_for_work(dispatcher.position, idle_passes);
+            shared.wait_for_work(position);
         }
     }
-    dispatcher.close_all();
+    lock(dispatcher).close_all();
 }
 
 /// Total history read rate for unsynced watchers. These bytes are also encoded, sent and decoded,

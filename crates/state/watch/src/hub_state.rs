@@ -1,30 +1,18 @@
 //! Hub state shared by the apply thread, the frontends, the dispatcher and the history thread.
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::Thread;
-use std::time::Duration;
 
 use crate::command::Command;
 use crate::history::History;
 use crate::log::{EventLog, LogLimits, Revision};
 use crate::stats::Stats;
 
-/// Dispatcher state: running. It checks for new work itself before it parks.
-const AWAKE: u8 = 0;
-/// Dispatcher state: parked for one poll interval. Commands wake it, but new revisions do not.
-const POLLING: u8 = 1;
-/// Dispatcher state: parked until a command or a revision wakes it.
-const SLEEPING: u8 = 2;
-
-/// How often the dispatcher polls the event log under load, and therefore the latency added to
-/// events. Polling spares `publish` a wake-up, which costs tens of microseconds if the woken thread
-/// preempts the caller.
-const POLL_INTERVAL: Duration = Duration::from_micros(100);
-
-/// Number of consecutive idle polls after which the dispatcher sleeps.
-const MAX_IDLE_POLLS: u32 = 20;
+/// Size of the published events that wakes the dispatcher before the next flush, so that a batch of
+/// large entries does not overrun the event log.
+const MAX_UNFLUSHED_BYTES: usize = 256 << 10;
 
 /// The event log, the command queue and the dispatcher's wake-up state.
 pub(crate) struct HubState {
@@ -36,8 +24,10 @@ pub(crate) struct HubState {
     /// The number of existing and requested watchers. While it is 0, new revisions do not wake the
     /// dispatcher.
     watchers: AtomicUsize,
-    /// [`AWAKE`], [`POLLING`] or [`SLEEPING`].
-    dispatcher_state: AtomicU8,
+    /// Size of the events published since the last flush.
+    unflushed_bytes: AtomicUsize,
+    /// Whether the dispatcher thread is parked. Otherwise it checks for work before it parks.
+    is_asleep: AtomicBool,
     dispatcher: OnceLock<Thread>,
     stopping: AtomicBool,
     pub(crate) stats: Stats,
@@ -51,7 +41,7 @@ impl fmt::Debug for HubState {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -63,7 +53,8 @@ impl HubState {
             compacted: AtomicI64::new(history.compact_revision()),
             history,
             watchers: AtomicUsize::new(0),
-            dispatcher_state: AtomicU8::new(AWAKE),
+            unflushed_bytes: AtomicUsize::new(0),
+            is_asleep: AtomicBool::new(false),
             dispatcher: OnceLock::new(),
             stopping: AtomicBool::new(false),
             stats: Stats::default(),
@@ -78,16 +69,20 @@ impl HubState {
         Arc::clone(&self.history)
     }
 
-    /// Appends a revision. Called by the apply thread: it takes one short lock, and only the first
-    /// revision after an idle period wakes the dispatcher.
+    /// Appends a revision. Called by the apply thread, which flushes at the end of its batch.
     pub(crate) fn publish(&self, entry: Revision) {
-        let mut removed = Vec::new();
+        let (bytes, mut removed) = (entry.bytes, Vec::new());
         self.log().push(entry, &mut removed);
-        if self.watchers.load(Ordering::SeqCst) > 0
-            && self.dispatcher_state.load(Ordering::SeqCst) == SLEEPING
-        {
+        let before = self.unflushed_bytes.fetch_add(bytes, Ordering::Relaxed);
+        if before + bytes >= MAX_UNFLUSHED_BYTES && self.take_unflushed() {
             self.wake();
         }
+    }
+
+    /// Returns whether revisions were published since the last call and there are watchers.
+    pub(crate) fn take_unflushed(&self) -> bool {
+        self.unflushed_bytes.swap(0, Ordering::Relaxed) > 0
+            && self.watchers.load(Ordering::SeqCst) > 0
     }
 
     /// Resets the event log after a snapshot from the leader has replaced the store's contents.
@@ -125,33 +120,28 @@ impl HubState {
         self.watchers.fetch_sub(1, Ordering::SeqCst);
     }
 
-    fn wake(&self) {
-        if self.dispatcher_state.load(Ordering::SeqCst) != AWAKE
-            && self.dispatcher_state.swap(AWAKE, Ordering::SeqCst) != AWAKE
+    /// Wakes the dispatcher thread if it is parked.
+    pub(crate) fn wake(&self) {
+        if self.is_asleep.load(Ordering::SeqCst)
+            && self.is_asleep.swap(false, Ordering::SeqCst)
             && let Some(dispatcher) = self.dispatcher.get()
         {
             dispatcher.unpark();
         }
     }
 
-    /// Parks the dispatcher until there may be a command or a revision after `position`.
-    /// `idle_passes` is the number of passes since it last dispatched a revision.
+    /// Parks the dispatcher thread until there may be a command or a revision after `position`.
     ///
-    /// No wake-up is lost: `dispatcher_state` is set before the commands and the log are checked
-    /// under their locks, and producers take the same locks before they read `dispatcher_state`.
-    pub(crate) fn wait_for_work(&self, position: i64, idle_passes: u32) {
+    /// No wake-up is lost: `is_asleep` is set before the commands and the log are checked under
+    /// their locks, and producers take the same locks before they read `is_asleep`.
+    pub(crate) fn wait_for_work(&self, position: i64) {
         self.dispatcher.get_or_init(std::thread::current);
-        let poll = idle_passes < MAX_IDLE_POLLS;
-        self.dispatcher_state
-            .store(if poll { POLLING } else { SLEEPING }, Ordering::SeqCst);
-        if lock(&self.commands).is_empty() && !self.is_stopping() {
-            if poll {
-                std::thread::park_timeout(POLL_INTERVAL);
-            } else if !self.has_revisions(position) {
-                std::thread::park();
-            }
+        self.is_asleep.store(true, Ordering::SeqCst);
+        let has_commands = !lock(&self.commands).is_empty();
+        if !has_commands && !self.is_stopping() && !self.has_revisions(position) {
+            std::thread::park();
         }
-        self.dispatcher_state.store(AWAKE, Ordering::SeqCst);
+        self.is_asleep.store(false, Ordering::SeqCst);
     }
 
     /// Returns whether there are watchers and undispatched revisions after `position`.

@@ -62,11 +62,6 @@ pub struct Events {
 }
 
 impl Events {
-    /// Returns whether the response is just these events, without `prev_kv` or fragmentation.
-    pub fn are_plain(&self) -> bool {
-        !self.prev_kv && !self.fragment
-    }
-
     /// Returns the events in order.
     pub fn iter(&self) -> impl Iterator<Item = &Event> {
         self.parts.iter().flat_map(Part::iter)

@@ -28,6 +28,7 @@ pub use log::{LogLimits, Revision};
 pub use mvcc::{Event, EventKind};
 pub use queue::StreamConfig;
 pub use range::KeyRange;
+pub use response::Previous;
 pub use spec::WatchSpec;
 pub use stats::StatsSnapshot;
 pub use stream::{Busy, StreamControl, StreamReceiver};

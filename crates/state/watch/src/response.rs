@@ -63,55 +63,56 @@ impl WatchItem {
     }
 }
 
+/// The previous pair that an event is sent with.
+#[derive(Clone, Copy, Debug)]
+pub enum Previous<'e> {
+    /// The event is sent without one.
+    None,
+    /// The event carries it, even after a compaction, as on a member that catches up after a long
+    /// pause. This matters because clients such as Kubernetes abort a watch if `prev_kv` is missing.
+    Known(&'e RawKv),
+    /// It must be read from the store at this revision.
+    Stored(i64),
+}
+
+impl Events {
+    /// Returns the events in order, each with the key's pair at the previous revision if the
+    /// watcher needs it. That pair is never the result of a change in the same transaction.
+    pub fn with_previous(&self) -> impl Iterator<Item = (&Event, Previous<'_>)> {
+        self.parts.iter().flat_map(move |part| {
+            let is_wanted = self.prev_kv && part.revision > self.compacted;
+            part.iter().map(move |event| {
+                let previous = match &event.prev {
+                    _ if !is_wanted || event.create => Previous::None,
+                    Some(prev) if event.sub == 0 || prev.mod_revision() < part.revision => {
+                        Previous::Known(prev)
+                    }
+                    _ => Previous::Stored(part.revision - 1),
+                };
+                (event, previous)
+            })
+        })
+    }
+}
+
 fn messages(events: &Events, history: &dyn History) -> Result<Vec<mvccpb::Event>, HistoryError> {
-    let mut messages = Vec::with_capacity(events.len());
-    for part in &events.parts {
-        let include_prev = events.prev_kv && part.revision > events.compacted;
-        for event in part.iter() {
-            messages.push(message(event, part.revision, include_prev, history)?);
-        }
-    }
-    Ok(messages)
-}
-
-fn message(
-    event: &Event,
-    revision: i64,
-    prev_kv: bool,
-    history: &dyn History,
-) -> Result<mvccpb::Event, HistoryError> {
-    let kind = match event.kind {
-        EventKind::Put => mvccpb::event::EventType::Put,
-        EventKind::Delete => mvccpb::event::EventType::Delete,
+    let message = |(event, previous): (&Event, Previous<'_>)| {
+        let kind = match event.kind {
+            EventKind::Put => mvccpb::event::EventType::Put,
+            EventKind::Delete => mvccpb::event::EventType::Delete,
+        };
+        let prev_kv = match previous {
+            Previous::None => None,
+            Previous::Known(prev) => Some(prev.clone()),
+            Previous::Stored(revision) => history.try_kv_at(&event.key, revision)?,
+        };
+        Ok(mvccpb::Event {
+            r#type: kind as i32,
+            kv: Some(event.kv.clone()),
+            prev_kv,
+        })
     };
-    let needs_prev = prev_kv && !event.create;
-    let prev_kv = if needs_prev {
-        previous_pair(event, revision, history)?
-    } else {
-        None
-    };
-    Ok(mvccpb::Event {
-        r#type: kind as i32,
-        kv: Some(event.kv.clone()),
-        prev_kv,
-    })
-}
-
-/// Returns the key's pair at the previous revision, which is never the result of a change in the
-/// same transaction.
-///
-/// The event usually carries it, even after a compaction, as on a member that catches up after a
-/// long pause. This matters because clients such as Kubernetes abort a watch if `prev_kv` is
-/// missing.
-fn previous_pair(
-    event: &Event,
-    revision: i64,
-    history: &dyn History,
-) -> Result<Option<RawKv>, HistoryError> {
-    match &event.prev {
-        Some(prev) if event.sub == 0 || prev.mod_revision() < revision => Ok(Some(prev.clone())),
-        _ => history.try_kv_at(&event.key, revision - 1),
-    }
+    events.with_previous().map(message).collect()
 }
 
 /// Splits a response into fragments below the limit. All but the last have `fragment` set.

@@ -70,6 +70,7 @@ impl Member {
             index: self.index,
             term: 1,
         });
+        self.hub.flush();
     }
 
     fn put(&mut self, key: &str) -> i64 {

@@ -13,6 +13,7 @@ const HEADER_FIELD: u32 = 1;
 const EVENTS_FIELD: u32 = 11;
 const EVENT_TYPE_FIELD: u32 = 1;
 const EVENT_KV_FIELD: u32 = 2;
+const EVENT_PREV_KV_FIELD: u32 = 3;
 
 /// An encoder for a member's response headers. The cluster and member IDs are encoded only once.
 #[derive(Clone, Debug)]
@@ -48,21 +49,28 @@ impl Headers {
 }
 
 /// Appends an event to an encoded `WatchResponse`.
-pub fn put_event(deleted: bool, kv: &RawKv, out: &mut Vec<u8>) {
-    let pair = kv.encoded();
+pub fn put_event(deleted: bool, kv: &RawKv, prev: Option<&RawKv>, out: &mut Vec<u8>) {
+    let field_len = |kv: &RawKv| {
+        let length = kv.encoded().len();
+        1 + encoded_len_varint(length as u64) + length
+    };
     let kind = if deleted { 2 } else { 0 };
     encode_key(EVENTS_FIELD, WireType::LengthDelimited, out);
-    put_varint(
-        kind + 1 + encoded_len_varint(pair.len() as u64) + pair.len(),
-        out,
-    );
+    put_varint(kind + field_len(kv) + prev.map_or(0, field_len), out);
     if deleted {
         encode_key(EVENT_TYPE_FIELD, WireType::Varint, out);
         put_varint(1, out);
     }
-    encode_key(EVENT_KV_FIELD, WireType::LengthDelimited, out);
-    put_varint(pair.len(), out);
-    out.extend_from_slice(pair);
+    put_pair(EVENT_KV_FIELD, kv, out);
+    if let Some(prev) = prev {
+        put_pair(EVENT_PREV_KV_FIELD, prev, out);
+    }
+}
+
+fn put_pair(field: u32, kv: &RawKv, out: &mut Vec<u8>) {
+    encode_key(field, WireType::LengthDelimited, out);
+    put_varint(kv.encoded().len(), out);
+    out.extend_from_slice(kv.encoded());
 }
 
 fn put_varint(length: usize, out: &mut Vec<u8>) {
@@ -97,15 +105,15 @@ mod tests {
                         .map(|r#type| Event {
                             r#type,
                             kv: Some(kv.clone()),
-                            prev_kv: None,
+                            prev_kv: (r#type == 1).then(|| kv.clone()),
                         })
                         .into(),
                     ..WatchResponse::default()
                 };
                 let mut out = Vec::new();
                 headers.put(revision, raft_term, &mut out);
-                put_event(false, &kv, &mut out);
-                put_event(true, &kv, &mut out);
+                put_event(false, &kv, None, &mut out);
+                put_event(true, &kv, Some(&kv), &mut out);
                 assert!(out == response.encode_to_vec());
             }
         }

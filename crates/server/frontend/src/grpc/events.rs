@@ -14,14 +14,14 @@ use metrics::WatchResponseKind;
 use prost::Message as _;
 use service::Frontend;
 use tonic::Status;
-use watch::{Body, EventKind, Events, StreamReceiver, WatchItem};
+use watch::{Body, EventKind, Events, Previous, StreamReceiver, WatchItem};
 
 use super::body::Feed;
 use super::frame;
 use super::services::Services;
 use super::tally::Tally;
 
-/// Approximate size of a response or event, excluding its key-value pairs.
+/// Upper bound on the size of a response or event, excluding its key-value pairs.
 const OVERHEAD_BYTES: usize = 80;
 
 /// How long a response waits before it retries a previous value that is being repaired.
@@ -67,12 +67,9 @@ impl<F: Frontend> WatchResponses<F> {
     /// Encodes an item's responses. Returns the first and queues the others.
     fn encode_item(&mut self, item: WatchItem) -> Option<EncodedResponse> {
         if let Body::Events(events) = &item.body
-            && events.are_plain()
+            && let Some(message) = self.encode_directly(&item, events)
         {
-            return Some((
-                WatchResponseKind::Events(events.len()),
-                self.encode_events(&item, events),
-            ));
+            return Some((WatchResponseKind::Events(events.len()), message));
         }
         let history = self.services.member.watch_hub().history();
         let limit = self.services.settings.max_receive_bytes();
@@ -92,12 +89,23 @@ impl<F: Frontend> WatchResponses<F> {
         first
     }
 
-    /// Encodes a response that contains only events.
-    fn encode_events(&self, item: &WatchItem, encode_events: &Events) -> Bytes {
-        let length = |event: &watch::Event| event.kv.encoded().len() + OVERHEAD_BYTES;
+    /// Encodes events without building messages first. Returns `None` if a previous pair must be
+    /// read from the store, or if the response may need to be fragmented.
+    fn encode_directly(&self, item: &WatchItem, events: &Events) -> Option<Bytes> {
+        let mut capacity = OVERHEAD_BYTES;
+        for (event, previous) in events.with_previous() {
+            capacity += OVERHEAD_BYTES + event.kv.encoded().len();
+            capacity += match previous {
+                Previous::None => 0,
+                Previous::Known(prev) => prev.encoded().len(),
+                Previous::Stored(_) => return None,
+            };
+        }
+        if events.fragment && capacity >= self.services.settings.max_receive_bytes() {
+            return None;
+        }
         let term = self.services.member.header().raft_term;
-        let mut message =
-            Vec::with_capacity(encode_events.iter().map(length).sum::<usize>() + OVERHEAD_BYTES);
+        let mut message = Vec::with_capacity(capacity);
         frame::put(&mut message, |out| {
             self.services.headers.put(item.revision, term, out);
             let response = pb::WatchResponse {
@@ -105,11 +113,15 @@ impl<F: Frontend> WatchResponses<F> {
                 ..pb::WatchResponse::default()
             };
             response.encode_raw(out);
-            encode_events.iter().for_each(|event| {
-                api::put_event(event.kind == EventKind::Delete, &event.kv, out);
-            });
+            for (event, previous) in events.with_previous() {
+                let prev = match previous {
+                    Previous::Known(prev) => Some(prev),
+                    Previous::None | Previous::Stored(_) => None,
+                };
+                api::put_event(event.kind == EventKind::Delete, &event.kv, prev, out);
+            }
         });
-        message.into()
+        Some(message.into())
     }
 
     /// Polls for the next item. An item that was held back precedes those of the receiver.

@@ -266,7 +266,8 @@ impl Applier {
         }
     }
 
-    /// Publishes `index` as the applied index and wakes the requests that were waiting for it.
+    /// Publishes `index` as the applied index and wakes the requests and watchers that were
+    /// waiting for it.
     fn publish(&mut self, index: u64, wakes: &mut WakeBatch) {
         let work = self.machine.op_counts();
         self.member
@@ -276,6 +277,7 @@ impl Applier {
         self.reported_work = work;
         self.member.set_applied(index);
         self.member.reads.applied(index, wakes);
+        self.member.hub.flush();
         wakes.flush();
     }
 

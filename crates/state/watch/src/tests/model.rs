@@ -35,6 +35,7 @@ enum Op {
     Receive(usize, usize),
     Close(usize),
     Pass,
+    Flush,
     ReadHistory,
 }
 
@@ -59,6 +60,7 @@ fn op() -> impl Strategy<Value = Op> {
         10 => (stream.clone(), 1..6usize).prop_map(|(stream, n)| Op::Receive(stream, n)),
         1 => stream.prop_map(Op::Close),
         15 => Just(Op::Pass),
+        10 => Just(Op::Flush),
         6 => Just(Op::ReadHistory),
     ]
 }
@@ -281,6 +283,7 @@ impl World {
             Op::Pass => {
                 self.sim.run_pass();
             }
+            Op::Flush => self.sim.flush(),
             Op::ReadHistory => {
                 self.sim.read_history();
             }

@@ -91,3 +91,27 @@ fn ten_thousand_unsynced_watchers() {
     assert_eq!(sim.shared.stats.snapshot().unsynced, 0);
     assert_eq!(sim.shared.stats.snapshot().events, 50 * WATCHERS as u64);
 }
+
+#[test]
+fn publishing_thread_delivers_only_a_few_events_itself() {
+    let mut sim = Sim::new();
+    let _many = open(&mut sim, |_| watch(0, "popular", 0));
+    let (control, mut receiver) = sim.stream();
+    control.create(watch(0, "a", 0)).unwrap();
+    sim.settle();
+    drain(&mut receiver);
+    let delivered = |sim: &Sim| sim.shared.stats.snapshot().events;
+
+    sim.put("a");
+    sim.flush();
+    assert_eq!(drain(&mut receiver).len(), 1);
+    // Too many watchers, and then too many events.
+    for (key, puts, events) in [("popular", 1, WATCHERS as u64), ("a", 100, 100)] {
+        let before = delivered(&sim);
+        (0..puts).for_each(|_| _ = sim.put(key));
+        sim.flush();
+        assert_eq!(delivered(&sim), before);
+        sim.settle();
+        assert_eq!(delivered(&sim), before + events);
+    }
+}

@@ -213,7 +213,7 @@ impl Sim {
             batch_bytes,
         };
         let (hub, driver) = Hub::without_threads(store.clone(), config);
-        let shared = Arc::clone(&driver.dispatcher.shared);
+        let shared = Arc::clone(&driver.shared);
         Self {
             store,
             shared,
@@ -261,6 +261,11 @@ impl Sim {
     /// Notifies the hub that the store was replaced.
     pub fn restored(&self) {
         self.shared.restored();
+    }
+
+    /// Ends a batch of the apply thread.
+    pub fn flush(&self) {
+        self.hub.flush();
     }
 
     /// Runs one dispatch pass. Returns `true` if more work can be done immediately.
