@@ -62,6 +62,13 @@ pub enum LeaseError {
     Other(String),
 }
 
+/// The request and the response of `/leases/batch`: lease IDs, and their TTLs in the same order.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct LeaseBatch {
+    #[prost(sfixed64, repeated, tag = "1")]
+    pub values: Vec<i64>,
+}
+
 /// Why a learner was not promoted. The messages are part of the wire protocol.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PromoteError {
@@ -109,6 +116,11 @@ pub trait PeerApi: Send + Sync + 'static {
     /// Renews a lease locally, after waiting up to 1 s for the committed entries to be applied.
     /// Returns the TTL in seconds.
     fn renew_lease(&self, id: i64) -> BoxFuture<'_, Result<i64, LeaseError>>;
+    /// Renews those of the leases that need no waiting. Returns a TTL in seconds for each ID, or 0 if
+    /// that lease was not renewed.
+    fn renew_leases(&self, ids: Vec<i64>) -> BoxFuture<'_, Vec<i64>> {
+        Box::pin(std::future::ready(vec![0; ids.len()]))
+    }
     /// Returns a lease's remaining TTL, and its keys if requested. Waits like
     /// [`PeerApi::renew_lease`]. The response header is ignored.
     fn lease_time_to_live(

@@ -25,6 +25,7 @@ use crate::integrity::{HashClient, Integrity, Markers, Scrubber};
 use crate::leadership::Leadership;
 use crate::network::RaftTransport;
 use crate::propose::proposer::Proposer;
+use crate::rpc::renewals::Renewals;
 use crate::snapshot::receive::SnapshotReceiver;
 use crate::snapshot::save::Snapshots;
 use crate::tasks::background::{self, Signals};
@@ -247,6 +248,7 @@ impl<'a> Loaded<'a> {
             events: env.events,
             signals,
             reads: PendingReads::default(),
+            renewals: Renewals::default(),
             metrics: env.metrics,
             epoch,
             applied: AtomicU64::new(applied),

@@ -17,6 +17,7 @@ use service::Caller;
 use crate::integrity::Integrity;
 use crate::leadership::Leadership;
 use crate::propose::proposer::Proposer;
+use crate::rpc::renewals::Renewals;
 use crate::serving::Serving;
 use crate::tasks::background::Signals;
 use crate::{Intervals, LargeRangePool, Limits, Network, PendingReads, Runtime};
@@ -53,6 +54,7 @@ pub struct Member {
     pub(crate) events: Sender<Event>,
     pub(crate) signals: Arc<Signals>,
     pub(crate) reads: PendingReads,
+    pub(crate) renewals: Renewals,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) epoch: Instant,
     pub(crate) applied: AtomicU64,

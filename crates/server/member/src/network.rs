@@ -58,6 +58,13 @@ pub trait Network: Send + Sync + 'static {
         id: i64,
         timeout: Duration,
     ) -> PeerFuture<'a, i64, ForwardError<LeaseError>>;
+    /// Forwards several renewals to a Stele leader.
+    fn renew_leases<'a>(
+        &'a self,
+        urls: &'a [String],
+        ids: &'a [i64],
+        timeout: Duration,
+    ) -> PeerFuture<'a, Vec<i64>>;
     /// Forwards a query for a lease's remaining time to the leader.
     fn lease_time_to_live<'a>(
         &'a self,

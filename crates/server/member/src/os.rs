@@ -124,6 +124,15 @@ impl Network for SocketNetwork {
         Box::pin(self.client.renew_lease(url, id, timeout))
     }
 
+    fn renew_leases<'a>(
+        &'a self,
+        urls: &'a [String],
+        ids: &'a [i64],
+        timeout: Duration,
+    ) -> PeerFuture<'a, Vec<i64>> {
+        Box::pin(self.client.renew_leases(urls, ids, timeout))
+    }
+
     fn lease_time_to_live<'a>(
         &'a self,
         url: &'a str,

@@ -106,6 +106,10 @@ impl transport::PeerApi for PeerService {
         Box::pin(async move { self.0.renew_for_peer(id).await.map_err(lease_error) })
     }
 
+    fn renew_leases(&self, ids: Vec<i64>) -> BoxFuture<'_, Vec<i64>> {
+        Box::pin(async move { self.0.renew_batch_for_peer(&ids).await })
+    }
+
     fn lease_time_to_live(
         &self,
         request: pb::LeaseTimeToLiveRequest,

@@ -166,6 +166,22 @@ impl Network for Peers {
         }))
     }
 
+    fn renew_leases<'a>(
+        &'a self,
+        urls: &'a [String],
+        ids: &'a [i64],
+        timeout: Duration,
+    ) -> PeerFuture<'a, Vec<i64>> {
+        let ids = ids.to_vec();
+        let call = self.call(first(urls), timeout, async move |api, is_etcd| {
+            if is_etcd {
+                return Err(ClientError::NoResponse);
+            }
+            Ok(api.renew_leases(ids).await)
+        });
+        Box::pin(async move { call.await? })
+    }
+
     fn lease_time_to_live<'a>(
         &'a self,
         url: &'a str,

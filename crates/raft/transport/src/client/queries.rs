@@ -20,6 +20,7 @@ use tokio::runtime::Handle;
 
 use super::{ClientError, ForwardError, HttpPool, RequestBody, full};
 use crate::io::Dialer;
+use crate::peer_api::LeaseBatch;
 use crate::runtime::{PeerRuntime, run_on};
 use crate::{HashKv, HashKvError, LeaseError, PeerUrl, PromoteError, Versions, headers};
 
@@ -267,6 +268,32 @@ impl PeerClient {
             return Err(ClientError::InvalidResponse("lease: renew id mismatch".to_owned()).into());
         }
         Ok(response.ttl)
+    }
+
+    /// Forwards several renewals to a Stele leader. Returns a TTL in seconds for each ID, or 0 if that
+    /// lease was not renewed.
+    pub async fn renew_leases(
+        &self,
+        urls: &[String],
+        ids: &[i64],
+        timeout: Duration,
+    ) -> Result<Vec<i64>, ClientError> {
+        self.try_urls(urls, |url| async move {
+            let values = ids.to_vec();
+            let body = LeaseBatch { values }.encode_to_vec();
+            let response = self.post(&url, "/leases/batch", body, timeout).await?;
+            if response.status() != StatusCode::OK {
+                return Err(unexpected(&response));
+            }
+            let ttls = LeaseBatch::decode(response.into_body()).map_err(malformed)?;
+            if ttls.values.len() != ids.len() {
+                return Err(ClientError::InvalidResponse(
+                    "lease: batch size mismatch".to_owned(),
+                ));
+            }
+            Ok(ttls.values)
+        })
+        .await
     }
 
     /// Fetches a lease's remaining TTL from the leader at `url`. The response header is empty.

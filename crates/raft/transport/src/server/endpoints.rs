@@ -13,6 +13,7 @@ use membership::Member;
 use super::raft::next_data;
 use super::{PeerServer, Reply, reject_wrong_method, reply};
 use crate::body::Body;
+use crate::peer_api::LeaseBatch;
 use crate::{HashKv, LeaseError, PromoteError, Versions, headers};
 
 /// Maximum size of a request body on these endpoints.
@@ -126,6 +127,21 @@ impl PeerServer {
                 ..Default::default()
             }),
             Err(error) => lease_error(&error, StatusCode::BAD_REQUEST),
+        }
+    }
+
+    /// `POST /leases/batch`: renews several leases. etcd does not have this route.
+    pub(super) async fn renew_leases<B>(&self, request: Request<B>) -> Reply
+    where
+        B: HttpBody<Data = Bytes> + Send + Unpin,
+        B::Error: std::fmt::Display,
+    {
+        match read_message(request).await {
+            Ok(LeaseBatch { values: ids }) => {
+                let values = self.api.renew_leases(ids).await;
+                reply::protobuf(&LeaseBatch { values })
+            }
+            Err(rejection) => rejection,
         }
     }
 

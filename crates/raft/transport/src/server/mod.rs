@@ -61,6 +61,7 @@ impl PeerServer {
             "/members/digests" => self.digests(&request),
             "/members/given-up" => self.corruption_notice(request).await,
             "/leases" => self.renew_lease(request).await,
+            "/leases/batch" => self.renew_leases(request).await,
             "/leases/internal" => self.lease_time_to_live(request).await,
             "/downgrade/enabled" => self.downgrade_enabled(&request).await,
             "/version" => self.versions(&request),

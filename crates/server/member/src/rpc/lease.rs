@@ -191,6 +191,12 @@ impl Member {
 
     /// Forwards a renewal to the leader. Returns `None` if the caller must retry.
     async fn renew_at_leader(&self, urls: &[String], id: i64) -> Option<i64> {
+        if let Some(ttl) = self.renew_in_batch(id).await {
+            return Some(ttl);
+        }
+        if self.leader_urls().as_deref() != Some(urls) {
+            return None;
+        }
         let timeout = self.limits.request_timeout;
         for url in urls {
             let forwarded = self.network.renew_lease(url, id, timeout);

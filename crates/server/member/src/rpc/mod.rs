@@ -6,4 +6,5 @@ pub(crate) mod downgrade;
 pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod maintenance;
+pub(crate) mod renewals;
 pub(crate) mod status;
