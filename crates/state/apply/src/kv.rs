@@ -126,7 +126,7 @@ pub(crate) fn delete_range(
     let count = deleted.len() as i64;
     let mut prev_kvs = Vec::new();
     if request.prev_kv {
-        prev_kvs.extend(deleted.into_iter().filter_map(|deletion| deletion.prev));
+        prev_kvs.extend(deleted.iter().filter_map(|event| event.prev.clone()));
     }
     Ok(pb::DeleteRangeResponse {
         header: header(txn.revision()),

@@ -457,25 +457,18 @@ impl StateMachine {
         })
     }
 
-    /// Deletes the attached keys, in bytewise order and in one revision, and then the lease.
+    /// Deletes the lease, and its keys in bytewise order and in one revision.
     fn lease_revoke(
         &mut self,
         request: pb::LeaseRevokeRequest,
     ) -> Result<pb::LeaseRevokeResponse, api::Error> {
         let mut lessor = self.lessor.lock().unwrap_or_else(PoisonError::into_inner);
-        let keys: Vec<Bytes> = lessor.keys_sorted(request.id).map_err(lease_error)?;
-        let mut txn = self.kv.begin(&mut self.db);
-        for key in keys {
-            let delete = pb::DeleteRangeRequest {
-                key,
-                ..Default::default()
-            };
-            kv::delete_range(&mut txn, &delete)?;
-        }
-        kv::finish(txn, &mut lessor);
-        lessor
+        let keys = lessor
             .revoke(&mut self.db, request.id)
             .map_err(lease_error)?;
+        let mut txn = self.kv.begin(&mut self.db);
+        txn.delete_keys(&keys);
+        txn.finish();
         Ok(pb::LeaseRevokeResponse {
             header: kv::header(self.kv.store().current_revision()),
         })

@@ -1,7 +1,7 @@
 //! Scheduling of local snapshots, which bound how much of the log is replayed after a restart.
 
-/// Size of the applied entries that makes a snapshot due, however few they are. A restart holds all
-/// entries after the last snapshot in memory.
+/// Size of the applied entries that makes a snapshot due, however few they are. A restart reads all
+/// entries after the last snapshot, and their WAL segments cannot be purged.
 const MAX_BYTES_BETWEEN_SNAPSHOTS: usize = 256 << 20;
 
 /// Decides when the next snapshot is due.

@@ -104,7 +104,7 @@ trait Reader {
     /// Returns a key's metadata without reading its value.
     fn meta(&self, key: &[u8]) -> Result<Option<KeyMeta>, api::Error>;
     fn get(&self, key: &[u8]) -> Result<Option<RawKv>, api::Error>;
-    fn range(&self, key: &[u8], end: &[u8]) -> Result<Vec<RawKv>, api::Error>;
+    fn range(&self, key: &[u8], end: &[u8], keys_only: bool) -> Result<Vec<RawKv>, api::Error>;
 }
 
 /// The store as it was at one revision.
@@ -120,12 +120,13 @@ impl Reader for AtRevision<'_> {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<RawKv>, api::Error> {
-        Ok(self.range(key, &[])?.pop())
+        Ok(self.range(key, &[], false)?.pop())
     }
 
-    fn range(&self, key: &[u8], end: &[u8]) -> Result<Vec<RawKv>, api::Error> {
+    fn range(&self, key: &[u8], end: &[u8], keys_only: bool) -> Result<Vec<RawKv>, api::Error> {
         let all = mvcc::RangeOptions {
             revision: self.revision,
+            keys_only,
             ..Default::default()
         };
         Ok(self
@@ -145,8 +146,11 @@ impl Reader for mvcc::WriteTxn<'_> {
         kv::current(self, key)
     }
 
-    fn range(&self, key: &[u8], end: &[u8]) -> Result<Vec<RawKv>, api::Error> {
-        let all = mvcc::RangeOptions::default();
+    fn range(&self, key: &[u8], end: &[u8], keys_only: bool) -> Result<Vec<RawKv>, api::Error> {
+        let all = mvcc::RangeOptions {
+            keys_only,
+            ..Default::default()
+        };
         Ok(mvcc::WriteTxn::range(self, key, end, &all)
             .map_err(kv::store_error)?
             .kvs)
@@ -194,7 +198,8 @@ fn holds<R: Reader>(reader: &R, compare: &pb::Compare) -> Result<bool, api::Erro
     let kvs = if compare.range_end.is_empty() {
         reader.get(&compare.key)?.into_iter().collect()
     } else {
-        reader.range(&compare.key, &compare.range_end)?
+        let is_in_index = number_in_index(compare.target).is_some();
+        reader.range(&compare.key, &compare.range_end, is_in_index)?
     };
     if kvs.is_empty() {
         if compare.target == CompareTarget::Value as i32 {

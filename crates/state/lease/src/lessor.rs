@@ -1,10 +1,10 @@
 //! The lessor, which tracks leases, their attached keys and their expiry.
 
-use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use backend::{Backend, Bucket, Records};
 use bytes::Bytes;
+use hashbrown::{HashMap, HashSet};
 
 use crate::config::{Config, MAX_TTL};
 use crate::error::{Error, RecoverError};
@@ -12,6 +12,9 @@ use crate::listing::Listing;
 use crate::primary::Primary;
 use crate::record;
 use crate::table::{Lease, Table, Timing};
+
+/// Number of slots that a revocation scans rather than look up one key.
+const MAX_SCANNED_PER_KEY: usize = 16;
 
 /// Outcome of [`Lessor::renew`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,24 +119,18 @@ impl Lessor {
         Ok(ttl)
     }
 
-    /// Returns the attached keys in bytewise order, as the first step of a revocation. The caller
-    /// deletes and detaches them, and calls [`Lessor::revoke`] in the same log entry.
-    pub fn keys_sorted(&self, id: i64) -> Result<Vec<Bytes>, Error> {
-        let lease = self.table.get(id).ok_or(Error::NotFound)?;
-        let mut keys: Vec<Bytes> = lease.keys.iter().cloned().collect();
-        keys.sort_unstable();
-        Ok(keys)
-    }
-
-    /// Deletes the lease and its record, as the last step of a revocation. Any remaining keys are
-    /// detached.
-    pub fn revoke(&mut self, records: &mut impl Records, id: i64) -> Result<(), Error> {
+    /// Deletes the lease and its record. Returns its keys in bytewise order, which the caller deletes
+    /// in the same log entry.
+    pub fn revoke(&mut self, records: &mut impl Records, id: i64) -> Result<Vec<Bytes>, Error> {
         let lease = self.table.remove(id).ok_or(Error::NotFound)?;
-        for key in &lease.keys {
-            self.items.remove(key);
+        // A scan reads the table in order, whereas each removal is a cache miss.
+        if lease.keys.len() > self.items.capacity() / MAX_SCANNED_PER_KEY {
+            self.items.retain(|_, attached_to| *attached_to != id);
+        } else {
+            lease.keys.iter().for_each(|key| _ = self.items.remove(key));
         }
         records.delete(Bucket::Lease, &record::key(id));
-        Ok(())
+        Ok(sorted(lease.keys))
     }
 
     /// Returns whether a lease with this ID exists. ID 0 never does.
@@ -391,6 +388,25 @@ impl Lessor {
         self.primary = None;
         Ok(())
     }
+}
+
+/// Returns the keys in bytewise order. Each key is an allocation of its own, so the sort compares
+/// the 16 bytes after their common prefix, and reads the keys again only to break a tie.
+fn sorted(keys: HashSet<Bytes>) -> Vec<Bytes> {
+    let first = keys.iter().next().map_or(&[][..], |key| key);
+    let prefix = keys.iter().fold(first.len(), |length, key| {
+        let pairs = first[..length].iter().zip(key);
+        pairs.take_while(|(a, b)| a == b).count()
+    });
+    let head = |key: &Bytes| {
+        let (mut head, rest) = ([0; 16], &key[prefix..]);
+        let length = rest.len().min(head.len());
+        head[..length].copy_from_slice(&rest[..length]);
+        u128::from_be_bytes(head)
+    };
+    let mut keys: Vec<_> = keys.into_iter().map(|key| (head(&key), key)).collect();
+    keys.sort_unstable();
+    keys.into_iter().map(|(_, key)| key).collect()
 }
 
 fn new_lease(id: i64, ttl: i64, remaining_ttl: i64) -> Lease {

@@ -1,10 +1,9 @@
 //! The lease table, with stable indexes and lookup by ID.
 
-use std::collections::HashSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 
 use crate::timers::{Handle, NO_SLOT};
 

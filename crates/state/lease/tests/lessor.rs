@@ -87,16 +87,38 @@ fn revoke_gives_the_keys_in_bytewise_order_and_removes_record_and_attachments() 
     for text in ["b", "a/2", "a", "\u{7f}", "a/10"] {
         lessor.attach(7, key(text)).unwrap();
     }
-    let keys = lessor.keys_sorted(7).unwrap();
+    let keys = lessor.revoke(&mut bucket, 7).unwrap();
     assert_eq!(keys, ["a", "a/10", "a/2", "b", "\u{7f}"].map(key));
-    for one in &keys[..3] {
-        lessor.detach_key(one);
-    }
-    lessor.revoke(&mut bucket, 7).unwrap();
     assert_eq!(lessor.lease_of(b"b"), None);
     assert!(bucket.0.is_empty() && lessor.is_empty());
-    assert_eq!(lessor.keys_sorted(7), Err(Error::NotFound));
     assert_eq!(lessor.revoke(&mut bucket, 7), Err(Error::NotFound));
+}
+
+#[test]
+fn revoke_orders_long_keys_and_leaves_other_leases_alone() {
+    let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
+    // Keys that differ only in trailing zeros, or only far beyond their common prefix.
+    let mut keys: Vec<_> = (0..40)
+        .map(|zeros| format!("prefix/{}", "\0".repeat(zeros)))
+        .collect();
+    keys.extend((0..400).map(|i| format!("prefix/{}{i}", "x".repeat(i % 30))));
+    // The small lease removes its keys one by one, and the large one in a scan.
+    for (id, keys) in [(1, &keys[..5]), (2, &keys[5..438]), (3, &keys[438..])] {
+        lessor.grant(&mut bucket, id, 10, s(0)).unwrap();
+        for key in keys {
+            lessor.attach(id, key).unwrap();
+        }
+    }
+    for (id, range) in [(1, 0..5), (2, 5..438)] {
+        let mut expected = keys[range].to_vec();
+        expected.sort();
+        assert_eq!(lessor.revoke(&mut bucket, id).unwrap(), expected);
+    }
+    let attached: Vec<_> = keys
+        .iter()
+        .filter_map(|key| lessor.lease_of(key.as_bytes()))
+        .collect();
+    assert_eq!(attached, [3, 3]);
 }
 
 #[test]
@@ -111,7 +133,7 @@ fn a_put_moves_a_key_between_leases_and_lease_zero_detaches_it() {
     assert_eq!(lessor.lease_of(b"k"), Some(1));
     lessor.reattach(key("k"), 2);
     assert_eq!(lessor.keys(1).unwrap().count(), 0);
-    assert_eq!(lessor.keys_sorted(2).unwrap(), [key("k")]);
+    assert!(lessor.keys(2).unwrap().eq([&key("k")]));
     lessor.reattach(key("k"), 0);
     assert_eq!(lessor.lease_of(b"k"), None);
     assert_eq!(lessor.keys(2).unwrap().count(), 0);

@@ -107,7 +107,6 @@ impl Pair {
             }
             Op::Revoke(id) => {
                 let existed = model.leases.remove(&id).is_some();
-                assert_eq!(lessor.keys_sorted(id).is_ok(), existed);
                 assert_eq!(lessor.revoke(bucket, id).is_ok(), existed);
                 model.keys.retain(|_, lease| *lease != id);
             }
@@ -222,7 +221,8 @@ impl Pair {
         }
         for (id, lease) in &self.model.leases {
             let mut keys = self.model.keys.iter().filter(|(_, at)| *at == id);
-            let got = self.lessor.keys_sorted(*id).unwrap();
+            let mut got: Vec<_> = self.lessor.keys(*id).unwrap().collect();
+            got.sort();
             assert!(
                 got.iter()
                     .all(|key| keys.next().is_some_and(|(want, _)| key[..] == [*want]))

@@ -8,6 +8,9 @@ use crate::Config;
 const DEFAULT_BATCH_RECORDS: usize = 1000;
 /// etcd's default for `--compaction-sleep-interval`.
 const DEFAULT_SLEEP: Duration = Duration::from_millis(10);
+/// The sleep per batch of deletions if neither flag is set. It is about the time of the batch's own
+/// work, which leaves the disk idle for half of the time.
+const GARBAGE_SLEEP: Duration = Duration::from_millis(3);
 /// Maximum estimated number of live bytes that one commit rewrites. WAL syncs queue behind them.
 const MAX_REWRITTEN_BYTES: usize = 2 << 20;
 /// The usual page size of the database, for the estimate of rewritten bytes.
@@ -35,10 +38,16 @@ pub(crate) struct Pacer {
 impl Pacer {
     pub fn new(config: &Config) -> Self {
         let (limit, sleep) = (config.compaction_batch_limit, config.compaction_sleep);
+        let is_explicit = limit.is_some() || sleep.is_some();
+        let default_sleep = if is_explicit {
+            DEFAULT_SLEEP
+        } else {
+            GARBAGE_SLEEP
+        };
         Self {
             limit: limit.unwrap_or(DEFAULT_BATCH_RECORDS).max(1),
-            sleep: sleep.unwrap_or(DEFAULT_SLEEP),
-            is_explicit: limit.is_some() || sleep.is_some(),
+            sleep: sleep.unwrap_or(default_sleep),
+            is_explicit,
             counted: 0,
             rewritten: 0,
             neighbors: 0,
@@ -105,15 +114,15 @@ mod tests {
     fn default_sleeps_follow_the_garbage() {
         let config = Config::default();
         assert_eq!(pace(&config, 15_000, usize::MAX), (0, 0));
-        assert_eq!(pace(&config, 100, 20), (5, 50));
-        // etcd sleeps this long for any share of garbage.
-        assert_eq!(pace(&config, 15_000, 1), (100, 1000));
+        assert_eq!(pace(&config, 100, 20), (5, 15));
+        // etcd sleeps 1,000 ms for any share of garbage.
+        assert_eq!(pace(&config, 15_000, 1), (100, 300));
     }
 
     #[test]
     fn deletions_between_large_records_are_committed_early() {
         // Each deletion rewrites 45 kB, so a batch has 47 of the 5,000 deletions.
-        assert_eq!(pace(&Config::default(), 15_000, 20), (106, 49));
+        assert_eq!(pace(&Config::default(), 15_000, 20), (106, 14));
     }
 
     #[test]

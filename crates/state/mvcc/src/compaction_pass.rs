@@ -107,7 +107,8 @@ fn now() -> std::time::Instant {
 /// Compacts the index, a few leaves at a time. Returns the changes at or before `revision` that are
 /// kept.
 fn compact_index(store: &Store, revision: i64) -> KeepSet {
-    let mut kept = Vec::new();
+    // Most live keys keep one change. Growing the vector would need twice its memory at times.
+    let mut kept = Vec::with_capacity(store.stats().keys);
     let mut chunk = Vec::new();
     let mut next = Some(Box::default());
     for locks in 1.. {

@@ -58,7 +58,7 @@ impl Collector {
 fn event(revision: Revision, tombstone: bool, value: &[u8]) -> Result<Event, Error> {
     if tombstone {
         let key = record::parse(value)?.key;
-        let (pair, _) = record::encode_delete(key, revision.main);
+        let pair = record::encode_delete(key, revision.main);
         let (key, kv) = (pair.key, pair.kv);
         return Ok(Event {
             kind: EventKind::Delete,

@@ -14,6 +14,7 @@
 //!   number of steps.
 //! * This crate is independent of gRPC and Raft. It treats a lease as an opaque ID in a record.
 
+mod changes;
 mod compaction;
 mod compaction_pacer;
 mod compaction_pass;
@@ -59,5 +60,5 @@ pub use record::{Parsed as StoredRecord, parse as parse_record};
 pub use revision::{Revision, RevisionKey};
 pub use scrubber::Scrubber;
 pub use store::{Config, Stats, Store};
-pub use txn::{Deleted, TxnOutcome, WriteTxn};
+pub use txn::{TxnOutcome, WriteTxn};
 pub use writer::{Restored, Writer, open, open_read_only};

@@ -56,6 +56,14 @@ pub struct RangeOptions {
 }
 
 impl RangeOptions {
+    /// Returns the limit if the read selects the last keys of its range.
+    pub(crate) fn last_keys(&self) -> Option<usize> {
+        let is_reversed =
+            self.sort_target == SortTarget::Key && self.sort_order == SortOrder::Descend;
+        let limit = usize::try_from(self.limit).ok();
+        limit.filter(|limit| *limit > 0 && is_reversed && !self.has_filters())
+    }
+
     pub(crate) fn has_filters(&self) -> bool {
         let filters = [
             self.min_mod_revision,

@@ -1,39 +1,47 @@
-//! Key partitions for the parallel index rebuild. Each thread builds one partition.
+//! Key ranges for the parallel index rebuild.
+//!
+//! Each partition turns into leaves on its own and is freed before the next ones, so the rebuild
+//! needs little more memory than the finished index.
 
 use std::hash::BuildHasher;
 
+use bytes::Bytes;
 use hashbrown::{DefaultHashBuilder, HashTable};
 
-use crate::index::{Entry, Stamp};
+use crate::index::{Entry, LeafRun, Stamp};
 use crate::record::Parsed;
+
+/// Number of keys per allocation. One growing vector would waste up to half of its memory.
+const KEYS_PER_BLOCK: usize = 512;
 
 /// The fields of a record that the index needs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Record<'v> {
     stamp: Stamp,
     tombstone: bool,
-    hash: u64,
+    hash: u32,
     parsed: Parsed<'v>,
 }
 
-/// Assigns records to partitions by key hash, so that all records of a key go to the same
-/// partition.
+/// Assigns records to partitions, which are ascending key ranges.
 #[derive(Debug)]
 pub(crate) struct Partitioner {
     hasher: DefaultHashBuilder,
-    partitions: usize,
+    /// The lowest key of each partition but the first.
+    bounds: Vec<Vec<u8>>,
 }
 
 impl Partitioner {
-    pub fn new(partitions: usize) -> Self {
-        Self {
-            hasher: DefaultHashBuilder::default(),
-            partitions,
-        }
+    /// Creates partitions that are bounded by these keys. Any keys give a correct index.
+    pub fn new(mut bounds: Vec<Vec<u8>>) -> Self {
+        bounds.sort_unstable();
+        bounds.dedup();
+        let hasher = DefaultHashBuilder::default();
+        Self { hasher, bounds }
     }
 
     pub fn partitions(&self) -> usize {
-        self.partitions
+        self.bounds.len() + 1
     }
 
     /// Returns the index of the record's partition, and the record.
@@ -43,9 +51,10 @@ impl Partitioner {
         tombstone: bool,
         parsed: Parsed<'v>,
     ) -> (usize, Record<'v>) {
-        let hash = self.hasher.hash_one(parsed.key);
-        // Use the middle bits, because the partition's hash table uses the lowest and the highest.
-        let partition = (hash >> 24) as u32 as usize % self.partitions;
+        let partition = self
+            .bounds
+            .partition_point(|bound| bound[..] <= *parsed.key);
+        let hash = self.hasher.hash_one(parsed.key) as u32;
         (
             partition,
             Record {
@@ -60,29 +69,46 @@ impl Partitioner {
 
 /// A key being rebuilt.
 #[derive(Debug)]
-pub(crate) struct RebuiltKey {
-    pub entry: Entry,
-    hash: u64,
+struct RebuiltKey {
+    entry: Entry,
     /// The lease of the latest record.
-    pub lease: i64,
+    lease: i64,
 }
 
 /// The keys of one partition with the histories built so far.
 #[derive(Debug, Default)]
 pub(crate) struct Partition {
-    table: HashTable<usize>,
-    keys: Vec<RebuiltKey>,
+    /// The hash and the number of each key.
+    table: HashTable<(u32, u32)>,
+    blocks: Vec<Vec<RebuiltKey>>,
+}
+
+/// The part of the index for one partition.
+#[derive(Debug)]
+pub(crate) struct Finished {
+    pub leaves: LeafRun,
+    /// The lease attachments in key order.
+    pub leases: Vec<(i64, Bytes)>,
+    /// The number of changes.
+    pub revisions: usize,
+}
+
+/// Spreads a hash over both ends of 64 bits, which the table uses.
+fn widen(hash: u32) -> u64 {
+    u64::from(hash) << 32 | u64::from(hash)
+}
+
+/// Returns the block of the key with this number, and its index in that block.
+fn locate(number: u32) -> (usize, usize) {
+    (
+        number as usize / KEYS_PER_BLOCK,
+        number as usize % KEYS_PER_BLOCK,
+    )
 }
 
 impl Partition {
-    /// Adds records, which must be in revision order.
-    pub fn add_records(&mut self, records: &[Record<'_>]) {
-        for record in records {
-            self.add_record(record);
-        }
-    }
-
-    fn add_record(&mut self, record: &Record<'_>) {
+    /// Adds a record. The records of a key must be added in revision order.
+    pub fn add(&mut self, record: &Record<'_>) {
         let Record {
             stamp,
             tombstone,
@@ -90,23 +116,14 @@ impl Partition {
             parsed,
         } = *record;
         let lease = if tombstone { 0 } else { parsed.lease };
-        let keys = &mut self.keys;
-        let known = self
-            .table
-            .find(hash, |i| keys[*i].entry.key() == parsed.key)
-            .copied();
-        let Some(i) = known else {
+        let Some(key) = self.find(hash, parsed.key) else {
             let entry = if tombstone {
                 Entry::restored_tombstone(parsed.key, stamp)
             } else {
                 Entry::restored(parsed.key, stamp, parsed.create, parsed.version)
             };
-            let i = keys.len();
-            keys.push(RebuiltKey { entry, hash, lease });
-            self.table.insert_unique(hash, i, |i| keys[*i].hash);
-            return;
+            return self.insert(hash, RebuiltKey { entry, lease });
         };
-        let key = &mut keys[i];
         key.lease = lease;
         if !tombstone {
             key.entry.put(stamp);
@@ -116,10 +133,88 @@ impl Partition {
         }
     }
 
-    /// Returns the partition's keys in sorted order.
-    pub fn finish(mut self) -> Vec<RebuiltKey> {
-        self.keys
-            .sort_unstable_by(|a, b| a.entry.key().cmp(b.entry.key()));
-        self.keys
+    fn find(&mut self, hash: u32, key: &[u8]) -> Option<&mut RebuiltKey> {
+        let (_, number) = self.table.find(widen(hash), |(known, number)| {
+            let (block, i) = locate(*number);
+            *known == hash && self.blocks[block][i].entry.key() == key
+        })?;
+        let (block, i) = locate(*number);
+        Some(&mut self.blocks[block][i])
+    }
+
+    fn insert(&mut self, hash: u32, key: RebuiltKey) {
+        // 2³² keys would need more than 400 GiB of memory in this partition alone.
+        let number = self.table.len() as u32;
+        let (block, i) = locate(number);
+        if i == 0 {
+            self.blocks.push(Vec::with_capacity(KEYS_PER_BLOCK));
+        }
+        self.blocks[block].push(key);
+        let rehash = |(hash, _): &(u32, u32)| widen(*hash);
+        self.table
+            .insert_unique(widen(hash), (hash, number), rehash);
+    }
+
+    /// Sorts the keys and builds their leaves.
+    pub fn finish(self) -> Finished {
+        let mut keys = Vec::with_capacity(self.table.len());
+        drop(self.table);
+        keys.extend(self.blocks.into_iter().flatten());
+        keys.sort_unstable_by(|a, b| a.entry.key().cmp(b.entry.key()));
+        let (mut leases, mut revisions) = (Vec::new(), 0);
+        let leaves = LeafRun::new(keys.into_iter().map(|RebuiltKey { entry, lease }| {
+            if lease != 0 && entry.is_live() {
+                leases.push((lease, Bytes::copy_from_slice(entry.key())));
+            }
+            revisions += entry.len();
+            entry
+        }));
+        Finished {
+            leaves,
+            leases,
+            revisions,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::Revision;
+    use crate::index::Tree;
+    use crate::span::Span;
+
+    proptest! {
+        #[test]
+        fn any_bounds_give_the_same_index(
+            keys in vec(vec(0..12_u8, 1..4), 0..3000),
+            bounds in vec(vec(0..12_u8, 0..4), 0..20),
+        ) {
+            let partitioner = Partitioner::new(bounds);
+            let mut partitions = Vec::new();
+            partitions.resize_with(partitioner.partitions(), Partition::default);
+            let mut latest = BTreeMap::new();
+            for (key, main) in keys.iter().zip(1..) {
+                let parsed = Parsed { key, create: main, version: 1, lease: main };
+                let (i, record) = partitioner.assign(Stamp::new(Revision::new(main, 0), 0), false, parsed);
+                partitions[i].add(&record);
+                latest.insert(Bytes::copy_from_slice(key), main);
+            }
+            let finished: Vec<_> = partitions.into_iter().map(Partition::finish).collect();
+            let leases = finished.iter().flat_map(|part| &part.leases).map(|(id, key)| (key, id));
+            prop_assert!(leases.eq(&latest));
+            prop_assert_eq!(finished.iter().map(|part| part.revisions).sum::<usize>(), keys.len());
+            let tree = Tree::from_runs(finished.into_iter().map(|part| part.leaves));
+            for (rank, (key, main)) in latest.iter().enumerate().step_by(7) {
+                prop_assert_eq!(tree.get(key).map(|entry| entry.head().main), Some(*main));
+                let before = Span { start: b"", end: Some(key) };
+                prop_assert_eq!(tree.count(before, i64::MAX).keys, rank);
+            }
+        }
     }
 }

@@ -125,6 +125,13 @@ impl Store {
                 ..RangeResult::default()
             }));
         };
+        // One more key than the limit determines `more`.
+        let last = options.last_keys().map(|limit| limit.saturating_add(1));
+        let start = last.and_then(|count| index.start_of_last(span, at, count).map(<[u8]>::to_vec));
+        let span = Span {
+            start: start.as_deref().unwrap_or(span.start),
+            end: span.end,
+        };
         let leaves = index.leaves_at(span, at, FIRST_STEP_LEAVES);
         drop(index);
         let mut scan = RangeScan {

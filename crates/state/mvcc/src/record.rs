@@ -92,16 +92,15 @@ fn into_encoded(out: Vec<u8>, key_len: usize, key_end: usize) -> Encoded {
     }
 }
 
-/// Encodes a deletion. Returns the event's pair (key and mod revision) and the stored tombstone
-/// (key only), which is a prefix of that pair.
-pub(crate) fn encode_delete(key: &[u8], modified: i64) -> (Encoded, Bytes) {
-    let mut out = Vec::with_capacity(bytes_len(key) + number_len(modified));
-    push_bytes(&mut out, KEY, key);
-    let key_end = out.len();
-    push_number(&mut out, MOD, modified);
-    let encoded = into_encoded(out, key.len(), key_end);
-    let tombstone = encoded.kv.encoded().slice(..key_end);
-    (encoded, tombstone)
+/// Encodes the pair of a deletion's event: the key and the mod revision.
+pub(crate) fn encode_delete(key: &[u8], modified: i64) -> Encoded {
+    encode_put(key, 0, modified, 0, b"", 0)
+}
+
+/// Returns the length of a key's tombstone. It holds only the key, and so is a prefix of the pair
+/// of [`encode_delete`].
+pub(crate) fn tombstone_len(key: &[u8]) -> usize {
+    bytes_len(key)
 }
 
 /// Returns the pair without its value.
@@ -189,8 +188,9 @@ mod tests {
 
     #[test]
     fn a_tombstone_holds_the_key_only() {
-        let (event, tombstone) = encode_delete(b"key1", 7);
-        assert_eq!(tombstone, &b"\x0a\x04key1"[..]);
+        let event = encode_delete(b"key1", 7);
+        let tombstone = &event.kv.encoded()[..tombstone_len(b"key1")];
+        assert_eq!(tombstone, b"\x0a\x04key1");
         assert_eq!(event.kv.mod_revision(), 7);
         assert_eq!(event.key, "key1");
     }

@@ -1,13 +1,12 @@
 //! Index rebuild from the stored records.
 //!
 //! Records are ordered by revision, whereas the index is ordered by key. Several threads read
-//! chunks of the bucket and partition the records by key hash. Each thread then builds the key
-//! histories of one partition, in revision order. Finally the partitions are sorted and merged. The
+//! chunks of the bucket and partition the records by key range. They then extend the key histories
+//! of one partition each, in revision order. Finally each partition is sorted into leaves. The
 //! chunks are processed in batches, so that only one batch of records is in memory at a time.
 
-use std::ops::{ControlFlow, Range};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::ops::ControlFlow;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
 use backend::{Backend, Bucket, View};
@@ -15,7 +14,7 @@ use bytes::Bytes;
 
 use crate::compaction::{FINISHED, SCHEDULED};
 use crate::index::{Stamp, Tree};
-use crate::partition::{Partition, Partitioner, RebuiltKey, Record};
+use crate::partition::{Finished, Partition, Partitioner, Record};
 use crate::record::{self, Parsed};
 use crate::state::State;
 use crate::{CorruptList, CorruptRecord, Error, Revision};
@@ -25,6 +24,10 @@ const CHUNKS_PER_THREAD: usize = 4;
 /// Approximate number of file bytes per chunk.
 const CHUNK_BYTES: u64 = 8 << 20;
 const MAX_CHUNKS: usize = 1 << 16;
+/// Maximum number of partitions. More of them cost time per record, and fewer cost memory.
+const MAX_PARTITIONS: usize = 128;
+/// Maximum length of the key that bounds a partition.
+const MAX_BOUND_BYTES: usize = 256;
 /// More threads do not speed up the rebuild.
 const MAX_THREADS: usize = 8;
 
@@ -121,92 +124,77 @@ struct PartitionedChunk<'v> {
     last: i64,
 }
 
-/// Reads the whole bucket. Returns the sorted keys of each partition, and the last revision.
+/// Reads the whole bucket. Returns the partitions in key order, and the last revision.
 fn read_partitions(
     source: Source<'_>,
     threads: usize,
     size: u64,
-) -> Result<(Vec<Vec<RebuiltKey>>, i64), Error> {
+) -> Result<(Vec<Finished>, i64), Error> {
     let chunks = usize::try_from(size / CHUNK_BYTES)
         .unwrap_or(usize::MAX)
         .clamp(threads, MAX_CHUNKS);
-    let split_keys = source.view.split_keys(Bucket::Key, chunks)?;
-    let starts: Vec<&[u8]> = std::iter::once(&b""[..])
-        .chain(split_keys.iter().map(|cut| &cut[..]))
-        .collect();
-    let partitioner = Partitioner::new(threads);
-    let mut partitions: Vec<Partition> = (0..threads).map(|_| Partition::default()).collect();
+    let cuts = source.view.split_keys(Bucket::Key, chunks)?;
+    let starts = std::iter::once(&b""[..]).chain(cuts.iter().map(|cut| &cut[..]));
+    let ends = cuts.iter().map(|cut| Some(&cut[..])).chain([None]);
+    let chunks: Vec<_> = starts.zip(ends).collect();
+    let partitioner = Partitioner::new(sample_keys(source.view, &cuts));
+    let mut partitions = Vec::new();
+    partitions.resize_with(partitioner.partitions(), Partition::default);
     let mut last = 0;
-    let mut begin = 0;
-    while begin < starts.len() {
-        let end = (begin + threads * CHUNKS_PER_THREAD).min(starts.len());
-        let partitioned = read_batch(source, &starts, begin..end, &partitioner)?;
-        last = partitioned
-            .iter()
-            .map(|chunk| chunk.last)
-            .fold(last, i64::max);
-        thread::scope(|scope| {
-            for (i, partition) in partitions.iter_mut().enumerate() {
-                let partitioned = &partitioned;
-                scope.spawn(move || {
-                    for chunk in partitioned {
-                        partition.add_records(&chunk.partitions[i]);
-                    }
-                });
-            }
-        });
-        begin = end;
+    for batch in chunks.chunks(threads * CHUNKS_PER_THREAD) {
+        let read = |&(start, end)| read_chunk(source, start, end, &partitioner);
+        let batch: Result<Vec<_>, _> = in_parallel(threads, batch, read)?.into_iter().collect();
+        let batch = batch?;
+        last = batch.iter().map(|chunk| chunk.last).fold(last, i64::max);
+        in_parallel(
+            threads,
+            partitions.iter_mut().enumerate(),
+            |(i, partition)| {
+                let records = batch.iter().flat_map(|chunk| &chunk.partitions[i]);
+                records.for_each(|record| partition.add(record));
+            },
+        )?;
     }
-    let sorted = thread::scope(|scope| {
-        let running: Vec<_> = partitions
-            .into_iter()
-            .map(|partition| scope.spawn(|| partition.finish()))
-            .collect();
-        running
-            .into_iter()
-            .map(|thread| thread.join().map_err(|_| Error::Closed))
-            .collect::<Result<_, _>>()
-    })?;
-    Ok((sorted, last))
+    Ok((in_parallel(threads, partitions, Partition::finish)?, last))
 }
 
-/// Reads a batch of chunks in parallel. Returns the results in chunk order.
-fn read_batch<'v>(
-    source: Source<'v>,
-    starts: &[&[u8]],
-    chunks: Range<usize>,
-    partitioner: &Partitioner,
-) -> Result<Vec<PartitionedChunk<'v>>, Error> {
-    let next = AtomicUsize::new(chunks.start);
-    let work = || {
-        let mut done = Vec::new();
-        loop {
-            let chunk = next.fetch_add(1, Ordering::Relaxed);
-            if chunk >= chunks.end {
-                return Ok(done);
-            }
-            let end = starts.get(chunk + 1).copied();
-            done.push((chunk, read_chunk(source, starts[chunk], end, partitioner)?));
-        }
+/// Returns the keys of evenly spaced records among those at `positions`. Errors are left to the read
+/// of the whole bucket.
+fn sample_keys(view: &View, positions: &[Bytes]) -> Vec<Vec<u8>> {
+    let key_at = |position: &Bytes| {
+        let record = view.get(Bucket::Key, position).ok()??;
+        let key = record::parse(&record).ok()?.key;
+        Some(key[..key.len().min(MAX_BOUND_BYTES)].to_vec())
     };
-    let results: Vec<Result<Vec<_>, Error>> = thread::scope(|scope| {
-        let running: Vec<_> = (0..partitioner.partitions())
-            .map(|_| scope.spawn(work))
-            .collect();
+    let step = positions.len().div_ceil(MAX_PARTITIONS).max(1);
+    positions.iter().step_by(step).filter_map(key_at).collect()
+}
+
+/// Maps the items on several threads, and returns the results in the order of the items.
+fn in_parallel<T, R: Send>(
+    threads: usize,
+    items: impl IntoIterator<Item = T, IntoIter: Send>,
+    map: impl Fn(T) -> R + Sync,
+) -> Result<Vec<R>, Error> {
+    let items = Mutex::new(items.into_iter().enumerate());
+    let next = || items.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let work = || {
+        let results = std::iter::from_fn(next).map(|(i, item)| (i, map(item)));
+        results.collect::<Vec<_>>()
+    };
+    let joined: Vec<_> = thread::scope(|scope| {
+        let running: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
         running
             .into_iter()
-            .map(|thread| thread.join().unwrap_or(Err(Error::Closed)))
+            .map(thread::ScopedJoinHandle::join)
             .collect()
     });
-    let mut partitioned = Vec::new();
-    for result in results {
-        partitioned.extend(result?);
+    let mut results = Vec::new();
+    for of_thread in joined {
+        results.extend(of_thread.map_err(|_| Error::Closed)?);
     }
-    partitioned.sort_unstable_by_key(|(chunk, _)| *chunk);
-    Ok(partitioned
-        .into_iter()
-        .map(|(_, partitioned)| partitioned)
-        .collect())
+    results.sort_unstable_by_key(|(i, _)| *i);
+    Ok(results.into_iter().map(|(_, result)| result).collect())
 }
 
 fn read_chunk<'v>(
@@ -290,25 +278,14 @@ impl<'v> PartitionedChunk<'v> {
     }
 }
 
-/// Merges the partitions into one tree. Also returns the lease attachments and the number of
+/// Joins the partitions into one tree. Also returns the lease attachments and the number of
 /// changes.
-fn merge(partitions: Vec<Vec<RebuiltKey>>) -> (Tree, Vec<(i64, Bytes)>, usize) {
-    let mut leases = Vec::new();
-    let mut revisions = 0;
-    let mut rest: Vec<_> = partitions.into_iter().map(Vec::into_iter).collect();
-    let entries = std::iter::from_fn(|| {
-        let heads = rest
-            .iter()
-            .enumerate()
-            .filter_map(|(i, partition)| Some((partition.as_slice().first()?.entry.key(), i)));
-        let (_, lowest) = heads.min()?;
-        let RebuiltKey { entry, lease, .. } = rest[lowest].next()?;
-        if lease != 0 && entry.is_live() {
-            leases.push((lease, Bytes::copy_from_slice(entry.key())));
-        }
-        revisions += entry.len();
-        Some(entry)
-    });
-    let tree = Tree::from_sorted(entries);
+fn merge(mut partitions: Vec<Finished>) -> (Tree, Vec<(i64, Bytes)>, usize) {
+    let revisions = partitions.iter().map(|part| part.revisions).sum();
+    let leases = partitions
+        .iter_mut()
+        .flat_map(|part| std::mem::take(&mut part.leases));
+    let leases = leases.collect();
+    let tree = Tree::from_runs(partitions.into_iter().map(|part| part.leaves));
     (tree, leases, revisions)
 }

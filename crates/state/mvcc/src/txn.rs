@@ -1,15 +1,13 @@
 //! Write transactions.
 
-use std::collections::BTreeMap;
-use std::ops::{Bound, ControlFlow};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use api::RawKv;
 use backend::Bucket;
-use bytes::Bytes;
 
-use crate::index::{Entry, KeyMeta, Stamp};
-use crate::record;
+use crate::changes::{self, Changes, Detail, Latest};
+use crate::index::{Entry, Finger, KeyMeta, Stamp};
 use crate::rows::{self, Row};
 use crate::shortlist::Shortlist;
 use crate::span::{Keys, Span};
@@ -18,15 +16,6 @@ use crate::{Error, Event, EventKind, RangeOptions, RangeResult, Revision, Store,
 
 /// Number of changes inserted into the index per lock acquisition.
 const CHANGES_PER_LOCK: usize = 512;
-
-/// A deleted key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Deleted {
-    /// The key.
-    pub key: Bytes,
-    /// The deleted pair. [`WriteTxn::delete_range`] sets it only if the pair was in memory.
-    pub prev: Option<RawKv>,
-}
 
 /// The outcome of a transaction.
 #[derive(Clone, Debug)]
@@ -37,32 +26,13 @@ pub struct TxnOutcome {
     pub events: Arc<[Event]>,
 }
 
-struct Change {
-    event: Event,
-    /// The stored record. For a deletion it differs from the event's pair.
-    record: Bytes,
-    /// CRC-32C of `record`.
-    checksum: u32,
-    revision: Revision,
-    /// The key's state after the change; `None` after a deletion.
-    meta: Option<KeyMeta>,
-}
-
-struct Latest {
-    /// The index in `changes` of the key's latest change.
-    change: usize,
-    /// Whether the key existed before the transaction.
-    existed: bool,
-}
-
 /// A write transaction. Its own reads see its changes, and other readers see them after
 /// [`WriteTxn::finish`]. Dropping it unfinished has no side effects.
 pub struct WriteTxn<'a> {
     writer: &'a mut Writer,
     backend: &'a mut backend::Writer,
     base: i64,
-    changes: Vec<Change>,
-    latest: BTreeMap<Bytes, Latest>,
+    changes: Changes,
 }
 
 impl<'a> WriteTxn<'a> {
@@ -72,8 +42,7 @@ impl<'a> WriteTxn<'a> {
             writer,
             backend,
             base,
-            changes: Vec::new(),
-            latest: BTreeMap::new(),
+            changes: Changes::new(base + 1),
         }
     }
 
@@ -104,8 +73,8 @@ impl<'a> WriteTxn<'a> {
 
     /// Returns a key's metadata without reading its value.
     pub fn meta(&self, key: &[u8]) -> Option<KeyMeta> {
-        match self.latest.get(key) {
-            Some(latest) => self.changes[latest.change].meta,
+        match self.changes.latest(key) {
+            Some(latest) => self.changes.meta(latest),
             None => self
                 .store()
                 .read()
@@ -123,19 +92,18 @@ impl<'a> WriteTxn<'a> {
 
     /// Returns a key's row, whose pair may still have to be loaded.
     fn row(&self, key: &[u8]) -> Option<Row> {
-        match self.latest.get(key) {
+        match self.changes.latest(key) {
             Some(latest) => self.own_row(latest, false),
             None => self.store().row_at(key, self.base),
         }
     }
 
-    fn own_row(&self, latest: &Latest, from_index: bool) -> Option<Row> {
-        let change = &self.changes[latest.change];
-        let meta = change.meta?;
+    fn own_row(&self, latest: Latest, from_index: bool) -> Option<Row> {
+        let (meta, event) = (self.changes.meta(latest)?, self.changes.event(latest));
         let kv = if from_index {
-            rows::without_value(&change.event.key, meta)
+            rows::without_value(&event.key, meta)
         } else {
-            change.event.kv.clone()
+            event.kv.clone()
         };
         Some(Row { meta, kv: Some(kv) })
     }
@@ -201,7 +169,7 @@ impl<'a> WriteTxn<'a> {
         };
         match keys {
             Keys::One(key) => {
-                let row = match self.latest.get(key) {
+                let row = match self.changes.latest(key) {
                     Some(latest) => self.own_row(latest, from_index),
                     None => self
                         .store()
@@ -216,7 +184,7 @@ impl<'a> WriteTxn<'a> {
             Keys::Span(span) => {
                 let mut rows = Vec::new();
                 if limit > 0 {
-                    let shortlist = Shortlist::new(options, || self.own_range(span).count());
+                    let shortlist = Shortlist::new(options, || self.changes.range(span).count());
                     self.each(span, from_index, shortlist, &mut |_, row| {
                         rows.push(row);
                         if rows.len() < limit {
@@ -231,23 +199,13 @@ impl<'a> WriteTxn<'a> {
         }
     }
 
-    fn own_range(&self, span: Span<'_>) -> impl Iterator<Item = (&Bytes, &Latest)> {
-        let empty = span.is_empty();
-        let upper = span.end.map_or(Bound::Unbounded, Bound::Excluded);
-        let range = (!empty).then(|| {
-            self.latest
-                .range::<[u8], _>((Bound::Included(span.start), upper))
-        });
-        range.into_iter().flatten()
-    }
-
     fn count(&self, span: Span<'_>) -> usize {
         let before = self.store().count_at(span, self.base);
         let change: isize = self
-            .own_range(span)
+            .changes
+            .range(span)
             .map(|(_, latest)| {
-                isize::from(self.changes[latest.change].meta.is_some())
-                    - isize::from(latest.existed)
+                isize::from(self.changes.meta(*latest).is_some()) - isize::from(latest.existed)
             })
             .sum();
         before.saturating_add_signed(change)
@@ -262,17 +220,17 @@ impl<'a> WriteTxn<'a> {
         shortlist: Shortlist<'_>,
         visit: &mut dyn FnMut(&[u8], Row) -> ControlFlow<()>,
     ) {
-        let mut own = self.own_range(span).peekable();
+        let mut own = self.changes.range(span).peekable();
         let mut flow =
             self.store()
                 .each_at(span, self.base, from_index, shortlist, &mut |key, row| {
                     while let Some((k, latest)) = own.next_if(|(k, _)| k[..] < *key) {
-                        if let Some(row) = self.own_row(latest, from_index) {
+                        if let Some(row) = self.own_row(*latest, from_index) {
                             visit(k, row)?;
                         }
                     }
                     match own.next_if(|(k, _)| k[..] == *key) {
-                        Some((_, latest)) => match self.own_row(latest, from_index) {
+                        Some((_, latest)) => match self.own_row(*latest, from_index) {
                             Some(row) => visit(key, row),
                             None => ControlFlow::Continue(()),
                         },
@@ -283,7 +241,7 @@ impl<'a> WriteTxn<'a> {
             if flow.is_break() {
                 return;
             }
-            if let Some(row) = self.own_row(latest, from_index) {
+            if let Some(row) = self.own_row(*latest, from_index) {
                 flow = visit(key, row);
             }
         }
@@ -293,153 +251,93 @@ impl<'a> WriteTxn<'a> {
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lease: i64) -> i64 {
         let (key, value) = (key.as_ref(), value.as_ref());
         self.writer.counts.put(key.len() + value.len());
-        let old = self.row(key);
-        let revision = self.next_revision();
-        let create = old.as_ref().map_or(revision.main, |row| row.meta.create);
-        let version = old.as_ref().map_or(1, |row| row.meta.version + 1);
-        let put = record::encode_put(key, create, revision.main, version, value, lease);
-        let record = put.kv.encoded().clone();
-        let checksum = crc32c::crc32c(&record);
-        let meta = KeyMeta {
-            modified: revision,
-            create,
-            version,
-            checksum,
-        };
-        let event = Event {
-            kind: EventKind::Put,
-            key: put.key,
-            kv: put.kv,
-            create: create == revision.main,
-            prev: old.as_ref().and_then(|row| row.kv.clone()),
-            sub: revision.sub,
-        };
-        self.record(
-            Change {
-                event,
-                record,
-                checksum,
-                revision,
-                meta: Some(meta),
-            },
-            old.is_some(),
-        );
-        revision.main
+        let (old, prev) = self.row(key).map(|row| (row.meta, row.kv)).unzip();
+        self.changes.put((key, value, lease), old, prev.flatten());
+        self.revision()
     }
 
-    fn next_revision(&self) -> Revision {
-        Revision::new(self.base + 1, self.changes.len() as i64)
-    }
-
-    fn record(&mut self, change: Change, existed: bool) {
-        let index = self.changes.len();
-        let latest = self
-            .latest
-            .entry(change.event.key.clone())
-            .or_insert(Latest {
-                change: index,
-                existed,
-            });
-        latest.change = index;
-        self.changes.push(change);
-    }
-
-    /// Deletes the keys of a range in ascending order. Uncached previous values are not loaded.
-    pub fn delete_range(&mut self, key: &[u8], end: &[u8]) -> Vec<Deleted> {
+    /// Deletes the keys of a range in ascending order, and returns their events. Uncached previous
+    /// values are not loaded.
+    pub fn delete_range(&mut self, key: &[u8], end: &[u8]) -> &[Event] {
         self.writer.counts.delete();
-        let rows = self.rows_to_delete(key, end);
-        self.delete_rows(rows)
+        let deletions = self.deletions(Keys::new(key, end), &mut |_| ());
+        self.changes.append(deletions)
     }
 
-    /// Like [`WriteTxn::delete_range`], but every deleted pair is returned.
-    pub fn delete_range_with_prev(
-        &mut self,
-        key: &[u8],
-        end: &[u8],
-    ) -> Result<Vec<Deleted>, Error> {
+    /// Like [`WriteTxn::delete_range`], but every event has its previous pair.
+    pub fn delete_range_with_prev(&mut self, key: &[u8], end: &[u8]) -> Result<&[Event], Error> {
         self.writer.counts.delete();
         self.writer.counts.range();
-        let (keys, mut rows): (Vec<_>, Vec<_>) = self.rows_to_delete(key, end).into_iter().unzip();
+        let mut rows = Vec::new();
+        let mut deletions = self.deletions(Keys::new(key, end), &mut |row| rows.push(row.clone()));
         self.load(&mut rows)?;
-        Ok(self.delete_rows(keys.into_iter().zip(rows).collect()))
+        for (event, row) in deletions.events_mut().iter_mut().zip(rows) {
+            event.prev = row.kv;
+        }
+        Ok(self.changes.append(deletions))
     }
 
-    fn rows_to_delete(&self, key: &[u8], end: &[u8]) -> Vec<(Vec<u8>, Row)> {
-        match Keys::new(key, end) {
-            Keys::One(key) => self
-                .row(key)
-                .map(|row| (key.to_vec(), row))
-                .into_iter()
-                .collect(),
-            Keys::Span(span) => {
-                let mut rows = Vec::new();
-                self.each(span, false, Shortlist::All, &mut |key, row| {
-                    rows.push((key.to_vec(), row));
-                    ControlFlow::Continue(())
-                });
-                rows
+    /// Deletes distinct keys in the given order, as a [`WriteTxn::delete_range`] for each would.
+    pub fn delete_keys<K: AsRef<[u8]>>(&mut self, keys: &[K]) {
+        let mut deletions = self.changes.continuation(keys.len());
+        let index = self.store().read().tree.clone();
+        let mut finger = Finger::new(&index);
+        for key in keys.iter().map(K::as_ref) {
+            self.writer.counts.delete();
+            let row = match self.changes.latest(key) {
+                Some(latest) => self.own_row(latest, false),
+                None => finger
+                    .get(key)
+                    .and_then(|entry| Row::of(entry, self.base, false)),
+            };
+            if let Some(row) = row {
+                deletions.delete(key, row.kv);
             }
         }
+        self.changes.append(deletions);
     }
 
-    fn delete_rows(&mut self, rows: Vec<(Vec<u8>, Row)>) -> Vec<Deleted> {
-        let mut deleted = Vec::with_capacity(rows.len());
-        for (key, row) in rows {
-            let revision = self.next_revision();
-            let (pair, record) = record::encode_delete(&key, revision.main);
-            let event = Event {
-                kind: EventKind::Delete,
-                key: pair.key,
-                kv: pair.kv,
-                create: false,
-                prev: row.kv.clone(),
-                sub: revision.sub,
-            };
-            deleted.push(Deleted {
-                key: event.key.clone(),
-                prev: row.kv,
-            });
-            self.record(
-                Change {
-                    event,
-                    checksum: crc32c::crc32c(&record),
-                    record,
-                    revision,
-                    meta: None,
-                },
-                true,
-            );
+    /// Returns the changes that delete `keys`, and passes each key's row to `on_row`.
+    fn deletions(&self, keys: Keys<'_>, on_row: &mut dyn FnMut(&Row)) -> Changes {
+        let count = match keys {
+            Keys::One(_) => 1,
+            Keys::Span(span) => self.store().count_at(span, self.base),
+        };
+        let mut deletions = self.changes.continuation(count);
+        let mut delete = |key: &[u8], row: Row| {
+            on_row(&row);
+            deletions.delete(key, row.kv);
+            ControlFlow::Continue(())
+        };
+        match keys {
+            Keys::One(key) => _ = self.row(key).map(|row| delete(key, row)),
+            Keys::Span(span) => self.each(span, false, Shortlist::All, &mut delete),
         }
-        deleted
+        deletions
     }
 
     /// Finishes the transaction: writes its changes to the backend, publishes them to the event
     /// sink, and then makes them visible to readers atomically.
     pub fn finish(self) -> TxnOutcome {
         let revision = self.revision();
-        let Self {
-            writer,
-            backend,
-            changes,
-            ..
-        } = self;
-        if changes.is_empty() {
-            return TxnOutcome {
-                revision,
-                events: Arc::default(),
-            };
+        let (writer, backend) = (self.writer, self.backend);
+        let (events, details) = self.changes.into_parts();
+        if events.is_empty() {
+            let events = Arc::default();
+            return TxnOutcome { revision, events };
         }
-        let records = changes.iter().map(|change| {
-            let key = change.revision.key(change.meta.is_none());
-            writer.add_to_digest(key.as_ref(), change.checksum);
-            (key, change.record.clone())
+        // This frees the vector, whose memory the next steps can reuse.
+        let events: Arc<[Event]> = events.into();
+        let records = events.iter().zip(&details).map(|(event, detail)| {
+            let key = Revision::new(revision, event.sub).key(event.kind == EventKind::Delete);
+            writer.add_to_digest(key.as_ref(), detail.checksum);
+            (key, changes::stored_record(event))
         });
         backend.put_all(Bucket::Key, records);
-        let events: Arc<[Event]> = changes.iter().map(|change| change.event.clone()).collect();
         if let Some(sink) = writer.store().sink() {
             sink.publish(revision, events.clone());
         }
-        publish(writer.store(), &changes, revision);
+        publish(writer.store(), &events, &details, revision);
         writer.set_current(revision);
         TxnOutcome { revision, events }
     }
@@ -447,14 +345,24 @@ impl<'a> WriteTxn<'a> {
 
 /// Inserts changes into the index in chunks. Readers ignore changes above the visible revision,
 /// which advances only with the last chunk.
-fn publish(store: &Store, changes: &[Change], revision: i64) {
-    let mut rest = changes.chunks(CHANGES_PER_LOCK).peekable();
-    while let Some(chunk) = rest.next() {
+fn publish(store: &Store, events: &[Event], details: &[Detail], revision: i64) {
+    let stamp = |event: &Event| {
+        let checksum = details[event.sub as usize].checksum;
+        Stamp::new(Revision::new(revision, event.sub), checksum)
+    };
+    let mut chunks = events.chunks(CHANGES_PER_LOCK).peekable();
+    while let Some(mut rest) = chunks.next() {
         let mut state = store.write();
-        for change in chunk {
-            state.apply(change);
+        state.revisions += rest.len();
+        while let Some(event) = rest.first() {
+            if event.kind == EventKind::Put {
+                state.put(event, stamp(event));
+                rest = &rest[1..];
+            } else {
+                rest = &rest[state.delete_run(rest, &stamp)..];
+            }
         }
-        if rest.peek().is_none() {
+        if chunks.peek().is_none() {
             store.set_current(&mut state, revision);
         }
         state.shrink_cache();
@@ -462,34 +370,43 @@ fn publish(store: &Store, changes: &[Change], revision: i64) {
 }
 
 impl State {
-    fn apply(&mut self, change: &Change) {
-        let kv = &change.event.kv;
-        let cached = (change.meta.is_some() && self.cache.admits(kv)).then(|| kv.clone());
+    fn put(&mut self, event: &Event, stamp: Stamp) {
+        let mut cached = self.cache.admits(&event.kv).then(|| event.kv.clone());
         if let Some(kv) = &cached {
             self.cache.added(kv);
         }
-        self.revisions += 1;
-        let mut cached = Some(cached);
         let mut old = None;
-        let stamp = Stamp::new(change.revision, change.checksum);
-        let put = change.meta.is_some();
-        self.tree
-            .upsert(&change.event.key, &mut |entry| match entry {
-                Some(entry) => {
-                    old = entry.set_cached(cached.take().flatten());
-                    if put {
-                        entry.put(stamp);
-                    } else {
-                        entry.tombstone(stamp);
-                    }
-                    None
-                }
-                None => {
-                    let mut entry = Entry::new(&change.event.key, stamp);
-                    entry.set_cached(cached.take().flatten());
-                    Some(entry)
-                }
-            });
+        self.tree.upsert(&event.key, &mut |entry| match entry {
+            Some(entry) => {
+                old = entry.set_cached(cached.take());
+                entry.put(stamp);
+                None
+            }
+            None => {
+                let mut entry = Entry::new(&event.key, stamp);
+                entry.set_cached(cached.take());
+                Some(entry)
+            }
+        });
         self.cache.removed(old.as_ref());
+    }
+
+    /// Applies the leading deletions of `events` whose keys share a leaf. Returns their number.
+    fn delete_run(&mut self, events: &[Event], stamp: &dyn Fn(&Event) -> Stamp) -> usize {
+        let deletions = events
+            .iter()
+            .take_while(|event| event.kind == EventKind::Delete);
+        let (keys, mut stamps) = (
+            deletions.map(|event| &event.key[..]),
+            events.iter().map(stamp),
+        );
+        let applied = self.tree.change_run(keys, &mut |entry| {
+            self.cache.removed(entry.set_cached(None).as_ref());
+            if let Some(stamp) = stamps.next() {
+                entry.tombstone(stamp);
+            }
+        });
+        debug_assert!(applied > 0, "only live keys are deleted");
+        applied.max(1)
     }
 }

@@ -219,6 +219,12 @@ impl Backend {
         self.shared.layers().pending()
     }
 
+    /// Returns whether at most half of the limit on uncommitted bytes is used, so that a small entry
+    /// will not wait for a commit.
+    pub fn is_keeping_up(&self) -> bool {
+        self.pending_bytes() <= self.shared.config.max_pending_bytes / 2
+    }
+
     /// Returns the number of open read transactions.
     pub fn open_read_txs(&self) -> u64 {
         self.file_stats().open_readers

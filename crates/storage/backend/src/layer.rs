@@ -32,6 +32,17 @@ pub(crate) struct Layer {
 }
 
 impl Layer {
+    /// Builds a layer from changes to one bucket. This is fastest if their keys ascend.
+    pub fn of(bucket: Bucket, changes: impl Iterator<Item = (Key, Change)>) -> Self {
+        let mut layer = Self::default();
+        let counted = changes.inspect(|(key, change)| {
+            layer.ops += 1;
+            layer.bytes += cost(key, change.as_ref());
+        });
+        layer.buckets[bucket.index()] = counted.collect();
+        layer
+    }
+
     /// Returns the number of changes, including overwritten ones. The batch limit applies to this
     /// count.
     pub fn ops(&self) -> usize {

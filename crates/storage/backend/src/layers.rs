@@ -152,6 +152,12 @@ impl Layers {
         self.current.push(bucket, key, change);
     }
 
+    /// Adds many changes to the current entry.
+    pub fn push_layer(&mut self, layer: Layer) {
+        self.current.spill();
+        self.current.layer.absorb(layer);
+    }
+
     /// Returns whether an incomplete entry has written changes.
     pub fn has_current_entry(&self) -> bool {
         !self.current.small.is_empty() || !self.current.layer.is_empty()

@@ -4,11 +4,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::layer::Key;
+use crate::layer::{Key, Layer};
 use crate::layers::Watermark;
 use crate::position::{self, Position};
 use crate::shared::BackendState;
 use crate::{Backend, Bucket, Error, Ticket};
+
+/// Number of changes from which they are bulk-loaded outside the lock, instead of inserted one by
+/// one under it.
+const MIN_BULK_CHANGES: usize = 1024;
 
 /// Writes to the database, entry by entry. Each backend has one writer, owned by the thread that
 /// applies the Raft log.
@@ -51,9 +55,15 @@ impl Writer {
         bucket: Bucket,
         pairs: impl IntoIterator<Item = (K, Bytes)>,
     ) {
+        let pairs = pairs.into_iter();
+        let changes = pairs.map(|(key, value)| (validated_key(bucket, key.as_ref()), Some(value)));
+        if changes.size_hint().0 >= MIN_BULK_CHANGES {
+            let layer = Layer::of(bucket, changes);
+            return self.shared().layers_mut().push_layer(layer);
+        }
         let mut layers = self.shared().layers_mut();
-        for (key, value) in pairs {
-            layers.push(bucket, validated_key(bucket, key.as_ref()), Some(value));
+        for (key, change) in changes {
+            layers.push(bucket, key, change);
         }
     }
 

@@ -11,7 +11,7 @@ use service::{Caller, Kv};
 
 use crate::Member;
 
-/// Ranges with more keys than this run on the large-range pool instead of a frontend thread.
+/// Reads of more keys than this run on the large-range pool instead of a frontend thread.
 const MAX_INLINE_RANGE_KEYS: i64 = 1000;
 
 /// Unwraps the response variant that matches the request. Any other variant is a bug.
@@ -186,7 +186,7 @@ impl Member {
         request: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, api::Error> {
         let started = self.runtime.now();
-        let result = if self.is_large_range(&request) {
+        let result = if self.keys_read_by(&request) > MAX_INLINE_RANGE_KEYS {
             let store = Arc::clone(&self.store);
             self.large_ranges
                 .run(move || range_now(&store, &request))
@@ -200,27 +200,48 @@ impl Member {
         result
     }
 
-    /// Returns whether building the response would noticeably delay the thread's other clients.
-    fn is_large_range(&self, request: &pb::RangeRequest) -> bool {
+    /// Serves a read-only transaction from the applied state, on the large-range pool if necessary.
+    async fn txn_applied(&self, request: &pb::TxnRequest) -> Result<pb::TxnResponse, api::Error> {
+        let compares = request.compare.iter();
+        let compared = compares.map(|compare| self.count_keys(&compare.key, &compare.range_end));
+        let read = ranges(request)
+            .flatten()
+            .map(|range| self.keys_read_by(range));
+        if compared.chain(read).sum::<i64>() <= MAX_INLINE_RANGE_KEYS {
+            return apply::read_only_txn(&self.store, request);
+        }
+        let (store, request) = (Arc::clone(&self.store), request.clone());
+        let read = move || apply::read_only_txn(&store, &request);
+        self.large_ranges.run(read).await?
+    }
+
+    /// Returns about how many keys a range has to visit.
+    fn keys_read_by(&self, request: &pb::RangeRequest) -> i64 {
         if request.range_end.is_empty() || request.count_only {
-            return false;
+            return 1;
         }
         let plain = request.sort_target == 0
-            && request.sort_order != pb::range_request::SortOrder::Descend as i32
             && request.min_mod_revision == 0
             && request.max_mod_revision == 0
             && request.min_create_revision == 0
             && request.max_create_revision == 0;
         if plain && (1..=MAX_INLINE_RANGE_KEYS).contains(&request.limit) {
-            return false;
+            return request.limit;
+        }
+        self.count_keys(&request.key, &request.range_end)
+    }
+
+    fn count_keys(&self, key: &[u8], end: &[u8]) -> i64 {
+        if end.is_empty() {
+            return 1;
         }
         let count = mvcc::RangeOptions {
             count_only: true,
             ..Default::default()
         };
-        self.store
-            .range(&request.key, &request.range_end, &count)
-            .is_ok_and(|result| result.count > MAX_INLINE_RANGE_KEYS)
+        // The read itself reports an error.
+        let counted = self.store.range(key, end, &count);
+        counted.map_or(0, |result| result.count)
     }
 
     fn record_read_only_txn(
@@ -266,7 +287,7 @@ impl Member {
         self.auth
             .permissions()
             .check_txn((&info).into(), request, &keys)?;
-        let response = apply::read_only_txn(&self.store, request)?;
+        let response = self.txn_applied(request).await?;
         let ranges = request.compare.len() + response.responses.len();
         self.metrics.mvcc.read(ranges);
         self.auth.still_current(info.as_ref())?;

@@ -262,7 +262,11 @@ impl Host {
         let leases = lessor.leases().sorted();
         let mut attached: Vec<_> = leases
             .iter()
-            .map(|id| (*id, lessor.keys_sorted(*id).unwrap()))
+            .map(|id| {
+                let mut keys: Vec<_> = lessor.keys(*id).unwrap().cloned().collect();
+                keys.sort();
+                (*id, keys)
+            })
             .collect();
         attached.sort();
         State {

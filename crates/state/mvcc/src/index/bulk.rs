@@ -10,45 +10,53 @@ use crate::index::{Entry, Tree};
 /// every node.
 const BULK_NODE_LEN: usize = 48;
 
-impl Tree {
-    /// Builds a tree from entries in ascending key order without duplicates.
-    pub fn from_sorted(entries: impl IntoIterator<Item = Entry>) -> Self {
-        let mut leaves = Vec::new();
-        let mut leaf = Vec::with_capacity(BULK_NODE_LEN);
-        for entry in entries {
-            if leaf.len() == BULK_NODE_LEN {
-                leaves.push(leaf_of(std::mem::replace(
-                    &mut leaf,
-                    Vec::with_capacity(BULK_NODE_LEN),
-                )));
-            }
-            leaf.push(entry);
-        }
-        leaves.push(leaf_of(leaf));
-        // The first leaf also covers all keys below its first entry.
-        leaves[0].low = Arc::default();
-        let mut level = leaves;
-        while level.len() > 1 {
-            let mut upper = Vec::with_capacity(level.len().div_ceil(BULK_NODE_LEN));
-            let mut rest = level.into_iter().peekable();
-            while rest.peek().is_some() {
-                let children: Vec<_> = rest.by_ref().take(BULK_NODE_LEN).collect();
-                let low = children[0].low.clone();
-                upper.push(Node::inner(children).into_child(low));
-            }
-            level = upper;
-        }
-        level
-            .pop()
-            .map(|root| Self::from_root(root.node))
-            .unwrap_or_default()
+/// The leaves of one key range. Several threads can each build one.
+#[derive(Debug)]
+pub(crate) struct LeafRun(Vec<Child>);
+
+impl LeafRun {
+    /// Builds the leaves for entries in ascending key order without duplicates.
+    pub fn new(entries: impl IntoIterator<Item = Entry>) -> Self {
+        Self(in_nodes(entries, |entries| {
+            let low = entries[0].key().into();
+            Node::Leaf(Arc::new(Sorted::new(entries))).into_child(low)
+        }))
     }
 }
 
-fn leaf_of(entries: Vec<Entry>) -> Child {
-    let low = entries
-        .first()
-        .map(|entry| entry.key().into())
-        .unwrap_or_default();
-    Node::Leaf(Arc::new(Sorted::new(entries))).into_child(low)
+impl Tree {
+    /// Builds a tree from runs whose key ranges ascend and do not overlap.
+    pub fn from_runs(runs: impl IntoIterator<Item = LeafRun>) -> Self {
+        let mut level: Vec<Child> = runs.into_iter().flat_map(|run| run.0).collect();
+        if let Some(first) = level.first_mut() {
+            // The first leaf also covers all keys below its first entry.
+            first.low = Arc::default();
+        }
+        while level.len() > 1 {
+            level = in_nodes(level, |children| {
+                let low = children[0].low.clone();
+                Node::inner(children).into_child(low)
+            });
+        }
+        let root = level.pop();
+        root.map(|root| Self::from_root(root.node))
+            .unwrap_or_default()
+    }
+
+    /// Builds a tree from entries in ascending key order without duplicates.
+    #[cfg(test)]
+    pub fn from_sorted(entries: impl IntoIterator<Item = Entry>) -> Self {
+        Self::from_runs([LeafRun::new(entries)])
+    }
+}
+
+/// Groups items into nodes, none of which is empty.
+fn in_nodes<T>(items: impl IntoIterator<Item = T>, node: impl Fn(Vec<T>) -> Child) -> Vec<Child> {
+    let (mut items, mut nodes) = (items.into_iter().peekable(), Vec::new());
+    while items.peek().is_some() {
+        let mut group = Vec::with_capacity(BULK_NODE_LEN);
+        group.extend(items.by_ref().take(BULK_NODE_LEN));
+        nodes.push(node(group));
+    }
+    nodes
 }

@@ -4,15 +4,18 @@ mod bulk;
 mod count;
 mod entry;
 mod leaves;
+mod runs;
 mod sorted;
 mod stamp;
 #[cfg(test)]
 mod tests;
 mod tree;
 
+pub(crate) use bulk::LeafRun;
 pub(crate) use count::Count;
 pub(crate) use entry::Entry;
 pub use entry::KeyMeta;
 pub(crate) use leaves::Leaves;
+pub(crate) use runs::Finger;
 pub(crate) use stamp::Stamp;
 pub(crate) use tree::Tree;

@@ -122,7 +122,7 @@ struct UpsertEffect {
 /// exists, each write copies the nodes on its path, so clones should be short-lived.
 #[derive(Clone, Debug)]
 pub(crate) struct Tree {
-    root: Child,
+    pub(super) root: Child,
 }
 
 impl Default for Tree {
@@ -144,13 +144,17 @@ impl Tree {
     }
 
     pub fn get(&self, key: &[u8]) -> Option<&Entry> {
+        let leaf = self.leaf(key);
+        leaf.get(leaf.search(key).ok()?)
+    }
+
+    /// Returns the leaf whose key range contains `key`.
+    pub(super) fn leaf(&self, key: &[u8]) -> &Leaf {
         let mut node = &self.root.node;
         loop {
             match node {
                 Node::Inner(children) => node = &children.items()[child_of(children, key)].node,
-                Node::Leaf(entries) => {
-                    return entries.search(key).ok().and_then(|i| entries.get(i));
-                }
+                Node::Leaf(entries) => return entries,
             }
         }
     }
