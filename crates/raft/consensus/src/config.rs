@@ -38,6 +38,9 @@ pub struct Config {
     pub catchup_entries: u64,
     /// Maximum size of the applied entries kept in memory for lagging followers, in bytes.
     pub catchup_bytes: usize,
+    /// Size of the in-memory log, in bytes, above which it takes no further entries while apply
+    /// lags. Must exceed four times `catchup_bytes`, which a snapshot transfer can retain.
+    pub max_log_bytes: usize,
     /// Maximum size of queued proposals, and separately of queued peer messages, in bytes. Overflow
     /// is rejected.
     pub max_queued_bytes: usize,
@@ -71,6 +74,7 @@ impl Config {
             compact_every: 100,
             catchup_entries: 5000,
             catchup_bytes: 256 << 20,
+            max_log_bytes: 1280 << 20,
             max_queued_bytes: 64 << 20,
             max_queued_items: 1 << 16,
             max_unpersisted_bytes: 64 << 20,
@@ -165,7 +169,8 @@ impl Start {
 
     /// Returns the state of a restarting member: the WAL from `recovered.snapshot` on, and the
     /// database's membership at its consistent index. As in etcd, all committed entries after the
-    /// snapshot are handed to the apply thread again, which skips those it has already applied.
+    /// snapshot are handed to the apply thread again, which skips those it has already applied. The
+    /// log starts later if the data of applied entries was discarded to save memory.
     pub fn recovered(
         recovered: wal::Recovered,
         conf_state: ConfState,
@@ -175,7 +180,7 @@ impl Start {
             index: recovered.snapshot.index,
             term: recovered.snapshot.term,
         };
-        Self {
+        let mut start = Self {
             conf_state,
             conf_index: consistent_index,
             hard_state: recovered.hard_state,
@@ -183,7 +188,9 @@ impl Start {
             entries: recovered.entries,
             applied: snapshot.index,
             incomplete_log: false,
-        }
+        };
+        start.skip_to(recovered.discarded_to);
+        start
     }
 
     /// Drops the entries up to `index`, which the database must contain. A follower that needs them

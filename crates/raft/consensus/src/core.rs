@@ -90,6 +90,8 @@ pub struct Core {
     campaign_wanted: bool,
     /// The term whose leader counts on entries that this member has lost; 0 if none.
     lost_in_term: u64,
+    /// The term and index of the last acknowledgement of an append.
+    last_ack: (u64, u64),
     /// Set while the member recovers from an incomplete log.
     catch_up: Option<CatchUp>,
     /// Output accumulated since the last poll.
@@ -154,6 +156,7 @@ impl Core {
             compaction_paused: false,
             campaign_wanted: false,
             lost_in_term: 0,
+            last_ack: (0, 0),
             catch_up: start
                 .incomplete_log
                 .then(|| CatchUp::new(start.conf_index, config.seed)),
@@ -407,22 +410,23 @@ impl Core {
     /// Refreshes the offered snapshot and drops old entries, if compaction is due.
     fn compact(&mut self) {
         let applied = self.node.raft.raft_log.applied;
-        let due = self.node.store().snapshot_index() + self.config.compact_every;
-        // The configuration may include a change beyond `applied`; wait until the two are
-        // consistent.
-        if applied < due || self.conf_index > applied {
-            return;
-        }
         let (entries, bytes) = if self.compaction_paused {
+            let bytes = self.config.catchup_bytes;
             (
                 u64::MAX,
-                self.config
-                    .catchup_bytes
-                    .saturating_mul(PAUSED_COMPACTION_BYTES_FACTOR),
+                bytes.saturating_mul(PAUSED_COMPACTION_BYTES_FACTOR),
             )
         } else {
             (self.config.catchup_entries, self.config.catchup_bytes)
         };
+        let since = applied.saturating_sub(self.node.store().snapshot_index());
+        // A few large entries can exceed the size limit long before their number is reached.
+        let is_oversized = since > 0 && self.log_bytes() > bytes.saturating_add(bytes / 16);
+        // The configuration may include a change beyond `applied`; wait until the two are
+        // consistent.
+        if (since < self.config.compact_every && !is_oversized) || self.conf_index > applied {
+            return;
+        }
         let state = self.node.raft.prs().conf().to_conf_state();
         let store = self.node.mut_store();
         store.set_snapshot(applied, state);
@@ -522,12 +526,24 @@ impl Core {
     }
 
     /// Returns whether the driver must report apply progress immediately: committed entries are
-    /// waiting for room in the apply window, or a campaign or conf change is waiting for entries to
+    /// waiting for room in the apply window, or a campaign or a proposal is waiting for entries to
     /// be applied.
     pub fn wants_applied(&self) -> bool {
         self.campaign_wanted
             || !self.conf_changes.is_empty()
             || self.window.delivered() < self.committable()
+            || self.is_apply_backlogged()
+    }
+
+    /// Returns whether the log must not grow until the disk or the apply thread has caught up.
+    fn is_backlogged(&self) -> bool {
+        self.unpersisted_bytes >= self.config.max_unpersisted_bytes || self.is_apply_backlogged()
+    }
+
+    /// Returns whether the log is at its size limit and applying entries can shrink it. Uncommitted
+    /// entries alone never block the log, because they may need a further entry to commit.
+    fn is_apply_backlogged(&self) -> bool {
+        self.log_bytes() >= self.config.max_log_bytes && self.window.applied() < self.committable()
     }
 
     /// Returns whether this is a single-member cluster, without learners.

@@ -258,7 +258,7 @@ impl Driver {
             // durable.
             failpoint::pass!(raftBeforeFollowerSend, if self.core.leadership().role != Role::Leader && !out.messages.is_empty());
             let job = may_write.then(|| self.take_inline_job(&mut out)).flatten();
-            self.dispatch(out, wrote && self.inbox.is_empty());
+            self.dispatch(out, wrote || !may_write);
             if let Some(job) = job {
                 if !self.write_now(|writer| writer.write_now(&job)) {
                     return Next::Abort;
@@ -312,8 +312,8 @@ impl Driver {
         false
     }
 
-    /// Dispatches the core's output. `may_apply_inline` means that no other work is waiting for
-    /// this thread.
+    /// Dispatches the core's output. `may_apply_inline` means that this thread has just learned of
+    /// a commit, from its own write or from borrowed work.
     fn dispatch(&mut self, out: Output, may_apply_inline: bool) {
         if let Some(change) = out.leadership {
             if change.now.role != Role::Leader {

@@ -225,11 +225,6 @@ impl Inbox {
         drop(dropped);
     }
 
-    /// Returns whether the queue is empty.
-    pub fn is_empty(&self) -> bool {
-        self.lock().queue.is_empty()
-    }
-
     pub fn is_closed(&self) -> bool {
         self.lock().closed
     }

@@ -48,9 +48,8 @@ pub trait Apply: Send {
     /// [`Node::applied`] makes room.
     fn apply(&self, batch: ApplyBatch);
 
-    /// Like [`Apply::apply`], but may apply the batch on the calling thread. Called when the
-    /// consensus thread of a single-member cluster has written the entries itself and has no other
-    /// work. It may block, but never on the consensus thread.
+    /// Like [`Apply::apply`], but may apply the batch on the calling thread. The Ready loop waits
+    /// meanwhile, so the work must be short and must never wait for that loop.
     fn apply_inline(&self, batch: ApplyBatch) {
         self.apply(batch);
     }
@@ -342,8 +341,8 @@ impl Node {
         }
     }
 
-    /// Runs the Ready loop on the calling thread, unless another thread is running it. Never blocks
-    /// on the disk.
+    /// Runs the Ready loop on the calling thread, unless another thread is running it. Never waits
+    /// for a disk write.
     ///
     /// This may call [`Transport`], [`Apply`], [`ReadSink`] and [`Events`], so the caller must not
     /// hold anything that they could wait for.

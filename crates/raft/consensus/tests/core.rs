@@ -942,3 +942,66 @@ fn a_leader_does_not_count_on_a_member_with_an_incomplete_log() {
     assert!(of_kind(&settle(&mut leader), MessageType::MsgReadIndexResp).is_empty());
     assert_eq!(leader.progress()[1].matched, 0);
 }
+
+/// Returns an append of term 2 from member 2 with the entries after `index` up to `last`.
+fn append(index: u64, last: u64, commit: u64) -> Message {
+    Message {
+        index,
+        log_term: 2,
+        commit,
+        entries: entries(index + 1..=last, 2),
+        ..message(MessageType::MsgApp, 2, 2)
+    }
+}
+
+#[test]
+fn commit_announcement_is_acknowledged_only_when_repeated() {
+    let mut core = core(&[1, 2, 3], &[]);
+    let mut acknowledgements = |message| {
+        core.step(message).unwrap();
+        of_kind(&settle(&mut core), MessageType::MsgAppResp).len()
+    };
+    assert_eq!(acknowledgements(append(10, 11, 10)), 1);
+    assert_eq!(acknowledgements(append(11, 11, 11)), 0);
+    // The leader has missed the first acknowledgement.
+    assert_eq!(acknowledgements(append(11, 11, 11)), 1);
+    assert_eq!(core.committed(), 11);
+}
+
+#[test]
+fn first_probe_after_a_restart_is_acknowledged() {
+    let start = Start {
+        entries: entries(1..=12, 2),
+        ..start(members(&[1, 2, 3], &[]))
+    };
+    let mut core = Core::new(Config::new(1), start, 1).unwrap();
+    core.step(append(12, 12, 12)).unwrap();
+    assert_eq!(
+        of_kind(&settle(&mut core), MessageType::MsgAppResp).len(),
+        1
+    );
+}
+
+#[test]
+fn log_stops_growing_while_apply_lags() {
+    // An entry counts as 20 bytes.
+    let config = Config {
+        catchup_bytes: 200,
+        max_log_bytes: 1000,
+        ..Config::new(1)
+    };
+    let mut core = Core::new(config, start(members(&[1, 2, 3], &[])), 1).unwrap();
+    // Uncommitted entries must not keep out the entry that commits them.
+    for message in [append(10, 60, 10), append(60, 61, 61)] {
+        core.step(message).unwrap();
+        let out = core.poll();
+        persist(&mut core, &out.persist);
+    }
+    core.poll();
+    assert!(core.step(append(61, 62, 61)).is_err());
+    assert!(core.wants_applied());
+    // Far fewer entries than `compact_every` are enough to shrink a log that is too large.
+    core.applied(61);
+    assert_eq!(core.log_bytes(), 200);
+    core.step(append(61, 62, 61)).unwrap();
+}

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use backend::Backend;
 use disk::Fs;
 use membership::{Membership, Version};
-use process::StartError;
+use process::{MemoryBudget, StartError};
 use wal::WalSnapshot;
 use wal::snap::Snapshotter;
 
@@ -24,6 +24,7 @@ pub(super) struct Files<'a> {
     pub bootstrap: &'a Bootstrap<'a>,
     /// The release that the member reports.
     pub release: Version,
+    pub memory: MemoryBudget,
     pub dirs: DataDir,
     pub snapshotter: Snapshotter,
     /// The newest valid snapshot recorded in the WAL, or the zero snapshot if there is none.
@@ -54,6 +55,7 @@ impl<'a> Files<'a> {
         let files = Self {
             bootstrap,
             release: bootstrap.release()?,
+            memory: MemoryBudget::new(bootstrap.config.memory_budget_bytes),
             snapshotter: Snapshotter::new(Arc::clone(bootstrap.fs), &dirs.snap, observer),
             file: SnapshotFile::read(fs, &dirs, &snapshot),
             dirs,
@@ -164,6 +166,8 @@ impl<'a> Files<'a> {
         } else {
             INITIAL_MMAP_BYTES
         };
+        config.max_pending_bytes = self.memory.uncommitted_changes();
+        config.bbolt.max_prefetch_bytes = self.memory.page_cache();
         config.bbolt.writeback_chunk_bytes = NonZeroUsize::new(1 << 20);
         config.bbolt.no_freelist_sync = !stores_freelist;
         config.bbolt.no_sync = options.unsafe_no_fsync;
@@ -238,12 +242,12 @@ impl<'a> Files<'a> {
 }
 
 fn newest_snapshot(fs: &dyn Fs, dirs: &DataDir) -> Result<WalSnapshot, StartError> {
-    let snapshots = wal::valid_snapshots(fs, &dirs.wal).map_err(|error| {
+    let snapshot = wal::newest_snapshot(fs, &dirs.wal).map_err(|error| {
         tracing::error!(%error, "bootstrap failed");
         StartError::Failed(error.to_string())
     })?;
-    match snapshots.last() {
-        Some(snapshot) => Ok(snapshot.clone()),
+    match snapshot {
+        Some(snapshot) => Ok(snapshot),
         None => {
             tracing::info!("No snapshot found. Recovering WAL from scratch!");
             Ok(WalSnapshot::default())

@@ -60,11 +60,14 @@ impl Files<'_> {
     }
 
     fn wal_options(&self, backend: &Backend) -> wal::Options {
+        let log = &self.bootstrap.log;
         wal::Options {
+            max_replay_bytes: log.max_replay_bytes.min(self.memory.raft_log()),
+            is_always_needed: membership::is_read_at_startup,
             no_sync: self.bootstrap.config.unsafe_no_fsync,
             observer: Arc::clone(&self.bootstrap.observers.wal),
             applied: backend.position().map_or(0, |p| p.index),
-            ..self.bootstrap.log.clone()
+            ..log.clone()
         }
     }
 
@@ -150,6 +153,8 @@ impl Files<'_> {
             .map_err(|e| fatal(&e))?;
         let index = backend.position().map_or(0, |p| p.index);
         let snapshot_at = self.check_v2_content(&recovered, &database, backend)?;
+        // A snapshot keeps the next start from reading the discarded entries again.
+        let snapshot_at = snapshot_at.or((recovered.discarded_to > 0).then_some(index));
         let oldest_release = self
             .bootstrap
             .oldest_release(backend, &database, &recovered)?;

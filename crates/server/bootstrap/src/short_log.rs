@@ -36,11 +36,9 @@ impl Files<'_> {
 
     /// Returns whether another member can become leader and send the missing entries.
     fn has_other_voters(&self, backend: &Backend) -> bool {
-        let log = wal::read_only(self.bootstrap.fs.as_ref(), &self.dirs.wal, &self.snapshot);
-        let Some(own) = log
-            .ok()
-            .and_then(|log| Metadata::decode(&log.metadata[..]).ok())
-        else {
+        let fs = self.bootstrap.fs.as_ref();
+        let metadata = wal::read_metadata(fs, &self.dirs.wal, &self.snapshot).ok();
+        let Some(own) = metadata.and_then(|bytes| Metadata::decode(&bytes[..]).ok()) else {
             return false;
         };
         let membership = Membership::load(self.settings(own.node_id, own.cluster_id), backend);

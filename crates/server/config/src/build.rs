@@ -108,6 +108,7 @@ pub(crate) fn build(settings: Settings, logging: logging::Config) -> Config {
         act_as_release: s.text("act-as-release"),
         auto_promote_learners: s.flag("auto-promote-learners"),
         integrity_report_only: s.flag("integrity-report-only"),
+        memory_budget_bytes: s.unsigned("memory-budget-bytes"),
         ready_file: s.text("ready-file"),
         update_peer_urls: false,
         name,

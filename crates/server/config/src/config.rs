@@ -155,6 +155,8 @@ pub struct Config {
     pub auto_promote_learners: bool,
     /// `--integrity-report-only`.
     pub integrity_report_only: bool,
+    /// `--memory-budget-bytes`; 0 means a share of the available memory.
+    pub memory_budget_bytes: u64,
     /// `--ready-file`; empty means none.
     pub ready_file: String,
     /// Whether the member writes its advertised peer URLs to its record when it starts. Not a flag:

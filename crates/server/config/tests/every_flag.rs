@@ -26,6 +26,7 @@ const EXCLUDED: &[&str] = &[
     "act-as-release",
     "auto-promote-learners",
     "integrity-report-only",
+    "memory-budget-bytes",
     "ready-file",
     "config-file",
     "version",

@@ -463,6 +463,7 @@ const EXTENSIONS: &[&str] = &[
     "act-as-release",
     "auto-promote-learners",
     "integrity-report-only",
+    "memory-budget-bytes",
     "ready-file",
 ];
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bootstrap::Boot;
 use config::Config;
 use metrics::Metrics;
-use process::{Event, StartError};
+use process::{Event, MemoryBudget, StartError};
 use transport::{Dialer, PeerRuntime};
 
 use crate::assembly::failed;
@@ -78,7 +78,10 @@ impl Launch<'_> {
             events: self.events.clone(),
             observer: None,
         };
-        let loaded = Loaded::open(boot, self.config, settings, env, &mut start_hub)?;
+        let memory = settings.memory;
+        log_memory_budget(memory);
+        let start_hub = &mut |store: &_| start_hub(store, memory);
+        let loaded = Loaded::open(boot, self.config, settings, env, start_hub)?;
         let checked = peers.block_on(loaded.initial_corruption_check());
         checked.inspect_err(|_| peers.stop(PEER_STOP_TIMEOUT))?;
         let mut guard = NodeGuard(None);
@@ -135,9 +138,20 @@ fn random_number() -> Result<u64, StartError> {
     Ok(u64::from_ne_bytes(bytes))
 }
 
-fn start_hub(store: &Arc<mvcc::Store>) -> io::Result<watch::Hub> {
+fn log_memory_budget(memory: MemoryBudget) {
+    tracing::info!(
+        "memory-budget-bytes" = memory.bytes(),
+        "memory-budget" = go_compat::human_bytes(memory.bytes()),
+        "memory-limit-bytes" = memory.limit(),
+        "sized caches and buffers"
+    );
+}
+
+fn start_hub(store: &Arc<mvcc::Store>, memory: MemoryBudget) -> io::Result<watch::Hub> {
+    let mut config = watch::Config::default();
+    config.log.bytes = memory.event_log();
     let history = Arc::clone(store) as Arc<dyn watch::History>;
-    let hub = watch::Hub::start(history, watch::Config::default())?;
+    let hub = watch::Hub::start(history, config)?;
     store.set_sink(hub.sink());
     Ok(hub)
 }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use config::{Config, Feature};
+use process::MemoryBudget;
 
 /// Request limits and policies, derived from the flags.
 #[derive(Clone, Copy, Debug)]
@@ -99,6 +100,8 @@ pub struct Settings {
     pub limits: Limits,
     /// Timing of background work.
     pub intervals: Intervals,
+    /// The memory for caches and buffers.
+    pub memory: MemoryBudget,
     /// Raft and its queues.
     pub raft: consensus::Config,
     /// The key-value store.
@@ -116,6 +119,7 @@ impl Settings {
     /// between members.
     pub fn new(config: &Config, id: u64, random: [u64; 3]) -> Self {
         let [election_seed, first_request_id, scrub_seed] = random;
+        let memory = MemoryBudget::new(config.memory_budget_bytes);
         let defaults = consensus::Config::new(id);
         let raft = consensus::Config {
             tick: config.heartbeat_interval,
@@ -124,6 +128,8 @@ impl Settings {
             hold_proposals: config.request_timeout(),
             read_timeout: config.request_timeout(),
             catchup_entries: config.catchup_entries(),
+            catchup_bytes: memory.raft_log(),
+            max_log_bytes: memory.raft_log_limit(),
             // As in etcd, a disk snapshot compacts the log in memory, too.
             compact_every: defaults
                 .compact_every
@@ -133,6 +139,7 @@ impl Settings {
             ..defaults
         };
         let store = mvcc::Config {
+            value_cache_bytes: memory.value_cache(),
             compaction_batch_limit: config.compaction_batch_limit,
             compaction_sleep: config.compaction_sleep_interval,
             serve_corrupt: config.integrity_report_only,
@@ -141,6 +148,7 @@ impl Settings {
         Self {
             limits: Limits::new(config),
             intervals: Intervals::default(),
+            memory,
             raft,
             store,
             digest_span: apply::DIGEST_SPAN,

@@ -1,5 +1,5 @@
-//! Process-level support for a server or proxy: release version, signals, file limits, systemd and
-//! exit codes.
+//! Process-level support for a server or proxy: release version, signals, file and memory limits,
+//! systemd and exit codes.
 //!
 //! Architecture invariant: nothing here depends on the services.
 
@@ -7,6 +7,7 @@ mod blocking;
 mod descriptors;
 mod error;
 mod event;
+mod memory;
 mod notify;
 mod release;
 mod signals;
@@ -15,6 +16,7 @@ pub use blocking::blocking;
 pub use descriptors::{RESERVED_FILES, connection_limit, raise_limit};
 pub use error::StartError;
 pub use event::Event;
+pub use memory::MemoryBudget;
 pub use notify::ready as notify_ready;
 pub use release::{SERVER_VERSION, select_release};
 pub use signals::{SignalWatch, exit_on_signals, reraise_signal};

@@ -39,7 +39,7 @@ pub use member::{Member, attributes_json, raft_attributes_json};
 pub use membership::{AttributesOutcome, Membership, Settings, VersionChange};
 pub use records::Persist;
 pub use repair::{Corrections, Evidence, Review, SnapshotMembers, StoredMembers};
-pub use replay::{MemberLog, Replay};
+pub use replay::{MemberLog, Replay, is_read_at_startup};
 pub use storage::{
     MetaChange, StorageVersionError, check_storage_version, detect_storage_version,
     plan_storage_migration, wal_version,

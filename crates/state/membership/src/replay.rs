@@ -40,6 +40,14 @@ impl Step {
     }
 }
 
+/// Returns whether a restart reads this entry even though the database contains it: it concerns the
+/// membership, or the v2 store.
+pub fn is_read_at_startup(entry: &Entry) -> bool {
+    entry.r#type != EntryType::Normal as i32
+        || crate::is_legacy_entry(&entry.data)
+        || Step::of(entry).is_some()
+}
+
 /// Predicts the membership after entries that this process is about to apply.
 #[derive(Clone, Debug)]
 pub struct Replay(Membership);

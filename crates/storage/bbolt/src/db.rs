@@ -112,6 +112,10 @@ impl Db {
             let inventory = if options.append_only {
                 walk::Inventory::default()
             } else {
+                let size = meta.high_water * u64::from(meta.page_size);
+                if size <= options.max_prefetch_bytes {
+                    map.prefetch(size);
+                }
                 walk::inventory(space, &meta)?
             };
             let (freelist, freelist_page) = (inventory.freelist, inventory.freelist_page);

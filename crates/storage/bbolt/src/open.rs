@@ -237,9 +237,7 @@ pub(crate) fn map(
     failpoint::fail!(unmapError => Error::io("unmap database"));
     let len = map_len(options, needed);
     failpoint::fail!(mapError => Error::io("map database"));
-    let map = file
-        .map(len, options.populate)
-        .map_err(Error::io("map database"))?;
+    let map = file.map(len).map_err(Error::io("map database"))?;
     if options.mlock {
         lock(&map, file_len.min(len))?;
     }

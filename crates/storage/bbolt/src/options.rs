@@ -14,8 +14,9 @@ pub struct Options {
     pub no_freelist_sync: bool,
     /// Minimum size of the mapping in bytes. A larger mapping avoids remapping as the file grows.
     pub initial_mmap: u64,
-    /// Prefaults the whole file when mapping it.
-    pub populate: bool,
+    /// A file of up to this size is read sequentially when it is opened for writing, before its
+    /// pages are visited in tree order. It should fit into the page cache.
+    pub max_prefetch_bytes: u64,
     /// Locks the mapped file in memory (`mlock`).
     pub mlock: bool,
     /// Page size of a new file in bytes, or 0 for the system's page size. An existing file keeps
@@ -42,7 +43,7 @@ impl Default for Options {
             no_sync: false,
             no_freelist_sync: true,
             initial_mmap: 0,
-            populate: false,
+            max_prefetch_bytes: 0,
             mlock: false,
             page_size: 0,
             append_only: false,

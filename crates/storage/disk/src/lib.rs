@@ -15,6 +15,7 @@ mod write_behind;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 pub use ownership::{for_file, for_member};
 pub use real::RealFs;
@@ -121,7 +122,7 @@ pub trait File: Send + Sync + std::fmt::Debug {
     /// Maps the first `len` bytes, shared and read-only. The mapping may extend beyond the end of
     /// the file, but the caller must not access pages there. Later writes to the file are visible
     /// in the mapping.
-    fn map(&self, len: u64, populate: bool) -> io::Result<Map>;
+    fn map(&self, len: u64) -> io::Result<Map>;
 
     /// Fills the whole buffer or fails with [`io::ErrorKind::UnexpectedEof`].
     fn read_exact_at(&self, mut buf: &mut [u8], mut offset: u64) -> io::Result<()> {
@@ -152,6 +153,11 @@ pub struct Map {
 /// Number of mapped bytes released per system call. Other threads that allocate memory block during
 /// each call.
 const RELEASE_CHUNK_BYTES: usize = 32 << 20;
+
+/// Number of bytes that one thread of [`Map::prefetch`] reads sequentially.
+const PREFETCH_CHUNK_BYTES: u64 = 32 << 20;
+/// Number of concurrent sequential reads in [`Map::prefetch`].
+const PREFETCH_THREADS: u64 = 8;
 
 impl Drop for Map {
     fn drop(&mut self) {
@@ -212,6 +218,24 @@ impl Map {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Reads the first `len` bytes into the page cache, with enough concurrent requests to keep the
+    /// disk busy. This is only an optimization, so errors are ignored.
+    pub fn prefetch(&self, len: u64) {
+        let next = AtomicU64::new(0);
+        let read = || {
+            let offsets = || next.fetch_add(PREFETCH_CHUNK_BYTES, Ordering::Relaxed);
+            for offset in std::iter::repeat_with(offsets).take_while(|offset| *offset < len) {
+                let _ = self.prefault(offset, PREFETCH_CHUNK_BYTES.min(len - offset));
+            }
+        };
+        std::thread::scope(|scope| {
+            for _ in 1..PREFETCH_THREADS.min(len / PREFETCH_CHUNK_BYTES) {
+                let _ = std::thread::Builder::new().spawn_scoped(scope, read);
+            }
+            read();
+        });
     }
 
     /// Locks the first `len` bytes of the mapping in memory (`mlock`). Bytes beyond the end of the

@@ -156,13 +156,10 @@ impl File for RealFile {
         }
     }
 
-    fn map(&self, len: u64, populate: bool) -> io::Result<Map> {
+    fn map(&self, len: u64) -> io::Result<Map> {
         let len = usize::try_from(len).map_err(|_| io::ErrorKind::InvalidInput)?;
         let mut options = memmap2::MmapOptions::new();
         options.len(len);
-        if populate {
-            options.populate();
-        }
         Ok(Map {
             inner: options.map_raw_read_only(&**self.0)?,
             _file: Arc::clone(&self.0),

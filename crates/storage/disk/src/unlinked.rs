@@ -169,7 +169,7 @@ mod tests {
         let path = dir.path().join("file");
         let file = RealFs.open(&path, OpenOptions::create()).unwrap();
         file.write_all_at(&content(), 0).unwrap();
-        let map = file.map(FILE_LEN as u64, false).unwrap();
+        let map = file.map(FILE_LEN as u64).unwrap();
         let id = file.id().unwrap();
         RealFs.remove_file(&path).unwrap();
         drop(file);

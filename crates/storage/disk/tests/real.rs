@@ -63,7 +63,7 @@ fn a_mapping_may_be_longer_than_the_file_and_shows_later_writes() {
         .open(&dir.path().join("f"), OpenOptions::create())
         .unwrap();
     file.set_len(4096).unwrap();
-    let map = file.map(1 << 20, true).unwrap();
+    let map = file.map(1 << 20).unwrap();
     assert_eq!((map.len(), map.is_empty()), (1 << 20, false));
     file.write_all_at(b"later", 100).unwrap();
     // SAFETY: the range lies in the file's first page, and nothing writes to it anymore.

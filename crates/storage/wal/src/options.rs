@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use api::raftpb::Entry;
+
 use crate::observe::{NoObserver, Observer};
 
 /// Size at which a segment is cut, in bytes. A decimal 64 MB, as in etcd.
@@ -10,9 +12,7 @@ pub const SEGMENT_SIZE: u64 = 64_000_000;
 /// When the next segment is preallocated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Preallocation {
-    /// A thread preallocates the next segment while the current one is in use. Its blocks stay
-    /// unwritten, as in etcd. Writing zeros first makes individual syncs cheaper on some disks, but
-    /// doubles the write volume and did not improve tail latency in measurements.
+    /// A thread preallocates the next segment while the current one is in use.
     #[default]
     Background,
     /// The next segment is created when it is needed, without a thread. For tools that write a
@@ -34,6 +34,11 @@ pub struct Options {
     /// Index of the last entry applied to the database. A log that ends before it is stale, and
     /// opening it fails.
     pub applied: u64,
+    /// Size of the entries, in bytes, above which replay discards the data of the oldest applied
+    /// ones. See [`crate::Recovered::discarded_to`].
+    pub max_replay_bytes: usize,
+    /// Selects the entries whose data replay never discards.
+    pub is_always_needed: fn(&Entry) -> bool,
 }
 
 impl Default for Options {
@@ -44,6 +49,8 @@ impl Default for Options {
             no_sync: false,
             observer: Arc::new(NoObserver),
             applied: 0,
+            max_replay_bytes: usize::MAX,
+            is_always_needed: |_| true,
         }
     }
 }

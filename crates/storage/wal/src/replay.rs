@@ -10,7 +10,11 @@ use crate::error::WithPath;
 use crate::frame::{StateTag, kind};
 use crate::names::{SegmentName, list_segments};
 use crate::reader::{Decoder, Source};
-use crate::{Error, WalSnapshot};
+use crate::{Error, Options, WalSnapshot};
+
+/// Number of segments in which the newest snapshot record is looked for first. It covers those that
+/// a member usually keeps.
+const FIRST_SEARCHED_SEGMENTS: usize = 6;
 
 /// The state recovered from a WAL, starting at a snapshot.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -24,6 +28,9 @@ pub struct Recovered {
     pub tag: Option<u32>,
     /// The entries after the snapshot, without gaps.
     pub entries: Vec<Entry>,
+    /// Entries up to this index may lack their data, because of [`Options::max_replay_bytes`]. They
+    /// are committed and applied. 0 if all entries are complete.
+    pub discarded_to: u64,
     /// The snapshot at which replay started.
     pub snapshot: WalSnapshot,
 }
@@ -117,6 +124,11 @@ pub(crate) struct Replay {
     /// Index of the last entry, or of the snapshot if that is higher.
     pub last_index: u64,
     keep_entries: bool,
+    bound: Option<Options>,
+    /// Size of the entries' data.
+    bytes: usize,
+    /// Number of leading entries that were considered for discarding.
+    examined: usize,
 }
 
 impl Replay {
@@ -132,7 +144,16 @@ impl Replay {
             matched: false,
             last_index,
             keep_entries,
+            bound: None,
+            bytes: 0,
+            examined: 0,
         }
+    }
+
+    /// Applies [`Options::max_replay_bytes`].
+    pub fn bounded_by(self, options: &Options) -> Self {
+        let bound = Some(options.clone());
+        Self { bound, ..self }
     }
 
     /// Returns whether the log has a metadata record.
@@ -179,6 +200,7 @@ impl Replay {
                 Ok(state) => {
                     self.recovered.hard_state = state;
                     self.recovered.tag = StateTag::of(record.data);
+                    self.discard_applied();
                 }
                 Err(_) => return Err(decoder.malformed_last("hard state")),
             },
@@ -211,9 +233,29 @@ impl Replay {
                 collected: entries.len(),
             });
         }
-        entries.truncate(offset as usize);
+        let overwritten = entries.drain(offset as usize..);
+        self.bytes -= overwritten.map(|entry| entry.data.len()).sum::<usize>();
+        self.bytes += entry.data.len();
+        self.examined = self.examined.min(entries.len());
         entries.push(entry);
         Ok(())
+    }
+
+    /// Discards the data of the oldest entries while the size exceeds its bound. An uncommitted entry
+    /// is kept even below the applied index: the database may have applied another in its place.
+    fn discard_applied(&mut self) {
+        let Some(bound) = &self.bound else { return };
+        let last = bound.applied.min(self.recovered.hard_state.commit);
+        for entry in &mut self.recovered.entries[self.examined..] {
+            if self.bytes <= bound.max_replay_bytes || entry.index > last {
+                return;
+            }
+            if !(bound.is_always_needed)(entry) {
+                self.bytes -= std::mem::take(&mut entry.data).len();
+                self.recovered.discarded_to = self.recovered.discarded_to.max(entry.index);
+            }
+            self.examined += 1;
+        }
     }
 
     fn snapshot(&mut self, snapshot: &WalSnapshot) -> Result<(), Error> {
@@ -252,6 +294,14 @@ pub fn verify(fs: &dyn Fs, dir: &Path, start: &WalSnapshot) -> Result<HardState,
     }
 }
 
+/// Returns the metadata record. Like [`read_only`], but does not collect entries.
+pub fn read_metadata(fs: &dyn Fs, dir: &Path, start: &WalSnapshot) -> Result<Vec<u8>, Error> {
+    let (recovered, matched) = read(fs, dir, start, false)?;
+    matched
+        .then_some(recovered.metadata)
+        .ok_or(Error::SnapshotNotFound)
+}
+
 fn read(
     fs: &dyn Fs,
     dir: &Path,
@@ -269,7 +319,26 @@ fn read(
 /// commit index. A record above it belongs to a snapshot that had not yet become the base of the
 /// log when the process died.
 pub fn valid_snapshots(fs: &dyn Fs, dir: &Path) -> Result<Vec<WalSnapshot>, Error> {
-    let mut decoder = Decoder::new(all_segments(fs, dir)?)?;
+    valid_snapshots_in(all_segments(fs, dir)?)
+}
+
+/// Returns the last of [`valid_snapshots`], without reading much older segments. After a burst of
+/// writes, gigabytes of them can be waiting to be purged.
+pub fn newest_snapshot(fs: &dyn Fs, dir: &Path) -> Result<Option<WalSnapshot>, Error> {
+    let segments = all_segments(fs, dir)?;
+    let mut count = FIRST_SEARCHED_SEGMENTS;
+    loop {
+        let first = segments.len().saturating_sub(count);
+        let newest = valid_snapshots_in(segments[first..].to_vec())?.pop();
+        if newest.is_some() || first == 0 {
+            return Ok(newest);
+        }
+        count *= 8;
+    }
+}
+
+fn valid_snapshots_in(segments: Vec<Source>) -> Result<Vec<WalSnapshot>, Error> {
+    let mut decoder = Decoder::new(segments)?;
     let mut snapshots = Vec::new();
     let mut commit = 0;
     loop {

@@ -140,7 +140,7 @@ impl Wal {
         let tail = segments.last().ok_or(Error::FileNotFound)?;
         let (file, path) = (Arc::clone(&tail.source.file), tail.source.path.clone());
         let mut decoder = Decoder::new(segments.iter().map(|o| o.source.clone()).collect())?;
-        let mut replay = Replay::new(start, true);
+        let mut replay = Replay::new(start, true).bounded_by(&options);
         let read = replay.run(&mut decoder, TailPolicy::Clean);
         if read
             .as_ref()

@@ -435,8 +435,8 @@ impl File for CachedFile {
         self.file.unlock(kind)
     }
 
-    fn map(&self, len: u64, populate: bool) -> io::Result<Map> {
+    fn map(&self, len: u64) -> io::Result<Map> {
         self.shared.lock().hit(OpKind::Map)?;
-        self.file.map(len, populate)
+        self.file.map(len)
     }
 }

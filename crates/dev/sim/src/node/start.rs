@@ -104,6 +104,7 @@ impl backend::Observer for NoObserver {}
 fn log_options() -> wal::Options {
     wal::Options {
         segment_size: 16 * 1024,
+        max_replay_bytes: 2 * CATCHUP_BYTES,
         ..wal::Options::for_tools()
     }
 }
@@ -126,6 +127,7 @@ fn config(start: &StartParams<'_>) -> Result<Config, StartError> {
         format!("--integrity-report-only={}", start.is_etcd),
         "--heartbeat-interval=10".to_owned(),
         "--max-snapshots=2".to_owned(),
+        "--memory-budget-bytes=1073741824".to_owned(),
     ];
     args.extend_from_slice(&start.flags.arguments);
     let input = config::Input {
@@ -276,6 +278,7 @@ fn settings(config: &Config, id: u64, flags: &Flags) -> Settings {
         read_timeout: ms(700),
         compact_every: 5,
         catchup_bytes: CATCHUP_BYTES,
+        max_log_bytes: 5 * CATCHUP_BYTES,
         max_unpersisted_bytes: 16 * 1024,
         max_applying_bytes: 4096,
         max_applying_entries: MAX_APPLYING_ENTRIES,

@@ -24,6 +24,8 @@ impl Core {
             }
             Type::MsgAppend if message.term >= self.node.raft.term => {
                 self.check_append(&message)?;
+                self.step_append(message);
+                return Ok(());
             }
             Type::MsgHeartbeat if message.term >= self.node.raft.term => {
                 self.check_heartbeat(&message)?;
@@ -67,6 +69,27 @@ impl Core {
             tracing::debug!(target: "raft", %error, "message dropped");
         }
         self.redraw_election_timeout();
+    }
+
+    /// Steps an append. One that only announces a new commit index gets no response if that would
+    /// repeat the previous acknowledgement. Should the leader have missed that one, it sends the
+    /// append again, which then announces nothing new and is acknowledged.
+    fn step_append(&mut self, message: eraftpb::Message) {
+        let (has_entries, committed) = (!message.entries.is_empty(), self.committed());
+        let queued = self.node.raft.msgs.len();
+        self.step_raft(message);
+        let is_announcement = !has_entries && self.committed() > committed;
+        let messages = &mut self.node.raft.msgs;
+        let Some([response]) = messages.get(queued..) else {
+            return;
+        };
+        if response.get_msg_type() != Type::MsgAppendResponse || response.reject {
+            return;
+        }
+        let acknowledged = (response.term, response.index);
+        if std::mem::replace(&mut self.last_ack, acknowledged) == acknowledged && is_announcement {
+            messages.pop();
+        }
     }
 
     /// Queues a forwarded proposal. Like a local one, it is held until it can be appended or
@@ -122,12 +145,10 @@ impl Core {
         raft.commit_to_current_term() && !self.vote_unsynced() && raft.prs().has_quorum(&both)
     }
 
-    /// Rejects an append if too much is unpersisted, if it builds on lost entries, or if it
+    /// Rejects an append if this member is backlogged, if it builds on lost entries, or if it
     /// contradicts a committed entry.
     fn check_append(&self, message: &eraftpb::Message) -> Result<(), StepError> {
-        if !message.entries.is_empty()
-            && self.unpersisted_bytes >= self.config.max_unpersisted_bytes
-        {
+        if !message.entries.is_empty() && self.is_backlogged() {
             return Err(StepError::Full);
         }
         let log = &self.node.raft.raft_log;

@@ -61,9 +61,7 @@ impl Core {
         let raft = &self.node.raft;
         match raft.state {
             StateRole::Leader => {
-                raft.lead_transferee.is_none()
-                    && !self.removed_leader()
-                    && self.unpersisted_bytes < self.config.max_unpersisted_bytes
+                raft.lead_transferee.is_none() && !self.removed_leader() && !self.is_backlogged()
             }
             StateRole::Follower => raft.leader_id != 0,
             StateRole::Candidate | StateRole::PreCandidate => false,

@@ -35,6 +35,8 @@ fn config(id: u64, seed: u64) -> Config {
         max_size_per_message: 256,
         max_inflight_messages: 8,
         catchup_entries: 20,
+        catchup_bytes: 600,
+        max_log_bytes: 3000,
         max_applying_bytes: 400,
         max_applying_entries: 10,
         max_unpersisted_bytes: 4000,

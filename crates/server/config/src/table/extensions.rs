@@ -23,6 +23,13 @@ pub(super) static FLAGS: &[Flag] = &[
         "Only report corruption, divergence and an incomplete log: serve the stored data, as etcd does, and never repair, quarantine or stop this member.",
     ),
     extension(
+        "memory-budget-bytes",
+        Kind::Unsigned,
+        "0",
+        "Memory for the value cache, the in-memory Raft log and other buffers, at least 64 MiB. The key index comes on top.\n\
+         0 means a quarter of the cgroup's limit or of the machine's memory, up to 1 GiB.",
+    ),
+    extension(
         "ready-file",
         Kind::Text,
         "",

@@ -1,25 +1,31 @@
-//! Apply scheduling: committed entries are applied by the apply thread, or by the consensus thread
-//! in a single-member cluster.
+//! Apply scheduling: committed entries are applied by the apply thread, or by the thread that runs
+//! the Ready loop.
 //!
-//! For a single client's request, waking the apply thread costs more than applying the entry. So
-//! while the apply thread is idle, the consensus thread applies such an entry itself. It does so
-//! only for cheap entries, because new proposals wait for it meanwhile.
+//! At a moderate rate, waking the apply thread costs more than applying an entry. So while the apply
+//! thread is idle, the thread that learns of the commit applies the entries itself. It does so only
+//! for a few cheap entries, because Raft waits for it meanwhile.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use api::raftpb::EntryType;
-use bytes::Bytes;
+use api::raftpb::{Entry, EntryType};
+use apply::Request;
 use consensus::ApplyBatch;
 
+use crate::Member;
 use crate::applying::applier::Applier;
 
 /// How often a paused apply thread checks whether a repair lets it continue.
 const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The applier, shared between the apply thread and the consensus thread.
+/// Maximum number of entries in a batch that is applied inline.
+const MAX_INLINE_ENTRIES: usize = 4;
+/// Maximum size of an entry that is applied inline.
+const MAX_INLINE_ENTRY_BYTES: usize = 64 << 10;
+
+/// The applier, shared between the apply thread and the Ready loop.
 #[derive(Default)]
 struct SharedApplier {
     /// `None` until the member is assembled, and after the apply thread has exited.
@@ -43,10 +49,15 @@ impl SharedApplier {
         {
             return None;
         }
-        let request = only_request(batch)?;
+        let has_snapshots = batch.snapshot.is_some() || !batch.send_snapshots.is_empty();
+        if has_snapshots || batch.entries.len() > MAX_INLINE_ENTRIES {
+            return None;
+        }
         let applier = self.applier.try_lock().ok()?;
-        let pending = &applier.as_ref()?.member.proposer.pending;
-        pending.is_short(request).then_some(applier)
+        let member = &applier.as_ref()?.member;
+        let is_cheap = batch.entries.iter().all(|entry| is_cheap(member, entry));
+        // Backpressure must block only the apply thread, or a slow disk would stop the heartbeats.
+        (is_cheap && member.backend.is_keeping_up()).then_some(applier)
     }
 }
 
@@ -57,14 +68,14 @@ fn apply(slot: &mut Option<Applier>, batch: ApplyBatch) {
     }
 }
 
-/// Returns the entry's data if the batch is just one normal entry. Conf changes are excluded,
-/// because applying them waits for the consensus thread.
-fn only_request(batch: &ApplyBatch) -> Option<&Bytes> {
-    let [entry] = &batch.entries[..] else {
-        return None;
-    };
-    let has_no_snapshots = batch.snapshot.is_none() && batch.send_snapshots.is_empty();
-    (has_no_snapshots && entry.r#type == EntryType::Normal as i32).then_some(&entry.data)
+/// Returns whether an entry is a small request on single keys. Conf changes are excluded, because
+/// applying them waits for the Ready loop.
+fn is_cheap(member: &Member, entry: &Entry) -> bool {
+    let data = &entry.data;
+    entry.r#type == EntryType::Normal as i32
+        && (1..=MAX_INLINE_ENTRY_BYTES).contains(&data.len())
+        && (member.proposer.pending.is_short(data)
+            || Request::decode(data).is_ok_and(|request| request.op.is_small()))
 }
 
 /// Passes committed entries to the applier.

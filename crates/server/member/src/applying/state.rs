@@ -84,8 +84,8 @@ impl State {
 
 /// etcd's name for the component that enforces the quota.
 const QUOTA_NAME: &str = "v3-applier";
-/// etcd warns about quotas above this size.
-const MAX_QUOTA_BYTES: i64 = 8 << 30;
+/// The largest supported database. A larger quota is accepted with a warning.
+const MAX_QUOTA_BYTES: i64 = 32 << 30;
 
 fn log_quota(configured: i64, quota: Quota) {
     let bytes = quota.bytes();

@@ -445,8 +445,8 @@ impl File for RecordingFile {
         self.file.unlock(kind)
     }
 
-    fn map(&self, len: u64, populate: bool) -> io::Result<Map> {
+    fn map(&self, len: u64) -> io::Result<Map> {
         self.shared.lock().hit(OpKind::Map)?;
-        self.file.map(len, populate)
+        self.file.map(len)
     }
 }

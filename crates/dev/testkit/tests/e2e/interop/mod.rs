@@ -3,6 +3,7 @@
 mod cluster;
 mod divergence;
 mod downgrade;
+mod long_log;
 mod lost_quorum;
 mod migration;
 mod migration_check;
@@ -10,5 +11,6 @@ mod old_clusters;
 mod old_directories;
 mod old_flags;
 mod old_log;
+mod renewals;
 mod snapshot_exchange;
 mod swap;
