@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 
+use crate::pair::Side;
+
 /// Benchmarks Stele and etcd side by side.
 #[derive(Clone, Debug, Parser)]
 #[command(version)]
@@ -45,8 +47,20 @@ pub struct Args {
     /// Puts per second in the follower section, where three servers share the machine.
     #[arg(long, default_value_t = 1000)]
     pub cluster_rate: u32,
-    /// Sections to run.
-    #[arg(long, value_enum, value_delimiter = ',', default_values = ["throughput", "light", "security", "tails", "restart", "memory", "cluster", "follower", "tools"])]
+    /// The smaller number of keys, revisions and leases in the growth section.
+    #[arg(long, default_value_t = 30_000)]
+    pub growth_size: usize,
+    /// Number of 15 KB values in the scale section.
+    #[arg(long, default_value_t = 1_000_000)]
+    pub large_values: usize,
+    /// Number of keys with small values in the scale section.
+    #[arg(long, default_value_t = 20_000_000)]
+    pub small_keys: usize,
+    /// Do not measure etcd in the growth and scale sections, where it takes most of the time.
+    #[arg(long)]
+    pub ours_only: bool,
+    /// Sections to run. `scale` needs about 60 GB of disk space and runs only on request.
+    #[arg(long, value_enum, value_delimiter = ',', default_values = ["kubernetes", "throughput", "light", "security", "tails", "restart", "memory", "cluster", "follower", "tools", "growth"])]
     pub only: Vec<Section>,
     /// Run only workloads whose name contains this string; separate alternatives with `|`. In the
     /// cluster section, cluster names match too.
@@ -60,6 +74,8 @@ pub struct Args {
 /// A group of measurements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Section {
+    /// The requests of a Kubernetes cluster at their real rate, with etcd's Go client.
+    Kubernetes,
     /// Maximum throughput in a closed loop, with etcd's `benchmark` tool.
     Throughput,
     /// Maximum throughput in a closed loop, with a lightweight load generator.
@@ -78,6 +94,10 @@ pub enum Section {
     Follower,
     /// Run time of `etcdctl` and `etcdutl`, which must be in the same directory as each server.
     Tools,
+    /// The cost of every request and background job at two sizes.
+    Growth,
+    /// Loading, maintaining and restarting a very large database.
+    Scale,
 }
 
 impl Args {
@@ -89,6 +109,15 @@ impl Args {
     /// Returns whether `name` matches `--filter`.
     pub fn matches_filter(&self, name: &str) -> bool {
         self.filter.split('|').any(|part| name.contains(part))
+    }
+
+    /// Returns the sides that the growth and scale sections measure.
+    pub fn sides(&self) -> &'static [Side] {
+        if self.ours_only {
+            &[Side::Ours]
+        } else {
+            &[Side::Ours, Side::Go]
+        }
     }
 
     /// Returns the target duration of a closed-loop run.

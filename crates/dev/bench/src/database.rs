@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest, request_op};
 use bytes::Bytes;
 use client::{Client, Config};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use prost::Message as _;
 use tokio::net::TcpStream;
 
@@ -57,30 +58,39 @@ pub fn key(prefix: &str, number: usize) -> String {
 
 /// Puts `count` keys, named by [`key`], with values of `len` bytes.
 pub async fn fill(endpoint: &str, prefix: &str, count: usize, len: usize) -> Result<(), Error> {
-    let client = connect(endpoint).await?;
+    let put = |i| client::put(key(prefix, i), value(i as u64, len));
+    put_all(&connect(endpoint).await?, count, len, put).await
+}
+
+/// Sends `count` puts with values of about `len` bytes, in transactions.
+pub async fn put_all(
+    client: &Client,
+    count: usize,
+    len: usize,
+    put: impl Fn(usize) -> PutRequest,
+) -> Result<(), Error> {
     // Keep each request at about 1 MiB or less.
     let batch = PUTS_PER_TXN.min((1 << 20) / len.max(1)).max(1);
-    let mut tasks = tokio::task::JoinSet::new();
-    for writer in 0..FILL_CONCURRENCY {
-        let (client, prefix) = (client.clone(), prefix.to_owned());
-        tasks.spawn(async move {
-            for start in (writer * batch..count).step_by(FILL_CONCURRENCY * batch) {
-                let success = (start..(start + batch).min(count))
-                    .map(|i| put_op(key(&prefix, i), value(i as u64, len)))
-                    .collect();
-                let txn = TxnRequest {
-                    success,
-                    ..Default::default()
-                };
-                client.txn(txn).await?;
-            }
-            Ok::<(), client::Error>(())
-        });
-    }
-    while let Some(done) = tasks.join_next().await {
-        done.map_err(|_| Error::ServerExited)??;
-    }
-    Ok(())
+    concurrently(count.div_ceil(batch), FILL_CONCURRENCY, |number| {
+        let puts = (number * batch..count).take(batch).map(&put);
+        client.txn(TxnRequest {
+            success: puts.map(put_op).collect(),
+            ..Default::default()
+        })
+    })
+    .await
+}
+
+/// Sends `count` requests, with up to `limit` in flight.
+pub async fn concurrently<T, F: Future<Output = Result<T, client::Error>>>(
+    count: usize,
+    limit: usize,
+    request: impl Fn(usize) -> F,
+) -> Result<(), Error> {
+    let responses = stream::iter(0..count).map(request).buffer_unordered(limit);
+    Ok(responses
+        .try_for_each(|_| std::future::ready(Ok(())))
+        .await?)
 }
 
 /// Puts one key.
@@ -106,12 +116,7 @@ pub async fn revision_of(client: &Client) -> Result<i64, Error> {
     Ok(header.map_or(0, |header| header.revision))
 }
 
-fn put_op(key: String, value: Bytes) -> RequestOp {
-    let put = PutRequest {
-        key: key.into(),
-        value,
-        ..Default::default()
-    };
+fn put_op(put: PutRequest) -> RequestOp {
     RequestOp {
         request: Some(request_op::Request::RequestPut(put)),
     }

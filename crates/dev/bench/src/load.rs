@@ -6,6 +6,7 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::PutRequest;
@@ -47,6 +48,33 @@ impl Outcome {
 /// Sends `rate` puts per second for `time`, spread over `endpoints`. Blocks the caller, and uses
 /// its own runtime and pacer thread.
 pub fn run(endpoints: &[String], rate: u32, time: Duration) -> Result<Outcome, Error> {
+    let total = (f64::from(rate) * time.as_secs_f64()) as u64;
+    run_while(endpoints, rate, move |sent| sent < total)
+}
+
+/// Like [`run`], but for as long as `work` runs on the calling thread.
+pub fn during<T>(
+    endpoints: &[String],
+    rate: u32,
+    work: impl FnOnce() -> T,
+) -> Result<(T, Outcome), Error> {
+    let running = Arc::new(());
+    let observed = Arc::downgrade(&running);
+    std::thread::scope(|scope| {
+        let load =
+            scope.spawn(move || run_while(endpoints, rate, move |_| observed.strong_count() > 0));
+        let result = work();
+        drop(running);
+        Ok((result, load.join().map_err(|_| Error::ServerExited)??))
+    })
+}
+
+/// Sends puts while `continues` returns true for the number that were due so far.
+fn run_while(
+    endpoints: &[String],
+    rate: u32,
+    continues: impl Fn(u64) -> bool + Send + 'static,
+) -> Result<Outcome, Error> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -58,13 +86,12 @@ pub fn run(endpoints: &[String], rate: u32, time: Duration) -> Result<Outcome, E
         }
         Ok::<_, Error>(all)
     })?;
-    let total = (f64::from(rate) * time.as_secs_f64()) as u64;
     let pacer = std::thread::Builder::new()
         .name("pacer".into())
         .spawn(move || {
             let start = Instant::now();
             let mut dropped = 0;
-            for i in 0..total {
+            for i in (0..u64::MAX).take_while(|i| continues(*i)) {
                 let at = start + Duration::from_secs_f64(i as f64 / f64::from(rate));
                 if let Some(wait) = at.checked_duration_since(Instant::now()) {
                     std::thread::sleep(wait);
@@ -75,7 +102,7 @@ pub fn run(endpoints: &[String], rate: u32, time: Duration) -> Result<Outcome, E
         })?;
     let local = tokio::task::LocalSet::new();
     let mut outcome = local.block_on(&runtime, drive(connections, queue))?;
-    outcome.failed += pacer.join().unwrap_or(total);
+    outcome.failed += pacer.join().map_err(|_| Error::ServerExited)?;
     Ok(outcome)
 }
 

@@ -6,6 +6,7 @@
 //!
 //! Sections:
 //!
+//! * `kubernetes`: the requests of a Kubernetes cluster at their real rate, with etcd's Go client;
 //! * `throughput`: closed loops with etcd's `benchmark` tool;
 //! * `light`: closed loops with a lightweight load generator that leaves the CPU to the server;
 //! * `tails`: 3,000 puts per second in an open loop (latency counts from when a put was *due*)
@@ -15,7 +16,9 @@
 //! * `security`: closed loops with authentication and TLS;
 //! * `cluster`: closed loops on three members: Stele, etcd, and mixed with either as the leader;
 //! * `follower`: puts in an open loop while a follower stops, restarts and catches up;
-//! * `tools`: run time of `etcdctl` and `etcdutl`.
+//! * `tools`: run time of `etcdctl` and `etcdutl`;
+//! * `growth`: the cost of every request and background job at two sizes;
+//! * `scale`: loading, maintaining and restarting a very large database.
 //!
 //! The servers are killed however this process exits (`testkit::guard`).
 //!
@@ -30,6 +33,9 @@ mod background;
 mod cluster;
 mod database;
 mod follower;
+mod growth;
+mod kubeload;
+mod kubernetes;
 mod light;
 mod load;
 mod loops;
@@ -38,6 +44,7 @@ mod pair;
 mod process;
 mod report;
 mod restart;
+mod scale;
 mod security;
 mod tails;
 mod throughput;
@@ -98,6 +105,9 @@ fn run(args: &Args) -> Result<(), Error> {
     for section in &args.only {
         eprintln!("== {section:?}");
         let tables = match section {
+            Section::Kubernetes => kubernetes::run(args, &binaries)?,
+            Section::Growth => growth::run(args, &binaries)?,
+            Section::Scale => scale::run(args, &binaries)?,
             Section::Throughput => throughput::run(args, &binaries)?,
             Section::Light => light::run(args, &binaries)?,
             Section::Tails => tails::run(args, &binaries)?,

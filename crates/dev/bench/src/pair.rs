@@ -78,14 +78,21 @@ impl Binaries {
         }
     }
 
-    /// Returns a builder for a side's server, with an empty data directory.
-    pub fn builder(&self, side: Side) -> Builder {
+    /// Returns the flags for a side's server.
+    pub fn flags(&self, side: Side) -> Vec<&str> {
         let own = match side {
             Side::Ours => &self.ours_flags,
             Side::Go => &self.go_flags,
         };
-        let own: Vec<&str> = own.iter().map(String::as_str).collect();
-        Server::builder(self.of(side)).args(&FLAGS).args(&own)
+        FLAGS
+            .into_iter()
+            .chain(own.iter().map(String::as_str))
+            .collect()
+    }
+
+    /// Returns a builder for a side's server, with an empty data directory.
+    pub fn builder(&self, side: Side) -> Builder {
+        Server::builder(self.of(side)).args(&self.flags(side))
     }
 
     /// Starts a side's server with an empty data directory.

@@ -1,5 +1,7 @@
 //! Process statistics from `/proc`.
 
+use std::sync::mpsc::RecvTimeoutError;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::Error;
@@ -30,13 +32,11 @@ pub fn sample(pid: Option<u32>) -> Result<Sample, Error> {
     let read = |name: &str| {
         std::fs::read_to_string(format!("/proc/{pid}/{name}")).map_err(|_| Error::ServerExited)
     };
-    let ticks = cpu_ticks(&read("stat")?).ok_or(Error::ServerExited)?;
-    let per_second = rustix::param::clock_ticks_per_second();
+    let cpu = cpu_time(pid).ok_or(Error::ServerExited)?;
     let written = field(&read("io")?, "write_bytes:").ok_or(Error::ServerExited)?;
     let status = read("status")?;
     let rss = field(&status, "VmRSS:").ok_or(Error::ServerExited)? * 1024;
     let anonymous = field(&status, "RssAnon:").unwrap_or(0) * 1024;
-    let cpu = Duration::from_secs_f64(ticks as f64 / per_second as f64);
     Ok(Sample {
         cpu,
         written,
@@ -55,14 +55,46 @@ pub fn holds_removed_files(pid: u32) -> bool {
         .any(|file| file.to_string_lossy().ends_with(" (deleted)"))
 }
 
-/// Returns `utime + stime` from a `stat` line. The second field is the command name in parentheses,
-/// and may contain any character.
-fn cpu_ticks(stat: &str) -> Option<u64> {
-    let (_, rest) = stat.rsplit_once(')')?;
-    let mut fields = rest.split_whitespace().skip(11);
-    let user: u64 = fields.next()?.parse().ok()?;
-    let system: u64 = fields.next()?.parse().ok()?;
-    Some(user + system)
+/// Returns the user and system time of all threads of a process, including those that have exited.
+/// `/proc` rounds it to 10 ms.
+fn cpu_time(pid: u32) -> Option<Duration> {
+    let (mut clock, mut time) = (
+        0,
+        libc::timespec {
+            tv_sec: 0,
+            tv_nsec: 0,
+        },
+    );
+    // SAFETY: each pointer refers to a live local variable of the type that the call writes.
+    let is_read = unsafe {
+        libc::clock_getcpuclockid(pid.try_into().ok()?, &raw mut clock) == 0
+            && libc::clock_gettime(clock, &raw mut time) == 0
+    };
+    is_read.then(|| Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
+}
+
+/// Runs `work`, and returns its result and the largest anonymous memory of any of the processes
+/// meanwhile, in bytes. `pids` can gain processes while `work` runs.
+pub fn with_peak_heap<T>(pids: &Mutex<Vec<u32>>, work: impl FnOnce() -> T) -> (T, u64) {
+    const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+    let heap = || {
+        let pids = pids.lock().unwrap_or_else(PoisonError::into_inner);
+        let samples = pids.iter().filter_map(|pid| sample(Some(*pid)).ok());
+        samples.map(|sample| sample.anonymous).max().unwrap_or(0)
+    };
+    let (running, finished) = std::sync::mpsc::channel::<()>();
+    std::thread::scope(|scope| {
+        let sampler = scope.spawn(move || {
+            let mut peak = 0;
+            while finished.recv_timeout(SAMPLE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                peak = heap().max(peak);
+            }
+            heap().max(peak)
+        });
+        let result = work();
+        drop(running);
+        (result, sampler.join().unwrap_or(0))
+    })
 }
 
 fn field(text: &str, name: &str) -> Option<u64> {
@@ -75,15 +107,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parses_stat_with_parentheses_and_spaces_in_name() {
-        let stat = "42 (a) b) S 1 1 1 0 -1 4194304 1 2 3 4 100 20 0 0 20 0 9 0 5 6 7";
-        assert_eq!(cpu_ticks(stat), Some(120));
-    }
-
-    #[test]
     fn this_process_has_counters() {
         let sample = sample(Some(std::process::id())).unwrap();
-        assert!(sample.rss > 0);
+        assert!(sample.rss > 0 && !sample.cpu.is_zero());
         assert!(matches!(super::sample(None), Err(Error::ServerExited)));
     }
 }

@@ -16,6 +16,13 @@ pub struct Column {
     pub digits: usize,
 }
 
+impl Column {
+    /// Creates a column.
+    pub const fn new(name: &'static str, digits: usize) -> Self {
+        Self { name, digits }
+    }
+}
+
 /// The measurements of one run of one workload on one server.
 #[derive(Clone, Debug, Serialize)]
 pub struct Run {

@@ -197,6 +197,17 @@ impl Cluster {
     /// # Panics
     /// If the request is rejected or the member fails to start.
     pub async fn join(&mut self, through: usize, binary: &Path, learner: bool) -> u64 {
+        let (index, id) = (self.servers.len(), self.add(through, binary, learner).await);
+        let ready = self.servers[index].wait_ready();
+        ready.unwrap_or_else(|error| panic!("{error}"));
+        id
+    }
+
+    /// Like [`Cluster::join`], but does not wait until the member is ready.
+    ///
+    /// # Panics
+    /// If the request is rejected.
+    pub async fn add(&mut self, through: usize, binary: &Path, learner: bool) -> u64 {
         let (client, peer) = (Port::reserve(), Port::reserve());
         let url = format!("{}://127.0.0.1:{}", self.scheme(), peer.number());
         let request = api::etcdserverpb::MemberAddRequest {
@@ -216,10 +227,7 @@ impl Cluster {
         };
         let index = self.servers.len();
         self.members.push(format!("m{}={url}", index + 1));
-        let mut server = self.spawn(binary, index, client, peer, "existing");
-        server
-            .wait_ready()
-            .unwrap_or_else(|error| panic!("{error}"));
+        let server = self.spawn(binary, index, client, peer, "existing");
         self.servers.push(server);
         id
     }

@@ -1,0 +1,146 @@
+//! Work that belongs to one dimension. Most of it covers all keys, revisions, leases, watchers or
+//! users.
+
+use api::etcdserverpb as pb;
+use client::{Txn, get_prefix, put};
+use pb::range_request::{SortOrder, SortTarget};
+
+use super::population::{self, Dimension, LEASE, PREFIX, Population, USER};
+use super::{Probe, probe};
+use crate::{Error, database};
+
+const PAGE_KEYS: i64 = 500;
+
+/// Returns the probes of a dimension, with the destructive ones last.
+pub(super) fn of(dimension: Dimension) -> &'static [Probe] {
+    match dimension {
+        Dimension::Keys => KEYS,
+        Dimension::Revisions => REVISIONS,
+        Dimension::Leases => LEASES,
+        Dimension::Watchers => WATCHERS,
+        Dimension::Users => USERS,
+    }
+}
+
+static KEYS: &[Probe] = &[
+    probe!(job "all: paged list, a tenth changed", |p| list_in_pages(p).await?),
+    probe!(job "all: list in a read-only txn", |p| {
+        let keys = pb::RangeRequest { keys_only: true, ..get_prefix(PREFIX) };
+        Txn::new().and_then(keys).commit(&p.client).await?
+    }),
+    probe!(request "all: oldest key in a write txn", |p| {
+        let oldest = pb::RangeRequest {
+            limit: 1,
+            sort_order: SortOrder::Ascend as i32,
+            sort_target: SortTarget::Create as i32,
+            ..get_prefix(PREFIX)
+        };
+        Txn::new().and_then(put("lock", "")).and_then(oldest).commit(&p.client).await?
+    }),
+    probe!(request "all: last key", |p| {
+        let sort_order = SortOrder::Descend as i32;
+        p.client.range(pb::RangeRequest { limit: 1, sort_order, ..get_prefix(PREFIX) }).await?
+    }),
+    probe!(job "all: compare on a prefix", |p| {
+        let exist = client::keys_with_prefix(PREFIX).version().greater_than(0);
+        Txn::new().when(exist).and_then(put("compared", "")).commit(&p.client).await?
+    }),
+    probe!(job "all: hash", |p| p.admin.hash_kv(pb::HashKvRequest::default()).await?),
+    probe!(job "all: snapshot", |p| snapshot(p).await?),
+    probe!(job "all: compaction of a tenth", |p| compact(p).await?),
+    probe!(job "all: defragmentation", |p| p.admin.defragment(pb::DefragmentRequest {}).await?),
+    probe!(job "all: delete the prefix", |p| p.client.delete_range(client::delete_prefix(PREFIX)).await?),
+    probe!(request "first key after the deleted ones", |p| {
+        p.client.range(pb::RangeRequest { limit: 1, range_end: "z".into(), ..get_prefix(PREFIX) }).await?
+    }),
+    probe!(job "all: compaction of the deleted keys", |p| compact(p).await?),
+];
+
+static REVISIONS: &[Probe] = &[
+    probe!(job "all: watch from revision 1", |p| replay_history(p).await?),
+    probe!(job "all: hash", |p| p.admin.hash_kv(pb::HashKvRequest::default()).await?),
+    probe!(job "all: compaction", |p| compact(p).await?),
+];
+
+static LEASES: &[Probe] = &[
+    probe!(job "all: list leases", |p| p.client.lease_leases(pb::LeaseLeasesRequest {}).await?),
+    probe!(job "all: list the keys of a lease", |p| {
+        p.client.lease_time_to_live(pb::LeaseTimeToLiveRequest { id: LEASE, keys: true }).await?
+    }),
+    probe!(job "all: revoke a lease with its keys", |p| {
+        p.client.lease_revoke(pb::LeaseRevokeRequest { id: LEASE }).await?
+    }),
+];
+
+static WATCHERS: &[Probe] = &[
+    probe!(request "watch and cancel on the full stream", |p| {
+        p.watcher.watch(population::watch_request(0)).await?
+    }),
+    probe!(job "all: one event for each", |p| {
+        database::put_all(&p.client, p.size, 0, |i| put(database::key(PREFIX, i), "")).await?
+    }),
+];
+
+static USERS: &[Probe] = &[
+    probe!(request "log in", |p| {
+        let (name, password) = (USER.into(), USER.into());
+        p.client.authenticate(pb::AuthenticateRequest { name, password }).await?
+    }),
+    probe!(request "get a user", |p| p.admin.user_get(pb::AuthUserGetRequest { name: USER.into() }).await?),
+    probe!(request "all: list users", |p| p.admin.user_list(pb::AuthUserListRequest {}).await?),
+    probe!(request "all: list roles", |p| p.admin.role_list(pb::AuthRoleListRequest {}).await?),
+    probe!(request "add and delete a user and a role", |p| {
+        population::add_user(&p.admin, "new", "new", false).await?;
+        p.admin.role_delete(pb::AuthRoleDeleteRequest { role: "new".into() }).await?;
+        p.admin.user_delete(pb::AuthUserDeleteRequest { name: "new".into() }).await?
+    }),
+];
+
+async fn list_in_pages(population: &Population) -> Result<(), Error> {
+    for first in (0..population.size).step_by(PAGE_KEYS as usize) {
+        let page = pb::RangeRequest {
+            key: database::key(PREFIX, first).into(),
+            limit: PAGE_KEYS,
+            revision: population.revision,
+            ..get_prefix(PREFIX)
+        };
+        population.client.range(page).await?;
+    }
+    Ok(())
+}
+
+async fn snapshot(population: &Population) -> Result<(), Error> {
+    let mut chunks = population.admin.snapshot(pb::SnapshotRequest {}).await?;
+    while chunks.message().await?.is_some() {}
+    Ok(())
+}
+
+async fn compact(population: &Population) -> Result<(), Error> {
+    // A compaction keeps the tombstones of its own revision.
+    population.client.put(put("compacted", "")).await?;
+    let revision = database::revision_of(&population.client).await?;
+    population
+        .admin
+        .compact(pb::CompactionRequest {
+            revision,
+            physical: true,
+        })
+        .await?;
+    Ok(())
+}
+
+async fn replay_history(population: &Population) -> Result<(), Error> {
+    let (key, range_end) = client::prefix_range(PREFIX);
+    let request = pb::WatchCreateRequest {
+        key,
+        range_end,
+        start_revision: 1,
+        ..Default::default()
+    };
+    let mut watch = population.client.watch(request).await?;
+    let mut events = 0;
+    while events < population.size {
+        events += watch.next().await?.ok_or(Error::ServerExited)?.events.len();
+    }
+    Ok(())
+}
