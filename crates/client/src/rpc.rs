@@ -1,7 +1,7 @@
 //! One [`Client`] method per RPC.
 
 use api::etcdserverpb as pb;
-use api::{health, v3electionpb as election, v3lockpb as lock};
+use api::{health, stelepb, v3electionpb as election, v3lockpb as lock};
 
 use crate::retry::Repeat;
 use crate::{Client, Duplex, Error, Messages};
@@ -136,6 +136,12 @@ calls! {
     leader(election::LeaderRequest) -> election::LeaderResponse, Unsafe, "/v3electionpb.Election/Leader";
     /// Gives up the leadership of an election.
     resign(election::ResignRequest) -> election::ResignResponse, Unsafe, "/v3electionpb.Election/Resign";
+
+    /// Returns what a member has recently been busy with; see [`Client::at`]. etcd does not have this
+    /// method.
+    top(stelepb::TopRequest) -> stelepb::TopResponse, Safe, "/stelepb.Inspect/Top";
+    /// Returns the keys and bytes under each child of a prefix. etcd does not have this method.
+    usage(stelepb::UsageRequest) -> stelepb::UsageResponse, Safe, "/stelepb.Inspect/Usage";
 
     /// Returns the serving status of a service. The empty name means the whole server.
     health_check(health::HealthCheckRequest) -> health::HealthCheckResponse, Safe, "/grpc.health.v1.Health/Check";

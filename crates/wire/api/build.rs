@@ -24,6 +24,7 @@ const FILES: &[&str] = &[
     "auth.proto",
     "raft_internal.proto",
     "lock.proto",
+    "inspect.proto",
     "election.proto",
     "health.proto",
 ];

@@ -141,6 +141,7 @@ fn fault(rng: &mut Rng, action: Action, members: usize) -> Step {
         Action::Cut => (other, time),
         Action::Noise => (rng.between(3, 20), time),
         Action::Transfer | Action::Remove | Action::Promote => (other, 0),
+        Action::AutoDefrag => (rng.pick(&[0, 10, 20, 20, 20, 50, 120]), 0),
         Action::Clock => (rng.pick(&[20, 3_000, 40_000_000]), rng.between(0, 1)),
         Action::Damage => (rng.pick(&[0, 0, 2, 10]), rng.pick(&[0, 1, 1, 2, 60])),
         _ => (time, 0),

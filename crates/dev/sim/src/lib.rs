@@ -16,7 +16,8 @@
 //! * [`world`]: simulated time, the event queue and all simulated objects.
 //! * [`node`]: one member, as a host with a disk ([`cached::CachedFs`]) and the process on it.
 //! * `work` runs the loops that production runs on threads. `operators` and `versions` reconfigure
-//!   the cluster. `corruption` corrupts data and checks how members react.
+//!   the cluster. `corruption` corrupts data and checks how members react. `defrag` checks the turns
+//!   of automatic defragmentation.
 //! * [`network`]: connections break, stall or are cut in one direction. Messages are delayed, lost,
 //!   duplicated and reordered.
 //! * [`clients`] send requests and record the responses, and the [`oracle`] records what members
@@ -36,6 +37,7 @@ pub mod cached;
 pub mod clients;
 mod corruption;
 pub mod crash_image;
+mod defrag;
 mod delivery;
 mod finish;
 pub mod generate;

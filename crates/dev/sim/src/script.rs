@@ -28,9 +28,11 @@ pub enum InjectedBug {
     Leases,
     /// Leaders respond to followers' ReadIndex requests without confirming their leadership.
     Reads,
+    /// Members do not see each other's claims to the turn to defragment.
+    Claims,
 }
 
-const BUG_NAMES: [(InjectedBug, &str); 10] = [
+const BUG_NAMES: [(InjectedBug, &str); 11] = [
     (InjectedBug::Nothing, "nothing"),
     (InjectedBug::Syncs, "syncs"),
     (InjectedBug::Votes, "votes"),
@@ -41,6 +43,7 @@ const BUG_NAMES: [(InjectedBug, &str); 10] = [
     (InjectedBug::Storage, "storage"),
     (InjectedBug::Leases, "leases"),
     (InjectedBug::Reads, "reads"),
+    (InjectedBug::Claims, "claims"),
 ];
 
 /// The action of a [`Step`]. It targets the step's `member`; `a` and `b` are the step's arguments.
@@ -102,6 +105,9 @@ pub enum Action {
     Remove,
     /// Defragments the database.
     Defragment,
+    /// Restarts the member with `--auto-defrag` and a check interval of `a` milliseconds, or without
+    /// the flag if `a` is 0.
+    AutoDefrag,
     /// Corrupts byte `b` of the record written `a` changes ago. The corruption outlasts a restart
     /// only if the member has detected it, because a member cannot know what a record contained
     /// before it started.
@@ -119,7 +125,7 @@ pub enum Action {
     CallOff,
 }
 
-const ACTION_NAMES: [(Action, &str); 34] = [
+const ACTION_NAMES: [(Action, &str); 35] = [
     (Action::Put, "put"),
     (Action::Delete, "delete"),
     (Action::Swap, "swap"),
@@ -148,6 +154,7 @@ const ACTION_NAMES: [(Action, &str); 34] = [
     (Action::Promote, "promote"),
     (Action::Remove, "remove"),
     (Action::Defragment, "defragment"),
+    (Action::AutoDefrag, "auto-defrag"),
     (Action::Damage, "damage"),
     (Action::Diverge, "diverge"),
     (Action::OldLog, "old-log"),

@@ -72,6 +72,7 @@ impl World {
                 .shift_wall_clock((a * MS) as i64 * if b == 1 { -1 } else { 1 }),
             Action::Damage => self.damage(member, a as usize, b as usize),
             Action::Diverge => self.diverge(member),
+            Action::AutoDefrag => self.set_auto_defrag(member, a),
             Action::OldLog => self.copy_log(member, later),
             Action::Ahead => self.ahead_until = later,
             Action::SlowLog => host.log_until = later,

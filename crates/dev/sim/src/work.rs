@@ -193,6 +193,7 @@ impl World {
                 .report_violation(format!("member {member} rejects a message as malformed"));
         }
         self.check_reactions(member);
+        self.check_defrag(member);
     }
 
     /// Handles an event as the `server` thread does.

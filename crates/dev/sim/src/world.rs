@@ -8,6 +8,7 @@ use rng::Rng;
 use tempfile::TempDir;
 
 use crate::clients::Clients;
+use crate::defrag::Defrags;
 use crate::delivery::Transfer;
 use crate::network::{Network, Packet, TransportEvent};
 use crate::node::{Flags, Host, LogCopy, Process, Request, Respond, StartFailure};
@@ -92,6 +93,10 @@ pub struct Report {
     pub old_logs: usize,
     /// Number of runs in which the cluster was downgraded.
     pub downgrades: usize,
+    /// Number of automatic defragmentations started.
+    pub defrags: usize,
+    /// Number of those that a leader with followers started.
+    pub leader_defrags: usize,
     /// A hash of the run's events, used to check determinism.
     pub trace: u64,
 }
@@ -107,6 +112,7 @@ pub(crate) struct World {
     /// The number of initial members.
     pub initial_members: usize,
     pub operators: Operators,
+    pub defrags: Defrags,
     /// Until this time, databases are sent with the snapshot of an earlier entry.
     pub ahead_until: u64,
     /// Lost requests and responses, kept alive so that their senders notice nothing before they
@@ -176,6 +182,7 @@ impl World {
             events: BTreeMap::new(),
             event_count: 0,
             operators: Operators::new(&mut rng),
+            defrags: Defrags::default(),
             rng,
             injected_bug: script.injected_bug,
             hosts,
@@ -297,7 +304,10 @@ impl World {
         host.disk.restart();
         host.disk.clear_faults();
         let max_learners = self.choose_max_learners(member);
-        let flags = Flags::draw(&mut self.rng, max_learners);
+        let mut flags = Flags::draw(&mut self.rng, max_learners);
+        if let Some(interval) = self.defrags.intervals.get(&member) {
+            flags.add_auto_defrag(*interval);
+        }
         let host = &mut self.hosts[member];
         host.max_learners = max_learners;
         self.report.starts += 1;

@@ -54,6 +54,7 @@ pub(super) fn command() -> Command {
         .flag(&REV)
         .run(online(hash_kv)),
     )
+    .command(super::top::command())
 }
 
 async fn health(ctl: &mut Ctl<'_>) -> Result<(), Failure> {

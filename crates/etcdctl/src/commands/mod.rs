@@ -8,6 +8,7 @@ mod compaction;
 mod defrag;
 mod del;
 mod downgrade;
+mod du;
 mod elect;
 mod endpoint;
 mod get;
@@ -22,6 +23,7 @@ mod put;
 mod role;
 mod snapshot;
 mod targets;
+mod top;
 mod txn;
 mod user;
 mod utility;
@@ -66,6 +68,7 @@ pub fn program() -> Program {
         .command(utility::completion().group(UTILITY))
         .command(downgrade::command().group(CLUSTER))
         .command(utility::options().group(UTILITY))
+        .command(du::command().group(KEYS))
         .retired(
             "cluster-health",
             "etcd 3 has no `cluster-health`: use `etcdctl endpoint health --cluster`",

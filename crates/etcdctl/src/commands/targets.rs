@@ -68,3 +68,8 @@ async fn log_in(mut config: Config, endpoint: &str, all: &[String]) -> Result<Cl
 fn concerns_every_endpoint(error: &Error) -> bool {
     matches!(error, Error::Config(_)) || error.is(&api::Error::AuthFailed)
 }
+
+/// Returns whether a member rejected a call because it runs etcd or an older release of Stele.
+pub(super) fn is_unsupported(error: &Error) -> bool {
+    error.code() == client::Code::Unimplemented
+}

@@ -5,6 +5,7 @@
 //! missing context.
 
 mod auth;
+mod columns;
 mod endpoint;
 mod fields;
 mod json;
@@ -15,6 +16,8 @@ mod maintenance;
 mod member;
 #[cfg(test)]
 mod tests;
+mod top;
+mod usage;
 
 use std::fmt;
 
@@ -27,6 +30,8 @@ pub use lease::{LeaseId, LeaseTimeToLive};
 pub use lines::Lines;
 pub use maintenance::{Acknowledged, Downgraded, LeaderMoved};
 pub use member::{MemberChange, MemberChanged};
+pub use top::{EndpointTop, TopOrder};
+pub use usage::PrefixUsage;
 
 /// A value of `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,7 +114,7 @@ impl Style {
                 })
             }
             Format::Protobuf => response.protobuf(),
-            Format::Table => response.table().map(|table| table.render().into_bytes()),
+            Format::Table => response.tables(),
         };
         printed.ok_or(UnsupportedFormat(self.format))
     }
@@ -138,6 +143,12 @@ pub trait Printable {
     /// Returns the `table` format, if supported.
     fn table(&self) -> Option<cli::Table> {
         None
+    }
+
+    /// Renders the `table` format. A response with several tables overrides this instead of
+    /// [`Printable::table`].
+    fn tables(&self) -> Option<Vec<u8>> {
+        self.table().map(|table| table.render().into_bytes())
     }
 }
 

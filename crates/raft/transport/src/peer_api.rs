@@ -4,8 +4,8 @@ use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use bytes::Bytes;
 use membership::Member;
 
-use crate::IntegrityReport;
 use crate::io::BoxFuture;
+use crate::{IntegrityReport, SpaceReport};
 
 /// A member's versions, as reported by `/version`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,6 +106,10 @@ pub trait PeerApi: Send + Sync + 'static {
     /// Returns the member's digests and condition.
     fn integrity(&self) -> IntegrityReport {
         IntegrityReport::default()
+    }
+    /// Returns the size of the member's database and its part in automatic defragmentation.
+    fn space(&self) -> SpaceReport {
+        SpaceReport::default()
     }
     /// Returns the record at `position` of bucket `key`, if it has this checksum.
     fn record(&self, _position: Vec<u8>, _checksum: u32) -> BoxFuture<'_, Option<Bytes>> {

@@ -106,6 +106,8 @@ pub(crate) fn build(settings: Settings, logging: logging::Config) -> Config {
         force_new_cluster: s.flag("force-new-cluster"),
         drop_v2_data: s.text("v2-deprecation") == DROP_V2_DATA,
         act_as_release: s.text("act-as-release"),
+        auto_defrag: s.flag("auto-defrag"),
+        auto_defrag_interval: duration(s.nanos("auto-defrag-interval")),
         auto_promote_learners: s.flag("auto-promote-learners"),
         integrity_report_only: s.flag("integrity-report-only"),
         memory_budget_bytes: s.unsigned("memory-budget-bytes"),

@@ -151,6 +151,10 @@ pub struct Config {
     pub drop_v2_data: bool,
     /// `--act-as-release`; empty means the newest.
     pub act_as_release: String,
+    /// `--auto-defrag`.
+    pub auto_defrag: bool,
+    /// `--auto-defrag-interval`; never zero.
+    pub auto_defrag_interval: Duration,
     /// `--auto-promote-learners`
     pub auto_promote_learners: bool,
     /// `--integrity-report-only`.

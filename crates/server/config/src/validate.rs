@@ -42,12 +42,12 @@ pub(crate) fn validate(s: &Settings, records: &mut Vec<Record>) -> Result<(), St
     }
     check_tracing(s)?;
     check_gates(s, records)?;
-    let nanos = s.nanos("compact-hash-check-time");
-    if nanos <= 0 {
-        return Err(format!(
-            "--compact-hash-check-time must be >0 (set to {})",
-            format_nanos(nanos)
-        ));
+    for flag in ["compact-hash-check-time", "auto-defrag-interval"] {
+        let nanos = s.nanos(flag);
+        if nanos <= 0 {
+            let value = format_nanos(nanos);
+            return Err(format!("--{flag} must be >0 (set to {value})"));
+        }
     }
     if s.text("name") == "default" {
         records.push(

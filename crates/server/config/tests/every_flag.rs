@@ -24,6 +24,8 @@ use testkit::ports::Port;
 const EXCLUDED: &[&str] = &[
     "legacy-gateway-prefixes",
     "act-as-release",
+    "auto-defrag",
+    "auto-defrag-interval",
     "auto-promote-learners",
     "integrity-report-only",
     "memory-budget-bytes",

@@ -461,6 +461,8 @@ const INEXACT_HELP: &[&str] = &[
 const EXTENSIONS: &[&str] = &[
     "legacy-gateway-prefixes",
     "act-as-release",
+    "auto-defrag",
+    "auto-defrag-interval",
     "auto-promote-learners",
     "integrity-report-only",
     "memory-budget-bytes",

@@ -63,7 +63,7 @@ impl<F: Frontend> Handler for ClientHandler<F> {
         self.remote = Some(remote);
     }
 
-    fn handle(&self, request: Request<Incoming>) -> ResponseFuture {
+    fn handle(&self, mut request: Request<Incoming>) -> ResponseFuture {
         match (&self.services, &self.endpoints) {
             (Some(services), None) => Arc::clone(services).call(request, self.remote),
             (Some(services), _) if is_grpc(&request) => {
@@ -72,6 +72,9 @@ impl<F: Frontend> Handler for ClientHandler<F> {
             (_, Some(endpoints)) => {
                 let (endpoints, filter) = (Arc::clone(endpoints), Arc::clone(&self.filter));
                 let gateway = self.gateway.clone();
+                if let Some(remote) = self.remote {
+                    request.extensions_mut().insert(remote);
+                }
                 Box::pin(async move { endpoints.handle_client(request, &filter, gateway).await })
             }
             (None, None) => Box::pin(std::future::ready(reply::not_found())),

@@ -25,6 +25,7 @@ use crate::integrity::{HashClient, Integrity, Markers, Scrubber};
 use crate::leadership::Leadership;
 use crate::network::RaftTransport;
 use crate::propose::proposer::Proposer;
+use crate::rpc::inspect::Inspections;
 use crate::rpc::renewals::Renewals;
 use crate::snapshot::receive::SnapshotReceiver;
 use crate::snapshot::save::Snapshots;
@@ -238,10 +239,12 @@ impl<'a> Loaded<'a> {
             integrity,
             dirs: log.dirs,
             quota: state.quota,
+            space: state.space,
             hub: state.hub,
             large_ranges: LargeRangePool::start().map_err(failed)?,
             auth: state.auth,
             passwords: state.passwords,
+            inspections: Inspections::default(),
             runtime: env.runtime,
             network: env.network,
             fs: log.fs,

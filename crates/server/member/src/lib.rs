@@ -32,6 +32,7 @@ mod runtime;
 mod serving;
 mod settings;
 mod snapshot;
+mod space;
 mod tasks;
 
 pub use applying::applier::ApplyObserver;
@@ -47,6 +48,7 @@ pub use propose::waiter::Wakeups;
 pub use runtime::Runtime;
 pub use serving::log_serving_status;
 pub use settings::{Intervals, Limits, Settings};
+pub use space::{DefragPolicy, GrowthWarning, Turn};
 
 use peers::PeerSink;
 use propose::ids::IdGenerator;

@@ -17,8 +17,10 @@ use service::Caller;
 use crate::integrity::Integrity;
 use crate::leadership::Leadership;
 use crate::propose::proposer::Proposer;
+use crate::rpc::inspect::Inspections;
 use crate::rpc::renewals::Renewals;
 use crate::serving::Serving;
+use crate::space::Space;
 use crate::tasks::background::Signals;
 use crate::{Intervals, LargeRangePool, Limits, Network, PendingReads, Runtime};
 
@@ -44,10 +46,12 @@ pub struct Member {
     pub(crate) integrity: Integrity,
     pub(crate) dirs: DataDir,
     pub(crate) quota: Quota,
+    pub(crate) space: Arc<Space>,
     pub(crate) hub: Arc<watch::Hub>,
     pub(crate) large_ranges: LargeRangePool,
     pub(crate) auth: Arc<auth::AuthView>,
     pub(crate) passwords: auth::PasswordPool,
+    pub(crate) inspections: Inspections,
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) network: Arc<dyn Network>,
     pub(crate) fs: Arc<dyn disk::Fs>,

@@ -8,7 +8,7 @@ use api::raftpb::Message;
 use bytes::Bytes;
 use transport::{
     BoxFuture, ClientError, ForwardError, HashKv, HashKvError, IntegrityReport, LeaseError,
-    PromoteError, SnapshotToSend, Versions,
+    PromoteError, SnapshotToSend, SpaceReport, Versions,
 };
 
 /// The pending response to a request to a peer.
@@ -86,6 +86,27 @@ pub trait Network: Send + Sync + 'static {
         urls: &'a [String],
         timeout: Duration,
     ) -> PeerFuture<'a, IntegrityReport>;
+    /// Fetches the space report of member `id`; `None` if the member does not have the route.
+    fn space<'a>(
+        &'a self,
+        id: u64,
+        urls: &'a [String],
+        timeout: Duration,
+    ) -> PeerFuture<'a, Option<SpaceReport>>;
+    /// Reads the sizes of member `id` from its metrics, for a member without space reports.
+    fn space_from_metrics<'a>(
+        &'a self,
+        id: u64,
+        client_urls: &'a [String],
+        timeout: Duration,
+    ) -> PeerFuture<'a, SpaceReport>;
+    /// Returns whether a member reports a downgrade. The member responds only after a linearizable
+    /// read.
+    fn downgrade_enabled<'a>(
+        &'a self,
+        urls: &'a [String],
+        timeout: Duration,
+    ) -> PeerFuture<'a, bool>;
     /// Fetches a member's copy of the record with this position and checksum.
     fn record<'a>(
         &'a self,

@@ -7,6 +7,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use metrics::Metrics;
 use process::{Event, StartError};
 
+use crate::space::Space;
+
 /// The message of the fatal error after a failed write to the WAL.
 pub const WAL_FAILED: &str = "failed to save Raft hard state and entries";
 /// The message of the fatal error after a failed commit to the database.
@@ -102,9 +104,9 @@ impl wal::Observer for DiskObserver {
     }
 }
 
-/// Records compaction metrics.
+/// Records compaction metrics, and the peak use of the database between compactions.
 #[derive(Debug)]
-pub(crate) struct CompactionObserver(pub Arc<Metrics>);
+pub(crate) struct CompactionObserver(pub Arc<Metrics>, pub Arc<Space>);
 
 impl mvcc::Observer for CompactionObserver {
     fn index_compacted(&self, took: Duration) {
@@ -121,6 +123,7 @@ impl mvcc::Observer for CompactionObserver {
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
         self.0.mvcc.compaction.compacted(took, unix);
+        self.1.on_compaction();
     }
 }
 

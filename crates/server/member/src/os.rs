@@ -12,7 +12,7 @@ use api::raftpb::Message;
 use bytes::Bytes;
 use transport::{
     BoxFuture, ForwardError, HashKv, HashKvError, IntegrityReport, LeaseError, PromoteError,
-    SnapshotToSend, Versions,
+    SnapshotToSend, SpaceReport, Versions,
 };
 
 use crate::network::PeerFuture;
@@ -158,6 +158,32 @@ impl Network for SocketNetwork {
         timeout: Duration,
     ) -> PeerFuture<'a, IntegrityReport> {
         Box::pin(self.client.integrity(id, urls, timeout))
+    }
+
+    fn space<'a>(
+        &'a self,
+        id: u64,
+        urls: &'a [String],
+        timeout: Duration,
+    ) -> PeerFuture<'a, Option<SpaceReport>> {
+        Box::pin(self.client.space((self.cluster_id, id), urls, timeout))
+    }
+
+    fn space_from_metrics<'a>(
+        &'a self,
+        id: u64,
+        client_urls: &'a [String],
+        timeout: Duration,
+    ) -> PeerFuture<'a, SpaceReport> {
+        Box::pin(self.client.space_from_metrics(id, client_urls, timeout))
+    }
+
+    fn downgrade_enabled<'a>(
+        &'a self,
+        urls: &'a [String],
+        timeout: Duration,
+    ) -> PeerFuture<'a, bool> {
+        Box::pin(self.client.downgrade_enabled(urls, timeout))
     }
 
     fn record<'a>(

@@ -90,6 +90,10 @@ impl transport::PeerApi for PeerService {
         self.0.integrity_report()
     }
 
+    fn space(&self) -> transport::SpaceReport {
+        self.0.space_report()
+    }
+
     /// Serves records even while quarantined, because the checksum proves that the record is
     /// intact.
     fn record(&self, position: Vec<u8>, checksum: u32) -> BoxFuture<'_, Option<bytes::Bytes>> {

@@ -6,6 +6,8 @@ use std::time::Duration;
 use config::{Config, Feature};
 use process::MemoryBudget;
 
+use crate::DefragPolicy;
+
 /// Request limits and policies, derived from the flags.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -102,6 +104,8 @@ pub struct Settings {
     pub intervals: Intervals,
     /// The memory for caches and buffers.
     pub memory: MemoryBudget,
+    /// When to defragment automatically.
+    pub defrag: DefragPolicy,
     /// Raft and its queues.
     pub raft: consensus::Config,
     /// The key-value store.
@@ -148,6 +152,7 @@ impl Settings {
         Self {
             limits: Limits::new(config),
             intervals: Intervals::default(),
+            defrag: DefragPolicy::new(config),
             memory,
             raft,
             store,

@@ -11,6 +11,7 @@
 mod auth;
 mod caller;
 mod cluster;
+mod inspect;
 mod kv;
 mod lease;
 mod maintenance;
@@ -20,6 +21,7 @@ mod state;
 pub use auth::Auth;
 pub use caller::{Caller, Requirement};
 pub use cluster::Cluster;
+pub use inspect::Inspect;
 pub use kv::Kv;
 pub use lease::Lease;
 pub use maintenance::{Downgrade, Image, Maintenance, Snapshot};
@@ -27,11 +29,21 @@ pub use state::{Gauges, MemberProgress, RaftStatus, ShutdownNotice, State, Versi
 
 /// All client services of one member.
 pub trait Frontend:
-    State + Auth + Kv + Lease + Cluster + Maintenance + Downgrade + Send + Sync + 'static
+    State + Auth + Kv + Lease + Cluster + Maintenance + Downgrade + Inspect + Send + Sync + 'static
 {
 }
 
 impl<M> Frontend for M where
-    M: State + Auth + Kv + Lease + Cluster + Maintenance + Downgrade + Send + Sync + 'static
+    M: State
+        + Auth
+        + Kv
+        + Lease
+        + Cluster
+        + Maintenance
+        + Downgrade
+        + Inspect
+        + Send
+        + Sync
+        + 'static
 {
 }

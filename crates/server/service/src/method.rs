@@ -118,6 +118,8 @@ methods! {
     Leader = "v3electionpb.Election" / "Leader" Unary;
     Observe = "v3electionpb.Election" / "Observe" ServerStream;
     Resign = "v3electionpb.Election" / "Resign" Unary;
+    Top = "stelepb.Inspect" / "Top" Unary;
+    Usage = "stelepb.Inspect" / "Usage" Unary;
     HealthCheck = "grpc.health.v1.Health" / "Check" Unary;
     HealthList = "grpc.health.v1.Health" / "List" Unary;
     HealthWatch = "grpc.health.v1.Health" / "Watch" ServerStream;

@@ -62,6 +62,15 @@ impl IntervalSet {
         Self { intervals }
     }
 
+    /// Returns the start and the exclusive end of each interval, in order.
+    pub(crate) fn ranges(&self) -> Vec<(Bytes, Option<Bytes>)> {
+        let range = |(start, end): &(Bytes, End)| match end {
+            End::Before(end) => (start.clone(), Some(end.clone())),
+            End::Open => (start.clone(), None),
+        };
+        self.intervals.iter().map(range).collect()
+    }
+
     /// Returns whether the set contains the requested key or the whole requested range. For an
     /// empty range only `key` is checked, as in etcd.
     pub(crate) fn covers(&self, key: &[u8], range_end: &[u8]) -> bool {

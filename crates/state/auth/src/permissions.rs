@@ -177,6 +177,23 @@ impl Permissions {
         }
     }
 
+    /// Returns all keys that the caller may read, as disjoint ascending ranges. An end is
+    /// exclusive, and `None` means no upper bound.
+    pub fn readable_ranges(
+        &self,
+        caller: Caller<'_>,
+    ) -> Result<Vec<(Bytes, Option<Bytes>)>, api::Error> {
+        match self.check(caller, Access::Read, &[0], &[0]) {
+            Ok(()) => Ok(vec![(Bytes::new(), None)]),
+            Err(api::Error::PermissionDenied) => {
+                let user = self.users.get(caller.username.as_bytes());
+                let user = user.ok_or(api::Error::PermissionDenied)?;
+                Ok(user.grants.read.ranges())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
     /// Starts a login by looking up the hash that the password must match.
     pub fn login(&self, username: &str) -> Result<PasswordCheck, api::Error> {
         if !self.enabled {

@@ -111,6 +111,11 @@ impl AuthView {
         Ok(Identity::Known(known))
     }
 
+    /// Returns the user of a token, or `None` if it is not valid. Logs nothing.
+    pub fn user_of_token(&self, token: &str, clock: &impl Clock) -> Option<Arc<str>> {
+        Some(self.token_user(token, clock)?.username)
+    }
+
     /// Returns the log index of the login that created a simple token. The token contains the
     /// previous index.
     fn login_index(&self, token: &str) -> Option<u64> {

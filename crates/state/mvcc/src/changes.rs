@@ -222,3 +222,11 @@ pub(crate) fn stored_record(event: &Event) -> Bytes {
             .slice(..record::tombstone_len(&event.key)),
     }
 }
+
+/// Returns the length of [`stored_record`].
+pub(crate) fn stored_len(event: &Event) -> usize {
+    match event.kind {
+        EventKind::Put => event.kv.encoded().len(),
+        EventKind::Delete => record::tombstone_len(&event.key),
+    }
+}

@@ -14,6 +14,7 @@
 //!   number of steps.
 //! * This crate is independent of gRPC and Raft. It treats a lease as an opaque ID in a record.
 
+mod browse;
 mod changes;
 mod compaction;
 mod compaction_pacer;
@@ -44,6 +45,7 @@ mod store;
 mod txn;
 mod writer;
 
+pub use browse::{Change, Child, KeyRanges, Page, child_prefix};
 pub use compaction::{
     CompactionJob, FINISHED as FINISHED_COMPACTION, SCHEDULED as SCHEDULED_COMPACTION,
 };
@@ -52,7 +54,7 @@ pub use error::Error;
 pub use event::{Event, EventBatch, EventKind, EventSink};
 pub use hash::{CompactionHash, HashKv};
 pub use image::Image;
-pub use index::KeyMeta;
+pub use index::{KeyMeta, Usage};
 pub use observer::Observer;
 pub use op_counts::OpCounts;
 pub use options::{RangeOptions, RangeResult, SortOrder, SortTarget};

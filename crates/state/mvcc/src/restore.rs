@@ -223,7 +223,7 @@ fn read_chunk<'v>(
         partitioned.add(
             partitioner,
             key,
-            crc32c::crc32c(value),
+            (crc32c::crc32c(value), value.len()),
             record::parse(value)?,
         )
     };
@@ -248,12 +248,12 @@ impl<'v> PartitionedChunk<'v> {
         &mut self,
         partitioner: &Partitioner,
         position: &[u8],
-        checksum: u32,
+        (checksum, size): (u32, usize),
         parsed: Parsed<'v>,
     ) -> Result<(), Error> {
         let (revision, tombstone) = Revision::parse(position)?;
-        let (partition, record) =
-            partitioner.assign(Stamp::new(revision, checksum), tombstone, parsed);
+        let stamp = Stamp::new(revision, checksum).with_size(size);
+        let (partition, record) = partitioner.assign(stamp, tombstone, parsed);
         self.last = self.last.max(revision.main);
         self.partitions[partition].push(record);
         Ok(())
@@ -274,7 +274,13 @@ impl<'v> PartitionedChunk<'v> {
             version: expected.version,
             lease: expected.lease,
         };
-        self.add(partitioner, &record.position, expected.checksum, parsed)
+        // The size of the intact record is unknown.
+        self.add(
+            partitioner,
+            &record.position,
+            (expected.checksum, 0),
+            parsed,
+        )
     }
 }
 

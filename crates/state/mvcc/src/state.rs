@@ -232,13 +232,12 @@ impl State {
     pub fn move_hand(&mut self, on_evict: &mut dyn FnMut(RawKv)) -> usize {
         let (cache, mut keys) = (&mut self.cache, 0);
         let hand = std::mem::take(&mut cache.hand);
-        let next = self.tree.sweep_leaf(&hand, &mut |entry| {
+        let next = self.tree.visit_leaf(&hand, &mut |entry| {
             keys += usize::from(entry.is_live());
             if let Some(value) = entry.age() {
                 cache.removed(Some(&value));
                 on_evict(value);
             }
-            true
         });
         cache.hand = next.unwrap_or_default();
         keys

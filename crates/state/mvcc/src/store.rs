@@ -145,6 +145,12 @@ impl Store {
         self.read().compacted
     }
 
+    /// Returns the revision of the last compaction that has finished its deletions; −1 before the
+    /// first.
+    pub fn finished_compaction(&self) -> i64 {
+        self.compaction.finished()
+    }
+
     /// Returns statistics for metrics.
     pub fn stats(&self) -> Stats {
         let state = self.read();

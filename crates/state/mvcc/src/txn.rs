@@ -349,6 +349,7 @@ fn publish(store: &Store, events: &[Event], details: &[Detail], revision: i64) {
     let stamp = |event: &Event| {
         let checksum = details[event.sub as usize].checksum;
         Stamp::new(Revision::new(revision, event.sub), checksum)
+            .with_size(changes::stored_len(event))
     };
     let mut chunks = events.chunks(CHANGES_PER_LOCK).peekable();
     while let Some(mut rest) = chunks.next() {

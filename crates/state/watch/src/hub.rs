@@ -147,6 +147,16 @@ impl Hub {
         self.shared.stats.snapshot()
     }
 
+    /// Returns the number of watchers, and up to `limit` of them with the largest lag first. With
+    /// `user`, only that user's watchers count. Waits for the current dispatch pass.
+    pub fn watchers(
+        &self,
+        user: Option<&str>,
+        limit: usize,
+    ) -> (usize, Vec<api::stelepb::Watcher>) {
+        lock(&self.dispatcher).list(user, limit)
+    }
+
     /// Closes all streams. Their receivers get the queued responses and then `None`.
     pub fn shutdown(&self) {
         self.shared.stop();

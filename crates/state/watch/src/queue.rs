@@ -1,9 +1,10 @@
 //! The bounded queue between the dispatcher and one stream's receiver.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
 
+use crate::Origin;
 use crate::item::{Body, WatchItem};
 
 /// Bounds of a stream's queue.
@@ -78,6 +79,8 @@ struct Inner {
 pub(crate) struct Queue {
     config: StreamConfig,
     inner: Mutex<Inner>,
+    /// The stream's client, for listings.
+    pub(crate) origin: OnceLock<Origin>,
 }
 
 impl Queue {
@@ -85,6 +88,7 @@ impl Queue {
         Self {
             config,
             inner: Mutex::default(),
+            origin: OnceLock::new(),
         }
     }
 

@@ -28,6 +28,11 @@ pub struct StreamControl {
 }
 
 impl StreamControl {
+    /// Names the stream's client in listings. Only the first call has an effect.
+    pub fn set_origin(&self, origin: crate::Origin) {
+        self.queue.origin.get_or_init(|| origin);
+    }
+
     /// Waits until a request can be made. The receiver must be polled meanwhile.
     pub async fn ready(&self) {
         poll_fn(|cx| self.poll_ready(cx)).await;

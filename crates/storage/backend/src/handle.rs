@@ -214,6 +214,11 @@ impl Backend {
         self.shared.in_use()
     }
 
+    /// Returns the highest [`Backend::size_in_use`] since the last call.
+    pub fn take_peak_in_use(&self) -> u64 {
+        self.shared.take_peak_in_use()
+    }
+
     /// Returns the memory used by uncommitted changes, in bytes.
     pub fn pending_bytes(&self) -> usize {
         self.shared.layers().pending()

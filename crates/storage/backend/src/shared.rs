@@ -34,6 +34,8 @@ pub(crate) struct BackendState {
     handle: Mutex<bbolt::Db>,
     size: AtomicU64,
     in_use: AtomicU64,
+    /// The highest `in_use` since the peak was last reset.
+    peak_in_use: AtomicU64,
 }
 
 /// Cancels any defragmentation until it is dropped. See [`crate::Backend::cancel_defrag`].
@@ -68,6 +70,7 @@ impl BackendState {
             defrag_cancel_count: AtomicUsize::new(0),
             size: AtomicU64::new(0),
             in_use: AtomicU64::new(0),
+            peak_in_use: AtomicU64::new(0),
         };
         shared.refresh_sizes(&shared.store().db);
         shared
@@ -116,7 +119,13 @@ impl BackendState {
 
     pub fn refresh_sizes(&self, db: &bbolt::Db) {
         self.size.store(db.size(), Ordering::Relaxed);
-        self.in_use.store(db.size_in_use(), Ordering::Relaxed);
+        let in_use = db.size_in_use();
+        self.in_use.store(in_use, Ordering::Relaxed);
+        self.peak_in_use.fetch_max(in_use, Ordering::Relaxed);
+    }
+
+    pub fn take_peak_in_use(&self) -> u64 {
+        self.peak_in_use.swap(self.in_use(), Ordering::Relaxed)
     }
 
     /// Blocks while the uncommitted bytes exceed the limit. `pending` is the value that the caller

@@ -27,6 +27,12 @@ pub struct OwnMetrics {
     pub spans_dropped: IntCounter,
     /// Spans exported to the collector.
     pub spans_sent: IntCounter,
+    /// Automatic defragmentations that completed.
+    pub auto_defrags: IntCounter,
+    /// Automatic defragmentations that failed or were aborted.
+    pub auto_defrag_failures: IntCounter,
+    /// Estimated seconds until the database reaches its quota, or 0 if that is not imminent.
+    pub quota_forecast: IntGauge,
 }
 
 impl OwnMetrics {
@@ -72,6 +78,19 @@ impl OwnMetrics {
                 "Spans dropped because the collector did not accept them.",
             ),
             spans_sent: counter("tracing_spans_sent_total", "Spans sent to the collector."),
+            auto_defrags: counter(
+                "auto_defrag_total",
+                "Automatic defragmentations that completed.",
+            ),
+            auto_defrag_failures: counter(
+                "auto_defrag_failures_total",
+                "Automatic defragmentations that failed or were aborted.",
+            ),
+            quota_forecast: factory.gauge(
+                "stele_quota_reached_in_seconds",
+                "Estimated time until the database reaches its quota at the present growth. \
+                 0 unless that is less than two hours.",
+            ),
         }
     }
 }

@@ -31,6 +31,11 @@ impl Breakdown {
         LAST.set(Some(self));
     }
 
+    /// Like [`Breakdown::take`], but leaves the breakdown in place.
+    pub fn peek(started: Instant) -> Option<Self> {
+        LAST.get().filter(|last| last.began >= started)
+    }
+
     /// Takes the breakdown that was recorded for an RPC that began at `started`.
     pub fn take(started: Instant) -> Option<Self> {
         LAST.take().filter(|last| last.began >= started)

@@ -82,6 +82,10 @@ package!(
     /// The standard gRPC health service, `grpc.health.v1`.
     health, "grpc.health.v1.rs"
 );
+package!(
+    /// The services that etcd does not have.
+    stelepb, "stelepb.rs"
+);
 
 /// Raft's log entries and messages, with Go's field numbers and enum values.
 pub mod raftpb {

@@ -12,7 +12,7 @@ use member::{Network, PeerFuture, Runtime};
 use tokio::sync::oneshot;
 use transport::{
     BoxFuture, ClientError, ForwardError, HashKv, HashKvError, IntegrityReport, LeaseError,
-    PeerApi, PromoteError, Sink, SnapshotToSend, Versions,
+    PeerApi, PromoteError, Sink, SnapshotToSend, SpaceReport, Versions,
 };
 
 use super::lock;
@@ -52,16 +52,19 @@ pub struct Peers {
     pub active: Mutex<BTreeMap<u64, Instant>>,
     /// The receiver of incoming messages.
     pub sink: Mutex<Option<Arc<dyn Sink>>>,
+    /// Injected bug: the space reports that this process receives show no claim.
+    hides_claims: bool,
 }
 
 impl Peers {
-    pub fn new(id: u64, runtime: Arc<dyn Runtime>) -> Self {
+    pub fn new(id: u64, runtime: Arc<dyn Runtime>, hides_claims: bool) -> Self {
         Self {
             id,
             runtime,
             outbox: Mutex::default(),
             active: Mutex::default(),
             sink: Mutex::default(),
+            hides_claims,
         }
     }
 
@@ -217,6 +220,41 @@ impl Network for Peers {
                 api.integrity()
             }
         })
+    }
+
+    fn space<'a>(
+        &'a self,
+        _: u64,
+        urls: &'a [String],
+        timeout: Duration,
+    ) -> PeerFuture<'a, Option<SpaceReport>> {
+        let hides_claims = self.hides_claims;
+        self.call(first(urls), timeout, async move |api, is_etcd| {
+            let mut report = api.space();
+            report.has_turn &= !hides_claims;
+            (!is_etcd).then_some(report)
+        })
+    }
+
+    /// Simulated members have no client ports.
+    fn space_from_metrics<'a>(
+        &'a self,
+        _: u64,
+        _: &'a [String],
+        _: Duration,
+    ) -> PeerFuture<'a, SpaceReport> {
+        Box::pin(std::future::ready(Err(ClientError::NoResponse)))
+    }
+
+    fn downgrade_enabled<'a>(
+        &'a self,
+        urls: &'a [String],
+        timeout: Duration,
+    ) -> PeerFuture<'a, bool> {
+        let call = self.call(first(urls), timeout, async |api, _| {
+            api.downgrade_enabled().await
+        });
+        Box::pin(async move { call.await?.map_err(ClientError::InvalidResponse) })
     }
 
     fn record<'a>(

@@ -66,6 +66,13 @@ impl Flags {
         let random = [rng.bits(), rng.bits() % MAX_FIRST_ID, rng.bits()];
         Self { arguments, random }
     }
+
+    /// Adds `--auto-defrag` with this check interval.
+    pub fn add_auto_defrag(&mut self, interval_millis: u64) {
+        let interval = format!("--auto-defrag-interval={interval_millis}ms");
+        self.arguments
+            .extend(["--auto-defrag".to_owned(), interval]);
+    }
 }
 
 /// The inputs of a start, other than the disk.
@@ -186,7 +193,12 @@ pub(super) fn start(fs: &Arc<dyn Fs>, start: &StartParams<'_>) -> Result<Process
     let settings = settings(&config, boot.member_id, start.flags);
     let executor = Executor::new(start.unix_time);
     let runtime: Arc<dyn Runtime> = Arc::new(executor.handle.clone());
-    let peers = Arc::new(Peers::new(boot.member_id, Arc::clone(&runtime)));
+    let hides_claims = start.bug == InjectedBug::Claims;
+    let peers = Arc::new(Peers::new(
+        boot.member_id,
+        Arc::clone(&runtime),
+        hides_claims,
+    ));
     let (to_main, events) = channel();
     let env = Environment {
         runtime: Arc::clone(&runtime),
@@ -254,6 +266,10 @@ fn settings(config: &Config, id: u64, flags: &Flags) -> Settings {
     let mut settings = Settings::new(config, id, flags.random);
     settings.limits.request_timeout = ms(700);
     settings.digest_span = DIGEST_SPAN;
+    // Any free page makes a defragmentation due, so that members compete for the turn.
+    settings.defrag.size_factor = 1.0;
+    settings.defrag.min_gain_bytes = 1;
+    settings.defrag.disk_reserve_bytes = 1;
     // Values that do not fit are read from the database.
     settings.store.value_cache_bytes = 1024;
     settings.store.compaction_sleep = Some(Duration::ZERO);

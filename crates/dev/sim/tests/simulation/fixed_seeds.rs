@@ -135,6 +135,18 @@ fn members_agree_on_the_membership_whatever_their_learner_limits() {
 }
 
 #[test]
+fn members_defragment_one_at_a_time_and_the_leader_last() {
+    let scripts = |seed| generate::focused_on(Action::AutoDefrag, seed);
+    let by_leaders = std::cell::Cell::new(0);
+    let all = survive(scripts, |report| {
+        by_leaders.set(by_leaders.get() + report.leader_defrags);
+        report.defrags
+    });
+    println!("{all} defragmentations, {} by leaders", by_leaders.get());
+    assert!(all > by_leaders.get() && by_leaders.get() > 0);
+}
+
+#[test]
 fn the_same_seed_gives_the_same_run() {
     let scripts = (0..4).map(|seed| (seed, generate::script(seed)));
     let damaged = (0..4).map(|seed| (seed, generate::focused_on(Action::Damage, seed)));

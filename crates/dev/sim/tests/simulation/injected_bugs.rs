@@ -131,3 +131,10 @@ fn detects_lost_leases_by_comparing_databases() {
 fn detects_stale_storage_version() {
     detecting_seed(InjectedBug::Storage);
 }
+
+#[test]
+fn detects_concurrent_defragmentations() {
+    detecting_seed_in(InjectedBug::Claims, |seed| {
+        generate::focused_on(Action::AutoDefrag, seed)
+    });
+}

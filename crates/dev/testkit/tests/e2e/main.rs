@@ -10,4 +10,5 @@ mod clients;
 mod compatibility;
 mod faults;
 mod interop;
+mod operations;
 mod tooling;

@@ -4,6 +4,7 @@ mod error;
 mod http;
 mod integrity;
 mod queries;
+mod space;
 
 pub use error::{ClientError, ForwardError};
 pub use queries::{PeerClient, RemoteCluster};

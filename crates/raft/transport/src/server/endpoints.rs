@@ -32,6 +32,12 @@ impl PeerServer {
             .unwrap_or_else(|| self.with_cluster_id(members_json(&self.api.members())))
     }
 
+    /// `GET /members/space`: this member's space report. etcd does not have this route.
+    pub(super) fn space<B>(&self, request: &Request<B>) -> Reply {
+        self.reject_foreign(request, &Method::GET)
+            .unwrap_or_else(|| reply::protobuf(&self.api.space()))
+    }
+
     /// `POST /members/promote/<id>`.
     pub(super) async fn promote<B: Send>(&self, request: &Request<B>) -> Reply {
         if let Some(rejection) = reject_wrong_method(request, &Method::POST) {

@@ -77,7 +77,7 @@ impl PeerServer {
     }
 
     /// Returns an error response if the request has the wrong method or lacks this cluster's ID.
-    fn reject_foreign<B>(&self, request: &Request<B>, method: &Method) -> Option<Reply> {
+    pub(super) fn reject_foreign<B>(&self, request: &Request<B>, method: &Method) -> Option<Reply> {
         let remote_cluster = headers::text(request.headers(), &headers::CLUSTER_ID);
         let is_foreign =
             remote_cluster != self.members.shared().config.cluster_id_hex().to_string();

@@ -60,6 +60,7 @@ impl PeerServer {
             "/members/hashkv" => self.hash_kv(request).await,
             "/members/digests" => self.digests(&request),
             "/members/given-up" => self.corruption_notice(request).await,
+            "/members/space" => self.space(&request),
             "/leases" => self.renew_lease(request).await,
             "/leases/batch" => self.renew_leases(request).await,
             "/leases/internal" => self.lease_time_to_live(request).await,

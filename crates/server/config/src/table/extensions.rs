@@ -11,6 +11,19 @@ pub(super) static FLAGS: &[Flag] = &[
          Empty means the newest.",
     ),
     extension(
+        "auto-defrag",
+        Kind::Bool,
+        "false",
+        "Defragment this member when its database is much larger than its recent peak use, one member at a time and the leader last.\n\
+         Also disarm NOSPACE once every member is below 90% of its quota.",
+    ),
+    extension(
+        "auto-defrag-interval",
+        Kind::Duration,
+        "1m0s",
+        "Interval between the checks of --auto-defrag, and between the checks of the database's growth.",
+    ),
+    extension(
         "auto-promote-learners",
         Kind::Bool,
         "false",

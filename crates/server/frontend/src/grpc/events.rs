@@ -14,7 +14,7 @@ use metrics::WatchResponseKind;
 use prost::Message as _;
 use service::Frontend;
 use tonic::Status;
-use watch::{Body, EventKind, Events, Previous, StreamReceiver, WatchItem};
+use watch::{Body, EventKind, Events, Origin, Previous, StreamReceiver, WatchItem};
 
 use super::body::Feed;
 use super::frame;
@@ -35,6 +35,7 @@ pub(super) struct WatchResponses<F> {
     services: Arc<Services<F>>,
     tally: Arc<Tally>,
     receiver: StreamReceiver,
+    origin: Origin,
     /// The next message to send. If an item produces several, the others are in `rest`.
     next: Option<EncodedResponse>,
     rest: VecDeque<EncodedResponse>,
@@ -50,11 +51,17 @@ pub(super) struct WatchResponses<F> {
 }
 
 impl<F: Frontend> WatchResponses<F> {
-    pub fn new(services: &Arc<Services<F>>, tally: &Arc<Tally>, receiver: StreamReceiver) -> Self {
+    pub fn new(
+        services: &Arc<Services<F>>,
+        tally: &Arc<Tally>,
+        receiver: StreamReceiver,
+        origin: Origin,
+    ) -> Self {
         Self {
             services: Arc::clone(services),
             tally: Arc::clone(tally),
             receiver,
+            origin,
             next: None,
             rest: VecDeque::new(),
             sending: None,
@@ -65,10 +72,12 @@ impl<F: Frontend> WatchResponses<F> {
     }
 
     /// Encodes an item's responses. Returns the first and queues the others.
-    fn encode_item(&mut self, item: WatchItem) -> Option<EncodedResponse> {
+    fn encode_item(&mut self, item: WatchItem, started: Instant) -> Option<EncodedResponse> {
         if let Body::Events(events) = &item.body
             && let Some(message) = self.encode_directly(&item, events)
         {
+            self.services
+                .record_events(&self.origin, events, started, message.len());
             return Some((WatchResponseKind::Events(events.len()), message));
         }
         let history = self.services.member.watch_hub().history();
@@ -86,6 +95,14 @@ impl<F: Frontend> WatchResponses<F> {
             responses.map(|response| (classify(&response), frame::encode(&response)));
         let first = messages.next();
         self.rest.extend(messages);
+        if let Body::Events(events) = &item.body {
+            let bytes = first
+                .iter()
+                .chain(&self.rest)
+                .map(|(_, message)| message.len());
+            self.services
+                .record_events(&self.origin, events, started, bytes.sum());
+        }
         first
     }
 
@@ -170,8 +187,7 @@ impl<F: Frontend> Feed for WatchResponses<F> {
                 self.tally.end(Some(&status));
                 return Poll::Ready(Err(status));
             };
-            started = Some(Instant::now());
-            self.next = self.encode_item(item);
+            self.next = self.encode_item(item, *started.insert(Instant::now()));
         }
         ready!(self.pass_failpoint(cx));
         let Some((kind, message)) = self.next.take() else {

@@ -100,6 +100,7 @@ impl<F: Frontend> Services<F> {
             services: Arc::clone(&opened.services),
             tally: Arc::clone(&opened.tally),
             boundary: call.messages.boundary_flag(),
+            origin: opened.services.origin(&call),
             header: Vec::new(),
             state: (0, 0),
         };
@@ -113,7 +114,7 @@ impl<F: Frontend> Services<F> {
         mut call: Call,
         out: ResponseSender,
     ) -> Result<(), Status> {
-        let caller = call.caller();
+        let (caller, origin) = (call.caller(), self.origin(&call));
         let mut stopped = pin!(self.stop.cancelled());
         let mut stopped = WakeGated::new(stopped.as_mut());
         loop {
@@ -134,12 +135,11 @@ impl<F: Frontend> Services<F> {
             if ttl > 0 {
                 self.metrics.lease.renewed();
             }
-            out.send(&pb::LeaseKeepAliveResponse {
-                header,
-                id: request.id,
-                ttl,
-            })
-            .await;
+            let id = request.id;
+            let sent = out
+                .send(&pb::LeaseKeepAliveResponse { header, id, ttl })
+                .await;
+            self.record_keep_alive(&origin, Instant::now(), length, sent);
         }
     }
 }
@@ -152,6 +152,7 @@ struct InlineRenewals<F> {
     services: Arc<Services<F>>,
     tally: Arc<Tally>,
     boundary: BoundaryFlag,
+    origin: watch::Origin,
     /// The encoded header of the last response. `state` holds its revision and term.
     header: Vec<u8>,
     state: (i64, u64),
@@ -182,6 +183,7 @@ impl<F: Frontend> InlineRenewals<F> {
         self.tally.received(message.len());
         services.metrics.lease.renewed();
         self.tally.sent(length);
+        services.record_keep_alive(&self.origin, at, message.len(), length);
         Some(())
     }
 }

@@ -24,7 +24,13 @@ impl<F: Frontend> Services<F> {
         mut call: Call,
         out: ResponseSender,
     ) -> Result<(), Status> {
-        let request: pb::RangeRequest = single_message(&mut call, &out.tally).await?;
+        let result = self.send_range(&mut call, &out).await;
+        self.record_stream(&call, &out.tally);
+        result
+    }
+
+    async fn send_range(&self, call: &mut Call, out: &ResponseSender) -> Result<(), Status> {
+        let request: pb::RangeRequest = single_message(call, &out.tally).await?;
         validate::range_stream(&request)?;
         let caller = call.caller();
         if request.count_only {

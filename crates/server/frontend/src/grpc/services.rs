@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use activity::Activity;
 use api::{Error, Headers};
 use bytes::Bytes;
 use http::request::Parts;
@@ -63,6 +64,7 @@ pub struct Services<F> {
     pub(super) lists: SendBudget,
     /// Encoder for response headers.
     pub(super) headers: Headers,
+    pub(super) activity: Arc<Activity>,
 }
 
 impl<F: Frontend> Services<F> {
@@ -80,6 +82,7 @@ impl<F: Frontend> Services<F> {
             metrics,
             stop,
             lists: SendBudget::default(),
+            activity: Arc::new(Activity::new(Instant::now())),
         })
     }
 
@@ -123,10 +126,11 @@ impl<F: Frontend> Services<F> {
         method: Method,
         headers: HeaderMap,
         timeout: Option<Duration>,
-        messages: LocalMessages,
+        (messages, remote): (LocalMessages, Option<SocketAddr>),
     ) -> Response<ResponseBody> {
         let messages = Messages::local(messages, self.settings.max_receive_bytes());
-        let call = Call::local(method, headers, timeout, messages);
+        let mut call = Call::local(method, headers, timeout, messages);
+        call.remote = remote;
         self.dispatch(Box::new(call)).await
     }
 
@@ -212,6 +216,8 @@ impl<F: Frontend> Services<F> {
             Method::Proclaim => unary!(proclaim),
             Method::Leader => unary!(leader),
             Method::Resign => unary!(resign),
+            Method::Top => unary!(top),
+            Method::Usage => unary!(usage),
             Method::HealthCheck => unary!(health_check),
             Method::HealthList => unary!(health_list),
             Method::RangeStream => self.streaming(call, Self::range_stream),
@@ -266,9 +272,11 @@ impl<F: Frontend> Services<F> {
         }
     }
 
-    /// Logs a slow unary call. At debug level, logs every unary call.
+    /// Records a unary call in the activity, and logs it if it is slow. At debug level, logs every
+    /// unary call.
     fn log_if_slow(&self, call: &Call, tally: &Tally, finished: Instant) {
         let took = finished.duration_since(tally.started());
+        self.record_call(call, tally, finished, took);
         let slow = took > self.settings.warning_unary_duration;
         let level = if slow {
             logging::Level::Warn

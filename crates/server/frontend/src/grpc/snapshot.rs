@@ -65,6 +65,7 @@ impl<F: Frontend> Services<F> {
         while let Some(message) = encoded.recv().await {
             out.send_encoded(message?).await;
         }
+        self.record_stream(&call, &out.tally);
         self.metrics
             .disk
             .backend_snapshot_duration

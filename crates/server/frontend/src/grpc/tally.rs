@@ -63,8 +63,15 @@ impl Tally {
 
     /// Counts a message of `bytes` to the client.
     pub fn sent(&self, bytes: usize) {
-        self.response.0.store(bytes, Ordering::Relaxed);
+        // One task at a time uses a call, so this needs no atomic addition.
+        let total = self.sent_bytes().wrapping_add(bytes);
+        self.response.0.store(total, Ordering::Relaxed);
         self.metrics.grpc.sent(self.method, bytes);
+    }
+
+    /// Returns the size of all messages to the client so far.
+    pub fn sent_bytes(&self) -> usize {
+        self.response.0.load(Ordering::Relaxed)
     }
 
     /// Records the call's result. `None` means success.

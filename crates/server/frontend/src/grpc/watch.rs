@@ -32,7 +32,9 @@ impl<F: Frontend> Services<F> {
         };
         let (services, tally) = (&opened.services, &opened.tally);
         let (control, receiver) = services.member.watch_hub().stream(StreamConfig::default());
-        let responses = WatchResponses::new(services, tally, receiver);
+        let origin = services.origin(&call);
+        control.set_origin(origin.clone());
+        let responses = WatchResponses::new(services, tally, receiver, origin);
         let requests =
             Arc::clone(services).handle_watch_requests(*call, control, Arc::clone(tally));
         let work = Box::pin(opened.run(requests));

@@ -496,6 +496,8 @@ impl service::Image for ChunkedImage {
     }
 }
 
+impl service::Inspect for Fake {}
+
 impl Downgrade for Fake {
     async fn downgrade(&self, _: pb::DowngradeRequest) -> Result<pb::DowngradeResponse, Error> {
         Err(Error::NotLeader)

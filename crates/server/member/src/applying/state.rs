@@ -13,6 +13,7 @@ use process::StartError;
 
 use crate::assembly::failed;
 use crate::observers::CompactionObserver;
+use crate::space::Space;
 use crate::{Settings, StartHub};
 
 /// The state machine, and the views of it that other threads read.
@@ -24,6 +25,7 @@ pub(crate) struct State {
     pub membership: Arc<RwLock<Membership>>,
     pub alarms: Arc<AlarmView>,
     pub quota: Quota,
+    pub space: Arc<Space>,
     pub auth: Arc<AuthView>,
     pub passwords: PasswordPool,
 }
@@ -38,8 +40,10 @@ impl State {
         start_hub: StartHub<'_>,
     ) -> Result<Self, StartError> {
         let (member_id, backend) = (settings.raft.id, &backend);
+        let space = Arc::new(Space::new(backend, settings.defrag));
+        let observer = CompactionObserver(Arc::clone(metrics), Arc::clone(&space));
         let store = mvcc::Config {
-            observer: Some(Arc::new(CompactionObserver(Arc::clone(metrics)))),
+            observer: Some(Arc::new(observer)),
             ..settings.store.clone()
         };
         let restored = mvcc::open(Arc::clone(backend), store).map_err(failed)?;
@@ -76,6 +80,7 @@ impl State {
             membership,
             alarms,
             quota,
+            space,
             auth,
             passwords: password_pool(cost).map_err(failed)?,
         })

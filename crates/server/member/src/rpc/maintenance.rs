@@ -197,7 +197,7 @@ impl Maintenance for Member {
 
 impl Member {
     /// Returns the time and space that a database copy starting now may spend on throttling.
-    fn throttle_budget(&self, deadline: Option<Instant>) -> backend::ThrottleBudget {
+    pub(crate) fn throttle_budget(&self, deadline: Option<Instant>) -> backend::ThrottleBudget {
         // A negative quota means no limit.
         let quota = u64::try_from(self.quota.bytes()).unwrap_or(u64::MAX);
         let room = quota.saturating_sub(self.backend.size_in_use());

@@ -49,6 +49,7 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
         member.spawn(|member| crate::tasks::compactor::run(member, option));
     }
     crate::integrity::start(member, config);
+    crate::space::start(member);
     if config.auto_promote_learners {
         member.spawn(crate::tasks::promotion::run);
     }

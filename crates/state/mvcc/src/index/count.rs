@@ -26,7 +26,7 @@ impl Count {
             (None, Some(_)) => false,
         };
         if child.newest <= at && span.start <= &*child.low && ends_inside {
-            self.keys += child.live;
+            self.keys += child.usage.keys as usize;
             return;
         }
         match &child.node {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use api::RawKv;
 
 use crate::Revision;
-use crate::index::Stamp;
+use crate::index::{Stamp, Usage};
 
 /// A closed generation of a key, from its creation to its deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +35,9 @@ struct History {
     revisions: Vec<Stamp>,
     /// Closed generations, oldest first.
     generations: Vec<Generation>,
+    /// The number of changes in both lists, and the total size of their records.
+    count: u64,
+    bytes: u64,
 }
 
 /// A key's metadata at some revision.
@@ -70,6 +73,9 @@ pub(crate) struct Entry {
     /// The CLOCK reference bit: set if the value was used since the hand last passed.
     used: AtomicBool,
 }
+
+// The memory needed for 20 million keys depends on this.
+const _: () = assert!(size_of::<Entry>() <= 96);
 
 impl Clone for Entry {
     fn clone(&self) -> Self {
@@ -135,7 +141,7 @@ impl Entry {
             self.deleted = false;
         } else {
             let head = self.head;
-            self.history_mut().revisions.push(head);
+            self.retire_head().revisions.push(head);
             self.version += 1;
         }
         self.head = stamp;
@@ -148,7 +154,7 @@ impl Entry {
             return false;
         }
         let head = self.head;
-        self.history_mut().revisions.push(head);
+        self.retire_head().revisions.push(head);
         self.version += 1;
         self.head = stamp;
         self.deleted = true;
@@ -171,7 +177,7 @@ impl Entry {
             version: self.version,
             revisions: self.take_revisions(),
         };
-        self.history_mut().generations.push(closed);
+        self.retire_head().generations.push(closed);
     }
 
     /// Removes and returns the earlier changes of the current generation, followed by the latest
@@ -186,8 +192,34 @@ impl Entry {
         revisions
     }
 
-    fn history_mut(&mut self) -> &mut History {
-        Arc::make_mut(self.history.get_or_insert_default())
+    /// Counts the latest change as an earlier one, and returns the history to add it to.
+    fn retire_head(&mut self) -> &mut History {
+        let history = Arc::make_mut(self.history.get_or_insert_default());
+        history.count += 1;
+        history.bytes += self.head.size();
+        history
+    }
+
+    /// Returns what the key stores, in constant time.
+    pub fn usage(&self) -> Usage {
+        let history = self.history.as_deref();
+        let (count, bytes) = history.map_or((0, 0), |history| (history.count, history.bytes));
+        Usage {
+            keys: self.is_live().into(),
+            live_bytes: self.live_bytes(),
+            records: count + 1,
+            bytes: bytes + self.head.size(),
+        }
+    }
+
+    /// Returns the size of the latest record.
+    pub fn head_bytes(&self) -> u64 {
+        self.head.size()
+    }
+
+    /// Returns the size of the current value's record, or 0 if the key is deleted.
+    pub fn live_bytes(&self) -> u64 {
+        if self.deleted { 0 } else { self.head.size() }
     }
 
     fn revisions(&self) -> &[Stamp] {
@@ -341,6 +373,15 @@ impl Entry {
                 revisions.shrink_to_fit();
             }
             history.generations.shrink_to_fit();
+            let closed = history
+                .generations
+                .iter()
+                .flat_map(|closed| &closed.revisions);
+            (history.count, history.bytes) = closed
+                .chain(&history.revisions)
+                .fold((0, 0), |(count, bytes), change| {
+                    (count + 1, bytes + change.size())
+                });
             if history.revisions.is_empty() && history.generations.is_empty() {
                 self.history = None;
             }

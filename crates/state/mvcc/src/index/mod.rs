@@ -10,6 +10,7 @@ mod stamp;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod usage;
 
 pub(crate) use bulk::LeafRun;
 pub(crate) use count::Count;
@@ -19,3 +20,4 @@ pub(crate) use leaves::Leaves;
 pub(crate) use runs::Finger;
 pub(crate) use stamp::Stamp;
 pub(crate) use tree::Tree;
+pub use usage::Usage;

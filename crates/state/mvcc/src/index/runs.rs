@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::index::leaves::{Leaf, inside};
 use crate::index::tree::{Child, Node, child_of};
-use crate::index::{Entry, Tree};
+use crate::index::{Entry, Tree, Usage};
 use crate::span::Span;
 
 /// Looks up keys, and tries the leaf of the previous key first.
@@ -53,7 +53,7 @@ impl Tree {
 #[derive(Default)]
 struct RunEffect {
     changed: usize,
-    live: isize,
+    usage: Usage,
     newest: i64,
 }
 
@@ -73,15 +73,13 @@ fn change_run(
             let leaf = Arc::make_mut(leaf);
             while let Some(Ok(i)) = keys.next().map(|key| leaf.search(key)) {
                 let entry = leaf.at_mut(i);
-                effect.live -= isize::from(entry.is_live());
-                change(entry);
-                effect.live += isize::from(entry.is_live());
+                effect.usage += Usage::of_change(entry, &mut *change);
                 effect.newest = effect.newest.max(entry.head().main);
                 effect.changed += 1;
             }
         }
     }
-    child.live = child.live.saturating_add_signed(effect.live);
+    child.usage += effect.usage;
     child.newest = child.newest.max(effect.newest);
     effect
 }
@@ -93,7 +91,7 @@ fn find_from_end<'t>(
     at: i64,
     left: &mut usize,
 ) -> ControlFlow<&'t [u8]> {
-    if child.live == 0 && child.newest <= at {
+    if child.usage.keys == 0 && child.newest <= at {
         return ControlFlow::Continue(());
     }
     match &child.node {
@@ -153,6 +151,7 @@ mod tests {
                 rest = &rest[changed..];
             }
             prop_assert_eq!(tree.live(), kept.len());
+            prop_assert_eq!(tree.root.usage.records as usize, all.len() + gone.len());
 
             let mut finger = Finger::new(&tree);
             for key in (from..from + 300).map(u16::to_be_bytes) {

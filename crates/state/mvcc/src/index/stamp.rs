@@ -2,13 +2,16 @@
 
 use crate::Revision;
 
-/// The revision and checksum of a change, packed into the size of a [`Revision`].
+/// The revision, checksum and size of a change. Packing it into 20 bytes keeps an entry at 96.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C, packed(4))]
 pub(crate) struct Stamp {
     main: i64,
     sub: u32,
     /// CRC-32C of the record, computed when it was written or first read.
     pub checksum: u32,
+    /// Length of the record in bytes.
+    size: u32,
 }
 
 impl Stamp {
@@ -19,7 +22,17 @@ impl Stamp {
             // sub-revisions.
             sub: revision.sub as u32,
             checksum,
+            size: 0,
         }
+    }
+
+    pub fn with_size(self, bytes: usize) -> Self {
+        let size = u32::try_from(bytes).unwrap_or(u32::MAX);
+        Self { size, ..self }
+    }
+
+    pub fn size(self) -> u64 {
+        self.size.into()
     }
 
     pub fn revision(self) -> Revision {

@@ -1,12 +1,12 @@
-//! A copy-on-write B+tree that tracks each subtree's live key count and latest revision.
+//! A copy-on-write B+tree that tracks each subtree's keys, bytes and latest revision.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use crate::index::Entry;
 use crate::index::count::Count;
 use crate::index::leaves::{Leaf, Leaves};
 use crate::index::sorted::{Keyed, Sorted};
+use crate::index::{Entry, Usage};
 use crate::span::Span;
 
 /// Maximum number of entries in a leaf, and of children in an inner node.
@@ -42,8 +42,8 @@ pub(super) struct Child {
     /// The inclusive lower bound of this subtree's keys, and the exclusive upper bound of the
     /// previous subtree's.
     pub low: Arc<[u8]>,
-    /// The number of live keys in the subtree.
-    pub live: usize,
+    /// The keys and bytes in the subtree.
+    pub usage: Usage,
     /// An upper bound on the revisions in the subtree. It may be too high after keys were removed.
     pub newest: i64,
     pub node: Node,
@@ -57,14 +57,13 @@ impl Node {
         }
     }
 
-    /// Computes the live key count and the latest revision from the node's direct contents.
-    pub(super) fn summary(&self) -> (usize, i64) {
+    /// Computes the usage and the latest revision from the node's direct contents.
+    pub(super) fn summary(&self) -> (Usage, i64) {
         match self {
             Self::Leaf(entries) => {
                 let entries = entries.items();
-                let live = entries.iter().filter(|entry| entry.is_live()).count();
                 (
-                    live,
+                    Usage::of_entries(entries),
                     entries
                         .iter()
                         .map(|entry| entry.head().main)
@@ -74,9 +73,8 @@ impl Node {
             }
             Self::Inner(children) => {
                 let children = children.items();
-                let live = children.iter().map(|child| child.live).sum();
                 (
-                    live,
+                    Usage::of_children(children),
                     children.iter().map(|child| child.newest).max().unwrap_or(0),
                 )
             }
@@ -88,10 +86,10 @@ impl Node {
     }
 
     pub(super) fn into_child(self, low: Arc<[u8]>) -> Child {
-        let (live, newest) = self.summary();
+        let (usage, newest) = self.summary();
         Child {
             low,
-            live,
+            usage,
             newest,
             node: self,
         }
@@ -111,7 +109,7 @@ type UpsertFn<'c> = &'c mut dyn FnMut(Option<&mut Entry>) -> Option<Entry>;
 
 /// The effect of an upsert on a subtree.
 struct UpsertEffect {
-    live: isize,
+    usage: Usage,
     newest: i64,
     split: Option<Child>,
 }
@@ -140,7 +138,16 @@ impl Tree {
 
     /// Returns the number of live keys.
     pub fn live(&self) -> usize {
-        self.root.live
+        self.root.usage.keys as usize
+    }
+
+    /// Returns what the keys of a span store, including changes that readers do not see yet.
+    pub fn usage(&self, span: Span<'_>) -> Usage {
+        if span.is_empty() {
+            return Usage::default();
+        }
+        let below = |key| Usage::below(&self.root.node, key);
+        span.end.map_or(self.root.usage, below) - below(span.start)
     }
 
     pub fn get(&self, key: &[u8]) -> Option<&Entry> {
@@ -194,7 +201,7 @@ impl Tree {
         update_summary(&mut self.root, &effect);
         if let Some(right) = effect.split {
             let mut left = self.root.clone();
-            left.live -= right.live;
+            left.usage -= right.usage;
             let mut children = Vec::with_capacity(MAX_NODE_LEN);
             children.extend([left, right]);
             *self = Self::from_root(Node::inner(children));
@@ -239,6 +246,33 @@ impl Tree {
         next
     }
 
+    /// Like [`Tree::sweep_leaf`], for a `visit` that changes only cached values. It is cheaper,
+    /// because no summary has to be recomputed.
+    pub fn visit_leaf(
+        &mut self,
+        from: &[u8],
+        visit: &mut dyn FnMut(&mut Entry),
+    ) -> Option<Box<[u8]>> {
+        let (mut node, mut next) = (&mut self.root.node, None);
+        loop {
+            match node {
+                Node::Inner(children) => {
+                    let i = child_of(children, from);
+                    next = children
+                        .get(i + 1)
+                        .map(|after| Arc::clone(&after.low))
+                        .or(next);
+                    node = &mut Arc::make_mut(children).at_mut(i).node;
+                }
+                Node::Leaf(entries) => {
+                    let entries = Arc::make_mut(entries);
+                    (0..entries.len()).for_each(|i| visit(entries.at_mut(i)));
+                    return next.as_deref().map(Into::into);
+                }
+            }
+        }
+    }
+
     /// Counts the keys of a span that are live at revision `at`.
     pub fn count(&self, span: Span<'_>, at: i64) -> Count {
         let mut count = Count::default();
@@ -250,7 +284,7 @@ impl Tree {
 }
 
 fn update_summary(child: &mut Child, effect: &UpsertEffect) {
-    child.live = child.live.saturating_add_signed(effect.live);
+    child.usage += effect.usage;
     child.newest = child.newest.max(effect.newest);
 }
 
@@ -264,18 +298,18 @@ fn upsert(node: &mut Node, key: &[u8], change: UpsertFn<'_>) -> UpsertEffect {
             let effect = upsert(&mut child.node, key, change);
             update_summary(child, &effect);
             let UpsertEffect {
-                live,
+                usage,
                 newest,
                 split,
             } = effect;
             let Some(right) = split else {
                 return UpsertEffect {
-                    live,
+                    usage,
                     newest,
                     split: None,
                 };
             };
-            child.live -= right.live;
+            child.usage -= right.usage;
             children.insert(i + 1, right);
             let split = (children.len() > MAX_NODE_LEN).then(|| {
                 let right = children.split_off(split_point(children.len(), i + 1));
@@ -283,7 +317,7 @@ fn upsert(node: &mut Node, key: &[u8], change: UpsertFn<'_>) -> UpsertEffect {
                 Node::Inner(Arc::new(right)).into_child(low)
             });
             UpsertEffect {
-                live,
+                usage,
                 newest,
                 split,
             }
@@ -295,12 +329,12 @@ fn upsert_leaf(leaf: &mut Leaf, key: &[u8], change: UpsertFn<'_>) -> UpsertEffec
     match leaf.search(key) {
         Ok(i) => {
             let entry = Arc::make_mut(leaf).at_mut(i);
-            let before = isize::from(entry.is_live());
-            let created = change(Some(entry));
-            debug_assert!(created.is_none(), "there is an entry already");
-            let live = isize::from(entry.is_live()) - before;
+            let usage = Usage::of_change(entry, |entry| {
+                let created = change(Some(entry));
+                debug_assert!(created.is_none(), "there is an entry already");
+            });
             UpsertEffect {
-                live,
+                usage,
                 newest: entry.head().main,
                 split: None,
             }
@@ -308,12 +342,12 @@ fn upsert_leaf(leaf: &mut Leaf, key: &[u8], change: UpsertFn<'_>) -> UpsertEffec
         Err(i) => {
             let Some(entry) = change(None) else {
                 return UpsertEffect {
-                    live: 0,
+                    usage: Usage::default(),
                     newest: 0,
                     split: None,
                 };
             };
-            let (live, newest) = (isize::from(entry.is_live()), entry.head().main);
+            let (usage, newest) = (entry.usage(), entry.head().main);
             let entries = Arc::make_mut(leaf);
             entries.insert(i, entry);
             let split = (entries.len() > MAX_NODE_LEN).then(|| {
@@ -322,7 +356,7 @@ fn upsert_leaf(leaf: &mut Leaf, key: &[u8], change: UpsertFn<'_>) -> UpsertEffec
                 Node::Leaf(Arc::new(right)).into_child(low)
             });
             UpsertEffect {
-                live,
+                usage,
                 newest,
                 split,
             }
@@ -347,7 +381,7 @@ fn collect(
     max: usize,
     leaves: &mut Leaves,
 ) -> ControlFlow<()> {
-    if child.live == 0 && child.newest <= at {
+    if child.usage.keys == 0 && child.newest <= at {
         return ControlFlow::Continue(());
     }
     match &child.node {
@@ -385,7 +419,7 @@ fn sweep_leaf(
             next
         }
     };
-    (child.live, child.newest) = child.node.summary();
+    (child.usage, child.newest) = child.node.summary();
     next
 }
 
@@ -417,7 +451,7 @@ fn rebalance(children: &mut Sorted<Child>, i: usize) {
 }
 
 fn merge(left: &mut Child, right: Child) {
-    left.live += right.live;
+    left.usage += right.usage;
     left.newest = left.newest.max(right.newest);
     match (&mut left.node, right.node) {
         (Node::Leaf(entries), Node::Leaf(more)) => {

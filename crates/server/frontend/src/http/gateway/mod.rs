@@ -12,6 +12,7 @@ mod response;
 mod socket;
 
 use std::future::Future;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -115,8 +116,15 @@ impl<F: Frontend> Gateway<F> {
             body.set_blocking();
         }
         let (method, headers) = (effective_method(request), request.headers());
-        self.respond(route, &method, headers, RequestBody::Http(body), style)
-            .await
+        let remote = request.extensions().get().copied();
+        self.respond(
+            route,
+            &method,
+            (headers, remote),
+            RequestBody::Http(body),
+            style,
+        )
+        .await
     }
 
     /// Handles a request for `route`, or responds with 404 if there is none.
@@ -124,7 +132,7 @@ impl<F: Frontend> Gateway<F> {
         self: Arc<Self>,
         route: Option<&'static Route>,
         method: &Method,
-        headers: &HeaderMap,
+        (headers, remote): (&HeaderMap, Option<SocketAddr>),
         mut body: RequestBody,
         style: ErrorStyle,
     ) -> Reply {
@@ -139,10 +147,12 @@ impl<F: Frontend> Gateway<F> {
                 body.drain().await;
                 rejection
             }
-            Ok((route, metadata)) => match self.call(route, metadata, body, style).await {
-                Ok(reply) => reply,
-                Err(status) => style.error_response(&status),
-            },
+            Ok((route, metadata)) => {
+                match self.call(route, metadata, (body, remote), style).await {
+                    Ok(reply) => reply,
+                    Err(status) => style.error_response(&status),
+                }
+            }
         }
     }
 
@@ -150,7 +160,7 @@ impl<F: Frontend> Gateway<F> {
         self: Arc<Self>,
         route: &'static Route,
         metadata: Metadata,
-        body: RequestBody,
+        (body, remote): (RequestBody, Option<SocketAddr>),
         style: ErrorStyle,
     ) -> Result<Reply, Status> {
         let Metadata { headers, timeout } = metadata;
@@ -177,7 +187,7 @@ impl<F: Frontend> Gateway<F> {
         };
         let services = Arc::clone(&self.services);
         let reply = services
-            .call_local(method, headers, deadline.remaining()?, requests)
+            .call_local(method, headers, deadline.remaining()?, (requests, remote))
             .await;
         let reply =
             response::JsonResponse::new(reply, Arc::clone(&self.schema), response, style, permit);

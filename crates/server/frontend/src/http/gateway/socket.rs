@@ -61,9 +61,14 @@ pub(super) fn accept<F: Frontend>(
         let value = HeaderValue::from_static(BEARER);
         fields.insert(header::SEC_WEBSOCKET_PROTOCOL, value);
     }
+    let remote = request.extensions().get().copied();
     let upgrade = hyper::upgrade::on(request);
     tokio::spawn(threads::task(serve(
-        gateway, upgrade, headers, route, style,
+        gateway,
+        upgrade,
+        (headers, remote),
+        route,
+        style,
     )));
     reply
 }
@@ -153,7 +158,7 @@ fn cookie(headers: &HeaderMap) -> Option<&str> {
 async fn serve<F: Frontend>(
     gateway: Arc<Gateway<F>>,
     upgrade: OnUpgrade,
-    headers: HeaderMap,
+    (headers, remote): (HeaderMap, Option<std::net::SocketAddr>),
     route: Option<&'static Route>,
     style: ErrorStyle,
 ) {
@@ -172,7 +177,7 @@ async fn serve<F: Frontend>(
     let reading = read(stream, requests);
     let writing = async {
         let body = RequestBody::Socket(body);
-        let reply = gateway.respond(route, &Method::POST, &headers, body, style);
+        let reply = gateway.respond(route, &Method::POST, (&headers, remote), body, style);
         write(sink, reply.await).await
     };
     let result = tokio::select! {

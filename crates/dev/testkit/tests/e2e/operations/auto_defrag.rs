@@ -1,0 +1,194 @@
+//! `--auto-defrag`: when members rewrite their files, NOSPACE recovery, and the growth warning.
+
+use std::time::{Duration, Instant};
+
+use testkit::grpc::Clients;
+use testkit::{Cluster, Server, Version, interop, need, own, wait};
+
+use super::{json, retry};
+
+const FLAGS: [&str; 2] = ["--auto-defrag", "--auto-defrag-interval=100ms"];
+const SMALL_QUOTA: &str = "--quota-backend-bytes=4194304";
+/// No election disturbs the order of the members on a busy machine.
+const SLOW_ELECTIONS: &str = "--election-timeout=3000";
+const STARTED: &str = "starting automatic defragmentation";
+const FINISHED: &str = "finished automatic defragmentation";
+const VALUE_BYTES: usize = 100_000;
+
+/// Writes `count` large values below `prefix`. Returns `false` once the quota is exceeded.
+async fn fill(server: &Server, prefix: &str, count: usize) -> bool {
+    let (mut clients, start) = (Clients::new(&server.url()), Instant::now());
+    for number in 0..count {
+        let key = format!("{prefix}{number}");
+        while let Err(error) = clients.put(&key, &"x".repeat(VALUE_BYTES)).await {
+            if error.message().contains("database space exceeded") {
+                return false;
+            }
+            assert!(start.elapsed() < wait::TIMEOUT, "{error}");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+    true
+}
+
+/// Deletes everything below `prefix`, and compacts at the current revision.
+async fn clear(server: &Server, prefix: &str) {
+    let mut clients = Clients::new(&server.url());
+    clients.flush_to_disk().await.unwrap();
+    retry(
+        &server.etcdctl(own::etcdctl()),
+        &["del", prefix, "--prefix"],
+    );
+    let revision = clients.revision().await.unwrap();
+    clients.compact(revision, true).await.unwrap();
+}
+
+fn size(server: &Server) -> u64 {
+    let status = json(&server.etcdctl(own::etcdctl()), &["endpoint", "status"]);
+    status[0]["Status"]["dbSize"].as_u64().unwrap()
+}
+
+/// Returns the time of the first log line with this message, which sorts as text.
+fn logged_at(server: &Server, message: &str) -> String {
+    let log = server.wait_for_log(message);
+    let line = log.lines().find(|line| line.contains(message)).unwrap();
+    let line: serde_json::Value = serde_json::from_str(line).unwrap();
+    line["ts"].as_str().unwrap().to_owned()
+}
+
+fn wait_until_disarmed(server: &Server) {
+    let etcdctl = server.etcdctl(own::etcdctl());
+    retry(&etcdctl, &["put", "after", "recovery"]);
+    let is_disarmed = || etcdctl.ok(&["alarm", "list"]).is_empty().then_some(());
+    wait::until(wait::TIMEOUT, is_disarmed).expect("the alarm is disarmed");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_wait_for_all_voters_then_take_turns_with_the_leader_last() {
+    let args = [&FLAGS[..], &[SLOW_ELECTIONS]].concat();
+    let mut cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &args);
+    let leader = cluster.leader().await;
+    let (follower, absent) = ((leader + 1) % 3, (leader + 2) % 3);
+    assert!(fill(&cluster.servers[leader], "/blobs/", 30).await);
+    cluster.assert_same_history().await;
+    cluster.servers[absent].stop();
+    clear(&cluster.servers[leader], "/blobs/").await;
+    for member in [leader, follower] {
+        let log = cluster.servers[member].wait_for_log("did not confirm that it is caught up");
+        assert!(!log.contains(STARTED), "{log}");
+    }
+
+    cluster.servers[absent].restart().unwrap();
+    let times =
+        |member: usize| [STARTED, FINISHED].map(|line| logged_at(&cluster.servers[member], line));
+    let mut turns = [leader, follower, absent].map(|member| (times(member), member));
+    turns.sort();
+    assert!(
+        turns.windows(2).all(|two| two[0].0[1] <= two[1].0[0]),
+        "{turns:?}"
+    );
+    // The restarted member has forgotten its peak, so it may become due after the leader's turn.
+    let position = |member| turns.iter().position(|turn| turn.1 == member);
+    assert!(position(follower) < position(leader), "{turns:?}");
+    for server in &cluster.servers {
+        assert!(size(server) < 1 << 20);
+    }
+    cluster.assert_same_history().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn space_that_is_reused_between_compactions_is_kept() {
+    // Only compactions make the peaks expire within this test, not time.
+    let builder =
+        Server::builder(own::etcd()).args(&["--auto-defrag", "--auto-defrag-interval=4s"]);
+    let server = builder.start().unwrap();
+    let start = Instant::now();
+    while start.elapsed() < Duration::from_secs(5) {
+        assert!(fill(&server, "/churn/", 30).await);
+        clear(&server, "/churn/").await;
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+    assert!(size(&server) > 3_000_000);
+    assert!(!server.log().contains(STARTED));
+
+    for _ in 0..3 {
+        assert!(fill(&server, "/churn/", 1).await);
+        clear(&server, "/churn/").await;
+    }
+    server.wait_for_log(FINISHED);
+    assert!(size(&server) < 1 << 20);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn single_member_warns_of_growth_and_recovers_from_nospace() {
+    let server = Server::builder(own::etcd())
+        .args(&FLAGS)
+        .arg(SMALL_QUOTA)
+        .start()
+        .unwrap();
+    let start = Instant::now();
+    for round in 0.. {
+        assert!(fill(&server, &format!("/jobs/results/{round}-"), 1).await);
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        if server
+            .log()
+            .contains(r#""growing-prefix":"/jobs/results/""#)
+        {
+            break;
+        }
+        assert!(start.elapsed() < wait::TIMEOUT);
+    }
+    assert!(!fill(&server, "/jobs/", 10_000).await);
+    server.wait_for_log("is not below 90% of its quota");
+    clear(&server, "/jobs/").await;
+    wait_until_disarmed(&server);
+    assert!(size(&server) < 1 << 20);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nospace_stays_until_the_etcd_member_has_room_too() {
+    let real = need!(interop::etcd(Version::V37));
+    // etcd ignores variables that it does not know.
+    let flags = |builder: testkit::Builder| {
+        builder
+            .env("ETCD_AUTO_DEFRAG", "true")
+            .env("ETCD_AUTO_DEFRAG_INTERVAL", "100ms")
+    };
+    let cluster = Cluster::start_with(&[real, own::etcd(), own::etcd()], &[SMALL_QUOTA], flags);
+    cluster.move_leader(0).await;
+    let [etcd, first, second] = &cluster.servers[..] else {
+        unreachable!()
+    };
+    // Each member checks its own size when it applies a put, so stay clear of the quota.
+    assert!(fill(first, "/jobs/", 38).await);
+    cluster.assert_same_history().await;
+    for server in [etcd, first, second] {
+        Clients::new(&server.url()).flush_to_disk().await.unwrap();
+    }
+    let too_large = Clients::new(&etcd.url())
+        .put("/jobs/last", &"x".repeat(1_000_000))
+        .await;
+    assert!(
+        too_large
+            .unwrap_err()
+            .message()
+            .contains("database space exceeded")
+    );
+    clear(etcd, "/jobs/").await;
+    first.wait_for_log(FINISHED);
+    second.wait_for_log(FINISHED);
+    first.wait_for_log(&format!(
+        "member {:x} is not below 90%",
+        cluster.member_id(0).await
+    ));
+    assert!(!etcd.log().contains("defragment"));
+    assert!(
+        first
+            .etcdctl(own::etcdctl())
+            .ok(&["alarm", "list"])
+            .contains("NOSPACE")
+    );
+
+    retry(&etcd.etcdctl(own::etcdctl()), &["defrag"]);
+    wait_until_disarmed(first);
+}

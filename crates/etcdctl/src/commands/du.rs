@@ -1,0 +1,124 @@
+//! `etcdctl du`.
+
+use std::cmp::Reverse;
+use std::io::Write as _;
+
+use api::stelepb::{Usage, UsageRequest};
+use bytes::Bytes;
+use cli::{Command, Failure, Flag};
+use client::{Client, Error};
+
+use super::targets::{client_of, is_unsupported};
+use crate::print::{Format, PrefixUsage};
+use crate::{Ctl, online};
+
+const LIMIT: Flag<u64> = Flag::uint("limit", 1000, "maximum number of children; 0 means all");
+const SORT_BY: Flag<String> = Flag::text(
+    "sort-by",
+    "name",
+    "order of the children: name, or the largest first by keys, bytes or history",
+)
+.values(&["name", "keys", "bytes", "history"]);
+
+/// The measure by which children are ordered, largest first.
+type Measure = fn(&Usage) -> u64;
+
+pub(super) fn command() -> Command {
+    Command::new(
+        "du [options] [prefix]",
+        "Prints the keys and bytes under each child of a prefix, live and in the history",
+    )
+    .long(
+        "Prints the number of keys and their bytes for each child of a prefix, and the same for \
+         the old versions that a compaction would delete. A child ends at the next slash. Needs \
+         a Stele member and, with authentication, the root role.",
+    )
+    .flag(&LIMIT)
+    .flag(&SORT_BY)
+    .run(online(du))
+}
+
+async fn du(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+    let prefix = match &ctl.call.args[..] {
+        [] => Bytes::new(),
+        [prefix] => Bytes::from(prefix.clone()),
+        _ => {
+            return Err(Failure::arguments(
+                "du command accepts at most one argument as prefix",
+            ));
+        }
+    };
+    let measure: Option<Measure> = match ctl.flag(&SORT_BY).to_lowercase().as_str() {
+        "name" => None,
+        "keys" => Some(|child| child.keys),
+        "bytes" => Some(|child| child.bytes),
+        "history" => Some(|child| child.history_bytes),
+        _ => {
+            return Err(Failure::arguments(
+                "--sort-by must be name, keys, bytes or history",
+            ));
+        }
+    };
+    let limit = match ctl.flag(&LIMIT) {
+        0 => usize::MAX,
+        limit => limit.try_into().unwrap_or(usize::MAX),
+    };
+    // All members store the same keys, so the first one that responds will do.
+    let all = ctl.config().await?.endpoints;
+    let mut failure = None;
+    for endpoint in &all {
+        let client = client_of(ctl, endpoint, &all).await?;
+        match async { list(&client?, &prefix, measure, limit).await }.await {
+            Ok(usage) => return print(ctl, &usage),
+            Err(error) if is_unsupported(&error) => {}
+            Err(error) => failure = Some(Failure::error(error)),
+        }
+    }
+    Err(failure.unwrap_or_else(|| {
+        Failure::error("du needs a Stele member, and no endpoint is one: name it with --endpoints")
+    }))
+}
+
+/// Fetches pages until the first `limit` children in the requested order are known.
+async fn list(
+    client: &Client,
+    prefix: &Bytes,
+    measure: Option<Measure>,
+    limit: usize,
+) -> Result<PrefixUsage, Error> {
+    let (mut usage, mut from) = (PrefixUsage::default(), Bytes::new());
+    loop {
+        let wanted = measure.map_or(limit - usage.children.len(), |_| usize::MAX);
+        let request = UsageRequest {
+            prefix: prefix.clone(),
+            from,
+            limit: wanted.try_into().unwrap_or(u32::MAX),
+        };
+        let page = client.usage(request).await?;
+        usage.revision = page.header.map_or(0, |header| header.revision);
+        usage.total = page.total.unwrap_or_default();
+        usage.children.extend(page.children);
+        if let Some(measure) = measure {
+            usage.children.sort_by_key(|child| Reverse(measure(child)));
+        }
+        usage.more |= usage.children.len() > limit;
+        usage.children.truncate(limit);
+        if page.next.is_empty() || measure.is_none() && usage.children.len() == limit {
+            usage.more |= !page.next.is_empty();
+            return Ok(usage);
+        }
+        from = page.next;
+    }
+}
+
+fn print(ctl: &mut Ctl<'_>, usage: &PrefixUsage) -> Result<(), Failure> {
+    ctl.print(usage)?;
+    if usage.more && ctl.style().format != Format::Json {
+        let count = usage.children.len();
+        writeln!(
+            ctl.call.err,
+            "Only {count} children are shown; --limit 0 shows all."
+        )?;
+    }
+    Ok(())
+}

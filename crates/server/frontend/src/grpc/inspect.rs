@@ -1,0 +1,44 @@
+//! The Inspect service, which etcd does not have.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use activity::Activity;
+use api::stelepb::{TopRequest, TopResponse, UsageRequest, UsageResponse};
+use service::{Frontend, Requirement};
+use tonic::Status;
+
+use super::call::Call;
+use super::services::{Needs, Services};
+use super::tally::Tally;
+
+impl<F: Frontend> Services<F> {
+    /// Returns the record of recent client activity.
+    pub fn activity(&self) -> &Arc<Activity> {
+        &self.activity
+    }
+
+    pub(super) async fn top(&self, call: &mut Call, tally: &Tally) -> Result<TopResponse, Status> {
+        let request: TopRequest = self.receive_with(call, tally, |_| Needs::LocalData).await?;
+        self.member
+            .authorize(&call.caller(), Requirement::Root)
+            .await?;
+        let slow_watchers = self.member.slow_watchers(Activity::limit(&request)).await?;
+        Ok(TopResponse {
+            header: Some(self.member.header()),
+            slow_watchers,
+            ..self.activity.report(Instant::now(), &request)
+        })
+    }
+
+    pub(super) async fn usage(
+        &self,
+        call: &mut Call,
+        tally: &Tally,
+    ) -> Result<UsageResponse, Status> {
+        let request: UsageRequest = self.receive_with(call, tally, |_| Needs::LocalData).await?;
+        let caller = call.caller();
+        self.member.authorize(&caller, Requirement::Root).await?;
+        Ok(self.member.usage(&caller, request).await?)
+    }
+}

@@ -1,0 +1,109 @@
+//! Inspect API: storage by prefix, and slow watchers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::Error;
+use api::stelepb::{Usage, UsageRequest, UsageResponse, Watcher};
+use bytes::Bytes;
+use mvcc::KeyRanges;
+use service::{Caller, Inspect, State as _};
+use tokio::sync::Semaphore;
+
+use crate::Member;
+
+/// Maximum number of children in one response.
+const MAX_CHILDREN: u32 = 10_000;
+/// Maximum number of inspections that run at once. Further ones wait.
+const MAX_RUNNING: usize = 2;
+/// How long an inspection waits for this member to catch up before it uses the local state.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Limits the threads that inspections use.
+pub(crate) struct Inspections(Arc<Semaphore>);
+
+impl Default for Inspections {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(MAX_RUNNING)))
+    }
+}
+
+impl Inspect for Member {
+    fn user_name(&self, caller: &Caller) -> Option<Arc<str>> {
+        match caller {
+            Caller::CommonName(name) => Some(Arc::clone(name)),
+            Caller::Token(token) if self.auth.enabled() => self.auth.user_of_token(token, self),
+            _ => None,
+        }
+    }
+
+    async fn slow_watchers(&self, limit: usize) -> Result<Vec<Watcher>, Error> {
+        if self.hub.stats().unsynced == 0 {
+            return Ok(Vec::new());
+        }
+        let hub = Arc::clone(&self.hub);
+        let (_, mut watchers) = self.inspect(move || hub.watchers(None, limit)).await?;
+        watchers.retain(|watcher| watcher.lag > 0);
+        Ok(watchers)
+    }
+
+    async fn usage(&self, caller: &Caller, request: UsageRequest) -> Result<UsageResponse, Error> {
+        let (visible, store) = (self.readable_keys(caller).await?, Arc::clone(&self.store));
+        let limit = match request.limit {
+            0 => MAX_CHILDREN,
+            limit => limit.min(MAX_CHILDREN),
+        };
+        let (prefix, from) = (request.prefix.clone(), request.from);
+        let list = move || store.children(&visible, &prefix, &from, limit as usize);
+        let page = self.inspect(list).await?;
+        let children = page.children.into_iter();
+        Ok(UsageResponse {
+            header: Some(self.header()),
+            total: Some(usage(request.prefix, true, page.total)),
+            children: children
+                .map(|child| usage(child.name, child.is_prefix, child.usage))
+                .collect(),
+            next: page.next.unwrap_or_default(),
+        })
+    }
+}
+
+impl Member {
+    /// Runs a bounded piece of diagnostic work on a thread of its own.
+    pub async fn inspect<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let permit = Arc::clone(&self.inspections.0).acquire_owned().await;
+        // The thread holds the permit, because it keeps running if the client disconnects.
+        let work = move || (work(), drop(permit)).0;
+        self.runtime.blocking("inspect", work).await
+    }
+
+    /// Returns the keys that `caller` may read. The member first catches up if it can, so that
+    /// callers see their own writes; without a quorum, diagnosis must still work.
+    pub async fn readable_keys(&self, caller: &Caller) -> Result<KeyRanges, Error> {
+        self.check_quarantine(caller)?;
+        if self.has_leader() {
+            self.runtime
+                .timeout(CATCH_UP_TIMEOUT, self.linearizable())
+                .await;
+        }
+        let info = self.identify(caller).await?;
+        self.auth
+            .permissions()
+            .readable_ranges((&info).into())
+            .map(KeyRanges)
+    }
+}
+
+fn usage(name: Bytes, is_prefix: bool, usage: mvcc::Usage) -> Usage {
+    Usage {
+        name,
+        is_prefix,
+        keys: usage.keys,
+        bytes: usage.live_bytes,
+        history_revisions: usage.records - usage.keys,
+        history_bytes: usage.bytes - usage.live_bytes,
+    }
+}

@@ -1,0 +1,204 @@
+//! Automatic defragmentation (`--auto-defrag`).
+
+use std::cell::RefCell;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use go_compat::{GoDuration, human_bytes};
+
+use super::turn::{Obstacle, Turn};
+use crate::Member;
+
+/// Upper bound on the pauses within a turn and between two attempts to get it.
+const MAX_PAUSE: Duration = Duration::from_secs(5);
+/// Number of consecutive failed health checks that abort a copy.
+const MAX_FAILED_CHECKS: u32 = 3;
+/// The backoff after a failure doubles from two check intervals up to 2 to the power of this.
+const MAX_BACKOFF_DOUBLINGS: u32 = 6;
+
+/// The progress of the task.
+#[derive(Default)]
+struct Attempts {
+    due_since: Option<Instant>,
+    /// Number of consecutive failures.
+    failures: u32,
+    /// The last obstacle logged, to log each only once.
+    logged: Option<Obstacle>,
+}
+
+/// Defragments whenever that is due and this member gets the turn.
+pub(super) async fn run(member: Arc<Member>) {
+    let interval = member.space.policy.interval;
+    let (mut attempts, mut delay) = (Attempts::default(), interval);
+    while !member.is_stopping() {
+        member.runtime.sleep(delay).await;
+        delay = interval;
+        if !member.serving.is_published() || !member.is_due_for_defrag() {
+            (attempts.due_since, attempts.logged) = (None, None);
+            continue;
+        }
+        let now = member.runtime.now();
+        let waited = now - *attempts.due_since.get_or_insert(now);
+        let outcome = member.take_turn(waited, &mut attempts).await;
+        member.space.state().turn = Turn::Idle;
+        let Err(obstacle) = outcome else {
+            continue;
+        };
+        if matches!(obstacle, Obstacle::Queued(_)) {
+            delay = member.retry_delay();
+        }
+        if attempts.logged.as_ref() != Some(&obstacle) {
+            tracing::info!(reason = %obstacle, "postponed automatic defragmentation");
+            attempts.logged = Some(obstacle);
+        }
+    }
+}
+
+impl Member {
+    /// Gets the turn and defragments. The caller releases the turn.
+    async fn take_turn(
+        self: &Arc<Self>,
+        waited: Duration,
+        attempts: &mut Attempts,
+    ) -> Result<(), Obstacle> {
+        // Check before claiming too, so that a member that has to wait does not block the others.
+        self.check_turn(waited).await?;
+        self.space.state().turn = Turn::Claimed;
+        self.check_turn(waited).await?;
+        if !self.is_due_for_defrag() {
+            return Ok(());
+        }
+        self.space.state().turn = Turn::Held;
+        let compactions = self.space.state().peaks.compactions();
+        self.log_start();
+        match self.rewrite_while_healthy().await {
+            Ok(()) => {
+                *attempts = Attempts::default();
+                self.record_success(compactions);
+            }
+            Err(error) => {
+                attempts.failures += 1;
+                self.back_off(attempts.failures, &error);
+            }
+        }
+        // Let the disk and the page cache settle before the next member starts.
+        self.runtime.sleep(self.pause()).await;
+        Ok(())
+    }
+
+    fn pause(&self) -> Duration {
+        (self.space.policy.interval / 2).min(MAX_PAUSE)
+    }
+
+    /// Returns the delay until the next attempt to get the turn. It differs between members, so
+    /// that two claims do not keep colliding.
+    fn retry_delay(&self) -> Duration {
+        let lower_ids = self
+            .others()
+            .iter()
+            .filter(|peer| peer.id < self.id)
+            .count();
+        self.pause() * (4 + lower_ids as u32) / 4
+    }
+
+    fn log_start(&self) {
+        let (size, peak) = (self.backend.size(), self.space.needed_bytes());
+        tracing::info!(
+            "current-db-size-bytes" = size,
+            "current-db-size" = human_bytes(size),
+            "current-db-size-in-use" = human_bytes(self.backend.size_in_use()),
+            "peak-db-size-in-use" = human_bytes(peak),
+            "nospace-alarm" = self.alarms.no_space(),
+            "starting automatic defragmentation"
+        );
+    }
+
+    fn record_success(&self, compactions: u64) {
+        self.metrics.own.auto_defrags.inc();
+        let size = self.backend.size();
+        tracing::info!(
+            "current-db-size-bytes" = size,
+            "current-db-size" = human_bytes(size),
+            "finished automatic defragmentation"
+        );
+        let mut state = self.space.state();
+        state.rewritten_after = Some(compactions);
+        // A peak above the new size would hide the growth from here on.
+        self.backend.take_peak_in_use();
+        state.peaks.forget(size);
+    }
+
+    fn back_off(&self, failures: u32, error: &str) {
+        self.metrics.own.auto_defrag_failures.inc();
+        let factor = 1 << failures.min(MAX_BACKOFF_DOUBLINGS);
+        let delay = self.space.policy.interval.saturating_mul(factor);
+        tracing::warn!(error, "retry-in" = %GoDuration(delay), "automatic defragmentation failed");
+        self.space.state().backoff_until = self.runtime.now().checked_add(delay);
+    }
+
+    /// Rewrites the file on its own thread, and aborts if the cluster stays unhealthy.
+    async fn rewrite_while_healthy(self: &Arc<Self>) -> Result<(), String> {
+        let abort = Arc::new(OnceLock::new());
+        let (member, reason) = (Arc::clone(self), Arc::clone(&abort));
+        let copy = self
+            .runtime
+            .blocking("defrag", move || member.rewrite(&reason));
+        let mut copy = pin!(copy);
+        let result = tokio::select! {
+            biased;
+            result = &mut copy => result,
+            obstacle = self.stays_unhealthy() => {
+                abort.get_or_init(|| obstacle.to_string());
+                copy.await
+            }
+        };
+        result.map_err(|error| error.to_string())?
+    }
+
+    async fn stays_unhealthy(&self) -> Obstacle {
+        let mut failed = 0;
+        loop {
+            self.runtime.sleep(self.pause()).await;
+            match self.survey_health().await {
+                Ok(_) => failed = 0,
+                Err(obstacle) if failed + 1 == MAX_FAILED_CHECKS => return obstacle,
+                Err(_) => failed += 1,
+            }
+        }
+    }
+
+    /// Rewrites the file, unless `abort` receives a reason or the disk fills up. Blocks.
+    ///
+    /// The member keeps serving even with `StopGRPCServiceOnDefrag`: no operator is watching, and
+    /// the copy blocks no request.
+    fn rewrite(&self, abort: &OnceLock<String>) -> Result<(), String> {
+        let length = self.backend.size_in_use();
+        self.check_disk(length)?;
+        let throttle = RefCell::new(self.backend.throttle(length, self.throttle_budget(None)));
+        self.metrics.disk.defrag_inflight.set(1);
+        let result = self.backend.defrag_while(&|copied| {
+            throttle.borrow_mut().on_progress(copied);
+            if let Err(reason) = self.check_disk(0) {
+                abort.get_or_init(|| reason);
+            }
+            abort.get().is_none() && !self.is_stopping()
+        });
+        self.metrics.disk.defrag_inflight.set(0);
+        result.map_err(|error| abort.get().cloned().unwrap_or_else(|| error.to_string()))
+    }
+
+    /// Fails unless the disk has room for `bytes` more of the copy, and for the log.
+    fn check_disk(&self, bytes: u64) -> Result<(), String> {
+        let needed = bytes.saturating_add(self.space.policy.disk_reserve_bytes);
+        match self.fs.free_space(&self.dirs.snap) {
+            Ok(free) if free < needed => Err(format!(
+                "not enough disk space: {} are free, and the copy and the log need {}",
+                human_bytes(free),
+                human_bytes(needed)
+            )),
+            // Some file systems do not report their free space.
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Space management: automatic defragmentation, disarming of NOSPACE, and the growth warning.
+//! `docs/internals/backend.md` has the rules and the safety argument.
+//!
+//! * `peaks` tracks how much of the database file the workload needs.
+//! * `defrag` takes the turn and rewrites the file; `turn` decides whether a member may.
+//! * `alarm` disarms NOSPACE.
+//! * `growth` warns before the quota is reached.
+
+mod alarm;
+mod defrag;
+mod growth;
+mod peaks;
+mod turn;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use backend::Backend;
+use config::Config;
+use transport::SpaceReport;
+
+pub use growth::GrowthWarning;
+pub use turn::Turn;
+
+use crate::Member;
+use peaks::Peaks;
+
+/// Share of its quota below which a database is safe from NOSPACE.
+const SAFE_SHARE_OF_QUOTA: f64 = 0.9;
+
+/// When a member defragments by itself.
+#[derive(Clone, Copy, Debug)]
+pub struct DefragPolicy {
+    /// `--auto-defrag`.
+    pub is_enabled: bool,
+    /// `--auto-defrag-interval`.
+    pub interval: Duration,
+    /// How many times larger than its peak use the file must be.
+    pub size_factor: f64,
+    /// Minimum number of bytes that a defragmentation must free.
+    pub min_gain_bytes: u64,
+    /// Free disk space that the copy must leave.
+    pub disk_reserve_bytes: u64,
+}
+
+impl DefragPolicy {
+    pub(crate) fn new(config: &Config) -> Self {
+        Self {
+            is_enabled: config.auto_defrag,
+            interval: config.auto_defrag_interval,
+            size_factor: 2.0,
+            min_gain_bytes: 1 << 20,
+            // The next WAL segment, and the growth of both database files until the next check.
+            disk_reserve_bytes: 96 << 20,
+        }
+    }
+
+    /// Returns whether a file of `size` bytes is much larger than `needed` bytes.
+    fn is_oversized(&self, size: u64, needed: u64) -> bool {
+        size as f64 > needed as f64 * self.size_factor
+            && size.saturating_sub(needed) >= self.min_gain_bytes
+    }
+}
+
+/// The state of a member's space management. None of it is stored, so a restart releases the turn.
+#[derive(Debug)]
+pub(crate) struct Space {
+    policy: DefragPolicy,
+    backend: Arc<Backend>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    peaks: Peaks,
+    turn: Turn,
+    /// No attempt is made before this time, because the last one failed.
+    backoff_until: Option<Instant>,
+    /// The number of compactions before the last automatic defragmentation.
+    rewritten_after: Option<u64>,
+    warning: Option<GrowthWarning>,
+}
+
+impl Space {
+    pub fn new(backend: &Arc<Backend>, policy: DefragPolicy) -> Self {
+        let state = State {
+            peaks: Peaks::new(backend.size()),
+            turn: Turn::Idle,
+            backoff_until: None,
+            rewritten_after: None,
+            warning: None,
+        };
+        Self {
+            policy,
+            backend: Arc::clone(backend),
+            state: Mutex::new(state),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records that a compaction has finished its deletions.
+    pub fn on_compaction(&self) {
+        let peaks = &mut self.state().peaks;
+        peaks.observe(self.backend.take_peak_in_use());
+        peaks.on_compaction(self.backend.size_in_use());
+    }
+
+    /// Returns the highest use of the database over the last few compactions.
+    fn needed_bytes(&self) -> u64 {
+        let peaks = &mut self.state().peaks;
+        peaks.observe(self.backend.take_peak_in_use());
+        peaks.highest()
+    }
+}
+
+/// Spawns the space management tasks.
+pub(crate) fn start(member: &Arc<Member>) {
+    member.spawn(growth::run);
+    if member.space.policy.is_enabled {
+        member.spawn(defrag::run);
+        member.spawn(alarm::run);
+    }
+}
+
+/// Returns whether `bytes` leave enough room below `quota`, which is unlimited if negative.
+fn is_safely_below(bytes: u64, quota: i64) -> bool {
+    quota < 0 || (bytes as f64) < quota as f64 * SAFE_SHARE_OF_QUOTA
+}
+
+impl Member {
+    /// Returns the size of this member's database and its part in automatic defragmentation.
+    pub fn space_report(&self) -> SpaceReport {
+        let policy = &self.space.policy;
+        let interval_millis = (policy.interval.as_millis() as u64).max(1);
+        SpaceReport {
+            id: self.id,
+            // Read this first: a compaction that has finished is then reflected in `is_due`.
+            compacted: self.store.finished_compaction(),
+            size: self.backend.size(),
+            in_use: self.backend.size_in_use(),
+            quota: self.quota.bytes(),
+            applied: self.applied(),
+            is_corrupt: self.is_corrupt(),
+            interval_millis: if policy.is_enabled {
+                interval_millis
+            } else {
+                0
+            },
+            is_due: self.is_due_for_defrag(),
+            has_turn: self.defrag_turn() != Turn::Idle || self.is_defragmenting(),
+        }
+    }
+
+    /// Returns how far this member is in its turn to defragment.
+    pub fn defrag_turn(&self) -> Turn {
+        self.space.state().turn
+    }
+
+    /// Returns the forecast if the database is about to reach its quota.
+    pub fn growth_warning(&self) -> Option<GrowthWarning> {
+        self.space.state().warning.clone()
+    }
+
+    /// Returns whether this member should defragment by itself as soon as it may.
+    pub fn is_due_for_defrag(&self) -> bool {
+        let (space, now) = (&self.space, self.runtime.now());
+        if !space.policy.is_enabled || self.is_corrupt() {
+            return false;
+        }
+        let (size, needed) = (self.backend.size(), space.needed_bytes());
+        let state = space.state();
+        if state.backoff_until.is_some_and(|until| now < until) {
+            return false;
+        }
+        // No write succeeds during the alarm, so the old peak says nothing about future use.
+        let quota = self.quota.bytes();
+        let clears_alarm = self.alarms.no_space()
+            && !is_safely_below(size, quota)
+            && is_safely_below(self.backend.size_in_use(), quota);
+        // A second rewrite gains nothing unless a compaction has freed pages since the first.
+        (clears_alarm || space.policy.is_oversized(size, needed))
+            && state.rewritten_after != Some(state.peaks.compactions())
+    }
+
+    fn is_corrupt(&self) -> bool {
+        self.serving.is_quarantined() || !self.corruption_errors().is_empty()
+    }
+
+    fn is_defragmenting(&self) -> bool {
+        self.metrics.disk.defrag_inflight.get() > 0
+    }
+}
