@@ -36,13 +36,14 @@ if [ "${1:-}" = --quick ]; then
   shift
   export STELE_OFFLINE=1 SIM_SEEDS=${SIM_SEEDS:-40}
   simulations=(fixed_seeds::clusters_survive_the_first_seeds)
-  excluded=(faults:: tooling::)
+  excluded=(faults:: tooling:: backups::load::)
 else
   # Provide the etcd releases now, alongside Cargo: on demand, the compiler would compete with running
   # clusters. Failures are reported below, by the tests that need a release. Fewer garbage collections
   # save a fifth of the Go compiler's time.
   background env GOGC=400 interop/build.sh 3.7 3.6 3.5 h2spec
   background interop/build.sh 3.4 3.3 3.2 3.1
+  background interop/tools.sh
 fi
 
 status=0

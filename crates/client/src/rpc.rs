@@ -82,6 +82,11 @@ calls! {
     /// Validates, enables or cancels a cluster downgrade.
     downgrade(pb::DowngradeRequest) -> pb::DowngradeResponse, Unsafe, "/etcdserverpb.Maintenance/Downgrade";
 
+    /// Returns the state of the cluster's backups. etcd does not have this method.
+    backup_status(stelepb::BackupStatusRequest) -> stelepb::BackupStatusResponse, Safe, "/stelepb.Backup/Status";
+    /// Waits until all earlier writes are in the backup. etcd does not have this method.
+    backup_now(stelepb::BackupNowRequest) -> stelepb::BackupStatusResponse, Safe, "/stelepb.Backup/Now";
+
     /// Enables authentication.
     auth_enable(pb::AuthEnableRequest) -> pb::AuthEnableResponse, Unsafe, "/etcdserverpb.Auth/AuthEnable";
     /// Disables authentication.

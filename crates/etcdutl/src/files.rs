@@ -75,6 +75,18 @@ pub(crate) fn replace(fs: &dyn Fs, new: &Path, name: &Path, old: &Path) -> Resul
     sync()
 }
 
+/// Creates or overwrites a small file, and syncs it and its directory.
+pub(crate) fn write_durably(fs: &dyn Fs, path: &Path, content: &[u8]) -> Result<(), Error> {
+    let write = || {
+        let file = fs.open(path, disk::OpenOptions::create())?;
+        file.set_len(0)?;
+        file.write_all_at(content, 0)?;
+        file.sync_all()?;
+        fs.sync_dir(&disk::parent(path))
+    };
+    write().map_err(Error::file("write", path))
+}
+
 /// Recursively gives `path` the owner and group of `owner`, so that the member's user can access
 /// what root has created.
 pub(crate) fn chown_like(path: &Path, owner: &Path) -> Result<(), Error> {

@@ -5,6 +5,7 @@
 //! that modifies files stages the new ones next to the old ones and swaps them in at the end, so a
 //! crash leaves either the old or the new state.
 
+pub mod backups;
 pub mod bolt;
 pub mod check;
 mod clock;
@@ -18,6 +19,7 @@ mod interrupt;
 pub mod legacy;
 mod live_keys;
 mod migrate;
+pub mod recover;
 mod restore;
 mod status;
 

@@ -27,6 +27,7 @@ const FILES: &[&str] = &[
     "inspect.proto",
     "election.proto",
     "health.proto",
+    "backup.proto",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -41,6 +41,9 @@ pub struct Args {
     /// Snapshot size in the tools section, in MiB.
     #[arg(long)]
     pub snapshot_mib: Option<usize>,
+    /// Database size in the restore section, in MiB.
+    #[arg(long, default_value_t = 2048)]
+    pub backup_mib: usize,
     /// Puts per second in the tails section.
     #[arg(long, default_value_t = 3000)]
     pub rate: u32,
@@ -92,6 +95,8 @@ pub enum Section {
     Cluster,
     /// Open loop while a follower stops, restarts and catches up.
     Follower,
+    /// Time and memory of `etcdutl backup restore`. It is not among the default sections.
+    Restore,
     /// Run time of `etcdctl` and `etcdutl`, which must be in the same directory as each server.
     Tools,
     /// The cost of every request and background job at two sizes.

@@ -16,6 +16,7 @@
 //! * `security`: closed loops with authentication and TLS;
 //! * `cluster`: closed loops on three members: Stele, etcd, and mixed with either as the leader;
 //! * `follower`: puts in an open loop while a follower stops, restarts and catches up;
+//! * `restore`: time and memory of a restore from a continuous backup;
 //! * `tools`: run time of `etcdctl` and `etcdutl`;
 //! * `growth`: the cost of every request and background job at two sizes;
 //! * `scale`: loading, maintaining and restarting a very large database.
@@ -44,6 +45,7 @@ mod pair;
 mod process;
 mod report;
 mod restart;
+mod restore;
 mod scale;
 mod security;
 mod tails;
@@ -116,6 +118,7 @@ fn run(args: &Args) -> Result<(), Error> {
             Section::Security => security::run(args, &binaries)?,
             Section::Cluster => cluster::run(args, &binaries)?,
             Section::Follower => follower::run(args, &binaries)?,
+            Section::Restore => restore::run(args, &binaries)?,
             Section::Tools => tools::run(args, &binaries)?,
         };
         report.tables.extend(tables);

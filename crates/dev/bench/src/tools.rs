@@ -13,7 +13,8 @@ use crate::pair::{Binaries, Pair, Side, order};
 use crate::report::{Column, Table};
 use crate::{Error, database};
 
-const COLUMNS: [Column; 3] = [
+/// The columns of a timed command.
+pub const COLUMNS: [Column; 3] = [
     Column {
         name: "ms",
         digits: 1,
@@ -209,15 +210,15 @@ impl TimedCommand<'_> {
 
 /// The resource usage of a process.
 #[derive(Clone, Copy, Debug, Default)]
-struct Usage {
+pub struct Usage {
     wall: Duration,
-    cpu: Duration,
+    pub cpu: Duration,
     /// Peak resident memory, in bytes.
-    memory: u64,
+    pub memory: u64,
 }
 
 /// Waits for a child to exit and returns its resource usage.
-fn finish(child: &Child, binary: &Path, words: &[&str]) -> Result<Usage, Error> {
+pub fn finish(child: &Child, binary: &Path, words: &[&str]) -> Result<Usage, Error> {
     let pid = child.id() as libc::pid_t;
     let mut status = 0;
     // SAFETY: `rusage` consists of integers, for which all zeros are valid.

@@ -40,7 +40,7 @@ pub(crate) fn tool_reference(mut program: Program) -> String {
     out
 }
 
-/// A command without subcommands.
+/// A command that does more than select a subcommand.
 struct Leaf {
     /// The words that select the command, such as `member`, `add`.
     path: Vec<String>,
@@ -62,7 +62,9 @@ fn leaf_commands(program: &Program, parent: &[String]) -> Vec<Leaf> {
             "help" => Vec::new(),
             _ => leaf_commands(program, &path),
         };
-        if below.is_empty() {
+        // `etcdutl backup` has subcommands, but also does something by itself.
+        let requires_flags = || local_flags(program, &path).iter().any(|flag| flag.required);
+        if below.is_empty() || requires_flags() {
             let summary = summary.to_owned();
             leaves.push(Leaf { path, summary });
         }
@@ -74,7 +76,8 @@ fn leaf_commands(program: &Program, parent: &[String]) -> Vec<Leaf> {
 /// The description, usage and examples of a command.
 fn help_without_flags(program: &Program, path: &[String]) -> String {
     let help = stdout(program, &with_help_flag(path));
-    let end = help.find("\nFlags:\n").unwrap_or(help.len());
+    let end = help.find("\nAvailable Commands:\n");
+    let end = end.or(help.find("\nFlags:\n")).unwrap_or(help.len());
     let lines: Vec<&str> = help[..end].trim_end().lines().map(str::trim_end).collect();
     lines.join("\n")
 }

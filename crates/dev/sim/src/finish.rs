@@ -60,6 +60,7 @@ impl World {
         });
         if self.oracle.is_clean() {
             self.compare_members();
+            self.check_backups(last);
             self.check_history();
         }
     }

@@ -24,6 +24,12 @@ pub fn script(seed: u64) -> Script {
 /// Returns a script for `seed` in which at least half of the faults, on average, are of the given
 /// kind.
 pub fn focused_on(action: Action, seed: u64) -> Script {
+    if matches!(
+        action,
+        Action::Backup | Action::Outage | Action::LateUploads
+    ) {
+        return with_backups(seed);
+    }
     let mut rng = Rng::new(seed ^ 0xab00_7000);
     let initial_members = rng.pick(&[1, 3, 3, 5]);
     let kinds = faults(initial_members);
@@ -42,6 +48,30 @@ pub fn with_many_faults(kinds: &[Action], seed: u64) -> Script {
     let mut script = build(seed, &mut rng, initial_members, &[]);
     for _ in 0..rng.between(40, 160) {
         let action = rng.pick(kinds);
+        script.steps.push(fault(&mut rng, action, initial_members));
+    }
+    script.steps.sort_by_key(|step| step.time);
+    script
+}
+
+/// Returns a script for `seed` in which members write backups to an unreliable store.
+pub fn with_backups(seed: u64) -> Script {
+    let mut rng = Rng::new(seed ^ 0xbac0_0b00);
+    let initial_members = rng.pick(&[1, 3, 3, 3, 5]);
+    // A member that has not noticed its divergence would back up its own data.
+    let mut kinds = faults(initial_members);
+    kinds.retain(|kind| *kind != Action::Diverge);
+    let others = (0..rng.between(1, 4)).map(|_| rng.pick(&kinds));
+    let own = [Action::Outage, Action::LateUploads, Action::Kill];
+    let kinds: Vec<Action> = others.chain(own).collect();
+    let mut script = build(seed, &mut rng, initial_members, &kinds);
+    for action in [
+        Action::Backup,
+        Action::Backup,
+        Action::Compact,
+        Action::Compact,
+        Action::Compact,
+    ] {
         script.steps.push(fault(&mut rng, action, initial_members));
     }
     script.steps.sort_by_key(|step| step.time);
@@ -143,6 +173,7 @@ fn fault(rng: &mut Rng, action: Action, members: usize) -> Step {
         Action::Transfer | Action::Remove | Action::Promote => (other, 0),
         Action::AutoDefrag => (rng.pick(&[0, 10, 20, 20, 20, 50, 120]), 0),
         Action::Clock => (rng.pick(&[20, 3_000, 40_000_000]), rng.between(0, 1)),
+        Action::Backup | Action::Outage => (time, rng.between(0, 1)),
         Action::Damage => (rng.pick(&[0, 0, 2, 10]), rng.pick(&[0, 1, 1, 2, 60])),
         _ => (time, 0),
     };

@@ -16,8 +16,8 @@
 //! * [`world`]: simulated time, the event queue and all simulated objects.
 //! * [`node`]: one member, as a host with a disk ([`cached::CachedFs`]) and the process on it.
 //! * `work` runs the loops that production runs on threads. `operators` and `versions` reconfigure
-//!   the cluster. `corruption` corrupts data and checks how members react. `defrag` checks the turns
-//!   of automatic defragmentation.
+//!   the cluster. `corruption` corrupts data and checks how members react. `defrag` checks the
+//!   turns of automatic defragmentation. `backups` disturbs the backup store and restores from it.
 //! * [`network`]: connections break, stall or are cut in one direction. Messages are delayed, lost,
 //!   duplicated and reordered.
 //! * [`clients`] send requests and record the responses, and the [`oracle`] records what members
@@ -33,6 +33,7 @@
 // Test code may use the real clock, which limits the duration of long runs.
 #![allow(clippy::disallowed_methods)]
 
+mod backups;
 pub mod cached;
 pub mod clients;
 mod corruption;
@@ -53,5 +54,6 @@ mod watcher;
 mod work;
 pub mod world;
 
+pub use backups::BackupCounts;
 pub use script::{Action, InjectedBug, Script, Step};
 pub use world::{Report, scratch_dir, simulate};

@@ -32,6 +32,8 @@ struct Observations {
     snapshots: BTreeMap<u64, (usize, Snapshot)>,
     /// Indexes of the entries that add a learner, accepted or not.
     additions: BTreeSet<u64>,
+    /// The revision and the checksum of the leases after each entry, in runs with backups.
+    moments: BTreeMap<u64, (i64, u32)>,
     /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
     violations: Vec<String>,
@@ -145,6 +147,25 @@ impl Oracle {
                 format!("members {other} and {member} differ after entry {index}: {buckets:?}");
             observed.violations.push(violation);
         }
+    }
+
+    /// Records the revision and the checksum of the leases after entry `index`.
+    pub fn record_moment(&self, index: u64, revision: i64, leases: u32) {
+        self.observed().moments.insert(index, (revision, leases));
+    }
+
+    /// Returns the checksums that the leases had at `revision`, oldest first, and whether the state
+    /// just before the first is known too.
+    pub fn leases_at(&self, revision: i64) -> (Vec<u32>, bool) {
+        let observed = self.observed();
+        let moments = observed.moments.iter();
+        let moments: Vec<_> = moments.filter(|(_, (at, _))| *at == revision).collect();
+        let has_previous = |(index, _): &(&u64, _)| observed.moments.contains_key(&(**index - 1));
+        let is_from_start = moments.first().is_some_and(has_previous);
+        (
+            moments.iter().map(|(_, (_, sum))| *sum).collect(),
+            is_from_start,
+        )
     }
 
     /// Records the leader of a term. There must be only one.

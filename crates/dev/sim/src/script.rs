@@ -123,9 +123,16 @@ pub enum Action {
     Downgrade,
     /// Cancels the downgrade.
     CallOff,
+    /// Requests an immediate backup, with a full copy if `b` is 1. In a script with this step,
+    /// members have a backup URL.
+    Backup,
+    /// Makes the backup store unreachable for `a` milliseconds: for all members if `b` is 1.
+    Outage,
+    /// For `a` milliseconds, the member's uploads of manifests time out. They arrive after that.
+    LateUploads,
 }
 
-const ACTION_NAMES: [(Action, &str); 35] = [
+const ACTION_NAMES: [(Action, &str); 38] = [
     (Action::Put, "put"),
     (Action::Delete, "delete"),
     (Action::Swap, "swap"),
@@ -161,6 +168,9 @@ const ACTION_NAMES: [(Action, &str); 35] = [
     (Action::Ahead, "ahead"),
     (Action::Downgrade, "downgrade"),
     (Action::CallOff, "call-off"),
+    (Action::Backup, "backup"),
+    (Action::Outage, "outage"),
+    (Action::LateUploads, "late-uploads"),
 ];
 
 impl Action {

@@ -70,6 +70,7 @@ impl World {
             Action::Clock => host
                 .clocks
                 .shift_wall_clock((a * MS) as i64 * if b == 1 { -1 } else { 1 }),
+            Action::Backup | Action::Outage | Action::LateUploads => self.backup_step(member, step),
             Action::Damage => self.damage(member, a as usize, b as usize),
             Action::Diverge => self.diverge(member),
             Action::AutoDefrag => self.set_auto_defrag(member, a),

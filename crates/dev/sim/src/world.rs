@@ -64,6 +64,8 @@ pub(crate) enum Event {
     FreeSpace(usize),
     /// A paused process resumes.
     Wake(usize),
+    /// The backup store works again for this member, and delayed uploads arrive.
+    StoreRecovers(usize),
     /// Operators start new members and replace those that have stopped.
     Operate,
 }
@@ -97,6 +99,8 @@ pub struct Report {
     pub defrags: usize,
     /// Number of those that a leader with followers started.
     pub leader_defrags: usize,
+    /// What the backups went through.
+    pub backups: crate::backups::BackupCounts,
     /// A hash of the run's events, used to check determinism.
     pub trace: u64,
 }
@@ -126,6 +130,8 @@ pub(crate) struct World {
     /// Packets buffered for paused processes, in order of arrival.
     pub held: BTreeMap<usize, Vec<Packet>>,
     pub oracle: Arc<Oracle>,
+    /// The backup store, if the script has backups.
+    pub backup_store: Option<backup::store::Memory>,
     pub report: Report,
 }
 
@@ -195,6 +201,7 @@ impl World {
             watchers: (0..2).map(Watcher::new).collect(),
             held: BTreeMap::new(),
             oracle: Arc::default(),
+            backup_store: crate::backups::store_for(script),
             report: Report::default(),
         }
     }
@@ -272,6 +279,7 @@ impl World {
             Event::Watch(watcher) => self.watch(watcher),
             Event::Wake(member) => self.wake(member),
             Event::FreeSpace(member) => self.hosts[member].disk.clear_faults(),
+            Event::StoreRecovers(member) => self.recover_store(member),
             Event::Operate => self.reconcile_members(),
         }
     }
@@ -310,6 +318,9 @@ impl World {
         }
         let host = &mut self.hosts[member];
         host.max_learners = max_learners;
+        if let Some(store) = self.backup_store.as_ref().filter(|_| !host.is_etcd) {
+            (host.backup_store).get_or_insert_with(|| Arc::new(store.client()));
+        }
         self.report.starts += 1;
         match host.start(self.now, &flags, self.injected_bug, &self.oracle) {
             Ok(()) if host.marked_corrupt => {

@@ -31,6 +31,7 @@ pub mod own;
 pub mod ports;
 pub mod proxy;
 pub mod raw;
+pub mod s3;
 pub mod scrape;
 pub mod server;
 pub mod signals;

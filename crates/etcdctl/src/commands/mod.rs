@@ -3,6 +3,7 @@
 mod alarm;
 mod arguments;
 mod auth;
+mod backup;
 mod check;
 mod compaction;
 mod defrag;
@@ -67,15 +68,12 @@ pub fn program() -> Program {
         .command(check::command().group(UTILITY))
         .command(utility::completion().group(UTILITY))
         .command(downgrade::command().group(CLUSTER))
+        .command(backup::command().group(CLUSTER))
         .command(utility::options().group(UTILITY))
         .command(du::command().group(KEYS))
         .retired(
             "cluster-health",
             "etcd 3 has no `cluster-health`: use `etcdctl endpoint health --cluster`",
-        )
-        .retired(
-            "backup",
-            "etcd 3 has no `backup`: use `etcdctl snapshot save FILE`, or `etcdutl backup` for a member with v2 keys",
         )
         .retired(
             "migrate",

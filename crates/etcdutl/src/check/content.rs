@@ -78,6 +78,11 @@ impl Content {
         })
     }
 
+    /// Returns the revision at which a member would open the database.
+    pub fn revision(&self) -> i64 {
+        self.revision.max(self.scheduled.unwrap_or(0)).max(1)
+    }
+
     /// Whether the database predates 3.6, so that its v2 store is still relevant.
     pub fn is_before_3_6(&self) -> bool {
         self.is_upper_bound

@@ -6,6 +6,7 @@ mod content;
 mod log;
 mod members;
 mod repair;
+mod survivor;
 mod v2;
 
 use std::path::Path;
@@ -21,6 +22,7 @@ use crate::files::{self, Database, Layout};
 use crate::{Error, Interrupt, status};
 use content::Content;
 use log::Log;
+pub use survivor::{Data, Survivor};
 use v2::V2Summary;
 
 /// The result of checking a data directory.

@@ -28,11 +28,12 @@ const WITH_V3: Flag<bool> = Flag::boolean("with-v3", true, "Also copy the v3 key
 pub(super) fn command() -> Command {
     Command::new(
         "backup",
-        "Copies a stopped member of etcd 2.3 to 3.5, without its cluster membership",
+        "Reads and restores continuous backups, or copies a stopped member of etcd 2.3 to 3.5",
     )
     .long(
-        "Copies a stopped member of etcd 2.3 to 3.5, without its cluster membership. Start a member from the copy with \
-         --force-new-cluster. For a running cluster, or for data without v2 keys, use 'etcdctl snapshot save' instead.",
+        "The subcommands read the backups that members write with --backup-url.\n\n\
+         Without a subcommand, copies a stopped member of etcd 2.3 to 3.5, without its cluster membership. Start a member \
+         from the copy with --force-new-cluster. For a running cluster, or for data without v2 keys, use 'etcdctl snapshot save' instead.",
     )
     .flag(&DATA_DIR)
     .flag(&BACKUP_DIR)

@@ -1,6 +1,7 @@
 //! Command tree: flag parsing and output formatting for each operation.
 
 mod backup;
+mod backups;
 mod bbolt;
 mod check;
 mod defrag;
@@ -10,6 +11,7 @@ mod kubernetes;
 mod migrate;
 mod migrate_v2;
 mod print;
+mod recover;
 mod restore;
 mod status;
 mod version;
@@ -42,7 +44,8 @@ pub fn program() -> Program {
         .command(cli::completion("etcdutl"))
         .command(migrate_v2::command())
         .command(kubernetes::command())
-        .command(backup::command())
+        .command(backups::add_to(backup::command()))
+        .command(recover::command())
         .command(check::command())
         .command(dump::command())
         .command(bbolt::command());

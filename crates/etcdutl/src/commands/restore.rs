@@ -7,7 +7,7 @@ use cli::{Command, Failure, Flag, Invocation};
 use super::interruptible;
 use crate::Restore;
 
-const DATA_DIR: Flag<String> =
+pub(super) const DATA_DIR: Flag<String> =
     Flag::text("data-dir", "", "Path to the output data directory").directory();
 const WAL_DIR: Flag<String> = Flag::text(
     "wal-dir",
@@ -40,33 +40,38 @@ const MEMORY_MAP: Flag<u64> = Flag::uint(
     10 << 30,
     "Initial memory map size of the database in bytes. It uses the default value if not defined or defined to 0",
 );
-const BUMP: Flag<u64> = Flag::uint(
+pub(super) const BUMP: Flag<u64> = Flag::uint(
     "bump-revision",
     0,
     "How much to increase the latest revision after restore",
 );
-const MARK_COMPACTED: Flag<bool> = Flag::switch(
+pub(super) const MARK_COMPACTED: Flag<bool> = Flag::switch(
     "mark-compacted",
     "Mark the latest revision after restore as the point of scheduled compaction (required if --bump-revision > 0, \
      disallowed otherwise)",
 );
 
 pub(super) fn command() -> Command {
-    Command::new(
+    add_flags(Command::new(
         "restore <filename> --data-dir {output dir} [options]",
         "Restores an etcd member snapshot to an etcd directory",
-    )
-    .flag(&DATA_DIR)
-    .flag(&WAL_DIR)
-    .flag(&CLUSTER)
-    .flag(&TOKEN)
-    .flag(&PEER_URLS)
-    .flag(&NAME)
-    .flag(&SKIP_HASH_CHECK)
-    .flag(&MEMORY_MAP)
-    .flag(&BUMP)
-    .flag(&MARK_COMPACTED)
+    ))
     .run(run)
+}
+
+/// Adds the flags that describe a restored data directory.
+pub(super) fn add_flags(command: Command) -> Command {
+    command
+        .flag(&DATA_DIR)
+        .flag(&WAL_DIR)
+        .flag(&CLUSTER)
+        .flag(&TOKEN)
+        .flag(&PEER_URLS)
+        .flag(&NAME)
+        .flag(&SKIP_HASH_CHECK)
+        .flag(&MEMORY_MAP)
+        .flag(&BUMP)
+        .flag(&MARK_COMPACTED)
 }
 
 fn run(call: &mut Invocation) -> Result<(), Failure> {
@@ -75,17 +80,22 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
             "snapshot restore requires exactly one argument",
         ));
     };
-    let flags = &call.flags;
-    let bump_revision = flags.get(&BUMP);
-    if (bump_revision > 0) != flags.get(&MARK_COMPACTED) {
+    if (call.flags.get(&BUMP) > 0) != call.flags.get(&MARK_COMPACTED) {
         return Err(Failure::arguments(
             "--mark-compacted required if --revision-bump > 0",
         ));
     }
+    let restore = options(call, file);
+    interruptible(|interrupt| restore.run(interrupt))
+}
+
+/// Returns the values of the flags, for restoring `file`.
+pub(super) fn options(call: &Invocation, file: &str) -> Restore {
+    let flags = &call.flags;
     let path = |flag: &Flag<String>| Some(flags.get(flag)).filter(|path| !path.is_empty());
     let name = flags.get(&NAME);
     let data_dir = path(&DATA_DIR).unwrap_or_else(|| format!("{name}.etcd"));
-    let restore = Restore {
+    Restore {
         snapshot: PathBuf::from(file),
         data_dir: data_dir.into(),
         wal_dir: path(&WAL_DIR).map(PathBuf::from),
@@ -95,7 +105,6 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
         initial_advertise_peer_urls: flags.get(&PEER_URLS),
         skip_hash_check: flags.get(&SKIP_HASH_CHECK),
         initial_memory_map_size: flags.get(&MEMORY_MAP),
-        bump_revision,
-    };
-    interruptible(|interrupt| restore.run(interrupt))
+        bump_revision: flags.get(&BUMP),
+    }
 }

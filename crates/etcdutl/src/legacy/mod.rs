@@ -17,3 +17,4 @@ pub use kubernetes::{Kubernetes, KubernetesOutcome};
 pub(crate) use log::create_empty_wal;
 pub(crate) use migrate::save_snapshot;
 pub use migrate::{MigrateV2, Migrated};
+pub(crate) use staging::ensure_stopped;

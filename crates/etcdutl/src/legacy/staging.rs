@@ -154,7 +154,7 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 
 /// Fails if a member is running, detected by the locks on its WAL segments. Up to 2.3 there is no
 /// other lock.
-pub(super) fn ensure_stopped(fs: &dyn Fs, layout: &Layout) -> Result<(), Error> {
+pub(crate) fn ensure_stopped(fs: &dyn Fs, layout: &Layout) -> Result<(), Error> {
     let entries = fs
         .read_dir(&layout.wal)
         .map_err(Error::file("open", &layout.wal))?;

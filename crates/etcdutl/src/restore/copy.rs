@@ -7,7 +7,6 @@ use std::thread;
 use disk::{File, Fs, OpenOptions, WriteBehind};
 use sha2::{Digest as _, Sha256};
 
-use super::stage::Stage;
 use crate::{Error, Interrupt, Progress};
 
 /// Length of the SHA-256 checksum at the end of a saved snapshot.
@@ -26,11 +25,11 @@ pub(super) enum Digest {
     Unverified,
 }
 
-/// Copies the database of a snapshot into `stage`, without the trailing checksum.
+/// Copies the database of a snapshot to `path`, without the trailing checksum.
 pub(super) fn copy(
     fs: &dyn Fs,
     from: &Path,
-    stage: &Stage<'_>,
+    path: &Path,
     skip_check: bool,
     interrupt: &Interrupt,
 ) -> Result<Digest, Error> {
@@ -53,13 +52,12 @@ pub(super) fn copy(
         return Err(Error::NoDigest);
     }
     let body = if has_digest { len - DIGEST_BYTES } else { len };
-    let path = stage.layout().db();
     let target = fs
-        .open(&path, OpenOptions::create())
-        .map_err(Error::file("open", &path))?;
+        .open(path, OpenOptions::create())
+        .map_err(Error::file("open", path))?;
     let job = CopyJob {
         from,
-        to: &path,
+        to: path,
         source: source.as_ref(),
         target: &target,
         body,

@@ -47,6 +47,17 @@ pub struct Restore {
     pub bump_revision: u64,
 }
 
+/// A database that was written into the staging directory.
+pub(crate) struct Filled {
+    /// Whether its pages are known to be intact.
+    pub is_verified: bool,
+    /// Added to its last revision, which is then marked as compacted; 0 does neither.
+    pub bump: u64,
+    /// Appended to the token of a cluster of several members. If it describes the data, members
+    /// that were restored differently get different cluster IDs, and reject each other.
+    pub token_suffix: String,
+}
+
 /// The initial configuration of the new cluster.
 struct NewCluster {
     members: Vec<Member>,
@@ -68,16 +79,33 @@ impl Restore {
         log: wal::Options,
         interrupt: &Interrupt,
     ) -> Result<(), Error> {
-        let new_cluster = self.validate_cluster()?;
+        self.run_with(fs, log, interrupt, |path| {
+            let (snapshot, skip_check) = (&self.snapshot, self.skip_hash_check);
+            let digest = copy::copy(fs.as_ref(), snapshot, path, skip_check, interrupt)?;
+            let filled = Filled {
+                is_verified: digest == copy::Digest::Verified,
+                bump: self.bump_revision,
+                token_suffix: String::new(),
+            };
+            Ok((filled, ()))
+        })
+    }
+
+    /// Like [`Restore::run_on`], but `fill` writes the database to the path that it is given.
+    pub(crate) fn run_with<T>(
+        &self,
+        fs: &Arc<dyn Fs>,
+        log: wal::Options,
+        interrupt: &Interrupt,
+        fill: impl FnOnce(&Path) -> Result<(Filled, T), Error>,
+    ) -> Result<T, Error> {
+        let mut new_cluster = self.validate_cluster("")?;
         let stage = Stage::begin(fs.as_ref(), &self.data_dir, self.wal_dir.as_deref())?;
         self.log("restoring snapshot");
-        let digest = copy::copy(
-            fs.as_ref(),
-            &self.snapshot,
-            &stage,
-            self.skip_hash_check,
-            interrupt,
-        )?;
+        let (filled, result) = fill(&stage.layout().db())?;
+        if !filled.token_suffix.is_empty() && new_cluster.members.len() > 1 {
+            new_cluster = self.validate_cluster(&filled.token_suffix)?;
+        }
         let position = WalSnapshot {
             index: new_cluster.members.len() as u64,
             term: INITIAL_TERM,
@@ -87,8 +115,8 @@ impl Restore {
             members: &new_cluster.members,
             cluster_id: new_cluster.cluster_id,
             position: &position,
-            bump: self.bump_revision,
-            is_verified: digest == copy::Digest::Verified,
+            bump: filled.bump,
+            is_verified: filled.is_verified,
         };
         let membership = rewrite::rewrite(fs, &stage.layout().db(), &change, interrupt)?;
         write_log(
@@ -102,15 +130,16 @@ impl Restore {
         interrupt.check()?;
         stage.finish()?;
         self.log("restored snapshot");
-        Ok(())
+        Ok(result)
     }
 
     /// Validates the cluster configuration, as a bootstrapping member would.
-    fn validate_cluster(&self) -> Result<NewCluster, Error> {
+    fn validate_cluster(&self, token_suffix: &str) -> Result<NewCluster, Error> {
         let advertised: Vec<Url> = parse_url_list(self.initial_advertise_peer_urls.split(','))?;
         let cluster = InitialCluster::parse(&self.initial_cluster)?;
         cluster.verify_bootstrap(&self.name, &advertised, false, &mut resolve::same_urls())?;
-        let mut members = cluster.members(&self.initial_cluster_token)?;
+        let mut members =
+            cluster.members(&format!("{}{token_suffix}", self.initial_cluster_token))?;
         let own_id = members
             .iter()
             .find(|member| member.name == self.name)

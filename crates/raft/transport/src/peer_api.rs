@@ -117,6 +117,11 @@ pub trait PeerApi: Send + Sync + 'static {
     }
     /// Handles the notice that another member is shutting down because its data is corrupt.
     fn on_corruption_notice(&self, _id: u64, _reason: String) {}
+    /// Handles a request about backups, and returns the member's report as JSON. Returns `None` if
+    /// it has no backup URL.
+    fn backup(&self, _request: &[u8]) -> Option<String> {
+        None
+    }
     /// Renews a lease locally, after waiting up to 1 s for the committed entries to be applied.
     /// Returns the TTL in seconds.
     fn renew_lease(&self, id: i64) -> BoxFuture<'_, Result<i64, LeaseError>>;

@@ -63,6 +63,7 @@ impl Bootstrap<'_> {
             client.get_members(&urls, PROBE_TIMEOUT, false).await
         })?;
         let mut started = response.map(|cluster| cluster.members).unwrap_or_default();
+        super::wiped::log_advice(own.id, &started);
         started.retain(|m| !m.client_urls.is_empty());
         if started.iter().any(|m| m.id == own.id) {
             return Err(failed(format!(
@@ -101,6 +102,9 @@ impl Bootstrap<'_> {
             .map_err(|e| failed(e.to_string()))?;
         let members = membership::adopt_existing(cluster.id, members, &cluster.members, &mut same)
             .map_err(failed)?;
+        if let Some(own) = members.iter().find(|m| m.name == self.config.name) {
+            super::wiped::log_advice(own.id, &cluster.members);
+        }
         let (name, own) = (&self.config.name, self.release()?);
         let (compatible, version) =
             self.query_peers(|client| check_compatibility(client, name, own, &members))?;

@@ -19,6 +19,7 @@ mod members;
 mod old_members;
 mod short_log;
 mod v2_keys;
+mod wiped;
 
 pub use boot::{Boot, Bootstrap, Observers};
 pub use datadir::{DATA_DIVERGED, DataDir};

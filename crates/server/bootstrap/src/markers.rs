@@ -21,6 +21,8 @@ pub enum Marker {
     IncompleteLog,
     /// Index of a received database that was ahead of its snapshot, and so legitimately ahead of the log.
     SnapshotAhead,
+    /// The backup history that this directory's cluster writes to.
+    BackupHistory,
 }
 
 impl Marker {
@@ -35,6 +37,7 @@ impl Marker {
             Self::FailedEntry => "failed-entry",
             Self::IncompleteLog => "incomplete-log",
             Self::SnapshotAhead => "snapshot-ahead",
+            Self::BackupHistory => "backup-history",
         }
     }
 }

@@ -109,6 +109,7 @@ pub(crate) fn build(settings: Settings, logging: logging::Config) -> Config {
         auto_defrag: s.flag("auto-defrag"),
         auto_defrag_interval: duration(s.nanos("auto-defrag-interval")),
         auto_promote_learners: s.flag("auto-promote-learners"),
+        backup: crate::BackupConfig::from_settings(s),
         integrity_report_only: s.flag("integrity-report-only"),
         memory_budget_bytes: s.unsigned("memory-budget-bytes"),
         ready_file: s.text("ready-file"),

@@ -157,6 +157,8 @@ pub struct Config {
     pub auto_defrag_interval: Duration,
     /// `--auto-promote-learners`
     pub auto_promote_learners: bool,
+    /// Continuous backups.
+    pub backup: crate::BackupConfig,
     /// `--integrity-report-only`.
     pub integrity_report_only: bool,
     /// `--memory-budget-bytes`; 0 means a share of the available memory.

@@ -9,6 +9,7 @@
 //! checks whether a path exists.
 
 mod architecture;
+mod backup;
 mod build;
 mod command_line;
 mod compaction;
@@ -28,6 +29,7 @@ mod table;
 mod validate;
 
 pub use architecture::check_architecture;
+pub use backup::BackupConfig;
 pub use compaction::AutoCompaction;
 pub use config::{
     BackendConfig, ClusterState, CompactionMode, Config, DiscoveryConfig, GrpcConfig, TlsConfig,

@@ -9,9 +9,21 @@ pub(crate) fn loggable(option: &str, value: &str) -> String {
         "discovery-password" | "discovery" | "discovery-proxy" if !value.is_empty() => {
             REDACTED.to_owned()
         }
+        // The server rejects credentials in the URL and a private key, but logs its arguments
+        // first.
+        "backup-url" if value.contains('@') || has_unknown_option(value) => REDACTED.to_owned(),
+        "backup-encryption-recipient" if value.contains("AGE-SECRET-KEY-") => REDACTED.to_owned(),
         "discovery-user" => redact_login(value),
         _ => value.to_owned(),
     }
+}
+
+fn has_unknown_option(url: &str) -> bool {
+    let mut options = url.split(['?', '&']).skip(1);
+    options.any(|option| {
+        let name = option.split('=').next();
+        !matches!(name, Some("endpoint" | "region" | "credentials"))
+    })
 }
 
 /// Returns the command line with passwords redacted.

@@ -41,6 +41,7 @@ pub(crate) fn validate(s: &Settings, records: &mut Vec<Record>) -> Result<(), St
         other => return Err(format!("unknown auto-compaction-mode {}", quote(other))),
     }
     check_tracing(s)?;
+    crate::backup::validate(s)?;
     check_gates(s, records)?;
     for flag in ["compact-hash-check-time", "auto-defrag-interval"] {
         let nanos = s.nanos(flag);

@@ -20,6 +20,7 @@ use crate::applying::applier::{Applier, ApplyObserver};
 use crate::applying::consensus_hooks::{ConsensusHooks, ReadIndexHook};
 use crate::applying::scheduling::{self, ApplyThread};
 use crate::applying::state::State;
+use crate::backups::{BackupEnvironment, Backups};
 use crate::compat::{self, Baseline};
 use crate::integrity::{HashClient, Integrity, Markers, Scrubber};
 use crate::leadership::Leadership;
@@ -51,6 +52,8 @@ pub struct Environment {
     pub events: Sender<Event>,
     /// Observes every applied entry. Only the simulator sets one.
     pub observer: Option<Arc<dyn ApplyObserver>>,
+    /// Where backups go, if the member has a backup URL.
+    pub backup: Option<BackupEnvironment>,
 }
 
 /// Starts the watch hub of a store and makes it the store's event sink.
@@ -177,7 +180,7 @@ impl<'a> Loaded<'a> {
             Wiring,
         ) -> Result<Node, consensus::Error>,
     ) -> Result<Started, StartError> {
-        let (config, settings, env, state, log) =
+        let (config, settings, mut env, mut state, log) =
             (self.config, self.settings, self.env, self.state, self.log);
         let membership::Settings {
             local_id: id,
@@ -215,6 +218,10 @@ impl<'a> Loaded<'a> {
         } else {
             log.oldest_release
         };
+        let backups = env.backup.take().map(|backup| {
+            let machine = &mut state.machine;
+            Arc::new(Backups::new(backup, &env.runtime, machine, &state.store))
+        });
         let member = Arc::new(Member {
             id,
             cluster_id,
@@ -237,6 +244,7 @@ impl<'a> Loaded<'a> {
             alarms: state.alarms,
             digests: Arc::clone(state.machine.digests()),
             integrity,
+            backups,
             dirs: log.dirs,
             quota: state.quota,
             space: state.space,

@@ -16,7 +16,9 @@ use transport::{Dialer, PeerRuntime};
 use crate::assembly::failed;
 use crate::observers::PeerObserver;
 use crate::os::{OsRuntime, SocketNetwork};
-use crate::{Environment, Loaded, Member, Scrubber, Settings, tasks::large_range_pool};
+use crate::{
+    BackupEnvironment, Environment, Loaded, Member, Scrubber, Settings, tasks::large_range_pool,
+};
 
 /// How long transfers in flight may delay a stop.
 const PEER_STOP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -63,6 +65,7 @@ impl Launch<'_> {
     pub fn run(&self, boot: Boot) -> Result<Running, StartError> {
         let random = [random_number()?, random_number()?, random_number()?];
         let settings = Settings::new(self.config, boot.member_id, random);
+        let backup = BackupEnvironment::from_config(self.config)?;
         // Background tasks have a runtime of their own, so that they do not compete with clients for a frontend.
         let background = tokio::runtime::Builder::new_current_thread()
             .enable_time()
@@ -77,6 +80,7 @@ impl Launch<'_> {
             metrics: Arc::clone(self.metrics),
             events: self.events.clone(),
             observer: None,
+            backup,
         };
         let memory = settings.memory;
         log_memory_budget(memory);
@@ -195,6 +199,7 @@ impl Running {
     /// Stops the threads and closes the files, without losing acknowledged writes. The frontends
     /// must have stopped already.
     pub fn stop(self) {
+        self.peers.block_on(self.member.close_backups());
         drop(self);
     }
 

@@ -14,6 +14,7 @@
 
 mod applying;
 mod assembly;
+mod backups;
 #[cfg(test)]
 mod boot_tests;
 mod compat;
@@ -38,6 +39,7 @@ mod tasks;
 pub use applying::applier::ApplyObserver;
 pub use applying::scheduling::ApplyThread;
 pub use assembly::{Environment, Loaded, StartHub, Started};
+pub use backups::BackupEnvironment;
 pub use integrity::Scrubber;
 pub use launch::{Launch, Running};
 pub use leadership::LeaderReceiver;

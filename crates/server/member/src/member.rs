@@ -14,6 +14,7 @@ use metrics::Metrics;
 use process::Event;
 use service::Caller;
 
+use crate::backups::Backups;
 use crate::integrity::Integrity;
 use crate::leadership::Leadership;
 use crate::propose::proposer::Proposer;
@@ -44,6 +45,7 @@ pub struct Member {
     pub(crate) alarms: Arc<AlarmView>,
     pub(crate) digests: Arc<Digests>,
     pub(crate) integrity: Integrity,
+    pub(crate) backups: Option<Arc<Backups>>,
     pub(crate) dirs: DataDir,
     pub(crate) quota: Quota,
     pub(crate) space: Arc<Space>,
@@ -248,6 +250,9 @@ impl Member {
     /// Marks the member as stopping and fails all pending proposals and reads.
     pub(crate) fn begin_stop(&self) {
         self.stopping.store(true, Ordering::Release);
+        if let Some(backups) = &self.backups {
+            backups.cancel();
+        }
         self.proposer.pending.fail_all(&api::Error::Stopped);
         self.reads.fail_all(&api::Error::Stopped);
     }

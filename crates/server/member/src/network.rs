@@ -114,6 +114,13 @@ pub trait Network: Send + Sync + 'static {
         wanted: (&'a [u8], u32),
         timeout: Duration,
     ) -> PeerFuture<'a, Option<Bytes>>;
+    /// Sends a request about backups, and returns the member's report if it has a backup URL.
+    fn backup<'a>(
+        &'a self,
+        urls: &'a [String],
+        request: &'static str,
+        timeout: Duration,
+    ) -> PeerFuture<'a, Option<Bytes>>;
     /// Notifies a member that this one shuts down because its data is corrupt.
     fn notify_of_shutdown<'a>(
         &'a self,

@@ -195,6 +195,15 @@ impl Network for SocketNetwork {
         Box::pin(self.client.record(urls, self.cluster_id, wanted, timeout))
     }
 
+    fn backup<'a>(
+        &'a self,
+        urls: &'a [String],
+        request: &'static str,
+        timeout: Duration,
+    ) -> PeerFuture<'a, Option<Bytes>> {
+        Box::pin(self.client.backup(urls, self.cluster_id, request, timeout))
+    }
+
     fn notify_of_shutdown<'a>(
         &'a self,
         urls: &'a [String],

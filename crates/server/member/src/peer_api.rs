@@ -102,6 +102,10 @@ impl transport::PeerApi for PeerService {
         Box::pin(async move { self.0.runtime.blocking("record", read).await.ok()? })
     }
 
+    fn backup(&self, request: &[u8]) -> Option<String> {
+        serde_json::to_string(&self.0.backup_request(request)?).ok()
+    }
+
     fn on_corruption_notice(&self, id: u64, reason: String) {
         self.0.on_shutdown_notice(id, reason);
     }

@@ -120,6 +120,8 @@ methods! {
     Resign = "v3electionpb.Election" / "Resign" Unary;
     Top = "stelepb.Inspect" / "Top" Unary;
     Usage = "stelepb.Inspect" / "Usage" Unary;
+    BackupStatus = "stelepb.Backup" / "Status" Unary;
+    BackupNow = "stelepb.Backup" / "Now" Unary;
     HealthCheck = "grpc.health.v1.Health" / "Check" Unary;
     HealthList = "grpc.health.v1.Health" / "List" Unary;
     HealthWatch = "grpc.health.v1.Health" / "Watch" ServerStream;

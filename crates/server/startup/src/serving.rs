@@ -71,6 +71,8 @@ impl Server {
             DataDir::new(data_dir, wal_dir),
         );
         log_kind(&dirs, dirs.kind(fs.as_ref())?);
+        // Reject malformed backup flags before a new member is bootstrapped.
+        member::BackupEnvironment::from_config(&configured)?;
         let tls_metrics = TlsMetrics::default();
         let ports = ports::open(fs.as_ref(), &configured, local_address, &dirs, &tls_metrics)?;
         let max_connections = process::connection_limit()?;

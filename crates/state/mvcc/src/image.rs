@@ -145,7 +145,7 @@ impl Store {
 
     /// Compares the records of an image with the index one by one, which tolerates those that a compaction has yet to delete.
     /// Registers every corrupt record and returns the first.
-    fn compare(
+    pub(crate) fn compare(
         &self,
         image: &View,
         epoch: u64,

@@ -23,6 +23,7 @@ mod corrupt;
 mod count_cache;
 mod error;
 mod event;
+mod export;
 mod hash;
 mod history;
 mod image;
@@ -52,6 +53,7 @@ pub use compaction::{
 pub use corrupt::{CorruptList, CorruptRecord, Expected};
 pub use error::Error;
 pub use event::{Event, EventBatch, EventKind, EventSink};
+pub use export::{ExportVisitor, compacted_revision};
 pub use hash::{CompactionHash, HashKv};
 pub use image::Image;
 pub use index::{KeyMeta, Usage};

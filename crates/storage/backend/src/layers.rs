@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::Bucket;
 use crate::layer::{Change, Key, Layer};
 use crate::position::Position;
 use crate::view::Frozen;
+use crate::{Bucket, EntryWrites};
 
 /// Maximum number of changes of one entry that are kept in a plain list. Beyond that, a tree is
 /// faster.
@@ -193,6 +193,23 @@ impl Layers {
             }
         }
         copy
+    }
+
+    /// Summarizes the current entry's changes for a [`crate::Tap`].
+    pub fn current_writes(&self) -> EntryWrites {
+        let mut writes = EntryWrites::default();
+        if !self.current.layer.is_empty() {
+            for bucket in Bucket::ALL {
+                let limit = if bucket == Bucket::Key { 1 } else { usize::MAX };
+                for (key, change) in self.current.layer.bucket(bucket).iter().take(limit) {
+                    writes.add(bucket, key, change.as_ref());
+                }
+            }
+        }
+        for (bucket, key, change) in &self.current.small {
+            writes.add(*bucket, key, change.as_ref());
+        }
+        writes
     }
 
     /// Completes the current entry: moves its changes to the open batch and advances the position.

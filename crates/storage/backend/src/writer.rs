@@ -8,7 +8,7 @@ use crate::layer::{Key, Layer};
 use crate::layers::Watermark;
 use crate::position::{self, Position};
 use crate::shared::BackendState;
-use crate::{Backend, Bucket, Error, Ticket};
+use crate::{Backend, Bucket, Error, Tap, Ticket};
 
 /// Number of changes from which they are bulk-loaded outside the lock, instead of inserted one by
 /// one under it.
@@ -22,11 +22,17 @@ const MIN_BULK_CHANGES: usize = 1024;
 #[derive(Debug)]
 pub struct Writer {
     backend: Arc<Backend>,
+    tap: Option<Arc<dyn Tap>>,
 }
 
 impl Writer {
     pub(crate) fn new(backend: Arc<Backend>) -> Self {
-        Self { backend }
+        Self { backend, tap: None }
+    }
+
+    /// Reports all further entries to `tap`.
+    pub fn set_tap(&mut self, tap: Arc<dyn Tap>) {
+        self.tap = Some(tap);
     }
 
     /// Returns the shared handle. Lookups through it see this writer's changes.
@@ -91,6 +97,10 @@ impl Writer {
     /// position never moves backwards.
     pub fn end_entry(&mut self, position: Position) {
         let shared = self.shared();
+        if let Some(tap) = &self.tap {
+            let writes = shared.layers().current_writes();
+            tap.on_entry(&self.backend, position, writes);
+        }
         // Completing the entry makes it visible to new views.
         failpoint::pass!(beforeWritebackBuf);
         let state = shared.layers_mut().end_entry(position);

@@ -18,6 +18,7 @@
 //! meta pages (`commit`). `space` is the only module that creates slices from the memory mapping.
 
 mod bucket;
+mod bulk;
 mod changes;
 mod check;
 mod commit;
@@ -42,6 +43,7 @@ mod walk;
 mod write;
 
 pub use bucket::{Bucket, BucketNames};
+pub use bulk::BulkLoader;
 pub use check::CheckError;
 pub use commit::CommitStats;
 pub use cursor::{Cursor, Item};

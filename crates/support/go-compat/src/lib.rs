@@ -25,7 +25,7 @@ pub use hex::Hex;
 pub use json::{Escape, push_json_string};
 pub use number::{NumberError, NumberErrorKind, parse_bool, parse_int, parse_uint};
 pub use os_error::os_error;
-pub use quote::{quote, quote_bytes};
+pub use quote::{quote, quote_bytes, shell_word};
 pub use size::human_bytes;
 #[cfg(feature = "timestamp")]
 pub use timestamp::{format_rfc3339, parse_rfc3339, unix_nanos};

@@ -60,6 +60,17 @@ fn is_printable(c: char) -> bool {
                 | 0xe000..=0xf8ff | 0xfeff | 0xfff9..=0xfffb | 0xe0000..=0x10ffff))
 }
 
+/// Returns `text` as one word of a POSIX shell, for commands that an operator copies. Control
+/// characters are replaced, because a terminal would interpret them.
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "%+,-./:=@_".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        return text.to_owned();
+    }
+    let text = text.replace(char::is_control, "\u{fffd}");
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::{quote, quote_bytes};

@@ -116,6 +116,20 @@ impl Url {
         Ok(())
     }
 
+    /// Returns the path without percent escapes.
+    pub fn decoded_path(&self) -> String {
+        unescape(&self.path)
+    }
+
+    /// Returns the names and values in the query, without percent escapes.
+    pub fn query_pairs(&self) -> impl Iterator<Item = (String, String)> {
+        let pairs = self.query.iter().flat_map(|query| query.split('&'));
+        pairs.filter(|pair| !pair.is_empty()).map(|pair| {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            (unescape(name), unescape(value))
+        })
+    }
+
     /// Returns the host without port and brackets.
     pub fn hostname(&self) -> &str {
         split_port(&self.host).0

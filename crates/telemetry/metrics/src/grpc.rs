@@ -33,7 +33,12 @@ const CODES: [&str; 17] = [
 
 /// Services whose series appear with their first call. All others are exposed at zero from the
 /// start.
-const LAZY_SERVICES: [&str; 3] = ["v3lockpb.Lock", "v3electionpb.Election", "stelepb.Inspect"];
+const LAZY_SERVICES: [&str; 4] = [
+    "v3lockpb.Lock",
+    "v3electionpb.Election",
+    "stelepb.Inspect",
+    "stelepb.Backup",
+];
 
 /// The counters of one method, which are stored contiguously. Reading them in this order never
 /// shows more finished calls than started ones.

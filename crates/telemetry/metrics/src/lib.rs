@@ -8,6 +8,7 @@
 #![allow(clippy::disallowed_methods)]
 
 mod apply;
+mod backup;
 mod buckets;
 mod durations;
 mod factory;
@@ -34,6 +35,7 @@ use scraped::ScrapedGauges;
 use service::Frontend;
 
 pub use apply::{ApplyMetrics, op_name};
+pub use backup::BackupMetrics;
 pub use grpc::GrpcMetrics;
 pub use legacy::LegacyMetrics;
 pub use own::OwnMetrics;
@@ -71,6 +73,8 @@ pub struct Metrics {
     pub legacy: LegacyMetrics,
     /// Metrics that etcd does not have.
     pub own: OwnMetrics,
+    /// Continuous backups.
+    pub backup: BackupMetrics,
     apply: ApplyMetrics,
     go: GoMetrics,
     features: IntGaugeVec,
@@ -102,6 +106,7 @@ impl Metrics {
             proxy: ProxyMetrics::new(&factory),
             legacy: LegacyMetrics::new(&factory),
             own: OwnMetrics::new(&factory),
+            backup: BackupMetrics::new(&factory),
             apply: ApplyMetrics::new(&factory),
             go: factory.collector(GoMetrics::new()),
             features: factory.gauge_vec(

@@ -93,6 +93,8 @@ pub struct Host {
     pub successor: Option<usize>,
     /// Whether the replacement is complete.
     pub replaced: bool,
+    /// The member's client of the backup store, if it has a backup URL.
+    pub backup_store: Option<Arc<backup::store::Memory>>,
     /// The host's clocks.
     pub clocks: Clocks,
     pub(super) dirs: DataDir,
@@ -164,6 +166,7 @@ impl Host {
             stopping_since: None,
             successor: None,
             replaced: false,
+            backup_store: None,
             clocks: Clocks::new(DRIFTS_PPM[number % DRIFTS_PPM.len()]),
             dirs: DataDir::new(&root.join("data"), None),
             url,
@@ -260,6 +263,7 @@ impl Host {
             oracle: Arc::clone(oracle),
             is_damaged: self.is_damaged.into(),
             is_diverged: false.into(),
+            records_moments: self.backup_store.is_some(),
             forgets_leases: bug == InjectedBug::Leases && self.number == 1,
         };
         let start = StartParams {
@@ -274,6 +278,7 @@ impl Host {
             bug,
             probe: Arc::new(probe),
             metrics: &self.metrics,
+            backup_store: self.backup_store.as_ref(),
         };
         self.faults = self.disk.failures();
         let fs: Arc<dyn Fs> = Arc::new(self.disk.clone());

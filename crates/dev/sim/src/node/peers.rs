@@ -270,6 +270,17 @@ impl Network for Peers {
         })
     }
 
+    fn backup<'a>(
+        &'a self,
+        urls: &'a [String],
+        request: &'static str,
+        timeout: Duration,
+    ) -> PeerFuture<'a, Option<Bytes>> {
+        self.call(first(urls), timeout, async move |api, _| {
+            api.backup(request.as_bytes()).map(Bytes::from)
+        })
+    }
+
     fn notify_of_shutdown<'a>(
         &'a self,
         urls: &'a [String],

@@ -26,6 +26,8 @@ pub struct Probe {
     pub is_damaged: AtomicBool,
     /// The store's history has diverged from the cluster's.
     pub is_diverged: AtomicBool,
+    /// Whether restored backups will be compared with the states of this member.
+    pub records_moments: bool,
     /// Injected bug: the database loses leases.
     pub forgets_leases: bool,
 }
@@ -51,6 +53,12 @@ impl Probe {
         };
         self.oracle
             .record_membership(self.number, position, &member.membership());
+        if self.records_moments
+            && let Ok(sum) = crate::backups::lease_checksum(&backend.view())
+        {
+            let revision = member.store().current_revision();
+            self.oracle.record_moment(position.index, revision, sum);
+        }
         if with_content
             && finish_compaction(member.store())
             && !self.is_damaged.load(Ordering::Relaxed)

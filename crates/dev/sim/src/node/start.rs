@@ -90,6 +90,8 @@ pub(super) struct StartParams<'a> {
     pub bug: InjectedBug,
     pub probe: Arc<Probe>,
     pub metrics: &'a Arc<Metrics>,
+    /// The member's client of the backup store, if it has a backup URL.
+    pub backup_store: Option<&'a Arc<backup::store::Memory>>,
 }
 
 /// A dialer that refuses every connection. During bootstrap, no other member is running yet.
@@ -206,6 +208,8 @@ pub(super) fn start(fs: &Arc<dyn Fs>, start: &StartParams<'_>) -> Result<Process
         metrics: Arc::clone(start.metrics),
         events: to_main,
         observer: Some(Arc::clone(&start.probe) as _),
+        backup: (start.backup_store)
+            .map(|store| crate::backups::environment(store, start.flags.random)),
     };
     let (mut watching, mut raft) = (None, None);
     let loaded = Loaded::open(boot, &config, settings, env, &mut |store| {

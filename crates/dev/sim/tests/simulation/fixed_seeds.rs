@@ -8,6 +8,8 @@ use sim::{Action, Report, Script, generate};
 const GENERAL_SEED_COUNT: u64 = 120;
 /// Number of seeds in each test that focuses on faults that general runs rarely hit.
 const FOCUSED_SEED_COUNT: u64 = 25;
+/// Number of seeds in the test of backups.
+const BACKUP_SEED_COUNT: u64 = 30;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
@@ -68,6 +70,35 @@ fn clusters_survive_suspended_machines_and_downgrades() {
             |report| report.downgrades
         ) > 0
     );
+}
+
+#[test]
+fn backups_restore_the_clusters_history() {
+    let seeds = number("SIM_SEED").map_or(
+        0..number("SIM_SEEDS").unwrap_or(BACKUP_SEED_COUNT),
+        |seed| seed..seed + 1,
+    );
+    let is_complete = seeds.end - seeds.start >= BACKUP_SEED_COUNT;
+    let mut total = sim::BackupCounts::default();
+    for seed in seeds {
+        let script = generate::with_backups(seed);
+        let report = simulate_catching_panics(&script);
+        assert!(
+            report.violations.is_empty(),
+            "seed {seed}: {:#?}",
+            report.violations
+        );
+        total += report.backups;
+    }
+    println!("{total:?}");
+    let counts = [
+        total.restores,
+        total.exact_leases,
+        total.gaps,
+        total.late_uploads,
+        total.failures,
+    ];
+    assert!(!is_complete || !counts.contains(&0), "{total:?}");
 }
 
 #[test]

@@ -92,6 +92,8 @@ pub struct Report {
     pub unknown: usize,
     /// Number of changes in the reference history.
     pub changes: usize,
+    /// The reference history.
+    pub reference: Vec<history::Change>,
     /// Number of watchers that were verified.
     pub watchers: usize,
     /// Number of leases granted.
@@ -315,6 +317,8 @@ impl CheckedLoad {
         let mut history = merge_records(self.base, all, results, &mut report);
         history.old_leaders_renew = self.shared.old_leaders_renew;
         report.violations.extend(check::check(&history));
+        let reference = history.watch_logs.into_iter().next();
+        report.reference = reference.map(|log| log.changes).unwrap_or_default();
         report
     }
 

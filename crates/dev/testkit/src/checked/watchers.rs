@@ -158,6 +158,16 @@ impl Watcher {
             violations: self.violations,
         }
     }
+
+    /// Returns whether a compaction removed previous values between the reading of events and their
+    /// delivery. etcd then sends the events without them too.
+    fn lost_previous_values(&self) -> bool {
+        let compacted = self.shared.compacted.load(Ordering::SeqCst);
+        self.log.changes.iter().any(|change| {
+            let is_creation = matches!(&change.after, Some(state) if state.version == 1);
+            change.revision <= compacted && change.before.is_none() && !is_creation
+        })
+    }
 }
 
 /// Watches all keys up to the last revision of the load.
@@ -233,12 +243,12 @@ pub(super) async fn short_lived(shared: Arc<LoadState>, seed: u64, base: i64) ->
             watcher.log.end = String::new();
         }
         match until_progress(&mut watcher).await {
-            Ok(true) => {
+            Ok(true) if !watcher.lost_previous_values() => {
                 let result = watcher.finish();
                 all.logs.extend(result.logs);
                 all.violations.extend(result.violations);
             }
-            Ok(false) => all.violations.extend(watcher.violations),
+            Ok(_) => all.violations.extend(watcher.violations),
             Err(status) => {
                 *all.errors
                     .entry(format!("watch: {}", error_kind(&status)))

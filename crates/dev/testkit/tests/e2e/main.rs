@@ -6,6 +6,7 @@
 // The tests use real clocks, threads and files.
 #![allow(clippy::disallowed_methods)]
 
+mod backups;
 mod clients;
 mod compatibility;
 mod faults;

@@ -1,5 +1,6 @@
 //! Requests to other members.
 
+mod backup;
 mod error;
 mod http;
 mod integrity;

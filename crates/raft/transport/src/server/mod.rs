@@ -1,5 +1,6 @@
 //! Peer port server: request routing and handlers.
 
+mod backup;
 mod endpoints;
 mod integrity;
 mod listen;
@@ -59,6 +60,7 @@ impl PeerServer {
             "/members" => self.member_list(&request),
             "/members/hashkv" => self.hash_kv(request).await,
             "/members/digests" => self.digests(&request),
+            "/members/backup" => self.backup(request).await,
             "/members/given-up" => self.corruption_notice(request).await,
             "/members/space" => self.space(&request),
             "/leases" => self.renew_lease(request).await,

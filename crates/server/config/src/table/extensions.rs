@@ -30,6 +30,36 @@ pub(super) static FLAGS: &[Flag] = &[
         "Promote learners automatically once they have caught up. The leader's setting applies.",
     ),
     extension(
+        "backup-encryption-recipient",
+        Kind::TextList,
+        "",
+        "Comma-separated age public keys, or files that list them, to which backups are encrypted.",
+    ),
+    extension(
+        "backup-full-interval",
+        Kind::Duration,
+        "24h",
+        "Maximum time between two full copies. One is made earlier when the increments outgrow the last.",
+    ),
+    extension(
+        "backup-interval",
+        Kind::Duration,
+        "10s",
+        "Time between two incremental backups, and so how much may be lost.",
+    ),
+    extension(
+        "backup-retention",
+        Kind::Duration,
+        "168h",
+        "How far back every moment stays restorable. 0 keeps all backups.",
+    ),
+    extension(
+        "backup-url",
+        Kind::Text,
+        "",
+        "Where to write continuous backups: file:///path or s3://bucket/prefix. Empty disables them.",
+    ),
+    extension(
         "integrity-report-only",
         Kind::Bool,
         "false",

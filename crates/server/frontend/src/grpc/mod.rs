@@ -9,6 +9,7 @@
 //! with the grpc-go messages that clients expect.
 
 mod auth;
+mod backup;
 mod body;
 mod call;
 mod chunks;

@@ -218,6 +218,8 @@ impl<F: Frontend> Services<F> {
             Method::Resign => unary!(resign),
             Method::Top => unary!(top),
             Method::Usage => unary!(usage),
+            Method::BackupStatus => unary!(backup_status),
+            Method::BackupNow => unary!(backup_now),
             Method::HealthCheck => unary!(health_check),
             Method::HealthList => unary!(health_list),
             Method::RangeStream => self.streaming(call, Self::range_stream),

@@ -239,6 +239,9 @@ impl Applier {
         member.update_baseline();
         tracing::info!("applySnapshot: opened snapshot backend");
         member.hub.restored();
+        if let Some(backups) = &member.backups {
+            backups.database_replaced(&member.store);
+        }
         member.network.remove_all_peers();
         for peer in member.membership().members() {
             member.network.add_peer(peer.id, &peer.peer_urls);

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use api::etcdserverpb as pb;
+use api::stelepb::BackupStatusResponse;
 use apply::{Op, Response};
 use service::{Maintenance, Snapshot, State as _};
 
@@ -163,6 +164,14 @@ impl Maintenance for Member {
             version: storage_version_of(&contents),
             image: Box::new(snapshot),
         })
+    }
+
+    async fn backup_status(&self) -> Result<BackupStatusResponse, api::Error> {
+        self.report_backups().await
+    }
+
+    async fn backup_now(&self, full: bool) -> Result<BackupStatusResponse, api::Error> {
+        self.back_up(full).await
     }
 
     async fn move_leader(&self, target: u64) -> Result<(), api::Error> {

@@ -50,6 +50,7 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
     }
     crate::integrity::start(member, config);
     crate::space::start(member);
+    crate::backups::start(member, config);
     if config.auto_promote_learners {
         member.spawn(crate::tasks::promotion::run);
     }

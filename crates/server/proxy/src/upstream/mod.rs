@@ -127,8 +127,10 @@ impl Upstream {
 
 /// Returns whether a healthy member responds promptly to this unary method.
 fn is_short(method: Method) -> bool {
-    !matches!(method, Method::Lock | Method::Campaign | Method::Compact)
-        && method.info().service != "etcdserverpb.Maintenance"
+    !matches!(
+        method,
+        Method::Lock | Method::Campaign | Method::Compact | Method::BackupNow
+    ) && method.info().service != "etcdserverpb.Maintenance"
 }
 
 fn unresponsive() -> Status {

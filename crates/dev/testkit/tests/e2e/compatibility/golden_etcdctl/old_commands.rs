@@ -7,8 +7,6 @@ use testkit::{Server, Version, interop, need, own};
 /// A command line, whether to set `ETCDCTL_API=2`, and a fragment of the expected hint.
 const LINES: &[(&str, bool, &str)] = &[
     ("cluster-health", false, "endpoint health --cluster"),
-    ("backup --data-dir=x", false, "snapshot save"),
-    ("backup", false, "etcdutl backup"),
     ("migrate --data-dir=x", false, "etcdutl migrate-v2"),
     ("snapshot status x", false, "etcdutl snapshot status"),
     (

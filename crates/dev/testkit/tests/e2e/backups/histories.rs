@@ -1,0 +1,136 @@
+//! Which history a cluster writes to, and which member writes.
+
+use testkit::{Cluster, Server, Version, files, interop, need, own};
+
+use super::{Backup, IDENTITY, back_up, ctl, value};
+
+#[test]
+fn restored_copied_and_forced_members_never_touch_their_ancestors_backups() {
+    let backup = Backup::directory();
+    let mut server = backup.member().arg("--backup-interval=1h").start().unwrap();
+    let history_of = |server: &Server| back_up(server, &[])["history"].as_str().unwrap().to_owned();
+    ctl(&server).ok(&["put", "k", "1"]);
+    let ancestor = history_of(&server);
+    server.kill();
+    files::copy_dir(server.data_dir(), &backup.path("image"));
+    server.restart().unwrap();
+    ctl(&server).ok(&["put", "k", "2"]);
+    assert_eq!(history_of(&server), ancestor);
+    server.kill();
+    let written = backup.files(&ancestor);
+
+    // Each has the ancestor's cluster ID, and would prune everything at once.
+    backup
+        .run(
+            "restore",
+            &[&IDENTITY[..], &["--data-dir=drill", "--bump-revision=0"]].concat(),
+        )
+        .ok();
+    files::copy_dir(server.data_dir(), &backup.path("copy"));
+    let mut seen = vec![ancestor.clone()];
+    let mut check = |server: &Server| {
+        ctl(server).ok(&["put", "k", "drill"]);
+        let history = history_of(server);
+        assert!(!seen.contains(&history), "{history} in {seen:?}");
+        seen.push(history);
+    };
+    for dir in ["drill", "copy"] {
+        check(
+            &backup
+                .member()
+                .data_dir(backup.path(dir))
+                .arg("--backup-retention=10ms")
+                .start()
+                .unwrap(),
+        );
+    }
+    // A disk image brings the old files back into the same directory.
+    for dir in ["member/snap", "member/wal"] {
+        std::fs::remove_dir_all(server.data_dir().join(dir)).unwrap();
+        files::copy_dir(
+            &backup.path("image").join(dir),
+            &server.data_dir().join(dir),
+        );
+    }
+    server.restart().unwrap();
+    check(&server);
+    server.add_arg("--force-new-cluster");
+    server.restart().unwrap();
+    check(&server);
+
+    assert_eq!(backup.files(&ancestor), written);
+    let list = backup.json("list", &[]);
+    let parents = list["histories"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|history| history["parent"] == ancestor[..]);
+    assert_eq!(parents.count(), 3);
+    backup.fails(
+        "restore",
+        &["--output=out.db"],
+        &format!("--history {ancestor}"),
+    );
+    assert_eq!(
+        value(
+            &backup.serve(&["--history", &ancestor], &own::etcdutl(), &own::etcd()),
+            "k"
+        ),
+        "2"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_member_backs_up_a_cluster_that_etcd_leads() {
+    let etcd = need!(interop::etcd(Version::V37));
+    let backup = Backup::directory();
+    let mut cluster = Cluster::start(&[etcd.clone(), etcd, own::etcd()], &[]);
+    for flag in backup.flags() {
+        cluster.servers[2].add_arg(&flag);
+    }
+    cluster.servers[2].restart().unwrap();
+    cluster.move_leader(0).await;
+    ctl(&cluster.servers[0]).ok(&["put", "k", "v"]);
+    assert_eq!(back_up(&cluster.servers[2], &[])["revision"], 2);
+    assert!(
+        ctl(&cluster.servers[0])
+            .run(["backup", "now"])
+            .err()
+            .contains("no built-in backups")
+    );
+    assert_eq!(
+        value(&backup.serve(&[], &own::etcdutl(), &own::etcd()), "k"),
+        "v"
+    );
+}
+
+#[test]
+fn members_that_were_restored_differently_get_different_cluster_ids() {
+    let backup = Backup::directory();
+    let server = backup.member().start().unwrap();
+    back_up(&server, &[]);
+    ctl(&server).ok(&["put", "k", "v"]);
+    back_up(&server, &[]);
+    let restore = |dir: &str, flags: &[&str]| {
+        let cluster = "--initial-cluster=m1=http://127.0.0.1:2380,m2=http://127.0.0.2:2380";
+        let report = backup
+            .run(
+                "restore",
+                &[&IDENTITY[..], &[cluster, "--data-dir", dir], flags].concat(),
+            )
+            .ok();
+        let checked = backup.etcdutl().ok(&["check", dir]);
+        (checked.lines().next().unwrap().to_owned(), report)
+    };
+    let (first, report) = restore("a", &[]);
+    let advice: Vec<&str> = report
+        .split("other members with ")
+        .nth(1)
+        .unwrap()
+        .split_whitespace()
+        .collect();
+    ctl(&server).ok(&["put", "k", "later"]);
+    back_up(&server, &[]);
+    assert_eq!(restore("b", &advice).0, first);
+    assert_ne!(restore("c", &[]).0, first);
+}

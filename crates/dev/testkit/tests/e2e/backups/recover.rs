@@ -1,0 +1,154 @@
+//! `etcdutl recover`, and the advice for a wiped member.
+
+use serde_json::Value;
+use testkit::{Cluster, Server, Version, files, interop, need, own, wait};
+
+use super::{Backup, back_up, ctl, shell, value};
+
+fn recover(backup: &Backup, servers: &[&Server], flags: &[&str]) -> Value {
+    let dirs: Vec<&str> = servers
+        .iter()
+        .map(|server| server.data_dir().to_str().unwrap())
+        .collect();
+    let output = backup
+        .etcdutl()
+        .ok(&[&["recover", "-w", "json"], &dirs[..], flags].concat());
+    serde_json::from_str(&output).unwrap()
+}
+
+/// Puts a key through a member that may just have lost its leader.
+fn put(server: &Server, value: &str) {
+    wait::until(wait::TIMEOUT, || {
+        Some(ctl(server).run(["put", "k", value])).filter(|output| output.code == 0)
+    })
+    .unwrap();
+}
+
+#[test]
+fn finds_the_copy_that_holds_the_most_and_makes_it_a_cluster() {
+    let etcd = need!(interop::etcd(Version::V37));
+    let backup = Backup::directory();
+    let flags = backup.flags();
+    let mut cluster = Cluster::start(
+        &[own::etcd(), own::etcd(), own::etcd()],
+        &[&flags[0], &flags[1]],
+    );
+    let [old, new, other] = &mut cluster.servers[..] else {
+        unreachable!()
+    };
+    put(old, "old");
+    back_up(old, &[]);
+    old.stop();
+    put(new, "new");
+    back_up(new, &[]);
+    new.stop();
+    let running = backup.etcdutl().run([
+        "recover",
+        "--timeout=1ms",
+        other.data_dir().to_str().unwrap(),
+    ]);
+    assert!(
+        running.err().contains("is etcd running on it?"),
+        "{}",
+        running.err()
+    );
+    other.kill();
+
+    let with_backup = ["--backup", &backup.url];
+    let before = [&*old, &*new].map(|server| files::state(server.data_dir()));
+    assert_eq!(
+        recover(&backup, &[old, new], &with_backup)["method"],
+        "restart"
+    );
+    assert_eq!(recover(&backup, &[old], &[])["method"], "force-new-cluster");
+    assert_eq!(
+        recover(&backup, &[old], &with_backup)["method"],
+        "restore-backup"
+    );
+    assert_eq!(
+        [&*old, &*new].map(|server| files::state(server.data_dir())),
+        before
+    );
+    std::fs::write(other.data_dir().join("member/snap/db"), "garbage").unwrap();
+    let plan = recover(&backup, &[other, new], &with_backup);
+    assert_eq!(
+        [&plan["method"], &plan["data_dir"]],
+        ["force-new-cluster", new.data_dir().to_str().unwrap()]
+    );
+
+    let check = |server: &mut Server, flags: &[&str], binary| {
+        let applied = recover(&backup, &[server], &[flags, &["--apply"]].concat());
+        assert!(
+            std::path::Path::new(applied["kept"].as_str().unwrap())
+                .join("snap/db")
+                .exists()
+        );
+        let alone = Server::builder(binary)
+            .data_dir(server.data_dir())
+            .start()
+            .unwrap();
+        assert_eq!(value(&alone, "k"), "new");
+        put(&alone, "recovered");
+        assert_eq!(ctl(&alone).ok(&["member", "list"]).lines().count(), 1);
+    };
+    files::copy_dir(new.data_dir(), &backup.path("copy"));
+    check(old, &with_backup, own::etcd());
+    check(new, &[], etcd);
+    // Without its WAL, only the database is left.
+    std::fs::remove_dir_all(backup.path("copy/member/wal")).unwrap();
+    assert!(
+        backup
+            .etcdutl()
+            .ok(&["recover", "copy", "--apply"])
+            .contains("the database in copy holds the most")
+    );
+    assert_eq!(
+        value(
+            &Server::builder(own::etcd())
+                .data_dir(backup.path("copy"))
+                .start()
+                .unwrap(),
+            "k"
+        ),
+        "new"
+    );
+}
+
+#[test]
+fn a_wiped_member_logs_the_commands_that_add_it_again() {
+    let mut cluster = Cluster::start(
+        &[own::etcd(), own::etcd(), own::etcd()],
+        &["--strict-reconfig-check=false"],
+    );
+    let [first, second, wiped] = &mut cluster.servers[..] else {
+        unreachable!()
+    };
+    wiped.stop();
+    put(first, "v");
+    put(second, "v");
+    std::fs::remove_dir_all(wiped.data_dir()).unwrap();
+    wiped.respawn();
+    wiped.wait_exit(wait::TIMEOUT).unwrap();
+    let log = wiped.log();
+    let advice: Value = serde_json::from_str(
+        log.lines()
+            .find(|line| line.contains("has run before"))
+            .unwrap(),
+    )
+    .unwrap();
+    // Test members advertise a placeholder instead of their client port.
+    for field in ["remove", "add"] {
+        let (_, command) = advice[field]
+            .as_str()
+            .unwrap()
+            .split_once(" member ")
+            .unwrap();
+        shell(&format!("etcdctl member {command}"), first);
+    }
+    put(second, "v");
+    for flag in advice["start-with"].as_str().unwrap().split(' ') {
+        wiped.add_arg(flag);
+    }
+    wiped.restart().unwrap();
+    assert_eq!(value(wiped, "k"), "v");
+}

@@ -1,0 +1,202 @@
+//! Continuous backups: the choice of a history and a moment, and restores.
+
+mod restore;
+
+use std::cell::Cell;
+use std::sync::Arc;
+
+use backup::read::{Moment, Reader};
+use backup::store::{Location, OpenOptions};
+use backup::{History, Id, Identities, Line, Name, Target, format_time};
+
+pub use self::restore::{Bump, Outcome};
+use crate::{Error, Interrupt, Progress, clock};
+
+/// A time counts as in the future if it is this many microseconds ahead of the clock.
+const MAX_CLOCK_SKEW_MICROS: i64 = 60_000_000;
+
+/// Where backups are, and how to read them. The fields correspond to flags.
+#[derive(Clone, Debug, Default)]
+pub struct Source {
+    /// A backup URL, or the path of a directory.
+    pub url: String,
+    /// `--identity`: files with private keys.
+    pub identities: Vec<String>,
+    /// `--history`: empty, a history's ID, or that and a branch's ID with `/` between them.
+    pub history: String,
+}
+
+/// The histories at a URL.
+#[derive(Debug)]
+pub struct Backups<'i> {
+    /// Reads their objects.
+    pub reader: Reader,
+    /// All histories, or the chosen one. It is never empty.
+    pub histories: Vec<History>,
+    branch: Option<Id>,
+    interrupt: &'i Interrupt,
+}
+
+impl From<backup::Error> for Error {
+    fn from(error: backup::Error) -> Self {
+        match error {
+            backup::Error::Cancelled => Self::Interrupted,
+            other => Self::Other(other.to_string()),
+        }
+    }
+}
+
+impl<'i> Backups<'i> {
+    /// Lists the backups. Fails if there are none.
+    pub fn open(source: &Source, interrupt: &'i Interrupt) -> Result<Self, Error> {
+        let signal = interrupt.clone();
+        let options = OpenOptions::new(Arc::new(move || signal.check().is_err()));
+        let reader = Reader {
+            identities: Identities::load(&source.identities)?,
+            store: Location::parse_url_or_path(&source.url)?.open(options),
+        };
+        let (chosen, branch) = parse_choice(&source.history)?;
+        let mut histories = match chosen {
+            Some(id) => vec![History::list(reader.store.as_ref(), id)?],
+            None => History::list_all(reader.store.as_ref())?,
+        };
+        histories.retain(|history| !history.tips().is_empty());
+        if histories.is_empty() {
+            let what = chosen.map_or("backup".to_owned(), |id| format!("history {id}"));
+            return Err(Error::Other(format!(
+                "there is no {what} at {}",
+                source.url
+            )));
+        }
+        Ok(Self {
+            reader,
+            histories,
+            branch,
+            interrupt,
+        })
+    }
+
+    /// Returns the chosen branch of a history, or its main line.
+    pub fn line(&self, history: &History) -> Result<Line, Error> {
+        let Some(branch) = self.branch else {
+            return Ok(history.line());
+        };
+        let unknown = || Error::Other(format!("history {} has no branch {branch}", history.id));
+        history.branch(branch).ok_or_else(unknown)
+    }
+
+    /// Returns the position of the only history that `targets` can refer to. It never guesses: the
+    /// newest history may be that of a drill.
+    pub fn select(&self, targets: &[Target]) -> Result<usize, Error> {
+        if self.histories.len() == 1 {
+            return Ok(0);
+        }
+        let may_have = |history: &History| {
+            let (first, last) = ends(history);
+            targets.iter().all(|target| match *target {
+                Target::Latest => true,
+                Target::Revision(revision) => (first.revision..=last.revision).contains(&revision),
+                Target::Time(time) => first.time <= time,
+            })
+        };
+        let mut candidates = (0..self.histories.len()).filter(|at| may_have(&self.histories[*at]));
+        let problem = match (candidates.next(), candidates.next()) {
+            (Some(only), None) => return Ok(only),
+            (Some(_), Some(_)) => "several histories match; choose one",
+            (None, _) => "no history has that moment; there are",
+        };
+        let choices = self.histories.iter().map(|history| {
+            let (first, last) = ends(history);
+            format!(
+                "\n  --history {}   {}",
+                history.id,
+                backup::Span { first, last }
+            )
+        });
+        Err(Error::Other(format!(
+            "{problem}:{}",
+            choices.collect::<String>()
+        )))
+    }
+
+    /// Returns the moment of the history at position `at` that `target` selects.
+    pub fn moment(&self, at: usize, target: Target) -> Result<Moment, Error> {
+        let line = self.line(&self.histories[at])?;
+        check_time(&line, target)?;
+        Ok(self.find_moment(at, &line, target)?)
+    }
+
+    fn find_moment(&self, at: usize, line: &Line, target: Target) -> Result<Moment, backup::Error> {
+        let moment = self.track("reading manifests", 0, |progress| {
+            self.reader.open(&line.plan(target)?, progress)
+        })?;
+        if self.branch.is_none() {
+            self.reader
+                .reject_fork(&self.histories[at], line, &moment)?;
+        }
+        Ok(moment)
+    }
+
+    /// Runs a step that reads `total` bytes, with a progress display. A signal cancels it.
+    pub fn track<T>(
+        &self,
+        what: &'static str,
+        total: u64,
+        work: impl FnOnce(backup::read::Progress<'_>) -> Result<T, backup::Error>,
+    ) -> Result<T, backup::Error> {
+        let progress = (total > 0).then(|| Progress::new(self.interrupt, what, total));
+        let done = Cell::new(0_u64);
+        work(&|bytes| {
+            done.set(done.get().saturating_add(bytes));
+            let checked = match &progress {
+                Some(progress) => progress.reached(done.get()),
+                None => self.interrupt.check(),
+            };
+            checked.map_err(|_| backup::Error::Cancelled)
+        })
+    }
+}
+
+/// Returns the first manifest of a history and the last of its main line.
+pub fn ends(history: &History) -> (Name, Name) {
+    let first = history.entries[0].name;
+    (first, history.tips().first().copied().unwrap_or(first))
+}
+
+fn parse_choice(text: &str) -> Result<(Option<Id>, Option<Id>), Error> {
+    let parse = |id: &str| {
+        let invalid =
+            "--history takes an ID of 16 hexadecimal digits, as 'etcdutl backup list' prints it";
+        id.parse::<Id>()
+            .map(Some)
+            .map_err(|_| Error::Other(invalid.to_owned()))
+    };
+    match text.split_once('/') {
+        Some((history, branch)) => Ok((parse(history)?, parse(branch)?)),
+        None if text.is_empty() => Ok((None, None)),
+        None => Ok((parse(text)?, None)),
+    }
+}
+
+/// An idle cluster writes no backups, so a time after the last one selects its end. A time in the
+/// future is a mistake, usually of the time zone.
+fn check_time(line: &Line, target: Target) -> Result<(), Error> {
+    let (Target::Time(time), Some(last)) = (target, line.names().next_back()) else {
+        return Ok(());
+    };
+    if time <= last.time {
+        return Ok(());
+    }
+    let (asked, end) = (format_time(time), format_time(last.time));
+    if time > clock::now() / 1000 + MAX_CLOCK_SKEW_MICROS {
+        return Err(Error::Other(format!(
+            "{asked} is in the future; the backup ends at {end}"
+        )));
+    }
+    tracing::warn!(
+        "requested-time" = asked,
+        "end-time" = end,
+        "the backup ends before the requested time; changes after its end, if there were any, are not in it"
+    );
+    Ok(())
+}

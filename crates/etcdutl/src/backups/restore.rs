@@ -1,0 +1,217 @@
+//! `etcdutl backup restore`: writes a snapshot file or a data directory. Neither appears under its
+//! name before it is complete.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use backup::read::{Leases, Moment, Restored};
+use backup::write::{MARKER_FILE, Marker};
+use backup::{History, Target};
+use disk::{File, Fs, LockKind, OpenOptions};
+use sha2::{Digest as _, Sha256};
+
+use super::Backups;
+use crate::restore::Filled;
+use crate::{Error, Progress, Restore};
+
+/// The default bump goes this many revisions past the highest in any backup, for the writes that
+/// were never uploaded. At 10,000 writes per second, that is more than a day.
+const BUMP_MARGIN: u64 = 1_000_000_000;
+/// Buffer size for hashing a snapshot.
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// How far a restored data directory advances the revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bump {
+    /// Past every revision that a client may have seen.
+    Automatic,
+    /// By this number, as `--bump-revision` does.
+    By(u64),
+}
+
+/// What a restore has written.
+#[derive(Clone, Debug)]
+pub struct Outcome {
+    /// The restored moment.
+    pub moment: Moment,
+    /// The restored database.
+    pub restored: Restored,
+    /// The bump of a data directory, or the advisable one for a snapshot.
+    pub bump: u64,
+}
+
+/// A file that is removed unless it is published.
+struct PartialFile<'f> {
+    fs: &'f dyn Fs,
+    path: Option<PathBuf>,
+}
+
+impl Drop for PartialFile<'_> {
+    fn drop(&mut self) {
+        if let Some(path) = &self.path
+            && let Err(error) = self.fs.remove_file(path)
+        {
+            tracing::warn!(path = %path.display(), %error, "failed to remove an unfinished restore");
+        }
+    }
+}
+
+impl Backups<'_> {
+    /// Writes a snapshot, as `etcdctl snapshot save` does.
+    pub fn restore_snapshot(
+        &mut self,
+        target: Target,
+        leases: Leases,
+        path: &Path,
+    ) -> Result<Outcome, Error> {
+        let at = self.select(&[target])?;
+        let moment = self.moment(at, target)?;
+        if path.is_dir() {
+            return Err(Error::Other(format!("{} is a directory", path.display())));
+        }
+        let (fs, mut name) = (disk::for_file(path), path.as_os_str().to_owned());
+        name.push(".part");
+        let part = PathBuf::from(name);
+        let file = fs
+            .open(&part, OpenOptions::create())
+            .map_err(Error::file("open", &part))?;
+        // Other errors are ignored: some network file systems cannot lock.
+        let locked = file.try_lock(LockKind::FlockExclusive);
+        let is_held = locked.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock);
+        if is_held || file.id().ok() != fs.id(&part).ok() {
+            return Err(Error::Other(format!(
+                "another restore to {} is running",
+                path.display()
+            )));
+        }
+        let mut partial = PartialFile {
+            fs: fs.as_ref(),
+            path: Some(part.clone()),
+        };
+        let outcome = self.write_database(at, moment, leases, (&file, &part), Bump::Automatic)?;
+        let digest = self.hash(file.as_ref(), &part, outcome.restored.bytes)?;
+        let written = file.write_all_at(&digest, outcome.restored.bytes);
+        written
+            .and_then(|()| file.sync_all())
+            .map_err(Error::file("write", &part))?;
+        self.interrupt.check()?;
+        fs.rename(&part, path)
+            .map_err(Error::file("rename", path))?;
+        partial.path = None;
+        let dir = disk::parent(path);
+        disk::sync_dir_if_supported(fs.as_ref(), &dir).map_err(Error::file("sync", &dir))?;
+        Ok(outcome)
+    }
+
+    /// Writes the data directory that `options` describe. Their snapshot and bump are not used.
+    pub fn restore_data_dir(
+        &mut self,
+        target: Target,
+        leases: Leases,
+        options: &Restore,
+        bump: Bump,
+    ) -> Result<Outcome, Error> {
+        let at = self.select(&[target])?;
+        let moment = self.moment(at, target)?;
+        let fs = disk::for_member(&options.data_dir, options.wal_dir.as_deref());
+        let (interrupt, history) = (self.interrupt, self.histories[at].id);
+        let outcome = options.run_with(&fs, wal::Options::for_tools(), interrupt, |path| {
+            let file = fs
+                .open(path, OpenOptions::create())
+                .map_err(Error::file("open", path))?;
+            let outcome = self.write_database(at, moment, leases, (&file, path), bump)?;
+            file.sync_all().map_err(Error::file("sync", path))?;
+            let filled = Filled {
+                is_verified: true,
+                bump: outcome.bump,
+                token_suffix: format!(
+                    "/{history}/{}/{}",
+                    outcome.restored.fingerprint, outcome.bump
+                ),
+            };
+            Ok((filled, outcome))
+        })?;
+        // It only names the parent of the next history, so the directory is complete without it.
+        let marker = options.data_dir.join("member").join(MARKER_FILE);
+        if let Err(error) = crate::files::write_durably(
+            fs.as_ref(),
+            &marker,
+            &Marker::descended_from(history).encode(),
+        ) {
+            tracing::warn!(%error, "failed to record the restored history");
+        }
+        Ok(outcome)
+    }
+
+    /// Writes the database of `moment`. If its full copy is corrupt, an earlier one is used.
+    fn write_database(
+        &mut self,
+        at: usize,
+        mut moment: Moment,
+        leases: Leases,
+        (file, path): (&Arc<dyn File>, &Path),
+        bump: Bump,
+    ) -> Result<Outcome, Error> {
+        let restored = loop {
+            file.set_len(0).map_err(Error::file("truncate", path))?;
+            let restore = |progress: backup::read::Progress<'_>| {
+                self.reader.restore(&moment, leases, file, progress)
+            };
+            match self.track("restoring", moment.bytes(), restore) {
+                Ok(restored) => break restored,
+                Err(backup::Error::Output(reason)) => {
+                    return Err(Error::Other(format!("write {}: {reason}", path.display())));
+                }
+                Err(error) => moment = self.avoid(at, moment.target(), error)?,
+            }
+        };
+        if moment.is_approximate {
+            tracing::warn!(
+                revision = moment.revision,
+                "exact-from-revision" = moment.manifest().exact_from,
+                "the writing member restarted around this moment: the keys are exact, the leases are derived from them, and \
+                 the users and times may be those of a few seconds earlier"
+            );
+        }
+        let bump = match bump {
+            Bump::By(bump) => bump,
+            Bump::Automatic => {
+                let highest = History::highest_revision(self.reader.store.as_ref())?;
+                BUMP_MARGIN + (highest - restored.revision).max(0) as u64
+            }
+        };
+        Ok(Outcome {
+            moment,
+            restored,
+            bump,
+        })
+    }
+
+    /// Returns the same moment from an earlier full copy than the one that has caused `error`.
+    fn avoid(&mut self, at: usize, target: Target, error: backup::Error) -> Result<Moment, Error> {
+        let object = error.damaged_object();
+        if !object.is_some_and(|object| self.histories[at].exclude_full_copy(object)) {
+            return Err(error.into());
+        }
+        let line = self.line(&self.histories[at])?;
+        let Ok(moment) = self.find_moment(at, &line, target) else {
+            return Err(error.into());
+        };
+        tracing::warn!(%error, "restoring from an earlier full copy");
+        Ok(moment)
+    }
+
+    /// Returns the SHA-256 of the first `len` bytes of `file`.
+    fn hash(&self, file: &dyn File, path: &Path, len: u64) -> Result<[u8; 32], Error> {
+        let progress = Progress::new(self.interrupt, "hashing", len);
+        let (mut hash, mut buffer) = (Sha256::new(), vec![0; CHUNK_BYTES]);
+        for offset in (0..len).step_by(CHUNK_BYTES) {
+            let chunk = &mut buffer[..(len - offset).min(CHUNK_BYTES as u64) as usize];
+            file.read_exact_at(chunk, offset)
+                .map_err(Error::file("read", path))?;
+            hash.update(chunk);
+            progress.reached(offset)?;
+        }
+        Ok(hash.finalize().into())
+    }
+}

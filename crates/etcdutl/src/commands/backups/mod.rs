@@ -1,0 +1,88 @@
+//! The subcommands of `etcdutl backup`, which read continuous backups.
+
+mod diff;
+mod history;
+mod list;
+mod restore;
+mod verify;
+
+use std::io::Write as _;
+
+use backup::Target;
+use cli::{Command, Failure, Flag, Invocation, exit};
+
+use super::print::Format;
+use crate::backups::Source;
+
+pub(super) const IDENTITY: Flag<Vec<String>> = Flag::list(
+    "identity",
+    &[],
+    "Files with the age private keys of an encrypted backup",
+)
+.short('i');
+pub(super) const HISTORY: Flag<String> = Flag::text(
+    "history",
+    "",
+    "ID of the history to use if the URL holds several, as 'backup list' prints it",
+);
+
+/// Adds the subcommands to `backup`.
+pub(super) fn add_to(backup: Command) -> Command {
+    let all = [
+        list::command(),
+        verify::command(),
+        restore::command(),
+        history::command(),
+        diff::command(),
+    ];
+    let all = all
+        .into_iter()
+        .map(|command| command.flag(&IDENTITY).flag(&HISTORY));
+    all.fold(backup, Command::command)
+}
+
+/// Returns the source with this URL and the common flags.
+pub(super) fn source(call: &Invocation, url: &str) -> Source {
+    Source {
+        url: url.to_owned(),
+        identities: call.flags.get(&IDENTITY),
+        history: call.flags.get(&HISTORY),
+    }
+}
+
+/// Returns the source of a command whose first argument is the URL.
+fn first_source(call: &Invocation) -> Source {
+    source(call, call.string_args().first().map_or("", String::as_str))
+}
+
+/// Returns whether the output is JSON, for a command that has only that and the `simple` format.
+pub(super) fn is_json(call: &Invocation) -> Result<bool, Failure> {
+    match Format::from_flags(call)? {
+        Format::Json => Ok(true),
+        Format::Simple => Ok(false),
+        _ => Err(Failure::new(
+            exit::BAD_FEATURE,
+            "only simple and json are supported as output formats",
+        )),
+    }
+}
+
+pub(super) fn print_json(call: &mut Invocation, value: &serde_json::Value) -> Result<(), Failure> {
+    Ok(writeln!(call.out, "{value}")?)
+}
+
+/// Parses the RFC 3339 time of a flag.
+fn parse_time(flag: &str, text: &str) -> Result<Target, Failure> {
+    let invalid = || {
+        let text = go_compat::quote(text);
+        Failure::arguments(format!(
+            "--{flag}: {text} is not a time such as 2026-01-31T12:00:00Z"
+        ))
+    };
+    let nanos = go_compat::parse_rfc3339(text).ok_or_else(invalid)?;
+    Ok(Target::Time(nanos.div_euclid(1000)))
+}
+
+fn base64(bytes: &[u8]) -> String {
+    base64::Engine::encode(&base64::engine::general_purpose::STANDARD, bytes)
+}

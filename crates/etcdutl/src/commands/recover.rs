@@ -1,0 +1,184 @@
+//! `etcdutl recover`.
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+
+use backup::format_time;
+use cli::{Command, Failure, Flag, Invocation};
+use go_compat::Hex;
+use serde_json::{Value, json};
+
+use super::backups::{HISTORY, IDENTITY, is_json, print_json, source};
+use super::{interruptible, lock_timeout};
+use crate::Error;
+use crate::check::Survivor;
+use crate::recover::{BackupEnd, Method, Recovery};
+
+const BACKUP: Flag<String> = Flag::text(
+    "backup",
+    "",
+    "URL of the cluster's continuous backups, to compare them too",
+);
+const WAL_DIR: Flag<Vec<String>> = Flag::list(
+    "wal-dir",
+    &[],
+    "The WAL directory of each data directory, in the same order, if they are separate",
+);
+const APPLY: Flag<bool> = Flag::switch(
+    "apply",
+    "Turn the best copy into a single-member cluster, and keep the old data as member.before-recovery",
+);
+
+pub(super) fn command() -> Command {
+    Command::new(
+        "recover <data-dir>... [options]",
+        "Finds the copy that holds the most after a lost quorum, and prints the commands to a working cluster",
+    )
+    .flag(&BACKUP)
+    .flag(&HISTORY)
+    .flag(&IDENTITY)
+    .flag(&WAL_DIR)
+    .flag(&APPLY)
+    .run(run)
+}
+
+fn run(call: &mut Invocation) -> Result<(), Failure> {
+    let (dirs, wal_dirs) = (call.string_args(), call.flags.get(&WAL_DIR));
+    if dirs.is_empty() {
+        return Err(Failure::arguments(
+            "recover requires at least one data directory",
+        ));
+    }
+    if !wal_dirs.is_empty() && wal_dirs.len() != dirs.len() {
+        return Err(Failure::arguments(
+            "--wal-dir needs one path for each data directory",
+        ));
+    }
+    let (is_json, timeout, wants_apply) =
+        (is_json(call)?, lock_timeout(call), call.flags.get(&APPLY));
+    let backup =
+        Some(source(call, &call.flags.get(&BACKUP))).filter(|source| !source.url.is_empty());
+    let (recovery, applied) = interruptible(|interrupt| {
+        let survivors = dirs.iter().enumerate().map(|(at, dir)| {
+            let wal_dir = wal_dirs.get(at).filter(|dir| !dir.is_empty());
+            Survivor::read(Path::new(dir), wal_dir.map(Path::new), timeout, interrupt)
+        });
+        let survivors = survivors.collect::<Result<Vec<_>, Error>>()?;
+        let backup = backup.map(|source| BackupEnd::find(source, &survivors, interrupt));
+        let recovery = Recovery::assess(survivors, backup.transpose()?)?;
+        let applies = wants_apply && recovery.method != Method::Restart;
+        let kept = applies.then(|| recovery.apply(interrupt)).transpose()?;
+        Ok((recovery, kept.map(|kept| Applied { kept })))
+    })?;
+    if is_json {
+        return print_json(call, &to_json(&recovery, applied.as_ref()));
+    }
+    for (heading, text) in facts(&recovery, applied.as_ref()) {
+        writeln!(call.out, "{heading:<12}{text}")?;
+    }
+    for (step, number) in recovery.steps(applied.is_some()).iter().zip(1..) {
+        writeln!(call.out, "{number}. {}", step.text)?;
+        for command in &step.commands {
+            writeln!(call.out, "   {command}")?;
+        }
+    }
+    Ok(())
+}
+
+/// The result of `--apply`.
+struct Applied {
+    /// Where the old `member` directory is now, if there was one.
+    kept: Option<PathBuf>,
+}
+
+fn describe(survivor: &Survivor) -> String {
+    let dir = survivor.dir.display();
+    let Some(data) = &survivor.data else {
+        return format!("{dir}: no usable data");
+    };
+    format!(
+        "{dir}: member {}, revision {} at entry {}; committed up to entry {} of {}",
+        Hex(data.member_id),
+        data.revision,
+        data.applied,
+        data.committed,
+        data.last
+    )
+}
+
+fn facts(recovery: &Recovery, applied: Option<&Applied>) -> Vec<(&'static str, String)> {
+    let mut facts = Vec::new();
+    for survivor in &recovery.survivors {
+        facts.push(("Directory", describe(survivor)));
+        facts.extend(
+            survivor
+                .problems
+                .iter()
+                .map(|problem| ("PROBLEM", problem.clone())),
+        );
+    }
+    facts.extend(recovery.backup.iter().map(|BackupEnd { manifest, .. }| {
+        let (history, end, time) = (manifest.history, manifest.end, format_time(manifest.time));
+        (
+            "Backup",
+            format!(
+                "history {history}, revision {} at entry {}, as of {time}",
+                end.revision, end.index
+            ),
+        )
+    }));
+    facts.extend([("Best", recovery.choice()), ("Lost", recovery.loss())]);
+    let home = recovery.survivors[recovery.home()].dir.display();
+    facts.push((
+        "Changed",
+        match applied {
+            Some(Applied { kept: Some(kept) }) => format!(
+                "{home} is a single-member cluster; its old data is in {}",
+                kept.display()
+            ),
+            Some(Applied { kept: None }) => format!("{home} is a single-member cluster"),
+            None if recovery.method == Method::Restart => "nothing".to_owned(),
+            None => format!("nothing; --apply prepares {home} for you"),
+        },
+    ));
+    facts
+}
+
+fn to_json(recovery: &Recovery, applied: Option<&Applied>) -> Value {
+    let directory = |survivor: &Survivor| {
+        let data = survivor.data.as_ref();
+        json!({
+            "path": survivor.dir.to_string_lossy(),
+            "member_id": data.map(|data| data.member_id),
+            "revision": data.map(|data| data.revision),
+            "applied_index": data.map(|data| data.applied),
+            "committed_index": data.map(|data| data.committed),
+            "last_index": data.map(|data| data.last),
+            "problems": survivor.problems,
+        })
+    };
+    let backup = recovery.backup.as_ref().map(|BackupEnd { manifest, .. }| {
+        let (end, time) = (manifest.end, format_time(manifest.time));
+        json!({ "history": manifest.history, "revision": end.revision, "index": end.index, "time": time })
+    });
+    let steps = recovery.steps(applied.is_some());
+    let steps = steps
+        .iter()
+        .map(|step| json!({ "text": step.text, "commands": step.commands }));
+    json!({
+        "directories": recovery.survivors.iter().map(directory).collect::<Vec<_>>(),
+        "backup": backup,
+        "method": match recovery.method {
+            Method::Restart => "restart",
+            Method::Force(_) => "force-new-cluster",
+            Method::Database(_) => "restore-database",
+            Method::Backup => "restore-backup",
+        },
+        "data_dir": recovery.survivors[recovery.home()].dir.to_string_lossy(),
+        "discarded_entries": recovery.discarded_entries(),
+        "lost": recovery.loss(),
+        "applied": applied.is_some(),
+        "kept": applied.and_then(|applied| applied.kept.as_ref()).map(|kept| kept.to_string_lossy()),
+        "steps": steps.collect::<Vec<_>>(),
+    })
+}

@@ -1,0 +1,42 @@
+//! Advice for a member that has lost its data directory. It must join under a new ID, because the
+//! others count on the votes and the entries of the old one.
+
+use go_compat::{Hex, shell_word};
+use membership::Member;
+
+/// Logs the commands that re-add member `id`, if `cluster` knows it as started.
+pub(super) fn log_advice(id: u64, cluster: &[Member]) {
+    let Some(own) = cluster
+        .iter()
+        .find(|m| m.id == id && !m.client_urls.is_empty())
+    else {
+        return;
+    };
+    let others = cluster
+        .iter()
+        .filter(|member| member.id != id && !member.is_learner);
+    let endpoints: Vec<&str> = others
+        .flat_map(|m| &m.client_urls)
+        .map(String::as_str)
+        .collect();
+    let etcdctl = format!("etcdctl --endpoints {}", shell_word(&endpoints.join(",")));
+    let mut listed = Vec::new();
+    for member in cluster {
+        let name = Some(member.name.clone()).filter(|name| !name.is_empty());
+        let name = name.unwrap_or_else(|| format!("member-{}", Hex(member.id)));
+        listed.extend(member.peer_urls.iter().map(|url| format!("{name}={url}")));
+    }
+    tracing::warn!(
+        "member-id" = %Hex(id),
+        remove = format!("{etcdctl} member remove {}", Hex(id)),
+        add = format!(
+            "{etcdctl} member add {} --peer-urls {}{}",
+            shell_word(&own.name),
+            shell_word(&own.peer_urls.join(",")),
+            if own.is_learner { " --learner" } else { "" }
+        ),
+        "start-with" = format!("--initial-cluster-state existing --initial-cluster {}", shell_word(&listed.join(","))),
+        "this member has run before, but its data directory is empty; stop it, remove and add it with these commands, and \
+         start it on an empty directory with these flags. If the others have no quorum, see 'etcdutl recover'"
+    );
+}

@@ -1,0 +1,195 @@
+//! Coordination: members exchange reports, and so agree on the history and on the writer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use backup::write::{Lineage, Marker, Report, elect};
+
+use super::Backups;
+use super::requests::{REPORT, ask};
+use crate::Member;
+
+/// Until there is a history and a writer, reports are exchanged this many times per election
+/// timeout.
+const EAGER_POLLS_PER_ELECTION: u32 = 20;
+
+/// The responses of the other members.
+pub(super) struct Poll {
+    /// The reports of those that have a backup URL.
+    pub reports: Vec<Report>,
+    /// Whether the leader and every other connected member have responded.
+    is_complete: bool,
+}
+
+impl Poll {
+    /// Asks all other members at once.
+    pub async fn take(member: &Member) -> Self {
+        let others = member.others();
+        let requests = others.iter().map(|peer| ask(member, peer, REPORT));
+        let responses = futures_util::future::join_all(requests).await;
+        let is_needed =
+            |id| id == member.node.leader() || member.network.active_since(id).is_some();
+        let mut all = others.iter().zip(&responses);
+        Self {
+            is_complete: all.all(|(peer, response)| response.is_ok() || !is_needed(peer.id)),
+            reports: responses.into_iter().flatten().flatten().collect(),
+        }
+    }
+}
+
+/// Reads the marker file. A copied directory, or one that `--force-new-cluster` has split off, may
+/// run next to the original, so it does not continue the history.
+pub(super) fn load_lineage(member: &Member, backups: &Backups, is_forced: bool) {
+    let content = member
+        .dirs
+        .read_marker(member.fs.as_ref(), bootstrap::Marker::BackupHistory);
+    let Some(marker) = content
+        .ok()
+        .flatten()
+        .and_then(|content| Marker::decode(&content))
+    else {
+        return;
+    };
+    let mut shared = backups.shared();
+    if !is_forced && directory(member) == Some(marker.directory) {
+        (shared.lineage, shared.stored) = (Some(marker.lineage), Some(marker.lineage));
+    } else {
+        shared.ancestor = Some(marker.lineage);
+    }
+}
+
+fn directory(member: &Member) -> Option<u64> {
+    member.fs.id(&member.dirs.member).ok().map(|id| id.inode)
+}
+
+/// Exchanges reports until the member stops.
+pub(super) async fn run(member: Arc<Member>, backups: Arc<Backups>) {
+    let (usual, mut pause) = (backups.settings.poll_interval, Duration::ZERO);
+    let eager = usual.min(member.limits.election_timeout / EAGER_POLLS_PER_ELECTION);
+    while !member.is_stopping() {
+        let is_current = backups.confirm_current(&member).await;
+        let started = member.now();
+        let poll = Poll::take(&member).await;
+        let is_settled = decide(&member, &backups, &poll, is_current, started);
+        store_lineage(&member, &backups).await;
+        backups.wake.notify_one();
+        // Poll quickly after a change, and more slowly the longer it stays unresolved.
+        pause = if is_settled {
+            Duration::ZERO
+        } else {
+            (pause * 9 / 8).clamp(eager, usual)
+        };
+        member
+            .runtime
+            .sleep(if is_settled { usual } else { pause })
+            .await;
+    }
+}
+
+/// Updates the member's history and role from a poll that began at `started`. Returns whether there
+/// is a writer with a history.
+fn decide(
+    member: &Member,
+    backups: &Backups,
+    poll: &Poll,
+    is_current: bool,
+    started: Duration,
+) -> bool {
+    let own = backups.report(member);
+    let is_writer = elect(poll.reports.iter().chain([&own])) == Some(member.id);
+    let mut shared = backups.shared();
+    let newest = poll
+        .reports
+        .iter()
+        .filter_map(|report| report.lineage)
+        .max();
+    if newest > shared.lineage {
+        shared.lineage = newest;
+        shared.unannounced_since = None;
+    }
+    // A member that has not responded may know the history.
+    if shared.lineage.is_none() && is_writer && is_current && poll.is_complete {
+        let ancestor = shared.ancestor;
+        shared.start_history(member, ancestor.as_ref(), "the data directory has none");
+    }
+    // If the writer died before its peers knew the history, they would start another one.
+    let lineage = shared.lineage;
+    let is_known = poll.reports.iter().all(|report| report.lineage == lineage);
+    let limit = 2 * (backups.settings.poll_interval + member.intervals.peer_request);
+    shared
+        .unannounced_since
+        .take_if(|since| is_known || started > *since + limit);
+    // A member that has never been up to date has nothing to write, and must not claim the role.
+    let is_writer = is_writer && (shared.current_at.is_some() || lineage.is_some());
+    if is_writer != shared.is_writer {
+        tracing::info!(writer = is_writer, "changed backup role");
+        member.metrics.backup.writer.set(is_writer.into());
+        shared.is_writer = is_writer;
+    }
+    let writer = poll
+        .reports
+        .iter()
+        .find(|r| r.is_writer && r.lineage == lineage);
+    let mut saved = None;
+    if let Some(writer) = writer.filter(|_| !is_writer) {
+        let age = writer.status.age_micros.map(Duration::from_micros);
+        shared.saved_at = shared
+            .saved_at
+            .max(age.and_then(|age| started.checked_sub(age)));
+        saved = writer.status.progress.head;
+    }
+    let is_settled =
+        lineage.is_some() && shared.unannounced_since.is_none() && (is_writer || writer.is_some());
+    drop(shared);
+    if let Some((point, _)) = saved {
+        member.metrics.backup.revision.set(point.revision);
+        backups.journal.saved(point);
+    }
+    is_settled && is_current
+}
+
+impl super::Shared {
+    /// Starts a new history for data that belonged to `parent`.
+    pub(super) fn start_history(
+        &mut self,
+        member: &Member,
+        parent: Option<&Lineage>,
+        reason: &str,
+    ) {
+        let lineage = Lineage::new(&mut self.ids, parent, member.applied());
+        tracing::info!(
+            history = %lineage.history,
+            parent = lineage.parent.map(|parent| parent.to_string()).unwrap_or_default(),
+            reason,
+            "starting a new backup history"
+        );
+        self.lineage = Some(lineage);
+        self.unannounced_since = Some(member.now());
+    }
+}
+
+/// Writes the marker file if it is outdated. Without it, a restart costs only a new history.
+async fn store_lineage(member: &Arc<Member>, backups: &Backups) {
+    let unstored = {
+        let shared = backups.shared();
+        shared.lineage.filter(|_| shared.lineage != shared.stored)
+    };
+    let Some(lineage) = unstored else { return };
+    let this = Arc::clone(member);
+    let write = move || {
+        let directory = directory(&this).unwrap_or_default();
+        let content = Marker { directory, lineage }.encode();
+        this.dirs
+            .write_marker(this.fs.as_ref(), bootstrap::Marker::BackupHistory, &content)
+    };
+    match member.runtime.blocking("marker", write).await {
+        Ok(Ok(())) => backups.shared().stored = Some(lineage),
+        Ok(Err(error)) => {
+            if backups.shared().unstorable.replace(lineage) != Some(lineage) {
+                tracing::warn!(%error, "failed to record the backup history");
+            }
+        }
+        // No thread could be started, and the next poll tries again.
+        Err(_) => {}
+    }
+}

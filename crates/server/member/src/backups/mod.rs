@@ -1,0 +1,199 @@
+//! Continuous backups (docs/operating/backup-restore.md). Crate `backup` decides what to upload;
+//! these tasks give it the time, the peers and threads.
+//!
+//! * [`coordinate`] chooses the writer and the history together with the peers.
+//! * [`write`](mod@write) drives the writer, and limits the space that its views pin.
+//! * [`requests`] serves `etcdctl backup`.
+//!
+//! Architecture invariant: nothing here proposes an entry, stops the member or makes another thread
+//! wait for the store.
+
+mod coordinate;
+mod environment;
+mod requests;
+mod write;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use apply::StateMachine;
+use backup::store::Store;
+use backup::write::{Ids, Journal, Lineage, Report, Settings, Status};
+use tokio::sync::Notify;
+use transport::Condition;
+
+pub use self::environment::BackupEnvironment;
+use crate::{Member, Runtime};
+
+/// A member counts as up to date for this many exchanges of reports after a linearizable read, plus
+/// their timeouts. One election then does not change the writer.
+const CURRENT_FOR_POLLS: u32 = 3;
+
+/// The backup state of a member with a backup URL.
+pub(crate) struct Backups {
+    settings: Settings,
+    store: Arc<dyn Store>,
+    journal: Arc<Journal>,
+    /// Set when the member stops. It aborts requests to the store.
+    cancelled: Arc<AtomicBool>,
+    /// Wakes the writing task.
+    wake: Arc<Notify>,
+    /// A compaction has pinned records that are not uploaded.
+    is_urgent: Arc<AtomicBool>,
+    shared: Mutex<Shared>,
+}
+
+/// What the tasks tell each other. Times are on the clock of [`Member::now`].
+struct Shared {
+    ids: Ids,
+    lineage: Option<Lineage>,
+    /// The history from which the data came, until the cluster has its own.
+    ancestor: Option<Lineage>,
+    /// When this member created `lineage`, until its peers know it.
+    unannounced_since: Option<Duration>,
+    /// The history in the marker file.
+    stored: Option<Lineage>,
+    /// The history that the marker file failed to take. It is written to all the same.
+    unstorable: Option<Lineage>,
+    is_writer: bool,
+    /// The start of the last successful linearizable read.
+    current_at: Option<Duration>,
+    /// Until when other members are preferred as the writer.
+    failing_until: Duration,
+    /// The newest moment that is known to be restorable.
+    saved_at: Option<Duration>,
+    wants_full: bool,
+    /// The member is about to stop, and waits for one last increment.
+    is_closing: bool,
+    status: Status,
+}
+
+impl Backups {
+    /// Attaches a journal to the state machine, which must not have applied anything yet.
+    pub fn new(
+        env: BackupEnvironment,
+        runtime: &Arc<dyn Runtime>,
+        machine: &mut StateMachine,
+        store: &mvcc::Store,
+    ) -> Self {
+        let (wake, is_urgent) = (Arc::new(Notify::new()), Arc::new(AtomicBool::new(false)));
+        let (runtime, waker, flag) = (
+            Arc::clone(runtime),
+            Arc::clone(&wake),
+            Arc::clone(&is_urgent),
+        );
+        let journal = Arc::new(Journal::new(
+            Box::new(move || runtime.unix_time()),
+            move || {
+                flag.store(true, Ordering::Release);
+                waker.notify_one();
+            },
+        ));
+        journal.restart(store);
+        machine.db().set_tap(Arc::clone(&journal) as _);
+        let shared = Shared {
+            ids: Ids::new(&env.seed),
+            lineage: None,
+            ancestor: None,
+            unannounced_since: None,
+            stored: None,
+            unstorable: None,
+            is_writer: false,
+            current_at: None,
+            failing_until: Duration::ZERO,
+            saved_at: None,
+            wants_full: false,
+            is_closing: false,
+            status: Status {
+                url: env.url,
+                is_encrypted: !env.settings.recipients.is_empty(),
+                ..Status::default()
+            },
+        };
+        Self {
+            settings: env.settings,
+            store: env.store,
+            journal,
+            cancelled: env.cancelled,
+            wake,
+            is_urgent,
+            shared: Mutex::new(shared),
+        }
+    }
+
+    fn shared(&self) -> MutexGuard<'_, Shared> {
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Restarts the journal after the database was replaced by one from the leader.
+    pub fn database_replaced(&self, store: &mvcc::Store) {
+        self.journal.restart(store);
+    }
+
+    /// Aborts the requests to the store.
+    pub fn cancel(&self) {
+        self.cancelled.store(true, Ordering::Release);
+    }
+
+    fn report(&self, member: &Member) -> Report {
+        let (now, condition) = (member.now(), member.condition());
+        let poll = self.settings.poll_interval + 2 * member.intervals.peer_request;
+        let shared = self.shared();
+        Report {
+            member: member.id,
+            // A member with corrupt records can still save the others, and never uploads those.
+            is_eligible: !condition.is_quarantined() && !member.is_stopping(),
+            is_current: shared
+                .current_at
+                .is_some_and(|at| now <= at + CURRENT_FOR_POLLS * poll),
+            is_failing: now < shared.failing_until || condition == Condition::Degraded,
+            is_writer: shared.is_writer,
+            is_leader: member.node.leader() == member.id,
+            lineage: shared.lineage,
+            status: Status {
+                age_micros: shared
+                    .saved_at
+                    .map(|at| now.saturating_sub(at).as_micros() as u64),
+                ..shared.status.clone()
+            },
+        }
+    }
+
+    /// Runs a linearizable read, and returns whether it succeeded in time.
+    async fn confirm_current(&self, member: &Member) -> bool {
+        let started = member.now();
+        if member.node.leader() == 0 {
+            return false;
+        }
+        let read = member
+            .runtime
+            .timeout(member.intervals.peer_request, member.linearizable());
+        let is_current = matches!(read.await, Some(Ok(())));
+        if is_current {
+            self.shared().current_at = Some(started);
+        }
+        is_current
+    }
+}
+
+/// Spawns the backup tasks, if the member has a backup URL.
+pub(crate) fn start(member: &Arc<Member>, config: &config::Config) {
+    let Some(backups) = &member.backups else {
+        return;
+    };
+    member.metrics.backup.enabled.set(1);
+    tracing::info!(
+        url = backups.shared().status.url,
+        interval = %go_compat::GoDuration(backups.settings.interval),
+        retention = %go_compat::GoDuration(backups.settings.retention),
+        encrypted = !backups.settings.recipients.is_empty(),
+        "enabled continuous backups"
+    );
+    coordinate::load_lineage(member, backups, config.force_new_cluster);
+    // Replaying the log can already pin a view, which needs a first reading of the free space.
+    write::limit_pins(member, backups);
+    member.spawn(|member| coordinate::run(member, Arc::clone(backups)));
+    member.spawn(|member| write::run(member, Arc::clone(backups)));
+    member.spawn(|member| write::watch_over(member, Arc::clone(backups)));
+}

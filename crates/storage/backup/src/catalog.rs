@@ -1,0 +1,170 @@
+//! The catalog: what a listing says about the histories in a store.
+
+use std::collections::{HashMap, HashSet};
+
+use crate::format::{self, MAX_MANIFEST_BYTES};
+use crate::store::{Object, Store};
+use crate::{Digest, Error, Id, Kind, Line, Manifest, Name};
+
+/// Number of unknown manifests that are read to find out whether a newer release wrote them.
+const MAX_UNKNOWN_CHECKED: usize = 4;
+
+/// A manifest in a listing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// Its name.
+    pub name: Name,
+    /// Whether all its pieces are listed with their full size, and none is known to be corrupt.
+    pub is_complete: bool,
+}
+
+/// The backups of one cluster, from its creation or restore on.
+#[derive(Clone, Debug)]
+pub struct History {
+    /// Its random ID.
+    pub id: Id,
+    /// Its manifests, by sequence number.
+    pub entries: Vec<Entry>,
+    /// The other files among the manifests.
+    pub(crate) strays: Vec<String>,
+    /// All files among the pieces, including those of unfinished uploads.
+    pub(crate) pieces: Vec<Object>,
+}
+
+impl History {
+    /// Lists all histories that have a manifest, by the time of their first one.
+    pub fn list_all(store: &dyn Store) -> Result<Vec<Self>, Error> {
+        let dirs = store.directories()?;
+        let ids = dirs.iter().filter_map(|dir| dir.parse().ok());
+        let mut all: Vec<Self> = ids
+            .map(|id| Self::list(store, id))
+            .collect::<Result<_, _>>()?;
+        all.retain(|history| !history.entries.is_empty());
+        all.sort_by_key(|history| (history.entries[0].name.time, history.id));
+        Ok(all)
+    }
+
+    /// Returns the highest revision in any history.
+    pub fn highest_revision(store: &dyn Store) -> Result<i64, Error> {
+        let mut highest = 0;
+        for id in store
+            .directories()?
+            .iter()
+            .filter_map(|dir| dir.parse().ok())
+        {
+            let manifests = store.list(&format::manifest_dir(id), "")?;
+            let names = manifests
+                .iter()
+                .filter_map(|object| Name::parse(id, &object.name));
+            highest = names.map(|name| name.revision).fold(highest, i64::max);
+        }
+        Ok(highest)
+    }
+
+    /// Lists one history, which may be empty.
+    pub fn list(store: &dyn Store, id: Id) -> Result<Self, Error> {
+        // Manifests first: they are written last, so all their pieces are in the second listing.
+        let manifests = store.list(&format::manifest_dir(id), "")?;
+        let pieces = store.list(&format::data_dir(id), "")?;
+        let mut uploaded: HashMap<Id, u64> = HashMap::new();
+        for piece in &pieces {
+            if let Some(upload) = format::parse_piece(&piece.name) {
+                let sum = uploaded.entry(upload).or_default();
+                *sum = sum.saturating_add(piece.bytes);
+            }
+        }
+        let (mut entries, mut strays) = (Vec::new(), Vec::new());
+        for object in manifests {
+            match Name::parse(id, &object.name) {
+                Some(name) => entries.push(Entry {
+                    name,
+                    is_complete: uploaded.get(&name.upload).copied().unwrap_or(0) == name.bytes,
+                }),
+                None => strays.push(object.name),
+            }
+        }
+        entries.sort_unstable_by_key(|entry| (entry.name.sequence, entry.name.id));
+        strays.sort_unstable();
+        reject_newer_format(store, &strays)?;
+        Ok(Self {
+            id,
+            entries,
+            strays,
+            pieces,
+        })
+    }
+
+    /// Returns the size of all pieces in bytes.
+    pub fn bytes(&self) -> u64 {
+        (self.pieces.iter()).fold(0, |sum, piece| piece.bytes.saturating_add(sum))
+    }
+
+    /// Returns the starts and increments, which form a tree by their predecessors.
+    pub(crate) fn nodes(&self) -> impl DoubleEndedIterator<Item = &Entry> {
+        self.entries
+            .iter()
+            .filter(|entry| entry.name.kind != Kind::Full)
+    }
+
+    /// Returns the ends of all branches, that of the main line first. There are several after two
+    /// members have written at the same time, or if a manifest is missing.
+    pub fn tips(&self) -> Vec<Name> {
+        let continued: HashSet<Digest> = self.nodes().map(|node| node.name.previous).collect();
+        let names = self.nodes().map(|node| node.name);
+        let mut tips: Vec<Name> = names.filter(|name| !continued.contains(&name.id)).collect();
+        tips.sort_unstable_by_key(|tip| {
+            std::cmp::Reverse((tip.revision, tip.sequence, tip.time, tip.id))
+        });
+        tips
+    }
+
+    /// Returns the main line.
+    pub fn line(&self) -> Line {
+        Line::new(self, self.tips().first())
+    }
+
+    /// Returns the line that ends at the tip with this [`Name::branch`].
+    pub fn branch(&self, branch: Id) -> Option<Line> {
+        let tip = self.tips().into_iter().find(|tip| tip.branch() == branch)?;
+        Some(Line::new(self, Some(&tip)))
+    }
+
+    /// Records that `object` is missing or corrupt. Returns whether it belongs to a full copy for
+    /// which an earlier one can stand in.
+    pub fn exclude_full_copy(&mut self, object: &str) -> bool {
+        let upload = Name::parse(self.id, object).map(|name| name.upload);
+        let upload = upload.or_else(|| format::parse_piece(object));
+        let mut copies = self
+            .entries
+            .iter_mut()
+            .filter(|entry| entry.name.kind == Kind::Full);
+        let copy = copies.find(|entry| Some(entry.name.upload) == upload);
+        copy.is_some_and(|copy| std::mem::replace(&mut copy.is_complete, false))
+    }
+}
+
+/// A later format may name its manifests differently. Ignoring them would restore an old state as
+/// the latest.
+fn reject_newer_format(store: &dyn Store, strays: &[String]) -> Result<(), Error> {
+    let is_json = |name: &&String| name.strip_suffix(".json").is_some();
+    for name in strays
+        .iter()
+        .rev()
+        .filter(is_json)
+        .take(MAX_UNKNOWN_CHECKED)
+    {
+        match store.get(name, MAX_MANIFEST_BYTES) {
+            Ok(json) => Manifest::check_format(name, &json)?,
+            Err(error) if error.damaged_object().is_some() => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+impl Manifest {
+    /// Reads and verifies a manifest.
+    pub fn read(store: &dyn Store, name: &Name) -> Result<Self, Error> {
+        Self::decode(name, &store.get(&name.object(), MAX_MANIFEST_BYTES)?)
+    }
+}

@@ -1,0 +1,122 @@
+//! Moments: a plan whose manifests are loaded and whose revision is known.
+
+use super::{PieceRef, Progress, Reader};
+use crate::format::Content;
+use crate::format::record::Stamp;
+use crate::{Error, Manifest, Plan, Target};
+
+/// One state of a backed-up cluster.
+#[derive(Clone, Debug)]
+pub struct Moment {
+    /// A full copy and the increments since. It is never empty.
+    pub(super) manifests: Vec<Manifest>,
+    /// Where the moment lies in the last increment.
+    until: Target,
+    /// Its revision.
+    pub revision: i64,
+    /// Its time, in microseconds since the Unix epoch.
+    pub time: i64,
+    /// Whether no member noted the changes around it as they happened, as after a crash. Its keys
+    /// are exact for its revision. Its leases are derived from them, its users are those of a
+    /// slightly earlier moment, and the times of revisions are upper bounds.
+    pub is_approximate: bool,
+}
+
+impl Moment {
+    /// Returns the manifest that contains the moment.
+    pub fn manifest(&self) -> &Manifest {
+        &self.manifests[self.manifests.len() - 1]
+    }
+
+    /// Returns the target that selects exactly this moment, even after the backup has grown.
+    pub fn target(&self) -> Target {
+        match self.until {
+            Target::Latest => Target::Time(self.time),
+            exact => exact,
+        }
+    }
+
+    /// Returns the stored size of everything that a restore reads, in bytes.
+    pub fn bytes(&self) -> u64 {
+        let state = PieceRef::all(&self.manifests, Content::State);
+        let all = state.chain(self.key_pieces());
+        all.fold(0, |sum, piece| {
+            piece.description().bytes.saturating_add(sum)
+        })
+    }
+
+    /// Returns the pieces that have keys up to the moment, oldest first.
+    pub(super) fn key_pieces(&self) -> impl Iterator<Item = PieceRef<'_>> {
+        let pieces = PieceRef::all(&self.manifests, Content::Keys);
+        pieces.filter(|piece| piece.description().first_revision <= self.revision)
+    }
+
+    /// Returns whether a change of the last increment has happened by this moment.
+    pub(super) fn includes(&self, stamp: Stamp) -> bool {
+        let is_before = stamp.revision < self.revision;
+        match self.until {
+            Target::Latest => true,
+            _ if stamp.revision != self.revision => is_before,
+            Target::Revision(_) => stamp.with_revision,
+            Target::Time(time) => stamp.with_revision || stamp.time <= time,
+        }
+    }
+}
+
+impl Reader {
+    /// Reads the manifests of a plan, and finds the revision and the time of its moment.
+    pub fn open(&self, plan: &Plan, progress: Progress<'_>) -> Result<Moment, Error> {
+        let manifests = self.manifests(&plan.steps, progress)?;
+        if self.identities.is_empty() && manifests.iter().any(|manifest| manifest.encrypted) {
+            return Err(Error::NeedsIdentity);
+        }
+        let (revision, time) = match (&manifests[..], plan.until) {
+            ([.., last], Target::Latest) => (last.end.revision, last.time),
+            ([.., last], Target::Revision(revision)) => (revision, self.time_of(last, revision)?),
+            ([.., previous, last], Target::Time(time)) => (
+                self.revision_at(last, time)?
+                    .unwrap_or(previous.end.revision),
+                time,
+            ),
+            _ => return Err(Error::Target("the plan has no full copy".to_owned())),
+        };
+        Ok(Moment {
+            is_approximate: manifests
+                .last()
+                .is_some_and(|last| revision < last.exact_from),
+            manifests,
+            until: plan.until,
+            revision,
+            time,
+        })
+    }
+
+    fn time_of(&self, increment: &Manifest, revision: i64) -> Result<i64, Error> {
+        let mut pieces = PieceRef::all(std::slice::from_ref(increment), Content::Keys);
+        let missing = || Error::Target(format!("the backup lacks revision {revision}"));
+        let piece = pieces.find(|piece| piece.description().last_revision >= revision);
+        let piece = piece.ok_or_else(missing)?;
+        let raw = self.load(piece)?;
+        let found = piece
+            .rows(&raw)?
+            .into_iter()
+            .find(|(row, _)| row.revision.main == revision);
+        found.and_then(|(_, time)| time).ok_or_else(missing)
+    }
+
+    /// Returns the last revision of an increment that was applied by `time`, if there is one.
+    fn revision_at(&self, increment: &Manifest, time: i64) -> Result<Option<i64>, Error> {
+        let mut revision = None;
+        for piece in PieceRef::all(std::slice::from_ref(increment), Content::Keys) {
+            if piece.description().last_time <= time {
+                revision = Some(piece.description().last_revision);
+                continue;
+            }
+            let raw = self.load(piece)?;
+            let rows = piece.rows(&raw)?;
+            let last = rows.iter().rfind(|(_, applied)| *applied <= Some(time));
+            return Ok(last.map(|(row, _)| row.revision.main).or(revision));
+        }
+        Ok(revision)
+    }
+}

@@ -1,0 +1,216 @@
+//! A store in a directory, for `file://` URLs.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use disk::{Fs, OpenOptions};
+
+use super::{Object, Store, check_size};
+use crate::Error;
+
+/// Backups contain password hashes, so only their owner may read them.
+const DIR_MODE: u32 = 0o700;
+/// A file is written back in chunks of this many bytes, so that the syncs of a WAL on the same disk
+/// do not wait for all of it.
+const WRITE_CHUNK_BYTES: usize = 512 << 10;
+/// Bytes that backups leave free on the member's own file system: room for WAL segments and for the
+/// database to grow.
+const RESERVED_BYTES: u64 = 256 << 20;
+/// The format nests no deeper, and the limit ends a cycle of links.
+const MAX_DEPTH: usize = 3;
+
+/// A directory that holds each object as a file.
+#[derive(Debug)]
+pub struct Directory {
+    fs: Arc<dyn Fs>,
+    root: PathBuf,
+    /// The data directory of the member that writes.
+    data_dir: Option<PathBuf>,
+    /// Whether the root has ever been seen. If it vanishes later, its volume is probably unmounted,
+    /// and a new directory would fill the disk below.
+    has_existed: AtomicBool,
+}
+
+fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
+    move |error| {
+        let error = go_compat::os_error(&error);
+        Error::Store(format!("{operation} {}: {error}", path.display()))
+    }
+}
+
+impl Directory {
+    /// Returns the store at `root`. A writer passes its `data_dir`, and creates `root` if
+    /// necessary.
+    pub fn new(fs: Arc<dyn Fs>, root: &Path, data_dir: Option<&Path>) -> Self {
+        Self {
+            fs,
+            root: root.to_path_buf(),
+            data_dir: data_dir.map(Path::to_path_buf),
+            has_existed: AtomicBool::new(false),
+        }
+    }
+
+    fn require_root(&self) -> Result<(), Error> {
+        if self.data_dir.is_some() && !self.has_existed.load(Ordering::Relaxed) {
+            disk::create_dir_durably(self.fs.as_ref(), &self.root, DIR_MODE)
+                .map_err(failed("mkdir", &self.root))?;
+        }
+        self.fs.id(&self.root).map_err(failed("stat", &self.root))?;
+        self.has_existed.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Fails if writing `bytes` would leave too little space for the member, which a full disk
+    /// stops.
+    fn check_space(&self, bytes: u64) -> Result<(), Error> {
+        let device = |path: &Path| self.fs.id(path).ok().map(|id| id.device);
+        let is_shared =
+            (self.data_dir.as_deref()).is_some_and(|dir| device(dir) == device(&self.root));
+        let free = || self.fs.free_space(&self.root).unwrap_or(u64::MAX);
+        if is_shared && free() < RESERVED_BYTES + bytes {
+            return Err(Error::Store(format!(
+                "{} is on the member's own file system, where backups leave {} free",
+                self.root.display(),
+                go_compat::human_bytes(RESERVED_BYTES)
+            )));
+        }
+        Ok(())
+    }
+
+    fn write(&self, path: &Path, content: &[u8]) -> io::Result<()> {
+        let options = OpenOptions {
+            truncate: true,
+            ..OpenOptions::create()
+        };
+        let file = self.fs.open(path, options)?;
+        let mut offset = 0;
+        for chunk in content.chunks(WRITE_CHUNK_BYTES) {
+            file.write_all_at(chunk, offset)?;
+            if chunk.len() == WRITE_CHUNK_BYTES {
+                file.write_back(offset, chunk.len() as u64)?;
+            }
+            offset += chunk.len() as u64;
+        }
+        file.sync_all()
+    }
+
+    fn walk(
+        &self,
+        dir: &str,
+        after: &str,
+        depth: usize,
+        found: &mut Vec<Object>,
+    ) -> Result<(), Error> {
+        let path = self.root.join(dir);
+        let entries = match self.fs.read_dir(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            entries => entries.map_err(failed("open", &path))?,
+        };
+        for entry in entries {
+            let name = format!("{dir}/{}", entry.name);
+            if entry.is_dir {
+                if depth < MAX_DEPTH && (*name > *after || after.starts_with(&name)) {
+                    self.walk(&name, after, depth + 1, found)?;
+                }
+            } else if *name > *after {
+                let path = self.root.join(&name);
+                match self
+                    .fs
+                    .open(&path, OpenOptions::read())
+                    .and_then(|file| file.len())
+                {
+                    Ok(bytes) => found.push(Object { name, bytes }),
+                    // It was renamed or pruned meanwhile.
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    Err(error) => return Err(failed("open", &path)(error)),
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Store for Directory {
+    fn put(&self, name: &str, content: Bytes) -> Result<(), Error> {
+        self.require_root()?;
+        self.check_space(content.len() as u64)?;
+        let (path, temporary) = (self.root.join(name), self.root.join(format!("{name}.tmp")));
+        let dir = disk::parent(&path);
+        self.fs
+            .create_dir_all(&dir, DIR_MODE)
+            .map_err(failed("mkdir", &dir))?;
+        let written = self.write(&temporary, &content);
+        if let Err(error) = written.and_then(|()| self.fs.rename(&temporary, &path)) {
+            // A leftover is pruned with its neighbours.
+            let _ = self.fs.remove_file(&temporary);
+            return Err(failed("write", &path)(error));
+        }
+        // A writer that was killed may have created the ancestors without syncing them.
+        for dir in dir
+            .ancestors()
+            .take_while(|dir| dir.starts_with(&self.root))
+        {
+            disk::sync_dir_if_supported(self.fs.as_ref(), dir).map_err(failed("sync", dir))?;
+        }
+        Ok(())
+    }
+
+    fn get(&self, name: &str, max_bytes: u64) -> Result<Bytes, Error> {
+        let path = self.root.join(name);
+        let file = match self.fs.open(&path, OpenOptions::read()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.require_root()?;
+                return Err(Error::Missing(name.to_owned()));
+            }
+            file => file.map_err(failed("open", &path))?,
+        };
+        let bytes = file.len().map_err(failed("stat", &path))?;
+        check_size(name, bytes, max_bytes)?;
+        let mut content = vec![0; bytes as usize];
+        file.read_exact_at(&mut content, 0)
+            .map_err(failed("read", &path))?;
+        Ok(content.into())
+    }
+
+    fn list(&self, dir: &str, after: &str) -> Result<Vec<Object>, Error> {
+        self.require_root()?;
+        let mut found = Vec::new();
+        self.walk(dir, after, 0, &mut found)?;
+        // An unmounted volume must not look like an empty history.
+        self.require_root()?;
+        Ok(found)
+    }
+
+    fn directories(&self) -> Result<Vec<String>, Error> {
+        let entries = self
+            .fs
+            .read_dir(&self.root)
+            .map_err(failed("open", &self.root))?;
+        let dirs = entries.into_iter().filter(|entry| entry.is_dir);
+        Ok(dirs.map(|entry| entry.name).collect())
+    }
+
+    fn delete(&self, names: &[String]) -> Result<(), Error> {
+        let paths: Vec<PathBuf> = names.iter().map(|name| self.root.join(name)).collect();
+        for neighbours in paths.chunk_by(|a, b| a.parent() == b.parent()) {
+            for path in neighbours {
+                match self.fs.remove_file(path) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    removed => removed.map_err(failed("remove", path))?,
+                }
+            }
+            // Pieces must not vanish in a power failure that brings their manifests back.
+            let dir = disk::parent(&neighbours[0]);
+            if self.fs.exists(&dir) {
+                disk::sync_dir_if_supported(self.fs.as_ref(), &dir)
+                    .map_err(failed("sync", &dir))?;
+                // This fails unless the directory is empty, even if another writer is filling it.
+                let _ = std::fs::remove_dir(&dir);
+            }
+        }
+        Ok(())
+    }
+}

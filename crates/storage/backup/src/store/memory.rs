@@ -1,0 +1,130 @@
+//! An in-memory store with fault injection, for tests and the simulator.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+
+use super::{Object, Store, check_size};
+use crate::Error;
+
+/// How one client of a [`Memory`] store misbehaves.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Fault {
+    /// All calls succeed.
+    #[default]
+    None,
+    /// All calls fail and have no effect.
+    Unreachable,
+    /// Puts of manifests fail, but take effect at [`Memory::deliver_late_puts`].
+    LatePuts,
+    /// Deletions fail, as in a locked bucket.
+    Locked,
+}
+
+#[derive(Debug, Default)]
+struct Contents {
+    objects: BTreeMap<String, Bytes>,
+    late: Vec<(String, Bytes)>,
+}
+
+/// One client of a set of objects in memory.
+#[derive(Debug, Default)]
+pub struct Memory {
+    contents: Arc<Mutex<Contents>>,
+    fault: Mutex<Fault>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Memory {
+    /// Returns another client of the same objects, without a fault.
+    pub fn client(&self) -> Self {
+        Self {
+            contents: Arc::clone(&self.contents),
+            fault: Mutex::default(),
+        }
+    }
+
+    /// Sets how this client's calls behave from now on.
+    pub fn set_fault(&self, fault: Fault) {
+        *lock(&self.fault) = fault;
+    }
+
+    /// Completes the puts of all clients that [`Fault::LatePuts`] has delayed, and returns their
+    /// number.
+    pub fn deliver_late_puts(&self) -> usize {
+        let mut contents = lock(&self.contents);
+        let late = std::mem::take(&mut contents.late);
+        let count = late.len();
+        contents.objects.extend(late);
+        count
+    }
+
+    /// Returns all objects.
+    pub fn objects(&self) -> BTreeMap<String, Bytes> {
+        lock(&self.contents).objects.clone()
+    }
+
+    fn connect(&self) -> Result<(MutexGuard<'_, Contents>, Fault), Error> {
+        match *lock(&self.fault) {
+            Fault::Unreachable => Err(Error::Store("connection refused".to_owned())),
+            fault => Ok((lock(&self.contents), fault)),
+        }
+    }
+}
+
+impl Store for Memory {
+    fn put(&self, name: &str, content: Bytes) -> Result<(), Error> {
+        let (mut contents, fault) = self.connect()?;
+        if fault == Fault::LatePuts && name.contains("/manifests/") {
+            contents.late.push((name.to_owned(), content));
+            return Err(Error::Store("request timed out".to_owned()));
+        }
+        contents.objects.insert(name.to_owned(), content);
+        Ok(())
+    }
+
+    fn get(&self, name: &str, max_bytes: u64) -> Result<Bytes, Error> {
+        let content = self.connect()?.0.objects.get(name).cloned();
+        let content = content.ok_or_else(|| Error::Missing(name.to_owned()))?;
+        check_size(name, content.len() as u64, max_bytes)?;
+        Ok(content)
+    }
+
+    fn list(&self, dir: &str, after: &str) -> Result<Vec<Object>, Error> {
+        let ((contents, _), prefix) = (self.connect()?, format!("{dir}/"));
+        // In reverse, because no order is promised.
+        let objects = contents.objects.iter().rev();
+        let objects =
+            objects.filter(|(name, _)| name.starts_with(&prefix) && name.as_str() > after);
+        let object = |(name, content): (&String, &Bytes)| Object {
+            name: name.clone(),
+            bytes: content.len() as u64,
+        };
+        Ok(objects.map(object).collect())
+    }
+
+    fn directories(&self) -> Result<Vec<String>, Error> {
+        let (contents, _) = self.connect()?;
+        let dirs = contents
+            .objects
+            .keys()
+            .filter_map(|name| name.split_once('/'));
+        let dirs: BTreeSet<&str> = dirs.map(|(dir, _)| dir).collect();
+        Ok(dirs.into_iter().map(str::to_owned).collect())
+    }
+
+    fn delete(&self, names: &[String]) -> Result<(), Error> {
+        let (mut contents, fault) = self.connect()?;
+        if fault == Fault::Locked {
+            return Err(Error::Store("access denied".to_owned()));
+        }
+        for name in names {
+            contents.objects.remove(name);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,61 @@
+//! Stores: where backups are kept.
+
+#[cfg(feature = "s3")]
+mod credentials;
+mod detached;
+mod directory;
+mod location;
+mod memory;
+#[cfg(feature = "s3")]
+mod s3;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+pub use self::detached::Detached;
+pub use self::directory::Directory;
+pub use self::location::{Location, OpenOptions};
+pub use self::memory::{Fault, Memory};
+use crate::Error;
+
+/// Returns whether the caller has lost interest. Waiting operations poll it.
+pub type Cancel = Arc<dyn Fn() -> bool + Send + Sync>;
+
+/// An entry of a listing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Object {
+    /// The name, relative to the root of the store, with `/` between its parts.
+    pub name: String,
+    /// The size in bytes.
+    pub bytes: u64,
+}
+
+/// A flat set of named objects. All calls block. A put that fails may still take effect, also much
+/// later.
+pub trait Store: Send + Sync + std::fmt::Debug {
+    /// Stores an object durably. Readers see all of it or nothing.
+    fn put(&self, name: &str, content: Bytes) -> Result<(), Error>;
+
+    /// Reads an object. Fails with [`Error::Missing`] if there is none, and with [`Error::Corrupt`]
+    /// if it has more than `max_bytes`.
+    fn get(&self, name: &str, max_bytes: u64) -> Result<Bytes, Error>;
+
+    /// Lists, in any order, all objects below `dir` whose names sort after `after`.
+    fn list(&self, dir: &str, after: &str) -> Result<Vec<Object>, Error>;
+
+    /// Lists the directories at the root.
+    fn directories(&self) -> Result<Vec<String>, Error>;
+
+    /// Deletes objects, earlier ones first. Missing objects are ignored.
+    fn delete(&self, names: &[String]) -> Result<(), Error>;
+}
+
+/// Fails if an object is larger than its reader expects.
+fn check_size(name: &str, bytes: u64, max_bytes: u64) -> Result<(), Error> {
+    if bytes > max_bytes {
+        let reason = format!("{bytes} bytes instead of at most {max_bytes}");
+        return Err(Error::corrupt(name, reason));
+    }
+    Ok(())
+}

@@ -1,0 +1,144 @@
+//! The writer's knowledge of its history in the store.
+
+use std::collections::BTreeSet;
+
+use super::Lineage;
+use super::witness::{Capture, Relation};
+use crate::store::Store;
+use crate::{Digest, Error, History, Kind, Manifest, Name, Point, Target, format};
+
+/// The last start or increment of the main line.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Head {
+    pub name: Name,
+    pub end: Point,
+}
+
+/// The result of comparing a history with the member's database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The member may append.
+    Own,
+    /// The history is ahead of the member, which has to catch up first.
+    Ahead,
+    /// Another cluster has written to the history, or this one has gone back in time.
+    Forked(&'static str),
+}
+
+/// What the writer has seen and written.
+#[derive(Debug, Default)]
+pub(super) struct Chain {
+    pub head: Option<Head>,
+    /// The full copy from which the head is restored. `None` if it cannot be restored.
+    pub base: Option<Name>,
+    /// The size of the increments since `base`, in bytes.
+    pub bytes_since_base: u64,
+    /// Whether the head was written by another process. Only its keys can be compared, so the next
+    /// increment repeats the small buckets.
+    pub is_adopted: bool,
+    /// The manifests with at least the head's sequence number.
+    recent: BTreeSet<Digest>,
+    /// The tips that are known to be in the member's past.
+    verified: BTreeSet<Digest>,
+    /// The tips that were ahead of the member at the last comparison.
+    ahead: BTreeSet<Digest>,
+}
+
+impl Chain {
+    /// Returns whether the store still ends as the writer left it. This lists only a few objects.
+    pub fn is_unchanged(&self, store: &dyn Store) -> Result<bool, Error> {
+        let Some(Head { name: head, .. }) = self.head else {
+            return Ok(false);
+        };
+        let dir = format::manifest_dir(head.history);
+        let listed = store.list(&dir, &format::sequence_prefix(&dir, head.sequence))?;
+        let manifests = listed
+            .iter()
+            .filter(|object| object.name.strip_suffix(".json").is_some());
+        let ids = manifests.map(|object| Some(Name::parse(head.history, &object.name)?.id));
+        let ids: Option<BTreeSet<Digest>> = ids.collect();
+        Ok(ids.is_some_and(|ids| ids.contains(&head.id) && ids.is_subset(&self.recent)))
+    }
+
+    /// Compares every branch of `history` with the database, and continues from the main line if
+    /// they all are in its past. `is_current` means that the member has applied everything that was
+    /// committed when the previous call returned.
+    pub fn adopt(
+        &mut self,
+        history: &History,
+        (store, source): (&dyn Store, &mvcc::Store),
+        lineage: &Lineage,
+        is_current: bool,
+    ) -> Result<Verdict, Error> {
+        let (tips, capture) = (history.tips(), Capture::take(source)?);
+        let (mut ahead, mut end) = (BTreeSet::new(), None);
+        for (number, tip) in tips.iter().enumerate() {
+            if number > 0 && self.verified.contains(&tip.id) {
+                continue;
+            }
+            let manifest = match Manifest::read(store, tip) {
+                Err(error) if error.damaged_object().is_some() => continue,
+                manifest => manifest?,
+            };
+            end = end.or((number == 0).then_some(manifest.end));
+            match capture.relate(source, lineage, &manifest)? {
+                Relation::Past => drop(self.verified.insert(tip.id)),
+                Relation::Ahead if is_current && self.ahead.contains(&tip.id) => {
+                    return Ok(Verdict::Forked(
+                        "the backup has changes that the cluster lacks",
+                    ));
+                }
+                Relation::Ahead => drop(ahead.insert(tip.id)),
+                Relation::Foreign => {
+                    return Ok(Verdict::Forked(
+                        "the backup's last changes are not the cluster's",
+                    ));
+                }
+            }
+        }
+        self.verified
+            .retain(|id| tips.iter().any(|tip| tip.id == *id));
+        self.ahead = ahead;
+        if !self.ahead.is_empty() {
+            return Ok(Verdict::Ahead);
+        }
+        self.follow(history, tips.first(), end);
+        Ok(Verdict::Own)
+    }
+
+    /// Makes `tip` the head. `end` is `None` if its manifest is corrupt.
+    fn follow(&mut self, history: &History, tip: Option<&Name>, end: Option<Point>) {
+        self.base = None;
+        // If the store was emptied, the old head stays, so that the next start records a gap.
+        let Some(tip) = tip else { return };
+        self.is_adopted |= self.head.is_none_or(|head| head.name != *tip);
+        self.head = Some(Head {
+            name: *tip,
+            end: end.unwrap_or_default(),
+        });
+        let recent = history
+            .entries
+            .iter()
+            .filter(|entry| entry.name.sequence >= tip.sequence);
+        self.recent = recent.map(|entry| entry.name.id).collect();
+        if let (Some(_), Ok(plan)) = (end, history.line().plan(Target::Latest)) {
+            self.base = plan.steps.first().copied();
+            self.bytes_since_base = plan.steps.iter().skip(1).map(|step| step.bytes).sum();
+        }
+    }
+
+    /// Records a manifest that the writer has stored. `bytes_since` is the size of the increments
+    /// that have followed a full copy's state.
+    pub fn add(&mut self, name: Name, end: Point, bytes_since: u64) {
+        if name.kind == Kind::Increment {
+            self.bytes_since_base += name.bytes;
+        } else {
+            (self.base, self.bytes_since_base) = (Some(name), bytes_since);
+        }
+        if name.kind != Kind::Full {
+            (self.head, self.is_adopted) = (Some(Head { name, end }), false);
+            self.recent.clear();
+        }
+        self.recent.insert(name.id);
+    }
+}

@@ -1,0 +1,65 @@
+//! The choice of the member that writes. It only saves work: two writers at once are safe.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Lineage, Progress};
+
+/// What a member with a backup URL tells its peers. Fields that a peer lacks have their defaults.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    /// The member's ID.
+    pub member: u64,
+    /// Whether its data is intact and it is not shutting down.
+    pub is_eligible: bool,
+    /// Whether a quorum has recently confirmed that it is up to date.
+    pub is_current: bool,
+    /// Whether its recent attempts to write have all failed.
+    pub is_failing: bool,
+    /// Whether it considers itself the writer.
+    pub is_writer: bool,
+    /// Whether it is the Raft leader.
+    pub is_leader: bool,
+    /// The history that it knows.
+    pub lineage: Option<Lineage>,
+    /// The state of its backups.
+    pub status: Status,
+}
+
+/// The state of a member's backups. The counts are those since its start.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    /// `--backup-url`.
+    pub url: String,
+    /// Whether it encrypts.
+    pub is_encrypted: bool,
+    /// What is in the store.
+    pub progress: Progress,
+    /// Microseconds since the newest moment that is known to be restorable.
+    pub age_micros: Option<u64>,
+    /// The number of failed steps.
+    pub failures: u64,
+    /// The error of the last step; empty if it succeeded.
+    pub error: String,
+    /// The number of the latest request for an immediate backup.
+    pub requested: u64,
+    /// The number of the latest request whose changes are restorable.
+    pub completed: u64,
+}
+
+/// Returns the ID of the member that should write, if any can. A working writer stays, so that
+/// leader changes do not interrupt a full copy.
+pub fn elect<'r>(reports: impl IntoIterator<Item = &'r Report>) -> Option<u64> {
+    let eligible = reports.into_iter().filter(|report| report.is_eligible);
+    let rank = |r: &&Report| {
+        (
+            !r.is_current,
+            r.is_failing,
+            !r.is_writer,
+            !r.is_leader,
+            r.member,
+        )
+    };
+    eligible.min_by_key(rank).map(|report| report.member)
+}

@@ -1,0 +1,405 @@
+//! The journal: what an increment needs and the database does not keep.
+//!
+//! Keys are read from the database by revision. The time of each revision, and the order of changes
+//! to leases, users and members, are known only while entries are applied. The journal notes them
+//! in bounded memory. When it overflows or the member restarts, backups lose precision, but no
+//! data.
+
+use std::collections::VecDeque;
+use std::ops::ControlFlow;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use backend::{Backend, Bucket, EntryWrites, Position, Tap, View};
+use bytes::Bytes;
+use mvcc::Revision;
+
+use super::lock;
+use super::pins::{Pins, Reading};
+use crate::format::record::{Record, Stamp};
+use crate::{Error, Point};
+
+/// Maximum number of noted times. Beyond that, neighbouring revisions share the later time.
+const MAX_TIMES: usize = 1 << 17;
+/// Maximum memory for noted changes, in bytes. Beyond that, the oldest are forgotten.
+const MAX_CHANGE_BYTES: usize = 16 << 20;
+/// Memory of a noted change besides its key and value, in bytes.
+const CHANGE_OVERHEAD_BYTES: usize = 160;
+/// Encoded records are collected in chunks of about this many bytes.
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// Returns the wall-clock time since the Unix epoch.
+pub type Clock = Box<dyn Fn() -> Duration + Send + Sync>;
+
+/// A member's notes on the entries that it has applied since the last backup.
+pub struct Journal {
+    clock: Clock,
+    /// Called when a compaction makes an upload urgent.
+    on_compaction: Box<dyn Fn() + Send + Sync>,
+    notes: Mutex<Notes>,
+    pins: Mutex<Pins>,
+}
+
+impl std::fmt::Debug for Journal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Journal").finish_non_exhaustive()
+    }
+}
+
+#[derive(Default)]
+struct Notes {
+    /// `changes` is complete for the entries after this index.
+    since: u64,
+    /// The content of the small buckets at `since`, if the journal was restarted there.
+    initial: Option<(Stamp, Vec<Bytes>)>,
+    /// The index of the last entry.
+    index: u64,
+    /// The revision after the last entry.
+    revision: i64,
+    /// Pairs of a revision and the time by which it and all earlier ones were applied.
+    times: VecDeque<(i64, i64)>,
+    /// Times that differ only in this many low bits share a note.
+    ignored_time_bits: u32,
+    changes: VecDeque<Change>,
+    change_bytes: usize,
+}
+
+#[derive(Clone)]
+struct Change {
+    index: u64,
+    stamp: Stamp,
+    bucket: Bucket,
+    key: Bytes,
+    value: Option<Bytes>,
+}
+
+impl Change {
+    fn bytes(&self) -> usize {
+        CHANGE_OVERHEAD_BYTES + self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
+    }
+}
+
+/// The part of an increment that comes from the journal.
+pub(super) struct Extract {
+    /// The records of the small buckets.
+    pub state: Chunks,
+    /// Pairs of a revision and the time by which it and all earlier ones were applied.
+    pub times: Vec<(i64, i64)>,
+    /// The first revision whose leases and users `state` has exactly. `None` if changes were
+    /// forgotten, so that only a complete state at the end is exact.
+    pub exact_from: Option<i64>,
+}
+
+impl Journal {
+    /// Creates an empty journal. [`Journal::restart`] must follow before the first entry.
+    pub fn new(clock: Clock, on_compaction: impl Fn() + Send + Sync + 'static) -> Self {
+        Self {
+            clock,
+            on_compaction: Box::new(on_compaction),
+            notes: Mutex::default(),
+            pins: Mutex::default(),
+        }
+    }
+
+    /// Returns the wall-clock time in microseconds since the Unix epoch.
+    pub(super) fn now(&self) -> i64 {
+        (self.clock)().as_micros() as i64
+    }
+
+    /// Starts again from a database that was just opened or received. No entry may be applied
+    /// meanwhile.
+    pub fn restart(&self, store: &mvcc::Store) {
+        let (backend, revision, time) = (store.backend(), store.current_revision(), self.now());
+        let index = backend.position().map_or(0, |position| position.index);
+        let stamp = Stamp {
+            revision,
+            with_revision: false,
+            time,
+        };
+        // If the state cannot be read, the next increment reports that.
+        let initial = dump_state(&backend.view()).ok().map(|state| (stamp, state));
+        let mut notes = lock(&self.notes);
+        let times = std::mem::take(&mut notes.times);
+        *notes = Notes {
+            since: index,
+            initial,
+            index,
+            times,
+            ..Notes::default()
+        };
+        notes.add_time(revision, time);
+    }
+
+    /// Records that the backup contains everything up to `point`.
+    pub fn saved(&self, point: Point) {
+        let mut notes = lock(&self.notes);
+        if (notes.since..=notes.index).contains(&point.index) {
+            let done = notes
+                .changes
+                .partition_point(|change| change.index <= point.index);
+            let bytes: usize = notes
+                .changes
+                .drain(..done)
+                .map(|change| change.bytes())
+                .sum();
+            notes.change_bytes -= bytes;
+            (notes.since, notes.initial) = (point.index, None);
+            let done = notes
+                .times
+                .partition_point(|(revision, _)| *revision <= point.revision);
+            notes.times.drain(..done);
+            notes.ignored_time_bits = 0;
+        }
+        drop(notes);
+        self.uploaded(point.revision);
+    }
+
+    /// Records that the records up to `revision` need no protection from compaction.
+    pub(super) fn uploaded(&self, revision: i64) {
+        let released = lock(&self.pins).set_uploaded(revision);
+        drop(released);
+    }
+
+    /// Returns the pinned views that have been held for longer than `hold`, or have used up half of
+    /// the room below `quota`. The caller must drop them. Call it about once per commit.
+    pub fn release_pins(
+        &self,
+        now: Duration,
+        hold: Duration,
+        in_use: u64,
+        quota: u64,
+    ) -> Vec<View> {
+        lock(&self.pins).enforce(Reading { now, in_use, quota }, hold)
+    }
+
+    pub(super) fn held_view_after(&self, revision: i64) -> Option<(View, i64)> {
+        lock(&self.pins).view_after(revision)
+    }
+
+    pub(super) fn set_copy(&self, view: Option<View>) {
+        let released = lock(&self.pins).set_copy(view);
+        drop(released);
+    }
+
+    pub(super) fn copy(&self) -> Option<View> {
+        lock(&self.pins).copy()
+    }
+
+    /// Returns whether the small buckets may differ between `from` and `to`.
+    pub(super) fn has_changes(&self, from: Point, to: Point) -> bool {
+        let notes = lock(&self.notes);
+        let next = notes
+            .changes
+            .partition_point(|change| change.index <= from.index);
+        let is_noted = notes
+            .changes
+            .get(next)
+            .is_some_and(|change| change.index <= to.index);
+        from.index < to.index && (is_noted || notes.since > from.index || notes.index < to.index)
+    }
+
+    /// Returns the notes on the entries after `from`, up to `to`.
+    pub(super) fn extract(&self, from: Point, to: Point) -> Result<Extract, Error> {
+        let notes = lock(&self.notes);
+        let is_forgotten = notes.since > from.index;
+        let initial = notes.initial.clone().filter(|_| is_forgotten);
+        if notes.index < to.index || initial.is_some() && notes.since > to.index {
+            // The database is being replaced.
+            return Err(mvcc::Error::Closed.into());
+        }
+        let wanted = |change: &&Change| (from.index + 1..=to.index).contains(&change.index);
+        // Encode outside the lock, which the apply thread needs.
+        let changes: Vec<Change> = notes.changes.iter().filter(wanted).cloned().collect();
+        let (older, newer) = notes.times.as_slices();
+        let times = [older, newer].concat();
+        drop(notes);
+
+        let mut state = Chunks::default();
+        let mut exact_from = (!is_forgotten).then_some(0);
+        if let Some((stamp, content)) = initial {
+            let with_revision = stamp.revision > from.revision;
+            state.reset(
+                Stamp {
+                    with_revision,
+                    ..stamp
+                },
+                content,
+            );
+            exact_from = Some(stamp.revision);
+        }
+        for entry in changes.chunk_by(|a, b| a.index == b.index) {
+            state.push(&Record::Stamp(entry[0].stamp));
+            for change in entry {
+                state.push(&Record::Change(
+                    change.bucket,
+                    &change.key,
+                    change.value.as_deref(),
+                ));
+            }
+        }
+        Ok(Extract {
+            state,
+            times,
+            exact_from,
+        })
+    }
+
+    /// Pins the state before a compaction at `compacts`, if the backup still needs it.
+    fn before_compaction(&self, backend: &Backend, revision: i64, compacts: i64) {
+        let mut pins = lock(&self.pins);
+        if !pins.should_hold(compacts, backend.size_in_use()) {
+            return;
+        }
+        let view = backend.view();
+        if let Ok(complete_after) = mvcc::compacted_revision(&view) {
+            pins.hold(view, complete_after, revision, compacts);
+        }
+        drop(pins);
+        (self.on_compaction)();
+    }
+}
+
+impl Tap for Journal {
+    fn on_entry(&self, backend: &Backend, position: Position, writes: EntryWrites) {
+        let revision_in = |key: &[u8]| Some(Revision::parse(key).ok()?.0.main);
+        let (created, time) = (writes.record().and_then(revision_in), self.now());
+        let mut compacts = None;
+        let mut notes = lock(&self.notes);
+        notes.index = position.index;
+        if let Some(revision) = created {
+            notes.add_time(revision, time);
+        }
+        let stamp = Stamp {
+            revision: notes.revision,
+            with_revision: created.is_some(),
+            time,
+        };
+        for (bucket, key, value) in writes.others {
+            if bucket == Bucket::Meta && key == mvcc::SCHEDULED_COMPACTION {
+                compacts = value.as_deref().and_then(revision_in);
+            }
+            notes.add_change(Change {
+                index: position.index,
+                stamp,
+                bucket,
+                key,
+                value,
+            });
+        }
+        drop(notes);
+        if let Some(compacts) = compacts {
+            self.before_compaction(backend, stamp.revision, compacts);
+        }
+    }
+}
+
+impl Notes {
+    fn add_time(&mut self, revision: i64, time: i64) {
+        self.revision = revision;
+        let bits = self.ignored_time_bits;
+        match self.times.back_mut() {
+            Some(last) if last.0 >= revision => return,
+            Some(last) if last.1 >> bits == time >> bits => *last = (revision, time),
+            _ => self.times.push_back((revision, time)),
+        }
+        if self.times.len() > MAX_TIMES {
+            // Keep every second note, including the last, and at least halve the rate of new ones.
+            let mut keep = self.times.len().is_multiple_of(2);
+            self.times.retain(|_| {
+                keep = !keep;
+                keep
+            });
+            let span = time.saturating_sub(self.times[0].1).max(0);
+            let spacing = (span / self.times.len() as i64).max(1);
+            self.ignored_time_bits = spacing.ilog2();
+        }
+    }
+
+    fn add_change(&mut self, change: Change) {
+        self.change_bytes += change.bytes();
+        self.changes.push_back(change);
+        while self.change_bytes > MAX_CHANGE_BYTES
+            && let Some(oldest) = self.changes.pop_front()
+        {
+            self.change_bytes -= oldest.bytes();
+            (self.since, self.initial) = (oldest.index, None);
+        }
+    }
+}
+
+/// Encoded records, in chunks that end at record boundaries.
+#[derive(Default)]
+pub(super) struct Chunks {
+    full: Vec<Bytes>,
+    open: Vec<u8>,
+}
+
+impl Chunks {
+    fn push(&mut self, record: &Record<'_>) {
+        record.encode(&mut self.open);
+        if self.open.len() >= CHUNK_BYTES {
+            self.close();
+        }
+    }
+
+    fn close(&mut self) {
+        if !self.open.is_empty() {
+            self.full.push(std::mem::take(&mut self.open).into());
+        }
+    }
+
+    /// Appends the replacement of all small buckets by `content`, the result of [`dump_state`].
+    pub fn reset(&mut self, stamp: Stamp, content: Vec<Bytes>) {
+        self.push(&Record::Stamp(stamp));
+        self.push(&Record::Reset);
+        self.close();
+        self.full.extend(content);
+    }
+
+    pub fn finish(mut self) -> Vec<Bytes> {
+        self.close();
+        self.full
+    }
+}
+
+/// Encodes the content of all buckets except `key`.
+pub(super) fn dump_state(view: &View) -> Result<Vec<Bytes>, Error> {
+    let (view, mut chunks) = (view.with_checked_reads(), Chunks::default());
+    for bucket in Bucket::ALL
+        .into_iter()
+        .filter(|bucket| *bucket != Bucket::Key)
+    {
+        view.for_each(bucket, b"", None, &mut |key, value| {
+            chunks.push(&Record::Change(bucket, key, Some(value)));
+            ControlFlow::Continue(())
+        })?;
+    }
+    Ok(chunks.finish())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_stay_bounded_and_are_never_too_early() {
+        let (mut notes, last) = (Notes::default(), 5 * MAX_TIMES as i64);
+        for revision in 1..=last {
+            notes.add_time(revision, 10 * revision);
+            assert!(notes.times.len() <= MAX_TIMES);
+        }
+        assert_eq!(notes.times.back(), Some(&(last, 10 * last)));
+        assert!(
+            notes
+                .times
+                .iter()
+                .all(|(revision, time)| *time == 10 * revision)
+        );
+        let revisions: Vec<i64> = notes.times.iter().map(|(revision, _)| *revision).collect();
+        assert!(
+            revisions
+                .windows(2)
+                .all(|two| two[0] < two[1] && two[1] - two[0] < 200)
+        );
+    }
+}

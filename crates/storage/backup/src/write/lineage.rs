@@ -1,0 +1,120 @@
+//! Lineage: which history a cluster writes to.
+//!
+//! A cluster ID does not name a history, because a restored cluster can have the old one. The
+//! history's ID is therefore kept in a file in each data directory, and passed between members. A
+//! snapshot does not contain that file, so a cluster that is restored from one starts a new
+//! history.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Digest, Id};
+
+/// The name of the marker file in a data directory's `member` directory.
+pub const MARKER_FILE: &str = "backup-history";
+
+/// The identity of a history. Of two that members hold, the greater one replaces the other.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Lineage {
+    /// The number of earlier histories of this data.
+    pub generation: u64,
+    /// The applied index of the member that created it.
+    pub index: u64,
+    /// The history's ID.
+    pub history: Id,
+    /// The history from which the data came, if that is known.
+    pub parent: Option<Id>,
+    /// The key of the witnesses in manifests. It never reaches the store.
+    pub(super) secret: Digest,
+}
+
+impl std::fmt::Debug for Lineage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "history {} of generation {}",
+            self.history, self.generation
+        )
+    }
+}
+
+impl Lineage {
+    /// Starts a history at the applied `index`, for data that belonged to `parent` until now.
+    pub fn new(ids: &mut Ids, parent: Option<&Self>, index: u64) -> Self {
+        Self {
+            generation: parent.map_or(0, |parent| parent.generation.saturating_add(1)),
+            index,
+            history: ids.id(),
+            parent: parent.map(|parent| parent.history),
+            secret: ids.digest(),
+        }
+    }
+}
+
+/// The content of the marker file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Marker {
+    /// The inode number of the `member` directory. In a copy of the directory it does not match,
+    /// and `lineage` is then only the parent of a new history.
+    pub directory: u64,
+    /// The history.
+    pub lineage: Lineage,
+}
+
+impl Marker {
+    /// Returns the marker for a directory with data from `history`, which it must not continue.
+    pub fn descended_from(history: Id) -> Self {
+        let lineage = Lineage {
+            generation: 0,
+            index: 0,
+            history,
+            parent: None,
+            secret: Digest::default(),
+        };
+        // No file has the inode number 0.
+        Self {
+            directory: 0,
+            lineage,
+        }
+    }
+
+    /// Parses the file. An unreadable one counts as absent, which starts a new history.
+    pub fn decode(content: &[u8]) -> Option<Self> {
+        serde_json::from_slice(content).ok()
+    }
+
+    /// Returns the file's content.
+    pub fn encode(&self) -> Vec<u8> {
+        // Numbers and strings always serialize.
+        serde_json::to_vec(self).unwrap_or_default()
+    }
+}
+
+/// A generator of unpredictable IDs, from a seed that is fresh for every start.
+pub struct Ids {
+    seed: Digest,
+    count: u64,
+}
+
+impl Ids {
+    /// Creates a generator from random bytes.
+    pub fn new(seed: &[u8]) -> Self {
+        Self {
+            seed: Digest::of(&[seed]),
+            count: 0,
+        }
+    }
+
+    /// Returns an independent generator.
+    pub fn split(&mut self) -> Self {
+        Self::new(&self.digest().0.to_be_bytes())
+    }
+
+    fn digest(&mut self) -> Digest {
+        self.count += 1;
+        Digest::of(&[&self.seed.0.to_be_bytes(), &self.count.to_be_bytes()])
+    }
+
+    pub(super) fn id(&mut self) -> Id {
+        Id(self.digest().0 as u64)
+    }
+}

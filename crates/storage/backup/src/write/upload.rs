@@ -1,0 +1,248 @@
+//! The upload of one full copy or increment, one object per step.
+
+use std::collections::VecDeque;
+use std::ops::ControlFlow;
+
+use backend::View;
+use bytes::Bytes;
+use mvcc::Revision;
+
+use super::WriterParts;
+use crate::format::record::{self, Record, Row};
+use crate::format::{Content, Piece, piece};
+use crate::{Error, Kind, Manifest, Name, Recipients};
+
+/// A full copy releases the database's mapped pages after this many pieces.
+const PIECES_PER_RELEASE: usize = 16;
+
+/// The result of a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// More steps follow. This one stored that many bytes.
+    Stored(u64),
+    /// The manifest is stored.
+    Published(Name),
+    /// The member no longer has the records that the upload needs.
+    Lost,
+}
+
+/// An upload in progress.
+pub(super) struct Upload {
+    /// Its manifest, with the pieces so far.
+    pub manifest: Manifest,
+    recipients: Recipients,
+    /// The encoded state records that are in no piece yet.
+    state: VecDeque<Bytes>,
+    /// The last key record that is in a piece.
+    last: Revision,
+    /// The position from which the next piece reads.
+    next: Revision,
+    /// Pairs of a revision and the time by which it was applied, ascending in both.
+    times: Vec<(i64, i64)>,
+    /// Whether a record was not in the index.
+    is_doubtful: bool,
+    /// The object that is being stored. A retry repeats the same name and content.
+    pending: Option<(String, Bytes, Option<Name>)>,
+}
+
+/// The key records of one piece.
+struct Batch {
+    raw: Vec<u8>,
+    first_revision: i64,
+    last: Revision,
+    last_time: i64,
+    /// The record at which the piece was full.
+    stopped_at: Option<Revision>,
+    is_contiguous: bool,
+}
+
+impl Upload {
+    /// Prepares the upload of `state` and of the key records after revision `after`.
+    pub fn new(
+        manifest: Manifest,
+        recipients: Recipients,
+        state: Vec<Bytes>,
+        (after, times): (i64, Vec<(i64, i64)>),
+    ) -> Self {
+        Self {
+            manifest,
+            recipients,
+            state: state.into(),
+            last: record::end_of(after),
+            next: Revision::new(after + 1, 0),
+            times,
+            is_doubtful: false,
+            pending: None,
+        }
+    }
+
+    /// Returns whether the manifest may have reached the store.
+    pub fn may_be_published(&self) -> bool {
+        matches!(self.pending, Some((_, _, Some(_))))
+    }
+
+    /// Stores the next object. After an error the step can be repeated.
+    pub fn step(&mut self, parts: &WriterParts) -> Result<Step, Error> {
+        if self.pending.is_none() && !self.prepare(parts)? {
+            return Ok(Step::Lost);
+        }
+        let Some((object, content, name)) = self.pending.clone() else {
+            return Ok(Step::Stored(0));
+        };
+        let bytes = content.len() as u64;
+        parts.store.put(&object, content)?;
+        self.pending = None;
+        if self.manifest.kind == Kind::Increment {
+            parts.journal.uploaded(self.next.main - 1);
+        }
+        Ok(name.map_or(Step::Stored(bytes), Step::Published))
+    }
+
+    /// Builds the next object, if there is one. Returns `false` if its records are lost.
+    fn prepare(&mut self, parts: &WriterParts) -> Result<bool, Error> {
+        if !self.state.is_empty() {
+            self.prepare_state(parts.settings.piece_bytes)?;
+            return Ok(true);
+        }
+        let has_keys = self.next.main <= self.manifest.end.revision;
+        if has_keys || self.is_doubtful {
+            let Some((view, revision)) = self.view(parts)? else {
+                return Ok(false);
+            };
+            if has_keys {
+                return self.prepare_keys(parts, &view, revision.min(self.manifest.end.revision));
+            }
+            parts.source.check_view(&view, &|| !(parts.cancel)())?;
+        }
+        let (name, json) = self.manifest.encode();
+        self.pending = Some((name.object(), json, Some(name)));
+        Ok(true)
+    }
+
+    /// Returns a view that has the next records, and its revision.
+    fn view(&self, parts: &WriterParts) -> Result<Option<(View, i64)>, Error> {
+        if self.manifest.kind != Kind::Increment {
+            return Ok(parts
+                .journal
+                .copy()
+                .map(|view| (view, self.manifest.end.revision)));
+        }
+        view_after(parts, self.next.main - 1)
+    }
+
+    fn prepare_state(&mut self, piece_bytes: usize) -> Result<(), Error> {
+        let (mut raw, mut taken) = (Vec::new(), 0);
+        while let Some(chunk) = self.state.get(taken).filter(|_| raw.len() < piece_bytes) {
+            raw.extend_from_slice(chunk);
+            taken += 1;
+        }
+        let (piece, content) = piece::seal(Content::State, &raw, &self.recipients)?;
+        self.state.drain(..taken);
+        self.add(piece, content);
+        Ok(())
+    }
+
+    fn prepare_keys(
+        &mut self,
+        parts: &WriterParts,
+        view: &View,
+        until: i64,
+    ) -> Result<bool, Error> {
+        let (batch, is_indexed) = self.read(parts, view, until)?;
+        if self.manifest.kind == Kind::Increment {
+            let is_cut_short = batch.stopped_at.is_none() && batch.last.main != until;
+            if !batch.is_contiguous || is_cut_short {
+                return Ok(false);
+            }
+        } else {
+            self.is_doubtful |= !is_indexed;
+            if (self.manifest.pieces.len() + 1).is_multiple_of(PIECES_PER_RELEASE) {
+                view.release_memory();
+            }
+        }
+        if !batch.raw.is_empty() {
+            let (piece, content) = piece::seal(Content::Keys, &batch.raw, &self.recipients)?;
+            let piece = Piece {
+                first_revision: batch.first_revision,
+                last_revision: batch.last.main,
+                last_time: batch.last_time,
+                ..piece
+            };
+            self.add(piece, content);
+        }
+        self.last = batch.last;
+        self.next = batch.stopped_at.unwrap_or(Revision::new(until + 1, 0));
+        Ok(true)
+    }
+
+    /// Encodes the next records up to revision `until`. Also returns whether the index has them
+    /// all.
+    fn read(&self, parts: &WriterParts, view: &View, until: i64) -> Result<(Batch, bool), Error> {
+        let limit = parts.settings.piece_bytes;
+        let mut batch = Batch {
+            raw: Vec::with_capacity(limit + limit / 8),
+            first_revision: 0,
+            last: self.last,
+            last_time: 0,
+            stopped_at: None,
+            is_contiguous: true,
+        };
+        let is_indexed =
+            parts
+                .source
+                .export(view, self.next, &mut |revision, is_tombstone, value| {
+                    if revision.main > until {
+                        return ControlFlow::Break(());
+                    }
+                    if batch.raw.len() >= limit {
+                        batch.stopped_at = Some(revision);
+                        return ControlFlow::Break(());
+                    }
+                    if batch.raw.is_empty() {
+                        batch.first_revision = revision.main;
+                    }
+                    if let Some(time) = self
+                        .time_of(revision.main)
+                        .filter(|time| *time != batch.last_time)
+                    {
+                        Record::Time(time).encode(&mut batch.raw);
+                        batch.last_time = time;
+                    }
+                    batch.is_contiguous &= record::follows(batch.last, revision);
+                    batch.last = revision;
+                    let row = Row {
+                        revision,
+                        is_tombstone,
+                        value,
+                    };
+                    Record::Row(row).encode(&mut batch.raw);
+                    ControlFlow::Continue(())
+                })?;
+        Ok((batch, is_indexed))
+    }
+
+    /// Returns the time of a revision. A full copy has no times.
+    fn time_of(&self, revision: i64) -> Option<i64> {
+        let at = self.times.partition_point(|(noted, _)| *noted < revision);
+        let time = self
+            .times
+            .get(at)
+            .map_or(self.manifest.time, |(_, time)| *time);
+        (self.manifest.kind == Kind::Increment).then_some(time)
+    }
+
+    fn add(&mut self, piece: Piece, content: Bytes) {
+        let object = self.manifest.piece_object(self.manifest.pieces.len());
+        self.manifest.pieces.push(piece);
+        self.pending = Some((object, content, None));
+    }
+}
+
+/// Returns a view with every record after `revision`, and the view's own revision.
+pub(super) fn view_after(parts: &WriterParts, revision: i64) -> Result<Option<(View, i64)>, Error> {
+    let (view, current) = parts.source.view()?;
+    if mvcc::compacted_revision(&view)? <= revision {
+        return Ok(Some((view, current)));
+    }
+    Ok(parts.journal.held_view_after(revision))
+}

@@ -1,0 +1,9 @@
+//! Tests of the writer and the readers on a real store of keys, without a server.
+
+// The tests use real files.
+#![allow(clippy::disallowed_methods)]
+
+mod histories;
+mod restores;
+mod rig;
+mod stores;

@@ -1,0 +1,309 @@
+//! A member's store with a writer, and a model of what it contained at each revision.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use backend::{Bucket, Position, SnapshotImage, View};
+use backup::read::{Leases, Moment, Reader};
+use backup::store::{Memory, Store};
+use backup::write::{Ids, Journal, Lineage, Outcome, Round, Settings, Writer, WriterParts};
+use backup::{Error, History, Identities, Target};
+use disk::{Fs as _, OpenOptions, RealFs};
+use rng::Rng;
+use tempfile::TempDir;
+
+/// The buckets that a restore must reproduce byte for byte.
+pub type Content = BTreeMap<(Bucket, Vec<u8>), Vec<u8>>;
+
+pub const SECOND: u64 = 1_000_000;
+pub const QUOTA: u64 = 1 << 30;
+
+pub struct Rig {
+    kv: mvcc::Writer,
+    db: backend::Writer,
+    pub source: Arc<mvcc::Store>,
+    pub journal: Arc<Journal>,
+    pub writer: Writer,
+    pub store: Arc<dyn Store>,
+    pub settings: Settings,
+    pub lineage: Lineage,
+    /// The wall clock in microseconds. Each entry advances it.
+    pub clock: Arc<AtomicU64>,
+    index: u64,
+    starts: u8,
+    /// The time and the content after each entry, with its revision.
+    pub moments: Vec<(i64, i64, Content)>,
+    _dir: TempDir,
+}
+
+pub fn settings() -> Settings {
+    Settings {
+        piece_bytes: 300,
+        min_bytes_between_fulls: 4000,
+        ..Settings::new(
+            Duration::from_secs(1),
+            Duration::ZERO,
+            Duration::from_hours(1),
+        )
+    }
+}
+
+fn content(view: &View) -> Content {
+    let mut all = Content::new();
+    for bucket in [Bucket::Key, Bucket::Lease, Bucket::AuthUsers] {
+        let visit = &mut |key: &[u8], value: &[u8]| {
+            all.insert((bucket, key.to_vec()), value.to_vec());
+            ControlFlow::Continue(())
+        };
+        view.for_each(bucket, b"", None, visit).unwrap();
+    }
+    all
+}
+
+fn writer(
+    source: &Arc<mvcc::Store>,
+    journal: &Arc<Journal>,
+    store: &Arc<dyn Store>,
+    settings: &Settings,
+    seed: &[u8],
+) -> Writer {
+    let parts = WriterParts {
+        settings: settings.clone(),
+        store: Arc::clone(store),
+        source: Arc::clone(source),
+        journal: Arc::clone(journal),
+        cluster: 1,
+        member: 2,
+        cancel: Arc::new(|| false),
+    };
+    Writer::new(parts, Ids::new(seed))
+}
+
+impl Rig {
+    /// Creates a member. All rigs claim the same history; `name` makes their uploads differ.
+    pub fn new(name: &str, store: Arc<dyn Store>, settings: Settings) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = backend::Config::new(dir.path().join("db"));
+        config.bbolt.no_sync = true;
+        let (backend, mut db) = backend::open(Arc::new(RealFs), config).unwrap();
+        let opened = mvcc::open(backend, mvcc::Config::default()).unwrap();
+        let clock = Arc::new(AtomicU64::new(1_700_000_000 * SECOND));
+        let time = Arc::clone(&clock);
+        let now = move || Duration::from_micros(time.load(Ordering::SeqCst));
+        let journal = Arc::new(Journal::new(Box::new(now), || ()));
+        journal.restart(&opened.store);
+        drop(journal.release_pins(Duration::ZERO, settings.hold, 0, QUOTA));
+        db.set_tap(Arc::clone(&journal) as _);
+        let mut rig = Self {
+            writer: writer(&opened.store, &journal, &store, &settings, name.as_bytes()),
+            kv: opened.writer,
+            db,
+            source: opened.store,
+            journal,
+            store,
+            settings,
+            lineage: Lineage::new(&mut Ids::new(b"history"), None, 0),
+            clock,
+            index: 0,
+            starts: 0,
+            moments: Vec::new(),
+            _dir: dir,
+        };
+        rig.end_entry();
+        rig
+    }
+
+    pub fn on(memory: &Memory, name: &str) -> Self {
+        Self::new(name, Arc::new(memory.client()), settings())
+    }
+
+    /// Forgets everything that a process keeps in memory.
+    pub fn restart(&mut self) {
+        self.tick(SECOND);
+        self.starts += 1;
+        self.journal.restart(&self.source);
+        self.writer = writer(
+            &self.source,
+            &self.journal,
+            &self.store,
+            &self.settings,
+            &[self.starts],
+        );
+    }
+
+    pub fn tick(&self, micros: u64) -> i64 {
+        (self.clock.fetch_add(micros, Ordering::SeqCst) + micros) as i64
+    }
+
+    pub fn revision(&self) -> i64 {
+        self.source.current_revision()
+    }
+
+    fn end_entry(&mut self) {
+        let time = self.tick(10);
+        self.index += 1;
+        self.db.end_entry(Position {
+            index: self.index,
+            term: 1,
+        });
+        self.source
+            .wait_compaction(self.source.compact_revision())
+            .unwrap();
+        self.moments.push((
+            self.revision(),
+            time,
+            content(&self.source.backend().view()),
+        ));
+        self.tick(10);
+    }
+
+    pub fn put(&mut self, key: &str, value: &str, lease: i64) {
+        let mut txn = self.kv.begin(&mut self.db);
+        txn.put(key, value, lease);
+        drop(txn.finish());
+        self.end_entry();
+    }
+
+    pub fn grant(&mut self, id: i64) {
+        self.db.put(
+            Bucket::Lease,
+            id.to_be_bytes(),
+            format!("lease {id}").into(),
+        );
+        self.end_entry();
+    }
+
+    /// Deletes a lease together with its key.
+    pub fn revoke(&mut self, id: i64, key: &str) {
+        let mut txn = self.kv.begin(&mut self.db);
+        txn.delete_range(key.as_bytes(), b"");
+        drop(txn.finish());
+        self.db.delete(Bucket::Lease, id.to_be_bytes());
+        self.end_entry();
+    }
+
+    pub fn compact(&mut self, revision: i64) {
+        if self.kv.compact(&mut self.db, revision).is_ok() {
+            self.end_entry();
+        }
+    }
+
+    /// Applies one random entry.
+    pub fn churn(&mut self, rng: &mut Rng) {
+        let (key, id) = (format!("key/{}", rng.below(12_usize)), rng.between(1, 4));
+        match rng.below(12_usize) {
+            0 => self.grant(id),
+            1 => self.revoke(id, &key),
+            2 => self.compact(self.revision() - rng.between(0, 6)),
+            3 => {
+                self.db
+                    .put(Bucket::AuthUsers, format!("user{id}"), rng.bytes(8).into());
+                self.end_entry();
+            }
+            4 => {
+                let mut txn = self.kv.begin(&mut self.db);
+                txn.delete_range(key.as_bytes(), b"key/5");
+                drop(txn.finish());
+                self.end_entry();
+            }
+            _ => self.put(&key, &"v".repeat(rng.below(200_usize)), 0),
+        }
+    }
+
+    pub fn begin(&mut self, wants_full: bool) -> Result<Outcome, Error> {
+        let now = Duration::from_micros(self.tick(10) as u64);
+        self.writer.begin(&Round {
+            lineage: self.lineage,
+            now,
+            is_current: true,
+            is_forced: false,
+            wants_full,
+        })
+    }
+
+    /// Runs a round and all its steps.
+    pub fn back_up(&mut self, wants_full: bool) -> Result<Outcome, Error> {
+        let mut outcome = Outcome::Working;
+        if self.writer.can_begin() {
+            outcome = self.begin(wants_full)?;
+        }
+        while self.writer.is_busy() {
+            outcome = Some(self.writer.step()?)
+                .filter(|step| *step != Outcome::Working)
+                .unwrap_or(outcome);
+        }
+        Ok(outcome)
+    }
+
+    pub fn save(&mut self) {
+        assert_eq!(self.back_up(false).unwrap(), Outcome::Saved);
+    }
+
+    pub fn history(&self) -> History {
+        History::list(self.store.as_ref(), self.lineage.history).unwrap()
+    }
+
+    pub fn reader(&self) -> Reader {
+        Reader {
+            store: Arc::clone(&self.store),
+            identities: Identities::default(),
+        }
+    }
+
+    /// Returns the content right after the entry that created `revision`.
+    pub fn first_at(&self, revision: i64) -> &Content {
+        &self
+            .moments
+            .iter()
+            .find(|(at, ..)| *at == revision)
+            .unwrap()
+            .2
+    }
+
+    pub fn latest(&self) -> &Content {
+        &self.moments.last().unwrap().2
+    }
+
+    pub fn restore(&self, target: Target) -> Result<(Moment, Content), Error> {
+        restore(&self.reader(), &self.history(), target, Leases::Keep)
+    }
+}
+
+/// Restores a moment, checks the pages of the file, and returns its content.
+pub fn restore(
+    reader: &Reader,
+    history: &History,
+    target: Target,
+    leases: Leases,
+) -> Result<(Moment, Content), Error> {
+    let line = history.line();
+    let moment = reader.open(&line.plan(target)?, &|_| Ok(()))?;
+    reader.reject_fork(history, &line, &moment)?;
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("db");
+    let file = RealFs.open(&path, OpenOptions::create()).unwrap();
+    reader.restore(&moment, leases, &file, &|_| Ok(()))?;
+    let options = bbolt::Options {
+        read_only: true,
+        ..bbolt::Options::default()
+    };
+    let db = bbolt::Db::open(Arc::new(RealFs), &path, options).unwrap();
+    assert_eq!(format!("{:?}", db.read().unwrap().check_strictly()), "[]");
+    let view = SnapshotImage::open(Arc::new(RealFs), &path)
+        .unwrap()
+        .view()
+        .unwrap();
+    Ok((moment, content(&view)))
+}
+
+/// Returns the keys of one bucket.
+pub fn keys_of(content: &Content, wanted: Bucket) -> Vec<Vec<u8>> {
+    content
+        .keys()
+        .filter(|(bucket, _)| *bucket == wanted)
+        .map(|(_, key)| key.clone())
+        .collect()
+}

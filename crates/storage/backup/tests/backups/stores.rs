@@ -1,0 +1,102 @@
+//! The directory store under power failures and a full disk, and URLs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use backup::read::{Leases, Reader};
+use backup::store::{Directory, Location};
+use backup::write::Settings;
+use backup::{History, Identities, Target};
+use disk::testing::RecordingFs;
+use disk::{Fs, RealFs};
+
+use crate::rig::{Rig, SECOND, restore, settings};
+
+#[test]
+fn a_power_failure_at_any_point_keeps_what_was_saved() {
+    let (root, images) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let fs = RecordingFs::new(root.path()).unwrap();
+    let store = Directory::new(
+        Arc::new(fs.clone()),
+        &root.path().join("backups"),
+        Some(images.path()),
+    );
+    let second = Duration::from_secs(1);
+    let mut rig = Rig::new(
+        "a",
+        Arc::new(store),
+        Settings::new(second, 15 * second, 15 * second),
+    );
+    let mut saved = Vec::new();
+    for _ in 0..6 {
+        rig.tick(10 * SECOND);
+        rig.put("k", "v", 0);
+        rig.save();
+        saved.push((fs.op_count(), rig.revision()));
+    }
+    assert!(
+        rig.history().line().spans()[0].first.revision > 2,
+        "nothing was pruned"
+    );
+    for point in saved[0].0..=fs.op_count() {
+        let image = images.path().join(point.to_string());
+        fs.crash_image(point, point as u64, &image).unwrap();
+        let reader = Reader {
+            store: Arc::new(Directory::new(
+                Arc::new(RealFs),
+                &image.join("backups"),
+                None,
+            )),
+            identities: Identities::default(),
+        };
+        let history = History::list(reader.store.as_ref(), rig.lineage.history).unwrap();
+        let (moment, content) = restore(&reader, &history, Target::Latest, Leases::Keep).unwrap();
+        let (_, promised) = saved.iter().rfind(|(ops, _)| *ops <= point).unwrap();
+        assert!(moment.revision >= *promised, "{point}");
+        assert_eq!(&content, rig.first_at(moment.revision));
+    }
+}
+
+#[test]
+fn backups_leave_room_on_the_members_own_disk_and_notice_a_vanished_volume() {
+    let root = tempfile::tempdir().unwrap();
+    let (fs, dir) = (
+        RecordingFs::new(root.path()).unwrap(),
+        root.path().join("backups"),
+    );
+    let store = Directory::new(Arc::new(fs.clone()), &dir, Some(root.path()));
+    let mut rig = Rig::new("a", Arc::new(store), settings());
+    fs.set_free_space(100 << 20);
+    let error = rig.back_up(false).unwrap_err().to_string();
+    assert!(error.contains("the member's own file system"), "{error}");
+    fs.set_free_space(1 << 30);
+    rig.save();
+    fs.remove_dir_all(&dir).unwrap();
+    rig.put("k", "v", 0);
+    assert!(rig.back_up(false).is_err() && !dir.exists());
+}
+
+#[test]
+fn malformed_urls_are_rejected_without_repeating_them() {
+    for url in [
+        "",
+        "/path",
+        "file://relative",
+        "file:///a?b",
+        "ftp://h/a",
+        "s3://",
+        "s3://b/..",
+        "s3://b?key=SECRET",
+        "s3://id:SECRET@b",
+    ] {
+        let error = Location::parse(url).unwrap_err().to_string();
+        assert!(
+            error.starts_with("invalid backup URL") && !error.contains("SECRET"),
+            "{url}: {error}"
+        );
+    }
+    assert_eq!(
+        Location::parse("file:///a%20b").unwrap(),
+        Location::parse_url_or_path("/a b").unwrap()
+    );
+}

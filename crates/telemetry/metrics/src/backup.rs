@@ -1,0 +1,49 @@
+//! Metrics of continuous backups, with the prefix `stele_backup_`.
+
+use prometheus::{Gauge, IntCounter, IntGauge};
+
+use super::factory::MetricFactory;
+
+/// `stele_backup_*`.
+#[derive(Debug)]
+pub struct BackupMetrics {
+    /// 1 if the member has a backup URL.
+    pub enabled: IntGauge,
+    /// 1 while the member writes the backups.
+    pub writer: IntGauge,
+    /// Seconds since the newest moment that is known to be restorable.
+    pub age: Gauge,
+    /// The newest restorable revision.
+    pub revision: IntGauge,
+    /// Failed attempts.
+    pub failures: IntCounter,
+    /// Recorded gaps.
+    pub gaps: IntCounter,
+    /// Completed full copies.
+    pub fulls: IntCounter,
+    /// Bytes written to the store.
+    pub uploaded_bytes: IntCounter,
+}
+
+impl BackupMetrics {
+    pub(super) fn new(factory: &MetricFactory<'_>) -> Self {
+        let gauge = |name: &str, help| factory.gauge(&format!("stele_backup_{name}"), help);
+        let counter = |name: &str, help| factory.counter(&format!("stele_backup_{name}"), help);
+        Self {
+            enabled: gauge("enabled", "Whether this member has a backup URL. 1 if it has, 0 otherwise."),
+            writer: gauge("writer", "Whether this member writes the backups. 1 if it does, 0 otherwise."),
+            age: factory.float_gauge(
+                "stele_backup_age_seconds",
+                "Seconds since the newest moment that is known to be restorable, or since the start if there is none.",
+            ),
+            revision: gauge("revision", "The newest revision that is known to be restorable."),
+            failures: counter("failures_total", "Failed attempts of this member to write a backup."),
+            gaps: counter(
+                "gaps_total",
+                "Gaps that this member has recorded, because changes were lost before they could be uploaded.",
+            ),
+            fulls: counter("full_copies_total", "Full copies that this member has written."),
+            uploaded_bytes: counter("uploaded_bytes_total", "Bytes that this member has written to the backup store."),
+        }
+    }
+}
